@@ -95,13 +95,17 @@ fn instances_follow_start_health_stop_and_end_of_a_container() {
 }
 
 #[test]
-fn podman_container_is_drained_while_it_stops() {
+fn podman_container_is_drained_while_it_is_paused_or_stops() {
     let place = Place::new();
     let engine = Engine::start(&place.path("engine.sock"));
     engine.become_podman();
     engine.run("a1", "web-1", json!({}));
     let agent = place.start("one", &[]);
     let _helper = Helper::start(&place, &[]);
+    wait_for(&place, &agent, &["web-1:80 passing"]);
+    engine.set_status("a1", "paused");
+    wait_for(&place, &agent, &["web-1:80 critical"]);
+    engine.set_status("a1", "running");
     wait_for(&place, &agent, &["web-1:80 passing"]);
     engine.set_status("a1", "stopping");
     wait_for(&place, &agent, &["web-1:80 critical"]);
@@ -183,6 +187,7 @@ fn refused_instance_does_not_stop_the_others() {
     let agent = place.start("one", &[]);
     let _helper = Helper::start(&place, &["--allow-scripts"]);
     wait_for(&place, &agent, &["b:80 passing"]);
+    poll(PATIENCE, || Helper::log(&place).contains("registered b:80").then_some(()));
     let log = Helper::log(&place);
     assert!(log.contains("a:80 is not registered") && log.contains("enable_script_checks"), "{log}");
 }
@@ -238,4 +243,28 @@ fn table_equals_the_engine_after_1000_random_changes() {
         wait_for(&place, &agent, &expected.iter().map(String::as_str).collect::<Vec<_>>());
     }
     drop(helper);
+}
+
+#[test]
+fn containers_in_one_network_register_only_their_own_ports() {
+    let published = ["owner:1194 passing", "web:80 passing"];
+    let internal = ["db:5432 passing", "owner:1194 passing", "web:80 passing"];
+    for (flags, expected) in [(&[][..], &published[..]), (&["--internal"], &internal)] {
+        let place = Place::new();
+        let engine = Engine::start(&place.path("engine.sock"));
+        engine.become_podman();
+        for (name, image, mode) in
+            [("owner", "1194", "bridge"), ("web", "80", "container:owner"), ("db", "5432", "container:owner")]
+        {
+            let ports = json!({"80/tcp": [{"HostPort": "8080"}], "1194/tcp": [{"HostPort": "1194"}]});
+            let description = json!({
+                "Image": image, "HostConfig": {"NetworkMode": mode}, "Config": {"Image": name, "ExposedPorts": ports},
+                "NetworkSettings": {"Ports": ports, "Networks": {"podman": {"IPAddress": "127.0.0.9"}}},
+            });
+            engine.run(name, name, description);
+        }
+        let agent = place.start("one", &[]);
+        let _helper = Helper::start(&place, flags);
+        wait_for(&place, &agent, expected);
+    }
 }

@@ -19,9 +19,9 @@ PID_FILE = Path("/run/docker.pid")
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin", "HOME": os.environ["TMPDIR"]}
 
 IMAGE = "example.org/shop/web:1"
-# Serves its host name on each of $PORTS. After the signal to stop, it continues to serve for $LINGER seconds.
+# Serves $PAGE or its host name on each of $PORTS. After the signal to stop, it serves for $LINGER seconds.
 SERVE = """#!/bin/sh
-hostname >/index.html
+echo ${PAGE:-$(hostname)} >/index.html
 trap 'sleep ${LINGER:-0}; exit 0' TERM
 for port in ${PORTS:-80}; do httpd -f -p $port -h / & done
 while :; do wait; done
@@ -82,8 +82,8 @@ def run(name: str, *options: str) -> None:
     docker("run", "--detach", "--name", name, "--hostname", name, *options, IMAGE)
 
 
-def import_web_server(work: Path) -> None:
-    """Makes the image of the web server from busybox."""
+def pack_web_server(work: Path) -> Path:
+    """Makes an archive with the files of the web server from busybox."""
     busybox = shutil.which("busybox")
     if busybox is None:
         raise Failure("there is no busybox")
@@ -97,6 +97,11 @@ def import_web_server(work: Path) -> None:
         script = tarfile.TarInfo("bin/serve")
         script.mode, script.size = 0o755, len(SERVE)
         archive.addfile(script, io.BytesIO(SERVE.encode()))
-    with files.open("rb") as archive_file:
+    return files
+
+
+def import_web_server(work: Path) -> None:
+    """Makes the image of the web server."""
+    with pack_web_server(work).open("rb") as archive_file:
         changes = ["--change", "ENV PATH=/bin", "--change", "EXPOSE 80", "--change", 'CMD ["serve"]']
         docker("import", *changes, "-", IMAGE, stdin=archive_file)

@@ -7,7 +7,7 @@ import subprocess
 from concurrent.futures import ThreadPoolExecutor
 
 from agents import Failure
-from daemon import HEALTH, docker, run
+from daemon import HEALTH, IMAGE, docker, run
 from hosts import Hosts, Instance, fetch, wait_for
 
 
@@ -82,7 +82,11 @@ def test(hosts: Hosts) -> str:
     answer = subprocess.run(query, capture_output=True, text=True, check=False).stdout
     equal("ports in DNS", sorted(re.findall(r"service = \d+ \d+ (\d+)", answer)), ["8101", "8102"])
 
-    docker("rm", "--force", *CONTAINERS)
+    run("owner", "-p", "8111:80", "-p", "8112:81")
+    docker("run", "--detach", "--name=guest", "--network=container:owner", "-lshoal.port=81", "-ePORTS=81", IMAGE)
+    wait_for(other, {**expected, "owner:80": Instance("web-80", 8111), "guest:81": Instance("web", 8112)})
+
+    docker("rm", "--force", "guest", "owner", *CONTAINERS)
     wait_for(other, {})
     return f"{len(CONTAINERS)} containers had the {len(expected)} instances that their labels, variables and ports say"
 

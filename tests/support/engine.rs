@@ -75,7 +75,7 @@ impl Engine {
         change(&mut self.state.lock().unwrap_or_else(PoisonError::into_inner))
     }
 
-    /// Answers like Podman, which does not report stop signals.
+    /// Answers like Podman 5.2, which does not report stop signals, and begins its stream with the first event.
     pub(crate) fn become_podman(&self) {
         self.with(|state| state.is_podman = true);
     }
@@ -158,17 +158,31 @@ impl Drop for Engine {
 }
 
 async fn answer(state: Arc<Mutex<State>>, request: Request) -> Response {
-    let state = state.lock().unwrap_or_else(PoisonError::into_inner);
+    let (response, first_event) = {
+        let state = state.lock().unwrap_or_else(PoisonError::into_inner);
+        let waits = state.is_podman && request.uri().path().ends_with("/events");
+        (respond(&state, &request), waits.then(|| state.events.subscribe()))
+    };
+    if let Some(mut events) = first_event {
+        events.recv().await.ok();
+    }
+    response
+}
+
+fn respond(state: &State, request: &Request) -> Response {
     let reply = |status: u16, body: Body| {
         let answer = Response::builder().status(status).header("Api-Version", "1.41");
-        let answer = if state.is_podman { answer.header("Libpod-Api-Version", "4.3.1") } else { answer };
+        let answer = if state.is_podman { answer.header("Libpod-Api-Version", "5.2.5") } else { answer };
         answer.body(body).expect("a valid answer")
     };
     let json = |value: Value| reply(200, Body::from(value.to_string()));
     let Some(path) = request.uri().path().strip_prefix("/v1.41") else { return reply(200, Body::from("OK")) };
     match path {
         "/containers/json" => {
-            let up = state.containers.values().filter(|container| container["State"]["Status"] != "exited");
+            let filter = request.uri().query().unwrap_or("running");
+            let is_listed = |status: &str| filter.contains(status);
+            let up =
+                state.containers.values().filter(|it| it["State"]["Status"].as_str().is_some_and(is_listed));
             json(up.map(|container| json!({"Id": container["Id"]})).collect())
         }
         "/events" => {
@@ -178,6 +192,11 @@ async fn answer(state: Arc<Mutex<State>>, request: Request) -> Response {
                 Some((Ok::<_, std::io::Error>(Bytes::from(event)), events))
             });
             reply(200, Body::from_stream(stream.boxed()))
+        }
+        // The id of an image is the port that it exposes.
+        path if path.starts_with("/images/") => {
+            let port = path.split('/').nth(2).expect("has an id");
+            json(json!({"Config": {"ExposedPorts": {format!("{port}/tcp"): {}}}}))
         }
         path => {
             let id = path.strip_prefix("/containers/").and_then(|rest| rest.strip_suffix("/json"));

@@ -4,7 +4,7 @@
 //! made. All of these mean "nothing".
 
 use serde::{Deserialize, Deserializer};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 fn null_as_default<'de, D: Deserializer<'de>, T: Default + Deserialize<'de>>(from: D) -> Result<T, D::Error> {
@@ -25,6 +25,11 @@ pub(super) struct Container {
     /// The name, which begins with a slash.
     #[serde(deserialize_with = "null_as_default")]
     pub(super) name: String,
+    #[serde(rename = "Image", deserialize_with = "null_as_default")]
+    pub(super) image_id: String,
+    /// The ports that its image exposes. They are read only for containers that share a network.
+    #[serde(skip)]
+    pub(super) image_ports: BTreeSet<String>,
     #[serde(deserialize_with = "null_as_default")]
     pub(super) state: State,
     #[serde(deserialize_with = "null_as_default")]
@@ -41,11 +46,20 @@ pub(super) struct State {
     /// Such as `running`, `paused` or, with Podman, `stopping`.
     #[serde(deserialize_with = "null_as_default")]
     pub(super) status: String,
+    pub(super) running: Option<bool>,
     /// When it was started, which distinguishes its runs.
     #[serde(deserialize_with = "null_as_default")]
     pub(super) started_at: String,
     #[serde(deserialize_with = "null_as_default")]
     pub(super) health: Health,
+}
+
+/// The description of an image.
+#[derive(Debug, Default, Deserialize)]
+#[serde(rename_all = "PascalCase", default)]
+pub(super) struct ContainerImage {
+    #[serde(deserialize_with = "null_as_default")]
+    pub(super) config: Config,
 }
 
 /// The container's own health check.
@@ -143,6 +157,21 @@ impl Container {
     /// Whether its processes exist.
     pub(super) fn is_up(&self) -> bool {
         matches!(self.state.status.as_str(), "running" | "paused" | "stopping")
+    }
+
+    /// Whether Podman is stopping it. Podman 5.8 keeps the status `running` meanwhile.
+    pub(super) fn is_stopping(&self) -> bool {
+        matches!((self.state.status.as_str(), self.state.running), ("stopping", _) | ("running", Some(false)))
+    }
+
+    /// The id of the container whose network it uses. That is its own id, unless it has joined another one or a pod.
+    pub(super) fn network_owner(&self) -> &str {
+        self.host_config.network_mode.strip_prefix("container:").unwrap_or(&self.id)
+    }
+
+    /// Whether it uses neither the network of the host nor that of another container.
+    pub(super) fn has_own_network(&self) -> bool {
+        self.host_config.network_mode != "host" && self.network_owner() == self.id
     }
 
     pub(super) fn label(&self, name: &str) -> Option<&str> {

@@ -1,10 +1,11 @@
 //! The API of a container engine: Docker's Engine API, which Podman serves as well, on a Unix socket.
 //!
-//! Only reading requests are made: the list of containers, the description of one, and the stream of events.
-//! The paths name the API version of the engine itself, so neither an old nor a new engine refuses them.
+//! Only reading requests are made: the list of containers, descriptions of containers and images, and the stream
+//! of events. The paths name the API version of the engine itself, so neither an old nor a new engine refuses them.
 
-use super::container::Container;
+use super::container::{Container, ContainerImage};
 use bytes::{Buf, Bytes, BytesMut};
+use futures_util::future::{BoxFuture, FutureExt as _, TryMaybeDone, try_maybe_done};
 use http::header::{HOST, HeaderMap};
 use http::{Request, Response, StatusCode};
 use http_body_util::{BodyExt, Empty, Limited};
@@ -12,10 +13,11 @@ use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
+use std::pin::Pin;
 use std::time::Duration;
 use tokio::net::UnixStream;
 
@@ -29,6 +31,10 @@ const ANSWER_BYTES_MAX: usize = 64 << 20;
 const EVENT_BYTES_MAX: usize = 4 << 20;
 /// Maximum length of an error message in bytes.
 const MESSAGE_BYTES_MAX: usize = 1024;
+
+/// The first version of Podman that names the exposed ports of a container without a network of its own. Versions from
+/// 4.4 name those of its whole pod instead, and earlier ones none.
+const PODMAN_WITH_OWN_PORTS: (u32, u32) = (5, 3);
 
 /// A request to the engine failed.
 #[derive(Debug)]
@@ -81,18 +87,19 @@ impl fmt::Display for EngineError {
 }
 
 /// A running engine.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Engine {
     socket: PathBuf,
     /// The prefix of all paths, such as `/v1.41`.
     version: String,
-    is_podman: bool,
+    /// The major and minor version of Podman; `None` for Docker.
+    podman: Option<(u32, u32)>,
 }
 
 impl Engine {
     /// Asks the engine at `socket` for its version.
     pub(super) async fn connect(socket: &Path) -> Result<Self, EngineError> {
-        let mut engine = Self { socket: socket.to_owned(), version: String::new(), is_podman: false };
+        let mut engine = Self { socket: socket.to_owned(), version: String::new(), podman: None };
         let headers = engine.call("/_ping").await?.0;
         let version = headers.get("api-version").and_then(|version| version.to_str().ok());
         let is_number = |text: &&str| text.bytes().all(|b| b.is_ascii_digit() || b == b'.');
@@ -100,43 +107,76 @@ impl Engine {
             return Err(engine.broken("its answer to /_ping has no Api-Version: expected Docker or Podman"));
         };
         engine.version = format!("/v{version}");
-        engine.is_podman = headers.contains_key("libpod-api-version");
+        engine.podman = headers.get("libpod-api-version").map(|version| {
+            let mut numbers = version.to_str().unwrap_or_default().split('.').map_while(|n| n.parse().ok());
+            (numbers.next().unwrap_or(0), numbers.next().unwrap_or(0))
+        });
         Ok(engine)
     }
 
     /// Whether an event reports the signal that asks a container to stop. Podman reports a stop when it is
     /// over.
     pub(super) const fn reports_stop_signals(&self) -> bool {
-        !self.is_podman
+        self.podman.is_none()
     }
 
-    /// The ids of all containers that are not stopped.
+    /// The ids of all containers that run or are paused.
     pub(super) async fn list(&self) -> Result<Vec<String>, EngineError> {
         #[derive(Deserialize)]
         struct Listed {
             #[serde(rename = "Id")]
             id: String,
         }
-        let listed: Vec<Listed> = self.get("/containers/json").await?;
+        // {"status":["running","paused"]}: Podman leaves out paused containers otherwise.
+        let path = "/containers/json?filters=%7B%22status%22%3A%5B%22running%22%2C%22paused%22%5D%7D";
+        let listed: Vec<Listed> = self.get(path).await?;
         Ok(listed.into_iter().map(|listed| listed.id).collect())
     }
 
     /// Describes a container. Returns `None` if the engine hangs with it.
     pub(super) async fn inspect(&self, id: &str) -> Result<Option<Container>, EngineError> {
         let path = format!("/containers/{id}/json");
-        tokio::time::timeout(INSPECT_TIMEOUT, self.get(&path)).await.ok().transpose()
+        let Ok(container) = tokio::time::timeout(INSPECT_TIMEOUT, self.get(&path)).await else {
+            return Ok(None);
+        };
+        let mut container: Container = container?;
+        if !container.has_own_network() && self.podman.is_some_and(|version| version < PODMAN_WITH_OWN_PORTS)
+        {
+            container.config.exposed_ports.clear();
+        }
+        Ok(Some(container))
+    }
+
+    /// The ports that an image exposes. There are none if the image was removed, or if a proxy in front of the engine
+    /// forbids the request.
+    pub(super) async fn image_ports(&self, id: &str) -> Result<BTreeSet<String>, EngineError> {
+        match self.get::<ContainerImage>(&format!("/images/{id}/json")).await {
+            Ok(image) => Ok(image.config.exposed_ports.into_keys().collect()),
+            Err(EngineError { problem: Problem::Refused(..), .. }) => Ok(BTreeSet::new()),
+            Err(error) => Err(error),
+        }
     }
 
     /// Subscribes to changes of containers. The engine reports all changes after the answer has begun.
     pub(super) async fn events(&self) -> Result<Events, EngineError> {
         // {"type":["container","network"]}
         let path = "/events?filters=%7B%22type%22%3A%5B%22container%22%2C%22network%22%5D%7D";
-        let response =
-            tokio::time::timeout(CALL_TIMEOUT, self.send(path)).await.map_err(|_| self.late(path))??;
-        if !response.status().is_success() {
-            return Err(self.refused(response).await);
+        let engine = self.clone();
+        let answer = async move {
+            let response = engine.send(path).await?;
+            if response.status().is_success() {
+                Ok(response.into_body())
+            } else {
+                Err(engine.refused(response).await)
+            }
+        };
+        let mut body = try_maybe_done(answer.boxed());
+        // Podman 5.1 and 5.2 begin the answer with the first event. Its list is read every second, which finds what
+        // happens before the subscription.
+        if self.podman.is_none() {
+            tokio::time::timeout(CALL_TIMEOUT, &mut body).await.map_err(|_| self.late(path))??;
         }
-        Ok(Events { body: response.into_body(), buffer: BytesMut::new(), socket: self.socket.clone() })
+        Ok(Events { body, buffer: BytesMut::new(), socket: self.socket.clone() })
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, EngineError> {
@@ -216,13 +256,13 @@ pub(super) enum EventKind {
 
 /// A stream of events.
 pub(super) struct Events {
-    body: Incoming,
+    body: TryMaybeDone<BoxFuture<'static, Result<Incoming, EngineError>>>,
     buffer: BytesMut,
     socket: PathBuf,
 }
 
 impl Events {
-    /// Waits for the next event. Cancel-safe.
+    /// Waits for the next event. Cancel-safe. Must not be called again after an error.
     pub(super) async fn next(&mut self) -> Result<Event, EngineError> {
         loop {
             while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
@@ -235,7 +275,9 @@ impl Events {
             if self.buffer.len() > EVENT_BYTES_MAX {
                 return Err(self.broken(format!("an event is larger than {EVENT_BYTES_MAX} bytes")));
             }
-            match self.body.frame().await {
+            (&mut self.body).await?;
+            let body = Pin::new(&mut self.body).output_mut().expect("the answer has begun");
+            match body.frame().await {
                 Some(Ok(frame)) => self.buffer.extend(frame.into_data().unwrap_or_default()),
                 Some(Err(error)) => {
                     return Err(self.broken(format!("the stream of events broke off: {error}")));

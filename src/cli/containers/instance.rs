@@ -19,6 +19,7 @@ const INTERVAL: &str = "10s";
 const STATE_TTL: &str = "87600h";
 /// Maximum length of the output of the container's health check in bytes.
 const OUTPUT_BYTES_MAX: usize = 1024;
+const UNNAMED: &str = "it does not name a service, which --explicit demands";
 
 /// Metadata that connects an instance with its container.
 pub(super) const META_ENGINE: &str = "engine";
@@ -68,16 +69,16 @@ impl Instance {
 
 /// The instances of a container, or why it has none.
 ///
-/// `is_stopping`: it got the signal to stop. `find` returns another running container by its id.
-pub(super) fn plan<'a>(
-    container: &'a Container,
+/// `is_stopping`: it got the signal to stop. `network`: the running containers that use the same network.
+pub(super) fn plan(
+    container: &Container,
     is_stopping: bool,
     options: &Options,
-    find: impl Fn(&str) -> Option<&'a Container>,
+    network: &[&Container],
 ) -> Vec<Planned> {
     let settings = Settings::of(container);
     let ports =
-        refuse(container, &settings, options).and_then(|()| places(container, &settings, options, find));
+        refuse(container, &settings, options).and_then(|()| places(container, &settings, options, network));
     let ports = match ports {
         Ok(ports) if ports.len() <= PORTS_MAX || settings.general("port").is_some() => ports,
         Ok(ports) => {
@@ -106,7 +107,8 @@ pub(super) fn plan<'a>(
 
 /// Says why a container has no instances, whatever its ports are.
 fn refuse(container: &Container, settings: &Settings, options: &Options) -> Result<(), String> {
-    if settings.general("ignore").is_some_and(is_on) {
+    if settings.general("ignore").is_some_and(is_on) && settings.ports().all(|port| settings.is_ignored(port))
+    {
         return Err("it is to be ignored".to_owned());
     }
     if container.is_one_off() {
@@ -118,7 +120,7 @@ fn refuse(container: &Container, settings: &Settings, options: &Options) -> Resu
     let is_named = settings.general("name").is_some()
         || settings.ports().any(|port| settings.of_port(port, "name").is_some());
     if options.explicit && !is_named {
-        return Err("it does not name a service, which --explicit demands".to_owned());
+        return Err(UNNAMED.to_owned());
     }
     settings.unknown().map_or(Ok(()), Err)
 }
@@ -134,8 +136,7 @@ fn state(container: &Container, is_stopping: bool) -> ContainerState {
     };
     let critical = |output: String| ContainerState { status: CheckStatus::Critical, output };
     match (container.state.status.as_str(), health.status.as_str()) {
-        _ if is_stopping => critical("the container is being stopped".to_owned()),
-        ("stopping", _) => critical("the container is being stopped".to_owned()),
+        _ if is_stopping || container.is_stopping() => critical("the container is being stopped".to_owned()),
         ("paused", _) => critical("the container is paused".to_owned()),
         // Other hosts get only the first reason of a critical check, so do not send one without a result.
         (_, "starting") if output.is_empty() => critical(String::new()),
@@ -162,8 +163,11 @@ impl Author<'_> {
 
     /// Returns the id, the service and the definition.
     fn define(&self, place: &Place, traefik: Vec<String>) -> Result<(String, String, Value), String> {
-        if self.settings.is_on(self.port.number, "ignore") {
+        if self.settings.is_ignored(self.port.number) {
             return Err("it is to be ignored".to_owned());
+        }
+        if self.options.explicit && self.setting("name").is_none() {
+            return Err(UNNAMED.to_owned());
         }
         let (id, service) = (self.id(), self.service());
         let mut meta = self.settings.meta(self.port.number);
@@ -236,7 +240,9 @@ impl Author<'_> {
             // Only a path: an image must not make the agent call other hosts.
             let url = format!("{scheme}://{target}/{}", path.trim_start_matches('/'));
             let mut check = json!({"CheckID": format!("service:{id}:{scheme}"), "HTTP": url});
-            if let Some(method) = self.setting("check_http_method") {
+            if let Some(method) =
+                self.setting(&format!("{key}_method")).or_else(|| self.setting("check_http_method"))
+            {
                 check["Method"] = method.into();
             }
             checks.push(check);
@@ -313,17 +319,16 @@ mod tests {
             description[key] = value.clone();
         }
         let container: Container = serde_json::from_value(description).expect("a description");
-        let planned =
-            plan(&container, false, options, |_| None).into_iter().map(|planned| match planned.result {
-                Ok(i) => format!(
-                    "{} {} {}:{}",
-                    i.service,
-                    i.id,
-                    i.definition["Address"].as_str().unwrap_or("?"),
-                    i.definition["Port"]
-                ),
-                Err(why) => why,
-            });
+        let planned = plan(&container, false, options, &[]).into_iter().map(|planned| match planned.result {
+            Ok(i) => format!(
+                "{} {} {}:{}",
+                i.service,
+                i.id,
+                i.definition["Address"].as_str().unwrap_or("?"),
+                i.definition["Port"]
+            ),
+            Err(why) => why,
+        });
         planned.collect()
     }
 
@@ -402,7 +407,7 @@ mod tests {
         });
         let container: Container = serde_json::from_value(container).expect("a description");
         let options = Options { allow_scripts: true, ..Options::default() };
-        let planned = plan(&container, false, &options, |_| None);
+        let planned = plan(&container, false, &options, &[]);
         let Ok(instance) = &planned[0].result else { panic!("{planned:?}") };
         let checks = &instance.definition["Checks"];
         assert_eq!(checks[0]["CheckID"], "container:a:80");
@@ -433,5 +438,32 @@ mod tests {
         assert_eq!(state("paused", "", "", false), "critical the container is paused");
         let long = state("running", "healthy", &"ä".repeat(1000), false);
         assert_eq!(long.chars().count(), "passing ".len() + OUTPUT_BYTES_MAX / 2);
+    }
+
+    #[test]
+    fn variables_select_ports_as_in_registrator() {
+        let plan = |env: &[&str], explicit| {
+            let container = json!({"Config": {"Image": "dns", "Env": env}, "NetworkSettings": two_ports()});
+            planned(container, &Options { explicit, ..Options::default() })
+        };
+        for unrelated in ["SERVICE_PORT=443", "SERVICE_PORT=tcp://10.0.0.1:80"] {
+            assert_eq!(plan(&[unrelated], false), plan(&[], false));
+        }
+        assert_eq!(plan(&["SERVICE_443_NAME=web"], true), [UNNAMED, "web eager_fox:443 :8443"]);
+        assert_eq!(
+            plan(&["SERVICE_IGNORE=1", "SERVICE_443_IGNORE="], false),
+            ["it is to be ignored", "dns-443 eager_fox:443 :8443"]
+        );
+    }
+
+    #[test]
+    fn https_check_has_a_method_of_its_own() {
+        let env = ["SERVICE_CHECK_HTTP=/", "SERVICE_CHECK_HTTPS=/", "SERVICE_CHECK_HTTPS_METHOD=HEAD"];
+        let container = json!({"Name": "a", "Config": {"Env": env}, "NetworkSettings": two_ports()});
+        let container = serde_json::from_value(container).expect("a description");
+        let instance =
+            plan(&container, false, &Options::default(), &[]).remove(1).result.expect("is registered");
+        let checks = &instance.definition["Checks"];
+        assert_eq!((&checks[1]["Method"], &checks[2]["Method"]), (&Value::Null, &json!("HEAD")));
     }
 }

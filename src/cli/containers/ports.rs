@@ -64,33 +64,70 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// Finds the ports of a container, or says why it has none.
 ///
-/// `find` returns another running container by its id, for containers that share the network of another one.
-pub(super) fn places<'a>(
-    container: &'a Container,
+/// `network` has the running containers that use the same network.
+pub(super) fn places(
+    container: &Container,
     settings: &Settings,
     options: &Options,
-    find: impl Fn(&str) -> Option<&'a Container>,
+    network: &[&Container],
 ) -> Result<Places, String> {
-    let owner = match container.host_config.network_mode.strip_prefix("container:") {
-        None => container,
-        Some(id) => find(id)
-            .ok_or_else(|| format!("it uses the network of the container {id}, which does not run"))?,
-    };
+    let id = container.network_owner();
+    let owner = std::iter::once(&container).chain(network).find(|other| other.id == id);
+    let owner =
+        owner.ok_or_else(|| format!("it uses the network of the container {id}, which does not run"))?;
+    let is_shared = owner.id != container.id;
     let declared = declared(container, settings);
-    let places = if owner.host_config.network_mode == "host" {
+    let mut places = if owner.host_config.network_mode == "host" {
         of_host(&declared, options)?
     } else if options.internal {
-        internal(&declared, owner, settings)?
+        internal(&declared, owner, is_shared, settings)?
     } else {
-        published(&declared, owner, owner.id != container.id, options)?
+        published(&declared, owner, is_shared, options)?
     };
+    for other in network.iter().filter(|other| other.id != container.id) {
+        let its_settings = Settings::of(other);
+        for port in self::declared(other, &its_settings) {
+            if let Some(place) = places.get_mut(&port)
+                && PortClaim::of(other, &its_settings, port) > PortClaim::of(container, settings, port)
+            {
+                *place = Err(format!("it belongs to {}, which uses the same network", other.name()));
+            }
+        }
+    }
     choose(places, settings)
+}
+
+/// Why a port in a shared network seems to be that of a container. The strongest claim, which is the last, gets it.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+enum PortClaim {
+    /// The owner of a network publishes the ports of all containers in it.
+    Published,
+    Exposed,
+    /// A setting names it.
+    Named,
+}
+
+impl PortClaim {
+    fn of(container: &Container, settings: &Settings, port: Port) -> Self {
+        let selected = split_list(settings.general("port").unwrap_or_default());
+        if selected.iter().any(|text| Port::parse(text) == Some(port))
+            || settings.of_port(port.number, "name").is_some()
+        {
+            Self::Named
+        } else if container.network_owner() != container.id
+            || container.image_ports.contains(&port.to_string())
+        {
+            Self::Exposed
+        } else {
+            Self::Published
+        }
+    }
 }
 
 /// The ports that the container, its image or a setting names.
 fn declared(container: &Container, settings: &Settings) -> BTreeSet<Port> {
-    let mut ports: BTreeSet<Port> =
-        container.config.exposed_ports.keys().filter_map(|text| Port::parse(text)).collect();
+    let exposed = container.config.exposed_ports.keys().chain(&container.image_ports);
+    let mut ports: BTreeSet<Port> = exposed.filter_map(|text| Port::parse(text)).collect();
     ports.extend(
         settings
             .general("port")
@@ -114,7 +151,12 @@ fn of_host(declared: &BTreeSet<Port>, options: &Options) -> Result<Places, Strin
     Ok(declared.iter().map(|port| (*port, Ok(place(port)))).collect())
 }
 
-fn internal(declared: &BTreeSet<Port>, owner: &Container, settings: &Settings) -> Result<Places, String> {
+fn internal(
+    declared: &BTreeSet<Port>,
+    owner: &Container,
+    is_shared: bool,
+    settings: &Settings,
+) -> Result<Places, String> {
     let networks = &owner.network_settings.networks;
     let address = match settings.general("network") {
         Some(name) => networks
@@ -128,7 +170,7 @@ fn internal(declared: &BTreeSet<Port>, owner: &Container, settings: &Settings) -
     };
     let Some(address) = address else { return Err("it has no address of its own".to_owned()) };
     let published = owner.network_settings.ports.keys().filter_map(|text| Port::parse(text));
-    let ports: BTreeSet<Port> = declared.iter().copied().chain(published).collect();
+    let ports: BTreeSet<Port> = declared.iter().copied().chain(published.filter(|_| !is_shared)).collect();
     if ports.is_empty() {
         return Err("it names no port: add the label shoal.port".to_owned());
     }

@@ -21,6 +21,7 @@ const KEYS: &[&str] = &[
     "check_http",
     "check_https",
     "check_http_method",
+    "check_https_method",
     "check_tls_skip_verify",
     "check_tcp",
     "check_grpc",
@@ -33,6 +34,8 @@ const KEYS: &[&str] = &[
     "check_initial_status",
     "check_deregister_after",
 ];
+/// Settings without a name in registrator's notation. Programs have variables such as `SERVICE_PORT` for their own use.
+const OWN_KEYS: &[&str] = &["port", "network"];
 /// Marks metadata among the settings.
 const META: &str = "meta ";
 
@@ -50,14 +53,14 @@ impl Settings {
         for (name, value) in container.config.env.iter().filter_map(|line| line.split_once('=')) {
             if let Some((port, key)) = registrator_key(name)
                 // Other variables may hold secrets, so they do not become metadata.
-                && KEYS.contains(&key.as_str())
+                && is_registrators(&key)
             {
                 settings.insert(port, key, value);
             }
         }
         for (name, value) in &container.config.labels {
             if let Some((port, key)) = registrator_key(name) {
-                let key = if KEYS.contains(&key.as_str()) { key } else { format!("{META}{key}") };
+                let key = if is_registrators(&key) { key } else { format!("{META}{key}") };
                 settings.insert(port, key, value);
             }
         }
@@ -127,6 +130,12 @@ impl Settings {
         self.get(port, key).is_some_and(is_on)
     }
 
+    /// Whether a port is to be ignored. As in registrator, an empty setting of the port overrides that of the container.
+    pub(super) fn is_ignored(&self, port: u16) -> bool {
+        let of_port = self.of_ports.get(&port).and_then(|of| of.get("ignore"));
+        of_port.or_else(|| self.general.get("ignore")).is_some_and(|value| is_on(value))
+    }
+
     /// The metadata of a port.
     pub(super) fn meta(&self, port: u16) -> BTreeMap<String, String> {
         let of_port = self.of_ports.get(&port).into_iter().flatten();
@@ -137,6 +146,10 @@ impl Settings {
 
 pub(super) fn is_on(value: &str) -> bool {
     !matches!(value.to_ascii_lowercase().as_str(), "" | "false" | "no" | "off" | "0")
+}
+
+fn is_registrators(key: &str) -> bool {
+    KEYS.contains(&key) && !OWN_KEYS.contains(&key)
 }
 
 /// Reads `SERVICE_80_CHECK_HTTP` as port 80 and `check_http`.

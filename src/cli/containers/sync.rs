@@ -42,14 +42,18 @@ pub(super) struct Containers {
     up: BTreeMap<String, Container>,
     /// When a container got its stop signal, and the start of the run that got it.
     stopping: BTreeMap<String, (Instant, String)>,
+    /// The exposed ports of images that containers in shared networks use, by id.
+    images: BTreeMap<String, BTreeSet<String>>,
 }
 
 impl Containers {
     /// Reads all containers again.
     pub(super) async fn read_all(&mut self, engine: &Engine) -> Result<(), EngineError> {
         let ids: BTreeSet<String> = engine.list().await?.into_iter().collect();
+        // Podman does not list a container that is being stopped, but still describes it.
+        let with_known = ids.iter().chain(self.up.keys()).cloned().collect();
         self.up.retain(|id, _| ids.contains(id));
-        self.read(engine, ids).await
+        self.read(engine, with_known).await
     }
 
     /// Reads these containers again.
@@ -67,6 +71,24 @@ impl Containers {
         }
         drop(answers);
         self.forget_ended_stops();
+        self.read_images(engine).await
+    }
+
+    /// Reads the images of containers that share a network. They tell which port belongs to which container.
+    async fn read_images(&mut self, engine: &Engine) -> Result<(), EngineError> {
+        let sharing = self.up.values().filter(|container| !container.has_own_network());
+        let shared: BTreeSet<String> =
+            sharing.map(|container| container.network_owner().to_owned()).collect();
+        let mut used = BTreeSet::new();
+        for container in self.up.values_mut().filter(|container| shared.contains(container.network_owner())) {
+            let id = &container.image_id;
+            if !self.images.contains_key(id) {
+                self.images.insert(id.clone(), engine.image_ports(id).await?);
+            }
+            container.image_ports.clone_from(&self.images[id]);
+            used.insert(id);
+        }
+        self.images.retain(|id, _| used.contains(id));
         Ok(())
     }
 
@@ -90,9 +112,13 @@ impl Containers {
 
     /// Each container with what becomes of its ports.
     pub(super) fn plan(&self, options: &Options) -> Vec<(&Container, Vec<super::instance::Planned>)> {
+        let mut networks = BTreeMap::<&str, Vec<&Container>>::new();
+        for container in self.up.values() {
+            networks.entry(container.network_owner()).or_default().push(container);
+        }
         let planned = self.up.iter().map(|(id, container)| {
             let is_stopping = self.stopping.contains_key(id);
-            (container, plan(container, is_stopping, options, |id| self.up.get(id)))
+            (container, plan(container, is_stopping, options, &networks[container.network_owner()]))
         });
         planned.collect()
     }

@@ -16,11 +16,16 @@ const OFF: &str = "traefik.enable=false";
 
 /// The tags for each port. There are none if the container has no labels of Traefik.
 pub(super) fn tags(labels: &BTreeMap<String, String>, ports: &[Port]) -> BTreeMap<Port, Vec<String>> {
-    let labels: Vec<(&str, &str)> = labels
+    // Traefik ignores the case of labels, so they are compared in lower case. Tags keep it for the names of headers.
+    let (labels, tags): (Vec<(String, String)>, Vec<String>) = labels
         .iter()
-        .map(|(name, value)| (name.as_str(), value.as_str()))
-        .filter(|(name, _)| name.starts_with(PREFIX) && !name.starts_with(OF_DOCKER))
-        .collect();
+        .filter_map(|(name, value)| {
+            let lower = name.to_ascii_lowercase();
+            (lower.starts_with(PREFIX) && !lower.starts_with(OF_DOCKER)).then(|| {
+                ((lower, value.to_ascii_lowercase()), format!("{PREFIX}{}={value}", &name[PREFIX.len()..]))
+            })
+        })
+        .unzip();
     // Like Traefik, without a number take the lowest port.
     let Some(first) = ports.iter().find(|port| port.protocol == Protocol::Tcp).or(ports.first()) else {
         return BTreeMap::new();
@@ -60,8 +65,9 @@ pub(super) fn tags(labels: &BTreeMap<String, String>, ports: &[Port]) -> BTreeMa
         }
         let kept = labels
             .iter()
-            .filter(|(name, _)| !name.ends_with(SERVER_PORT) && is_about(name, port) != Some(false));
-        kept.map(|(name, value)| format!("{name}={value}")).collect()
+            .zip(&tags)
+            .filter(|((name, _), _)| !name.ends_with(SERVER_PORT) && is_about(name, port) != Some(false));
+        kept.map(|(_, tag)| tag.clone()).collect()
     };
     ports.iter().map(|port| (*port, of_port(port))).collect()
 }
@@ -130,5 +136,18 @@ mod tests {
         assert_eq!(tags, [vec!["traefik.http.routers.web.rule=Host(`web`)"], vec![OFF]]);
         let tags = tags_of(&[("traefik.enable", "true")], &["80/tcp", "443/tcp"]);
         assert_eq!(tags, [vec!["traefik.enable=true"], vec![OFF]]);
+    }
+
+    #[test]
+    fn labels_are_read_in_any_case() {
+        let labels = [
+            ("Traefik.HTTP.Routers.Web.Service", "Web"),
+            ("traefik.http.services.Web.loadBalancer.server.Port", "443"),
+            ("traefik.Docker.network", "proxy"),
+        ];
+        assert_eq!(
+            tags_of(&labels, &["80/tcp", "443/tcp"]),
+            [[OFF], ["traefik.HTTP.Routers.Web.Service=Web"]]
+        );
     }
 }
