@@ -12,7 +12,7 @@ from pathlib import Path
 from typing import Any
 
 from agents import PATIENCE_S, Failure, poll
-from services import Cluster, free_ports
+from services import Cluster, example, free_ports, listens
 
 FILTERS = "type.googleapis.com/envoy.extensions.filters"
 AGENT = {"envoy_grpc": {"cluster_name": "shoal"}}
@@ -164,3 +164,24 @@ def test(cluster: Cluster, work: Path) -> str:
         envoy.end()
     number = sum(requests for requests, _ in results) + after[0]
     return f"Envoy: no error in {number} requests while servers were added, drained and, once known, killed"
+
+
+def test_example(cluster: Cluster, work: Path) -> str:
+    """Envoy starts with the example of the documentation, and gets its endpoints."""
+    server = cluster.start("http", "web", "w")
+    (admin,) = free_ports(1)
+    file = work / "example.yaml"
+    file.write_text(example("static_resources").replace("/run/shoal/agent.sock", str(cluster.near.socket)))
+    more = json.dumps({"admin": {"address": {"socket_address": {"address": "127.0.0.1", "port_value": admin}}}})
+    command = ["envoy", "-c", str(file), "--config-yaml", more, "--log-level", "error", "--disable-hot-restart"]
+
+    def has_endpoint() -> bool:
+        with urllib.request.urlopen(f"http://127.0.0.1:{admin}/clusters", timeout=PATIENCE_S) as answer:
+            return f"web::127.0.0.1:{server.port}::health_flags::healthy" in answer.read().decode()
+
+    with subprocess.Popen(command) as envoy:
+        try:
+            poll("Envoy has the endpoint", lambda: listens(admin) and has_endpoint())
+        finally:
+            envoy.kill()
+    return "Envoy: the example of docs/xds.md works"

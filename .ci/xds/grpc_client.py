@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import os
 import signal
 import statistics
@@ -11,20 +12,24 @@ import time
 from collections import Counter
 from collections.abc import Callable
 from pathlib import Path
+from typing import Any
 
 import grpc
-from agents import Failure, poll
+from agents import PATIENCE_S, Failure, poll
 from calls import Calls
-from services import SERVER, Cluster, free_ports, listens
+from services import SERVER, Cluster, example, free_ports, listens
 
 CALL_TIMEOUT_S = 10.0
+CALLS_IN_FLIGHT = 3_000
 # Share of the calls that a server with weight 3 gets beside one with weight 1, with room for chance.
 SHARE = (0.68, 0.82)
 
 
 def caller(name: str) -> Callable[[], str]:
     """A function that calls a service and returns the name of the server."""
-    channel = grpc.insecure_channel(f"xds:///{name}")
+    variables: dict[str, Any] = {}
+    exec(example("import grpc").replace("xds:///web", f"xds:///{name}"), variables)
+    channel: grpc.Channel = variables["channel"]
     call: grpc.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/test.Echo/Say")
     return lambda: call(b"", timeout=CALL_TIMEOUT_S).decode()
 
@@ -100,6 +105,55 @@ def test_selection(cluster: Cluster) -> str:
     else:
         raise Failure("a service without instances answered")
     return f"gRPC: weight 3 beside 1 got {share:.0%} of the calls; tags select instances"
+
+
+async def test_calls_in_flight(cluster: Cluster) -> str:
+    """A server answers only when thousands of calls of one client have arrived."""
+    arrived: asyncio.Queue[None] = asyncio.Queue()
+    complete = asyncio.Event()
+
+    async def answer(request: bytes, context: object) -> bytes:
+        arrived.put_nowait(None)
+        await complete.wait()
+        return request
+
+    handler = grpc.method_handlers_generic_handler("test.Echo", {"Say": grpc.unary_unary_rpc_method_handler(answer)})
+    server = grpc.aio.server(handlers=[handler])
+    port = server.add_insecure_port("127.0.0.1:0")
+    await server.start()
+    cluster.register("patient", "patient", port)
+    poll("the server is known", lambda: bool(cluster.usable("patient")))
+    async with grpc.aio.insecure_channel("xds:///patient") as channel:
+        call: grpc.aio.UnaryUnaryMultiCallable[bytes, bytes] = channel.unary_unary("/test.Echo/Say")
+        calls = []
+        try:
+            # One after the other, because the server rejects calls that it has not accepted after a while.
+            for _ in range(CALLS_IN_FLIGHT):
+                calls.append(call(b""))
+                await asyncio.wait_for(arrived.get(), PATIENCE_S)
+            complete.set()
+            await asyncio.gather(*calls)
+        except TimeoutError:
+            raise Failure(f"call {len(calls)} of {CALLS_IN_FLIGHT} in flight did not arrive") from None
+        finally:
+            await server.stop(None)
+    return f"gRPC: {CALLS_IN_FLIGHT} calls were in flight at once, and none failed"
+
+
+def test_without_cluster(cluster: Cluster) -> str:
+    """An agent starts while its cluster is down. A new client reaches the servers of its host."""
+    server = cluster.start("grpc", "unused", "here")
+    cluster.near.put("/v1/agent/service/register", {"Name": "here", "Address": "127.0.0.1", "Port": server.port})
+    cluster.far.end()
+    cluster.near.end()
+    cluster.near.start(cluster.program)
+    cluster.near.wait_ready()
+    began = time.monotonic()
+    try:
+        caller("here")()
+    except grpc.RpcError as error:
+        raise Failure(f"a call to a server of the same host ended with {error}") from error
+    return f"gRPC: an agent without its cluster gave out its own server after {time.monotonic() - began:.1f} s"
 
 
 def test_delay(cluster: Cluster, rounds: int) -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import asyncio
 import sys
 import tempfile
 import time
@@ -29,7 +30,9 @@ def main() -> None:
             lambda: grpc_client.test_changes(cluster),
             lambda: grpc_client.test_selection(cluster),
             lambda: grpc_client.test_delay(cluster, int(rounds[0]) if rounds else ROUNDS),
+            lambda: asyncio.run(grpc_client.test_calls_in_flight(cluster)),
             lambda: envoy_proxy.test(cluster, work),
+            lambda: envoy_proxy.test_example(cluster, work),
         ]
         try:
             grpc_client.configure(cluster, work)
@@ -37,6 +40,7 @@ def main() -> None:
                 began = time.monotonic()
                 print(f"clients/xds: {test()} ({time.monotonic() - began:.0f} s)", flush=True)
             cluster.expect_no_rejection()
+            print(f"clients/xds: {grpc_client.test_without_cluster(cluster)}")
         except Failure as failure:
             sys.exit(f"clients/xds: {failure}\n{cluster.near.last_words()}")
         finally:

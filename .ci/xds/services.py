@@ -99,3 +99,8 @@ class Cluster:
             server.end(signal.SIGKILL)
         for agent in (self.near, self.far):
             agent.end()
+
+
+def example(text: str) -> str:
+    """The code block of docs/xds.md that contains a text."""
+    return subprocess.check_output([Path(__file__).parent.parent / "example", "docs/xds.md", text], text=True)

@@ -12,6 +12,8 @@ use prost::Message;
 /// A request of the state-of-the-world protocol.
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct DiscoveryRequest {
+    #[prost(string, tag = "1")]
+    pub(super) version_info: String,
     #[prost(message, optional, tag = "2")]
     pub(super) node: Option<Node>,
     #[prost(string, repeated, tag = "3")]
@@ -202,6 +204,20 @@ pub(super) struct Cluster {
     pub(super) r#type: i32,
     #[prost(message, optional, tag = "3")]
     pub(super) eds_cluster_config: Option<EdsClusterConfig>,
+    #[prost(message, optional, tag = "10")]
+    pub(super) circuit_breakers: Option<CircuitBreakers>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct CircuitBreakers {
+    #[prost(message, repeated, tag = "1")]
+    pub(super) thresholds: Vec<Thresholds>,
+}
+
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct Thresholds {
+    #[prost(message, optional, tag = "4")]
+    pub(super) max_requests: Option<UInt32Value>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -156,6 +156,8 @@ struct Client<S: Session> {
     /// What the client says about itself, for the log.
     name: String,
     has_warned: bool,
+    /// Whether it has resources from an earlier stream.
+    has_resumed: bool,
     _permit: Option<OwnedSemaphorePermit>,
 }
 
@@ -181,6 +183,7 @@ impl<S: Session> Client<S> {
             seats: BTreeMap::new(),
             name: String::new(),
             has_warned: false,
+            has_resumed: false,
             _permit: permit,
         }
     }
@@ -202,7 +205,9 @@ impl<S: Session> Client<S> {
                 self.session.changed(name);
             }
             let shared = &self.app.xds;
-            if let Some((kind, response)) = self.session.respond(&|name| shared.table.find(name)) {
+            if let Some((kind, response)) =
+                self.session.respond(&|name| shared.table.find(name, self.has_resumed))
+            {
                 shared.responses[kind as usize].fetch_add(1, Ordering::Relaxed);
                 return Ok(Some(response));
             }
@@ -220,6 +225,7 @@ impl<S: Session> Client<S> {
         if let Some(node) = S::client(&request) {
             self.name = shorten(&format!("{} {}", node.id, node.user_agent_name));
         }
+        self.has_resumed |= S::resumes(&request);
         match self.session.take(request) {
             Taken::Accepted => {}
             Taken::Rejected(kind, reason) => {

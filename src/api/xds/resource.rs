@@ -5,8 +5,9 @@
 //! service without instances too: its clients fail at once, and work as soon as there is an instance.
 
 use super::messages::{
-    AggregatedConfigSource, Any, ApiListener, Cluster, ConfigSource, EdsClusterConfig, HttpConnectionManager,
-    HttpFilter, Listener, Rds, Route, RouteAction, RouteConfiguration, RouteMatch, VirtualHost,
+    AggregatedConfigSource, Any, ApiListener, CircuitBreakers, Cluster, ConfigSource, EdsClusterConfig,
+    HttpConnectionManager, HttpFilter, Listener, Rds, Route, RouteAction, RouteConfiguration, RouteMatch,
+    Thresholds, UInt32Value, VirtualHost,
 };
 use bytes::Bytes;
 use prost::Message;
@@ -18,6 +19,9 @@ const NAME_BYTES_MAX: usize = 512;
 const V3: i32 = 2;
 /// A cluster whose endpoints are resources (`EDS`).
 const WITH_ENDPOINTS: i32 = 3;
+/// Calls that a gRPC client may have in flight. Without a value it fails those above 1,024 (gRPC proposal A32). This is
+/// the largest one that a client can also read as a signed number, as Java does.
+const CALLS_MAX: u32 = i32::MAX as u32;
 
 const ROUTER: &str = "type.googleapis.com/envoy.extensions.filters.http.router.v3.Router";
 const CONNECTION_MANAGER: &str =
@@ -132,5 +136,7 @@ fn route(name: String) -> RouteConfiguration {
 
 fn cluster(name: String) -> Cluster {
     let endpoints = EdsClusterConfig { eds_config: same_stream(), service_name: name.clone() };
-    Cluster { name, r#type: WITH_ENDPOINTS, eds_cluster_config: Some(endpoints) }
+    let thresholds = vec![Thresholds { max_requests: Some(UInt32Value { value: CALLS_MAX }) }];
+    let circuit_breakers = Some(CircuitBreakers { thresholds });
+    Cluster { name, r#type: WITH_ENDPOINTS, eds_cluster_config: Some(endpoints), circuit_breakers }
 }

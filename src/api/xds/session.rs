@@ -44,6 +44,8 @@ pub(super) trait Session: Send + 'static {
     /// A session for streams on which requests need not name their type, because there is only `kind`.
     fn of(kind: Option<Kind>) -> Self;
     fn client(request: &Self::Request) -> Option<&Node>;
+    /// Whether the request says that the client has resources from an earlier stream.
+    fn resumes(request: &Self::Request) -> bool;
     fn take(&mut self, request: Self::Request) -> Taken;
     /// Marks the endpoints of a name as changed.
     fn changed(&mut self, name: Arc<str>);
@@ -196,6 +198,10 @@ impl Session for StateOfTheWorld {
         request.node.as_ref()
     }
 
+    fn resumes(request: &DiscoveryRequest) -> bool {
+        request.response_nonce.is_empty() && !request.version_info.is_empty()
+    }
+
     fn take(&mut self, request: DiscoveryRequest) -> Taken {
         let Some(kind) = self.0.kind_of(&request.type_url) else {
             return Taken::UnknownType(request.type_url);
@@ -276,6 +282,10 @@ impl Session for Incremental {
 
     fn client(request: &DeltaDiscoveryRequest) -> Option<&Node> {
         request.node.as_ref()
+    }
+
+    fn resumes(request: &DeltaDiscoveryRequest) -> bool {
+        !request.initial_resource_versions.is_empty()
     }
 
     fn take(&mut self, request: DeltaDiscoveryRequest) -> Taken {

@@ -1,8 +1,10 @@
 //! The endpoints that clients are subscribed to, encoded once for all of them.
 //!
-//! Each name has a task that follows its service while at least one stream is subscribed. It waits until the agent has
-//! caught up with its cluster. So after a restart of the agent clients keep the endpoints that they had, instead of
-//! losing those that the agent does not know yet.
+//! Each name has a task that follows its service while at least one stream is subscribed.
+//!
+//! Until the agent has caught up with its cluster, endpoints are *provisional*. A new client gets them, because they are
+//! better than none. A client that connects again keeps the endpoints that it has, instead of losing those that the
+//! agent does not know yet.
 
 use super::endpoints::{Assignment, Selection};
 use super::resource::Resource;
@@ -26,6 +28,9 @@ pub(super) const NAMES_MAX: usize = 16_384;
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
 /// How long the first endpoints wait for those of a linked cluster.
 const FIRST_SEARCH_MAX: Duration = Duration::from_secs(2);
+/// How long usable endpoints stay provisional at most. A client that connects again may lack some names, and after 15 s it
+/// concludes that they do not exist (gRPC proposal A57).
+const PROVISIONAL_MAX: Duration = Duration::from_secs(10);
 
 /// Tells a stream which endpoints have changed.
 #[derive(Debug, Default)]
@@ -53,6 +58,7 @@ impl Inbox {
 struct Entry {
     /// `None` until the agent knows them.
     current: Option<Resource>,
+    is_provisional: bool,
     streams: BTreeMap<u64, Arc<Inbox>>,
     _follower: AbortOnDropHandle<()>,
 }
@@ -88,9 +94,10 @@ impl Table {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The current endpoints of a name with subscribers. `None` if they are not known yet.
-    pub(super) fn find(&self, name: &str) -> Option<Resource> {
-        self.lock().get(name)?.current.clone()
+    /// The current endpoints of a name with subscribers. `None` if they are not known yet, or if they are provisional
+    /// and the client has others.
+    pub(super) fn find(&self, name: &str, has_others: bool) -> Option<Resource> {
+        self.lock().get(name).filter(|entry| !(entry.is_provisional && has_others))?.current.clone()
     }
 
     /// Number of names with subscribers.
@@ -110,17 +117,19 @@ impl Table {
             }
             let follower = tokio::spawn(follow(Arc::clone(app), Arc::clone(name)));
             let follower = AbortOnDropHandle::new(follower);
-            let new = Entry { current: None, streams: BTreeMap::new(), _follower: follower };
+            let new =
+                Entry { current: None, is_provisional: true, streams: BTreeMap::new(), _follower: follower };
             entries.insert(Arc::clone(name), new);
         }
         entries.get_mut(name)?.streams.insert(number, Arc::clone(inbox));
         Some(Seat { app: Arc::clone(app), name: Arc::clone(name), number })
     }
 
-    fn publish(&self, name: &Arc<str>, resource: Resource) {
+    fn publish(&self, name: &Arc<str>, resource: Resource, is_provisional: bool) {
         let mut entries = self.lock();
         let Some(entry) = entries.get_mut(name) else { return };
-        if entry.current.as_ref() != Some(&resource) {
+        if entry.current.as_ref() != Some(&resource) || entry.is_provisional != is_provisional {
+            entry.is_provisional = is_provisional;
             entry.current = Some(resource);
             entry.streams.values().for_each(|inbox| inbox.put(name));
         }
@@ -135,7 +144,9 @@ struct Next {
 
 /// Keeps the endpoints of a name up to date.
 async fn follow(app: Arc<App>, name: Arc<str>) {
-    app.view.complete().await;
+    let provisional_until = Instant::now() + PROVISIONAL_MAX;
+    let mut is_provisional = true;
+    app.view.caught_up().await;
     let readings = Selection::readings(&name);
     let seat = |reading: &Selection| app.topics.register(Question::Service(&reading.service), &app.view);
     let seats: Vec<Registration> = readings.iter().map(seat).collect();
@@ -154,6 +165,10 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
         let selection = Selection::find(&readings, &view);
         let Some(selection) = selection else { return };
         let Assignment { resource, unusable } = Assignment::new(&name, selection, &view, further.as_deref());
+        let is_early = Instant::now() < provisional_until;
+        is_provisional = is_provisional
+            && view.status().catching_up
+            && (is_early || !Assignment::has_usable(selection, &view));
         drop((view, further));
         if unusable != warned && unusable > 0 {
             tracing::warn!(
@@ -163,7 +178,7 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
             );
         }
         warned = unusable;
-        app.xds.table.publish(&name, resource);
+        app.xds.table.publish(&name, resource, is_provisional);
         if is_last {
             // The agent has stopped.
             return;
@@ -177,6 +192,15 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
         let found = tokio::select! {
             () = own_changes => continue,
             () = others_change => continue,
+            () = app.view.complete(), if is_provisional => {
+                is_provisional = app.view.load().status().catching_up;
+                if is_provisional {
+                    // The agent has stopped.
+                    return;
+                }
+                continue;
+            }
+            () = tokio::time::sleep_until(provisional_until), if is_provisional && is_early => continue,
             found = found => Some(found),
             () = tokio::time::sleep_until(search_at) => None,
         };

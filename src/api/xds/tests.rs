@@ -333,3 +333,41 @@ async fn other_calls_are_refused_with_a_reason() {
     *request.version_mut() = http::Version::HTTP_2;
     assert_eq!(send(&world, request).await.status(), 415);
 }
+
+#[test]
+fn cluster_lifts_the_limit_of_calls_in_flight() {
+    let cluster = Cluster::decode(configuration(Kind::Cluster, "web").body).expect("is valid");
+    let limit = cluster.circuit_breakers.expect("has them").thresholds.remove(0).max_requests;
+    assert_eq!(limit.map(|limit| limit.value), Some(0x7fff_ffff));
+}
+
+#[tokio::test(start_paused = true)]
+async fn agent_without_its_cluster_answers_before_clients_give_up() {
+    let world = World::new();
+    let set_catching_up = |catching_up| {
+        world.edit(|builder| {
+            builder.set_status(crate::view::AgentStatus { catching_up, ..Default::default() })
+        });
+    };
+    set_catching_up(true);
+    world.service("n1", service_record("w1", "web", &[], 80));
+    let began = tokio::time::Instant::now();
+    let seconds_until_answer = async |name: &str, version: &str| {
+        let mut client = Client::open(&world, STREAM).await;
+        client
+            .ask(&DiscoveryRequest { version_info: version.to_owned(), ..ask(Kind::Endpoints, &[name], "") })
+            .await;
+        client.body.frame().await.expect("is open").expect("is valid");
+        began.elapsed().as_secs()
+    };
+    let (new, resumed, resumed_and_unknown, ()) = tokio::join!(
+        seconds_until_answer("web", ""),
+        seconds_until_answer("web", "1"),
+        seconds_until_answer("db", "1"),
+        async {
+            tokio::time::sleep(Duration::from_secs(25)).await;
+            set_catching_up(false);
+        }
+    );
+    assert_eq!((new, resumed, resumed_and_unknown), (1, 10, 25));
+}
