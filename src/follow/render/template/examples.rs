@@ -10,7 +10,7 @@ use regex::Regex;
 const HAPROXY: &str = r#"(?x)^(?:
     |\x20{4}use_backend\ [\w.-]+\ if\ \{\ path_beg\ /(?:[^\x00-\x20"'\\\#\x7f]|\\[\x20"'\\\#]|\\x[0-9a-f]{2})*\ \}
     |backend\ [\w.-]+
-    |\x20{4}(?:balance\ roundrobin|option\ httpchk\ GET\ /|http-request\ disable-l7-retry\ unless\ METH_GET)
+    |\x20{4}(?:balance\ roundrobin|http-request\ disable-l7-retry\ unless\ METH_GET)
     |\x20{4}server\ [\w.-]+:[\w.-]+\ [\w.:\[\]-]+:\d+\ check\ weight\ \d+(?:\ resolvers\ system\ init-addr\ last,none)?
     |\x20{4}\#\ [^\x00-\x1f\x7f]*
 )$"#;
