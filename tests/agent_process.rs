@@ -281,6 +281,7 @@ fn later_second_signal_ends_without_leaving_and_an_immediate_one_does_not() {
     // As `timeout` does.
     second.signal(Signal::SIGTERM);
     second.signal(Signal::SIGTERM);
+    poll(PATIENCE, || second.log().contains("leaving the cluster").then_some(())).expect("it has the signal");
     let ignored = || second.log().contains("received a second signal").then_some(());
     assert!(poll(Duration::from_millis(400), ignored).is_none(), "{}", second.log());
     second.signal(Signal::SIGTERM);

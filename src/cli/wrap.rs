@@ -211,27 +211,36 @@ mod tests {
         assert_eq!(agent.local().services.len(), 0);
     }
 
+    async fn until(holds: impl Fn() -> bool) {
+        while !holds() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    }
+
+    /// Runs a command with frequent heartbeats. `action` begins when the command runs, and the command ends after it.
+    async fn run_during(agent: &TestAgent, action: impl Future<Output = ()>) -> (Exit, String) {
+        let directory = tempfile::tempdir().expect("a temporary directory");
+        let running = directory.path().join("running");
+        let command = format!("touch {0}; while [ -e {0} ]; do sleep 0.01; done", running.display());
+        let line = ["web", "--every", "10ms", "--", "/bin/sh", "-c", &command];
+        let meanwhile = async {
+            until(|| running.exists()).await;
+            action.await;
+            std::fs::remove_file(&running).expect("exists");
+        };
+        tokio::join!(run(agent, &line, no_signals()), meanwhile).0
+    }
+
     #[tokio::test]
     async fn registers_again_after_the_agent_lost_its_state() {
         let agent = TestAgent::start();
-        let directory = tempfile::tempdir().expect("a temporary directory");
-        let end = directory.path().join("end");
         let forget = async {
-            while agent.asked("PUT /v1/agent/check/update/") < 3 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
             agent.stop();
             World::ok(&agent.world().put("/v1/agent/service/deregister/web", "").await);
             agent.restart();
-            while agent.asked("PUT /v1/agent/service/register") < 2 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
-            std::fs::write(&end, "").expect("is written");
+            until(|| agent.asked("PUT /v1/agent/service/register") >= 2).await;
         };
-        let command = format!("until [ -e {} ]; do sleep 0.01; done", end.display());
-        let line = ["web", "--every", "10ms", "--", "/bin/sh", "-c", &command];
-        let ((exit, _), ()) = tokio::join!(run(&agent, &line, no_signals()), forget);
-        assert_eq!(exit, Exit::Command(0));
+        assert_eq!(run_during(&agent, forget).await.0, Exit::Command(0));
     }
 
     #[tokio::test]
@@ -239,13 +248,11 @@ mod tests {
         let agent = TestAgent::start();
         let client = Client::connect(agent.socket()).expect("a path");
         let deregister = async {
-            while agent.asked("PUT /v1/agent/check/update/") < 3 {
-                tokio::time::sleep(Duration::from_millis(5)).await;
-            }
             client.deregister("web").await.expect("is registered");
+            let before = agent.asked("");
+            until(|| agent.asked("") > before + 20).await;
         };
-        let line = ["web", "--every", "10ms", "--", "/bin/sh", "-c", "sleep 0.5"];
-        let ((exit, err), ()) = tokio::join!(run(&agent, &line, no_signals()), deregister);
+        let (exit, err) = run_during(&agent, deregister).await;
         assert_eq!(exit, Exit::Command(0));
         assert_eq!(err.matches("web was deregistered").count(), 1, "{err}");
         assert_eq!(agent.asked("PUT /v1/agent/service/register"), 1);
