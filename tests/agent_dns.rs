@@ -256,7 +256,7 @@ fn answers_fit_the_clients_size_and_tcp_carries_all() {
     let all = || client.ask_edns("many.service.consul", Rtype::A, 4_096).answers.len() == 70;
     assert!(poll(PATIENCE, || all().then_some(())).is_some());
     let response = client.ask("many.service.consul", Rtype::A);
-    assert_eq!((response.answers.len(), response.truncated), (3, true));
+    assert_eq!((response.answers.len(), response.truncated), (29, true));
     let response = client.ask_edns("many.service.consul", Rtype::SRV, 1_232);
     assert!(response.truncated && response.bytes <= 1_232 && response.answers.len() == 19, "{response:?}");
     assert_eq!(response.additional.len(), 19, "{response:?}");
@@ -431,4 +431,15 @@ fn at_most_512_questions_wait_for_a_recursor() {
         ["A 127.0.0.1"],
         "answers from memory do not wait"
     );
+}
+
+#[test]
+fn programs_for_consul_find_the_dns_server_in_the_description_of_the_agent() {
+    let place = Place::new();
+    let agent = place.start("one", &["--dns", "127.0.0.1:0"]);
+    let debug = &agent.get("/v1/agent/self").json()["DebugConfig"];
+    let addr = format!("127.0.0.1:{}", debug["DNSPort"]);
+    std::net::TcpStream::connect(&addr).expect("the server listens there");
+    assert_eq!(debug["DNSAddrs"], serde_json::json!([format!("tcp://{addr}"), format!("udp://{addr}")]));
+    assert_eq!((&debug["EnableDebug"], &debug["GRPCPort"]), (&false.into(), &(-1).into()));
 }

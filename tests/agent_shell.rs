@@ -97,5 +97,4 @@ async fn impossible_joins_fail_with_a_reason() {
     };
     assert_eq!(join("a b").await, "address \"a b\": expected HOST[:PORT]");
     assert!(join("no-such-host.invalid").await.starts_with("no-such-host.invalid:7946: "));
-    assert!(join(&agent.gossip_addr().to_string()).await.contains("this agent's own"));
 }

@@ -112,7 +112,7 @@ impl Shell {
             gossip_addr: ready.identity.addr,
             generation: ready.identity.generation,
             started_unix_ms: ready.started_unix_ms,
-            config: shown(&config),
+            config: shown(&config, dns_addr),
             more_metrics: more_metrics(ready.started_unix_ms, dns_metrics.clone(), templates.stats()),
             logs: wiring.log.as_ref().map(LogControl::feed),
             access: Arc::clone(&access),
@@ -167,7 +167,7 @@ fn setup(config: &AgentConfig, addresses: &Addresses) -> Setup {
         tags: config.tags().clone(),
         data_dir: config.data_dir().map(Path::to_owned),
         withdraw_max: config.withdraw_max(),
-        scripts: config.script_rule(),
+        check_rules: config.check_rules(),
         core: config.core().clone(),
         links: config.links().setup(config.tags()),
     }
@@ -188,10 +188,22 @@ fn more_metrics(
 }
 
 /// The configuration as the API shows it.
-fn shown(config: &AgentConfig) -> serde_json::Value {
+fn shown(config: &AgentConfig, dns: Option<SocketAddr>) -> serde_json::Value {
     let mut table = config.to_toml();
     // Readers of the configuration may not be entitled to see the templates' commands.
     table.remove("template");
+    // `consul debug` and Nomad read these keys. A port of -1 is closed; Nomad would expect a mesh at a port for gRPC.
+    let dns_port = dns.map_or(-1, |addr| i32::from(addr.port()));
+    let dns_addrs: Vec<String> =
+        dns.iter().flat_map(|addr| [format!("tcp://{addr}"), format!("udp://{addr}")]).collect();
+    table.extend(toml::toml! {
+        DNSPort = dns_port
+        DNSAddrs = dns_addrs
+        GRPCPort = -1
+        GRPCTLSPort = -1
+        ConnectEnabled = false
+        EnableDebug = false
+    });
     serde_json::to_value(table).expect("a table of texts, numbers and booleans is an object in JSON too")
 }
 

@@ -13,7 +13,7 @@ use crate::node::persist::DataDir;
 use std::net::{Ipv4Addr, SocketAddr};
 
 /// Returns the definitions with which an agent would start and remarks about them, or the reason why it would
-/// not start.
+/// not start with all of them.
 pub(super) fn run(config: &AgentConfig) -> Result<(Definitions, Vec<String>), String> {
     let clock = Clock::start();
     let saved = config.data_dir().map_or(Ok(None), DataDir::peek);
@@ -30,6 +30,7 @@ pub(super) fn run(config: &AgentConfig) -> Result<(Definitions, Vec<String>), St
     let mut agent = Agent::new(identity, config.core().clone(), state, Vec::new(), 0, clock.now());
     agent.check_tags(config.tags()).map_err(|error| format!("tag: {error}"))?;
     match reload::take_definitions(&mut agent, config.definitions(), clock.now()) {
+        Ok(tried) if local.is_ok() && !tried.left_out.is_empty() => Err(tried.left_out.join("; ")),
         Ok(tried) => Ok((tried.definitions, tried.left_out)),
         // The error may concern a service in the state file that this user cannot read.
         Err(error) if local.is_err() => {

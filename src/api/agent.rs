@@ -4,7 +4,7 @@ use super::CONSUL_VERSION;
 use super::coordinate::Coord;
 use super::filter::{self, Filter};
 use super::local::refused;
-use super::query::check_tenancy;
+use super::query::{check_datacenter, check_tenancy};
 use super::reply::{Failure, Outcome, done, json};
 use super::route::Call;
 use super::shapes::Member;
@@ -70,10 +70,6 @@ pub(super) fn members(call: &Call) -> Outcome {
     let segment = call.query.get("segment");
     if !matches!(segment, "" | "_all") {
         return Err(Failure::internal(format!("segment {segment:?} not found")));
-    }
-    if call.query.has("wan") && !matches!(call.query.get("wan"), "0" | "false") {
-        // There is no WAN gossip pool. Consul's agents that are not servers give this answer too.
-        return json(&(), call.pretty());
     }
     let view = call.app.view.load();
     let shapes: Vec<Member> =
@@ -148,12 +144,16 @@ pub(super) async fn reload(call: Call) -> Outcome {
 /// address.
 pub(super) fn leader(call: &Call) -> Outcome {
     let view = call.app.view.load();
+    if !view.clusters().iter().any(|linked| check_datacenter(&call.query, &linked.name).is_ok()) {
+        check_datacenter(&call.query, view.datacenter())?;
+    }
     let ip =
         view.own_member().map_or_else(|| std::net::Ipv4Addr::LOCALHOST.into(), |own| own.member.addr.ip());
     json(&std::net::SocketAddr::new(ip, SERVER_PORT).to_string(), call.pretty())
 }
 
 pub(super) fn peers(call: &Call) -> Outcome {
+    check_datacenter(&call.query, &call.app.info.datacenter)?;
     let view = call.app.view.load();
     let peers: Vec<String> = view
         .members()

@@ -61,8 +61,8 @@ const CHECK: &[Field] = &[
     &["CreateIndex"],
     &["ModifyIndex"],
 ];
-/// Fields that an instance has in catalog answers, but not in a registration.
-const READ_ONLY: [&str; 3] = ["CreateIndex", "ModifyIndex", "PeerName"];
+/// Fields that an instance has in answers, but not in a registration.
+const READ_ONLY: [&str; 5] = ["ContentHash", "Datacenter", "CreateIndex", "ModifyIndex", "PeerName"];
 /// In Consul, checks in the catalog keep their status without heartbeats. Here they are TTL checks with a TTL
 /// of ten years.
 const STATUS_LASTS: &str = "87600h";
@@ -83,7 +83,7 @@ fn is_own(call: &Call, name: &str) -> bool {
     NodeName::new(name).is_ok_and(|name| name.key() == call.app.info.node.key())
 }
 
-/// Whether the definition of a check is empty. Go clients send such a definition if none was set.
+/// Whether a value is the zero value that Go clients send if none was set.
 fn is_unset(definition: &Json) -> bool {
     match definition {
         Json::Text(text) => matches!(text.as_str(), "" | "0s"),
@@ -114,6 +114,10 @@ fn service(value: &Json) -> Result<ServiceDefinition, Failure> {
     let mut renamed = Map::new();
     for (key, value) in fields {
         if READ_ONLY.iter().any(|field| field.eq_ignore_ascii_case(key)) {
+            continue;
+        }
+        // The Go client sends weights of zero if the program has set none.
+        if key.eq_ignore_ascii_case("Weights") && is_unset(value) {
             continue;
         }
         let key = if key.eq_ignore_ascii_case("Service") { "Name" } else { key };

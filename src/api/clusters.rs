@@ -45,6 +45,7 @@ fn part_of(endpoint: Endpoint, id: &str) -> Option<Option<ClusterPart>> {
         | Endpoint::HealthNode
         | Endpoint::Coordinates
         | Endpoint::CoordinatesOfNode
+        | Endpoint::Peers
         | Endpoint::ShoalMembers => Some(Some(ClusterPart::Nodes)),
         Endpoint::CatalogServices
         | Endpoint::HealthState

@@ -4,8 +4,10 @@ use super::catalog::last_contact_ms;
 use super::reply::{Failure, Freshness, Outcome, json, text};
 use super::route::Call;
 use super::shapes::ServiceEntry;
+use super::topics::Question;
 use crate::clusters::Chosen;
 use crate::model::{NodeId, PreparedQuery};
+use crate::view::View;
 use http::{Method, StatusCode};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -58,15 +60,20 @@ pub(super) async fn queries(call: &Call) -> Outcome {
     if call.method != Method::GET {
         return Err(Failure::unsupported("changing prepared queries over the API is"));
     }
-    let view = call.app.view.load();
-    if call.id.is_empty() {
-        let all: Vec<Value> = view.queries().map(|query| definition(query)).collect();
-        return fresh(call, json(&all, call.pretty())?);
-    }
     let (name, verb) = match call.id.rsplit_once('/') {
         Some((name, verb @ ("execute" | "explain"))) => (name, verb),
         _ => (call.id.as_str(), ""),
     };
+    let view = if verb.is_empty() {
+        let options = call.read_options()?;
+        call.app.view_after(options.index, options.wait, Question::Queries).await?
+    } else {
+        call.app.view.load()
+    };
+    if call.id.is_empty() {
+        let all: Vec<Value> = view.queries().map(|query| definition(query)).collect();
+        return fresh(&view, json(&all, call.pretty())?);
+    }
     let found = view.query(name).or_else(|| view.queries().find(|query| id_of(query) == name));
     let Some(query) = found.map(Arc::clone) else {
         return Ok(text(StatusCode::NOT_FOUND, "Query not found"));
@@ -74,13 +81,12 @@ pub(super) async fn queries(call: &Call) -> Outcome {
     match verb {
         "execute" => execute(call, &query).await,
         "explain" => json(&object!({ "Query": definition(&query) }), call.pretty()),
-        _ => fresh(call, json(&[definition(&query)], call.pretty())?),
+        _ => fresh(&view, json(&[definition(&query)], call.pretty())?),
     }
 }
 
-fn fresh(call: &Call, mut reply: super::reply::Reply) -> Outcome {
-    let view = call.app.view.load();
-    Freshness { index: view.index(), last_contact_ms: last_contact_ms(&view), cached: false }
+fn fresh(view: &View, mut reply: super::reply::Reply) -> Outcome {
+    Freshness { index: view.queries_index(), last_contact_ms: last_contact_ms(view), cached: false }
         .apply(&mut reply);
     Ok(reply)
 }

@@ -80,7 +80,7 @@ pub(super) enum Endpoint {
     Dashboard,
     RedirectToDashboard,
     KeyValue,
-    MeshInstances,
+    EmptyList,
     Acl,
     Queries,
     Coordinates,
@@ -171,12 +171,12 @@ const WITH_ID: &[(&str, &[Method], Endpoint)] = &[
     ("/v1/agent/token/", ANY, Endpoint::Acl),
     ("/v1/agent/connect/", ANY, Endpoint::Unsupported("Connect is")),
     ("/v1/catalog/service/", GET, Endpoint::CatalogService),
-    ("/v1/catalog/connect/", GET, Endpoint::MeshInstances),
+    ("/v1/catalog/connect/", GET, Endpoint::EmptyList),
     ("/v1/catalog/gateway-services/", GET, Endpoint::Unsupported("Connect is")),
     ("/v1/catalog/node/", GET, Endpoint::CatalogNode),
     ("/v1/catalog/node-services/", GET, Endpoint::CatalogNodeServices),
     ("/v1/health/service/", GET, Endpoint::HealthService),
-    ("/v1/health/connect/", GET, Endpoint::MeshInstances),
+    ("/v1/health/connect/", GET, Endpoint::EmptyList),
     ("/v1/health/ingress/", GET, Endpoint::Unsupported("Connect is")),
     ("/v1/health/node/", GET, Endpoint::HealthNode),
     ("/v1/health/checks/", GET, Endpoint::HealthChecks),
@@ -365,6 +365,8 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<Unread>) -> Outcome {
     if !methods.contains(&method) {
         return Ok(wrong_method(&method, methods));
     }
+    let is_list = method == Method::GET && unsupported::is_list(parts.uri.path());
+    let endpoint = if is_list { Endpoint::EmptyList } else { endpoint };
     app.permits(caller, access::needed_permission(endpoint, &method))?;
     if lists_cluster(endpoint) {
         app.view.caught_up().await;
@@ -484,7 +486,7 @@ async fn handle(endpoint: Endpoint, call: Call) -> Outcome {
         Endpoint::Monitor => monitor::stream(&call),
         Endpoint::Host => agent::host(&call),
         Endpoint::KeyValue => unsupported::key_value(&call).await,
-        Endpoint::MeshInstances => unsupported::mesh_instances(&call).await,
+        Endpoint::EmptyList => unsupported::empty_list(&call).await,
         Endpoint::Acl => unsupported::acl(),
         Endpoint::Queries => queries::queries(&call).await,
         Endpoint::Coordinates => coordinate::nodes(&call).await,

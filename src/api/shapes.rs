@@ -60,6 +60,19 @@ fn named_ports(record: &ServiceText<'_>) -> Vec<NamedPort> {
     ports.map(|p| NamedPort { name: p.name, port: p.port, default: p.is_default }).collect()
 }
 
+/// `Locality` of an instance.
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+pub(super) struct RegionAndZone {
+    region: String,
+    zone: String,
+}
+
+fn locality(record: &ServiceText<'_>) -> Option<RegionAndZone> {
+    model::ServiceLocality::of(&record.extensions)
+        .map(|it| RegionAndZone { region: it.region, zone: it.zone })
+}
+
 /// Addresses of an instance by tag.
 pub(super) struct Addresses<'a>(Vec<(&'a str, (&'a str, Port))>);
 
@@ -156,6 +169,8 @@ pub(super) struct NodeService<'a> {
     socket_path: &'a str,
     weights: Weights,
     enable_tag_override: bool,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<RegionAndZone>,
     proxy: Proxy,
     connect: Empty,
     peer_name: &'static str,
@@ -166,7 +181,7 @@ pub(super) struct NodeService<'a> {
 impl<'a> NodeService<'a> {
     pub(super) fn new(instance: &'a view::Instance) -> Self {
         let record = instance.record.read();
-        let ports = named_ports(&record);
+        let (ports, locality) = (named_ports(&record), locality(&record));
         Self {
             id: record.id,
             service: record.name,
@@ -179,6 +194,7 @@ impl<'a> NodeService<'a> {
             socket_path: record.socket_path,
             weights: Weights::of(record.weights),
             enable_tag_override: record.enable_tag_override,
+            locality,
             proxy: PROXY,
             connect: Empty {},
             peer_name: "",
@@ -208,13 +224,15 @@ pub(super) struct AgentService<'a> {
     weights: Weights,
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
+    locality: Option<RegionAndZone>,
+    #[serde(skip_serializing_if = "Option::is_none")]
     pub(super) content_hash: Option<String>,
     datacenter: &'a str,
 }
 
 impl<'a> AgentService<'a> {
     pub(super) fn new(record: ServiceText<'a>, datacenter: &'a str) -> Self {
-        let ports = named_ports(&record);
+        let (ports, locality) = (named_ports(&record), locality(&record));
         Self {
             id: record.id,
             service: record.name,
@@ -227,6 +245,7 @@ impl<'a> AgentService<'a> {
             tagged_addresses: Addresses(record.tagged_addresses),
             weights: Weights::of(record.weights),
             enable_tag_override: record.enable_tag_override,
+            locality,
             content_hash: None,
             datacenter,
         }
@@ -261,7 +280,7 @@ pub(super) struct ServiceNode<'a> {
     service_enable_tag_override: bool,
     service_proxy: Proxy,
     service_connect: Empty,
-    service_locality: Option<Empty>,
+    service_locality: Option<RegionAndZone>,
     create_index: u64,
     modify_index: u64,
 }
@@ -270,7 +289,7 @@ impl<'a> ServiceNode<'a> {
     pub(super) fn new(node: &'a view::Node, instance: &'a view::Instance, datacenter: &'a str) -> Self {
         let record = instance.record.read();
         let ip = node.record.addr.ip();
-        let service_ports = named_ports(&record);
+        let (service_ports, service_locality) = (named_ports(&record), locality(&record));
         Self {
             id: IdText(node.record.id),
             node: node.record.name.as_str(),
@@ -292,7 +311,7 @@ impl<'a> ServiceNode<'a> {
             service_enable_tag_override: record.enable_tag_override,
             service_proxy: PROXY,
             service_connect: Empty {},
-            service_locality: None,
+            service_locality,
             create_index: instance.create_index,
             modify_index: instance.modify_index,
         }

@@ -41,6 +41,8 @@ pub(super) enum Question<'a> {
     Checks,
     /// An instance that is registered on this host, by its id.
     Local(&'a str),
+    /// The prepared queries.
+    Queries,
     /// The user events.
     Events,
     /// The log of all changes, for streams.
@@ -69,6 +71,7 @@ impl<'a> Question<'a> {
                 let record = view.local().services.get(id);
                 record.and_then(|record| record_hash(record, view.datacenter()).ok()).unwrap_or(0)
             }
+            Self::Queries => view.queries_index(),
             Self::Events => event::index(view, ""),
             Self::Changes => view.log().last(),
             Self::ChangesOf(name) => view.service_sequence(name),
@@ -97,6 +100,7 @@ impl<'a> Question<'a> {
             Self::Checks => (Kind::Checks, ""),
             // Identifiers are case-sensitive.
             Self::Local(id) => return (Kind::Local, Arc::from(id)),
+            Self::Queries => (Kind::Queries, ""),
             Self::Events => (Kind::Events, ""),
             Self::Changes => (Kind::Changes, ""),
             Self::ChangesOf(name) => (Kind::ChangesOf, name),
@@ -126,6 +130,7 @@ enum Kind {
     Catalog,
     Checks,
     Local,
+    Queries,
     Events,
     Changes,
     ChangesOf,
@@ -133,8 +138,8 @@ enum Kind {
 }
 
 /// Kinds with a single topic, to which any change can belong.
-const LISTS: [Kind; 6] =
-    [Kind::Nodes, Kind::Services, Kind::Catalog, Kind::Checks, Kind::Events, Kind::Changes];
+const LISTS: [Kind; 7] =
+    [Kind::Nodes, Kind::Services, Kind::Catalog, Kind::Checks, Kind::Queries, Kind::Events, Kind::Changes];
 
 type Topic = (Kind, Arc<str>);
 
@@ -149,6 +154,7 @@ fn question(topic: &Topic) -> Question<'_> {
         Kind::Catalog => Question::Catalog,
         Kind::Checks => Question::Checks,
         Kind::Local => Question::Local(name),
+        Kind::Queries => Question::Queries,
         Kind::Events => Question::Events,
         Kind::Changes => Question::Changes,
         Kind::ChangesOf => Question::ChangesOf(name),

@@ -28,8 +28,28 @@ pub(super) async fn key_value(call: &Call) -> Outcome {
     Ok(reply)
 }
 
-/// The instances of a service in a mesh. The list is always empty, but supports blocking queries.
-pub(super) async fn mesh_instances(call: &Call) -> Outcome {
+/// Whether a path lists things of which Shoal has none. Consul without a mesh and without sessions has none either.
+pub(super) fn is_list(path: &str) -> bool {
+    const LISTS: [&str; 5] = [
+        "/v1/session/list",
+        "/v1/connect/intentions",
+        "/v1/peerings",
+        "/v1/exported-services",
+        "/v1/imported-services",
+    ];
+    const WITH_ID: [&str; 5] = [
+        "/v1/session/node/",
+        "/v1/session/info/",
+        "/v1/config/",
+        "/v1/catalog/gateway-services/",
+        "/v1/health/ingress/",
+    ];
+    let id = WITH_ID.iter().find_map(|prefix| path.strip_prefix(prefix));
+    LISTS.contains(&path) || id.is_some_and(|id| !id.is_empty() && !id.contains('/'))
+}
+
+/// A list that is always empty, but supports blocking queries.
+pub(super) async fn empty_list(call: &Call) -> Outcome {
     let options: ReadOptions = call.read_options()?;
     drop(call.app.view_after(options.index, options.wait, Question::Nothing).await?);
     let mut reply = json::<[(); 0]>(&[], call.pretty())?;

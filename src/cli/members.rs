@@ -129,6 +129,9 @@ pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, Fa
             Err(e) => return Err(e.into()),
         }
     }
+    if joined && client.members().await.is_ok_and(|members| members.len() == 1) {
+        output.note("that address is this agent's own: it is still the only member");
+    }
     // One answer is enough, because that agent sends the list of all members.
     Ok(if joined { Exit::Done } else { Exit::No })
 }

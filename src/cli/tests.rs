@@ -486,6 +486,8 @@ fn monitor_prints_all_log_lines_until_the_agent_ends() {
 #[test]
 fn join_succeeds_if_one_address_answers() {
     let agent = TestAgent::start();
+    assert!(shoal(&agent, &["join", "10.0.0.1"]).2.contains("still the only member"));
+    agent.world().node("n2", 2, crate::model::MemberStatus::Alive);
     let (exit, out, err) = shoal(&agent, &["join", "192.0.2.1:7946", "10.0.0.2"]);
     assert_eq!((exit, out.as_str()), (Exit::Done, "joined through 10.0.0.2\n"));
     assert_eq!(err, "shoal: no answer yet from 192.0.2.1:7946; the agent keeps trying\n");

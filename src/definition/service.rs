@@ -6,7 +6,8 @@ use super::json::{DecodeError, Field, Json, Object, Path};
 use super::{decode_failed, parse};
 use crate::model::{
     CheckDefinition, CheckId, CheckKind, Extensions, InstanceId, LocalState, NamedPort, OnAgentFailure,
-    PORT_NAME_BYTES_MAX, ServiceDefinition, ServiceName, ServiceRecord, TaggedAddress, Weights,
+    PORT_NAME_BYTES_MAX, ServiceDefinition, ServiceLocality, ServiceName, ServiceRecord, TaggedAddress,
+    Weights,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -45,6 +46,7 @@ pub(super) const SERVICE: &[Field] = &[
 ];
 const ADDRESS: &[Field] = &[&["Address"], &["Port"]];
 const NAMED_PORT: &[Field] = &[&["Name"], &["Port"], &["Default"]];
+const LOCALITY: &[Field] = &[&["Region"], &["Zone"]];
 const WEIGHTS: &[Field] = &[&["Passing"], &["Warning"]];
 
 /// A service as the caller sent it.
@@ -62,6 +64,7 @@ pub(super) struct RawService {
     weights: Option<(i64, i64)>,
     enable_tag_override: bool,
     on_agent_failure: String,
+    locality: ServiceLocality,
     /// The service is itself a proxy of a mesh.
     is_proxy: bool,
     /// The service requests a sidecar proxy, or uses the protocol of the mesh.
@@ -87,6 +90,13 @@ impl RawService {
             Some(value) => {
                 let weights = Object::read(value, &object.path("Weights"), WEIGHTS)?;
                 Some((weights.int("Passing")?, weights.int("Warning")?))
+            }
+        };
+        let locality = match object.get("Locality").filter(|value| !value.is_blank()) {
+            None => ServiceLocality::default(),
+            Some(value) => {
+                let locality = Object::read(value, &object.path("Locality"), LOCALITY)?;
+                ServiceLocality { region: locality.text("Region")?, zone: locality.text("Zone")? }
             }
         };
         let check = match object.get("Check") {
@@ -119,6 +129,7 @@ impl RawService {
             weights,
             enable_tag_override: object.flag("EnableTagOverride")?,
             on_agent_failure: object.text("OnAgentFailure")?,
+            locality,
             is_proxy: !(object.text("Kind")?.is_empty() && blank("Proxy")),
             wants_mesh: object.get("Connect").is_some_and(|connect| *connect != Json::Object(Vec::new())),
             check: check.filter(|check| !check.is_empty()),
@@ -200,6 +211,7 @@ pub(super) fn define(raw: RawService) -> Result<ServiceDefinition, Invalid> {
         extensions: Extensions::new(),
     };
     service.set_named_ports(&ports);
+    service.set_locality(&raw.locality);
     service.set_on_agent_failure(on_agent_failure);
     Ok(ServiceDefinition { service, checks })
 }

@@ -64,21 +64,28 @@ pub(super) fn chase(context: &Context<'_>, host: &[u8], wanted: Wanted, rng: &mu
 /// Returns the records of a name in the agent's own zone, or `None` if the name is outside of it.
 fn in_zone(context: &Context<'_>, host: &[u8], wanted: Wanted) -> Option<Prepared> {
     let options = context.options;
-    let name = QueryName::of_wire(host)?;
-    let count = options.zone.left_of(&name).or_else(|| options.alt_zone.as_ref()?.left_of(&name))?;
+    let name = lookup::parse_host(host, options, context.datacenter)?;
     let mut found = Prepared::default();
     found.ttl = options.node_ttl;
-    let ip = match lookup::parse(&name, count, context.datacenter, false) {
-        Lookup::Addr(ip) => Some(ip),
-        Lookup::Node(name) => context.view.node(&name).map(|node| node.record.addr.ip()),
-        Lookup::NameServer => context.view.own_member().map(|own| own.record.addr.ip()),
-        Lookup::Service { service, tag } => {
-            return Some(Prepared::new(context.view, &service, &tag, wanted, options).unwrap_or(found));
-        }
-        Lookup::Invalid | Lookup::EmptyNonTerminal | Lookup::ServiceBySrv { .. } | Lookup::Query(_) => None,
-    };
-    found.ips.extend(ip.filter(|ip| wanted.accepts(*ip)));
+    if let Lookup::Service { service, tag } = &name {
+        return Some(Prepared::new(context.view, service, tag, wanted, options).unwrap_or(found));
+    }
+    found.ips.extend(address_of(context, &name).filter(|ip| wanted.accepts(*ip)));
     Some(found)
+}
+
+/// The address of a name in the agent's own zone that stands for one host.
+pub(super) fn address_of(context: &Context<'_>, name: &Lookup) -> Option<IpAddr> {
+    match name {
+        Lookup::Addr(ip) => Some(*ip),
+        Lookup::Node(name) => context.view.node(name).map(|node| node.record.addr.ip()),
+        Lookup::NameServer => context.view.own_member().map(|own| own.record.addr.ip()),
+        Lookup::Invalid
+        | Lookup::EmptyNonTerminal
+        | Lookup::Service { .. }
+        | Lookup::ServiceBySrv { .. }
+        | Lookup::Query(_) => None,
+    }
 }
 
 /// Builds the query for the addresses of `host`, with the id 0, to be sent to a recursor.

@@ -5,6 +5,7 @@
 //! order of the records is random for every response. The cache is limited to [`CACHED_MAX`] services and
 //! [`CACHED_ENDPOINTS_MAX`] endpoints. At the limit it is cleared.
 
+use super::lookup::{Datacenter, Lookup, parse_host};
 use super::name::{self, NAME_BYTES_MAX};
 use super::options::{Options, Zone};
 use super::packet::NameRef;
@@ -74,7 +75,7 @@ impl Wanted {
 pub(super) enum Name {
     /// Labels below the datacenter's part of the zone.
     InDatacenter(Box<[u8]>),
-    /// A complete host name outside of the zone.
+    /// A complete host name.
     Whole(Box<[u8]>),
 }
 
@@ -94,7 +95,7 @@ pub(super) struct Endpoint {
     pub(super) port: u16,
     /// The index of its target in [`Prepared::names`].
     pub(super) name: usize,
-    /// The address of the target, if the target is in the agent's own zone.
+    /// The address of the target, unless the instance has a host name as its address.
     pub(super) ip: Option<IpAddr>,
     /// The index of its node in [`Prepared::nodes`].
     pub(super) node: Option<usize>,
@@ -167,6 +168,9 @@ impl Prepared {
             new.has_healthy = true;
             let mut record = instance.record.read();
             record.port = port.unwrap_or(record.port);
+            if names_itself(&record, view, options) {
+                record.address = "";
+            }
             if wanted == Wanted::Srv {
                 new.add_endpoint(&mut seen, node, instance, &record, health, options);
             } else {
@@ -292,7 +296,10 @@ impl InstanceAddress {
             let found = record.tagged_addresses.iter().find(|(t, _)| t == tag);
             found.map(|(_, (address, _))| *address).filter(|address| !address.is_empty())
         });
-        let address = tagged.unwrap_or(record.address);
+        Self::parse(tagged.unwrap_or(record.address))
+    }
+
+    fn parse(address: &str) -> Self {
         if address.is_empty() {
             return Self::Node;
         }
@@ -302,6 +309,19 @@ impl InstanceAddress {
             Err(_) => name::host(address).map_or(Self::Invalid, Self::Host),
         }
     }
+}
+
+/// Whether the address of an instance is a name under which DNS finds this instance. An alias would point to itself, so
+/// the address of the node stands for it.
+fn names_itself(record: &ServiceText<'_>, view: &View, options: &Options) -> bool {
+    let InstanceAddress::Host(host) = InstanceAddress::parse(record.address) else { return false };
+    let datacenter = Datacenter::new(view.datacenter(), DATACENTER_BYTES_MAX);
+    let Some(Lookup::Service { service, tag }) = parse_host(&host, options, &datacenter) else {
+        return false;
+    };
+    let has_tag = tag.is_empty() || record.tags.iter().any(|own| own.eq_ignore_ascii_case(&tag));
+    has_tag && record.name.eq_ignore_ascii_case(&service)
+        || record.name.eq_ignore_ascii_case(&format!("{tag}.{service}"))
 }
 
 /// Returns labels such as `n1.node`, or `None` if the name cannot be written as labels.

@@ -3,6 +3,7 @@
 //! This module only determines the form of a name. Other modules check whether the service or node exists.
 
 use super::name::{QueryName, push_labels};
+use super::options::Options;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
 /// The meaning of a name. Texts are in lower case.
@@ -103,6 +104,14 @@ pub(super) fn parse(name: &QueryName, count: usize, datacenter: &Datacenter, srv
     }
 }
 
+/// Parses the host name of an instance, in wire format. Returns `None` if it is outside of the agent's zones.
+pub(super) fn parse_host(host: &[u8], options: &Options, datacenter: &Datacenter) -> Option<Lookup> {
+    let name = QueryName::of_wire(host)?;
+    let zones = options.alt_zone.iter().chain([&options.zone]);
+    let count = zones.filter_map(|zone| zone.left_of(&name)).min()?;
+    Some(parse(&name, count, datacenter, false))
+}
+
 fn is(label: &[u8], word: &str) -> bool {
     label.eq_ignore_ascii_case(word.as_bytes())
 }
@@ -138,7 +147,15 @@ fn in_datacenter(labels: &[&[u8]], srv: bool) -> Option<Lookup> {
             _ => None,
         }
     } else if is(word, QUERY) {
-        if parts.is_empty() { Some(Lookup::EmptyNonTerminal) } else { text(parts).map(Lookup::Query) }
+        match parts {
+            [] => Some(Lookup::EmptyNonTerminal),
+            [protocol] if is(protocol, "_tcp") || is(protocol, "_udp") => Some(Lookup::EmptyNonTerminal),
+            // `_NAME._tcp` (RFC 2782). The query itself selects the tags, so the protocol means nothing.
+            [[b'_', first @ ..], more @ .., [b'_', ..]] => {
+                text(&[&[first], more].concat()).map(Lookup::Query)
+            }
+            _ => text(parts).map(Lookup::Query),
+        }
     } else if MESH.iter().any(|mesh| is(word, mesh)) {
         None
     } else if let Some((service, tag)) = rfc2782(labels) {
@@ -262,6 +279,9 @@ mod tests {
             ("x.7f000001.addr", Lookup::Invalid),
             ("x.query", Lookup::Query("x".to_owned())),
             ("a.b.query.dc1", Lookup::Query("a.b".to_owned())),
+            ("_x._tcp.query", Lookup::Query("x".to_owned())),
+            ("_a.b._udp.query.dc1", Lookup::Query("a.b".to_owned())),
+            ("_tcp.query", Lookup::EmptyNonTerminal),
             ("web.connect.dc1", Lookup::Invalid),
             ("ns", Lookup::NameServer),
             ("", Lookup::EmptyNonTerminal),

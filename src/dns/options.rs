@@ -114,9 +114,9 @@ pub struct Options {
     pub service_ttl: ServiceTtl,
     /// The maximum number of addresses in a response; 0 means no limit.
     pub a_record_limit: usize,
-    /// The maximum number of records in a UDP response to a client without EDNS.
+    /// The maximum number of records in a UDP response to a client without EDNS; 0 means as many as fit.
     pub udp_answer_limit: usize,
-    /// Set the TC bit in truncated responses.
+    /// Set the TC bit if records do not fit, which sends clients to TCP.
     pub enable_truncate: bool,
     /// Add the tags of nodes as TXT records to responses with their addresses.
     pub node_meta_txt: bool,
@@ -137,8 +137,8 @@ impl Default for Options {
             node_ttl: 0,
             service_ttl: ServiceTtl::default(),
             a_record_limit: 0,
-            udp_answer_limit: 3,
-            enable_truncate: true,
+            udp_answer_limit: 0,
+            enable_truncate: false,
             node_meta_txt: true,
             soa: Soa::default(),
             recursors: Vec::new(),

@@ -88,6 +88,10 @@ pub(super) fn read(bytes: &[u8]) -> Result<(Query, Option<Rcode>), Unread> {
     if header.opcode() != Opcode::QUERY {
         return Err(unreadable(Rcode::NotImp));
     }
+    // RFC 9619.
+    if message.header_counts().qdcount() > 1 {
+        return Err(unreadable(Rcode::FormErr));
+    }
     let question = message.question().next().and_then(Result::ok);
     let question = question.ok_or_else(|| unreadable(Rcode::FormErr))?;
     let name = QueryName::new(question.qname()).ok_or_else(|| unreadable(Rcode::FormErr))?;

@@ -25,8 +25,6 @@ const UDP_BYTES: usize = 512;
 const UDP_BYTES_SPARE: usize = 8;
 /// The maximum value that is accepted as a client's UDP size.
 const UDP_BYTES_MAX: usize = 65_467;
-/// The maximum number of answers in a UDP response of up to [`UDP_BYTES`], whatever is configured.
-const UDP_ANSWERS_MAX: usize = 8;
 /// The maximum size of a TCP response in bytes.
 const TCP_BYTES_MAX: usize = 65_523;
 /// The maximum number of records in a TCP response, for SRV records and for others.
@@ -330,11 +328,8 @@ fn limits(query: &Query, transport: Transport, options: &Options) -> Limits {
     let (bytes, answers) = match transport {
         Transport::Udp => {
             let bytes = udp_bytes(query);
-            let few = bytes <= UDP_BYTES;
-            (
-                bytes - UDP_BYTES_SPARE,
-                if few { options.udp_answer_limit.min(UDP_ANSWERS_MAX) } else { usize::MAX },
-            )
+            let few = bytes <= UDP_BYTES && options.udp_answer_limit > 0;
+            (bytes - UDP_BYTES_SPARE, if few { options.udp_answer_limit } else { usize::MAX })
         }
         Transport::Tcp if query.rtype == rtype::SRV => (TCP_BYTES_MAX, TCP_SRV_MAX),
         Transport::Tcp => (TCP_BYTES_MAX, TCP_ANSWERS_MAX),

@@ -2,6 +2,7 @@
 
 use super::chase::{self, Chased};
 use super::endpoints::{Cache, Prepared, Wanted};
+use super::lookup::parse_host;
 use super::packet::{Data, NameRef, NodeTexts, Plan, Record};
 use super::query::{Rcode, rtype};
 use super::responder::{Context, Reply, Resolution};
@@ -116,7 +117,12 @@ fn srv<'a>(context: &Context<'_>, found: &'a mut Prepared, rng: &mut SmallRng) -
             let endpoint = &found.endpoints[place];
             let target = found.names[endpoint.name].at(endpoint.name);
             let data = Data::Srv { weight: endpoint.weight, port: endpoint.port, target };
-            Record { glue: endpoint.ip, node: endpoint.node, ..Record::new(NameRef::Asked, found.ttl, data) }
+            // Not cached, because the address of a named node changes independently of the service.
+            let glue = endpoint.ip.or_else(|| {
+                let NameRef::Whole { wire, .. } = target else { return None };
+                chase::address_of(context, &parse_host(wire, context.options, context.datacenter)?)
+            });
+            Record { glue, node: endpoint.node, ..Record::new(NameRef::Asked, found.ttl, data) }
         })
         .collect();
     if plan.answers.is_empty() {

@@ -209,15 +209,12 @@ impl Joiner {
             return (addrs, None);
         };
         let Some(at) = self.callers.iter().position(|c| c.number == number) else { return (addrs, None) };
-        if addrs.is_empty() {
-            let mut why = errors;
-            if why.is_empty() {
-                why.push(format!("no address but this agent's own ({}) was found", self.own));
-            }
+        if addrs.is_empty() && !errors.is_empty() {
             let caller = self.callers.swap_remove(at);
-            return (addrs, Some((caller.reply, Err(RequestError::Join(why.join("; "))))));
+            return (addrs, Some((caller.reply, Err(RequestError::Join(errors.join("; "))))));
         }
-        self.callers[at].addrs.clone_from(&addrs);
+        // Provisioning runs the same join on every host, also on the one that it names. That one is a live member.
+        self.callers[at].addrs = if addrs.is_empty() { vec![self.own] } else { addrs.clone() };
         (addrs, None)
     }
 
@@ -498,11 +495,16 @@ mod tests {
         let (reply, _answer) = oneshot::channel();
         let (_, result) = j.ask(&["a b".to_owned()], reply, NOW).expect_err("is refused");
         assert!(result.expect_err("is refused").to_string().contains("expected HOST[:PORT]"));
+    }
+
+    #[test]
+    fn join_through_the_own_address_succeeds() {
+        let mut j = joiner(&[]);
         let (reply, _answer) = oneshot::channel();
         let asked = j.ask(&["10.0.0.1".to_owned()], reply, NOW).expect("is tried");
         let (_, answer) = j.resolved(found(asked.caller, &["10.0.0.1:7946"]));
-        let (_, result) = answer.expect("is answered");
-        assert!(result.expect_err("is refused").to_string().contains("this agent's own"));
+        assert!(answer.is_none());
+        assert_eq!(j.members(&[j.own], NOW).remove(0).1, Ok(1));
     }
 
     #[test]

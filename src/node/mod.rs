@@ -45,7 +45,7 @@ mod udp;
 mod user_events;
 
 pub use driver::Ended;
-pub(crate) use driver::{Driver, ScriptRule, Steps};
+pub(crate) use driver::{CheckRules, Driver, Steps};
 pub use embed::{
     Builder, Error, Event, Events, Member, Members, Message, Messages, Node, Value, ValueEvent, Values, owner,
 };

@@ -11,7 +11,7 @@
 use super::StartError;
 use super::address::JoinAddress;
 use super::clock::{self, Clock};
-use super::driver::{Driver, Ended, JobQueue, Parts, ScriptRule, Shutdown, Steps};
+use super::driver::{CheckRules, Driver, Ended, JobQueue, Parts, Shutdown, Steps};
 use super::farewell::Farewell;
 use super::former::{self, FormerName, FormerNames};
 use super::host::{GossipAddresses, Watch, Watched};
@@ -54,7 +54,7 @@ pub(crate) struct Setup {
     pub(crate) data_dir: Option<PathBuf>,
     /// How many percent of a service's instances the failures of agents may withdraw.
     pub(crate) withdraw_max: u8,
-    pub(crate) scripts: ScriptRule,
+    pub(crate) check_rules: CheckRules,
     pub(crate) core: Config,
     pub(crate) links: LinkSetup,
 }
@@ -193,7 +193,7 @@ impl Bound {
             inbox,
             jobs: JobQueue::new(),
             join: setup.join,
-            scripts: setup.scripts,
+            check_rules: setup.check_rules,
             file_keys: setup.keys,
             data_dir: setup.data_dir,
             has_own_advertise: setup.addresses.advertise.is_some(),
@@ -223,7 +223,7 @@ pub(crate) struct Ready {
     inbox: mpsc::Receiver<Request>,
     jobs: JobQueue,
     join: Vec<JoinAddress>,
-    scripts: ScriptRule,
+    check_rules: CheckRules,
     file_keys: Vec<KeyMaterial>,
     data_dir: Option<PathBuf>,
     has_own_advertise: bool,
@@ -301,7 +301,7 @@ impl Ready {
             registrations: Registrations::new(writer, &self.book, former.clone()),
             requests: self.inbox,
             join: self.join,
-            scripts: self.scripts,
+            check_rules: self.check_rules,
             file_keys: self.file_keys,
             data_dir: self.data_dir,
             has_own_advertise: self.has_own_advertise,

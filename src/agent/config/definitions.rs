@@ -38,7 +38,7 @@ impl RawDefinition {
     fn with_origin(&self, remarks: Vec<file::Remark>) -> Vec<Remark> {
         let with_origin = |remark: file::Remark| {
             let text = format!("{}: {}: {}", self.at(remark.line), self.title(), remark.text);
-            Remark::new(text, remark.is_fault && !self.is_optional)
+            Remark::new(text, remark.is_fault)
         };
         remarks.into_iter().map(with_origin).collect()
     }
@@ -84,7 +84,7 @@ impl Definitions {
                         return Err(fault);
                     }
                     remarks.extend(found.with_origin(refusal.others));
-                    remarks.push(Remark::new(format!("{fault}; it is left out"), !found.is_optional));
+                    remarks.push(Remark::new(format!("{fault}; it is left out"), true));
                 }
             }
         }
@@ -291,6 +291,9 @@ pub(super) fn in_document(
     language: Language,
     is_optional: bool,
 ) -> Result<(Vec<RawDefinition>, Vec<String>), ConfigFault> {
+    if text.trim().is_empty() {
+        return Ok(Default::default());
+    }
     // Some files contain JSON in spite of their extension.
     let is_json = language == Language::Json || text.trim_start().starts_with('{');
     let syntax = |error: String| syntax::fault(path, text, &error, is_json);

@@ -77,9 +77,6 @@ impl DnsConfig {
             recursors,
             recursor_timeout: timeout,
         };
-        if options.udp_answer_limit == 0 {
-            return Err(raw.fault("dns_udp_answer_limit", "1 or more"));
-        }
         Ok(Self { addr, options })
     }
 

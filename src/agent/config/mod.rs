@@ -219,6 +219,7 @@ pub struct AgentConfig {
     log_level: String,
     log_format: LogFormat,
     withdraw_max: u8,
+    udp_checks_need_answer: bool,
     core: Config,
 }
 
@@ -325,6 +326,7 @@ impl AgentConfig {
                 .unwrap_or_else(|| "info".to_owned()),
             log_format: raw.parsed("log_format", "text or json", log_format)?.unwrap_or(LogFormat::Text),
             withdraw_max: withdraw_max(raw)?,
+            udp_checks_need_answer: raw.flag("udp_checks_need_answer")?,
             core,
         };
         config.join_out_of_reach().map_or(Ok(config), |want| Err(raw.fault("join", want)))

@@ -34,6 +34,7 @@ pub(super) const KEYS: &[&str] = &[
     "allow_plaintext",
     "on_agent_failure",
     "withdraw_max",
+    "udp_checks_need_answer",
     "tag",
     "log_level",
     "log_format",
@@ -106,7 +107,9 @@ impl RawConfig {
             raw.unread.extend(found.others);
             for source in found.sources {
                 match raw.add_file(&source) {
-                    Err(fault) if source.is_optional => raw.note(format!("{fault}; the file is left out")),
+                    Err(fault) if source.is_optional => {
+                        raw.remarks.push(Remark::new(format!("{fault}; the file is left out"), true))
+                    }
                     done => done?,
                 }
             }

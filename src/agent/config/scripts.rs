@@ -5,7 +5,7 @@
 
 use super::{AccessConfig, AgentConfig, ConfigFault, Origin, RawConfig};
 use crate::api::access::Caller;
-use crate::node::ScriptRule;
+use crate::node::CheckRules;
 use std::net::{Ipv4Addr, SocketAddr};
 
 /// The keys of this section.
@@ -90,9 +90,13 @@ impl ScriptConfig {
 }
 
 impl AgentConfig {
-    /// Which script checks may run.
-    pub(in crate::agent) const fn script_rule(&self) -> ScriptRule {
-        ScriptRule { from_callers: self.scripts.allows(false), from_files: self.scripts.allows(true) }
+    /// How checks are run.
+    pub(in crate::agent) const fn check_rules(&self) -> CheckRules {
+        CheckRules {
+            scripts_from_callers: self.scripts.allows(false),
+            scripts_from_files: self.scripts.allows(true),
+            udp_needs_answer: self.udp_checks_need_answer,
+        }
     }
 
     /// Checks that `new` is still safe with the current listeners. Listeners and the switch for scripts only

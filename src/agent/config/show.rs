@@ -32,6 +32,7 @@ impl AgentConfig {
         put("allow_plaintext", self.allow_plaintext.into());
         put("on_agent_failure", self.core.on_agent_failure().as_str().into());
         put("withdraw_max", i64::from(self.withdraw_max).into());
+        put("udp_checks_need_answer", self.udp_checks_need_answer.into());
         let tags: toml::Table = self.tags.iter().map(|(k, v)| (k.clone(), v.as_str().into())).collect();
         put("tag", tags.into());
         put("log_level", self.log_level.as_str().into());

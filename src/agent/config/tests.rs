@@ -83,7 +83,7 @@ fn error_names_file_line_key_value_and_what_was_expected() {
             "[dns_service_ttl]\n\"a*b\" = \"5s\"",
             "expected a table of service names, prefixes such as \"web*\"",
         ),
-        ("dns_udp_answer_limit = 0", "dns_udp_answer_limit = 0: expected 1 or more"),
+        ("dns_udp_answer_limit = -1", "dns_udp_answer_limit = -1: expected a whole number"),
         ("dns_node_meta_txt = 1", "dns_node_meta_txt = 1: expected true or false"),
         ("socket_mode = 660", "socket_mode = 660: expected permission bits in octal, such as \"0660\""),
         ("socket_mode = \"888\"", "socket_mode = \"888\": expected permission bits in octal"),

@@ -180,16 +180,20 @@ async fn elements_have_all_fields_of_their_schema() {
     fn check<T: Serialize>(schema: Schema, element: &T) {
         let json = serde_json::to_value(element).expect("has JSON");
         for (name, _) in schema {
-            // Consul's kinds of services are those of its mesh. Ordinary ones have no such field.
-            assert!(json.get(name).is_some() || *name == "Kind", "{name} is missing in {json}");
+            // These belong to Consul's mesh. It leaves them out for ordinary services too.
+            assert!(
+                json.get(name).is_some() || ["Kind", "Connect", "Proxy"].contains(name),
+                "{name} is missing in {json}"
+            );
         }
     }
     let world = World::new();
-    let full = ServiceRecord {
+    let mut full = ServiceRecord {
         socket_path: "/run/web.sock".to_owned(),
         tagged_addresses: [("lan".to_owned(), TaggedAddress { address: "a".to_owned(), port: 1 })].into(),
         ..service_record("web-1", "web", &[], 80)
     };
+    full.set_locality(&crate::model::ServiceLocality { region: "eu".to_owned(), zone: String::new() });
     world.checked_service("n1", full, CheckStatus::Passing);
     let view = world.context.view.load();
     let (node, instance) = view.instances_of("web").next().expect("is registered");

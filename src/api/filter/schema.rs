@@ -23,6 +23,35 @@ pub(in crate::api) type Schema = &'static [(&'static str, Kind)];
 
 const WEIGHTS: Schema = &[("Passing", Kind::Int), ("Warning", Kind::Int)];
 const ADDRESS: Schema = &[("Address", Kind::Text), ("Port", Kind::Int)];
+const LOCALITY: Schema = &[("Region", Kind::Text), ("Zone", Kind::Text)];
+
+// The fields of a mesh are empty in every instance. Callers select them to leave out sidecars.
+const CONNECT: Schema = &[("Native", Kind::Bool)];
+const MESH_GATEWAY: Schema = &[("Mode", Kind::Text)];
+const UPSTREAM: Schema = &[
+    ("Datacenter", Kind::Text),
+    ("DestinationName", Kind::Text),
+    ("DestinationNamespace", Kind::Text),
+    ("DestinationPeer", Kind::Text),
+    ("DestinationType", Kind::Text),
+    ("LocalBindAddress", Kind::Text),
+    ("LocalBindPort", Kind::Int),
+    ("MeshGateway", Kind::Record(MESH_GATEWAY)),
+];
+const PROXY: Schema = &[
+    ("DestinationServiceID", Kind::Text),
+    ("DestinationServiceName", Kind::Text),
+    ("LocalServiceAddress", Kind::Text),
+    ("LocalServicePort", Kind::Int),
+    ("LocalServiceSocketPath", Kind::Text),
+    ("MeshGateway", Kind::Record(MESH_GATEWAY)),
+    ("Mode", Kind::Text),
+    (
+        "TransparentProxy",
+        Kind::Record(&[("OutboundListenerPort", Kind::Int), ("DialedDirectly", Kind::Bool)]),
+    ),
+    ("Upstreams", Kind::Records(UPSTREAM)),
+];
 
 pub(in crate::api) const NODE: Schema = &[
     ("ID", Kind::Text),
@@ -45,6 +74,9 @@ pub(in crate::api) const AGENT_SERVICE: Schema = &[
     ("TaggedAddresses", Kind::MapOf(ADDRESS)),
     ("Weights", Kind::Record(WEIGHTS)),
     ("EnableTagOverride", Kind::Bool),
+    ("Locality", Kind::Record(LOCALITY)),
+    ("Connect", Kind::Record(CONNECT)),
+    ("Proxy", Kind::Record(PROXY)),
 ];
 
 pub(in crate::api) const NODE_SERVICE: Schema = AGENT_SERVICE;
@@ -67,6 +99,9 @@ pub(in crate::api) const SERVICE_NODE: Schema = &[
     ("ServicePort", Kind::Int),
     ("ServiceSocketPath", Kind::Text),
     ("ServiceEnableTagOverride", Kind::Bool),
+    ("ServiceLocality", Kind::Record(LOCALITY)),
+    ("ServiceConnect", Kind::Record(CONNECT)),
+    ("ServiceProxy", Kind::Record(PROXY)),
 ];
 
 pub(in crate::api) const HEALTH_CHECK: Schema = &[

@@ -81,3 +81,19 @@ async fn host_information_has_consuls_format() {
     assert_eq!(answer["Host"]["hostname"], "n1");
     assert!(answer["CollectionTime"].as_u64().is_some_and(|ns| ns >= 7_000_000), "{answer}");
 }
+
+#[tokio::test]
+async fn locality_of_a_service_is_in_all_answers() {
+    let world = World::new();
+    world.register(r#"{"Name":"web","Locality":{"Region":"eu","Zone":"eu-1a"}}"#).await;
+    for (path, field) in [
+        ("/v1/agent/service/web", "/Locality"),
+        ("/v1/catalog/service/web", "/0/ServiceLocality"),
+        ("/v1/health/service/web?filter=Service.Locality.Region==eu", "/0/Service/Locality"),
+    ] {
+        let expected = serde_json::json!({"Region": "eu", "Zone": "eu-1a"});
+        assert_eq!(world.get(path).await.json().pointer(field), Some(&expected), "{path}");
+    }
+    let two_lines = r#"{"Name":"web","Locality":{"Region":"e\nu"}}"#;
+    assert_eq!(world.put("/v1/agent/service/register", two_lines).await.status, 400);
+}

@@ -350,3 +350,17 @@ async fn lists_are_answered_one_second_after_the_start_at_the_latest() {
     assert_eq!(timed(&world, "/v1/health/service/web").await.1, 600);
     assert_eq!(timed(&world, "/v1/catalog/services").await.1, 0, "the second counts from the start");
 }
+
+#[tokio::test(start_paused = true)]
+async fn list_of_prepared_queries_waits_for_a_change_of_them() {
+    let world = World::new();
+    let path = format!("/v1/query?index={}", world.get("/v1/query").await.header("x-consul-index"));
+    let changes = async {
+        world.register(r#"{"Name":"web"}"#).await;
+        tokio::time::sleep(Duration::from_secs(5)).await;
+        let query = crate::model::PreparedQuery { name: "near".to_owned(), ..Default::default() };
+        world.edit(|builder| builder.set_query(crate::api::testing::key("n1"), "near", Some(query)));
+    };
+    let ((answer, took), ()) = tokio::join!(timed(&world, &path), changes);
+    assert_eq!((answer.json()[0]["Name"].as_str(), took / 1_000), (Some("near"), 5));
+}

@@ -113,7 +113,6 @@ async fn objects_have_consuls_format() {
         ("/v1/catalog/datacenters", json!(["dc1"])),
         ("/v1/status/leader", json!("10.0.0.1:8300")),
         ("/v1/status/peers", json!(["10.0.0.1:8300"])),
-        ("/v1/agent/members?wan=1", Value::Null),
     ];
     for (target, want) in local {
         let answer = world.get(target).await;

@@ -323,7 +323,8 @@ fn resolves_host_names_of_instances() {
     let mut world = World::new(Options { recursors, ..Options::default() });
     world.service("n2", service("in", "in", "web.service.consul", 1));
     world.service("n2", service("in2", "in2", "in.service.consul", 1));
-    world.service("n2", service("loop", "loop", "loop.service.consul", 1));
+    world.service("n2", service("loop", "loop", "back.service.consul", 1));
+    world.service("n2", service("back", "back", "loop.service.consul", 1));
     world.service("n2", service("odd", "odd", "no host", 1));
     let response = world.dig("in2.service.consul A");
     assert_eq!(response.answers.len(), 4, "{response:?}");
@@ -533,4 +534,30 @@ fn resolves_named_ports_and_service_names_with_dots() {
     for name in ["admin.port.api", "port.api", "v2.shop.cart", "no.cart"] {
         assert_eq!(ports(&mut world, name), [""; 0], "{name}");
     }
+}
+
+#[test]
+fn instance_with_its_own_name_as_address_is_at_its_node() {
+    let mut world = World::empty(Options::default());
+    world.node("n1", "10.9.0.1", MemberStatus::Alive, &[]);
+    for (name, address) in
+        [("a", "a.service.consul"), ("b", "B.service.dc1.consul."), ("c.d", "c.d.service.consul")]
+    {
+        world.service("n1", service(name, name, address, 1));
+        let answers = world.dig(&format!("{name}.service.consul A")).answers;
+        assert_eq!(answers, [format!("{name}.service.consul 0 IN A 10.9.0.1")]);
+    }
+}
+
+#[test]
+fn srv_response_has_the_address_of_a_target_that_names_a_node() {
+    let mut world = World::empty(Options::default());
+    world.node("n1", "10.9.0.1", MemberStatus::Alive, &[]);
+    world.service("n1", service("a", "a", "n2.node.consul", 1));
+    world.service("n1", service("b", "b", "a.service.consul", 1));
+    assert_eq!(world.dig("a.service.consul SRV +noedns").counts, [1, 0, 0]);
+    world.node("n2", "10.9.0.2", MemberStatus::Alive, &[]);
+    let text = world.dig("a.service.consul SRV").text;
+    assert!(text.contains("n2.node.consul 0 IN A 10.9.0.2"), "{text}");
+    assert_eq!(world.dig("b.service.consul SRV +noedns").counts, [1, 0, 0], "a service is no single host");
 }

@@ -24,7 +24,8 @@ const CUTS: &[(&str, u16, usize)] = &[
 #[test]
 fn truncates_at_the_same_limits_as_consul() {
     for set_tc in [false, true] {
-        let mut world = World::new(Options { enable_truncate: set_tc, ..Options::default() });
+        let mut world =
+            World::new(Options { enable_truncate: set_tc, udp_answer_limit: 3, ..Options::default() });
         world.many(70);
         for (words, answers, bytes) in CUTS {
             let response = world.dig(words);
@@ -38,6 +39,17 @@ fn truncates_at_the_same_limits_as_consul() {
                 assert_eq!(response.counts[2], answers + edns + texts, "{words}");
             }
         }
+    }
+}
+
+#[test]
+fn udp_response_has_the_records_that_fit_and_sends_nobody_to_tcp() {
+    for (instances, rtype, answers) in [(4, "A", 4), (70, "A", 29), (70, "SRV", 7)] {
+        let mut world = World::new(Options::default());
+        world.many(instances);
+        let response = world.dig(&format!("many.service.consul {rtype} +noedns"));
+        assert_eq!((response.counts[0], response.truncated), (answers, false));
+        assert!(response.bytes <= 512);
     }
 }
 
@@ -116,8 +128,7 @@ fn rejects_or_drops_invalid_messages() {
     // The class CHAOS.
     let end = good.len() - 11;
     assert_eq!(outcome(edit(&|m| m[end - 1] = 3)).0, Outcome::Refused);
-    // If there are several questions, the first one is answered.
-    assert_eq!(outcome(edit(&|m| m[5] = 2)).0, Outcome::Answered);
+    assert_eq!(outcome(edit(&|m| m[5] = 2)), (Outcome::FormErr, 1, 12), "two questions");
 }
 
 #[test]

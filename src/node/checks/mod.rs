@@ -70,6 +70,7 @@ pub struct Context {
     roots: tls::Roots,
     lookups: net::Lookups,
     scripts: script::Runs,
+    udp_needs_answer: bool,
 }
 
 impl Context {
@@ -77,6 +78,12 @@ impl Context {
     /// them, also from `SSL_CERT_FILE` and `SSL_CERT_DIR`.
     pub fn new() -> Self {
         Self::default()
+    }
+
+    /// Sets whether a UDP check fails if its target does not answer. By default it fails only if the port is closed.
+    #[must_use]
+    pub fn with_udp_needs_answer(self, udp_needs_answer: bool) -> Self {
+        Self { udp_needs_answer, ..self }
     }
 
     /// Kills the programs of all runs immediately, without waiting for their tasks, and prevents new ones.

@@ -1,22 +1,29 @@
 //! UDP checks.
 //!
-//! A service that does not answer cannot be distinguished from a missing one. Like later versions of Consul,
-//! this check therefore treats silence as critical.
+//! Most UDP services, such as statsd, syslog and DNS, do not answer an empty datagram. So silence passes by default, and
+//! only the report of a closed port (ICMP) fails.
 
 use super::net::Endpoint;
 use super::{Context, Fault, Finding};
 use crate::model::ActiveCheck;
 use crate::node::connect::{is_itself, refused};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
+use std::time::Duration;
 use tokio::net::UdpSocket;
+
+/// How long a check that needs no answer waits for the report of a closed port. That takes one round trip, and a new
+/// instance is not given out meanwhile.
+const REPORT_WITHIN: Duration = Duration::from_secs(1);
 
 /// Sends an empty datagram and waits for an answer, an ICMP error or the timeout.
 pub(super) async fn run(address: &str, check: &ActiveCheck, context: &Context) -> Finding {
     let mut is_sent = false;
     let asked = tokio::time::timeout(check.timeout, ask(address, context, &mut is_sent)).await;
+    let passing = || Finding::passing(format!("UDP connect {address}: Success"));
     match asked {
-        Ok(Ok(())) => Finding::passing(format!("UDP connect {address}: Success")),
+        Ok(Ok(())) => passing(),
         Ok(Err(fault)) => Finding::critical(fault),
+        Err(_) if is_sent && !context.udp_needs_answer => passing(),
         Err(_) => {
             let what = if is_sent { "read" } else { "dial" };
             Finding::critical(format!("{what} udp {address}: {}", Fault::timeout(check.timeout)))
@@ -40,6 +47,10 @@ async fn ask(address: &str, context: &Context, is_sent: &mut bool) -> Result<(),
     }
     socket.send(&[]).await.map_err(|e| failed("write", &e))?;
     *is_sent = true;
-    socket.recv(&mut [0; 1]).await.map_err(|e| failed("read", &e))?;
-    Ok(())
+    let mut answer = [0; 1];
+    tokio::select! {
+        biased;
+        read = socket.recv(&mut answer) => read.map(drop).map_err(|e| failed("read", &e)),
+        () = tokio::time::sleep(REPORT_WITHIN), if !context.udp_needs_answer => Ok(()),
+    }
 }

@@ -1,7 +1,7 @@
 //! Inputs and outputs of the protocol: passes timers, datagrams and reports of closed ports to it, sends its
 //! datagrams, and handles its events.
 
-use super::{Background, Driver, Ended, PER_TURN_MAX, ScriptRule, answer_later};
+use super::{Background, CheckRules, Driver, Ended, PER_TURN_MAX, answer_later};
 use crate::core::{Event, Outgoing};
 use crate::model::{ActiveCheck, CheckId, CheckStatus, CheckTarget, EntryKey, Instant, UserEvent};
 use crate::node::checks::{Finding, Outcome};
@@ -160,7 +160,8 @@ impl Driver {
     fn probe_due(&mut self, id: CheckId, number: u64, probe: Arc<ActiveCheck>, now: Instant) {
         let is_script = matches!(probe.target, CheckTarget::Script { .. });
         let from_file = self.agent.local().from_files.contains(&EntryKey::Check(id.clone()));
-        let ScriptRule { from_callers, from_files } = self.scripts;
+        let CheckRules { scripts_from_callers: from_callers, scripts_from_files: from_files, .. } =
+            self.check_rules;
         if is_script && !from_callers && !(from_file && from_files) {
             let why = "Scripts are disabled on this agent: expected enable_script_checks = true, or deregister this check";
             self.agent.handle_finding(&id, number, CheckStatus::Critical, why, now);

@@ -97,7 +97,7 @@ pub(super) struct Parts {
     pub(super) requests: mpsc::Receiver<Request>,
     /// The addresses to join.
     pub(super) join: Vec<JoinAddress>,
-    pub(super) scripts: ScriptRule,
+    pub(super) check_rules: CheckRules,
     /// The keys of the key file. They do not need to be saved.
     pub(super) file_keys: Vec<KeyMaterial>,
     /// The data directory, for diagnostics.
@@ -117,13 +117,15 @@ pub(super) struct Parts {
     pub(super) farewell: Option<Farewell>,
 }
 
-/// Which script checks may run. A script check may have been registered and saved while more was allowed.
+/// How this node runs checks. A script check may have been registered and saved while more was allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct ScriptRule {
-    /// Those that callers have registered.
-    pub(crate) from_callers: bool,
-    /// Those of definition files.
-    pub(crate) from_files: bool,
+pub(crate) struct CheckRules {
+    /// Whether script checks that callers have registered may run.
+    pub(crate) scripts_from_callers: bool,
+    /// The same for those of definition files.
+    pub(crate) scripts_from_files: bool,
+    /// Whether a UDP check fails without an answer.
+    pub(crate) udp_needs_answer: bool,
 }
 
 /// The event that ended a wait.
@@ -219,7 +221,7 @@ pub(crate) struct Driver {
     /// Runs this host's health checks.
     runner: Runner,
     outcomes: mpsc::Receiver<Outcome>,
-    scripts: ScriptRule,
+    check_rules: CheckRules,
     file_keys: Vec<KeyMaterial>,
     data_dir: Option<PathBuf>,
     has_own_advertise: bool,
@@ -266,7 +268,8 @@ impl Driver {
     pub(super) fn new(parts: Parts) -> Self {
         let JobQueue { inbox: background, outbox: to_background } = parts.jobs;
         let now = parts.clock.now();
-        let (runner, outcomes) = Runner::new(parts.runtime.clone(), Context::new(), Runner::RUNS_MAX);
+        let context = Context::new().with_udp_needs_answer(parts.check_rules.udp_needs_answer);
+        let (runner, outcomes) = Runner::new(parts.runtime.clone(), context, Runner::RUNS_MAX);
         let identity = parts.agent.identity();
         let is_upgraded = parts.agent.config().agent_version() != crate::VERSION;
         Self {
@@ -284,7 +287,7 @@ impl Driver {
             to_background,
             runner,
             outcomes,
-            scripts: parts.scripts,
+            check_rules: parts.check_rules,
             file_keys: parts.file_keys,
             data_dir: parts.data_dir,
             has_own_advertise: parts.has_own_advertise,

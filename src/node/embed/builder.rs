@@ -10,7 +10,7 @@ use crate::node::links::LinkSetup;
 use crate::node::place::Place;
 use crate::node::rules::{CLUSTER, CLUSTER_WANT, TAGS_MAX, check_advertise, check_tag, is_cluster};
 use crate::node::start::{Bound, Setup};
-use crate::node::{GOSSIP_PORT, Interference, ScriptRule, StartError};
+use crate::node::{CheckRules, GOSSIP_PORT, Interference, StartError};
 use crate::view::WITHDRAW_MAX;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -194,7 +194,11 @@ impl Builder {
             data_dir: self.data_dir,
             withdraw_max: WITHDRAW_MAX,
             // Only this program can register checks.
-            scripts: ScriptRule { from_callers: true, from_files: true },
+            check_rules: CheckRules {
+                scripts_from_callers: true,
+                scripts_from_files: true,
+                udp_needs_answer: false,
+            },
             core,
             links: LinkSetup::default(),
         })

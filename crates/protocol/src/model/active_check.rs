@@ -33,7 +33,7 @@ pub enum CheckTarget {
         /// TLS settings for a handshake after connecting; `None` without TLS.
         tls: Option<CheckTls>,
     },
-    /// An empty UDP datagram. The check passes if the service answers it.
+    /// An empty UDP datagram. The check fails if the port is reported as closed.
     Udp {
         /// `host:port`.
         address: String,

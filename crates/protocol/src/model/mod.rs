@@ -15,6 +15,7 @@ mod ids;
 mod key;
 mod local;
 mod local_checks;
+mod locality;
 mod member;
 mod node;
 mod output;
@@ -44,6 +45,7 @@ pub use ids::{
 pub use key::{KEYS_MAX, KeyringCommand, KeyringError, Stamp};
 pub use local::{FileDefinitions, LocalCheck, LocalCommand, LocalError, LocalState};
 pub use local_checks::LocalChecks;
+pub use locality::ServiceLocality;
 pub use member::{Incarnation, Member};
 pub use node::NodeRecord;
 pub use output::{OUTPUT_BYTES_MAX, captured_output, shorten_output, truncate_output};

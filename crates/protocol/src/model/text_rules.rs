@@ -101,6 +101,10 @@ impl ServiceRecord {
         let line = |field: &dyn Fn() -> String, value: &str| require(field, value, is_line(value), LINE);
         host(&|| "Address".to_owned(), &self.address)?;
         line(&|| "SocketPath".to_owned(), &self.socket_path)?;
+        if let Some(locality) = super::ServiceLocality::of(&self.extensions) {
+            line(&|| "Locality".to_owned(), &locality.region)?;
+            line(&|| "Locality".to_owned(), &locality.zone)?;
+        }
         for tag in &self.tags {
             line(&|| "Tags".to_owned(), tag)?;
         }

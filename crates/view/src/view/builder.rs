@@ -240,6 +240,9 @@ impl ViewBuilder {
             known.filter(|(by, _)| *by != owner).cloned().collect();
         defined.extend(query.map(|query| (owner, Arc::new(query))));
         defined.sort_unstable_by_key(|(by, _)| *by);
+        if defined.first().map(|(_, query)| query) != self.next.query(name) {
+            self.next.queries_index = self.stamp();
+        }
         if defined.is_empty() {
             self.next.queries.remove(name);
         } else {

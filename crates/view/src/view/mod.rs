@@ -189,6 +189,7 @@ pub struct View {
     services_index: u64,
     catalog_index: u64,
     checks_index: u64,
+    queries_index: u64,
     outputs_revision: u64,
     /// The revision when the output of a check of a node last changed. All services of the node contain it, which can be
     /// thousands, so it counts for every service.
@@ -230,6 +231,7 @@ impl View {
             services_index: seed,
             catalog_index: seed,
             checks_index: seed,
+            queries_index: seed,
             outputs_revision: 0,
             node_outputs_revision: 0,
             log: ChangeLog::new(seed),

@@ -15,6 +15,11 @@ impl View {
         self.queries.values().filter_map(|defined| defined.first().map(|(_, query)| query))
     }
 
+    /// Index of the list of prepared queries.
+    pub fn queries_index(&self) -> u64 {
+        self.queries_index
+    }
+
     /// A prepared query by its name, ignoring case.
     pub fn query(&self, name: &str) -> Option<&Arc<PreparedQuery>> {
         self.queries.get(&*folded(name))?.first().map(|(_, query)| query)

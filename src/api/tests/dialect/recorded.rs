@@ -348,7 +348,7 @@ async fn exporters_and_log_shippers_find_their_data() {
     decode::<Vec<Node>>(&ask(&world, "/v1/catalog/nodes?stale=").await);
     let members: Vec<Member> = decode(&ask(&world, "/v1/agent/members").await);
     assert_eq!(members.len(), 2);
-    assert!(decode::<Option<Vec<Member>>>(&ask(&world, "/v1/agent/members?wan=1").await).is_none());
+    assert!(decode::<Option<Vec<Member>>>(&ask(&world, "/v1/agent/members?wan=1").await).is_some());
     let names: BTreeMap<String, Vec<String>> = decode(&ask(&world, "/v1/catalog/services?stale=").await);
     for name in names.keys() {
         decode::<Vec<Entry>>(&ask(&world, &format!("/v1/health/service/{name}?stale=")).await);

@@ -53,6 +53,8 @@ pub(super) const READS: &[Row] = &[
         .difference("there is no leader, and clients interpret any address as a working cluster"),
     get("/v1/status/peers", 200, Json(r#"["10.0.0.1:8300","10.0.0.2:8300"]"#))
         .difference("there are no servers, so the answer lists the live members"),
+    get("/v1/status/leader?dc=mars", 500, Text("No path to datacenter")),
+    get("/v1/status/peers?dc=mars", 500, Text("No path to datacenter")),
     get("/", 200, Text("Shoal Agent")).difference("the greeting names the program that answers"),
     get("/v1/nope", 404, Begins("Invalid URL path: not a recognized HTTP API endpoint")),
     get("/v1/events", 404, Begins("Invalid URL path: not a recognized HTTP API endpoint")),
@@ -86,7 +88,7 @@ pub(super) const AGENT: &[Row] = &[
     get("/v1/agent/health/service/name/", 500, Text("Missing service Name")),
     get("/v1/agent/self", 200, Shape("o", "Config:o DebugConfig:o Coord:0 Member:o Stats:o Meta:o")),
     get("/v1/agent/members", 200, Shape("l", MEMBER)),
-    get("/v1/agent/members?wan=1", 200, Json("null")),
+    get("/v1/agent/members?wan=1", 200, Shape("l", MEMBER)).difference("there is one gossip pool"),
     get("/v1/agent/members?segment=x", 500, Text("segment \"x\" not found")),
     get("/v1/agent/version", 200, Shape("o", "SHA:s BuildDate:s HumanVersion:s FIPS:s")),
     get("/v1/agent/metrics", 200, Shape("o", "Timestamp:s Gauges:l Points:l Counters:l Samples:l"))
@@ -176,16 +178,19 @@ pub(super) const AGENT: &[Row] = &[
     put("/v1/agent/join/10.0.0.9", "", 200, Empty),
     put("/v1/agent/join/192.0.2.1:7946", "", 500, Begins("no answer")),
     put("/v1/agent/force-leave/zz", "", 500, Text("agent: No node found with name 'zz'")),
+    put("/v1/agent/force-leave/n2", "", 500, Begins("node \"n2\" is alive"))
+        .difference("the node stays a member, and the caller should know"),
     put("/v1/agent/reload", "", 500, Begins("a.toml")),
     put("/v1/event/fire/deploy", "hi", 200, Shape("o", EVENT)),
     put("/v1/event/fire/", "", 400, Text("Missing name")),
     put(
         "/v1/catalog/register",
-        r#"{"Node":"n1","Address":"10.0.0.1","Service":{"Service":"own","Port":5}}"#,
+        r#"{"Node":"n1","Address":"10.0.0.1","Service":{"Service":"own","Port":5,"Weights":{"Passing":0,"Warning":0}}}"#,
         200,
         Json("true"),
     ),
     read("/v1/catalog/service/own?filter=ServicePort==5", Shape("l", SERVICE_NODE_PLAIN)),
+    read("/v1/catalog/service/own?filter=ServiceWeights.Warning==1", Shape("l", SERVICE_NODE_PLAIN)),
     put("/v1/catalog/deregister", r#"{"Node":"n1","ServiceID":"own"}"#, 200, Json("true")),
     put(
         "/v1/catalog/register",
@@ -242,6 +247,10 @@ pub(super) const PARAMETERS: &[Row] = &[
     read("/v1/catalog/nodes?node-meta=rack%3Ar2&node-meta=a:b", Json("[]")),
     read("/v1/catalog/services?node-meta=a:b", Json("{}")),
     read("/v1/catalog/services?filter=ServiceName%3D%3Ddb", Json(r#"{"db":[]}"#)),
+    read("/v1/health/service/web?filter=Service.Connect.Native==false", Shape("l", ENTRY)),
+    read("/v1/health/service/web?filter=Service.Proxy.DestinationServiceName==web", Json("[]")),
+    read("/v1/catalog/service/web?filter=ServiceProxy.Upstreams+is+empty", Shape("l", SERVICE_NODE)),
+    get("/v1/agent/services?filter=Proxy.DestinationServiceID!=web1", 200, Shape("o", "web1:o web2:o")),
     read("/v1/health/service/web?filter=", Shape("l", ENTRY)),
     get(
         "/v1/health/service/web?filter=bogus",
@@ -275,8 +284,16 @@ pub(super) const ABSENT: &[Row] = &[
         .difference("a store needs consensus, which Shoal does not have"),
     put("/v1/txn", "[]", 501, Begins("transactions are not supported"))
         .difference("a store needs consensus, which Shoal does not have"),
-    get("/v1/session/list", 501, Begins("sessions are not supported"))
-        .difference("without consensus, two clients could hold the same lock"),
+    read("/v1/session/list", Json("[]")),
+    read("/v1/session/node/n1", Json("[]")),
+    read("/v1/session/info/x", Json("[]")),
+    read("/v1/connect/intentions", Json("[]")),
+    read("/v1/config/service-defaults", Json("[]")),
+    read("/v1/peerings", Json("[]")),
+    read("/v1/exported-services", Json("[]")),
+    read("/v1/imported-services", Json("[]")),
+    read("/v1/catalog/gateway-services/x", Json("[]")),
+    read("/v1/health/ingress/web", Json("[]")),
     put("/v1/session/create", "", 501, Begins("sessions are not supported"))
         .difference("without consensus, two clients could hold the same lock"),
     get("/v1/acl/tokens", 401, Text("ACL support disabled")),
@@ -285,9 +302,11 @@ pub(super) const ABSENT: &[Row] = &[
     get("/v1/query/x/execute", 404, Text("Query not found")),
     get("/v1/operator/raft/configuration", 501, Begins("operator endpoints are not supported"))
         .difference("there are no servers to operate"),
-    get("/v1/config/service-defaults", 501, Begins("configuration entries are not supported"))
+    get("/v1/config/service-defaults/web", 501, Begins("configuration entries are not supported"))
         .difference("there is no service mesh to configure"),
     get("/v1/connect/ca/roots", 501, Begins("Connect is not supported")).difference("there is no mesh here"),
+    get("/v1/agent/connect/ca/leaf/traefik", 501, Begins("Connect is not supported"))
+        .difference("there is no mesh here"),
     get("/v1/health/connect/web", 200, Json("[]")).indexed(),
     get("/v1/catalog/connect/web", 200, Json("[]")).indexed(),
     get("/v1/snapshot", 501, Begins("snapshots are not supported"))

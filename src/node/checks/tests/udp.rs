@@ -20,11 +20,14 @@ async fn answer_is_passing() {
 }
 
 #[tokio::test]
-async fn missing_answer_is_critical_after_the_timeout() {
+async fn silence_passes_unless_an_answer_is_needed() {
     let socket = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
     let addr = socket.local_addr().expect("is bound");
     let wanted = format!("read udp {addr}: i/o timeout (200ms)");
-    assert_finding(&timed_out(target(addr)).await, CheckStatus::Critical, &wanted);
+    let strict = Context::new().with_udp_needs_answer(true);
+    assert_finding(&run(&active_check(target(addr), SHORT), &strict).await, CheckStatus::Critical, &wanted);
+    assert_eq!(timed_out(target(addr)).await.status, CheckStatus::Passing);
+    assert_eq!(found(target(addr)).await.status, CheckStatus::Passing);
 }
 
 #[tokio::test]
