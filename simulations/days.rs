@@ -396,3 +396,21 @@ fn program_that_dies_beside_a_crashed_agent_is_withdrawn_for_good() {
         day.world.run_for(secs(200));
     });
 }
+
+/// The agent that is left has not probed the other one yet.
+#[test]
+fn agent_that_has_just_started_checks_the_ports_of_the_member_that_admitted_it() {
+    each_seed(4, |seed| {
+        let rng = SmallRng::seed_from_u64(seed);
+        let mut day = Day::with_hosts(2, rng, "days::agent_that_has_just_started", seed);
+        let (restarts, crashes) = (day.hosts[0], day.hosts[1]);
+        day.add_instance(restarts, "web", false);
+        day.add_instance(crashes, "web", false);
+        day.world.end_for_restart(restarts);
+        day.world.run_for(secs(5));
+        day.world.start(restarts);
+        day.pause(50, 200);
+        day.world.crash(crashes);
+        day.world.run_for(secs(90));
+    });
+}

@@ -28,6 +28,8 @@ const PROVEN_FOR: Duration = Duration::from_secs(60);
 const PROVEN_MAX: usize = 1_024;
 /// Recent destinations that are remembered. Only their challenges are answered.
 const CONTACTS_MAX: usize = 1_024;
+/// Members that admitted this agent and are remembered. It needs them only until it has probed some.
+const ADMITTED_BY_MAX: usize = 16;
 /// Sources whose requests are counted.
 const SOURCES_MAX: usize = 1_024;
 /// Rate limit for the requests of one source.
@@ -41,6 +43,7 @@ pub(crate) struct Proofs {
     proven: BTreeMap<SocketAddr, Instant>,
     proven_order: VecDeque<(SocketAddr, Instant)>,
     contacts: VecDeque<SocketAddr>,
+    admitted_by: VecDeque<SocketAddr>,
     sources: BTreeMap<Source, Bucket>,
     sources_order: VecDeque<Source>,
     /// Challenges that were sent.
@@ -82,6 +85,7 @@ impl Proofs {
             proven: BTreeMap::new(),
             proven_order: VecDeque::new(),
             contacts: VecDeque::new(),
+            admitted_by: VecDeque::new(),
             sources: BTreeMap::new(),
             sources_order: VecDeque::new(),
             challenges: 0,
@@ -101,6 +105,20 @@ impl Proofs {
     /// The token of a join request to `addr`. Only the agent at that address learns it.
     pub(crate) fn join_token(&self, addr: SocketAddr) -> u64 {
         self.cookies.cookie(addr, JOIN_TOKENS)
+    }
+
+    /// Notes that a join request to `addr` was accepted, if the answer has its token.
+    pub(crate) fn note_admission(&mut self, addr: SocketAddr, token: Option<u64>) {
+        if token == Some(self.join_token(addr)) && !self.was_admitted_by(addr) {
+            self.admitted_by.truncate(ADMITTED_BY_MAX - 1);
+            self.admitted_by.push_front(addr);
+        }
+    }
+
+    /// Whether an agent has received a join request at `addr`. A token does not expire, so unlike [`Self::is_proven`] this
+    /// says nothing about the sender of a later datagram.
+    pub(crate) fn was_admitted_by(&self, addr: SocketAddr) -> bool {
+        self.admitted_by.contains(&addr)
     }
 
     /// Handles a cookie that came back from `addr`. Returns whether it is valid for that address.
@@ -237,5 +255,16 @@ mod tests {
         assert!(proofs.sources.len() <= SOURCES_MAX && proofs.sources_order.len() <= SOURCES_MAX);
         assert_eq!(proofs.contacts.len(), CONTACTS_MAX);
         assert!(proofs.is_proven(addr(9_999), now) && !proofs.is_proven(addr(1), now));
+    }
+
+    #[test]
+    fn remembers_the_latest_admissions_with_the_right_token() {
+        let mut proofs = Proofs::new(&[1; 32]);
+        for n in 0..100 {
+            proofs.note_admission(addr(n), Some(proofs.join_token(addr(n))));
+        }
+        proofs.note_admission(addr(100), None);
+        proofs.note_admission(addr(101), Some(proofs.join_token(addr(1))));
+        assert!((0..102).filter(|n| proofs.was_admitted_by(addr(*n))).eq(84..100));
     }
 }

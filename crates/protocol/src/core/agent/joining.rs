@@ -245,6 +245,7 @@ impl Agent {
         self.join.unreached = None;
         match reply {
             JoinReply::Welcome { .. } => {
+                self.proofs.note_admission(from, token.map(|token| token.0));
                 let joining = !self.join.is_joined();
                 self.join.name_checked = false;
                 if self.gossip.repair.begin(from, joining, self.gossip.tree.has_only(self.own)) {

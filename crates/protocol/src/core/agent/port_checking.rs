@@ -77,10 +77,11 @@ impl Agent {
     fn accused(&self, key: NodeKey, now: Instant) -> Option<(Accused, IpAddr)> {
         let peers = self.swim.peers();
         let peer = peers.get(key).filter(|peer| matches!(peer.state, Liveness::Suspect | Liveness::Down))?;
-        // A member proves its address to this agent when it answers a probe there, or returns a cookie to join. The
-        // cookie expires, but not between two checks.
+        // A member proves its address to this agent when it answers a probe or a join request there, or returns a cookie to
+        // join. The cookie expires, but not between two checks.
         let is_proven = peers.rtt(key).is_some()
             || self.proofs.is_proven(peer.addr, now)
+            || self.proofs.was_admitted_by(peer.addr)
             || self.details.port_checks.has_checked(key, peer.addr.ip());
         let may_check = self.phase == Phase::Running
             && self.config.has(Capability::PortChecks)
