@@ -136,6 +136,8 @@ pub struct Links {
     outgoing: Vec<Outgoing>,
     tick_at: Instant,
     started: Instant,
+    /// Whether this host has seen other live members since it has settled.
+    has_met_members: bool,
 }
 
 impl Links {
@@ -177,6 +179,7 @@ impl Links {
             outgoing: Vec::new(),
             tick_at: now,
             started: now,
+            has_met_members: false,
         }
     }
 
@@ -385,8 +388,10 @@ impl Links {
         Host {
             identity: Identity { generation, ..self.identity.clone() },
             live: u32::try_from(agent.live_count()).unwrap_or(u32::MAX),
-            // Nobody to join: the first host of a cluster.
-            is_up_to_date: agent.is_up_to_date() || agent.address_book().is_empty(),
+            // The first host of a cluster never joins. It is alone, or the others have joined it.
+            is_up_to_date: agent.is_up_to_date()
+                || agent.address_book().is_empty()
+                || (self.has_met_members && !agent.is_pulling()),
         }
     }
 
@@ -400,9 +405,10 @@ impl Links {
                 agent.put_entry(entry, Some(body), now);
             }
         }
-        let host = self.host(agent);
         // A host that has just started does not know the others yet, nor those that started with it.
         let runs_for = now.since(self.started);
+        self.has_met_members |= runs_for >= SETTLED_AFTER && agent.live_count() > 1;
+        let host = self.host(agent);
         let is_settled = runs_for >= if host.is_up_to_date { ANNOUNCED_AFTER } else { SETTLED_AFTER };
         let able: Vec<(NodeKey, Speaker)> = self
             .board

@@ -34,6 +34,8 @@ struct World {
     stale_after: Duration,
     /// Bytes that crossed the line between the clusters.
     crossed: usize,
+    /// Agents that start join the hosts of their cluster up to this number.
+    seeds: u8,
 }
 
 /// One way between two clusters.
@@ -64,6 +66,7 @@ impl World {
             bounds,
             stale_after,
             crossed: 0,
+            seeds: 2,
         };
         for (cluster, name, other) in [(1, "us", "eu"), (2, "eu", "us")] {
             for host in 1..=hosts {
@@ -96,7 +99,7 @@ impl World {
         // Any host of the other cluster will do.
         links.join(other, [addr(3 - cluster, 1)], self.now);
         let mut agent = Agent::new(identity, config, LocalState::default(), Vec::new(), seed, self.now);
-        agent.join(&[addr(cluster, 1), addr(cluster, 2)], self.now);
+        agent.join(&Vec::from_iter((1..=self.seeds).map(|seed| addr(cluster, seed))), self.now);
         let mut mirror = Mirror::new(builder);
         mirror.everything(&agent);
         self.hosts.insert(addr(cluster, host), Host { agent, links, mirror, reader, due: Some(self.now) });
@@ -230,6 +233,21 @@ fn every_host_sees_the_services_of_the_other_cluster() {
     assert!(took < LINE + Duration::from_millis(100), "{took:?}");
     world.run(Duration::from_secs(1));
     assert!(world.crossed - crossed < 20_000, "{} bytes crossed the line", world.crossed - crossed);
+}
+
+#[test]
+fn host_that_all_others_have_joined_describes_its_cluster() {
+    // The hash of their names decides which of the two hosts writes. Each of them is the first host once.
+    for (first, second) in [(1, 2), (2, 1)] {
+        let mut world = World { seeds: 0, ..World::new(0) };
+        world.start(1, 1, "us", "eu");
+        world.start(2, first, "eu", "us");
+        world.start(2, second, "eu", "us");
+        world.hosts.get_mut(&addr(2, second)).expect("started").agent.join(&[addr(2, first)], world.now);
+        world.run(Duration::from_secs(10));
+        world.register(addr(2, second), "web", "web-1");
+        world.until_seen("web", &["web-1"], Duration::from_secs(5));
+    }
 }
 
 #[test]

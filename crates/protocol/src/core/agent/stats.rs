@@ -78,7 +78,12 @@ impl Agent {
     /// Whether this agent has joined, and waits for no further tables. The first member that admits it may
     /// have just started itself and know little, so all that have answered count.
     pub fn is_up_to_date(&self) -> bool {
-        self.has_joined() && self.gossip.repair.is_idle()
+        self.has_joined() && !self.is_pulling()
+    }
+
+    /// Whether this agent is fetching tables from another member.
+    pub fn is_pulling(&self) -> bool {
+        !self.gossip.repair.is_idle()
     }
 
     pub(super) fn drop_counted(&mut self, why: &'static str) {
