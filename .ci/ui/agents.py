@@ -34,12 +34,12 @@ def poll(what, ask, patience=20.0):
 
 
 class Agent:
-    def __init__(self, cluster, name, http_port=None, join=None, config=None):
+    def __init__(self, cluster, name, http_port=None, join=None, config=None, of="shop"):
         self.name = name
         self.port = http_port
         self.socket = f"{cluster.dir}/{name}.sock"
         self.out = f"{cluster.dir}/{name}.out"
-        command = [cluster.binary, "agent", "--node", name, "--cluster", "shop", "--profile", "local", "--bind", "127.0.0.1:0",
+        command = [cluster.binary, "agent", "--node", name, "--cluster", of, "--profile", "local", "--bind", "127.0.0.1:0",
                    "--socket", self.socket, "--data-dir", f"{cluster.dir}/{name}", "--log-level", "warn",
                    "--tag", f"rack=<b>{name}</b>"]
         command += ["--http", f"127.0.0.1:{http_port}"] if http_port else []

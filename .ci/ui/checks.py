@@ -377,6 +377,51 @@ class Checks:
             assert result is True, f"{name}: {result}"
         self.settle(page)
 
+    def many_long_names_can_be_told_apart_and_reached(self):
+        port = free_port()
+        agent = self.cluster.start("host-with-a-long-name.eu-central-1.compute.example", http_port=port)
+        names = [f"payments-settlement-reconciliation-worker-eu-central-1-v{n:04}" for n in range(199)]
+        for name in [*names, "a\u202eb\u200b"]:
+            agent.put("/v1/agent/service/register", {"Name": name, "Port": 80})
+        cut = "[...document.querySelectorAll('.service-name, td, h2')].filter((e) => e.scrollWidth > e.clientWidth + 1).length"
+        for width, dark in [(1280, False), (1280, True), (390, False), (390, True)]:
+            page = self.browser.page(f"http://127.0.0.1:{port}/ui/", width=width, dark=dark)
+            page.wait("document.querySelectorAll('a.service').length === 200", "all services")
+            self.picture(page, f"many-{width}-{'dark' if dark else 'light'}")
+            assert page.eval("document.querySelector('.service-name').textContent") == "a\\u{202e}b\\u{200b}"
+            assert page.eval(cut) == 0, "names are cut"
+            for key in ["/", "Tab", "Tab", "End", "ArrowUp", "Enter"]:
+                page.key(key)
+            page.wait(f"document.activeElement.closest('.detail h2')?.textContent === {names[-2]!r}", "the focus is at the instances")
+            self.picture(page, f"chosen-{width}-{'dark' if dark else 'light'}")
+            assert page.eval(cut) == 0 and page.eval("document.documentElement.scrollWidth") <= width, "it does not fit"
+            if width == 1280:
+                page.key("Tab", shift=True)
+                assert names[-2] in page.eval("document.activeElement.href"), "Shift-Tab returns to the service"
+            page.close()
+        agent.kill()
+
+    def a_linked_cluster_shows_its_own_members_and_no_figures_of_the_agent(self):
+        def link(other, join):
+            return self.cluster.file(f"{other}.toml", f"allow_plaintext = true\n[[link]]\ncluster = '{other}'\njoin = {join}\nexport = ['*']\n")
+
+        port = free_port()
+        first = self.cluster.start("eu1", of="eu", config=link("us", []))
+        second = self.cluster.start("eu2", of="eu", join=first.gossip)
+        own = self.cluster.start("us1", of="us", http_port=port, config=link("eu", [first.gossip]))
+        first.register("cart-0")
+        poll("the link", lambda: own.get("/v1/catalog/datacenters") == ["us", "eu"])
+        page = self.browser.page(f"http://127.0.0.1:{port}/ui/")
+        page.wait("document.querySelector('#link.is-live')", "the page is live")
+        page.eval("sessionStorage.setItem('shoal-cluster', 'eu')")
+        page.go(f"http://127.0.0.1:{port}/ui/?again")
+        page.wait("document.querySelector('.tile-members dd')?.textContent === '2 alive'", "both members", patience=30)
+        self.picture(page, "linked")
+        assert page.eval("[...document.querySelectorAll('.tile, #tab-figures')].filter((e) => e.offsetParent).length") == 2
+        page.close()
+        for agent in (first, second, own):
+            agent.kill()
+
     def run(self):
         stories = [
             self.parts_of_the_page_do_what_they_should,
@@ -389,6 +434,8 @@ class Checks:
             self.everything_has_a_name_for_who_cannot_see_it,
             self.it_can_be_read_in_light_and_in_dark,
             self.it_fits_a_phone,
+            self.many_long_names_can_be_told_apart_and_reached,
+            self.a_linked_cluster_shows_its_own_members_and_no_figures_of_the_agent,
             self.a_token_is_asked_for_and_sent_and_nowhere_else,
             self.who_may_not_read_is_told_why,
             self.an_agent_that_cannot_be_reached_is_said_and_found_again,

@@ -3,14 +3,27 @@
 
 const SVG = "http://www.w3.org/2000/svg";
 
+/** Characters that cannot be seen or that change the direction of text. Emoji and some scripts need a joiner. */
+const HIDDEN = /(?![\t\n\r])(?:(?<![^\x00-\x7f])|(?![\u200c\u200d\ufe0e\ufe0f]))[\p{Cc}\p{Default_Ignorable_Code_Point}\u2028\u2029\u2800\ufff9-\ufffb]/gu;
+
+/** Writes hidden characters as the commands do, so that two names that differ also look different. */
+function visible(value) {
+  return typeof value === "string" ? value.replace(HIDDEN, (c) => `\\u{${c.codePointAt(0).toString(16)}}`) : value;
+}
+
+function content(children) {
+  return children.flat().filter((child) => child !== null && child !== undefined && child !== false).map(visible);
+}
+
 function put(element, properties, children) {
   for (const [name, value] of Object.entries(properties ?? {})) {
     if (value === undefined || value === null || value === false) continue;
     if (name.startsWith("on")) element.addEventListener(name.slice(2), value);
     else if (name === "class") element.setAttribute("class", value);
+    else if (name === "title") element.setAttribute("title", visible(value));
     else element.setAttribute(name, value === true ? "" : String(value));
   }
-  element.append(...children.flat().filter((child) => child !== null && child !== undefined && child !== false));
+  element.append(...content(children));
   return element;
 }
 
@@ -31,7 +44,8 @@ export function icon(name) {
 
 /** Sets the text only if it differs, to avoid needless announcements by screen readers and needless layout. */
 export function setText(element, text) {
-  if (element.textContent !== text) element.textContent = text;
+  const shown = visible(text);
+  if (element.textContent !== shown) element.textContent = shown;
 }
 
 export function setAttribute(element, name, value) {
@@ -69,5 +83,5 @@ export function keyed(parent, items, key, create, update) {
 export function refill(element, signature, make) {
   if (element.filledWith === signature) return;
   element.filledWith = signature;
-  element.replaceChildren(...[make()].flat().filter((child) => child !== null && child !== undefined && child !== false));
+  element.replaceChildren(...content([make()]));
 }

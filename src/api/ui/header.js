@@ -174,6 +174,10 @@ export class Header {
   }
 
   #isAlone() {
+    if (cluster() !== null) {
+      const { alive = 0, suspect = 0, failed = 0 } = this.#store.status?.members ?? {};
+      return alive + suspect + failed <= 1;
+    }
     const others = [...this.#store.members.values()].filter(({ status }) => status !== "left").length;
     return others <= 1;
   }

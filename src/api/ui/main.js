@@ -150,7 +150,7 @@ async function start() {
     return;
   }
   pollStatus(run);
-  if (shown === "map" || shown === "members") refreshPlaces();
+  if (needsMembers()) refreshPlaces();
 }
 
 function stop() {
@@ -264,6 +264,11 @@ function catchUp() {
   }
 }
 
+/** Of a linked cluster the agent knows only hosts with services, unless somebody keeps asking for its members. */
+function needsMembers() {
+  return shown === "map" || shown === "members" || cluster() !== null;
+}
+
 async function refreshPlaces() {
   if (store.link.state === "refused" || access.isOpen) return;
   try {
@@ -286,7 +291,7 @@ async function refreshOutputs() {
 
 setInterval(() => {
   if (document.hidden) return;
-  if (shown === "map" || shown === "members") refreshPlaces();
+  if (needsMembers()) refreshPlaces();
   if (shown === "services" || shown === "members") refreshOutputs();
 }, PLACES_EVERY_MS);
 

@@ -72,7 +72,9 @@ export class Services {
   #filter = "";
   #limit = PAGE;
   #chosen = null;
-  #list = h("ul", { class: "service-list" });
+  #list = h("ul", { class: "service-list", onkeydown: (event) => this.#move(event) });
+  /** The key of the only service at which Tab stops. The arrow keys reach the others. */
+  #tabStop = null;
   #more;
   #found = h("p", { class: "found" });
   #detail = h("div", { class: "detail" });
@@ -143,6 +145,23 @@ export class Services {
     );
   }
 
+  #move(event) {
+    const links = [...this.#list.querySelectorAll("a")];
+    const at = links.indexOf(event.target);
+    const next = links[{ ArrowDown: at + 1, ArrowUp: at - 1, Home: 0, End: links.length - 1 }[event.key]];
+    if (!next) return;
+    event.preventDefault();
+    next.focus();
+    this.#tabStop = next.dataset.key;
+    this.#placeTabStop();
+  }
+
+  #placeTabStop() {
+    const links = [...this.#list.querySelectorAll("a")];
+    const stop = links.find((link) => link.dataset.key === this.#tabStop) ?? links[0];
+    for (const link of links) setAttribute(link, "tabindex", link === stop ? 0 : -1);
+  }
+
   #restart() {
     this.#limit = PAGE;
     this.#attention.reset();
@@ -154,14 +173,16 @@ export class Services {
   open(parts, focus) {
     const [service, node, id] = parts;
     const before = this.#chosen?.service;
+    const wasInList = this.#list.contains(document.activeElement);
     this.#chosen = service === undefined ? null : { service, node, id };
     setAttribute(this.element, "data-open", service === undefined ? null : "");
     if (before !== service) {
+      if (service !== undefined) this.#tabStop = fold(service);
       this.#instances.reset();
       this.onChoose(service ?? null);
     }
     this.#show();
-    if (focus) (this.#card.querySelector("h3") ?? this.#heading).focus({ preventScroll: false });
+    if (focus || wasInList) (this.#card.querySelector("h3") ?? this.#heading).focus({ preventScroll: false });
   }
 
   update(topics) {
@@ -200,6 +221,7 @@ export class Services {
     const rows = this.#rows();
     const shown = rows.slice(0, this.#limit);
     keyed(this.#list, shown, (row) => row.key, () => h("li", {}), (element, row) => this.#fillRow(element, row));
+    this.#placeTabStop();
     this.#more.hidden = rows.length <= this.#limit;
     setText(this.#more, `Show more of ${count(rows.length)}`);
     const all = this.#store.large ? this.#store.names.length : this.#store.services.size;
@@ -211,12 +233,14 @@ export class Services {
 
   #fillRow(element, row) {
     const current = this.#chosen !== null && fold(this.#chosen.service) === row.key;
+    const hadFocus = element.contains(document.activeElement);
     refill(element, JSON.stringify([row.name, row.counts, current]), () =>
       h(
         "a",
         {
           href: `#/services/${encodeURIComponent(row.name)}`,
           class: row.health ? `service is-${row.health}` : "service",
+          "data-key": row.key,
           "aria-current": current ? "true" : null,
         },
         row.health && h("span", { class: "service-state" }, icon(row.health), h("span", { class: "visually-hidden" }, `${row.health}: `)),
@@ -231,6 +255,7 @@ export class Services {
         row.counts && shareBar(row.counts),
       ),
     );
+    if (hadFocus) element.firstChild.focus({ preventScroll: true });
   }
 
   #showDetail() {
