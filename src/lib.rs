@@ -76,7 +76,7 @@
 //! assert!(now.since_start() < Duration::from_secs(1), "they know each other at once");
 //! ```
 //!
-//! `docs/protocol.md` specifies the messages between agents. `docs/README.md` is the index of all other
+//! `docs/protocol.md` specifies the messages between agents. `README.md` is the index of all other
 //! documentation.
 
 #![cfg_attr(

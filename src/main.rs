@@ -2,6 +2,7 @@
 
 use clap::{CommandFactory, Parser, Subcommand};
 use std::io::{BufWriter, stderr, stdout};
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 use shoal::agent::{self, ApiParts, args::AgentArgs};
@@ -33,7 +34,14 @@ enum Command {
 #[derive(Subcommand)]
 enum ConfigCommand {
     /// Validate the configuration and print the values in effect
-    Check(AgentArgs),
+    Check {
+        /// Files and directories, read like those of --config and --config-dir
+        #[arg(value_name = "PATH")]
+        paths: Vec<PathBuf>,
+
+        #[command(flatten)]
+        args: AgentArgs,
+    },
 }
 
 fn main() -> ExitCode {
@@ -46,7 +54,10 @@ fn main() -> ExitCode {
             agent::run(&args.with_environment(), ApiParts::into_api, &mut out, &mut err)
         }
         Ok(Command::Demo(args)) => demo::run(&args, ApiParts::into_api, &mut out, &mut err),
-        Ok(Command::Config(ConfigCommand::Check(args))) => {
+        Ok(Command::Config(ConfigCommand::Check { paths, mut args })) => {
+            for path in paths {
+                if path.is_dir() { args.config_dirs.push(path) } else { args.config_files.push(path) }
+            }
             agent::config_check(&args.with_environment(), &mut out, &mut err)
         }
         Ok(Command::Ask(command)) => {

@@ -5,7 +5,7 @@
 //! uid=0` must not look like a service `web` of root. Therefore the text format quotes every value that could
 //! be misread. Ordinary values are not quoted.
 
-use crate::model::{is_hidden, visible_json, visible_line};
+use crate::model::{is_hidden, visible_json, visible_line, without_keys};
 use std::fmt;
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
@@ -35,10 +35,19 @@ struct Fields<'w> {
 }
 
 impl Visit for Fields<'_> {
+    fn record_str(&mut self, field: &Field, value: &str) {
+        if SENTENCES.contains(&field.name()) {
+            // `write` adds the quotes that a sentence needs.
+            self.record_debug(field, &format_args!("{value}"));
+        } else {
+            self.record_debug(field, &value);
+        }
+    }
+
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         // Records of the `log` crate repeat their metadata in these fields.
         if self.result.is_ok() && !field.name().starts_with("log.") {
-            self.result = self.write(field.name(), &format!("{value:?}"));
+            self.result = self.write(field.name(), &without_keys(&format!("{value:?}")));
         }
     }
 }

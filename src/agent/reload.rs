@@ -47,8 +47,14 @@ pub(super) fn prepare(
     agent.check_tags(new.tags()).map_err(|e| RequestError::Reload(format!("tag: {e}")))?;
     let checked = CheckedDefinitions::new(agent, new.definitions(), now).map_err(RequestError::Reload)?;
     match taken(agent, &checked.definitions) {
-        Some(error) => Err(RequestError::Reload(checked.definitions.explain(&error))),
-        None => Ok(checked.command),
+        // With rules for names, the check may be that of a user who must not be able to prevent a reload.
+        Some(error) if new.access().terms().rules.register.is_none() => {
+            Err(RequestError::Reload(checked.definitions.explain(&error)))
+        }
+        taken => {
+            warn_of_taken_check(taken);
+            Ok(checked.command)
+        }
     }
 }
 
@@ -161,15 +167,7 @@ pub(super) fn take_definitions(
 ) -> Result<CheckedDefinitions, String> {
     let checked = CheckedDefinitions::new(agent, definitions, now)?;
     // A conflict about one check must not prevent the host's other services from starting.
-    if let Some(LocalError::CheckTaken { check, owner }) = taken(agent, &checked.definitions) {
-        let owner = owner.as_ref().map_or("", InstanceId::as_str);
-        tracing::warn!(
-            check = check.as_str(),
-            service = owner,
-            "a definition file defines a check with the id of a registered check of this service, and has \
-             replaced it: give one of them another id"
-        );
-    }
+    warn_of_taken_check(taken(agent, &checked.definitions));
     warn_of_definitions(agent, &checked.definitions);
     if let Some(command) = &checked.command {
         agent.apply(command, now).map_err(|e| checked.definitions.explain(&e))?;
@@ -181,4 +179,16 @@ pub(super) fn take_definitions(
 fn taken(agent: &Agent, definitions: &Definitions) -> Option<LocalError> {
     let (check, owner) = local::taken_from_callers(agent.local(), definitions.files())?;
     Some(LocalError::CheckTaken { check: check.clone(), owner: owner.cloned() })
+}
+
+fn warn_of_taken_check(error: Option<LocalError>) {
+    if let Some(LocalError::CheckTaken { check, owner }) = error {
+        let owner = owner.as_ref().map_or("", InstanceId::as_str);
+        tracing::warn!(
+            check = check.as_str(),
+            service = owner,
+            "a definition file defines a check with the id of a registered check of this service, and has \
+             replaced it: give one of them another id"
+        );
+    }
 }

@@ -19,7 +19,7 @@ use super::systemd::notify;
 use super::trial;
 use crate::api::Api;
 use crate::api::request::{Request, RequestError};
-use crate::model::visible;
+use crate::model::{visible, without_keys};
 use crate::node::Ended;
 use sd_notify::NotifyState;
 use std::io::Write;
@@ -91,7 +91,7 @@ pub fn config_check(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) 
 
 /// Writes an error. If standard error is closed, only the exit code reports it.
 fn write_error(err: &mut dyn Write, error: &dyn std::fmt::Display) {
-    let _ = writeln!(err, "shoal: error: {}", visible(&error.to_string()));
+    let _ = writeln!(err, "shoal: error: {}", visible(&without_keys(&error.to_string())));
 }
 
 fn start_and_wait<F>(args: &AgentArgs, api: F, out: &mut dyn Write) -> Result<ExitCode, StartError>

@@ -120,7 +120,28 @@ impl Call {
     pub(super) fn may_register(&self, definition: &ServiceDefinition) -> Result<(), Failure> {
         self.permits(Permission::Register(definition.service.name.as_str()))?;
         self.may_change(&definition.service.id)?;
-        definition.checks.iter().try_for_each(|check| self.may_change_check(&check.id))
+        definition.checks.iter().try_for_each(|check| self.may_take_id(check))
+    }
+
+    /// Checks that the caller may give a check its id. Programs compute the id `service:ID` to send heartbeats and cannot
+    /// choose another one. So it is kept for that instance, and for callers who may register a service of that name.
+    fn may_take_id(&self, check: &CheckDefinition) -> Result<(), Failure> {
+        self.may_change_check(&check.id)?;
+        let (Some(rest), Some(own)) = (check.id.as_str().strip_prefix("service:"), &check.service_id) else {
+            return Ok(());
+        };
+        if rest.strip_prefix(own.as_str()).is_some_and(|end| end.is_empty() || end.starts_with([':', '~'])) {
+            return Ok(());
+        }
+        let other = rest.split(':').next().unwrap_or(rest);
+        self.permits(Permission::Register(other)).map_err(|failure| {
+            let text = format!(
+                "{}, because the CheckID {:?} is kept for that service",
+                failure.text,
+                check.id.as_str()
+            );
+            Failure { text, ..failure }
+        })
     }
 
     /// Logs that DNS cannot find a new instance by its name, if this agent serves DNS.
@@ -138,7 +159,7 @@ impl Call {
     /// Like [`Self::may_register`], for a check.
     pub(super) fn may_register_check(&self, definition: &CheckDefinition) -> Result<(), Failure> {
         self.may_change_checks_of(definition.service_id.as_ref())?;
-        self.may_change_check(&definition.id)
+        self.may_take_id(definition)
     }
 
     fn may_change_checks_of(&self, service: Option<&InstanceId>) -> Result<(), Failure> {

@@ -230,7 +230,10 @@ impl Call {
         let mut body = self.body.take();
         let read = http_body_util::Limited::new(&mut body, most).collect();
         let read = tokio::time::timeout(BODY_TIMEOUT, read).await;
-        self.body.put_back(body);
+        // A body that has stalled is not waited for again.
+        if read.is_ok() {
+            self.body.put_back(body);
+        }
         match read {
             Ok(Ok(body)) => Ok(body.to_bytes().to_vec()),
             Ok(Err(e)) if e.is::<http_body_util::LengthLimitError>() => {

@@ -41,6 +41,13 @@ impl From<io::Error> for Failure {
 
 impl From<Error> for Failure {
     fn from(error: Error) -> Self {
+        if matches!(&error, Error::Api { status: 404, message } if message.starts_with("Invalid URL path")) {
+            return Self::no(format!(
+                "the agent is older than this command ({}) and does not know this request\n`shoal info` shows its \
+                 version; restart it with the new program",
+                crate::VERSION
+            ));
+        }
         let exit = match &error {
             Error::NoAgent { .. } | Error::Untrusted { .. } => Exit::NoAgent,
             Error::Invalid { .. } | Error::Api { status: 400, .. } => Exit::Usage,
@@ -88,5 +95,14 @@ mod tests {
         assert!(hint(own, own).contains("is /run/shoal/agent.sock: run this command with sudo"));
         assert!(hint(of_root, of_root).is_empty(), "root has this default itself");
         assert!(hint("/tmp/other.sock", own).is_empty(), "the user named another socket");
+    }
+
+    #[test]
+    fn unknown_path_means_that_the_agent_is_older() {
+        let message = "Invalid URL path: not a recognized HTTP API endpoint".to_owned();
+        let failure = Failure::from(Error::Api { status: 404, message });
+        assert!(
+            matches!(failure, Failure::Message { message, .. } if message.starts_with("the agent is older"))
+        );
     }
 }

@@ -138,6 +138,6 @@ impl<'a> Output<'a> {
     /// Prints an error on standard error.
     pub(super) fn error(&mut self, text: impl Display) {
         // A closed standard error must not change the exit code.
-        writeln!(self.err, "shoal: {}", visible(&text.to_string())).ok();
+        writeln!(self.err, "shoal: {}", visible(&crate::model::without_keys(&text.to_string()))).ok();
     }
 }

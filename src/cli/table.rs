@@ -4,6 +4,8 @@ use std::fmt;
 
 /// Minimum width of the last column.
 const LAST_COLUMN_MIN: usize = 24;
+/// A cell of this width never counts as oversized.
+const ORDINARY_WIDTH: usize = 48;
 /// Spaces between columns.
 const GAP: usize = 2;
 
@@ -38,10 +40,30 @@ impl Table {
         self.rows.push(cells.iter().map(|cell| on_one_line(cell)).collect());
     }
 
-    fn last_column_max(&self) -> Option<usize> {
+    /// Says for each row whether a cell before the last is much wider than most of its column. Such a row is not aligned,
+    /// because it would push all others off the screen. It is not cut either: people copy names from it.
+    fn oversized(&self) -> Vec<bool> {
+        let limit = |column: usize| {
+            let mut widths: Vec<usize> = self.rows.iter().map(|row| row[column].chars().count()).collect();
+            widths.sort_unstable();
+            widths.get(widths.len().saturating_sub(1) / 2).map_or(0, |median| 2 * median).max(ORDINARY_WIDTH)
+        };
+        let limits: Vec<usize> = (0..self.header.len().saturating_sub(1)).map(limit).collect();
+        self.rows
+            .iter()
+            .map(|row| row.iter().zip(&limits).any(|(cell, limit)| cell.chars().count() > *limit))
+            .collect()
+    }
+
+    fn last_column_max(&self, oversized: &[bool]) -> Option<usize> {
         let others = self.header.len().saturating_sub(1);
         let widest = |column: usize| {
-            let cells = self.rows.iter().map(|row| row[column].chars().count());
+            let cells = self
+                .rows
+                .iter()
+                .zip(oversized)
+                .filter(|(_, is)| !**is)
+                .map(|(row, _)| row[column].chars().count());
             cells.chain([self.header[column].chars().count()]).max().unwrap_or(0)
         };
         let taken: usize = (0..others).map(|column| widest(column) + GAP).sum();
@@ -71,25 +93,29 @@ pub(super) fn cut(text: &str, max: usize) -> String {
 
 impl fmt::Display for Table {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let last_max = self.last_column_max();
+        let oversized = self.oversized();
+        let last_max = self.last_column_max(&oversized);
         let last = self.header.len().saturating_sub(1);
         let mut table = comfy_table::Table::new();
         table.load_style(presets::NOTHING).set_content_arrangement(ContentArrangement::Disabled);
         table.set_header(self.header.iter().map(Cell::new));
-        for row in &self.rows {
-            let cells = row.iter().enumerate();
-            table.add_row(cells.map(|(column, cell)| {
+        let mut unaligned = vec![None];
+        for (row, is_oversized) in self.rows.iter().zip(oversized) {
+            let cells = row.iter().enumerate().map(|(column, cell)| {
                 let cell = if column == last { (self.shorten)(cell, last_max) } else { cell.clone() };
                 // An empty cell would shift the fields of the row for tools such as `awk`.
-                Cell::new(if cell.is_empty() { "-".to_owned() } else { cell })
-            }));
+                if cell.is_empty() { "-".to_owned() } else { cell }
+            });
+            let cells: Vec<String> = cells.collect();
+            unaligned.push(is_oversized.then(|| cells.join(&" ".repeat(GAP))));
+            table.add_row(if is_oversized { vec![String::new()] } else { cells });
         }
         for column in table.column_iter_mut() {
             column.set_padding((0, u16::try_from(GAP).expect("a small constant")));
         }
-        for (n, line) in table.lines().enumerate() {
+        for (n, (aligned, unaligned)) in table.lines().zip(unaligned).enumerate() {
             let end = if n == 0 { "" } else { "\n" };
-            write!(f, "{end}{}", line.trim_end())?;
+            write!(f, "{end}{}", unaligned.unwrap_or(aligned).trim_end())?;
         }
         Ok(())
     }
@@ -131,5 +157,14 @@ mod tests {
         let mut table = Table::new(&["OUTPUT"]);
         table.row(&["a\u{202e}b\u{200b}c\u{7f}".into()]);
         assert_eq!(table.to_string(), "OUTPUT\na\\u{202e}b\\u{200b}c");
+    }
+
+    #[test]
+    fn one_long_name_does_not_widen_the_other_rows() {
+        let (mut table, long) = (Table::new(&["NAME", "N"]), "x".repeat(200));
+        for name in ["a", &long, "b"] {
+            table.row(&[name.to_owned(), "1".to_owned()]);
+        }
+        assert_eq!(table.to_string(), format!("NAME  N\na     1\n{long}  1\nb     1"));
     }
 }

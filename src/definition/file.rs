@@ -108,7 +108,8 @@ pub(crate) fn read(
     for value in notations::checks_of(&value) {
         let check = RawCheck::read(value, &Path::default()).map_err(undecodable)?;
         if !check.is_empty() {
-            check.validate().map_err(|failure| refused(value, &failure.text, notation))?;
+            let valid = check.validate().and_then(|()| check.initial_status(service::BAD_STATUS));
+            valid.map_err(|failure| refused(value, &failure.text, notation))?;
         }
         check_target(&check, value, &mut note);
     }
@@ -132,7 +133,8 @@ fn check_target(check: &RawCheck, value: &Json, note: &mut Note<'_>) {
 /// Converts an error message of the API for a reader who wrote a file.
 fn refused(value: &Json, text: &str, notation: Notation) -> Refusal {
     let Some((key, expected)) = notations::in_plain_words(text) else {
-        return Refusal::new(value.line(), text.to_owned());
+        let place = notations::key_of(text).and_then(|key| place_of(value, key));
+        return Refusal::new(place.map(|place| place.line).or_else(|| value.line()), text.to_owned());
     };
     match place_of(value, key) {
         Some(place) => {

@@ -219,10 +219,23 @@ const PLAIN: &[(&str, &str, &str)] = &[
     ("Passing must be greater than 0", "weights", "a weight of 1 to 65535 for passing"),
     ("Warning must be greater or equal", "weights", "a weight of 0 to 65535 for warning"),
     ("DNS Weight must be", "weights", "weights up to 65535"),
-    ("Invalid Port", "port", "0 to 65535"),
+    ("is given as well", "port", "either port or ports: mark one of the ports as the default instead"),
+    ("Invalid Port ", "port", "0 to 65535"),
 ];
 
 /// The key that an error message refers to, and what was expected there.
 pub(super) fn in_plain_words(text: &str) -> Option<(&'static str, &'static str)> {
     PLAIN.iter().find(|(part, _, _)| text.contains(part)).map(|(_, key, expected)| (*key, *expected))
+}
+
+/// The key that any other error message refers to. Such a message names the value itself.
+pub(super) fn key_of(text: &str) -> Option<&'static str> {
+    const KEYS: &[(&str, &str)] = &[
+        ("Invalid Ports", "ports"),
+        ("Invalid Service Meta", "meta"),
+        ("Invalid OnAgentFailure", "on_agent_failure"),
+        ("Invalid service name", "name"),
+        ("Service tagged address", "tagged_addresses"),
+    ];
+    KEYS.iter().find(|(start, _)| text.starts_with(start)).map(|(_, key)| *key)
 }

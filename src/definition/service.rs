@@ -159,7 +159,10 @@ pub(super) fn define(raw: RawService) -> Result<ServiceDefinition, Invalid> {
         return Err(Invalid::new("Missing service name"));
     }
     if matches!(raw.address.as_str(), "0.0.0.0" | "::" | "[::]") {
-        return Err(Invalid::new("Invalid service address"));
+        return Err(Invalid::new(format!(
+            "Invalid service address {:?}: expected one at which others reach it, or none for that of the node",
+            raw.address
+        )));
     }
     let weights = weights(raw.weights)?;
     meta(&raw.meta)?;
@@ -222,7 +225,7 @@ fn without_brackets(address: &str) -> &str {
     inner.filter(|inner| inner.parse::<Ipv6Addr>().is_ok()).unwrap_or(address)
 }
 
-const BAD_STATUS: &str = "Status for checks must 'passing', 'warning', 'critical'";
+pub(super) const BAD_STATUS: &str = "Status for checks must 'passing', 'warning', 'critical'";
 
 fn check_definitions(
     checks: Vec<RawCheck>,

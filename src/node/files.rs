@@ -46,6 +46,17 @@ pub(crate) fn read_input(path: &Path, bytes_max: usize) -> io::Result<(Metadata,
     read_within(path, bytes_max, PIPE_PATIENCE)
 }
 
+/// The path of a key file or token file for an error. If not even its first directory exists, it may be the secret itself.
+pub(crate) fn path_of_secret(path: &Path) -> std::path::PathBuf {
+    /// No key or token is shorter.
+    const SECRET_BYTES_MIN: usize = 16;
+    let is_path = path.ancestors().any(|part| part.file_name().is_some() && part.exists());
+    if is_path || path.as_os_str().len() < SECRET_BYTES_MIN {
+        return path.to_owned();
+    }
+    "*** (expected the path of a file, but this may be the secret itself)".into()
+}
+
 fn read_within(path: &Path, bytes_max: usize, patience: Duration) -> io::Result<(Metadata, String)> {
     let mut file = OpenOptions::new().read(true).custom_flags(NO_WAITING).open(path)?;
     let about = file.metadata()?;

@@ -28,7 +28,11 @@ pub(crate) enum KeyFileError {
 
 /// Reads a key file: one base64 key per line, the primary key first. `#` starts a comment.
 pub(crate) fn read(path: &Path) -> Result<Vec<KeyMaterial>, KeyFileError> {
-    let unreadable = |error: std::io::Error| KeyFileError::Unreadable(error.to_string());
+    let unreadable = |error: std::io::Error| {
+        let is_missing = error.kind() == std::io::ErrorKind::NotFound;
+        let advice = "; copy the key file of another host, or make the first key with `shoal keygen FILE`";
+        KeyFileError::Unreadable(format!("{error}{}", if is_missing { advice } else { "" }))
+    };
     let refused = KeyFileError::Invalid;
     let (about, text) = files::read_input(path, FILE_BYTES_MAX).map_err(unreadable)?;
     if about.is_file() && about.mode() & LAX_MODE != 0 {

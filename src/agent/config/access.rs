@@ -143,8 +143,10 @@ impl AccessConfig {
 
 /// Reads the token. A file that every user of the host can read is rejected.
 fn read_token(raw: &RawConfig, path: &Path) -> Result<Token, ConfigFault> {
-    let unreadable =
-        |error: std::io::Error| ConfigFault::Unreadable { path: path.to_owned(), error: error.to_string() };
+    let unreadable = |error: std::io::Error| ConfigFault::Unreadable {
+        path: files::path_of_secret(path),
+        error: format!("{error} (http_token_file)"),
+    };
     let (about, text) = files::read_input(path, TOKEN_FILE_BYTES_MAX).map_err(unreadable)?;
     let token = Token::new(text.trim_end()).filter(|_| about.permissions().mode() & 0o007 == 0);
     token.ok_or_else(|| raw.fault("http_token_file", TOKEN_WANT))
@@ -161,12 +163,13 @@ fn host(text: &str) -> Option<String> {
 fn rules(raw: &RawConfig) -> Result<Rules, ConfigFault> {
     let mut rules = Rules::default();
     for (key, value) in raw.table("access", ACCESS_WANT)?.into_iter().flatten() {
+        let origin = raw.origin_inside("access", 0, key);
         let key = format!("access.{key}");
-        let at = At { origin: raw.origin("access"), key: &key };
+        let at = At { origin, key: &key };
         match key.as_str() {
             "access.read" => rules.read = Some(at.allowed(value)?),
             "access.administer" => rules.administer = Some(at.allowed(value)?),
-            "access.register" => rules.register = Some(at.patterns(value)?),
+            "access.register" => rules.register = Some(at.patterns(value, raw)?),
             _ => return Err(at.fault(value, ACCESS_WANT.to_owned())),
         }
     }
@@ -185,15 +188,17 @@ impl At<'_> {
         ConfigFault::Value { origin, key: self.key.to_owned(), value: value.to_string(), want }
     }
 
-    fn patterns(&self, value: &toml::Value) -> Result<Vec<(String, Allowed)>, ConfigFault> {
-        let fault = || self.fault(value, format!("{PATTERN_WANT}{ALLOWED_WANT}"));
-        let table = value.as_table().ok_or_else(fault)?;
+    fn patterns(&self, value: &toml::Value, raw: &RawConfig) -> Result<Vec<(String, Allowed)>, ConfigFault> {
+        let want = || format!("{PATTERN_WANT}{ALLOWED_WANT}");
+        let table = value.as_table().ok_or_else(|| self.fault(value, want()))?;
         let each = table.iter().map(|(pattern, value)| {
+            let key = format!("{}.{pattern:?}", self.key);
+            let at = At { origin: raw.origin_inside("access", 0, pattern), key: &key };
             let name = pattern.strip_suffix('*').unwrap_or(pattern);
             if pattern.is_empty() || name.contains('*') {
-                return Err(fault());
+                return Err(at.fault(value, want()));
             }
-            Ok((pattern.to_lowercase(), self.allowed(value)?))
+            Ok((pattern.to_lowercase(), at.allowed(value)?))
         });
         each.collect()
     }

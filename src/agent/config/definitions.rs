@@ -330,13 +330,19 @@ pub(super) fn in_document(
             RawDefinition { value, is_service, origin, notation, is_optional }
         }));
     }
-    let has = |name: &str| others.iter().any(|key| key.eq_ignore_ascii_case(name));
-    // Definitions of Consul's service mesh have a `kind` and are not meant here.
-    if found.is_empty() && has("name") && !has("kind") {
-        let expected = "expected the definition inside service or check, as in service = {...}";
-        return Err(syntax(format!("{}: {expected}", others.join(", "))));
-    }
     Ok((found, others))
+}
+
+/// Recognises the body of a request that was saved as a file, by the `keys` at its top. Its check would be one of the node,
+/// and take every service out of use.
+pub(super) fn bare_definition(path: &Path, keys: &[String]) -> Option<Remark> {
+    let is = |key: &String, names: &[&str]| names.iter().any(|name| key.eq_ignore_ascii_case(name));
+    let found: Vec<&str> =
+        keys.iter().filter(|key| is(key, &["name", "id", "port"])).map(String::as_str).collect();
+    let expected =
+        "expected the definition inside service or check, as in service = {...}; the file is left out";
+    (!found.is_empty())
+        .then(|| Remark::new(format!("{}: {}: {expected}", path.display(), found.join(", ")), true))
 }
 
 /// Reads the definitions of one file, including scripts. Returns `None` if any of them is invalid.

@@ -153,12 +153,17 @@ fn recursors(raw: &RawConfig) -> Result<Vec<SocketAddr>, ConfigFault> {
 }
 
 fn service_ttl(raw: &RawConfig) -> Result<ServiceTtl, ConfigFault> {
-    let fault = || raw.fault("dns_service_ttl", SERVICE_TTL_WANT);
     let Some(table) = raw.table("dns_service_ttl", SERVICE_TTL_WANT)? else {
         return Ok(ServiceTtl::default());
     };
     let mut patterns = Vec::with_capacity(table.len());
     for (name, value) in table {
+        let fault = || ConfigFault::Value {
+            origin: raw.origin_inside("dns_service_ttl", 0, name),
+            key: format!("dns_service_ttl.{name:?}"),
+            value: value.to_string(),
+            want: SERVICE_TTL_WANT.to_owned(),
+        };
         let star = name.strip_suffix('*').unwrap_or(name);
         let seconds = value.as_str().and_then(seconds).filter(|_| !name.is_empty() && !star.contains('*'));
         patterns.push((name.clone(), seconds.ok_or_else(fault)?));

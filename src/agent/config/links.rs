@@ -1,5 +1,6 @@
 //! Links with other clusters: `[[link]]` tables, and the address at which other clusters reach this host.
 
+use super::key_lines::key_of;
 use super::raw::RawConfig;
 use super::{ConfigFault, Remark, read_keys};
 use crate::model::{DURATION_WANT, parse_duration, show_duration};
@@ -56,9 +57,9 @@ impl LinkConfig {
             (!addr.ip().is_unspecified()).then_some(addr)
         })?;
         let mut links: Vec<Link> = Vec::new();
-        for table in raw.list(KEY, WANT)? {
+        for (at, table) in raw.list(KEY, WANT)?.iter().enumerate() {
             let fault = |why: String| ConfigFault::Definition {
-                origin: raw.origin(KEY),
+                origin: raw.origin_inside(KEY, at, key_of(&why)),
                 what: match table.get("cluster").and_then(toml::Value::as_str) {
                     Some(cluster) => format!("link with {cluster:?}"),
                     None => KEY.to_owned(),
@@ -154,7 +155,8 @@ impl Link {
         };
         let join: Vec<JoinAddress> = join.iter().map(parse).collect::<Result<_, _>>()?;
         let key_file = text("key_file", "a path")?.map(PathBuf::from);
-        let keys = key_file.as_deref().map(read_keys).transpose()?.unwrap_or_default();
+        let keys = key_file.as_deref().map(read_keys).transpose();
+        let keys = keys.map_err(|error| fault(format!("key_file: {error}")))?.unwrap_or_default();
         if keys.is_empty() && !allow_plaintext {
             let want = "a file with a key that both clusters have for this link (`shoal keygen` makes one)";
             return Err(fault(format!("key_file is missing: expected {want}, or allow_plaintext")));

@@ -8,8 +8,10 @@ mod access;
 mod definitions;
 mod dns;
 mod environment;
+mod fault;
 mod hcl;
 mod join_command;
+mod key_lines;
 mod links;
 mod queries;
 mod raw;
@@ -28,6 +30,7 @@ pub use crate::node::address::JoinAddress;
 pub use crate::node::place::Place;
 pub use crate::node::rules::TAGS_MAX;
 pub use dns::DnsConfig;
+pub use fault::ConfigFault;
 pub(super) use join_command::JoinCommand;
 pub(super) use links::LinkConfig;
 pub use raw::Origin;
@@ -37,10 +40,10 @@ use super::args::AgentArgs;
 use crate::core::{Config, Settings};
 use crate::follow::render::Plan;
 use crate::model::{KeyMaterial, NodeName, OnAgentFailure, PreparedQuery};
-use crate::node::address;
 use crate::node::keys::{self, KeyFileError};
 use crate::node::persist::DataDir;
 use crate::node::rules::{CLUSTER, CLUSTER_WANT, check_advertise, check_tag, is_cluster};
+use crate::node::{address, files};
 use crate::view::WITHDRAW_MAX;
 use access::AccessConfig;
 pub(super) use definitions::{Definitions, definitions_in};
@@ -55,72 +58,6 @@ pub(super) const ROUTABLE_WANT: &str = "a loopback address, or a key (--key-file
     allow_plaintext (--allow-plaintext): without a key gossip that leaves this host is readable and forgeable by others";
 /// The longest path of a Unix socket on Linux, in bytes.
 const SOCKET_PATH_BYTES_MAX: usize = 107;
-
-/// Why a configuration was rejected.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ConfigFault {
-    /// A key has an invalid value.
-    #[error("{origin}: {key} = {value}: expected {want}")]
-    Value {
-        /// Where the value was found.
-        origin: Origin,
-        /// The key as in a file. Flags use `-` instead of `_`.
-        key: String,
-        /// The value as written.
-        value: String,
-        /// The expected values.
-        want: String,
-    },
-    /// An unknown key.
-    #[error("{origin}: unknown key {key} = {value}: expected {want}")]
-    UnknownKey {
-        /// Where the key was found.
-        origin: Origin,
-        /// The key as written.
-        key: String,
-        /// Its value, shortened.
-        value: String,
-        /// Known keys with similar names.
-        want: String,
-    },
-    /// An invalid definition of a service or check.
-    #[error("{origin}: {what}: {why}")]
-    Definition {
-        /// Where the definition was found.
-        origin: Origin,
-        /// The name of the definition.
-        what: String,
-        /// The invalid key, and what was expected.
-        why: String,
-    },
-    /// Something that cannot work as written and is not in the configuration of the running agent.
-    #[error("{0}")]
-    Unworkable(Remark),
-    /// A file with invalid syntax.
-    #[error("{}: {error}", path.display())]
-    Syntax {
-        /// The file.
-        path: PathBuf,
-        /// The error of the parser, with line and column.
-        error: String,
-    },
-    /// An invalid key file, or one that every user can read.
-    #[error("key file {}: {error}", path.display())]
-    KeyFile {
-        /// The file.
-        path: PathBuf,
-        /// What is wrong, and what was expected. Never contains any content of the file.
-        error: String,
-    },
-    /// A file or directory that cannot be read.
-    #[error("cannot read {}: {error}", path.display())]
-    Unreadable {
-        /// The file or directory.
-        path: PathBuf,
-        /// The error.
-        error: String,
-    },
-}
 
 /// A timing preset.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -227,7 +164,7 @@ impl AgentConfig {
     /// Reads and checks all sources that `args` names. Flags override environment variables, which override
     /// files.
     pub fn load(args: &AgentArgs) -> Result<Self, ConfigFault> {
-        Self::from_raw(&RawConfig::load(args)?, args)
+        RawConfig::load(args).and_then(|raw| Self::from_raw(&raw, args)).map_err(ConfigFault::without_secrets)
     }
 
     /// Reads the same files again, with the same flags.
@@ -432,7 +369,7 @@ impl AgentConfig {
 
 fn read_keys(path: &Path) -> Result<Vec<KeyMaterial>, ConfigFault> {
     keys::read(path).map_err(|fault| {
-        let path = path.to_owned();
+        let path = files::path_of_secret(path);
         match fault {
             KeyFileError::Unreadable(error) => ConfigFault::Unreadable { path, error },
             KeyFileError::Invalid(error) => ConfigFault::KeyFile { path, error },

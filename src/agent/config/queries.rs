@@ -3,6 +3,7 @@
 //! The keys are those of Consul's API, in any spelling that its users know: `OnlyPassing`, `only_passing`.
 
 use super::ConfigFault;
+use super::key_lines::key_of;
 use super::raw::RawConfig;
 use crate::model::{DURATION_WANT, PreparedQuery, ServiceName, parse_duration};
 use std::collections::BTreeMap;
@@ -85,10 +86,10 @@ impl<'a> Table<'a> {
 /// Parses all queries.
 pub(super) fn from_raw(raw: &RawConfig) -> Result<Vec<PreparedQuery>, ConfigFault> {
     let mut queries: Vec<PreparedQuery> = Vec::new();
-    for value in raw.list(KEY, "[[query]] tables with name and service")? {
+    for (at, value) in raw.list(KEY, "[[query]] tables with name and service")?.iter().enumerate() {
         let name = value.as_table().and_then(|table| Table(table).get("name")).and_then(toml::Value::as_str);
         let fault = |why: String| ConfigFault::Definition {
-            origin: raw.origin(KEY),
+            origin: raw.origin_inside(KEY, at, key_of(&why)),
             what: name.map_or_else(|| KEY.to_owned(), |name| format!("query {name:?}")),
             why,
         };

@@ -2,6 +2,7 @@
 //! values are checked elsewhere.
 
 use super::definitions::{self, RawDefinition};
+use super::key_lines::KeyLines;
 use super::remark::Remark;
 use super::sources::{Directory, Language, Source};
 use super::templates::{self, RawTemplate};
@@ -84,6 +85,8 @@ impl fmt::Display for Origin {
 #[derive(Debug, Default)]
 pub(super) struct RawConfig {
     values: BTreeMap<&'static str, (toml::Value, Origin)>,
+    /// For the values that come from files: one for a table, or for each item of a list.
+    key_lines: BTreeMap<&'static str, Vec<KeyLines>>,
     tags: BTreeMap<String, (toml::Value, Origin)>,
     definitions: Vec<RawDefinition>,
     templates: Vec<RawTemplate>,
@@ -123,9 +126,19 @@ impl RawConfig {
         self.values.get(key).map_or(Origin::Default, |(_, origin)| origin.clone())
     }
 
+    /// Where `inner` is in the table `key`. `at` is the position of the table if there is a list of them.
+    pub(super) fn origin_inside(&self, key: &str, at: usize, inner: &str) -> Origin {
+        let lines = self.key_lines.get(key).and_then(|each| each.get(at));
+        lines.map_or_else(|| self.origin(key), |lines| lines.origin(inner))
+    }
+
     /// An error about `key` with its value as written.
     pub(super) fn fault(&self, key: &str, want: impl Into<String>) -> ConfigFault {
-        let value = self.values.get(key).map_or_else(|| "nothing".to_owned(), |(v, _)| v.to_string());
+        let value = match self.values.get(key) {
+            None => "nothing".to_owned(),
+            Some((value, _)) if key == "http_token_file" && !value.is_str() => "***".to_owned(),
+            Some((value, _)) => value.to_string(),
+        };
         ConfigFault::Value { origin: self.origin(key), key: key.to_owned(), value, want: want.into() }
     }
 
@@ -223,6 +236,7 @@ impl RawConfig {
 
     /// Sets a value and replaces an existing one.
     pub(super) fn set(&mut self, key: &'static str, value: toml::Value, origin: Origin) {
+        self.key_lines.remove(key);
         self.values.insert(key, (value, origin));
     }
 
@@ -245,6 +259,12 @@ impl RawConfig {
             Language::Toml => definitions::alone_in_toml(path, &text)?,
             Language::Json | Language::Hcl => definitions::in_document(path, &text, *language, *is_optional)?,
         };
+        // Configuration entries of Consul's mesh have a name and a kind.
+        let is_of_mesh = found.is_empty() && others.iter().any(|key| key.eq_ignore_ascii_case("kind"));
+        if let Some(fault) = definitions::bare_definition(path, &others).filter(|_| !is_of_mesh) {
+            self.remarks.push(fault);
+            return Ok(());
+        }
         self.add_definitions(found);
         if !others.is_empty() {
             let more = others.len().saturating_sub(OTHERS_LISTED_MAX);
@@ -266,6 +286,13 @@ impl RawConfig {
     /// Applies the keys of one TOML file on top of the current values.
     pub(super) fn add_text(&mut self, path: &Path, text: &str) -> Result<(), ConfigFault> {
         let table = parse(path, text)?;
+        let keys: Vec<String> = table.get_ref().keys().map(|key| key.get_ref().to_string()).collect();
+        // Beside settings, `name` and `port` are mistyped settings, without which the agent must not start.
+        let has_settings = keys.iter().any(|key| known(key).is_some() || key == templates::KEY);
+        if let Some(fault) = definitions::bare_definition(path, &keys).filter(|_| !has_settings) {
+            self.remarks.push(fault);
+            return Ok(());
+        }
         let path: Arc<Path> = Arc::from(path);
         let lines = Lines::new(text);
         for (key, value) in table.get_ref() {
@@ -280,13 +307,19 @@ impl RawConfig {
                 self.add_templates(value.get_ref(), &origin, &lines);
                 continue;
             }
+            let key_lines = KeyLines::of_each(value.get_ref(), &origin, &lines);
             let value = plain(value.get_ref());
             if matches!(name, "tag" | "tags") {
                 // Only for tags under a `[tag]` header, not for an inline table.
                 if text[..key.span().start].trim_end().ends_with('[') {
                     self.warn_of_settings_among_tags(&value, &origin);
                 }
-                self.add_tags(value, &origin)?;
+                match (value, key_lines.first()) {
+                    (toml::Value::Table(table), Some(lines)) => {
+                        self.tags.extend(table.into_iter().map(|(k, v)| (k.clone(), (v, lines.origin(&k)))));
+                    }
+                    (value, _) => self.add_tags(value, &origin)?,
+                }
                 continue;
             }
             let Some(known) = known(name) else { return Err(unknown(origin, name, &value)) };
@@ -296,10 +329,12 @@ impl RawConfig {
             {
                 // Each file may add some.
                 list.extend(more.iter().cloned());
+                self.key_lines.entry(known).or_default().extend(key_lines);
                 continue;
             }
             if !is_empty(&value) {
                 self.values.insert(known, (value, origin));
+                self.key_lines.insert(known, key_lines);
             }
         }
         Ok(())
@@ -322,14 +357,12 @@ impl RawConfig {
 
     /// Adds templates: one table or a list of tables.
     fn add_templates(&mut self, value: &DeValue<'_>, origin: &Origin, lines: &Lines) {
-        let DeValue::Array(list) = value else {
-            self.templates.push(RawTemplate { origin: origin.clone(), value: plain(value) });
-            return;
+        let values = match plain(value) {
+            toml::Value::Array(list) => list,
+            one => vec![one],
         };
-        self.templates.extend(list.iter().map(|item| RawTemplate {
-            origin: origin.at_line(lines.at(item.span().start)),
-            value: plain(item.get_ref()),
-        }));
+        let each = KeyLines::of_each(value, origin, lines).into_iter().zip(values);
+        self.templates.extend(each.map(|(lines, value)| RawTemplate { lines, value }));
     }
 
     /// Adds the values of `lower` that are not set here.
@@ -433,7 +466,7 @@ fn unknown(origin: Origin, name: &str, value: &toml::Value) -> ConfigFault {
 
 /// Shortens a value for an error message.
 pub(super) fn shortened(value: &str) -> String {
-    let mut value = value.replace('\n', " ");
+    let mut value = crate::model::without_keys(value).replace('\n', " ");
     if let Some((end, _)) = value.char_indices().nth(60) {
         value.truncate(end);
         value.push_str("...");

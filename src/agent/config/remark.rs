@@ -12,8 +12,8 @@ pub struct Remark {
 }
 
 impl Remark {
-    pub(super) const fn new(text: String, is_fault: bool) -> Self {
-        Self { text, is_fault }
+    pub(super) fn new(text: String, is_fault: bool) -> Self {
+        Self { text: crate::model::without_keys(&text), is_fault }
     }
 
     /// Whether something cannot work as written.

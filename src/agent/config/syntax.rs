@@ -22,7 +22,23 @@ const LOOKALIKES: &[(char, &str)] = &[
 /// Adds the probable cause to a parser's error.
 pub(super) fn fault(path: &Path, text: &str, error: &str, is_json: bool) -> ConfigFault {
     let cause = cause(text, is_json).map_or_else(String::new, |cause| format!(" ({cause})"));
-    ConfigFault::Syntax { path: path.to_owned(), error: format!("{}{cause}", error.trim_end()) }
+    let error: Vec<String> = error.trim_end().lines().map(without_secret).collect();
+    ConfigFault::Syntax { path: path.to_owned(), error: format!("{}{cause}", error.join("\n")) }
+}
+
+/// The parser quotes the line of the file as `3 | token = abc`. It may hold a secret after the name of one, or alone if
+/// a token file was given as the configuration.
+fn without_secret(quoted: &str) -> String {
+    let Some((number, line)) = quoted.split_once(" | ").filter(|(number, _)| !number.trim().is_empty())
+    else {
+        return quoted.to_owned();
+    };
+    let words: Vec<&str> = line.split_inclusive([' ', '=', ':']).collect();
+    match words.iter().position(|word| crate::model::names_secret(word)) {
+        _ if words.len() == 1 && !line.starts_with('[') => format!("{number} | ***"),
+        Some(name) => format!("{number} | {}***", words[..=name].concat()),
+        None => quoted.to_owned(),
+    }
 }
 
 fn cause(text: &str, is_json: bool) -> Option<String> {

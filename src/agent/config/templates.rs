@@ -5,7 +5,8 @@
 //! last good output stays.
 
 use super::ConfigFault;
-use super::raw::{Origin, RawConfig};
+use super::key_lines::{KeyLines, key_of};
+use super::raw::RawConfig;
 use crate::follow::render::{DEBOUNCE, Format, MAX_WAIT, Pair, Plan, TIMEOUT};
 use crate::model::{DURATION_WANT, parse_duration, show_duration};
 use std::path::Path;
@@ -25,7 +26,7 @@ const PATH_WANT: &str = "an absolute path";
 /// An entry as it was read.
 #[derive(Debug)]
 pub(super) struct RawTemplate {
-    pub(super) origin: Origin,
+    pub(super) lines: KeyLines,
     pub(super) value: toml::Value,
 }
 
@@ -33,9 +34,9 @@ pub(super) struct RawTemplate {
 pub(super) fn from_raw(raw: &RawConfig) -> Result<Vec<Plan>, ConfigFault> {
     let mut plans = Vec::new();
     let mut pairs = Vec::new();
-    for RawTemplate { origin, value } in raw.templates() {
+    for RawTemplate { lines, value } in raw.templates() {
         let fault = |why: String| ConfigFault::Definition {
-            origin: origin.clone(),
+            origin: lines.origin(key_of(&why)),
             what: match value.get("out").and_then(toml::Value::as_str) {
                 Some(out) => format!("template of {out:?}"),
                 None => KEY.to_owned(),

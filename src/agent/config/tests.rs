@@ -59,13 +59,10 @@ fn error_names_file_line_key_value_and_what_was_expected() {
             "[access]\nregister = [1]",
             "access.register = [1]: expected a table of service names or prefixes such",
         ),
-        (
-            "[access.register]\n\"a*b\" = 0",
-            "access.register = { \"a*b\" = 0 }: expected a table of service names",
-        ),
+        ("[access.register]\n\"a*b\" = 0", "access.register.\"a*b\" = 0: expected a table of service names"),
         (
             "[access.register]\nweb = [true]",
-            "access.register = [true]: expected a list of users of this host",
+            "access.register.\"web\" = [true]: expected a list of users of this host",
         ),
         ("http = \"127.0.0.1\"", "http = \"127.0.0.1\": expected a loopback address with a port"),
         ("dns = \"127.0.0.1\"", "dns = \"127.0.0.1\": expected an address of this host with a port"),

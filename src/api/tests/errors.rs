@@ -102,7 +102,13 @@ async fn errors_have_the_status_and_text_that_clients_know() {
             400,
             "Request decode failed: time: invalid duration \"xx\"",
         ),
-        ("PUT", register, r#"{"Name":"a","Address":"0.0.0.0"}"#, 400, "Invalid service address"),
+        (
+            "PUT",
+            register,
+            r#"{"Name":"a","Address":"0.0.0.0"}"#,
+            400,
+            "Invalid service address \"0.0.0.0\": expected one at which others reach it, or none for that of the node",
+        ),
         ("PUT", register, r#"{"Name":"a","Port":70000}"#, 400, "Invalid Port 70000: expected 0 to 65535"),
         (
             "PUT",
@@ -528,4 +534,15 @@ async fn reads_the_body_of_a_rejected_request_before_answering() {
         assert_eq!(world.send(request).await.status, want, "{method} {target}");
         assert_eq!(read.load(Ordering::Relaxed), 1_000, "{method} {target}");
     }
+}
+
+#[tokio::test(start_paused = true)]
+async fn body_that_stalls_is_refused_after_30_seconds() {
+    let world = World::new();
+    let body = axum::body::Body::from_stream(futures_util::stream::pending::<std::io::Result<Vec<u8>>>());
+    let request = http::Request::put("/v1/agent/service/register").body(body).expect("is valid");
+    let began = tokio::time::Instant::now();
+    let answer =
+        tower::ServiceExt::oneshot(world.router.clone(), request).await.expect("routers do not fail");
+    assert_eq!((answer.status().as_u16(), began.elapsed().as_secs()), (408, 30));
 }

@@ -6,6 +6,7 @@ use crate::cli::failure::Failure;
 use crate::model::read_text;
 use crate::sim::Mode;
 use crate::sim::file::{self, Point, ScenarioFile};
+use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 /// A scenario file with its planned runs.
@@ -63,12 +64,20 @@ pub(super) fn plan(paths: &[PathBuf], options: &PlanOptions<'_>) -> Result<Vec<P
     Ok(planned)
 }
 
+/// Maximum size of a scenario file in bytes.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+
 impl Planned {
     fn read(path: &Path, options: &PlanOptions<'_>, program: u64) -> Result<Self, Failure> {
         let shown = path.display().to_string();
         let unreadable =
             |error: &dyn std::fmt::Display| Failure::usage(format!("cannot read {shown}: {error}"));
-        let bytes = std::fs::read(path).map_err(|error| unreadable(&error))?;
+        let mut bytes = Vec::new();
+        let read =
+            std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+        if read.map_err(|error| unreadable(&error))? as u64 > FILE_BYTES_MAX {
+            return Err(unreadable(&format_args!("it is larger than {FILE_BYTES_MAX} bytes")));
+        }
         let text = read_text(bytes).map_err(|error| unreadable(&error))?;
         let file = file::parse(&shown, &text).map_err(|error| Failure::usage(error.to_string()))?;
         let mut grid = file.grid.clone();

@@ -56,7 +56,7 @@ impl Renderer {
         environment.set_fuel(Some(FUEL));
         functions::add(&mut environment, format, &rows);
         environment.add_function(lists::JOIN, lists::join);
-        let source = escape::without_marks(&job.source).into_owned();
+        let source = without_spaces_after_blocks(&escape::without_marks(&job.source));
         Self { job: Job { source, ..job }, rows, environment }
     }
 
@@ -128,6 +128,29 @@ impl Renderer {
         }
         Err(format!("{name}: {problem}"))
     }
+}
+
+/// Removes the spaces after a block or comment that is alone in its line. Editors do not show them, and they would leave
+/// an empty line.
+fn without_spaces_after_blocks(source: &str) -> String {
+    let mut is_raw = false;
+    let lines = source.split_inclusive('\n').flat_map(|line| {
+        let (text, end) = line.split_at(line.trim_end_matches(['\r', '\n']).len());
+        let was_raw = is_raw;
+        for block in text.split("{%").skip(1).filter_map(|rest| rest.split("%}").next()) {
+            let word = block.trim_matches([' ', '-', '+']);
+            is_raw = word == "raw" || is_raw && word != "endraw";
+        }
+        let is_only = |open: &str, close: &str| {
+            text.trim()
+                .strip_prefix(open)
+                .and_then(|rest| rest.split_once(close))
+                .is_some_and(|(_, after)| after.is_empty())
+        };
+        let is_alone = !(was_raw && is_raw) && (is_only("{%", "%}") || is_only("{#", "#}"));
+        [if is_alone { text.trim_end() } else { text }, end]
+    });
+    lines.collect()
 }
 
 fn syntax() -> SyntaxConfig {

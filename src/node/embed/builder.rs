@@ -210,7 +210,7 @@ impl Builder {
         let mut all: Vec<KeyMaterial> = self.keys.iter().map(key).collect::<Result<_, _>>()?;
         if let Some(path) = &self.key_file {
             let unusable = |error: keys::KeyFileError| StartError::KeyFile {
-                path: path.display().to_string(),
+                path: crate::node::files::path_of_secret(path).display().to_string(),
                 error: error.to_string(),
             };
             all.extend(keys::read(path).map_err(unusable)?);

@@ -54,7 +54,7 @@ pub use port_checks::{OpenPorts, PortToCheck};
 pub use ports::{NamedPort, PORT_NAME_BYTES_MAX, named_ports};
 pub use prepared_query::PreparedQuery;
 pub use reach::HostPort;
-pub use secrets::without_passwords;
+pub use secrets::{names_secret, without_keys, without_passwords};
 pub use service::{Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights};
 pub use text::{is_hidden, visible, visible_json, visible_line};
 pub use text_rules::{TextError, fault_in_dns, is_host, is_line, is_loopback};

@@ -1,4 +1,4 @@
-//! Removes passwords from texts that the whole cluster can read.
+//! Removes passwords and keys from texts that others read: outputs of checks, errors and the log.
 
 use std::borrow::Cow;
 
@@ -20,6 +20,29 @@ const SECRET_PARTS: &[&str] = &[
 ];
 /// Parameters with one of these names have secret values.
 const SECRET_NAMES: &[&str] = &["pass", "key", "sig", "auth", "access_key", "code"];
+
+/// Replaces everything that looks like a key in base64 with `***`, also one that lacks a few characters. People paste
+/// keys into all kinds of places, and errors repeat what they reject.
+#[doc(hidden)]
+pub fn without_keys(text: &str) -> String {
+    let is_base64 = |c: char| c.is_ascii_alphanumeric() || c == '+' || c == '/';
+    let shown = text.split_inclusive(|c| !is_base64(c)).flat_map(|part| {
+        let (word, end) = part.split_at(part.trim_end_matches(|c| !is_base64(c)).len());
+        // Two fifths of a key are capitals, and as many are small letters. Paths and names have few of one kind.
+        let has_fifth = |is: fn(&u8) -> bool| word.bytes().filter(is).count() * 5 >= word.len();
+        let is_random =
+            word.len() >= 40 && has_fifth(u8::is_ascii_uppercase) && has_fifth(u8::is_ascii_lowercase);
+        [if is_random || word.len() >= 43 && end == "=" { HIDDEN } else { word }, end]
+    });
+    shown.collect()
+}
+
+/// Whether the name of a setting suggests that its value is a secret.
+#[doc(hidden)]
+pub fn names_secret(name: &str) -> bool {
+    let name = name.to_ascii_lowercase();
+    SECRET_PARTS.iter().chain(&["key", "encrypt", "authorization"]).any(|part| name.contains(part))
+}
 
 /// Replaces each password in a URL with `***`: the one before the host (`//user:password@`), and the values
 /// of parameters whose names suggest a secret (`?token=...`).
@@ -123,6 +146,15 @@ mod tests {
             "://",
         ] {
             assert_eq!(without_passwords(text), text);
+        }
+    }
+
+    #[test]
+    fn hides_keys_but_no_paths_or_hashes() {
+        let key = "q83vEjRWeJC/3+4RIjNEVWZ3iJmqu8zd7v8AESIzRFU=";
+        assert_eq!(without_keys(&format!("ä {key:?}, --x={}ö", &key[..41])), "ä \"***=\", --x=***ö");
+        for plain in ["/home/Alice/Projects/discovery/configuration/keys", &"0a1b".repeat(16), ""] {
+            assert_eq!(without_keys(plain), plain);
         }
     }
 }

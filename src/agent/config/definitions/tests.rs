@@ -201,11 +201,6 @@ fn definition_error_names_file_line_key_and_what_was_expected() {
         ("a.json", "[]", "a.json: expected an object with service"),
         (
             "a.json",
-            "{\"Name\": \"a\", \"Port\": 1}",
-            "Name, Port: expected the definition inside service or check",
-        ),
-        (
-            "a.json",
             "{\n\"servics\": []}",
             "a.json:2: unknown key servics = []: expected a known key (did you mean service",
         ),

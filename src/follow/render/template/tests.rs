@@ -189,3 +189,11 @@ fn leaves_out_only_instances_the_format_cannot_write() {
     let source = "return 200 {{ service('web')[0].meta.m|d('none') }};";
     assert_eq!(render_rows(Format::Nginx, "t", source, rows).1.as_deref(), Some("return 200 none;"));
 }
+
+#[test]
+fn only_spaces_after_a_block_that_is_alone_are_removed() {
+    assert_eq!(without_spaces_after_blocks(" {% if a %} \t\r\n{# c #} \n"), " {% if a %}\r\n{# c #}\n");
+    for kept in ["a \n", "{% if a %}b{% endif %} \n", "{% raw %}\n{% a %} \n{% endraw %}"] {
+        assert_eq!(without_spaces_after_blocks(kept), kept);
+    }
+}

@@ -40,6 +40,16 @@ pub(super) fn take(state: &mut LocalState, files: &FileDefinitions, now: Instant
         }
         take_check(&mut after, check, check.service_id.as_ref().is_some_and(is_well), now);
     }
+    // The instance of a caller must not become healthy because a file has taken the id of its check.
+    for taken in checks_of_callers(state, files) {
+        let others = (2_u32..).map_while(|n| CheckId::new(format!("{}~{n}", taken.id)).ok());
+        let mut free = others.filter(|id| after.checks.get(id).is_none());
+        if let Some(service) = taken.service_id.as_ref().filter(|id| after.services.contains_key(*id))
+            && let Some(id) = free.next()
+        {
+            take_check(&mut after, &CheckDefinition { id, ..taken.clone() }, is_well(service), now);
+        }
+    }
     after.from_files = wanted;
     *state = after;
     Ok(())
@@ -51,12 +61,20 @@ pub fn taken_from_callers<'a>(
     state: &'a LocalState,
     files: &FileDefinitions,
 ) -> Option<(&'a CheckId, Option<&'a InstanceId>)> {
+    checks_of_callers(state, files).next().map(|known| (&known.id, known.service_id.as_ref()))
+}
+
+/// The checks that callers registered for another instance than the files do.
+fn checks_of_callers<'a>(
+    state: &'a LocalState,
+    files: &FileDefinitions,
+) -> impl Iterator<Item = &'a CheckDefinition> {
     let all = files.services.iter().flat_map(|d| &d.checks).chain(&files.checks);
-    all.into_iter().find_map(|check| {
+    all.filter_map(|check| {
         let known = &state.checks.get(&check.id)?.definition;
         let is_callers = !state.from_files.contains(&EntryKey::Check(known.id.clone()));
         let moves = is_callers && known.service_id != check.service_id;
-        moves.then_some((&known.id, known.service_id.as_ref()))
+        moves.then_some(&**known)
     })
 }
 
