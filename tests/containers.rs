@@ -148,11 +148,9 @@ fn registrations_of_others_stay_as_they_are() {
     let _helper = Helper::start(&place, &[]);
     wait_for(&place, &agent, &["web-1:80 passing", "web-2:80 passing"]);
     assert_eq!(instances(&agent)["web-1:80"].0["Service"], "db");
-    assert!(
-        Helper::log(&place).contains("somebody else registered an instance with this id"),
-        "{}",
-        Helper::log(&place)
-    );
+    let reported =
+        || Helper::log(&place).contains("somebody else registered an instance with this id").then_some(());
+    assert!(poll(PATIENCE, reported).is_some(), "{}", Helper::log(&place));
 
     // Somebody deregistered it on purpose, so it stays away until the container starts again.
     assert_eq!(agent.put("/v1/agent/service/deregister/web-2:80", "").status, 200);

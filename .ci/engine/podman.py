@@ -47,7 +47,7 @@ class Podman:
             cni_plugin_dirs = ["{prefix}/lib/cni"]
             firewall_driver = "iptables"
         """)
-        self._command = [str(prefix / "bin/podman"), "--storage-driver=vfs"]
+        self._command = [str(prefix / "bin/podman"), "--storage-driver=vfs", "--log-level=error"]
         self._environment = {**ENVIRONMENT, "CONTAINERS_CONF": str(WORK / "containers.conf")}
 
     def start(self, *words: str) -> subprocess.Popen[str]:
