@@ -1,5 +1,5 @@
 //! Checks that the documentation is true: runs every command, compares every output, and looks up every log
-//! line, metric, flag and link. `docs/README.md` explains how to write a page that passes.
+//! line, metric, flag and link. `CONTRIBUTING.md` explains how to write a page that passes.
 
 #![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
 

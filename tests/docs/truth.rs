@@ -360,11 +360,11 @@ fn rust_examples_are_compiled() {
 }
 
 #[test]
-fn docs_index_links_every_page() {
-    let map = read("docs/README.md");
+fn readme_links_every_page() {
+    let map = read("README.md");
     for page in Page::all() {
-        if let Some(name) = page.name.strip_prefix("docs/").filter(|name| *name != "README.md") {
-            assert!(map.contains(&format!("]({name})")), "docs/README.md does not link to {name}");
+        if let Some(name) = page.name.strip_prefix("docs/") {
+            assert!(map.contains(&format!("](docs/{name})")), "README.md does not link to {name}");
         }
     }
 }
