@@ -170,6 +170,10 @@ impl Agent {
 
     /// Another member took or gave up the address of this one.
     pub(super) fn neighbour_changed(&mut self, key: NodeKey, now: Instant) {
+        // An agent that joins later may not know the member that took the address, and would believe the report.
+        if self.swim.is_replaced(key) {
+            self.delete_report(key, now);
+        }
         self.evaluate_reports(key, now);
         self.events.push_back(Event::MemberChanged(key));
     }

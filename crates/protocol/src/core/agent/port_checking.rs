@@ -133,6 +133,13 @@ impl Agent {
         }
     }
 
+    /// This runs with every answered probe, so it must cost nothing if there is no report.
+    pub(super) fn delete_report(&mut self, key: NodeKey, now: Instant) {
+        if self.details.port_checks.reporters(key).any(|by| by == self.own) {
+            self.write_report(key, None, now);
+        }
+    }
+
     /// Takes in the reports that members have written, changed or deleted.
     pub(super) fn follow_reports(&mut self, now: Instant) {
         while let Some((by, entry)) = self.events.changed_report() {
@@ -177,10 +184,7 @@ impl Agent {
             Some(Liveness::Suspect) => {}
             Some(Liveness::Alive | Liveness::Left) | None => {
                 self.details.port_checks.forget_run(key, now);
-                // This runs with every answered probe, so it must cost nothing if there is no report.
-                if self.details.port_checks.reporters(key).any(|by| by == self.own) {
-                    self.write_report(key, None, now);
-                }
+                self.delete_report(key, now);
             }
         }
         self.evaluate_reports(key, now);
