@@ -335,30 +335,38 @@ fn failing(number: u16) -> ServiceDefinition {
 
 #[test]
 fn callers_get_what_is_true_on_ordinary_days() {
-    each_seed(12, |seed| {
-        let mut day = Day::begin("days::callers_get_what_is_true_on_ordinary_days", seed);
-        for _ in 0..6 {
-            match day.rng.random_range(0..12) {
-                0 => day.new_version(),
-                1 => day.restarted_program(),
-                2 => day.replaced_container(),
-                3 => {
-                    let host = day.any_host();
-                    day.renamed_host(host);
-                }
-                4 => day.moved_host(),
-                5 => day.edited_definition(),
-                6 => day.drained(),
-                7 => day.crashed_agent(),
-                8 => day.dead_host(),
-                9 => day.failing_check(),
-                10 => day.restarted_agent(),
-                _ => day.rebooted_host_with_failing_instances(),
+    each_seed(12, ordinary_day);
+}
+
+/// A report about open ports outlived the container, and an agent that started much later believed it.
+#[test]
+fn report_about_a_replaced_member_is_deleted() {
+    ordinary_day(7851);
+}
+
+fn ordinary_day(seed: u64) {
+    let mut day = Day::begin("days::callers_get_what_is_true_on_ordinary_days", seed);
+    for _ in 0..6 {
+        match day.rng.random_range(0..12) {
+            0 => day.new_version(),
+            1 => day.restarted_program(),
+            2 => day.replaced_container(),
+            3 => {
+                let host = day.any_host();
+                day.renamed_host(host);
             }
-            day.pause(0, 20_000);
+            4 => day.moved_host(),
+            5 => day.edited_definition(),
+            6 => day.drained(),
+            7 => day.crashed_agent(),
+            8 => day.dead_host(),
+            9 => day.failing_check(),
+            10 => day.restarted_agent(),
+            _ => day.rebooted_host_with_failing_instances(),
         }
-        day.world.run_for(secs(15));
-    });
+        day.pause(0, 20_000);
+    }
+    day.world.run_for(secs(15));
 }
 
 /// Nobody confirms what the last agent sees. It had another name, and datagrams to that member come back to it. And after
@@ -412,5 +420,21 @@ fn agent_that_has_just_started_checks_the_ports_of_the_member_that_admitted_it()
         day.pause(50, 200);
         day.world.crash(crashes);
         day.world.run_for(secs(90));
+    });
+}
+
+/// The members that are left are too few for all confirmations of a suspicion.
+#[test]
+fn hosts_of_a_small_cluster_that_lose_their_power_together_are_withdrawn_in_time() {
+    each_seed(4, |seed| {
+        for (count, lost) in [(4, 2), (5, 2), (6, 3)] {
+            let rng = SmallRng::seed_from_u64(seed);
+            let mut day = Day::with_hosts(count, rng, "days::hosts_of_a_small_cluster", seed);
+            day.pause(10_000, 20_000);
+            for host in &day.hosts[..lost] {
+                day.world.power_off(*host);
+            }
+            day.world.run_for(secs(20));
+        }
     });
 }

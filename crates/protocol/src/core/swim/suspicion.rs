@@ -193,6 +193,28 @@ impl Suspicions {
         }
     }
 
+    /// Stops waiting for confirmations by members that have failed or are accused by several themselves. `others` is
+    /// the number of live members besides this node. A minority keeps waiting, because it may be the faulty part.
+    fn expect_fewer(&mut self, others: usize, now: Instant) {
+        let accused = self.table.iter().filter(|(_, s)| s.accusers.len() >= ACCUSERS_MIN);
+        let accused: Vec<NodeKey> = accused.map(|(key, _)| *key).collect();
+        let witnesses = others.saturating_sub(accused.len());
+        if witnesses == 0 || witnesses + 1 < accused.len() {
+            return;
+        }
+        let possible = u32::try_from(witnesses).unwrap_or(u32::MAX);
+        for key in accused {
+            if let Some(s) = self.table.get_mut(&key)
+                && !s.is_crowd()
+                && s.patience.confirmations > possible
+            {
+                s.patience.confirmations = possible;
+                let due = (s.since + s.wait()).max(now);
+                self.set_due(key, due);
+            }
+        }
+    }
+
     /// Sets the deadline of a suspect.
     fn set_due(&mut self, key: NodeKey, due: Instant) {
         if let Some(s) = self.table.get_mut(&key) {
@@ -252,6 +274,15 @@ impl Swim {
             let patience = Patience::of(&self.config, self.peers.live().len() + 1);
             self.suspicions.begin(u.key, u.epoch, u.incarnation, patience, now);
         }
+        self.count_witnesses(now);
+    }
+
+    /// When several members of a small cluster fail together, too few are left for all confirmations.
+    fn count_witnesses(&mut self, now: Instant) {
+        let others = self.peers.live().len();
+        if self.config.has(Capability::ShortSuspicions) && others < 2 * self.config.confirmations() as usize {
+            self.suspicions.expect_fewer(others, now);
+        }
     }
 
     /// Gives a suspect at least the time to refute that it asks for, but no more than [`ASKED_MAX`].
@@ -272,6 +303,7 @@ impl Swim {
         if self.suspicions.confirm(&a, now) {
             self.restore_health(a.subject, a.accuser);
             self.output.push_back(super::Output::Accused(a));
+            self.count_witnesses(now);
         }
     }
 
