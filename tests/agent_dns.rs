@@ -188,9 +188,14 @@ fn answers_for_services_nodes_and_the_zone() {
     let message = Message::from_slice(&answer).expect("whole");
     let record = message.answer().expect("whole").next().expect("is there").expect("whole");
     assert_eq!(record.owner().to_string(), odd);
-    let metrics = agent.get("/metrics").body;
-    assert!(metrics.contains("shoal_dns_requests_total{type=\"PTR\",outcome=\"answered\"} 2"), "{metrics}");
-    assert!(metrics.contains("shoal_dns_requests_total{type=\"A\",outcome=\"refused\"} 1"), "{metrics}");
+    // An answer can arrive before it is counted.
+    for line in [
+        "shoal_dns_requests_total{type=\"PTR\",outcome=\"answered\"} 2",
+        "shoal_dns_requests_total{type=\"A\",outcome=\"refused\"} 1",
+    ] {
+        let counted = poll(PATIENCE, || agent.get("/metrics").body.contains(line).then_some(()));
+        assert!(counted.is_some(), "{line} is not in {}", agent.get("/metrics").body);
+    }
 }
 
 #[test]

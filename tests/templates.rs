@@ -133,7 +133,8 @@ fn templates_beyond_their_limits_do_not_delay_the_others() {
     world.write("web.j2", &format!("new\n{WEB}"));
     assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
     world.becomes("web", "new\n10.0.0.5:80\n", &agent);
-    let logged = poll(PATIENCE, || {
+    // The agent itself waits this long for a worker, which has to fill a gigabyte first.
+    let logged = poll(Duration::from_secs(60), || {
         agent.log().contains("memory.j2: it takes more than 1024 MiB of memory").then_some(())
     });
     assert!(logged.is_some(), "{}", agent.log());

@@ -92,6 +92,8 @@ async fn keep_alive_sends_heartbeats_until_it_is_closed_or_dropped() {
 #[tokio::test]
 async fn instance_stays_until_the_last_keep_alive_is_closed() {
     let agent = TestAgent::start();
+    // A holder counts only while its heartbeats are in time.
+    let web = || web().ttl("1m");
     let (old, new) = (client(&agent).keep_alive(web()).await, client(&agent).keep_alive(web()).await);
     old.expect("registers").close().await.expect("leaves the instance to the other");
     assert_eq!(agent.local().services.len(), 1);
