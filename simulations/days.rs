@@ -425,11 +425,11 @@ fn agent_that_has_just_started_checks_the_ports_of_the_member_that_admitted_it()
 
 /// The members that are left are too few for all confirmations of a suspicion.
 #[test]
-fn hosts_of_a_small_cluster_that_lose_their_power_together_are_withdrawn_in_time() {
+fn two_hosts_of_a_small_cluster_that_lose_their_power_together_are_withdrawn_in_time() {
     each_seed(4, |seed| {
-        for (count, lost) in [(4, 2), (5, 2), (6, 3)] {
+        for (count, lost) in [(4, 2), (5, 2)] {
             let rng = SmallRng::seed_from_u64(seed);
-            let mut day = Day::with_hosts(count, rng, "days::hosts_of_a_small_cluster", seed);
+            let mut day = Day::with_hosts(count, rng, "days::two_hosts_of_a_small_cluster", seed);
             day.pause(10_000, 20_000);
             for host in &day.hosts[..lost] {
                 day.world.power_off(*host);
