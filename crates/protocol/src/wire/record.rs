@@ -132,6 +132,8 @@ fn check_bytes(check: &PackedCheck) -> Vec<u8> {
 
 /// The kind of entries that are instances.
 pub const SERVICE_KIND: u8 = 1;
+/// The kind of a check.
+pub(crate) const CHECK_KIND: u8 = 2;
 
 /// The highest kind whose entries this version can read on their own.
 const LAST_KIND: u8 = 2;
@@ -146,7 +148,7 @@ pub fn key_parts(key: &EntryKey) -> (u8, &str) {
     match key {
         EntryKey::Node => (0, ""),
         EntryKey::Service(id) => (SERVICE_KIND, id.as_str()),
-        EntryKey::Check(id) => (2, id.as_str()),
+        EntryKey::Check(id) => (CHECK_KIND, id.as_str()),
         EntryKey::Unknown(kind, id) => (*kind, id),
     }
 }

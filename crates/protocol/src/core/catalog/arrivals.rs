@@ -17,6 +17,8 @@ pub(super) struct Arrivals {
     waiting: BTreeMap<Version, Version>,
     /// The same, by the version up to which writes must have arrived: thousands can wait while a table arrives.
     by_upto: BTreeSet<(Version, Version)>,
+    /// The last deletion of a check that never arrived. An earlier write may have deleted its instance.
+    unseen_check: Version,
 }
 
 impl Arrivals {
@@ -42,6 +44,11 @@ impl Arrivals {
         }
     }
 
+    /// The write `version` deletes a check that never arrived, and whose instance is therefore not known.
+    pub(super) fn deleted_unseen_check(&mut self, version: Version) {
+        self.unseen_check = self.unseen_check.max(version);
+    }
+
     /// The write is not in the table any more.
     pub(super) fn removed(&mut self, version: Version) {
         if let Some(upto) = self.waiting.remove(&version) {
@@ -57,7 +64,7 @@ impl Arrivals {
     pub(super) fn release(&mut self, all: bool, table: &Table) -> Vec<EntryKey> {
         let mut released: Vec<Version> = Vec::new();
         while let Some((upto, version)) = self.by_upto.first().copied() {
-            if !all && upto > self.complete_to {
+            if !all && upto.max(self.unseen_check) > self.complete_to {
                 break;
             }
             self.removed(version);
@@ -75,10 +82,10 @@ impl Arrivals {
 #[cfg(test)]
 mod tests {
     use crate::core::Config;
-    use crate::core::catalog::{Catalog, ServiceState};
+    use crate::core::catalog::{Catalog, Pulled, ServiceState};
     use crate::model::{
         CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Generation, InstanceId, NodeKey, ServiceName,
-        ServiceRecord,
+        ServiceRecord, Version,
     };
     use crate::wire::frame::Record;
     use crate::wire::record;
@@ -173,5 +180,28 @@ mod tests {
             reader.apply_record(record).expect("accepted");
             assert!(is_shown(&reader, n));
         }
+    }
+
+    /// The peer has the deletion of the check, and not yet that of its instance.
+    #[test]
+    fn pulled_instance_waits_if_its_check_may_have_been_deleted() {
+        let (mut own, records) = written([check(0), service(0)]);
+        let [_, deletion] =
+            [service(0).0, check(0).0].map(|key| own.write_own(OWNER, Generation(1), key, None));
+        let mut reader = Catalog::new(Config::default());
+        for item in [&records[1].item, &deletion.item] {
+            reader.apply_item(OWNER, Generation(1), item).expect("accepted");
+        }
+        let (from, complete_to) = (Version(0), Version(2));
+        let standing = vec![complete_to];
+        reader.complete(&Pulled {
+            owner: OWNER,
+            generation: Generation(1),
+            from,
+            complete_to,
+            standing,
+            whole: true,
+        });
+        assert!(!is_shown(&reader, 0));
     }
 }

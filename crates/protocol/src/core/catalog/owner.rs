@@ -10,7 +10,7 @@ use super::arrivals::Arrivals;
 use super::table::Table;
 use crate::model::{CheckStatus, EntryKey, Generation, InstanceId, NodeKey, PackedEntry, Version};
 use crate::wire::frame::Held;
-use crate::wire::record::{self, SERVICE_KIND};
+use crate::wire::record::{self, CHECK_KIND, SERVICE_KIND};
 use crate::wire::value::VALUE_KIND;
 use std::collections::BTreeSet;
 
@@ -363,6 +363,9 @@ impl Owner {
             |known| record::unpack_check(known).is_some_and(|it| it.status() != CheckStatus::Passing);
         let is_late = entry.is_deleted() && shown.is_some_and(failed);
         let changed = if changed && !is_late { vec![entry.key()] } else { Vec::new() };
+        if kind == CHECK_KIND && entry.is_deleted() && shown.is_none() {
+            self.arrivals.deleted_unseen_check(version);
+        }
         if is_late {
             self.late_deletions.insert(entry.key());
         } else if !entry.is_deleted() && !self.late_deletions.is_empty() {
