@@ -344,6 +344,12 @@ fn report_about_a_replaced_member_is_deleted() {
     ordinary_day(7851);
 }
 
+/// A table was pulled from a member that had the deletion of a failed check, and not yet that of its instance.
+#[test]
+fn instance_whose_check_was_deleted_before_it_arrived_is_not_given_out() {
+    ordinary_day(8927);
+}
+
 fn ordinary_day(seed: u64) {
     let mut day = Day::begin("days::callers_get_what_is_true_on_ordinary_days", seed);
     for _ in 0..6 {
@@ -425,11 +431,11 @@ fn agent_that_has_just_started_checks_the_ports_of_the_member_that_admitted_it()
 
 /// The members that are left are too few for all confirmations of a suspicion.
 #[test]
-fn two_hosts_of_a_small_cluster_that_lose_their_power_together_are_withdrawn_in_time() {
+fn hosts_of_a_small_cluster_that_lose_their_power_together_are_withdrawn_in_time() {
     each_seed(4, |seed| {
-        for (count, lost) in [(4, 2), (5, 2)] {
+        for (count, lost) in [(4, 2), (5, 2), (6, 3)] {
             let rng = SmallRng::seed_from_u64(seed);
-            let mut day = Day::with_hosts(count, rng, "days::two_hosts_of_a_small_cluster", seed);
+            let mut day = Day::with_hosts(count, rng, "days::hosts_of_a_small_cluster", seed);
             day.pause(10_000, 20_000);
             for host in &day.hosts[..lost] {
                 day.world.power_off(*host);

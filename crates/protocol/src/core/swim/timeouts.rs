@@ -35,7 +35,7 @@ impl Swim {
                 let failed = removed.filter(|p| p.state == Liveness::Down);
                 self.output.push_back(Output::Removed(id.key, failed.map(|p| p.addr)));
             }
-            Timer::ProbeRandomMember(_) => self.end_foca_probe(),
+            Timer::ProbeRandomMember(_) => self.end_foca_probe(now),
             Timer::SendIndirectProbe { .. }
             | Timer::PeriodicAnnounce(_)
             | Timer::PeriodicGossip(_)

@@ -126,10 +126,13 @@ impl Swim {
     }
 
     /// Ends the probe, because foca starts its next one.
-    pub(in crate::core::swim) fn end_foca_probe(&mut self) {
+    pub(in crate::core::swim) fn end_foca_probe(&mut self, now: Instant) {
         // Without nacks and local health, nothing more is done with it.
         let ended = self.probing.foca.take().filter(|_| self.config.sends_nacks());
         self.runtime.nacks_missing = ended.as_ref().map_or(0, |foca| foca.probe.missing_nacks(&self.peers));
+        if let Some(foca) = ended.as_ref().filter(|foca| !foca.ended) {
+            self.call_roll_after(&foca.probe, now);
+        }
         self.probing.foca = ended.map(|foca| FocaProbe { ended: true, ..foca });
     }
 

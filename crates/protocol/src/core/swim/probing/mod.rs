@@ -42,6 +42,7 @@ mod loss;
 mod nacks;
 mod predecessor;
 mod ring;
+mod roll_call;
 mod shoal_probes;
 mod witnesses;
 
@@ -70,6 +71,8 @@ pub(super) struct Probing {
     expected: ExpectedPing,
     owed: OwedNacks,
     loss: Loss,
+    /// When the last roll call began.
+    roll_call: Option<Instant>,
 }
 
 impl Probing {

@@ -6,6 +6,7 @@
 //! - Another member reported the member as `Down`.
 //! - The kernel reported that no process listens at the member's address.
 //! - A suspicion timed out with too few accusers.
+//! - Several members of a small cluster seem to be gone ([`super::roll_call`]).
 //!
 //! If the member answers, nothing follows. If it does not, this agent accuses it.
 
@@ -282,6 +283,9 @@ impl Swim {
     fn conclude_shoal_probe(&mut self, ended: &ShoalProbe, now: Instant) {
         let ShoalProbe { ref probe, refused, regular, .. } = *ended;
         let Some(u) = self.peers.as_update(probe.target) else { return };
+        if regular {
+            self.call_roll_after(probe, now);
+        }
         let proves_nothing = !refused && self.heard_nothing_since(probe.began);
         if probe.answered || u.epoch != probe.epoch || !u.state.is_live() || proves_nothing {
             return;

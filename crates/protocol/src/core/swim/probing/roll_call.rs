@@ -1,0 +1,37 @@
+//! The roll call: in a small cluster, an agent probes all members at once when several seem to be gone.
+//!
+//! If a member does not answer and a helper is silent as well, a rack may have lost its power, or the network is cut.
+//! Regular probes would find these members one after the other, and ever more slowly, because each failure raises the
+//! local health score. The answers to a roll call also show that this agent is not isolated.
+//!
+//! Only a failed probe of the regular cycle starts a roll call, so one cannot cause the next. With packet loss there is
+//! none: silent helpers are normal then.
+
+use super::Probe;
+use crate::core::config::Capability;
+use crate::core::swim::Swim;
+use crate::model::Instant;
+
+/// The most members that a roll call probes. A larger cluster has none.
+const MEMBERS_MAX: usize = 16;
+/// Probe intervals between two roll calls.
+const PAUSE: u32 = 5;
+
+impl Swim {
+    /// Probes all members if the regular `probe`, which has ended, suggests that several are gone.
+    pub(super) fn call_roll_after(&mut self, probe: &Probe, now: Instant) {
+        if probe.answered
+            || probe.missing_nacks(&self.peers) == 0
+            || self.peers.live().len() > MEMBERS_MAX
+            || !self.config.has(Capability::WitnessProbes)
+            || self.loss_factor() > 1.0
+            || self.probing.roll_call.is_some_and(|at| now.since(at) < self.config.probe_interval * PAUSE)
+        {
+            return;
+        }
+        self.probing.roll_call = Some(now);
+        for key in self.peers.live().to_vec() {
+            self.begin_extra_probe(key, false, now);
+        }
+    }
+}
