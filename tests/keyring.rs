@@ -283,3 +283,61 @@ fn reports_a_key_that_cannot_be_saved() {
     let agent = place.start("one", &["--key-file", &text(&file)]);
     assert!(list(&agent).iter().any(|key| key["id"] == id));
 }
+
+/// Each step restarts one host after the other, with the same data directory.
+#[test]
+fn running_cluster_gets_a_key_then_another_key_then_another_name() {
+    let places: Vec<Place> = (0..2).map(|_| Place::new()).collect();
+    let [first, second] = [0, 1].map(|n| text(&key_file(&places[n], 0o600, &keygen())));
+    let configs: Vec<String> = places.iter().map(|place| text(&place.path("shoal.toml"))).collect();
+    configs.iter().for_each(|path| std::fs::write(path, "").expect("writes"));
+    let mut agents = vec![places[0].start("n0", &["--config", &configs[0]])];
+    agents.push(places[1].start("n1", &["--config", &configs[1], "--join", &agents[0].gossip()]));
+    agents.iter().for_each(|agent| alive(agent, 2));
+    let run = |agent: &Agent, what: &str| command(&[what, "--socket", &text(agent.socket())], "");
+    let steps = [
+        format!("key_file = {first:?}\nformer_plaintext = true\nformer_until = 2100-01-01T00:00:00Z"),
+        format!("key_file = {first:?}"),
+        format!(
+            "key_file = {second:?}\nformer_key_file = {first:?}\nformer_until = '2100-01-01 01:00+01:00'"
+        ),
+        format!("key_file = {second:?}"),
+        format!(
+            "key_file = {second:?}\ncluster = 'b'\nformer_cluster = 'shoal'\nformer_until = 2100-01-01T00:00:00Z"
+        ),
+    ];
+    for (step, config) in steps.iter().enumerate() {
+        for n in 0..2 {
+            std::fs::write(&configs[n], config).expect("writes");
+            let reloaded = String::from_utf8(run(&agents[n], "reload").stderr).expect("is text");
+            assert!(reloaded.contains("need a restart") && reloaded.contains("former_until"), "{reloaded}");
+            let gossip = agents[n].gossip();
+            out(&run(&agents[n], "stop"));
+            assert_eq!(agents[n].exit_code(PATIENCE), 0);
+            agents[n] = places[n].start_at(&format!("n{n}"), &gossip, &["--config", &configs[n]]);
+            for from in 0..2 {
+                let name = format!("s{step}-{n}-{from}");
+                agents[from].put("/v1/agent/service/register", &format!(r#"{{"Name": "{name}"}}"#));
+                agents[1 - from].get_until("/v1/catalog/services", |all| all.get(&name).is_some());
+            }
+            assert!(!agents[n].log().contains("ERROR"), "{}", agents[n].log());
+        }
+        assert_eq!(list(&agents[0]).len(), 1, "{config}");
+    }
+    let findings = String::from_utf8(run(&agents[0], "doctor").stdout).expect("is text");
+    assert!(findings.contains("transition_open") && findings.contains("2100-01-01T00:00:00Z"), "{findings}");
+}
+
+#[test]
+fn host_that_moves_leaves_the_keys_of_its_former_cluster_behind() {
+    let place = Place::new();
+    let keys_in = |cluster: &str| {
+        let file = text(&key_file(&place, 0o600, &keygen()));
+        let agent = place.start("n", &["--cluster", cluster, "--key-file", &file]);
+        let keys = list(&agent);
+        agent.kill();
+        keys
+    };
+    let (before, after) = (keys_in("a"), keys_in("b"));
+    assert!(after.len() == 1 && after != before, "{after:?}");
+}

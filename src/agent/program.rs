@@ -26,6 +26,7 @@ pub(super) struct Live {
     /// The access rules of the API.
     pub(super) access: Arc<Access>,
     pub(super) templates: Templates,
+    pub(super) needs_restart: crate::api::ChangedKeys,
 }
 
 /// The agent around a node.
@@ -133,7 +134,9 @@ impl Reloader {
         let apply = move |driver: &mut Driver, now| {
             let live = &mut *live.lock().unwrap_or_else(PoisonError::into_inner);
             let parts = LiveParts { log: live.log.as_ref(), access: &live.access };
-            reload::apply(&mut live.config, AgentConfig::clone(&new), driver.agent_mut(), &parts, now)?;
+            let waiting =
+                reload::apply(&mut live.config, AgentConfig::clone(&new), driver.agent_mut(), &parts, now)?;
+            live.needs_restart.store(Arc::new(waiting));
             driver.set_file_keys(live.config.keys().to_vec());
             live.templates.keep(live.config.templates());
             Ok(())

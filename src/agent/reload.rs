@@ -60,14 +60,14 @@ pub(super) fn prepare(
 
 /// Changes the running agent from `current` to `new` as far as possible, and updates `current` to the
 /// configuration in effect. The change that [`prepare`] returned must already be applied. After an error
-/// everything else is as before.
+/// everything else is as before. Returns the changed keys that need a restart.
 pub(super) fn apply(
     current: &mut AgentConfig,
     new: AgentConfig,
     agent: &mut Agent,
     live: &LiveParts<'_>,
     now: Instant,
-) -> Result<(), RequestError> {
+) -> Result<Vec<String>, RequestError> {
     let differing = current.differences(&new);
     if differing.iter().any(|key| key == "tag") {
         let refused = |e| RequestError::Reload(format!("tag: {e}"));
@@ -80,7 +80,9 @@ pub(super) fn apply(
         log.set(new.log_level());
         tracing::info!(log_level = new.log_level(), "the log level changed");
     }
-    if !new.keys().is_empty() && agent.keyring().is_some() {
+    // A key that replaces a leaked one must not be announced under that one.
+    let begins_transition = new.transition().is_some_and(|plan| Some(plan) != current.transition());
+    if !new.keys().is_empty() && !begins_transition && agent.keyring().is_some() {
         keys::log_left_out(&agent.add_file_keys(new.keys(), now));
     }
     warn_of_definitions(agent, new.definitions());
@@ -106,7 +108,7 @@ pub(super) fn apply(
             "these keys were changed and need a restart to take effect"
         );
     }
-    Ok(())
+    Ok(waiting.into_iter().map(str::to_owned).collect())
 }
 
 /// Publishes the prepared queries of the configuration.

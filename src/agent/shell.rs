@@ -117,6 +117,7 @@ impl Shell {
             logs: wiring.log.as_ref().map(LogControl::feed),
             access: Arc::clone(&access),
         });
+        let needs_restart = api.needs_restart();
         let mut api = Server::start(wiring.runtime, api, listeners.api, listeners.http)?;
         if let Some(xds) = listeners.xds {
             api.move_xds(xds)?;
@@ -143,7 +144,7 @@ impl Shell {
         let watched: Vec<Watched> = watched.collect();
         let socket = config.socket().to_owned();
         let (steps, requests) = (ready.steps(), ready.requests.clone());
-        let live = Live { config, log: wiring.log, access, templates };
+        let live = Live { config, log: wiring.log, access, templates, needs_restart };
         let program = AgentProgram::new(
             Servers { api, dns },
             live,
@@ -164,6 +165,7 @@ fn setup(config: &AgentConfig, addresses: &Addresses) -> Setup {
         join: config.join().to_vec(),
         keys: config.keys().to_vec(),
         allow_plaintext: config.allow_plaintext(),
+        transition: config.transition().cloned(),
         tags: config.tags().clone(),
         data_dir: config.data_dir().map(Path::to_owned),
         withdraw_max: config.withdraw_max(),

@@ -137,7 +137,9 @@ pub(super) async fn force_leave(call: Call) -> Outcome {
 
 pub(super) async fn reload(call: Call) -> Outcome {
     call.app.ask(Request::Reload).await?.map_err(refused)?;
-    Ok(done())
+    let keys = call.app.needs_restart.load().join(", ");
+    let warning = (!keys.is_empty()).then(|| format!("these changes need a restart of the agent: {keys}"));
+    Ok(super::reply::with_warning(done(), warning))
 }
 
 /// There is no leader. Clients interpret any address as "the cluster works", so the answer is this agent's

@@ -185,6 +185,7 @@ fn permits(call: &Call, commands: &[LocalCommand]) -> Result<(), Failure> {
 /// Sends the commands to the agent's loop. Like Consul, answers `true` on success.
 async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> Outcome {
     permits(call, &commands)?;
+    let mut warning = None;
     for command in commands {
         match call.app.ask(|reply| Request::Local(command, reply)).await? {
             // Removing something that does not exist succeeds.
@@ -192,11 +193,12 @@ async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> Outcom
             Err(RequestError::Local(LocalError::UnknownService(id))) => {
                 tracing::debug!(id, "the instance to deregister does not exist");
             }
+            Err(RequestError::NotKept(reason)) => warning = Some(super::local::not_saved(&reason)),
             Err(error) => return Err(refused(error)),
         }
     }
     access::changed(call.caller, what, "");
-    json(&true, call.pretty())
+    Ok(super::reply::with_warning(json(&true, call.pretty())?, warning))
 }
 
 pub(super) async fn register(mut call: Call) -> Outcome {

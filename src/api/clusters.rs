@@ -162,6 +162,7 @@ impl App {
             rendered: super::rendered::Rendered::default(),
             holders: super::holders::Holders::default(),
             clusters: Clusters::default(),
+            needs_restart: self.needs_restart.clone(),
             xds: super::xds::Shared::default(),
             jitter: std::sync::atomic::AtomicU64::new(self.info.started_unix_ms),
         });
@@ -194,7 +195,10 @@ pub(super) async fn links(call: &Call) -> Outcome {
         let link = ClusterLink {
             cluster: cluster.name.clone(),
             is_heard: cluster.silent_since_unix_ms.is_none(),
-            silent_since_unix_ms: cluster.silent_since_unix_ms,
+            // Speakers are known from the first contact on.
+            silent_since_unix_ms: cluster
+                .silent_since_unix_ms
+                .filter(|_| cluster.live > 0 || !cluster.speakers.is_empty()),
             is_stale: cluster.is_stale,
             rtt_ms: cluster.rtt.map(|rtt| rtt.as_secs_f64() * 1_000.0),
             members: cluster.live,

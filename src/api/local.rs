@@ -6,7 +6,7 @@
 use super::App;
 use super::access::{self, Permission};
 use super::query::{check_tenancy, parse_bool};
-use super::reply::{Failure, Outcome, done};
+use super::reply::{Failure, Outcome, done, with_warning};
 use super::route::Call;
 use crate::definition::file::is_script;
 use crate::definition::{Invalid, check_registration, check_update, make_ids_unique, service_registration};
@@ -26,6 +26,11 @@ pub(super) fn unknown_service(id: &str) -> Failure {
 
 pub(super) fn unknown_check(id: &str) -> Failure {
     Invalid::unknown_check(id).into()
+}
+
+/// The warning for a withdrawal that was applied without the disk.
+pub(super) fn not_saved(reason: &str) -> String {
+    format!("not saved yet, so a restart of the agent may undo it: {reason}")
 }
 
 /// Converts an error of the agent's loop to an answer.
@@ -82,8 +87,11 @@ impl App {
 
 impl Call {
     async fn command(&self, command: LocalCommand) -> Outcome {
-        self.app.ask(|reply| Request::Local(command, reply)).await?.map_err(refused)?;
-        Ok(done())
+        match self.app.ask(|reply| Request::Local(command, reply)).await? {
+            Ok(()) => Ok(done()),
+            Err(RequestError::NotKept(reason)) => Ok(with_warning(done(), Some(not_saved(&reason)))),
+            Err(error) => Err(refused(error)),
+        }
     }
 
     /// Like [`Self::command`], and logs who made the change.

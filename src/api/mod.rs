@@ -166,6 +166,9 @@ impl std::fmt::Debug for MoreMetrics {
     }
 }
 
+/// Keys of the configuration whose values in the files differ from those in effect.
+pub(crate) type ChangedKeys = Arc<arc_swap::ArcSwap<Vec<String>>>;
+
 /// The context, and the internal state of the API.
 struct App {
     view: ViewReader,
@@ -189,6 +192,7 @@ struct App {
     clusters: clusters::Clusters,
     /// The streams of gRPC clients and Envoy.
     xds: xds::Shared,
+    needs_restart: ChangedKeys,
     /// Spreads the ends of wait times.
     jitter: std::sync::atomic::AtomicU64,
 }
@@ -242,8 +246,14 @@ impl Api {
             holders: holders::Holders::default(),
             clusters: clusters::Clusters::default(),
             xds: xds::Shared::default(),
+            needs_restart: ChangedKeys::default(),
             jitter,
         }))
+    }
+
+    /// Where a reload notes what it could not apply.
+    pub(crate) fn needs_restart(&self) -> ChangedKeys {
+        Arc::clone(&self.0.needs_restart)
     }
 
     /// Answers a request.

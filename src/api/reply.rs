@@ -110,6 +110,15 @@ pub(super) fn set_header(reply: &mut Reply, name: &'static str, value: &str) {
     }
 }
 
+/// Adds a sentence about a change that succeeded only in part. Commands print it.
+pub(super) fn with_warning(mut reply: Reply, warning: Option<String>) -> Reply {
+    if let Some(warning) = warning {
+        let visible = warning.replace(|c: char| c != ' ' && !c.is_ascii_graphic(), "?");
+        set_header(&mut reply, "x-shoal-warning", &visible);
+    }
+    reply
+}
+
 /// The freshness of an answer. All reads of catalog and health return it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct Freshness {

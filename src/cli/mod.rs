@@ -18,6 +18,7 @@ mod hold;
 mod job;
 mod keyring;
 mod link;
+mod maintenance;
 mod members;
 mod monitor;
 mod names;
@@ -125,8 +126,8 @@ pub enum Command {
     Stop(members::Stop),
     /// Mark a failed node as left
     ForceLeave(members::ForceLeave),
-    /// Turn maintenance of a node or an instance on or off
-    Maintenance(node::Maintenance),
+    /// Turn maintenance of a node or an instance on or off, or list it
+    Maintenance(maintenance::Maintenance),
     /// Find problems and say how to fix them
     Doctor(doctor::Doctor),
     /// Show the agent's state
@@ -245,7 +246,7 @@ async fn dispatch(
         Command::Leave(args) => members::leave(args, output).await,
         Command::Stop(args) => members::stop(args, output).await,
         Command::ForceLeave(args) => members::force_leave(args, output).await,
-        Command::Maintenance(args) => node::maintenance(args, output).await,
+        Command::Maintenance(args) => maintenance::maintenance(args, output).await,
         Command::Doctor(args) => doctor::doctor(args, output).await,
         Command::Info(args) => node::info(args, output).await,
         Command::Metrics(args) => node::metrics(args, output).await,

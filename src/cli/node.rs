@@ -2,50 +2,9 @@ use super::Exit;
 use super::args::Common;
 use super::failure::Failure;
 use super::output::Output;
-use super::register::unknown_instance;
+use super::register::print_warning;
 use super::table::on_one_line;
 use serde_json::Value;
-
-/// Flags of `shoal maintenance`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "An instance in maintenance stays registered, but callers no longer receive it.")]
-pub struct Maintenance {
-    /// Start or end maintenance
-    #[arg(value_enum)]
-    state: Switch,
-
-    /// Only this instance of the host [default: the whole node]
-    #[arg(long, value_name = "ID")]
-    service: Option<String>,
-
-    /// Reason, for people
-    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
-    reason: String,
-
-    #[command(flatten)]
-    common: Common,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-enum Switch {
-    On,
-    Off,
-}
-
-pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> Result<Exit, Failure> {
-    let client = args.common.client(output)?;
-    let on = args.state == Switch::On;
-    match &args.service {
-        None => client.node_maintenance(on, &args.reason).await?,
-        Some(id) => match client.service_maintenance(id, on, &args.reason).await {
-            Err(e) if e.is_unknown() => return Err(unknown_instance(&client, id).await?),
-            done => done?,
-        },
-    }
-    let what = args.service.as_deref().unwrap_or("this node");
-    output.done(format_args!("{what} is {} maintenance", if on { "in" } else { "out of" }))?;
-    Ok(Exit::Done)
-}
 
 /// Flags of `shoal info`.
 #[derive(Debug, clap::Args)]
@@ -113,7 +72,9 @@ pub struct Reload {
 }
 
 pub(super) async fn reload(args: Reload, output: &mut Output<'_>) -> Result<Exit, Failure> {
-    args.common.client(output)?.reload().await?;
+    let client = args.common.client(output)?;
+    client.reload().await?;
     output.done("the agent reloaded its configuration")?;
+    print_warning(&client, output);
     Ok(Exit::Done)
 }

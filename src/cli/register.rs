@@ -107,10 +107,18 @@ pub(super) async fn deregister(args: Deregister, output: &mut Output<'_>) -> Res
     match client.deregister(&args.id).await {
         Ok(()) => {
             output.done(format_args!("deregistered {}", args.id))?;
+            print_warning(&client, output);
             Ok(Exit::Done)
         }
         Err(e) if e.is_unknown() => Err(unknown_instance(&client, &args.id).await?),
         Err(e) => Err(e.into()),
+    }
+}
+
+/// Prints what the agent said about a change that succeeded only in part.
+pub(super) fn print_warning(client: &Client, output: &mut Output<'_>) {
+    if let Some(warning) = client.take_warning() {
+        output.error(format_args!("warning: {warning}"));
     }
 }
 

@@ -146,7 +146,7 @@ fn why_none_is_healthy(name: &str, instances: &[Instance], room: Option<usize>) 
 }
 
 /// Explains a critical check, with at most `room` characters of its output. `None` means no limit.
-fn reason(check: &Check, room: Option<usize>) -> String {
+pub(super) fn reason(check: &Check, room: Option<usize>) -> String {
     let name = title(&check.id, &check.name);
     let why = reason::one_line(if check.is_maintenance() { &check.notes } else { &check.output }, room);
     if !why.is_empty() {

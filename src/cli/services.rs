@@ -5,6 +5,7 @@ use super::link::Elsewhere;
 use super::output::Output;
 use super::suggest::did_you_mean;
 use crate::client::{Client, Endpoint, Health, Instance, Query};
+use crate::model::CheckStatus;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -36,7 +37,8 @@ impl Selection {
     after_help = "JSON fields without NAME: service, instances, passing, warning, critical, last_resort, tags.\n\
     JSON fields with NAME: node, id, service, address, port, tags, meta, weight, status (passing,\n\
     warning, critical or maintenance), in_use_because (null while the agent of the node answers),\n\
-    last_resort (true if nobody could check the instance), checks (each: id, name, status, output).\n\
+    last_resort (true if nobody could check the instance), checks (each: id, name, status, output),\n\
+    reason (why it is critical or in maintenance, else null).\n\
     Exit code 1: NAME has no instances, or none that matches the filters."
 )]
 pub struct Services {
@@ -129,6 +131,7 @@ struct InstanceRow<'a> {
     weight: u32,
     status: Health,
     in_use_because: Option<&'a str>,
+    reason: Option<String>,
     last_resort: bool,
     checks: Vec<CheckRow<'a>>,
 }
@@ -156,12 +159,24 @@ impl<'a> From<&'a Instance> for InstanceRow<'a> {
             weight: service.weights.passing,
             status: instance.health(),
             in_use_because: instance.in_use_because(),
+            reason: why_unusable(instance),
             last_resort: instance.is_last_resort(),
             checks: checks
                 .map(|c| CheckRow { id: &c.id, name: &c.name, status: c.status.as_str(), output: &c.output })
                 .collect(),
         }
     }
+}
+
+/// The reason of a maintenance, or else the first critical check.
+fn why_unusable(instance: &Instance) -> Option<String> {
+    const ROOM: Option<usize> = Some(80);
+    if let Some(check) = instance.checks.iter().find(|check| check.is_maintenance()) {
+        let whole = if check.service_id.is_empty() { "whole node: " } else { "" };
+        return Some(format!("{whole}{}", super::reason::one_line(&check.notes, ROOM)));
+    }
+    let critical = instance.checks.iter().find(|check| check.status == CheckStatus::Critical)?;
+    Some(super::resolve::reason(critical, ROOM))
 }
 
 async fn instances(
@@ -178,7 +193,7 @@ async fn instances(
         return Err(explain_no_match(client, name, query).await?);
     }
     let rows: Vec<InstanceRow<'_>> = found.iter().map(InstanceRow::from).collect();
-    let any_notes = rows.iter().any(|row| row.in_use_because.is_some());
+    let any_notes = rows.iter().any(|row| row.reason.is_some() || row.in_use_because.is_some());
     let mut header = vec!["NODE", "ID", "ADDRESS", "STATUS", "TAGS", "NOTE"];
     header.retain(|name| any_notes || *name != "NOTE");
     output.list(
@@ -188,7 +203,10 @@ async fn instances(
             let address = Endpoint::join(row.address, row.port);
             let mut cells = vec![row.node.to_owned(), row.id.to_owned(), address, row.status.to_string()];
             cells.push(row.tags.join(","));
-            cells.extend(any_notes.then(|| row.in_use_because.unwrap_or_default().to_owned()));
+            cells.extend(
+                any_notes
+                    .then(|| row.reason.as_deref().or(row.in_use_because).unwrap_or_default().to_owned()),
+            );
             cells
         },
         "there are no instances",

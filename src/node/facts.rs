@@ -15,6 +15,9 @@ use std::time::Duration;
 /// clock was set.
 const JUMP: Duration = Duration::from_millis(500);
 
+/// How long the system may take to describe the disk.
+const READ_MAX: Duration = Duration::from_secs(5);
+
 /// Detects when the wall clock is set.
 #[derive(Debug, Clone, Copy, Default)]
 pub(super) struct ClockWatch {
@@ -50,7 +53,7 @@ pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
-/// What [`read_system`] needs from the driver loop.
+/// What [`with_system`] needs from the driver loop.
 #[derive(Debug)]
 pub(super) struct SystemQuery {
     pub(super) data_dir: Option<PathBuf>,
@@ -70,8 +73,25 @@ pub(super) fn process(watch: ClockWatch, moment: Moment) -> ProcessFacts {
     process
 }
 
-/// Adds the data that must be read from the system. This may block. Values that cannot be read are omitted.
-pub(super) fn read_system(wanted: &SystemQuery, found: &mut Examination) {
+/// Adds the data that must be read from the system. A network volume may never answer.
+pub(super) async fn with_system(mut wanted: SystemQuery, mut found: Examination) -> Examination {
+    wanted.data_dir.take_if(|_| found.disk.as_ref().is_some_and(|disk| disk.hangs_ms.is_some()));
+    let mut completed = found.clone();
+    let read = tokio::task::spawn_blocking(move || {
+        read_system(&wanted, &mut completed);
+        completed
+    });
+    if let Ok(read) = tokio::time::timeout(READ_MAX, read).await {
+        return read.unwrap_or(found);
+    }
+    if let Some(disk) = &mut found.disk {
+        disk.hangs_ms.get_or_insert(millis(READ_MAX));
+    }
+    found
+}
+
+/// This may block. Values that cannot be read are omitted.
+fn read_system(wanted: &SystemQuery, found: &mut Examination) {
     let process = &mut found.process;
     process.load_milli = os::load_milli();
     process.processors = std::thread::available_parallelism().ok().map(|n| n.get() as u64);

@@ -41,6 +41,7 @@ mod registrations;
 mod reply_source;
 pub(crate) mod rules;
 pub(crate) mod start;
+pub(crate) mod transition;
 mod udp;
 mod user_events;
 

@@ -4,6 +4,9 @@
 //! written, and only then is the change applied to the agent. If the write fails, its changes are rejected
 //! and the agent's state stays as it was. Changes that arrive during a write share the next one. Heartbeats
 //! do not wait: they are applied at once and written later.
+//!
+//! A change that takes an instance out of use is also applied if the disk fails or hangs, and its caller is told that
+//! it is not saved. A host with a broken disk is just the one that operators have to drain.
 
 use super::clock::Clock;
 use super::former::FormerName;
@@ -28,6 +31,20 @@ const REFRESH: Duration = Duration::from_secs(10);
 const TRIED_MAX: Duration = Duration::from_millis(50);
 /// Pause after a failed write.
 const RETRY: Duration = Duration::from_secs(1);
+/// After this time a write counts as hanging, and withdrawals no longer wait for it.
+const HANGS_AFTER: Duration = Duration::from_secs(2);
+/// After this time no change waits for it. A busy disk can take seconds.
+const WRITE_MAX: Duration = Duration::from_secs(10);
+
+/// Whether a command only takes instances out of use.
+pub(super) const fn is_withdrawal(command: &LocalCommand) -> bool {
+    matches!(
+        command,
+        LocalCommand::DeregisterService(_)
+            | LocalCommand::ServiceMaintenance { enable: true, .. }
+            | LocalCommand::NodeMaintenance { enable: true, .. }
+    )
+}
 
 /// A change and the caller to answer.
 pub(super) type Change = (LocalCommand, Reply<()>);
@@ -66,6 +83,8 @@ pub(super) struct Registrations {
     /// No write starts before this time after a failed one.
     not_before: Instant,
     failing: bool,
+    /// Whether the current write was reported as hanging.
+    is_hanging: bool,
     /// The address book on disk, and the one in the current write.
     book: BTreeSet<SocketAddr>,
     book_in_flight: BTreeSet<SocketAddr>,
@@ -77,7 +96,7 @@ pub(super) struct Registrations {
 pub(super) enum Written {
     /// Apply these changes, together or one by one, then answer them.
     Durable(Vec<Change>, Option<Box<Tried>>),
-    /// Reject these changes.
+    /// Reject these changes, except withdrawals.
     Failed(Vec<Change>, String),
 }
 
@@ -98,6 +117,7 @@ impl Registrations {
             write_at: None,
             not_before: Instant::START,
             failing: false,
+            is_hanging: false,
             book: book.iter().copied().collect(),
             book_in_flight: BTreeSet::new(),
             former_names,
@@ -182,8 +202,50 @@ impl Registrations {
         }
     }
 
-    /// When [`advance`](Self::advance) must be called next.
+    /// For how long the current write has been running, if it hangs.
+    pub(super) fn hangs_for(&self, now: Instant) -> Option<Duration> {
+        Some(now.since(self.writer.as_ref()?.began()?)).filter(|time| *time >= HANGS_AFTER)
+    }
+
+    fn has_callers(&self) -> bool {
+        !(self.in_flight.is_empty()
+            && self.waiting.is_empty()
+            && self.promised.is_empty()
+            && self.promises.is_empty())
+    }
+
+    /// Returns all changes that wait for a hanging write, in their order, and the reason, once one of them has waited
+    /// long enough. If only a withdrawal went ahead, an earlier registration could undo it later. Callers with a
+    /// promise are in [`Self::promised`] then.
+    pub(super) fn overdue(&mut self, now: Instant) -> Option<(Vec<Change>, String)> {
+        let time = self.hangs_for(now)?;
+        let path = self.writer.as_ref()?.path.display();
+        if !std::mem::replace(&mut self.is_hanging, true) {
+            tracing::warn!(data_dir = %path, "the disk hangs: a write has not returned");
+        }
+        let is_urgent =
+            || self.in_flight.iter().chain(&self.waiting).any(|(command, _)| is_withdrawal(command));
+        if !self.has_callers() || (time < WRITE_MAX && !is_urgent()) {
+            return None;
+        }
+        let reason = format!("the disk of {path} hangs, a write has not returned for {} s", time.as_secs());
+        // The write may still succeed, with changes that are now rejected.
+        self.write_by(now);
+        self.tried = None;
+        self.promised.append(&mut self.promises);
+        Some((self.in_flight.drain(..).chain(self.waiting.drain(..)).collect(), reason))
+    }
+
+    /// When [`Self::overdue`] and [`Self::advance`] must be called next.
     pub(super) fn next_wake(&self) -> Option<Instant> {
+        match self.writer.as_ref()?.began() {
+            None => self.next_write(),
+            Some(began) if self.is_hanging => self.has_callers().then(|| began + WRITE_MAX),
+            Some(began) => Some(began + HANGS_AFTER),
+        }
+    }
+
+    fn next_write(&self) -> Option<Instant> {
         let idle = self.writer.as_ref().is_some_and(|w| !w.is_busy());
         let wanted = if self.waiting.is_empty() { self.write_at } else { Some(Instant::START) };
         wanted.filter(|_| idle).map(|at| at.max(self.not_before))
@@ -192,7 +254,7 @@ impl Registrations {
     /// Starts the next write if one is due. Returns the changes that the agent rejects.
     pub(super) fn advance(&mut self, agent: &Agent, clock: &Clock) -> Vec<(Reply<()>, RequestError)> {
         let moment = clock.moment();
-        let due = self.next_wake().is_some_and(|at| at <= moment.now);
+        let due = self.next_write().is_some_and(|at| at <= moment.now);
         let Some(writer) = self.writer.as_mut().filter(|_| due) else { return Vec::new() };
         let mut refused = Vec::new();
         let mut state = agent.local().clone();
@@ -239,6 +301,9 @@ impl Registrations {
     /// Handles the end of a write.
     pub(super) fn settle(&mut self, result: Result<(), String>, now: Instant) -> Written {
         let (changes, tried) = (std::mem::take(&mut self.in_flight), self.tried.take());
+        if std::mem::take(&mut self.is_hanging) {
+            tracing::info!("the disk answers again");
+        }
         match result {
             Ok(()) => {
                 self.book = std::mem::take(&mut self.book_in_flight);
@@ -264,17 +329,16 @@ impl Registrations {
     pub(super) async fn close(mut self, agent: &Agent, clock: &Clock) -> Vec<(Reply<()>, RequestError)> {
         let mut refused = Vec::new();
         let Some(writer) = &mut self.writer else { return refused };
-        if writer.is_busy() {
-            let result = writer.finished().await;
-            let shutting_down = |(_, reply): Change| (reply, RequestError::ShuttingDown);
-            refused.extend(self.in_flight.drain(..).map(shutting_down));
-            if let Err(error) = result {
-                tracing::warn!(error, "cannot write the state file while shutting down");
-            }
+        if let Some(began) = writer.began() {
+            finish_at_shutdown(writer, WRITE_MAX.saturating_sub(clock.now().since(began))).await;
+            refused.extend(self.in_flight.drain(..).map(|(_, reply)| (reply, RequestError::ShuttingDown)));
         }
         let promises = self.promised.drain(..).chain(self.promises.drain(..));
         refused.extend(promises.map(|reply| (reply, RequestError::ShuttingDown)));
         refused.extend(self.waiting.drain(..).map(|(_, reply)| (reply, RequestError::ShuttingDown)));
+        if writer.is_busy() {
+            return refused;
+        }
         writer.begin(WriteRequest {
             content: Content {
                 author: agent.into(),
@@ -286,10 +350,19 @@ impl Registrations {
             former_names: self.former_names.clone(),
             is_last: true,
         });
-        if let Err(error) = writer.finished().await {
-            tracing::warn!(error, "cannot write the state file while shutting down");
-        }
+        finish_at_shutdown(writer, WRITE_MAX).await;
         refused
+    }
+}
+
+/// Waits for the current write, but not for a disk that hangs.
+async fn finish_at_shutdown(writer: &mut StateWriter, within: Duration) {
+    let result = tokio::time::timeout(within, writer.finished()).await.unwrap_or_else(|_| {
+        writer.abandon();
+        Err("the disk hangs".to_owned())
+    });
+    if let Err(error) = result {
+        tracing::warn!(error, "cannot write the state file while shutting down");
     }
 }
 
@@ -410,8 +483,7 @@ mod tests {
         assert_eq!(r.waiting.len(), WAITING_MAX);
     }
 
-    #[test]
-    fn changes_apply_together_unless_the_state_has_changed_since_they_were_tried() {
+    fn agent() -> Agent {
         let identity = Identity {
             cluster: "test".to_owned(),
             name: NodeName::new("one").expect("valid"),
@@ -420,7 +492,12 @@ mod tests {
             generation: Generation(1),
             tags: std::collections::BTreeMap::new(),
         };
-        let mut agent = Agent::new(identity, Config::default(), LocalState::default(), Vec::new(), 0, NOW);
+        Agent::new(identity, Config::default(), LocalState::default(), Vec::new(), 0, NOW)
+    }
+
+    #[test]
+    fn changes_apply_together_unless_the_state_has_changed_since_they_were_tried() {
+        let mut agent = agent();
         let register = |agent: &Agent, id: &str| {
             let ttl = CheckKind::Ttl { ttl: Duration::from_secs(9) };
             let check = CheckDefinition::new(CheckId::new(id).expect("valid"), None, ttl);
@@ -435,5 +512,27 @@ mod tests {
         let late = register(&agent, "c");
         assert!(!late.apply(&mut agent, NOW + TRIED_MAX * 2), "its TTL would end early");
         assert_eq!(*agent.local(), expected);
+    }
+
+    /// The result of the write is never collected, which is all that the loop sees of a hanging disk.
+    #[test]
+    fn hanging_write_holds_a_withdrawal_for_less_time_than_other_changes() {
+        let (_dir, mut r) = on_disk();
+        let other =
+            || (LocalCommand::NodeMaintenance { enable: false, reason: String::new() }, oneshot::channel().0);
+        assert!(r.take(other(), Instant::START).is_none());
+        assert!(r.advance(&agent(), &Clock::start()).is_empty());
+        let hangs = r.next_wake().expect("the write is watched");
+        assert!(r.overdue(hangs).is_none());
+        assert!(r.take(change(), hangs).is_none());
+        let (changes, reason) = r.overdue(hangs).expect("a withdrawal waits");
+        assert_eq!(changes.iter().map(|(it, _)| is_withdrawal(it)).collect::<Vec<_>>(), [false, true]);
+        assert!(reason.ends_with("hangs, a write has not returned for 2 s"), "{reason}");
+        assert_eq!(r.next_wake(), None);
+        assert!(r.take(other(), hangs).is_none());
+        let late = r.next_wake().expect("a caller waits");
+        assert!(r.overdue(hangs).is_none() && r.overdue(late).is_some());
+        assert!(matches!(r.settle(Ok(()), late), Written::Durable(changes, None) if changes.is_empty()));
+        assert!(r.write_at.is_some(), "what was refused is replaced on disk");
     }
 }

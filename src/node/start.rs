@@ -11,7 +11,7 @@
 use super::StartError;
 use super::address::JoinAddress;
 use super::clock::{self, Clock};
-use super::driver::{CheckRules, Driver, Ended, JobQueue, Parts, Shutdown, Steps};
+use super::driver::{CheckRules, Diagnostics, Driver, Ended, JobQueue, Parts, Shutdown, Steps};
 use super::farewell::Farewell;
 use super::former::{self, FormerName, FormerNames};
 use super::host::{GossipAddresses, Watch, Watched};
@@ -22,6 +22,7 @@ use super::persist::{Author, DataDir, Saved, StateWriter};
 use super::program::Program;
 use super::publish::Publisher;
 use super::registrations::Registrations;
+use super::transition::TransitionPlan;
 use super::udp::{self, GossipSocket, without_zone};
 use crate::core::{Agent, Config, Identity, Keyring};
 use crate::model::{Generation, KeyMaterial, LocalState, NodeId, NodeName};
@@ -49,6 +50,7 @@ pub(crate) struct Setup {
     pub(crate) keys: Vec<KeyMaterial>,
     /// Whether gossip may leave this host unencrypted.
     pub(crate) allow_plaintext: bool,
+    pub(crate) transition: Option<TransitionPlan>,
     pub(crate) tags: BTreeMap<String, String>,
     /// `None` keeps the state in memory only.
     pub(crate) data_dir: Option<PathBuf>,
@@ -57,6 +59,14 @@ pub(crate) struct Setup {
     pub(crate) check_rules: CheckRules,
     pub(crate) core: Config,
     pub(crate) links: LinkSetup,
+}
+
+impl Setup {
+    /// Whether the host leaves the cluster of its last run. It stays in one that gets another name.
+    fn moves_from(&self, last: Option<&str>) -> bool {
+        let renamed = self.transition.as_ref().and_then(|plan| plan.cluster.as_deref());
+        last.is_some_and(|last| last != self.cluster && Some(last) != renamed)
+    }
 }
 
 /// A node whose gossip socket is bound.
@@ -71,17 +81,37 @@ pub(crate) struct Bound {
     cluster_on_disk: Option<String>,
     keyring_on_disk: Option<Keyring>,
     keyring: Option<Keyring>,
+    former_keyring: Option<Keyring>,
     socket: std::net::UdpSocket,
     addr: SocketAddr,
 }
 
 impl Bound {
-    pub(crate) fn new(setup: Setup) -> Result<Self, StartError> {
+    pub(crate) fn new(mut setup: Setup) -> Result<Self, StartError> {
         let clock = Clock::start();
         let data_dir = setup.data_dir.as_deref().map(DataDir::open).transpose()?;
         let saved = data_dir.as_ref().map(DataDir::load).transpose()?.flatten();
+        // Asked before a damaged keyring is set aside.
+        let was_plain = saved.as_ref().is_some_and(|saved| !saved.address_book.is_empty())
+            && !setup.data_dir.as_deref().is_some_and(DataDir::has_keyring);
+        // With links, `allow_plaintext` may be meant for them alone.
+        if was_plain && setup.allow_plaintext && !setup.keys.is_empty() && setup.links.links.is_empty() {
+            setup.transition.get_or_insert_with(TransitionPlan::for_first_key);
+        }
         let keyring_on_disk = data_dir.as_ref().map(DataDir::load_keyring).transpose()?.flatten();
-        let keyring = keys::at_start(keyring_on_disk.clone(), &setup.keys);
+        let cluster_on_disk = data_dir.as_ref().map(DataDir::load_cluster).transpose()?.flatten();
+        // A host that moves must not bring the keys of its former cluster into one that has others.
+        let is_foreign = |ring: &Keyring| {
+            let is_known = |key: &KeyMaterial| ring.ids().contains(&key.id()) || ring.was_removed(key.id());
+            setup.moves_from(cluster_on_disk.as_deref())
+                && !setup.keys.is_empty()
+                && !setup.keys.iter().any(is_known)
+        };
+        let kept = keyring_on_disk.clone().filter(|ring| !is_foreign(ring));
+        let (keyring, former_keyring) = match &setup.transition {
+            Some(plan) => plan.keyrings(kept, &setup.keys),
+            None => (keys::at_start(kept, &setup.keys), None),
+        };
         let bind = setup.addresses.bind;
         if keyring.is_none() && !bind.ip().is_loopback() && !setup.allow_plaintext {
             return Err(StartError::Plaintext(bind));
@@ -89,7 +119,6 @@ impl Bound {
         let socket = udp::bind(bind, setup.addresses.is_dual())?;
         let addr = socket.local_addr()?;
         let former = data_dir.as_ref().map(DataDir::load_former_names).transpose()?.unwrap_or_default();
-        let cluster_on_disk = data_dir.as_ref().map(DataDir::load_cluster).transpose()?.flatten();
         Ok(Self {
             setup,
             clock,
@@ -99,6 +128,7 @@ impl Bound {
             cluster_on_disk,
             keyring_on_disk,
             keyring,
+            former_keyring,
             socket,
             addr,
         })
@@ -111,7 +141,7 @@ impl Bound {
         let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
         let mut run = Run::new(setup.node.clone(), saved, former.clone(), clock);
         let advertise = without_zone(advertised(setup.addresses.advertise, addr));
-        let has_moved = cluster_on_disk.as_ref().is_some_and(|former| *former != setup.cluster);
+        let has_moved = setup.moves_from(cluster_on_disk.as_deref());
         // Members of the former cluster do not answer in this one.
         let former_book = if has_moved { std::mem::take(&mut run.address_book) } else { Vec::new() };
         let farewell = cluster_on_disk.clone().filter(|_| !former_book.is_empty()).and_then(|cluster| {
@@ -168,10 +198,17 @@ impl Bound {
         let on_disk = book.clone();
         let (id, seed, now) = (identity.clone(), rand::random(), clock.now());
         let core = setup.core.with_agent_version(&run.version);
-        let agent = match keyring {
+        let mut agent = match keyring {
             Some(ring) => Agent::sealed(id, core, local, book, (ring, rand::random()), seed, now),
             None => Agent::new(id, core, local, book, seed, now),
         };
+        let plan = setup.transition.as_ref();
+        if let Some(former) =
+            plan.and_then(|it| it.envelope(&identity.cluster, self.former_keyring, clock.moment()))
+        {
+            agent.accept_former(former, rand::random(), now);
+        }
+        let diagnostics = Diagnostics::new(cluster_on_disk.filter(|_| has_moved), plan);
         let mut publisher = Publisher::new(builder, setup.withdraw_max);
         publisher.mirror.set_clock(index_seed / 1_000);
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
@@ -198,6 +235,7 @@ impl Bound {
             data_dir: setup.data_dir,
             has_own_advertise: setup.addresses.advertise.is_some(),
             farewell,
+            diagnostics,
         })
     }
 }
@@ -229,6 +267,7 @@ pub(crate) struct Ready {
     has_own_advertise: bool,
     links: NodeLinks,
     farewell: Option<Farewell>,
+    diagnostics: Diagnostics,
 }
 
 impl Ready {
@@ -313,6 +352,7 @@ impl Ready {
             former_names: FormerNames::new(former),
             links: self.links,
             farewell: self.farewell,
+            diagnostics: self.diagnostics,
         });
         std::thread::Builder::new().name("shoal-protocol".to_owned()).spawn(move || {
             let ended = protocol.block_on(driver.run(program));

@@ -167,18 +167,26 @@ fn parse_default_routes(v4: &str, v6: &str) -> BTreeSet<String> {
     v4.chain(v6).collect()
 }
 
-/// Temporary addresses (RFC 8981) and deprecated ones.
-pub(crate) fn temporary_addresses() -> BTreeSet<IpAddr> {
-    parse_temporary(&read("/proc/self/net/if_inet6").unwrap_or_default())
+/// Whether an interface is a bridge.
+pub(crate) fn is_bridge(interface: &str) -> bool {
+    Path::new("/sys/class/net").join(interface).join("bridge").exists()
 }
 
-fn parse_temporary(table: &str) -> BTreeSet<IpAddr> {
-    const TEMPORARY_OR_DEPRECATED: u8 = 0x01 | 0x20;
+/// Temporary addresses (RFC 8981), and deprecated ones.
+pub(crate) fn short_lived_addresses() -> [BTreeSet<IpAddr>; 2] {
+    let table = read("/proc/self/net/if_inet6").unwrap_or_default();
+    [TEMPORARY, DEPRECATED].map(|flag| parse_flagged(&table, flag))
+}
+
+const TEMPORARY: u8 = 0x01;
+const DEPRECATED: u8 = 0x20;
+
+fn parse_flagged(table: &str, flag: u8) -> BTreeSet<IpAddr> {
     let line = |line: &str| {
         let columns: Vec<&str> = line.split_whitespace().collect();
         let ip = Ipv6Addr::from_bits(u128::from_str_radix(columns.first()?, 16).ok()?);
         let flags = u8::from_str_radix(columns.get(4)?, 16).ok()?;
-        (flags & TEMPORARY_OR_DEPRECATED != 0).then_some(IpAddr::V6(ip))
+        (flags & flag != 0).then_some(IpAddr::V6(ip))
     };
     table.lines().filter_map(line).collect()
 }
@@ -313,8 +321,8 @@ mod tests {
         let names: Vec<String> = parse_default_routes(v4, &v6).into_iter().collect();
         assert_eq!(names, ["eth0", "eth2"]);
         let table = "fd000000000000000000000000000001 02 40 00 80 eth0\nfd000000000000000000000000000002 02 40 00 01 eth0\n";
-        assert_eq!(parse_temporary(table), BTreeSet::from(["fd00::2".parse().expect("valid")]));
-        assert!(parse_default_routes("x\ny", "z").is_empty() && parse_temporary("a b").is_empty());
+        assert_eq!(parse_flagged(table, TEMPORARY), BTreeSet::from(["fd00::2".parse().expect("valid")]));
+        assert!(parse_default_routes("x\ny", "z").is_empty() && parse_flagged("a b", TEMPORARY).is_empty());
     }
 
     #[test]

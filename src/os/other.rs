@@ -80,8 +80,13 @@ pub(crate) fn default_route_interfaces() -> BTreeSet<String> {
 }
 
 /// None are known.
-pub(crate) const fn temporary_addresses() -> BTreeSet<IpAddr> {
-    BTreeSet::new()
+pub(crate) const fn short_lived_addresses() -> [BTreeSet<IpAddr>; 2] {
+    [BTreeSet::new(), BTreeSet::new()]
+}
+
+/// Whether an interface has the name of a bridge.
+pub(crate) fn is_bridge(interface: &str) -> bool {
+    interface.starts_with("bridge")
 }
 
 /// Keeps a directory reserved while it exists.

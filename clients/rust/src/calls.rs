@@ -138,6 +138,12 @@ impl Client {
         self.transport.address()
     }
 
+    /// Removes and returns the last warning that came with a successful change of this client or its clones: a
+    /// deregistration is not saved yet, or a reload needs a restart.
+    pub fn take_warning(&self) -> Option<String> {
+        self.transport.warning.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
+    }
+
     // ---- registrations of this host
 
     /// Registers an instance, or replaces the one with the same id. With a TTL, the call counts as the first

@@ -55,11 +55,20 @@ pub(super) struct Transport {
     kept: Mutex<Option<Sender>>,
     /// Number of connections so far.
     connections: AtomicU64,
+    /// The last warning that came with an answer.
+    pub(super) warning: Mutex<Option<String>>,
 }
 
 impl Transport {
     pub(super) fn new(address: Address, trust: Trust) -> Self {
-        Self { address, trust, authorization: None, kept: Mutex::new(None), connections: AtomicU64::new(0) }
+        Self {
+            address,
+            trust,
+            authorization: None,
+            kept: Mutex::new(None),
+            connections: AtomicU64::new(0),
+            warning: Mutex::new(None),
+        }
     }
 
     /// Sends `token` with every request.
@@ -94,6 +103,9 @@ impl Transport {
         let answer = tokio::time::timeout(within, async {
             let (response, sender) = self.send(call).await?;
             let status = response.status();
+            if let Some(warning) = response.headers().get("x-shoal-warning").and_then(|it| it.to_str().ok()) {
+                *self.warning.lock().unwrap_or_else(PoisonError::into_inner) = Some(warning.to_owned());
+            }
             let body = read(call, response).await?;
             self.keep(sender);
             Ok((status, body))

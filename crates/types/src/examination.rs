@@ -47,6 +47,10 @@ pub struct Examination {
     pub joins: Vec<JoinFacts>,
     /// Addresses that this agent uses but this host does not have.
     pub lost_addresses: Vec<LostAddress>,
+    /// The cluster to which this host belonged before its agent started, if it was another one.
+    pub moved_from: Option<String>,
+    /// Which datagrams the agent accepts during a change of name or key, and until when, in words.
+    pub accepts_former: Option<String>,
 }
 
 /// A join address that does not answer.
@@ -137,6 +141,8 @@ pub struct DiskFacts {
     pub free: Option<u64>,
     /// Number of files that can still be created.
     pub free_files: Option<u64>,
+    /// For how many milliseconds the disk has not answered; `None` if it does.
+    pub hangs_ms: Option<u64>,
     /// Number of failed writes of the state file.
     pub writes_failed: u64,
     /// Ids of keys that a restart would lose, because neither this directory nor the key file has them.

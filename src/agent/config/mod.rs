@@ -24,6 +24,7 @@ mod syntax;
 mod templates;
 #[cfg(test)]
 mod tests;
+mod transition;
 
 pub use crate::node::GOSSIP_PORT;
 pub use crate::node::address::JoinAddress;
@@ -43,6 +44,7 @@ use crate::model::{KeyMaterial, NodeName, OnAgentFailure, PreparedQuery};
 use crate::node::keys::{self, KeyFileError};
 use crate::node::persist::DataDir;
 use crate::node::rules::{CLUSTER, CLUSTER_WANT, check_advertise, check_tag, is_cluster};
+use crate::node::transition::TransitionPlan;
 use crate::node::{address, files};
 use crate::view::WITHDRAW_MAX;
 use access::AccessConfig;
@@ -52,6 +54,7 @@ use scripts::ScriptConfig;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+use transition::TransitionConfig;
 
 /// Expected values when gossip would leave the host unencrypted.
 pub(super) const ROUTABLE_WANT: &str = "a loopback address, or a key (--key-file FILE; `shoal keygen` makes one), or \
@@ -146,6 +149,7 @@ pub struct AgentConfig {
     key_file: Option<PathBuf>,
     keys: Vec<KeyMaterial>,
     allow_plaintext: bool,
+    transition: Option<TransitionConfig>,
     scripts: ScriptConfig,
     definitions: Definitions,
     remarks: Vec<Remark>,
@@ -209,7 +213,7 @@ impl AgentConfig {
             .parsed("bind", address::GOSSIP_WANT, |s| Place::parse(s, Some(GOSSIP_PORT)))?
             .unwrap_or_else(|| Place::fixed((Ipv4Addr::LOCALHOST, GOSSIP_PORT).into()));
         let allow_plaintext = raw.flag("allow_plaintext")?;
-        let key_file = key_file(raw)?;
+        let key_file = key_file(raw, "key_file")?;
         let keys = key_file.as_deref().map(read_keys).transpose()?.unwrap_or_default();
         let data_dir = data_dir(raw)?;
         // The keyring of an earlier run contains keys as well.
@@ -230,6 +234,8 @@ impl AgentConfig {
         let mut used: Vec<&Path> = pairs.flat_map(|pair| [pair.template.as_path(), &pair.out]).collect();
         used.extend(key_file.as_deref().into_iter().chain(access.token_file()));
         let cluster = cluster(raw)?;
+        let transition = TransitionConfig::from_raw(raw, &cluster, &keys)?;
+        used.extend(transition.as_ref().and_then(|transition| transition.key_file.as_deref()));
         let links = LinkConfig::from_raw(raw, &cluster, bind.port(), allow_plaintext)?;
         let of_dns = dns.addr().map(|_| definitions.faults_in_dns());
         let remarks = raw.remarks(&used).into_iter().chain(of_definitions).chain(links.remarks());
@@ -253,6 +259,7 @@ impl AgentConfig {
             key_file,
             keys,
             allow_plaintext,
+            transition,
             definitions,
             remarks,
             scripts,
@@ -329,6 +336,10 @@ impl AgentConfig {
     pub const fn allow_plaintext(&self) -> bool {
         self.allow_plaintext
     }
+    /// The change of the cluster's name or key in which this host takes part.
+    pub(super) fn transition(&self) -> Option<&TransitionPlan> {
+        self.transition.as_ref().map(|transition| &transition.plan)
+    }
     /// The files to generate from templates.
     pub(super) fn templates(&self) -> &[Plan] {
         &self.templates
@@ -399,13 +410,13 @@ fn node(raw: &RawConfig) -> Result<NodeName, ConfigFault> {
 
 /// If a key was given instead of the path of its file, the error does not repeat it. A reader of the message
 /// could decrypt gossip.
-fn key_file(raw: &RawConfig) -> Result<Option<PathBuf>, ConfigFault> {
-    let path = raw.parsed("key_file", "a path", |s| (!s.is_empty()).then(|| PathBuf::from(s)))?;
+fn key_file(raw: &RawConfig, setting: &str) -> Result<Option<PathBuf>, ConfigFault> {
+    let path = raw.parsed(setting, "a path", |s| (!s.is_empty()).then(|| PathBuf::from(s)))?;
     let key = path.as_deref().and_then(Path::to_str).and_then(KeyMaterial::parse);
     key.map_or(Ok(path), |key| {
         Err(ConfigFault::Value {
-            origin: raw.origin("key_file"),
-            key: "key_file".to_owned(),
+            origin: raw.origin(setting),
+            key: setting.to_owned(),
             value: format!("(key {})", key.id()),
             want: "the path of a file that holds the key: every user of this host can read arguments"
                 .to_owned(),

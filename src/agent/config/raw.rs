@@ -6,7 +6,7 @@ use super::key_lines::KeyLines;
 use super::remark::Remark;
 use super::sources::{Directory, Language, Source};
 use super::templates::{self, RawTemplate};
-use super::{ConfigFault, access, dns, environment, links, queries, scripts, syntax};
+use super::{ConfigFault, access, dns, environment, links, queries, scripts, syntax, transition};
 use crate::agent::args::AgentArgs;
 use crate::core::Settings;
 use crate::definition::lines::Lines;
@@ -158,6 +158,16 @@ impl RawConfig {
         parse: impl FnOnce(&str) -> Option<T>,
     ) -> Result<Option<T>, ConfigFault> {
         self.text(key, want)?.map(|text| parse(text).ok_or_else(|| self.fault(key, want))).transpose()
+    }
+
+    /// Reads a time with its zone, with or without quotes.
+    pub(super) fn time(&self, key: &str, want: &str) -> Result<Option<jiff::Timestamp>, ConfigFault> {
+        match self.values.get(key) {
+            Some((toml::Value::Datetime(time), _)) => {
+                time.to_string().parse().map(Some).map_err(|_| self.fault(key, want))
+            }
+            _ => self.parsed(key, want, |text| text.parse().ok()),
+        }
     }
 
     pub(super) fn flag(&self, key: &str) -> Result<bool, ConfigFault> {
@@ -445,7 +455,16 @@ impl RawConfig {
 }
 
 fn all_keys() -> impl Iterator<Item = &'static str> {
-    let parts = [KEYS, access::KEYS, scripts::KEYS, dns::KEYS, links::KEYS, &[queries::KEY], Settings::KEYS];
+    let parts = [
+        KEYS,
+        access::KEYS,
+        scripts::KEYS,
+        dns::KEYS,
+        links::KEYS,
+        transition::KEYS,
+        &[queries::KEY],
+        Settings::KEYS,
+    ];
     parts.into_iter().flatten().copied()
 }
 

@@ -41,6 +41,9 @@ impl AgentConfig {
             LogFormat::Json => "json",
         };
         put("log_format", format.into());
+        if let Some(transition) = &self.transition {
+            transition.show(&mut table);
+        }
         self.scripts.show(&mut table);
         self.access.show(&mut table);
         self.dns.show(&mut table);

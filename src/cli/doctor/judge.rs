@@ -21,7 +21,7 @@ mod xds;
 
 use super::finding::Report;
 use crate::client::{Key, Member};
-use crate::model::{ClusterLink, Examination};
+use crate::model::{ClusterLink, Examination, MemberStatus};
 pub(super) use xds::XdsFacts;
 
 /// The file of the agent's socket.
@@ -48,6 +48,19 @@ pub(super) struct Facts {
     pub(super) unix_ms: u64,
     /// `None` if the agent was asked over TCP.
     pub(super) socket: Option<SocketFile>,
+}
+
+impl Facts {
+    /// Whether no other member is live.
+    fn is_alone(&self) -> bool {
+        !self.members.iter().any(|m| m.name != self.examination.node && m.status.is_live())
+    }
+
+    /// The members at an address that are live, or that fail and return.
+    fn running_at(&self, address: &str) -> Vec<&str> {
+        let runs = |m: &&Member| m.status.is_live() || (m.flapping && m.status == MemberStatus::Failed);
+        self.members.iter().filter(|m| m.address == address).filter(runs).map(|m| m.name.as_str()).collect()
+    }
 }
 
 /// Runs all examinations.

@@ -7,6 +7,7 @@ use crate::model::{
     RecordFacts, StrangerFacts, TripFacts,
 };
 use crate::node::facts::{self, SystemQuery, millis};
+use crate::node::transition::TransitionPlan;
 use crate::request::{Reply, RequestError};
 use crate::wire::record;
 use std::collections::VecDeque;
@@ -21,10 +22,21 @@ const UNSHOWN_MAX: usize = 16;
 type Caller = (Vec<NodeName>, Reply<Box<Examination>>);
 
 /// Queued callers. If a diagnostic is running, it belongs to the first caller.
-#[derive(Debug, Default)]
-pub(super) struct Diagnostics {
+#[derive(Debug)]
+pub(in crate::node) struct Diagnostics {
     waiting: VecDeque<Caller>,
     under_way: bool,
+    /// The cluster of the last run, if this run has left it.
+    moved_from: Option<String>,
+    /// The former datagrams that this run began to accept, in words.
+    former: Option<String>,
+}
+
+impl Diagnostics {
+    pub(in crate::node) fn new(moved_from: Option<String>, plan: Option<&TransitionPlan>) -> Self {
+        let former = plan.map(|plan| format!("{} until {}", plan.describe(), plan.until));
+        Self { waiting: VecDeque::new(), under_way: false, moved_from, former }
+    }
 }
 
 impl Driver {
@@ -80,11 +92,11 @@ impl Driver {
     pub(super) fn examined(&mut self, links: &[Link], now: Instant) {
         self.diagnostics.under_way = false;
         if let Some((_, reply)) = self.diagnostics.waiting.pop_front() {
-            let mut found = self.own_facts(links, now);
+            let found = self.own_facts(links, now);
             let query = SystemQuery { data_dir: self.data_dir.clone(), inode: self.socket.inode() };
             // Use the program's runtime: the loop's runtime ends with the loop, without waiting for this job.
-            self.runtime.spawn_blocking(move || {
-                facts::read_system(&query, &mut found);
+            self.runtime.spawn(async move {
+                let found = facts::with_system(query, found).await;
                 // Ignore a caller that no longer waits.
                 drop(reply.send(Ok(Box::new(found))));
             });
@@ -123,7 +135,9 @@ impl Driver {
                 ..facts::process(self.clock_watch, self.clock.moment())
             },
             socket: facts::socket(self.socket.buffers(), socket.sends_failed, max),
-            disk: self.data_dir.as_ref().map(|_| DiskFacts {
+            disk: self.data_dir.as_ref().map(|path| DiskFacts {
+                path: path.display().to_string(),
+                hangs_ms: self.registrations.hangs_for(now).map(millis),
                 writes_failed: self.stats.state_writes_failed,
                 keys_unsaved: self.keys_at_risk.iter().map(ToString::to_string).collect(),
                 ..DiskFacts::default()
@@ -133,6 +147,8 @@ impl Driver {
             records: self.unshown_records(),
             joins: self.join_facts(),
             lost_addresses: self.host.lost(),
+            moved_from: self.diagnostics.moved_from.clone(),
+            accepts_former: self.agent.accepts_former_until().and(self.diagnostics.former.clone()),
         }
     }
 

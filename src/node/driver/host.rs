@@ -14,7 +14,8 @@ impl Driver {
         if self.leave_by.is_some() {
             return;
         }
-        for (purpose, addr) in self.host.check(now) {
+        let is_alone = || self.agent.members().filter(|member| member.status.is_live()).nth(1).is_none();
+        for (purpose, addr) in self.host.check(now, &is_alone) {
             let moved = match purpose {
                 Purpose::Bind => self.rebind(addr, now).map_err(|error| error.to_string()),
                 Purpose::Advertise => {

@@ -32,7 +32,7 @@ use super::user_events::{Evaluated, PendingEvents};
 use crate::core::Agent;
 use crate::model::{Instant, KeyId, KeyMaterial, NodeName};
 use crate::request::{Reply, Request, RequestError};
-use diagnostics::Diagnostics;
+pub(super) use diagnostics::Diagnostics;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -115,6 +115,7 @@ pub(super) struct Parts {
     pub(super) former_names: FormerNames,
     pub(super) links: NodeLinks,
     pub(super) farewell: Option<Farewell>,
+    pub(super) diagnostics: Diagnostics,
 }
 
 /// How this node runs checks. A script check may have been registered and saved while more was allowed.
@@ -294,7 +295,7 @@ impl Driver {
             reloads: Vec::new(),
             interference: parts.interference,
             runtime: parts.runtime,
-            diagnostics: Diagnostics::default(),
+            diagnostics: parts.diagnostics,
             forcing: forcing::Waiting::new(),
             clock_watch: ClockWatch::default(),
             host: parts.host,
@@ -468,6 +469,7 @@ impl Driver {
 
     /// Ends a turn: starts the next write, publishes the view, and sends the answers.
     fn end_turn(&mut self, now: Instant) {
+        self.pass_hanging_disk(now);
         if std::mem::take(&mut self.members_changed) {
             self.count_members(now);
         }

@@ -5,7 +5,7 @@ use crate::model::{Instant, KeyringCommand, LocalCommand};
 use crate::node::join::Resolve;
 use crate::node::keys;
 use crate::node::port_checks;
-use crate::node::registrations::{Written, warn_of_loopback};
+use crate::node::registrations::{Change, Written, is_withdrawal, warn_of_loopback};
 use crate::request::{Reply, Request, RequestError};
 
 impl Driver {
@@ -87,13 +87,39 @@ impl Driver {
     }
 
     pub(super) fn apply(&mut self, command: &LocalCommand, reply: Reply<()>, now: Instant) {
+        let result = self.apply_command(command, now);
+        self.answers.push(answer_later(reply, result));
+    }
+
+    fn apply_command(&mut self, command: &LocalCommand, now: Instant) -> Result<(), RequestError> {
         let result = self.agent.apply(command, now);
         self.drain(now);
         if result.is_ok() {
             self.publisher.mirror.local(&self.agent);
             self.log_applied(command);
         }
-        self.answers.push(answer_later(reply, result.map_err(RequestError::Local)));
+        result.map_err(RequestError::Local)
+    }
+
+    /// Answers the callers that have waited too long for the disk.
+    pub(super) fn pass_hanging_disk(&mut self, now: Instant) {
+        let Some((changes, reason)) = self.registrations.overdue(now) else { return };
+        for reply in self.registrations.promised() {
+            self.answers.push(answer_later(reply, Err(RequestError::NotKept(reason.clone()))));
+        }
+        self.answer_unsaved(changes, &reason, now);
+    }
+
+    /// Applies the withdrawals among changes that could not be saved, and refuses the others.
+    fn answer_unsaved(&mut self, changes: Vec<Change>, reason: &str, now: Instant) {
+        for (command, reply) in changes {
+            let result = if is_withdrawal(&command) {
+                self.apply_command(&command, now).and(Err(RequestError::NotKept(reason.to_owned())))
+            } else {
+                Err(RequestError::NotDurable(reason.to_owned()))
+            };
+            self.answers.push(answer_later(reply, result));
+        }
     }
 
     fn log_applied(&self, command: &LocalCommand) {
@@ -158,9 +184,7 @@ impl Driver {
             }
             Written::Failed(changes, error) => {
                 self.stats.state_writes_failed += 1;
-                for (_, reply) in changes {
-                    self.answers.push(answer_later(reply, Err(RequestError::NotDurable(error.clone()))));
-                }
+                self.answer_unsaved(changes, &error, now);
             }
         }
         self.report_unsaved_keys();

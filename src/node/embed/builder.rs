@@ -190,6 +190,7 @@ impl Builder {
             join,
             keys: self.keys()?,
             allow_plaintext: self.allow_plaintext,
+            transition: None,
             tags: self.tags,
             data_dir: self.data_dir,
             withdraw_max: WITHDRAW_MAX,

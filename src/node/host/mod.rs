@@ -3,8 +3,8 @@
 //! A host can lose an address and get another one. [`Watch`] follows such changes.
 //!
 //! Every two seconds the node checks that its addresses still exist, by binding a socket to each and closing
-//! it. That costs the same with one interface and with a thousand; interfaces are read only when an address
-//! is gone. `core::Agent::move_to` then starts a new epoch at the new address, as a restart there would, so
+//! it. Interfaces are read only if an address is gone or a rule selected it.
+//! `core::Agent::move_to` then starts a new epoch at the new address, as a restart there would, so
 //! earlier releases follow as well.
 
 mod watch;
@@ -14,7 +14,7 @@ pub(crate) use watch::{Purpose, Watch, Watched};
 use super::GOSSIP_PORT;
 use super::place::{Place, Which, is_link_local, zone_index};
 use crate::os;
-use nix::ifaddrs::getifaddrs;
+use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
 use std::collections::BTreeSet;
 use std::fmt;
@@ -39,8 +39,13 @@ pub(crate) struct Host {
     owned: Vec<Owned>,
     /// Interfaces with a default route.
     routed: BTreeSet<String>,
-    /// Temporary addresses (RFC 8981) and deprecated ones.
+    /// Temporary addresses (RFC 8981).
     temporary: BTreeSet<IpAddr>,
+    /// Addresses of a prefix that the provider has withdrawn.
+    deprecated: BTreeSet<IpAddr>,
+    /// IPv4 addresses without a network (`/32`). keepalived and the like move such addresses between hosts. But in
+    /// some clouds and tunnels a host has no other.
+    floating: BTreeSet<IpAddr>,
 }
 
 /// The usable IP versions.
@@ -78,10 +83,16 @@ pub struct NoAddress {
 impl Host {
     /// Reads the state of the system. Data that cannot be read is missing.
     pub(crate) fn read() -> Self {
-        let found = getifaddrs().map(|all| all.collect()).unwrap_or_else(|error| {
+        let found: Vec<InterfaceAddress> = getifaddrs().map(|all| all.collect()).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the addresses of this host");
             Vec::new()
         });
+        let floating = found.iter().filter_map(|a| {
+            let is_single = a.netmask?.as_sockaddr_in()?.ip().is_broadcast();
+            is_single.then_some(IpAddr::V4(a.address?.as_sockaddr_in()?.ip()))
+        });
+        let floating = floating.collect();
+        let [temporary, deprecated] = os::short_lived_addresses();
         let owned = found.into_iter().filter(|a| a.flags.contains(InterfaceFlags::IFF_UP)).filter_map(|a| {
             let address = a.address?;
             let v4 = || address.as_sockaddr_in().map(|a| IpAddr::V4(a.ip()));
@@ -91,7 +102,9 @@ impl Host {
         Self {
             owned: owned.collect(),
             routed: os::default_route_interfaces(),
-            temporary: os::temporary_addresses(),
+            temporary,
+            deprecated,
+            floating,
         }
     }
 
@@ -152,7 +165,12 @@ impl Host {
             }
             fitting = routed;
         }
-        let rank = |a: &&&Owned| (a.ip.is_ipv6(), self.temporary.contains(&a.ip));
+        let rank = |a: &&&Owned| {
+            (
+                a.ip.is_ipv6(),
+                [&self.deprecated, &self.temporary, &self.floating].map(|set| set.contains(&a.ip)),
+            )
+        };
         let Some(best) = fitting.iter().min_by_key(rank) else {
             let kind = match family {
                 Family::Any => "an address",
@@ -264,6 +282,8 @@ mod tests {
             owned: owned.collect(),
             routed: routed.iter().map(|name| (*name).to_owned()).collect(),
             temporary: BTreeSet::from(["fd00::bad".parse().expect("valid")]),
+            deprecated: BTreeSet::from(["fd00::dead".parse().expect("valid")]),
+            floating: BTreeSet::from(["10.0.0.100".parse().expect("valid")]),
         }
     }
 

@@ -2,7 +2,9 @@
 //!
 //! If a rule selected the address (an interface, a network or `private`), the agent moves to the address that
 //! the rule selects now. A fixed IP address is reported as lost, and used again when it returns. An address
-//! that still exists is kept, even if the rule would now select another one.
+//! that still exists is kept, even if the rule would now select another one, with two exceptions: it is deprecated,
+//! or it is a bridge's or a floating one and the agent is alone there. Hosts boot faster than switches, so such an
+//! address may have been the only one at the start.
 //!
 //! A network and `private` can also cover the bridge of a container engine. Therefore the replacement is an
 //! address of the same interface, or of the interface with the default route. Any other address is used only
@@ -11,6 +13,7 @@
 use super::{Family, Host, NoAddress, has_address};
 use crate::model::{Instant, LostAddress};
 use crate::node::place::Place;
+use crate::os;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -63,6 +66,8 @@ struct Kept {
     of: Watched,
     /// The interface that should have the address, if a rule selects it.
     home: Option<String>,
+    /// Whether the address is a `/32`. Only then can another one of that kind replace it.
+    is_floating: bool,
     /// Number of consecutive checks without the address.
     missing: u32,
     is_logged: bool,
@@ -85,8 +90,15 @@ impl Watch {
         let host = Host::read();
         let home = |w: &Watched| w.place.ip().map_or_else(|| host.interface_of(w.addr.ip()), |_| None);
         let in_use = in_use.into_iter().filter(can_go);
-        let kept: Vec<Kept> =
-            in_use.map(|of| Kept { home: home(&of), of, missing: 0, is_logged: false }).collect();
+        let kept: Vec<Kept> = in_use
+            .map(|of| Kept {
+                home: home(&of),
+                is_floating: host.floating.contains(&of.addr.ip()),
+                of,
+                missing: 0,
+                is_logged: false,
+            })
+            .collect();
         let next = (!kept.is_empty()).then(|| now + INTERVAL);
         Self { kept, next }
     }
@@ -97,14 +109,14 @@ impl Watch {
     }
 
     /// Checks the addresses if it is time. Returns replacements for lost addresses. They are returned again
-    /// until [`Self::moved_to`] is called.
-    pub(crate) fn check(&mut self, now: Instant) -> Vec<(Purpose, SocketAddr)> {
+    /// until [`Self::moved_to`] is called. `is_alone` tells whether the agent has no other live member.
+    pub(crate) fn check(&mut self, now: Instant, is_alone: &dyn Fn() -> bool) -> Vec<(Purpose, SocketAddr)> {
         if self.next.is_none_or(|at| at > now) {
             return Vec::new();
         }
         self.next = Some(now + INTERVAL);
         let mut host = None;
-        self.kept.iter_mut().filter_map(|kept| kept.check(&mut host)).collect()
+        self.kept.iter_mut().filter_map(|kept| kept.check(&mut host, is_alone)).collect()
     }
 
     /// Records that the agent now uses this address.
@@ -112,6 +124,7 @@ impl Watch {
         for kept in self.kept.iter_mut().filter(|kept| kept.of.purpose == purpose) {
             let host = Host::read();
             let interface = host.interface_of(addr.ip());
+            kept.is_floating = host.floating.contains(&addr.ip());
             if interface.as_ref().is_some_and(|name| host.routed.contains(name)) {
                 kept.home = interface;
             }
@@ -133,6 +146,35 @@ impl Watch {
 }
 
 impl Host {
+    /// The same host without its deprecated addresses, and without floating ones unless `with_floating`.
+    fn lasting(&self, with_floating: bool) -> Self {
+        let mut host = self.clone();
+        host.owned.retain(|a| {
+            !self.deprecated.contains(&a.ip) && (with_floating || !self.floating.contains(&a.ip))
+        });
+        host
+    }
+
+    /// Returns what the rule selects now, if the address in use is one that the agent should leave.
+    fn better_than(
+        &self,
+        used: &Watched,
+        is_on_bridge: bool,
+        is_alone: &dyn Fn() -> bool,
+    ) -> Option<SocketAddr> {
+        let ip = used.addr.ip();
+        let better = self.lasting(true).replacement_for(used, None, false).ok()?;
+        let is_beside = self.interface_of(better.ip()) == self.interface_of(ip);
+        let is_makeshift = if is_beside {
+            self.floating.contains(&ip) && !self.floating.contains(&better.ip())
+        } else {
+            is_on_bridge
+        };
+        let is_routed = self.interface_of(better.ip()).is_some_and(|name| self.routed.contains(&name));
+        ((self.deprecated.contains(&ip) && (is_beside || is_routed)) || (is_makeshift && is_alone()))
+            .then_some(better)
+    }
+
     /// Returns the replacement for a lost address of interface `home`, as described at the top of this
     /// module.
     fn replacement_for(
@@ -165,7 +207,11 @@ impl Host {
 
 impl Kept {
     /// Checks one address. `host` caches the state of the system for all addresses of this round.
-    fn check(&mut self, host: &mut Option<Host>) -> Option<(Purpose, SocketAddr)> {
+    fn check(
+        &mut self,
+        host: &mut Option<Host>,
+        is_alone: &dyn Fn() -> bool,
+    ) -> Option<(Purpose, SocketAddr)> {
         let Watched { purpose, place, addr } = &self.of;
         let key = purpose.key();
         let is_fixed = place.ip().is_some();
@@ -178,10 +224,11 @@ impl Kept {
                 return None;
             }
             let host = host.get_or_insert_with(Host::read);
-            if host.interface_of(addr.ip()) == self.home {
-                return None;
-            }
-            let better = host.replacement_for(&self.of, self.home.as_deref(), false).ok()?;
+            let better = if host.interface_of(addr.ip()) == self.home {
+                host.better_than(&self.of, self.home.as_deref().is_some_and(os::is_bridge), is_alone)?
+            } else {
+                host.lasting(self.is_floating).replacement_for(&self.of, self.home.as_deref(), false).ok()?
+            };
             return (better.ip() != addr.ip() && has_address(better)).then_some((*purpose, better));
         }
         self.missing = self.missing.saturating_add(1);
@@ -193,7 +240,9 @@ impl Kept {
             Err(format!("expected another {key}, or the address back; this host has {host}"))
         } else {
             let anywhere = self.missing >= MISSES_UNTIL_ANY_INTERFACE;
-            host.replacement_for(&self.of, self.home.as_deref(), anywhere).map_err(|error| error.to_string())
+            host.lasting(self.is_floating)
+                .replacement_for(&self.of, self.home.as_deref(), anywhere)
+                .map_err(|error| error.to_string())
         };
         match found {
             // A new IPv6 address cannot be used until duplicate address detection has finished.
@@ -224,14 +273,14 @@ mod tests {
     #[test]
     fn lost_address_is_replaced_according_to_its_rule() {
         let mut watch = Watch::new([watched(Purpose::Bind, "127.0.0.0/8:0", "192.0.2.1:7946")], NOW);
-        assert_eq!(watch.check(NOW), [], "it is not time yet");
-        assert_eq!(watch.check(NOW + INTERVAL), [], "it may be back in a moment");
+        assert_eq!(watch.check(NOW, &|| false), [], "it is not time yet");
+        assert_eq!(watch.check(NOW + INTERVAL, &|| false), [], "it may be back in a moment");
         let new: SocketAddr = "127.0.0.1:7946".parse().expect("valid");
         for round in 2..4 {
-            assert_eq!(watch.check(NOW + INTERVAL * round), [(Purpose::Bind, new)]);
+            assert_eq!(watch.check(NOW + INTERVAL * round, &|| false), [(Purpose::Bind, new)]);
         }
         watch.moved_to(Purpose::Bind, new);
-        assert_eq!((watch.check(NOW + INTERVAL * 9), watch.lost()), (Vec::new(), Vec::new()));
+        assert_eq!((watch.check(NOW + INTERVAL * 9, &|| false), watch.lost()), (Vec::new(), Vec::new()));
     }
 
     #[test]
@@ -257,7 +306,7 @@ mod tests {
     fn lost_fixed_address_is_reported() {
         let mut watch = Watch::new([watched(Purpose::Dns, "192.0.2.1:53", "192.0.2.1:53")], NOW);
         for round in 1..4 {
-            assert_eq!(watch.check(NOW + INTERVAL * round), []);
+            assert_eq!(watch.check(NOW + INTERVAL * round, &|| false), []);
         }
         let lost = watch.lost();
         assert_eq!((lost[0].key.as_str(), lost[0].address.as_str()), ("dns", "192.0.2.1:53"));
@@ -272,5 +321,32 @@ mod tests {
             watched(Purpose::Advertise, "192.0.2.1", "192.0.2.1:7946"),
         ];
         assert_eq!(Watch::new(all, NOW).next(), None);
+    }
+
+    #[test]
+    fn existing_address_is_left_only_if_it_is_deprecated_or_a_makeshift() {
+        let eth0 = ["10.0.0.100", "10.0.0.5", "10.0.0.6", "fd00::dead", "fd00::5"].map(|ip| ("eth0", ip));
+        let host =
+            host(&[&eth0[..], &[("docker0", "172.17.0.1"), ("eth1", "192.168.0.1")]].concat(), &["eth0"]);
+        for (used, is_on_bridge, is_alone, expected) in [
+            ("172.17.0.1:1", true, true, Some("10.0.0.5:1")),
+            ("172.17.0.1:1", true, false, None),
+            ("10.0.0.100:1", false, true, Some("10.0.0.5:1")),
+            ("10.0.0.6:1", true, true, None),
+            ("192.168.0.1:1", false, true, None),
+            ("[fd00::dead]:1", false, false, Some("[fd00::5]:1")),
+        ] {
+            let better =
+                host.better_than(&watched(Purpose::Bind, "private:0", used), is_on_bridge, &|| is_alone);
+            assert_eq!(better.map(|addr| addr.to_string()).as_deref(), expected, "{used}");
+        }
+    }
+
+    #[test]
+    fn floating_address_does_not_replace_a_lost_lease() {
+        let (host, lost) =
+            (host(&[("eth0", "10.0.0.100")], &["eth0"]), watched(Purpose::Bind, "eth0", "10.0.0.5:7946"));
+        assert!(host.lasting(false).replacement_for(&lost, Some("eth0"), true).is_err());
+        assert!(host.lasting(true).replacement_for(&lost, Some("eth0"), true).is_ok());
     }
 }

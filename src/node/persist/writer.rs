@@ -6,8 +6,10 @@
 use super::store::Store;
 use super::{Content, DataDir};
 use crate::core::Keyring;
+use crate::model::Instant;
 use crate::node::clock::Moment;
 use crate::node::former::FormerName;
+use std::path::PathBuf;
 use std::thread::JoinHandle;
 use tokio::sync::mpsc;
 
@@ -33,7 +35,10 @@ pub(crate) struct StateWriter {
     /// The keyring on disk, as of the last write.
     keyring: Option<Keyring>,
     thread: Option<JoinHandle<()>>,
-    busy: bool,
+    /// When the current write began.
+    began: Option<Instant>,
+    /// The data directory.
+    pub(crate) path: PathBuf,
 }
 
 impl StateWriter {
@@ -43,6 +48,7 @@ impl StateWriter {
         keyring: Option<Keyring>,
         mut former_names: Vec<FormerName>,
     ) -> std::io::Result<Self> {
+        let path = dir.path.clone();
         let mut kept = keyring.clone();
         let (requests, inbox) = std::sync::mpsc::sync_channel::<WriteRequest>(1);
         let (outbox, results) = mpsc::channel(1);
@@ -67,7 +73,7 @@ impl StateWriter {
                 }
             }
         })?;
-        Ok(Self { requests: Some(requests), results, keyring, thread: Some(thread), busy: false })
+        Ok(Self { requests: Some(requests), results, keyring, thread: Some(thread), began: None, path })
     }
 
     /// The keyring on disk, which the next start will read.
@@ -77,13 +83,23 @@ impl StateWriter {
 
     /// Whether there is a write whose result has not been received yet.
     pub(crate) const fn is_busy(&self) -> bool {
-        self.busy
+        self.began.is_some()
+    }
+
+    /// When the current write began.
+    pub(crate) const fn began(&self) -> Option<Instant> {
+        self.began
+    }
+
+    /// Does not wait for the thread at the end, because its write may never return.
+    pub(crate) fn abandon(&mut self) {
+        self.thread = None;
     }
 
     /// Starts a write. Must not be called while another one is running.
     pub(crate) fn begin(&mut self, request: WriteRequest) {
-        debug_assert!(!self.busy, "one write at a time");
-        self.busy = true;
+        debug_assert!(!self.is_busy(), "one write at a time");
+        self.began = Some(request.moment.now);
         // If the thread has panicked, [`Self::finished`] finds its channel closed.
         if let Some(requests) = &self.requests {
             let _ = requests.try_send(request);
@@ -93,11 +109,11 @@ impl StateWriter {
     /// Waits for the result of the current write. Never returns if there is none. The future can be dropped
     /// and created again.
     pub(crate) async fn finished(&mut self) -> Result<(), String> {
-        if !self.busy {
+        if !self.is_busy() {
             return std::future::pending().await;
         }
         let result = self.results.recv().await;
-        self.busy = false;
+        self.began = None;
         let Some((result, keyring)) = result else {
             return Err("the thread that writes the state file has died".to_owned());
         };

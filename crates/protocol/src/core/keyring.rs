@@ -50,6 +50,16 @@ impl Keyring {
         Some(Self { keys, primary: (stamp, primary), floor: 0 })
     }
 
+    /// Like [`Self::new`], for keys that replace `former` ones. In a merge it displaces every keyring whose counters
+    /// are below `counter`, so that a host with the old keyring cannot bring its keys back.
+    pub fn replacing(former: &[KeyMaterial], keys: &[KeyMaterial], counter: u64) -> Option<Self> {
+        let stamp = Stamp { counter, node: FILE };
+        let removed = former.iter().take(REMOVED_MAX).map(|k| (k.id(), (stamp, None)));
+        let installed = keys.iter().take(KEYS_MAX).map(|k| (k.id(), (stamp, Some(k.clone()))));
+        let (primary, floor) = ((stamp, keys.first()?.clone()), counter.saturating_sub(1));
+        Some(Self { keys: removed.chain(installed).collect(), primary, floor })
+    }
+
     // ---- getters
 
     /// The key that seals datagrams.

@@ -9,6 +9,8 @@ use std::time::Duration;
 
 /// Time between two rounds.
 const ROUND: Duration = Duration::from_millis(150);
+/// How often each member is asked before fewer confirmations are enough.
+const TRIES: usize = 5;
 
 pub(crate) struct Leave {
     pub(crate) message: Frame,
@@ -58,9 +60,20 @@ impl Leave {
         }
     }
 
+    /// The member has crashed, so it will not confirm.
+    pub(crate) fn on_closed_port(&mut self, key: NodeKey) {
+        if !self.acks.contains(&key) {
+            self.targets.retain(|target| *target != key);
+            self.wanted = self.wanted.min(self.targets.len());
+        }
+    }
+
     /// Whether leaving is over. Returns `true` only once.
     pub(crate) fn finished(&mut self, now: Instant) -> bool {
-        let over = !self.done && (self.acks.len() >= self.wanted || now >= self.ends_at);
+        // A member that has confirmed spreads the news. The silent ones have probably failed.
+        let are_others_silent = !self.acks.is_empty()
+            && self.round * self.wanted * 2 > TRIES * self.targets.len().max(self.wanted * 2);
+        let over = !self.done && (self.acks.len() >= self.wanted || are_others_silent || now >= self.ends_at);
         self.done |= over;
         over
     }

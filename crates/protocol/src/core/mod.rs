@@ -34,6 +34,7 @@ mod checks;
 pub mod config;
 mod coordinates;
 mod damping;
+mod detours;
 pub mod diagnostics;
 mod digest;
 pub mod event;
@@ -56,6 +57,7 @@ pub mod stats;
 mod swim;
 #[cfg(test)]
 mod tests;
+mod transition;
 mod unknown_senders;
 mod user_events;
 
@@ -68,6 +70,7 @@ pub use port_checks::PortCheck;
 pub use sealing::MissingKey;
 pub use stats::{AGE_BOUNDS_US, Ages, Stats};
 pub use swim::{StockFoca, StockId};
+pub use transition::FormerEnvelope;
 pub use unknown_senders::UnknownSender;
 
 /// The former name of [`diagnostics`].

@@ -3,6 +3,8 @@
 mod aliases;
 mod bounds;
 mod checks;
+mod cuts;
+mod detours;
 mod diagnostics;
 mod forcing;
 mod joining;
@@ -11,6 +13,7 @@ mod packed;
 mod port_checks;
 mod records;
 mod restarts;
+mod transitions;
 mod values;
 mod vectors;
 
@@ -32,7 +35,11 @@ struct Net {
     lost: Box<dyn Fn(SocketAddr, SocketAddr, usize) -> bool>,
     /// Further addresses at which agents receive.
     aliases: BTreeMap<SocketAddr, SocketAddr>,
+    router: Router,
 }
+
+/// Sees each datagram with its sender. Returns the source and the destination with which it arrives, if it does.
+type Router = Box<dyn FnMut(SocketAddr, &Outgoing, Instant) -> Option<(SocketAddr, SocketAddr)>>;
 
 fn addr(n: u16) -> SocketAddr {
     SocketAddr::from(([10, 0, 0, 1], n))
@@ -79,6 +86,7 @@ impl Net {
             events: Vec::new(),
             lost: Box::new(|_, _, _| false),
             aliases: BTreeMap::new(),
+            router: Box::new(|from, out, _| Some((from, out.to))),
         };
         for i in 1..=n {
             net.start(i, 1_000);
@@ -137,7 +145,8 @@ impl Net {
             match flight {
                 Some(i) if flight_at == Some(next) => {
                     let (_, from, out) = self.flying.remove(i);
-                    let to = self.aliases.get(&out.to).copied().unwrap_or(out.to);
+                    let Some((from, to)) = (self.router)(from, &out, now) else { continue };
+                    let to = self.aliases.get(&to).copied().unwrap_or(to);
                     let lost = (self.lost)(from, out.to, out.bytes.len());
                     if let Some(agent) = self.agents.get_mut(&to).filter(|_| !lost) {
                         agent.handle_datagram(from, &out.bytes, now);

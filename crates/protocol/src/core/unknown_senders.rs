@@ -40,8 +40,10 @@ impl UnknownSenders {
             known.at = now;
             return;
         }
+        // A port scan must not displace the hosts whose configuration is wrong.
         if self.known.len() >= SENDERS_MAX
-            && let Some(oldest) = self.known.iter().min_by_key(|(_, s)| s.at).map(|(key, _)| *key)
+            && let Some(oldest) =
+                self.known.iter().min_by_key(|(_, s)| (s.why != "malformed", s.at)).map(|(key, _)| *key)
         {
             self.known.remove(&oldest);
         }

@@ -179,6 +179,11 @@ pub fn cluster_of(bytes: &[u8]) -> Option<ClusterHash> {
         .then(|| ClusterHash(u64::from_le_bytes(*hash)))
 }
 
+/// Replaces the cluster of a datagram that this agent has built and not sealed yet.
+pub(crate) fn set_cluster(bytes: &mut [u8], cluster: ClusterHash) {
+    bytes[HEADER_BYTES - 8..HEADER_BYTES].copy_from_slice(&cluster.0.to_le_bytes());
+}
+
 /// The frames of a datagram that passed all checks of the header.
 #[derive(Debug)]
 pub struct Frames<'a> {

@@ -65,6 +65,8 @@ const ANNOUNCED_AFTER: Duration = Duration::from_secs(1);
 const SILENT_AFTER: Duration = Duration::from_secs(5);
 /// Shortest time between two reports of small changes of a link.
 const REPORT_GAP: Duration = Duration::from_secs(30);
+/// The same for the number of services, by which operators check their exports.
+const SERVICES_GAP: Duration = Duration::from_secs(3);
 /// How long a part of another cluster is kept up to date after it was last read. It is longer than a blocking query.
 const READ_FOR: Duration = Duration::from_secs(15 * 60);
 /// How long a part stays wanted after the last reader has gone. Another one may just take its place.
@@ -456,7 +458,7 @@ impl Links {
                 silent_ms: silent.map_or(0, millis),
                 rtt_us: link.pool.rtt().map_or(0, |rtt| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)),
                 live: remote.as_ref().map_or(0, |remote| remote.live),
-                services: remote.as_ref().map_or(0, |remote| remote.services),
+                services: link.pool.remote_services(),
                 speakers: link.pool.remote_speakers(),
                 stale_after_ms: millis(stale_after),
             };
@@ -633,6 +635,6 @@ fn is_news(last: &LinkState, new: &LinkState, after: Duration) -> bool {
         || (last.rtt_us == 0) != (new.rtt_us == 0)
         || (last.live == 0) != (new.live == 0)
         || (!new.speakers.is_empty() && last.speakers != new.speakers);
-    let is_small = differs(last.rtt_us, new.rtt_us) || last.live != new.live || last.services != new.services;
-    is_urgent || (is_small && after >= REPORT_GAP)
+    let is_small = differs(last.rtt_us, new.rtt_us) || last.live != new.live;
+    is_urgent || (is_small && after >= REPORT_GAP) || (last.services != new.services && after >= SERVICES_GAP)
 }

@@ -218,6 +218,13 @@ impl Pool {
         self.board.content(&self.remote)
     }
 
+    /// The number of services that the other cluster shows this one.
+    pub(super) fn remote_services(&self) -> u32 {
+        let keys = self.board.keys_from(LinkedKey::Service(Arc::clone(&self.remote), Arc::from("")));
+        let services = keys.take_while(|key| matches!(key, LinkedKey::Service(of, _) if *of == self.remote));
+        u32::try_from(services.filter(|key| self.board.get(key).is_some()).count()).unwrap_or(u32::MAX)
+    }
+
     // ---- speaking
 
     /// Addresses of hosts of the other cluster.

@@ -15,7 +15,7 @@ pub struct LinkedCluster {
     pub rtt: Option<Duration>,
     /// Number of its live members.
     pub live: u32,
-    /// Number of its services.
+    /// Number of the services that it exports to this cluster.
     pub services: u32,
     /// Its speakers: their names and addresses.
     pub speakers: Vec<(String, SocketAddr)>,

@@ -24,6 +24,19 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
                 )),
         );
     }
+    let mut taken = BTreeSet::new();
+    let repeated: BTreeSet<&str> =
+        facts.members.iter().map(|m| m.address.as_str()).filter(|at| !taken.insert(*at)).collect();
+    for (address, names) in
+        repeated.into_iter().map(|at| (at, facts.running_at(at))).filter(|(_, names)| names.len() > 1)
+    {
+        report.add(
+            Finding::new("address_shared", Severity::Critical, address)
+                .seen(format!("{} have one address, {address}", names.join(" and ")))
+                .means("datagrams and requests reach either host by chance; if one has just replaced the other, this ends in seconds")
+                .remedy("compare `ip addr` and the setting advertise on these hosts, and give one of them another address"),
+        );
+    }
     let Ok(advertised) = e.advertised.parse::<SocketAddr>() else { return };
     let of = |text: &str| text.parse::<SocketAddr>().ok();
     let others = || facts.members.iter().filter(|m| m.name != e.node && m.status.is_live());
@@ -68,12 +81,19 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         let list = differs.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
         let moved = differs.iter().all(|addr| addr.ip() == advertised.ip());
         let what = if moved { "another port" } else { "another address" };
+        let cause = if moved {
+            ". If this agent is in a container that was replaced, the connection tracking of its host still leads the \
+             published port to the former one. Members from version 0.2.0 on use the other port; for older ones, run \
+             `conntrack -D -p udp` on the host"
+        } else {
+            ""
+        };
         report.add(
             Finding::new("seen_elsewhere", Severity::Warning, &e.node)
                 .seen(format!("other members receive this agent's datagrams from {list}, but it advertises {advertised}"))
                 .means(format!(
                     "there is address translation or a second interface: answers to this agent arrive, but whether \
-                     other members can contact it at {advertised} depends on how {what} is mapped"
+                     other members can contact it at {advertised} depends on how {what} is mapped{cause}"
                 ))
                 .remedy(format!(
                     "run `shoal doctor --node {}` on another host; if it cannot reach this host, {}",

@@ -1,7 +1,7 @@
 //! Whether the agent can save registrations.
 
 use super::super::finding::{Finding, Report, Severity};
-use super::{Facts, show_bytes};
+use super::{Facts, show_bytes, show_span};
 
 /// Less free space than this, in bytes, is a warning.
 const FREE_LOW: u64 = 64 << 20;
@@ -20,6 +20,14 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
             "not used: the agent keeps everything in memory (--no-persist)",
         );
     };
+    if let Some(ms) = disk.hangs_ms {
+        report.add(
+            Finding::new("disk_hangs", Severity::Critical, &disk.path)
+                .seen(format!("the disk of {} has not answered for {}", disk.path, show_span(ms)))
+                .means("registrations are refused; deregistrations and maintenance take effect, but are not saved")
+                .remedy("look for the volume in `dmesg`; `shoal maintenance on` takes this host out of use. Do not restart the agent"),
+        );
+    }
     if let Some(error) = &disk.error {
         report.add(
             Finding::new("data_dir_unwritable", Severity::Critical, &disk.path)

@@ -12,9 +12,11 @@ const NAMED_MAX: usize = 8;
 pub(super) fn judge(facts: &Facts, report: &mut Report) {
     let before = report.findings.len();
     let e = &facts.examination;
-    let is_alone = !facts.members.iter().any(|m| m.name != e.node && m.status.is_live());
+    let is_alone = facts.is_alone();
     // An agent that has joined does not need the other addresses.
-    let severity = if is_alone { Severity::Critical } else { Severity::Note };
+    let others = || facts.members.iter().filter(|m| m.name != e.node);
+    let have_all_left = others().next().is_some() && others().all(|m| m.status == MemberStatus::Left);
+    let severity = if is_alone && !have_all_left { Severity::Critical } else { Severity::Note };
     // The examination of links covers members that do not answer.
     let is_members =
         |join: &JoinFacts| facts.members.iter().any(|m| join.address.as_deref() == Some(&m.address));
@@ -37,7 +39,17 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
                 )),
         );
     }
-    if !silent.is_empty() {
+    if let Some(former) = e.moved_from.as_ref().filter(|_| !silent.is_empty()) {
+        report.add(
+            Finding::new("cluster_changed", severity, &e.node)
+                .seen(format!("this host's cluster was {former:?} before the last start and is {:?} now; {}", e.cluster, by_reason(&silent)))
+                .means("the agent probably goes on calling members of its former cluster, which ignore it")
+                .remedy(format!(
+                    "if the new name is a mistake, set `cluster = {former:?}` on this host; otherwise set `join` to members \
+                     of the new cluster. Then restart the agent"
+                )),
+        );
+    } else if !silent.is_empty() {
         report.add(
             Finding::new("join_unanswered", severity, names(&silent, |join| join.name.clone()))
                 .seen(by_reason(&silent))
@@ -55,11 +67,13 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     }
     // The agent keeps contacting failed members, so it can rejoin its cluster without a join address.
     let is_only_member = !facts.members.iter().any(|m| m.name != e.node && m.status != MemberStatus::Left);
-    if is_only_member && e.joins.is_empty() {
+    if is_only_member && !have_all_left && e.joins.is_empty() {
         report.add(alone(&e.bound));
     }
     let seen = if !silent.is_empty() || !unresolved.is_empty() {
         "the agent joined, although some join addresses do not answer"
+    } else if have_all_left {
+        "all other members have left"
     } else if is_only_member {
         "no join address is configured"
     } else {

@@ -14,9 +14,20 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
                 .seen(format!("gossip at {} is not encrypted", e.bound))
                 .means("anyone on the network can read the table and forge members and services")
                 .remedy(
-                    "generate a key with `shoal keygen keys`, copy the file to all hosts with mode 0600, set key_file \
-                     in each configuration, and restart all agents (SECURITY.md)",
+                    "generate a key with `shoal keygen keys`, copy the file to all hosts with mode 0600, set key_file, \
+                     former_plaintext and former_until, and restart the agents one by one (docs/transitions.md)",
                 ),
+        );
+    }
+    if let Some(former) = &e.accepts_former {
+        let lacking = facts.keys.iter().find(|key| key.primary && key.have < key.alive);
+        let lacking = lacking
+            .map_or(String::new(), |key| format!("; the new key is missing on {}", key.missing.join(", ")));
+        report.add(
+            Finding::new("transition_open", Severity::Warning, &e.node)
+                .seen(format!("this agent also accepts datagrams {former}{lacking}"))
+                .means("until then everybody who can send such datagrams can be a member; afterwards hosts that have not changed are cut off")
+                .remedy("restart all agents with the new configuration before that time (docs/transitions.md)"),
         );
     }
     if let Some(disk) = e.disk.as_ref().filter(|disk| !disk.keys_unsaved.is_empty()) {
@@ -32,7 +43,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
                 )),
         );
     }
-    for key in facts.keys.iter().filter(|key| key.have < key.alive) {
+    for key in facts.keys.iter().filter(|key| key.have < key.alive && e.accepts_former.is_none()) {
         let missing = if key.missing.is_empty() { "some".to_owned() } else { key.missing.join(", ") };
         let (severity, then) = match key.primary {
             true => (Severity::Critical, "those members cannot decrypt this agent's datagrams"),
@@ -51,7 +62,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     }
     let mixed: Vec<&str> =
         facts.keys.iter().filter(|k| !k.primary && k.used > 0).map(|k| k.id.as_str()).collect();
-    if !mixed.is_empty() {
+    if !mixed.is_empty() && e.accepts_former.is_none() {
         report.add(
             Finding::new("keys_mixed", Severity::Note, mixed.join(", "))
                 .seen(format!("some members still encrypt with {}", mixed.join(", ")))

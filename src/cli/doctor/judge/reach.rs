@@ -2,7 +2,7 @@
 
 use super::super::finding::{Finding, Report, Severity};
 use super::{Facts, count, show_ms, show_span};
-use crate::model::LinkFacts;
+use crate::model::{LinkFacts, MemberStatus};
 
 /// Time without any datagram after which the agent counts as isolated. Normally datagrams arrive about every
 /// second.
@@ -12,10 +12,12 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     let before = report.findings.len();
     let e = &facts.examination;
     let last = e.since_heard_ms.map_or("none yet".to_owned(), |ms| format!("the last {} ago", show_span(ms)));
-    if e.others > 0 && e.since_heard_ms.is_none_or(|ms| ms > SILENCE_MS) {
+    let expected =
+        e.others.saturating_sub(facts.members.iter().filter(|m| m.status == MemberStatus::Left).count());
+    if expected > 0 && e.since_heard_ms.is_none_or(|ms| ms > SILENCE_MS) {
         report.add(
             Finding::new("isolated", Severity::Critical, &e.node)
-                .seen(format!("no datagrams from {}: {last}", count(e.others, "other member")))
+                .seen(format!("no datagrams from {}: {last}", count(expected, "other member")))
                 .means("this host is isolated: its answers are outdated, and other members mark it as failed")
                 .remedy(format!(
                     "check that the network is up (`ip addr`, `ip route get {}`) and that the firewall allows incoming \
@@ -26,7 +28,11 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         );
     }
     for link in e.links.iter().filter(|link| link.small.rtt_us.is_none()) {
-        report.add(unanswered(facts, link));
+        // Other findings name the cause of these.
+        let is_shared = [&link.address, &e.advertised].iter().any(|at| facts.running_at(at).len() > 1);
+        if !is_shared && !super::strangers::is_dropped(facts, &link.address) {
+            report.add(unanswered(facts, link));
+        }
     }
     let flapping: Vec<&str> = facts.members.iter().filter(|m| m.flapping).map(|m| m.name.as_str()).collect();
     if !flapping.is_empty() {
@@ -45,6 +51,8 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
             format!("{} of {} answered, in {times_taken}", times.len(), count(e.links.len(), "member"))
         }
         _ if e.others == 0 => "no other member is known".to_owned(),
+        _ if expected == 0 => "all other members have left".to_owned(),
+        _ if !e.links.is_empty() => return,
         _ => "no member was examined".to_owned(),
     };
     report.pass_since(before, "reach", seen);
@@ -83,6 +91,12 @@ fn unanswered(facts: &Facts, link: &LinkFacts) -> Finding {
             .seen(format!("{silence}; it reports through other members that they arrived"))
             .means(format!("datagrams from {} to this host are lost: the link works in one direction only", link.node))
             .remedy(format!("on this host, allow incoming UDP: {}", allow(&ip, &own_port))),
+        (None, "failed") if facts.running_at(&link.address).iter().any(|name| *name != link.node) => {
+            Finding::new("member_failed", Severity::Warning, &link.node)
+                .seen(format!("{silence}; {} has that address now", facts.running_at(&link.address).join(", ")))
+                .means("its host was replaced or renamed, or two hosts have one address")
+                .remedy(format!("if it still runs, give it another address; otherwise run `shoal force-leave {}`", link.node))
+        }
         (None, "failed") => Finding::new("member_failed", Severity::Warning, &link.node)
             .seen(if has_other_live_members { format!("{silence}, and other members cannot reach it either") } else { silence })
             .means("its agent or its host is down, or a firewall or the network separates it from all members")

@@ -2,7 +2,7 @@
 
 use super::super::finding::{Finding, Report, Severity};
 use super::{Facts, show_span};
-use crate::model::StrangerFacts;
+use crate::model::{MemberStatus, StrangerFacts};
 
 /// If the last datagram is older than this, the finding is only a note.
 const RECENT_MS: u64 = 120_000;
@@ -11,7 +11,12 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     let before = report.findings.len();
     for stranger in &facts.examination.strangers {
         if let Some((name, means, remedy)) = explain(facts, stranger) {
-            let severity = if stranger.ago_ms < RECENT_MS { Severity::Warning } else { Severity::Note };
+            // Port scanners send malformed datagrams all the time.
+            let severity = if stranger.ago_ms < RECENT_MS && name != "malformed" {
+                Severity::Warning
+            } else {
+                Severity::Note
+            };
             let known = facts.members.iter().find(|m| m.address == stranger.address);
             let about = match known {
                 Some(member) => format!("{} at {}", member.name, stranger.address),
@@ -33,10 +38,21 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     report.pass_since(before, "strangers", "no datagrams dropped because of another key, cluster or version");
 }
 
+/// Whether an agent runs at this address, and a finding says why its datagrams are dropped.
+pub(super) fn is_dropped(facts: &Facts, address: &str) -> bool {
+    let is_all = |why: &str| matches!(why, "other_cluster" | "unknown_key" | "unsealed" | "version");
+    facts
+        .examination
+        .strangers
+        .iter()
+        .any(|it| it.address == address && it.ago_ms < RECENT_MS && is_all(&it.why))
+}
+
 /// Returns the name of the finding, what it means and what to do.
 fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, String, String)> {
     let (e, addr) = (&facts.examination, &stranger.address);
     let text = |s: &str| s.to_owned();
+    let former = facts.members.iter().find(|m| m.address == *addr && !m.status.is_live());
     Some(match stranger.why.as_str() {
         "unknown_key" if !e.sealed => (
             "sealed_elsewhere",
@@ -63,6 +79,23 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
                 another cluster name, the datagrams were damaged, or this is an attack"),
             format!("compare `shoal info` (cluster, encryption) at {addr} with this host; if that host is not yours, \
                 block it (`nft add rule inet filter input ip saddr {} drop`)", ip(addr)),
+        ),
+        "other_cluster" if facts.is_alone() && former.is_none() => (
+            "other_cluster",
+            format!("that host has another cluster name than {:?}, and this agent has no other member: its own name may be \
+                the wrong one", e.cluster),
+            format!("compare `cluster` in `shoal info` here and at {addr}; correct it on the host that is new or was changed"),
+        ),
+        "other_cluster" if former.is_some() => (
+            "member_moved",
+            text("this former member runs with another cluster name now, and still calls this host"),
+            format!("if that is a mistake, correct `cluster` there; otherwise remove this host from its join list{}",
+                former.filter(|m| m.status == MemberStatus::Failed).map_or(String::new(), |m| format!(", and run `shoal force-leave {}`", m.name))),
+        ),
+        "malformed" => (
+            "malformed",
+            text("the sender is no agent: a port scanner, or Consul, Serf or Docker Swarm, whose gossip can use the same port"),
+            format!("nothing is harmed; on that host, `ss -uanp` shows which program uses {addr}"),
         ),
         "other_cluster" => (
             "other_cluster",

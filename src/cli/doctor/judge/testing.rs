@@ -3,7 +3,9 @@
 use super::super::finding::{Finding, Report};
 use super::Facts;
 use crate::client::Member;
-use crate::model::{DiskFacts, Examination, LinkFacts, ProcessFacts, SocketFacts, TripFacts};
+use crate::model::{
+    DiskFacts, Examination, JoinFacts, LinkFacts, ProcessFacts, SocketFacts, StrangerFacts, TripFacts,
+};
 use serde_json::json;
 
 pub(super) fn member(n: u8, status: &str) -> Member {
@@ -116,4 +118,53 @@ fn healthy_cluster_passes_all_examinations() {
     ] {
         assert!(passed.contains(&topic), "{topic} in {passed:?}");
     }
+}
+
+#[test]
+fn each_cause_has_one_finding() {
+    fn stranger(facts: &mut Facts, why: &str) {
+        let (address, why) = ("10.0.0.3:7946".to_owned(), why.to_owned());
+        facts.examination.strangers.push(StrangerFacts {
+            address,
+            why,
+            count: 3,
+            ..StrangerFacts::default()
+        });
+    }
+    fn silent(facts: &mut Facts, status: &str) {
+        facts.members[2] = member(3, status);
+        let (status, none) = (status.to_owned(), TripFacts::default());
+        facts.examination.links[1] = LinkFacts { status, small: none, large: none, ..link(3) };
+    }
+    let all = |facts: &Facts, report: &mut Report| *report = super::judge(facts);
+    let shared = names(all, |f| {
+        silent(f, "suspect");
+        f.members[1].address = f.members[2].address.clone();
+    });
+    assert_eq!(shared, ["address_shared"]);
+    let moved = names(all, |f| {
+        silent(f, "failed");
+        stranger(f, "other_cluster");
+    });
+    assert_eq!(moved, ["member_moved"]);
+    let all_left = names(all, |f| {
+        f.members = vec![member(1, "alive"), member(2, "left"), member(3, "left")];
+        (f.examination.links, f.examination.since_heard_ms) = (Vec::new(), Some(600_000));
+    });
+    assert_eq!(all_left, [""; 0]);
+    let typo = found(all, |f| {
+        f.members.truncate(1);
+        let e = &mut f.examination;
+        (e.links, e.others, e.moved_from) = (Vec::new(), 0, Some("right".to_owned()));
+        e.joins.push(JoinFacts { address: Some("10.0.0.2:7946".to_owned()), ..JoinFacts::default() });
+    });
+    assert!(
+        matches!(&typo[..], [one] if one.remedy.contains("`cluster = \"right\"` on this host")),
+        "{typo:?}"
+    );
+    assert_eq!(names(all, |f| stranger(f, "malformed")), ["malformed"]);
+    assert_eq!(
+        names(all, |f| f.examination.disk.as_mut().expect("has one").hangs_ms = Some(5_000)),
+        ["disk_hangs"]
+    );
 }

@@ -196,8 +196,9 @@ impl Agent {
             | Dropped::UnknownKey
             | Dropped::OtherCluster
             | Dropped::Unsealed
+            | Dropped::Malformed
             | Dropped::Forged => self.diagnostics.unknown_senders.note(from, why.as_str(), None, now),
-            Dropped::Malformed | Dropped::Replayed => {}
+            Dropped::Replayed => {}
         }
     }
 }

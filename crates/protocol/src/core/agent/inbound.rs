@@ -42,6 +42,8 @@ struct Sorted {
     size_limit: Option<u16>,
     /// Whether a packed frame was unpacked.
     unpacked: bool,
+    /// Whether it came with the cluster's former name or keys.
+    is_former: bool,
     others: Vec<Frame>,
 }
 
@@ -70,9 +72,17 @@ impl Agent {
         }
         let mut received = std::mem::take(&mut self.datagrams.received);
         received.sorted.clear();
-        match self.open(from, bytes, &mut received.opened, now) {
+        let max = self.config.max_datagram_bytes;
+        let former = self.keys.transition.as_mut().filter(|it| it.recognises(bytes, max, now));
+        received.sorted.is_former = former.is_some();
+        let peer = self.detours.peer_at(from);
+        let opened = match former {
+            Some(transition) => transition.open(peer, bytes, &mut received.opened, now),
+            None => self.open(peer, bytes, &mut received.opened, now),
+        };
+        match opened {
             Ok(frames) => self.handle_frames(from, (frames, bytes.len()), &mut received.sorted, now),
-            Err(why) => self.drop_unopened(why, from, now),
+            Err(why) => self.drop_from(why, from, now),
         }
         self.datagrams.received = received;
     }
@@ -95,6 +105,7 @@ impl Agent {
                 Ok(Frame::For(key)) => sorted.meant_for = Some(key),
                 Ok(Frame::Echo(cookie, own)) => self.handle_echo(from, cookie, own, now),
                 Ok(Frame::Padding(_)) => {}
+                Ok(Frame::Keyring(_) | Frame::KeyringDigest(_)) if sorted.is_former => {}
                 Ok(Frame::JoinToken(token)) => sorted.join_token = Some(token),
                 Ok(Frame::SizeLimit(bytes)) => sorted.size_limit = Some(bytes),
                 Ok(Frame::Held(held)) => sorted.held = Some(held),
@@ -102,11 +113,11 @@ impl Agent {
                 Ok(Frame::Packed(packed)) if !sorted.unpacked => {
                     sorted.unpacked = true;
                     if unpack(&packed, sorted).is_err() {
-                        self.drop_counted("malformed");
+                        self.drop_from(Dropped::Malformed, from, now);
                     }
                 }
                 Ok(Frame::Packed(_)) | Err(_) => {
-                    self.drop_counted("malformed");
+                    self.drop_from(Dropped::Malformed, from, now);
                     break;
                 }
                 Ok(other) => sorted.others.push(other),
@@ -114,6 +125,11 @@ impl Agent {
         }
         if sorted.meant_for.is_some_and(|key| key != self.own) {
             return self.drop_counted("misaddressed");
+        }
+        let source = from;
+        let from = self.follow_detour(source, sorted.swim.as_ref(), &sorted.others, sorted.join_token, now);
+        if let Some(transition) = &mut self.keys.transition {
+            transition.note(from, !sorted.is_former);
         }
         if sorted.held.is_some() || sorted.unpacked {
             let peers = self.swim.peers();
@@ -174,7 +190,7 @@ impl Agent {
                         self.answer(from, id, &ask, sorted.held.as_deref(), now);
                     }
                 }
-                Frame::Exam(exam) => self.handle_exam(from, &exam, bytes, now),
+                Frame::Exam(exam) => self.handle_exam(source, &exam, bytes, now),
                 // A leaving agent admits no nodes and sends no requests.
                 Frame::Join(_)
                 | Frame::JoinReply(_)
@@ -187,7 +203,7 @@ impl Agent {
                 Frame::JoinElsewhere(members) => {
                     self.handle_join_elsewhere(from, &members, sorted.join_token, now)
                 }
-                Frame::JoinUnreached(seen) => self.handle_join_unreached(from, seen, sorted.join_token),
+                Frame::JoinUnreached(seen) => self.handle_join_unreached(from, seen, sorted.join_token, now),
                 Frame::Challenge(cookie) => self.handle_challenge(from, cookie, sorted.join_token, now),
                 other => self.handle_frame(from, sender, other, now),
             }
@@ -216,7 +232,7 @@ impl Agent {
         }
     }
 
-    fn drop_unopened(&mut self, why: Dropped, from: SocketAddr, now: Instant) {
+    fn drop_from(&mut self, why: Dropped, from: SocketAddr, now: Instant) {
         self.drop_counted(why.as_str());
         self.note_unknown_sender(from, why, now);
         if why == Dropped::UnknownKey

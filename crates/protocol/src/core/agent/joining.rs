@@ -151,9 +151,13 @@ impl Agent {
         from: SocketAddr,
         seen: SocketAddr,
         token: Option<Digest>,
+        now: Instant,
     ) {
         match self.asked_to_join(from, token) {
-            Some(asked) => self.join.unreached = Some((asked, seen)),
+            Some(asked) => {
+                self.join.unreached = Some((asked, seen));
+                self.note_seen_at(seen, now);
+            }
             None => self.drop_counted("join_reply_unasked"),
         }
     }

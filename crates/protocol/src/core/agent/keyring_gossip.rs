@@ -5,9 +5,11 @@ use crate::core::event::Event;
 use crate::core::gossip::rumours::Age;
 use crate::core::keyring::Keyring;
 use crate::core::sealing::Sealing;
+use crate::core::transition::{FormerEnvelope, Transition};
 use crate::model::{
     EntryKey, Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, NodeKey, NodeRecord,
 };
+use crate::wire::datagram::frames_of_plain;
 use crate::wire::frame::Digest;
 use crate::wire::keyring::SharedKeyring;
 use crate::wire::{Frame, record};
@@ -26,6 +28,7 @@ const NAMES_MAX: usize = 5;
 pub(super) struct Keys {
     /// `None` if datagrams are not encrypted.
     pub(super) sealing: Option<Sealing>,
+    pub(super) transition: Option<Box<Transition>>,
     round: usize,
     round_due: Option<Instant>,
     /// When a keyring was last sent because of a differing digest.
@@ -34,11 +37,12 @@ pub(super) struct Keys {
 
 impl Keys {
     pub(super) const fn new(sealing: Option<Sealing>) -> Self {
-        Self { sealing, round: 0, round_due: None, sent_at: None }
+        Self { sealing, transition: None, round: 0, round_due: None, sent_at: None }
     }
 
     pub(super) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
-        self.round_due.map(|at| (at, "keyring"))
+        let transition = self.transition.as_ref().map(|it| (it.next_deadline(), "transition"));
+        self.round_due.map(|at| (at, "keyring")).into_iter().chain(transition).min()
     }
 }
 
@@ -54,7 +58,19 @@ impl Agent {
         self.keyring().map(Keyring::ids).unwrap_or_default()
     }
 
+    /// Until when the cluster's former name or keys are accepted, if they still are.
+    pub fn accepts_former_until(&self) -> Option<Instant> {
+        self.keys.transition.as_ref().map(|transition| transition.until())
+    }
+
     // ---- commands
+
+    /// Keeps in touch with members that still have the cluster's former name or keys. Call this before the first
+    /// datagram is sent. `nonces` are 32 unpredictable bytes.
+    pub fn accept_former(&mut self, former: FormerEnvelope, nonces: [u8; 32], now: Instant) {
+        self.keys.transition = Some(Box::new(Transition::new(former, nonces, self.config.max_members)));
+        self.run_transition(now);
+    }
 
     /// Changes the cluster's keyring. Refuses a change that would cut off live members, unless it is forced.
     pub fn change_keyring(&mut self, command: &KeyringCommand, now: Instant) -> Result<(), KeyringError> {
@@ -208,8 +224,36 @@ impl Agent {
         }
     }
 
+    pub(super) fn run_transition(&mut self, now: Instant) {
+        if self.keys.transition.take_if(|transition| transition.is_over(now)).is_some() {
+            tracing::info!(target: "shoal::core::agent", "datagrams of the former kind are no longer accepted");
+        }
+    }
+
+    /// Whether a plain datagram to `to` gets the former envelope.
+    fn needs_former(&self, to: SocketAddr, bytes: &[u8]) -> bool {
+        let Some(transition) = self.keys.transition.as_ref().filter(|it| it.applies_to(to)) else {
+            return false;
+        };
+        let has_new_key = || {
+            let new = self.keyring().map(|ring| ring.primary().id()).filter(|id| !transition.has_key(*id))?;
+            let key = self.swim.peers().live_at(to)?;
+            // The record of an earlier run says nothing: the member may have gone back.
+            let (generation, ..) = self.catalog.packed(key, &EntryKey::Node)?;
+            let is_current = generation == self.swim.peers().get(key)?.epoch.generation();
+            Some(is_current && self.node_record(key)?.keys()?.contains(&new))
+        };
+        has_new_key() != Some(true)
+            && !frames_of_plain(bytes).any(|frame| matches!(frame, Ok(Frame::Keyring(_))))
+    }
+
     /// Seals a datagram with a key that the receiver has, as far as this agent knows.
     pub(super) fn seal(&mut self, to: SocketAddr, bytes: &mut Vec<u8>) {
+        if self.needs_former(to, bytes)
+            && let Some(transition) = &mut self.keys.transition
+        {
+            return transition.seal(to, bytes);
+        }
         let Some(sealing) = &self.keys.sealing else { return };
         if sealing.other_key_of(to).is_some() {
             let primary = sealing.ring().primary().id();
@@ -228,6 +272,12 @@ impl Agent {
     /// have.
     pub(super) fn vary_key(&mut self, to: SocketAddr, attempts: u32) {
         let unheard = attempts != 1 && !self.swim.peers().is_live_at(to);
+        if let Some(transition) = self.keys.transition.as_mut().filter(|_| unheard) {
+            transition.note(to, transition.applies_to(to));
+            if transition.applies_to(to) {
+                return;
+            }
+        }
         if let Some(sealing) = &mut self.keys.sealing
             && unheard
         {

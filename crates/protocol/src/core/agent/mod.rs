@@ -35,6 +35,7 @@ mod values;
 use super::catalog::Catalog;
 use super::config::Config;
 use super::coordinates::Coordinates;
+use super::detours::Detours;
 use super::digest::{Tree, row_digest};
 use super::event::{Event, Events};
 use super::gossip::Gossip;
@@ -129,6 +130,7 @@ pub struct Agent {
     pending_leaves: PendingLeaves,
     keys: Keys,
     proofs: Proofs,
+    detours: Detours,
     diagnostics: Diagnostics,
     datagrams: Datagrams,
     events: Events,
@@ -214,6 +216,7 @@ impl Agent {
             pending_leaves: PendingLeaves::default(),
             keys: Keys::new(sealing),
             proofs: Proofs::new(&secret),
+            detours: Detours::default(),
             diagnostics: Diagnostics::new(now),
             datagrams: Datagrams::new(cluster, config.clone()),
             events: Events::default(),
@@ -280,6 +283,11 @@ impl Agent {
         if self.phase == Phase::Running {
             self.swim.handle_unreachable(addr, now);
             self.process_outputs(None, now);
+        } else if let (Phase::Leaving, Some(leave), Some(key)) =
+            (self.phase, &mut self.leave, self.swim.peers().live_at(addr))
+        {
+            leave.on_closed_port(key);
+            self.run_leave(now);
         }
     }
 

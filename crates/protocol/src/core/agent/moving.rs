@@ -1,8 +1,10 @@
-//! Changing the node's address while it runs.
+//! Addresses that change: the node's own while it runs, and the translated port of a member.
 
 use super::{Agent, Phase};
+use crate::core::detours::Detours;
 use crate::core::event::Event;
 use crate::model::Instant;
+use crate::wire::frame::{Digest, Frame, SwimFrame, SwimMessage};
 use std::net::SocketAddr;
 
 /// Members that are asked to accept this node at its new address.
@@ -30,5 +32,57 @@ impl Agent {
             self.send_join_request(contact);
         }
         self.process_outputs(None, now);
+    }
+
+    /// Returns the address by which the sender of a datagram is known; see [`crate::core::detours`].
+    pub(super) fn follow_detour(
+        &mut self,
+        source: SocketAddr,
+        swim: Option<&SwimFrame>,
+        others: &[Frame],
+        token: Option<Digest>,
+        now: Instant,
+    ) -> SocketAddr {
+        let join = others.iter().find_map(|frame| match frame {
+            Frame::Join(request) => Some((request.name.key(), request.epoch, request.addr)),
+            _ => None,
+        });
+        let probe =
+            swim.filter(|it| it.to == self.own).and_then(|it| Some((it.from, it.from_epoch, it.from_addr?)));
+        let peers = self.swim.peers();
+        // An address that never was a member's has to prove that it works: its port may not be published at all.
+        let translated = join.or(probe).filter(|(key, epoch, addr)| {
+            Detours::is_other_port(*addr, source)
+                && peers.at(*addr).next().is_some()
+                && !peers.is_live_at(source)
+                && peers.get(*key).is_none_or(|known| known.epoch <= *epoch)
+        });
+        let peer = translated.map_or_else(|| self.detours.peer_at(source), |(_, _, addr)| addr);
+        self.detours.note(peer, source, now);
+        if translated.is_some() && join.is_some() && self.phase == Phase::Running {
+            self.answer_join(peer, Frame::JoinUnreached(source), token);
+        }
+        peer
+    }
+
+    /// A member receives this agent's datagrams from `seen`.
+    pub(super) fn note_seen_at(&mut self, seen: SocketAddr, now: Instant) {
+        if Detours::is_other_port(self.identity.addr, seen) && self.detours.begin_greetings(now) {
+            tracing::info!(
+                target: "shoal::core::agent",
+                %seen,
+                "datagrams of this agent leave its host from another port; if its container was replaced, the host's \
+                 connection tracking still leads the published port to the former one"
+            );
+        }
+    }
+
+    /// Shows members the port that leads to this agent.
+    pub(super) fn greet_members(&mut self, now: Instant) {
+        for key in self.detours.due_greetings(self.swim.peers().live(), now) {
+            let Some(peer) = self.swim.peers().get(key) else { continue };
+            let ping = self.swim.frame_to(key, peer.epoch, SwimMessage::Ping(0));
+            self.datagrams.send(peer.addr, &[Frame::Swim(ping)]);
+        }
     }
 }

@@ -15,6 +15,7 @@ impl Agent {
         self.proofs.note_contact(out.to);
         self.stats.frames_sent.add(frames_of_plain(&out.bytes).sizes());
         self.seal(out.to, &mut out.bytes);
+        out.to = self.detours.route(out.to);
         self.stats.datagrams_sent += 1;
         self.stats.bytes_sent += out.bytes.len() as u64;
         Some(out)
@@ -35,6 +36,10 @@ impl Agent {
     /// rumours as fit. `again` means that an earlier attempt went unanswered: it or its answer may have been
     /// too large for the path.
     pub(super) fn send_swim(&mut self, to: SocketAddr, frame: SwimFrame, again: bool, now: Instant) {
+        if again {
+            // A replayed datagram may have begun the detour.
+            self.detours.end(to);
+        }
         let least = self.config.plain_bytes(DATAGRAM_BYTES_MIN);
         let max = if again { least } else { self.datagrams.plain_bytes_to(to) };
         let mut datagram = self.datagrams.build(max);

@@ -27,9 +27,11 @@ impl Agent {
             }
         }
         self.datagrams.path_sizes.expire(now);
+        self.detours.expire(now);
         if self.phase == Phase::Running {
             self.swim.handle_timeout(now);
             self.run_join(now);
+            self.greet_members(now);
             self.run_pending_leaves(now);
             self.run_restarts(now);
             self.run_port_checks(now);
@@ -38,6 +40,7 @@ impl Agent {
             self.release_held(now);
             self.run_local(now);
             self.run_keyring_rounds(now);
+            self.run_transition(now);
             self.run_link_tests(now);
         }
         self.run_displaced(now);
@@ -70,7 +73,15 @@ impl Agent {
             let pending = self.pending_leaves.next().map(|at| (at, "awaited failure"));
             let restart = self.details.restarts.next().map(|at| (at, "restart of a member"));
             let port_check = self.details.port_checks.next().map(|at| (at, "port check"));
-            let parts = [self.swim.next_deadline(), self.join.next_deadline(), pending, restart, port_check];
+            let greeting = self.detours.next_greeting().map(|at| (at, "greeting"));
+            let parts = [
+                self.swim.next_deadline(),
+                self.join.next_deadline(),
+                pending,
+                restart,
+                port_check,
+                greeting,
+            ];
             next = parts.into_iter().chain([next]).flatten().min();
         }
         next

@@ -98,7 +98,7 @@ impl Peers {
     }
 
     /// The members at this address, in any state.
-    pub(super) fn at(&self, addr: SocketAddr) -> impl Iterator<Item = (NodeKey, &Peer)> {
+    pub(crate) fn at(&self, addr: SocketAddr) -> impl Iterator<Item = (NodeKey, &Peer)> {
         let all = self.at.range((addr, NodeKey(0))..=(addr, NodeKey(u64::MAX)));
         all.filter_map(|(_, key)| self.table.get(key).map(|peer| (*key, peer)))
     }

@@ -1,0 +1,63 @@
+//! The settings with which a running cluster changes its name or its key.
+
+use super::{ConfigFault, RawConfig, key_file, read_keys};
+use crate::model::KeyMaterial;
+use crate::node::rules::{CLUSTER_WANT, is_cluster};
+use crate::node::transition::TransitionPlan;
+use std::path::PathBuf;
+
+pub(super) const KEYS: &[&str] = &["former_cluster", "former_key_file", "former_plaintext", "former_until"];
+
+const UNTIL_WANT: &str =
+    r#"the time until which all hosts have changed, with its zone, such as "2027-03-01T18:00:00Z""#;
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) struct TransitionConfig {
+    pub(super) plan: TransitionPlan,
+    pub(super) key_file: Option<PathBuf>,
+}
+
+impl TransitionConfig {
+    /// `own_cluster` and `own_keys` are the new ones.
+    pub(super) fn from_raw(
+        raw: &RawConfig,
+        own_cluster: &str,
+        own_keys: &[KeyMaterial],
+    ) -> Result<Option<Self>, ConfigFault> {
+        let cluster = raw.parsed("former_cluster", CLUSTER_WANT, |s| is_cluster(s).then(|| s.to_owned()))?;
+        if cluster.as_deref() == Some(own_cluster) {
+            return Err(raw.fault("former_cluster", "another name than in cluster, which has the new one"));
+        }
+        let key_file = key_file(raw, "former_key_file")?;
+        let (setting, keys) = match (&key_file, raw.flag("former_plaintext")?) {
+            (Some(_), true) => return Err(raw.fault("former_plaintext", "either this or former_key_file")),
+            (Some(path), false) => ("former_key_file", Some(read_keys(path)?)),
+            (None, was_plain) => ("former_plaintext", was_plain.then(Vec::new)),
+        };
+        if keys
+            .as_ref()
+            .is_some_and(|former| own_keys.is_empty() || former.iter().any(|key| own_keys.contains(key)))
+        {
+            return Err(raw.fault(setting, "key_file beside it, with new keys only"));
+        }
+        match (raw.time("former_until", UNTIL_WANT)?, cluster.is_some() || keys.is_some()) {
+            (Some(until), true) => Ok(Some(Self { plan: TransitionPlan { cluster, keys, until }, key_file })),
+            (None, true) => Err(raw.fault("former_until", UNTIL_WANT)),
+            (Some(_), false) => {
+                Err(raw
+                    .fault("former_until", "former_cluster, former_key_file or former_plaintext beside it"))
+            }
+            (None, false) => Ok(None),
+        }
+    }
+
+    pub(super) fn show(&self, table: &mut toml::Table) {
+        let values: [Option<toml::Value>; 4] = [
+            self.plan.cluster.as_deref().map(Into::into),
+            self.key_file.as_ref().map(|path| path.display().to_string().into()),
+            self.plan.keys.as_ref().is_some_and(Vec::is_empty).then_some(true.into()),
+            Some(self.plan.until.to_string().into()),
+        ];
+        table.extend(KEYS.iter().zip(values).filter_map(|(key, value)| Some(((*key).to_owned(), value?))));
+    }
+}

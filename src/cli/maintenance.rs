@@ -1,0 +1,88 @@
+//! `shoal maintenance`: takes this host or one of its instances out of use, and lists what is.
+
+use super::Exit;
+use super::args::Common;
+use super::failure::Failure;
+use super::output::Output;
+use super::register::{print_warning, unknown_instance};
+use super::table::on_one_line;
+use crate::client::{Check, Client};
+use serde::Serialize;
+
+/// Flags of `shoal maintenance`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "An instance in maintenance stays registered, but callers no longer receive it.\n\
+    JSON fields of the list: id (null for the whole node), reason.")]
+pub struct Maintenance {
+    /// Start or end maintenance [default: list what is in it on this host]
+    #[arg(value_enum)]
+    state: Option<Switch>,
+
+    /// Only this instance of the host [default: the whole node]
+    #[arg(long, value_name = "ID")]
+    service: Option<String>,
+
+    /// Reason, for people
+    #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, requires = "state")]
+    reason: String,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
+enum Switch {
+    On,
+    Off,
+}
+
+pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> Result<Exit, Failure> {
+    let client = args.common.client(output)?;
+    let Some(state) = args.state else {
+        let rows = in_maintenance(&client, args.service.as_deref()).await?;
+        let cells = |row: &MaintenanceRow| vec![row.subject().to_owned(), row.reason.clone()];
+        output.list(&rows, &["IN MAINTENANCE", "REASON"], cells, "nothing is in maintenance")?;
+        return Ok(Exit::Done);
+    };
+    let on = state == Switch::On;
+    match &args.service {
+        None => client.node_maintenance(on, &args.reason).await?,
+        Some(id) => match client.service_maintenance(id, on, &args.reason).await {
+            Err(e) if e.is_unknown() => return Err(unknown_instance(&client, id).await?),
+            done => done?,
+        },
+    }
+    let what = args.service.as_deref().unwrap_or("this node");
+    output.done(format_args!("{what} is {} maintenance", if on { "in" } else { "out of" }))?;
+    print_warning(&client, output);
+    if !on {
+        // A caller may have the right to end it without the right to read.
+        for row in in_maintenance(&client, args.service.as_deref()).await.unwrap_or_default() {
+            output.note(on_one_line(&format!("{} stays in maintenance: {}", row.subject(), row.reason)));
+        }
+    }
+    Ok(Exit::Done)
+}
+
+#[derive(Debug, Serialize)]
+struct MaintenanceRow {
+    /// `None` for the whole node.
+    id: Option<String>,
+    reason: String,
+}
+
+impl MaintenanceRow {
+    fn subject(&self) -> &str {
+        self.id.as_deref().unwrap_or("this node")
+    }
+}
+
+/// What is in maintenance on this host, or what keeps one instance in it.
+async fn in_maintenance(client: &Client, instance: Option<&str>) -> Result<Vec<MaintenanceRow>, Failure> {
+    let checks = client.local_checks().await?.into_values().filter(Check::is_maintenance);
+    let rows = checks.map(|check| MaintenanceRow {
+        id: Some(check.service_id).filter(|id| !id.is_empty()),
+        reason: check.notes,
+    });
+    Ok(rows.filter(|row| instance.is_none() || row.id.is_none() || row.id.as_deref() == instance).collect())
+}
