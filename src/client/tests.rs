@@ -272,3 +272,27 @@ async fn opening_a_watch_fails_without_an_agent() {
     agent.stop();
     assert!(matches!(client(&agent).watch("web").await, Err(Error::NoAgent { .. })));
 }
+
+#[tokio::test]
+async fn balancer_follows_a_service_and_avoids_an_instance_unless_it_is_the_last() {
+    let agent = TestAgent::start();
+    let shoal = client(&agent);
+    let web = shoal.follow("web").await.expect("follows");
+    let has = async |count: usize| {
+        while web.endpoints().len() != count {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    };
+    assert_eq!(web.choose(), None);
+    for port in [1, 2] {
+        shoal.register(Service::new("web").id(format!("web-{port}")).port(port)).await.expect("registers");
+    }
+    within_20_seconds(has(2)).await;
+    let [failed, other] = web.endpoints().try_into().expect("are two");
+    web.avoid(&failed, Duration::MAX);
+    web.avoid(&other, Duration::ZERO);
+    assert!((0..50).all(|_| web.choose().as_ref() == Some(&other)));
+    shoal.deregister(&other.id).await.expect("deregisters");
+    within_20_seconds(has(1)).await;
+    assert_eq!(web.choose(), Some(failed));
+}

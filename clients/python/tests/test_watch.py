@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import threading
 import time
 
 import pytest
-from conftest import RealAgent, StartAgent, until
+from conftest import RealAgent, StartAgent, program, result, until
 
 import shoal
 
@@ -76,3 +77,47 @@ def test_watch_continues_after_a_restart_with_what_changed(agent: RealAgent, *, 
         assert (change.instances, ids(change.removed)) == ((), ["web"])
     else:
         assert [instance.address.port for instance in change.changed] == [2]
+
+
+@pytest.mark.usefixtures("agent")
+@pytest.mark.parametrize("wait", ["asyncio.to_thread(next, changes)", "changes.__anext__()"])
+def test_asyncio_program_ends_while_it_watches(wait: str) -> None:
+    running = program(f"""
+import asyncio, shoal
+async def follow(began):
+    changes = shoal.watch("web")
+    while await {wait}:
+        began.set()
+async def main():
+    began = asyncio.Event()
+    task = asyncio.create_task(follow(began))
+    await began.wait()
+asyncio.run(main())
+""")
+    assert result(running) == (0, "", "")
+
+
+@pytest.mark.usefixtures("agent")
+def test_cancelled_wait_loses_no_change_and_close_ends_the_loop() -> None:
+    async def watch() -> None:
+        changes = shoal.watch("web")
+        await changes.__anext__()
+        with pytest.raises(asyncio.TimeoutError):
+            await asyncio.wait_for(changes.__anext__(), 0.05)
+        with shoal.register("web"):
+            assert ids((await changes.__anext__()).added) == ["web"]
+            asyncio.get_running_loop().call_later(0.05, changes.close)
+            assert [change async for change in changes] == []
+
+    asyncio.run(watch())
+
+
+@pytest.mark.usefixtures("agent")
+def test_followed_list_avoids_an_instance_unless_it_is_the_last() -> None:
+    with shoal.register("web", id="a", port=1), shoal.follow("web") as web:
+        failed = web.choose()
+        web.avoid(failed, 3600)
+        with shoal.register("web", id="b", port=2):
+            until(lambda: web.choose() != failed)
+            assert {web.choose().port for _ in range(50)} == {2}
+        until(lambda: web.choose() == failed)

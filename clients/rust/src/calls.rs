@@ -146,7 +146,9 @@ impl Client {
 
     // ---- registrations of this host
 
-    /// Registers an instance, or replaces the one with the same id. With a TTL, the call counts as the first
+    /// Registers an instance, and sends no further heartbeats.
+    ///
+    /// It replaces the instance with the same id. With a TTL, the call counts as the first
     /// heartbeat: the check gets [`Service::status`], or passing by default, even if it was registered
     /// before. The program must send the others; [`Client::keep_alive`] does that in the background.
     pub async fn register(&self, service: Service) -> Result<Registration, Error> {

@@ -2,7 +2,7 @@ use std::io;
 use std::time::Duration;
 
 /// Why a call failed.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// No agent listens at the address, or this user may not connect.
@@ -79,5 +79,12 @@ impl Error {
     /// Whether the agent did not answer or the connection broke. A later retry may succeed.
     pub fn is_unreachable(&self) -> bool {
         matches!(self, Self::NoAgent { .. } | Self::Io { .. } | Self::Timeout { .. })
+    }
+}
+
+/// Prints the sentence, because `main` and `unwrap` show this form.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
     }
 }

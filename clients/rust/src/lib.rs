@@ -24,6 +24,7 @@
 //! | register this program | [`Client::keep_alive`] |
 //! | register something else, with a check that the agent runs | [`Client::register`] |
 //! | find all usable instances, or choose one | [`Client::resolve`], [`Client::choose`] |
+//! | choose one for each request, and avoid one that failed | [`Client::follow`] |
 //! | see instances with their checks, healthy or not | [`Client::health`] |
 //! | follow changes | [`Client::watch`] |
 //!
@@ -35,6 +36,7 @@ mod address;
 #[cfg(feature = "admin")]
 mod admin;
 mod answers;
+mod balancer;
 mod calls;
 mod error;
 mod held;
@@ -54,6 +56,7 @@ mod watch;
 
 pub use address::Address;
 pub use answers::{Instance, Key, Member, NamedPort, Node, Rtt, ServiceInstance, Status, Trouble, Weights};
+pub use balancer::Balancer;
 pub use calls::{Client, Query};
 pub use error::Error;
 pub use keep_alive::KeepAlive;

@@ -62,33 +62,23 @@ impl Endpoint {
         endpoints
     }
 
-    /// Chooses one of `endpoints`, which are in the order of [`Client::resolve`]. See [`Client::choose`]. Returns
-    /// `None` only for an empty slice.
+    /// Chooses one of `endpoints` as [`Client::choose`] does. Returns `None` only for an empty slice.
     pub fn choose(endpoints: &[Self]) -> Option<&Self> {
-        Self::choose_by(endpoints, [random::bits(), random::bits()])
+        Self::choose_by(endpoints.iter().collect(), random::bits())
     }
 
-    /// Draws two endpoints by weight, with one random number for each, and returns the nearer one. This prefers
-    /// near instances without leaving distant ones idle.
-    fn choose_by(endpoints: &[Self], draws: [u64; 2]) -> Option<&Self> {
-        let best = endpoints.iter().map(|endpoint| endpoint.health).min()?;
-        let candidates: Vec<&Self> = endpoints.iter().filter(|endpoint| endpoint.health == best).collect();
+    pub(super) fn choose_by(mut candidates: Vec<&Self>, random: u64) -> Option<&Self> {
+        let best = candidates.iter().map(|endpoint| endpoint.health).min()?;
+        candidates.retain(|endpoint| endpoint.health == best);
         // If no instance has a share of traffic, all have the same one: callers need some instance.
         let is_weighted = candidates.iter().any(|endpoint| endpoint.weight > 0);
         let weight = |endpoint: &Self| if is_weighted { u64::from(endpoint.weight) } else { 1 };
         let total: u64 = candidates.iter().map(|endpoint| weight(endpoint)).sum();
-        let draw = |random: u64| {
-            let mut left = random % total;
-            candidates.iter().position(|endpoint| match left.checked_sub(weight(endpoint)) {
-                Some(rest) => {
-                    left = rest;
-                    false
-                }
-                None => true,
-            })
-        };
-        let nearest = draws.into_iter().filter_map(draw).min()?;
-        Some(candidates[nearest])
+        let mut sum = 0;
+        candidates.into_iter().find(|endpoint| {
+            sum += weight(endpoint);
+            random % total < sum
+        })
     }
 }
 
@@ -100,14 +90,13 @@ impl Client {
         let query = Query { near: Some("_agent".to_owned()), ..Query::default() };
         Ok(Endpoint::usable(&self.health(name, &query).await?))
     }
-    /// Chooses one usable instance of a service by weight and distance, or `None` if there is none.
+
+    /// Chooses one usable instance of a service at random by weight, or `None` if there is none.
     ///
-    /// Each call draws two instances at random by weight, and returns the nearer one. So each instance gets
-    /// requests, near ones get more, and the local one gets most. An instance with a warning is chosen only if
-    /// none is passing.
-    ///
-    /// Each call asks the agent. To choose often without that, use [`Endpoint::choose`] with the result of
+    /// An instance with a warning is chosen only if none is passing. For the nearest instance, take the first one of
     /// [`Client::resolve`].
+    ///
+    /// Each call asks the agent. To choose often without that, use [`Client::follow`].
     pub async fn choose(&self, name: &str) -> Result<Option<Endpoint>, Error> {
         Ok(Endpoint::choose(&self.resolve(name).await?).cloned())
     }
@@ -130,33 +119,32 @@ mod tests {
         }
     }
 
-    /// Counts how often each endpoint is chosen, over all pairs of draws.
+    /// Counts how often each endpoint is chosen, over all draws.
     fn shares(endpoints: &[Endpoint], draws: u64) -> Vec<usize> {
         let mut shares = vec![0; endpoints.len()];
-        for pair in 0..draws * draws {
-            let chosen =
-                Endpoint::choose_by(endpoints, [pair / draws, pair % draws]).expect("there are some");
+        for draw in 0..draws {
+            let chosen = Endpoint::choose_by(endpoints.iter().collect(), draw).expect("there are some");
             shares[endpoints.iter().position(|endpoint| endpoint == chosen).expect("is one of them")] += 1;
         }
         shares
     }
 
     #[test]
-    fn chooses_by_weight_and_prefers_near_instances() {
+    fn chooses_by_weight_whatever_the_order() {
         let of = |weights: [u32; 3]| {
             let ids = ["near", "middle", "far"].into_iter().zip(weights);
             ids.map(|(id, weight)| endpoint(id, weight, Health::Passing)).collect::<Vec<_>>()
         };
-        assert_eq!(shares(&of([1, 1, 1]), 3), [5, 3, 1]);
-        assert_eq!(shares(&of([1, 0, 3]), 4), [7, 0, 9]);
-        assert_eq!(shares(&of([0, 0, 0]), 3), [5, 3, 1]);
+        assert_eq!(shares(&of([1, 1, 1]), 3), [1, 1, 1]);
+        assert_eq!(shares(&of([1, 0, 3]), 4), [1, 0, 3]);
+        assert_eq!(shares(&of([0, 0, 0]), 3), [1, 1, 1]);
     }
 
     #[test]
     fn chooses_a_warning_instance_only_if_none_is_passing() {
         let warning = endpoint("a", 1, Health::Warning);
         let both = [warning.clone(), endpoint("b", 1, Health::Passing)];
-        assert_eq!(shares(&both, 2), [0, 4]);
+        assert_eq!(shares(&both, 2), [0, 2]);
         assert_eq!(Endpoint::choose(std::slice::from_ref(&warning)), Some(&warning));
         assert_eq!(Endpoint::choose(&[]), None);
     }

@@ -9,6 +9,7 @@
 Each function talks to the agent of this host. For another address, call the method of the same name of a `Client`.
 """
 
+from shoal.balancer import Balancer
 from shoal.catalog import Address, Check, Instance
 from shoal.changes import Change
 from shoal.client import Client
@@ -22,11 +23,13 @@ from shoal.errors import (
     UnknownServiceError,
 )
 from shoal.registration import Registration
+from shoal.watching import Watch
 
 __all__ = [
     "AccessDeniedError",
     "Address",
     "AgentTimeoutError",
+    "Balancer",
     "Change",
     "Check",
     "Client",
@@ -37,8 +40,10 @@ __all__ = [
     "NoHealthyInstanceError",
     "Registration",
     "UnknownServiceError",
+    "Watch",
     "choose",
     "deregister_service",
+    "follow",
     "instances",
     "register",
     "register_service",
@@ -54,5 +59,6 @@ send_heartbeat = _client.send_heartbeat
 deregister_service = _client.deregister_service
 resolve = _client.resolve
 choose = _client.choose
+follow = _client.follow
 instances = _client.instances
 watch = _client.watch

@@ -4,13 +4,12 @@ from __future__ import annotations
 
 import json
 import logging
-import time
-from collections.abc import Iterable, Iterator
+from collections.abc import Generator, Iterable, Iterator
 from dataclasses import dataclass, replace
 
 from shoal.catalog import Instance, parse_watched
 from shoal.errors import AccessDeniedError, Error, InvalidArgumentError
-from shoal.transport import Agent
+from shoal.transport import Agent, Interrupter
 
 _log = logging.getLogger("shoal")
 
@@ -36,15 +35,16 @@ class Change:
     """Their last state."""
 
 
-def follow(agent: Agent, path: str) -> Iterator[Change]:
+def follow(agent: Agent, path: str, interrupter: Interrupter) -> Generator[Change, None, None]:
     """Yield all instances of the service whose stream has this path, then each change."""
     known: dict[_Key, Instance] = {}
     last_id = ""
     is_first, is_interrupted = True, False
-    while True:
+    while not interrupter.interrupted.is_set():
         try:
             # With the id of the last event, the agent continues after it. If it cannot, it sends a new snapshot.
-            with agent.open("GET", path, headers={"Last-Event-ID": last_id}, silence_max=_SILENCE_MAX) as stream:
+            headers = {"Last-Event-ID": last_id}
+            with agent.open("GET", path, headers=headers, silence_max=_SILENCE_MAX, interrupter=interrupter) as stream:
                 for event in _events(stream):
                     is_interrupted = False
                     last_id = event.get("id", "")
@@ -55,12 +55,14 @@ def follow(agent: Agent, path: str) -> Iterator[Change]:
         except (AccessDeniedError, InvalidArgumentError):
             raise
         except Error as error:
+            if interrupter.interrupted.is_set():
+                return
             if is_first:
                 raise
             if not is_interrupted:
                 _log.warning("%s is interrupted: %s", path, error)
             is_interrupted = True
-        time.sleep(_PAUSE)
+        interrupter.interrupted.wait(_PAUSE)
 
 
 def _events(stream: Iterable[bytes]) -> Iterator[dict[str, str]]:

@@ -3,15 +3,15 @@
 from __future__ import annotations
 
 import os
-import random
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Mapping
 
 from shoal.address import AgentAddress, host_and_port
+from shoal.balancer import Balancer, choose_among
 from shoal.catalog import Address, Instance, parse_health
-from shoal.changes import Change, follow
-from shoal.errors import InvalidArgumentError, NoHealthyInstanceError, UnknownServiceError
+from shoal.errors import InvalidArgumentError, UnknownServiceError
 from shoal.registration import REMOVED_AFTER, Registration, put_heartbeat, put_service, ttl_check
 from shoal.transport import Agent, quoted, seconds
+from shoal.watching import Watch
 
 
 class Client:
@@ -53,7 +53,7 @@ class Client:
         ttl: float = 10.0,
         checks: Iterable[Mapping[str, object]] = (),
     ) -> Registration:
-        """Register an instance of a service, and keep it registered while this program runs.
+        """Register an instance of a service, and send its heartbeats from a thread while this program runs.
 
         - `address`: IP address or host name. By default that of this host.
         - `id`: unique on this host. By default the name, so a second instance on this host needs one.
@@ -79,7 +79,7 @@ class Client:
         return Registration(self._agent, definition, ttl)
 
     def register_service(self, name: str, url: str, *, ttl: float = 10.0) -> None:
-        """Register the service at a URL, for a program that sends the heartbeats itself.
+        """Register the service at a URL, and send no heartbeats: the program has to call `send_heartbeat`.
 
         Only the host and the port of the URL are registered. The service is critical when it has not got a
         heartbeat for `ttl` seconds, and stays registered until `deregister_service`.
@@ -109,23 +109,24 @@ class Client:
 
     def choose(self, name: str, *, tag: str | None = None) -> Address:
         """Return the address of one healthy instance, at random by weight."""
-        found = self.instances(name, tag=tag)
-        if not found:
-            raise UnknownServiceError(f"no instance of {name!r} is registered" + (f" with tag {tag!r}" if tag else ""))
-        best = [i for i in found if i.status == "passing"] or [i for i in found if i.is_usable]
-        if not best:
-            raise NoHealthyInstanceError(f"no instance of {name!r} is healthy: `shoal checks {name}` says why")
-        return random.choices(best, [instance.weight for instance in best])[0].address
+        return choose_among(self.instances(name, tag=tag), name, tag)
+
+    def follow(self, name: str, *, tag: str | None = None) -> Balancer:
+        """Return a list of instances that follows all changes, to choose one for each request."""
+        return Balancer(self._watch(name), name, tag)
 
     def instances(self, name: str, *, tag: str | None = None) -> list[Instance]:
         """Return all instances with their tags, metadata and checks, healthy or not, the nearest first."""
         with_tag = f"&tag={quoted(tag)}" if tag else ""
         return self._agent.get(f"/v1/health/service/{quoted(name)}?near=_agent{with_tag}", parse_health)
 
-    def watch(self, name: str) -> Iterator[Change]:
+    def watch(self, name: str) -> Watch:
         """Yield the instances of a service at once, and again after each change.
 
-        The iterator waits for changes without an end. When the agent restarts, it continues with what has changed
-        in the meantime.
+        It works with `for` and `async for`, and waits until it is closed, or until the asyncio task that called this is
+        cancelled. When the agent restarts, it continues with what has changed in the meantime.
         """
-        return follow(self._agent, f"/v1/shoal/watch?service={quoted(name)}")
+        return self._watch(name).end_with_task()
+
+    def _watch(self, name: str) -> Watch:
+        return Watch(self._agent, f"/v1/shoal/watch?service={quoted(name)}")

@@ -8,8 +8,9 @@ from __future__ import annotations
 
 import json
 import socket
+import threading
 from collections.abc import Iterator, Mapping
-from contextlib import contextmanager
+from contextlib import contextmanager, suppress
 from http import HTTPStatus
 from http.client import HTTPException, HTTPResponse, IncompleteRead
 from typing import Any, Callable, TypeVar
@@ -51,6 +52,28 @@ def quoted(text: str) -> str:
     return quote(text, safe="", errors="replace")
 
 
+class Interrupter:
+    """Ends the requests of a thread from another one."""
+
+    def __init__(self) -> None:
+        """Begin without a request."""
+        self.interrupted = threading.Event()
+        self._socket: socket.socket | None = None
+
+    def attach(self, connected: socket.socket) -> None:
+        """Name the connection of the current request."""
+        self._socket = connected
+        if self.interrupted.is_set():
+            self.interrupt()
+
+    def interrupt(self) -> None:
+        """End the current request and all later ones."""
+        self.interrupted.set()
+        if self._socket:
+            with suppress(OSError):  # The request has ended already.
+                self._socket.shutdown(socket.SHUT_RDWR)
+
+
 class Agent:
     """Sends requests to one agent."""
 
@@ -85,8 +108,10 @@ class Agent:
         method: str,
         path: str,
         body: str | None = None,
+        *,
         headers: Mapping[str, str] | None = None,
         silence_max: float | None = None,
+        interrupter: Interrupter | None = None,
     ) -> Iterator[HTTPResponse]:
         """Send a request and lend its answer. Errors while the caller reads are explained as well.
 
@@ -96,6 +121,8 @@ class Agent:
         connection = self._address.connection(self._timeout)
         try:
             connection.request(method, path, body, {**self._headers, **(headers or {})})
+            if interrupter:
+                interrupter.attach(connection.sock)
             response = connection.getresponse()
             if response.status != HTTPStatus.OK:
                 message = response.read().decode(errors="replace").strip()

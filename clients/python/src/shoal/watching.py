@@ -1,0 +1,84 @@
+"""The iterator of changes, for threads and for asyncio."""
+
+from __future__ import annotations
+
+import asyncio
+import threading
+import weakref
+from concurrent.futures import Future
+from contextlib import suppress
+
+from shoal.changes import Change, follow
+from shoal.transport import Agent, Interrupter
+
+
+class Watch:
+    """The changes of a service, for `for` and `async for`. `close` or the end of a `with` block ends them."""
+
+    def __init__(self, agent: Agent, path: str) -> None:
+        """Prepare the stream, without connecting yet."""
+        self._interrupter = Interrupter()
+        self._changes = follow(agent, path, self._interrupter)
+        self._pending: Future[Change | None] | None = None
+        weakref.finalize(self, self._interrupter.interrupt)
+
+    def end_with_task(self) -> Watch:
+        """Close this watch if the current asyncio task is cancelled: `asyncio.run` waits for threads in `next`."""
+        with suppress(RuntimeError):  # No event loop runs in this thread.
+            task, interrupter = asyncio.current_task(), self._interrupter
+            if task:
+
+                def end(done: asyncio.Task[object]) -> None:
+                    if done.cancelled():
+                        interrupter.interrupt()
+
+                task.add_done_callback(end)
+                weakref.finalize(self, task.remove_done_callback, end)
+        return self
+
+    def close(self) -> None:
+        """End the iteration, also if another thread or task waits in it."""
+        self._interrupter.interrupt()
+        with suppress(ValueError):  # The thread that waits ends the generator.
+            self._changes.close()
+
+    def __enter__(self) -> Watch:
+        """Return this watch."""
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        """Close this watch."""
+        self.close()
+
+    def __iter__(self) -> Watch:
+        """Return this watch."""
+        return self
+
+    def __next__(self) -> Change:
+        """Wait for the next change."""
+        return next(self._changes)
+
+    def __aiter__(self) -> Watch:
+        """Return this watch."""
+        return self
+
+    async def __anext__(self) -> Change:
+        """Wait for the next change. If the wait is cancelled, the next one gets that change."""
+        if not self._pending:
+            future: Future[Change | None] = Future()
+            future.set_running_or_notify_cancel()
+            self._pending, changes = future, self._changes
+
+            def read() -> None:
+                try:
+                    future.set_result(next(changes, None))
+                except Exception as error:  # noqa: BLE001 - the task that waits raises it
+                    future.set_exception(error)
+
+            # Not in an executor, whose threads keep the program from ending.
+            threading.Thread(target=read, name="shoal-watch", daemon=True).start()
+        change = await asyncio.wrap_future(self._pending)
+        self._pending = None
+        if change is None:
+            raise StopAsyncIteration
+        return change
