@@ -59,9 +59,7 @@ async fn run_jobs(node: Node, reports: Arc<Reports>) {
             _ = ticks.tick() => {}
             _ = &mut ended => return,
         }
-        let members = node.members();
-        let is_own = |job: &String| members.owner(job).is_some_and(|owner| owner.name() == name);
-        let own: Vec<String> = (0..JOBS).map(job).filter(is_own).collect();
+        let own: Vec<String> = (0..JOBS).map(job).filter(|job| node.owns(job)).collect();
         for job in &own {
             reports.write(job, format!("the content of {job}"), &name);
         }

@@ -12,55 +12,70 @@
 use shoal::node::{Member, Node, owner};
 use std::collections::BTreeMap;
 use std::error::Error;
-use std::net::SocketAddr;
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::sync::Mutex;
 use tokio::time::timeout;
 
 const SHARDS: u64 = 64;
 const AGAIN_AFTER: Duration = Duration::from_millis(500);
-type Entries = BTreeMap<String, String>;
+
+#[derive(Default)]
+pub(crate) struct Store {
+    pub(crate) entries: BTreeMap<String, String>,
+    /// The node stops, so senders have to keep their entries.
+    is_closed: bool,
+}
 
 #[derive(Clone)]
-struct Cache {
+pub(crate) struct Cache {
     node: Node,
-    entries: Arc<Mutex<Entries>>,
+    store: Arc<Mutex<Store>>,
+    /// Held while entries are on their way to other nodes.
+    moving: Arc<Mutex<()>>,
 }
 
 impl Cache {
-    async fn start(name: &str, join: &[SocketAddr]) -> Result<Self, Box<dyn Error>> {
+    pub(crate) async fn start(node: Node, store: Arc<Mutex<Store>>) -> Result<Self, Box<dyn Error>> {
         let listener = TcpListener::bind("127.0.0.1:0").await?;
-        let address = listener.local_addr()?.to_string();
-        let node = Node::builder(name).tag("cache", address).join(join).start().await?;
-        let cache = Self { node, entries: Arc::default() };
-        tokio::spawn(serve(listener, Arc::clone(&cache.entries)));
-        tokio::spawn(rebalance(cache.clone()));
+        node.set_tag("cache", listener.local_addr()?.to_string()).await?;
+        let cache = Self { node, store, moving: Arc::default() };
+        let running = cache.clone();
+        tokio::spawn(async move {
+            tokio::select! {
+                () = serve(listener, &running.store) => {}
+                () = rebalance(&running) => {}
+            }
+        });
         Ok(cache)
     }
 
-    /// Leaves, and gives all entries to the other nodes. A node that has left is no longer an owner, so nobody sends
-    /// them back.
-    async fn stop(self) -> Result<(), Box<dyn Error>> {
-        let members = self.node.members();
-        let others: Vec<Member> = members.live().filter(|member| member.name() != self.node.name()).collect();
+    /// Leaves, and then gives all entries to the other nodes. In the other order this node would still be their owner,
+    /// and they would be sent back.
+    pub(crate) async fn stop(self) -> Result<(), Box<dyn Error>> {
+        self.store.lock().await.is_closed = true;
         self.node.leave(Duration::from_secs(10)).await?;
-        // A node that learns of it a little later can still send entries here.
-        for _ in 0..3 {
-            hand_over(&self, &others).await;
-            tokio::time::sleep(AGAIN_AFTER).await;
+        let mut others: Vec<Member> =
+            self.node.members().live().filter(|it| it.name() != self.node.name()).collect();
+        while !others.is_empty() {
+            let refusing = hand_over(&self, &others).await;
+            if refusing.is_empty() {
+                return Ok(());
+            }
+            others.retain(|member| !refusing.contains(member));
         }
-        Ok(())
+        Err("no other node takes the entries".into())
     }
 
-    async fn set(&self, key: &str, value: &str) -> Result<(), Box<dyn Error>> {
+    pub(crate) async fn set(&self, key: &str, value: &str) -> Result<(), Box<dyn Error>> {
         self.ask(key, format!("SET {key} {value}\n")).await.map(drop)
     }
 
-    async fn get(&self, key: &str) -> Result<Option<String>, Box<dyn Error>> {
+    pub(crate) async fn get(&self, key: &str) -> Result<Option<String>, Box<dyn Error>> {
         let answer = self.ask(key, format!("GET {key}\n")).await?;
-        Ok(answer.strip_prefix("VALUE ").map(str::to_owned))
+        Ok(answer.strip_prefix("OK ").map(str::to_owned))
     }
 
     /// Sends a request to the node that has the key.
@@ -78,74 +93,76 @@ fn shard_of(key: &str) -> String {
     format!("shard/{}", hash % SHARDS)
 }
 
-/// Sends one line and returns the line that comes back.
+/// Sends one line and returns the line that comes back, unless that is an error.
 async fn exchange(address: &str, request: &str) -> std::io::Result<String> {
-    let mut stream = BufReader::new(TcpStream::connect(address).await?);
-    stream.write_all(request.as_bytes()).await?;
-    let mut answer = String::new();
-    stream.read_line(&mut answer).await?;
-    Ok(answer.trim_end().to_owned())
+    let exchange = async {
+        let mut stream = BufReader::new(TcpStream::connect(address).await?);
+        stream.write_all(request.as_bytes()).await?;
+        let mut answer = String::new();
+        stream.read_line(&mut answer).await?;
+        if answer.starts_with("OK") {
+            Ok(answer.trim_end().to_owned())
+        } else {
+            Err(std::io::Error::other(answer))
+        }
+    };
+    timeout(Duration::from_secs(5), exchange).await?
 }
 
-async fn serve(listener: TcpListener, entries: Arc<Mutex<Entries>>) {
+async fn serve(listener: TcpListener, store: &Arc<Mutex<Store>>) {
     while let Ok((stream, _)) = listener.accept().await {
-        let entries = Arc::clone(&entries);
+        let store = Arc::clone(store);
         tokio::spawn(async move {
-            let mut stream = BufReader::new(stream);
-            let mut line = String::new();
-            while stream.read_line(&mut line).await.is_ok_and(|length| length > 0) {
-                let answer = answer(line.trim_end(), &entries);
-                if stream.write_all(answer.as_bytes()).await.is_err() {
-                    return;
-                }
-                line.clear();
-            }
+            let (mut stream, mut line) = (BufReader::new(stream), String::new());
+            stream.read_line(&mut line).await?;
+            let answer = answer(line.trim_end(), &mut *store.lock().await);
+            stream.write_all(answer.as_bytes()).await
         });
     }
 }
 
-fn answer(request: &str, entries: &Mutex<Entries>) -> String {
-    let mut entries = entries.lock().expect("no thread panics while it holds the lock");
+fn answer(request: &str, store: &mut Store) -> String {
     match request.splitn(3, ' ').collect::<Vec<_>>()[..] {
-        ["SET", key, value] => {
-            entries.insert(key.to_owned(), value.to_owned());
+        ["GET", key] => store.entries.get(key).map_or("OK\n".to_owned(), |value| format!("OK {value}\n")),
+        _ if store.is_closed => "ERROR this node stops\n".to_owned(),
+        // An entry that moves is older than one that was set here.
+        ["MOVE", key, _] if store.entries.contains_key(key) => "OK\n".to_owned(),
+        ["SET" | "MOVE", key, value] => {
+            store.entries.insert(key.to_owned(), value.to_owned());
             "OK\n".to_owned()
         }
-        ["GET", key] => entries.get(key).map_or("NONE\n".to_owned(), |value| format!("VALUE {value}\n")),
         _ => "ERROR expected SET KEY VALUE or GET KEY\n".to_owned(),
     }
 }
 
-/// Sends the entries that belong to others to their owners, among these members.
-async fn hand_over(cache: &Cache, members: &[Member]) {
-    let own = cache.node.name();
-    let owner = |key: &str| owner(members.iter().cloned(), &shard_of(key));
-    let lost: Entries = {
-        let mut entries = cache.entries.lock().expect("no thread panics while it holds the lock");
-        let is_lost = |key: &str| owner(key).is_some_and(|owner| owner.name() != own);
-        let (lost, kept) = std::mem::take(&mut *entries).into_iter().partition(|(key, _)| is_lost(key));
-        *entries = kept;
-        lost
-    };
-    for (key, value) in &lost {
-        let owner = owner(key).expect("another member has it");
-        let request = format!("SET {key} {value}\n");
-        if exchange(owner.tag("cache").unwrap_or_default(), &request).await.is_err() {
-            println!("{own}: {} does not take {key}", owner.name());
+/// Sends the entries that belong to others to their owners, among these members. Returns the members that did not take
+/// theirs; those entries stay here.
+async fn hand_over(cache: &Cache, members: &[Member]) -> Vec<Member> {
+    let _moving = cache.moving.lock().await;
+    let keys: Vec<String> = cache.store.lock().await.entries.keys().cloned().collect();
+    let mut refusing = Vec::new();
+    for key in keys {
+        let owner = owner(members.iter().cloned(), &shard_of(&key));
+        let Some(owner) = owner.filter(|it| it.name() != cache.node.name() && !refusing.contains(it)) else {
+            continue;
+        };
+        // Removed first, because a node that knows other members may send it back before it answers.
+        let Some(value) = cache.store.lock().await.entries.remove(&key) else { continue };
+        if exchange(owner.tag("cache").unwrap_or_default(), &format!("MOVE {key} {value}\n")).await.is_err() {
+            cache.store.lock().await.entries.entry(key).or_insert(value);
+            refusing.push(owner);
         }
     }
-    if !lost.is_empty() {
-        println!("{own}: moved {} entries", lost.len());
-    }
+    refusing
 }
 
 /// Hands entries over when the members change, and again after a while, until the node has ended. Another node may
 /// have sent an entry here when it did not know all members yet.
-async fn rebalance(cache: Cache) {
+async fn rebalance(cache: &Cache) {
     let mut events = cache.node.events();
     while let Ok(Some(_)) | Err(_) = timeout(AGAIN_AFTER, events.next()).await {
         let members: Vec<Member> = cache.node.members().live().collect();
-        hand_over(&cache, &members).await;
+        hand_over(cache, &members).await;
     }
 }
 
@@ -169,16 +186,16 @@ async fn found(cache: &Cache, count: usize) -> Result<usize, Box<dyn Error>> {
 
 #[tokio::main]
 async fn main() -> Result<(), Box<dyn Error>> {
-    let first = Cache::start("cache-1", &[]).await?;
+    let first = Cache::start(Node::builder("cache-1").start().await?, Arc::default()).await?;
     for n in 0..1_000 {
         first.set(&format!("key-{n}"), &n.to_string()).await?;
     }
     let join = [first.node.addr()];
-    let second = Cache::start("cache-2", &join).await?;
-    let third = Cache::start("cache-3", &join).await?;
+    let second = Cache::start(Node::builder("cache-2").join(join).start().await?, Arc::default()).await?;
+    let third = Cache::start(Node::builder("cache-3").join(join).start().await?, Arc::default()).await?;
     println!("three nodes: {} of 1000 entries are found", found(&third, 1_000).await?);
     for cache in [&first, &second, &third] {
-        let count = cache.entries.lock().expect("no thread panics while it holds the lock").len();
+        let count = cache.store.lock().await.entries.len();
         println!("{}: has {count}", cache.node.name());
         assert!((1..1_000).contains(&count), "each node has a part");
     }

@@ -7,7 +7,7 @@ mod embedded;
 
 use shoal::client::{CheckSpec, Client};
 use shoal::model::CheckStatus;
-use shoal::node::{Ended, Error, Event, ValueEvent};
+use shoal::node::{Ended, Error, Event, Settings, StartError, ValueEvent};
 use shoal::testing::Cluster;
 use shoal::{Node, Service};
 use std::time::Duration;
@@ -174,11 +174,55 @@ async fn node_with_a_name_that_is_taken_ends_and_says_why() {
     // Between two nodes that know no other, the earlier start decides, and both may be in the same millisecond.
     let b = Node::builder("b").join([a.addr()]).start().await.unwrap();
     until("the member", || a.members().get("b")).await;
-    let twin = Node::builder("A").join([b.addr()]).start().await.unwrap();
-    let Ended::NameTaken { holder, .. } = soon("the end", twin.ended()).await else {
-        panic!("expected a reason")
+    let generation = a.members().get("a").unwrap().generation();
+    let holder = match Node::builder("A").join([b.addr()]).start().await {
+        Err(StartError::NameTaken { holder, .. }) => holder,
+        // The start waits for a second only.
+        started => match soon("the end", started.unwrap().ended()).await {
+            Ended::NameTaken { holder, .. } => holder,
+            other => panic!("{other:?}"),
+        },
     };
     assert_eq!(holder, a.addr());
+    a.set_tag("after", "the twin").await.unwrap();
+    let seen = until("the tag", || b.members().get("a").filter(|a| a.tag("after").is_some())).await;
+    assert_eq!(seen.generation(), generation, "the holder seems to have restarted");
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn node_ends_if_another_one_took_its_name_during_a_pause() {
+    let cluster = Cluster::start(3).await.unwrap();
+    cluster.pause(1);
+    cluster.converged().await.unwrap();
+    let successor = Node::builder("node-1").settings(Settings::local()).join([cluster.node(0).addr()]);
+    let successor = successor.start().await.unwrap();
+    successor.wait_for_peer(PATIENCE).await.unwrap();
+    until("the successor", || cluster.node(2).members().get("node-1").filter(|it| it.is_live())).await;
+    cluster.resume(1);
+    let paused = cluster.node(1);
+    assert!(matches!(soon("the end", paused.ended()).await, Ended::NameTaken { .. }));
+    assert_eq!(paused.put("k", "v").await, Err(Error::Ended));
+    assert!(successor.is_running() && (0..50).all(|key| !paused.owns(&key.to_string())));
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn key_is_replaced_in_running_nodes() {
+    let [old, new] = [1, 2].map(|byte| shoal::model::KeyMaterial::from_bytes([byte; 32]).to_base64());
+    let a = Node::builder("a").key(&old).tag("role", "db").start().await.unwrap();
+    let b = Node::builder("b").key(&old).join([a.addr()]).start().await.unwrap();
+    b.wait_for_peer(PATIENCE).await.unwrap();
+    a.install_key(&new).await.unwrap();
+    let replaced = async {
+        while a.use_key(&new).await.is_err() || a.remove_key(&old).await.is_err() {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    soon("the new key", replaced).await;
+    a.set_tag("key", "new").await.unwrap();
+    until("both tags", || b.members().get("a").filter(|a| a.tags().len() == 2)).await;
+    let late = Node::builder("late").key(&old).join([a.addr()]).start().await.unwrap();
+    let error = format!("{:?}", late.wait_for_peer(Duration::from_secs(1)).await.unwrap_err());
+    assert!(error.contains(&a.addr().to_string()) && error.contains("the same key"), "{error}");
 }
 
 #[tokio::test(flavor = "multi_thread")]

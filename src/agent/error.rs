@@ -81,10 +81,10 @@ impl From<node::StartError> for StartError {
             node::StartError::Plaintext(addr) => Self::Plaintext(addr),
             node::StartError::DataDir(error) => Self::DataDir(error),
             node::StartError::System(error) => Self::System(error),
-            // Values from the builder of embedded nodes.
-            error @ (node::StartError::Invalid { .. } | node::StartError::KeyFile { .. }) => {
-                Self::System(io::Error::other(error.to_string()))
-            }
+            // Errors of the builder of embedded nodes.
+            error @ (node::StartError::Invalid { .. }
+            | node::StartError::KeyFile { .. }
+            | node::StartError::NameTaken { .. }) => Self::System(io::Error::other(error.to_string())),
         }
     }
 }

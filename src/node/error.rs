@@ -6,7 +6,7 @@ use std::io;
 use std::net::SocketAddr;
 
 /// Why a node did not start. A failed start leaves nothing behind except directories.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum StartError {
     /// A value that was given to the builder is invalid.
@@ -49,6 +49,16 @@ pub enum StartError {
          this host is readable and forgeable by others"
     )]
     Plaintext(SocketAddr),
+    /// Another live node has the name.
+    #[error(
+        "node name {name:?}: the live node at {holder} has it: expected a name that is unique in the cluster"
+    )]
+    NameTaken {
+        /// The name.
+        name: String,
+        /// The address of the other node.
+        holder: SocketAddr,
+    },
     /// The data directory cannot be used.
     #[error("{}", without_flags(.0))]
     DataDir(#[from] DataDirError),
@@ -64,5 +74,12 @@ fn without_flags(error: &DataDirError) -> String {
             format!("data directory {} is in use by another node{holder}", dir.display())
         }
         DataDirError::Io { what, path, error } => format!("cannot {what} {}: {error}", path.display()),
+    }
+}
+
+/// Prints the sentence, because `main` and `unwrap` show this form.
+impl std::fmt::Debug for StartError {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
     }
 }

@@ -45,6 +45,10 @@ pub(crate) mod transition;
 mod udp;
 mod user_events;
 
+pub use crate::client::{CheckSpec, Endpoint, Health, Service};
+pub use crate::core::Settings;
+pub use crate::model::{CheckStatus, MemberStatus};
+pub use crate::request::RequestError;
 pub use driver::Ended;
 pub(crate) use driver::{CheckRules, Driver, Steps};
 pub use embed::{

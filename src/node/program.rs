@@ -11,6 +11,12 @@ use std::net::SocketAddr;
 /// `shoal agent` serves its API, renders templates and notifies systemd. A node that is embedded in another
 /// program does none of this, and uses `()`.
 pub(crate) trait Program: Send + 'static {
+    /// Whether the node is part of a user's program. That acts under the node's name, so the node ends when it loses the
+    /// name. And advice in the log must not name flags or commands.
+    fn is_embedded(&self) -> bool {
+        false
+    }
+
     /// The next time at which [`Self::turned`] must be called.
     fn next_wake(&self) -> Option<Instant> {
         None
@@ -44,4 +50,8 @@ pub(crate) trait Program: Send + 'static {
 }
 
 /// No program around the node.
-impl Program for () {}
+impl Program for () {
+    fn is_embedded(&self) -> bool {
+        true
+    }
+}

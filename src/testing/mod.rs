@@ -2,7 +2,7 @@
 //!
 //! [`Cluster`] starts real [`Node`]s on free ports of the loopback interface. Calls cut the network between them,
 //! lose datagrams, pause nodes, kill them and start them again. Only the traffic of the nodes is concerned. For the
-//! requests of the tested program itself, ask [`Cluster::is_reachable`].
+//! requests of the tested program itself, ask [`Cluster::is_reachable`], or in a task [`Cluster::network`].
 //!
 //! ```no_run
 //! use shoal::testing::Cluster;
@@ -54,7 +54,7 @@ struct Member {
 }
 
 /// The nodes of a [`Cluster`] do not see each other as they should.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[error("after {CONVERGED_WITHIN:?} {node} sees {seen:?}: expected {expected:?}")]
 pub struct NotConverged {
     /// The name of a node.
@@ -66,7 +66,7 @@ pub struct NotConverged {
 }
 
 /// Why a [`Cluster`] did not start.
-#[derive(Debug, thiserror::Error)]
+#[derive(thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// A node did not start.
@@ -142,8 +142,12 @@ impl Cluster {
     /// Whether requests of the tested program from the host of one node to that of another would arrive: both nodes
     /// run, and no partition is between them.
     pub fn is_reachable(&self, from: usize, to: usize) -> bool {
-        let runs = |number: usize| self.members.get(number).is_some_and(|member| member.node.is_some());
-        runs(from) && runs(to) && !self.network.is_cut(from, to)
+        self.network.is_reachable(from, to)
+    }
+
+    /// The network, for tasks of the tested program. They can keep it while the test changes the cluster.
+    pub fn network(&self) -> Arc<Network> {
+        Arc::clone(&self.network)
     }
 
     /// Stops a node from doing anything, like a process that gets no processor time.
@@ -160,6 +164,7 @@ impl Cluster {
     pub async fn kill(&mut self, number: usize) {
         let Some(node) = self.members.get_mut(number).and_then(|member| member.node.take()) else { return };
         node.abort();
+        self.network.set_killed(number, true);
         self.network.set_paused(number, false);
         node.ended().await;
     }
@@ -169,6 +174,7 @@ impl Cluster {
         self.kill(number).await;
         let Some(addr) = self.members.get(number).map(|member| member.addr) else { return Ok(()) };
         self.members[number].node = Some(self.launch(number, addr).await?);
+        self.network.set_killed(number, false);
         Ok(())
     }
 
@@ -186,7 +192,10 @@ impl Cluster {
     }
 
     fn first_wrong(&self) -> Option<NotConverged> {
-        let is_up = |number: usize| self.members[number].node.is_some() && !self.network.is_paused(number);
+        let is_up = |number: usize| {
+            self.members[number].node.as_ref().is_some_and(Node::is_running)
+                && !self.network.is_paused(number)
+        };
         let numbers = || (0..self.members.len()).filter(|number| is_up(*number));
         numbers().find_map(|from| {
             let seen: BTreeSet<String> =
@@ -217,5 +226,19 @@ fn name(number: usize) -> String {
 impl std::fmt::Debug for Cluster {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Cluster").field("nodes", &self.nodes().collect::<Vec<_>>()).finish_non_exhaustive()
+    }
+}
+
+/// Prints the sentence, because `main` and `unwrap` show this form.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
+    }
+}
+
+/// Prints the sentence, because `main` and `unwrap` show this form.
+impl std::fmt::Debug for NotConverged {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
     }
 }

@@ -20,6 +20,7 @@ struct State {
     /// The side of each node. Missing ones are on side 0.
     sides: Vec<usize>,
     paused: BTreeMap<usize, bool>,
+    killed: BTreeMap<usize, bool>,
     loss: f64,
     rng: SmallRng,
 }
@@ -27,7 +28,14 @@ struct State {
 impl Default for State {
     fn default() -> Self {
         let (numbers, paused) = (BTreeMap::new(), BTreeMap::new());
-        Self { numbers, sides: Vec::new(), paused, loss: 0.0, rng: SmallRng::seed_from_u64(1) }
+        Self {
+            numbers,
+            sides: Vec::new(),
+            paused,
+            killed: BTreeMap::new(),
+            loss: 0.0,
+            rng: SmallRng::seed_from_u64(1),
+        }
     }
 }
 
@@ -58,6 +66,24 @@ impl Network {
     /// Whether the network is split between these nodes.
     pub fn is_cut(&self, from: usize, to: usize) -> bool {
         self.state().is_cut(from, to)
+    }
+
+    /// The number of the node with this gossip address.
+    pub fn number_of(&self, addr: SocketAddr) -> Option<usize> {
+        self.state().numbers.get(&addr).copied()
+    }
+
+    /// Whether both nodes exist, neither is killed, and the network is not split between them.
+    pub fn is_reachable(&self, from: usize, to: usize) -> bool {
+        let state = self.state();
+        let runs = |number| {
+            state.numbers.values().any(|known| *known == number) && state.killed.get(&number) != Some(&true)
+        };
+        runs(from) && runs(to) && !state.is_cut(from, to)
+    }
+
+    pub(super) fn set_killed(&self, number: usize, is_killed: bool) {
+        self.state().killed.insert(number, is_killed);
     }
 
     /// Loses this share of all datagrams between nodes, from 0 to 1.

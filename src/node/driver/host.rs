@@ -80,11 +80,12 @@ impl Driver {
 
     /// Explains why a join address gave no answer.
     pub(super) fn why_no_answer(&self, addr: SocketAddr) -> String {
+        let setting = if self.is_embedded { "Builder::" } else { "--" };
         if let Some((_, seen)) = self.agent.unreached_by().filter(|(asked, _)| *asked == addr) {
             let advertised = self.agent.identity().addr;
             return format!(
                 "it gets requests of this agent from {seen}, and does not reach it at {advertised}, which it advertises; \
-                 set --advertise to an address at which other hosts reach this one"
+                 set {setting}advertise to an address at which other hosts reach this one"
             );
         }
         let dropped = self.agent.unknown_senders().find(|sender| sender.addr == addr);
@@ -96,8 +97,9 @@ impl Driver {
                 "the network reports that no process listens there".to_owned()
             }
             Some("name_taken") | None if self.is_out_of_reach(addr) => {
-                "this agent is bound to a loopback address, which other hosts cannot reach: expected --bind"
-                    .to_owned()
+                format!(
+                    "this agent is bound to a loopback address, which other hosts cannot reach: expected {setting}bind"
+                )
             }
             Some("name_taken") | None => "nothing came back".to_owned(),
             Some(why) => format!("its datagrams are dropped ({why})"),
@@ -108,7 +110,7 @@ impl Driver {
         !addr.ip().is_loopback() && self.socket.addr().is_some_and(|own| own.ip().is_loopback())
     }
 
-    pub(super) fn join_facts(&self) -> Vec<JoinFacts> {
+    pub(in crate::node) fn join_facts(&self) -> Vec<JoinFacts> {
         self.joiner.facts(self.agent.unanswered_joins().collect(), |addr| self.why_no_answer(addr))
     }
 }

@@ -181,6 +181,9 @@ impl Driver {
         (self.status_stale, self.status_at) = (true, now);
         let node = &self.agent.identity().name;
         match holder {
+            Some(holder) if self.is_embedded => {
+                self.event(Event::NameTaken { name: node.clone(), holder }, now)
+            }
             Some(holder) => tracing::error!(
                 %node,
                 %holder,
@@ -238,7 +241,12 @@ impl Driver {
                 self.status_stale = true;
                 self.status_at = now;
                 if let Some(ring) = self.agent.keyring() {
-                    let advice = keys::advice(&missing, ring.primary().id());
+                    let advice = if self.is_embedded {
+                        "if the sender belongs to this cluster, start both nodes with the same keys"
+                            .to_owned()
+                    } else {
+                        keys::advice(&missing, ring.primary().id())
+                    };
                     tracing::warn!(key = %missing.id, from = %missing.from, %advice, "received a datagram with an unknown key");
                 }
             }
@@ -257,6 +265,10 @@ impl Driver {
                     let reason = self.why_no_answer(addr);
                     tracing::warn!(%addr, %reason, "no answer from a join address; the agent keeps trying");
                 }
+            }
+            Event::NameTaken { name, holder } if self.is_embedded => {
+                tracing::error!(node = %name, %holder, "another live node has this node's name; this one ends");
+                self.ended = Some(Ended::NameTaken { name, holder });
             }
             Event::NameTaken { name, holder } => {
                 tracing::error!(

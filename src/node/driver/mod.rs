@@ -226,6 +226,8 @@ pub(crate) struct Driver {
     file_keys: Vec<KeyMaterial>,
     data_dir: Option<PathBuf>,
     has_own_advertise: bool,
+    /// See [`Program::is_embedded`].
+    is_embedded: bool,
     /// Requests for the surrounding program.
     reloads: Vec<Reply<()>>,
     interference: Option<Arc<dyn Interference>>,
@@ -292,6 +294,7 @@ impl Driver {
             file_keys: parts.file_keys,
             data_dir: parts.data_dir,
             has_own_advertise: parts.has_own_advertise,
+            is_embedded: false,
             reloads: Vec::new(),
             interference: parts.interference,
             runtime: parts.runtime,
@@ -322,6 +325,7 @@ impl Driver {
 
     /// Runs until the agent has ended.
     pub(super) async fn run(mut self, mut program: impl Program) -> Ended {
+        self.is_embedded = program.is_embedded();
         let mut now = self.clock.now();
         self.drain(now);
         let mut is_ending = false;
@@ -529,6 +533,8 @@ impl Driver {
     }
 
     async fn finish(mut self, ended: Ended, program: impl Program) -> Ended {
+        // Whoever sees the last view can tell that the node has ended.
+        self.requests.close();
         if ended == Ended::Aborted {
             // Behave as if the process had been killed: callers see a closed connection.
             return ended;
@@ -548,7 +554,7 @@ impl Driver {
         for answer in self.answers {
             answer();
         }
-        // Callers of later requests find the channel closed.
+        // Callers whose requests are still queued get no answer.
         drop(self.requests);
         program.ended().await;
         ended

@@ -10,7 +10,7 @@ use crate::node::links::LinkSetup;
 use crate::node::place::Place;
 use crate::node::rules::{CLUSTER, CLUSTER_WANT, TAGS_MAX, check_advertise, check_tag, is_cluster};
 use crate::node::start::{Bound, Setup};
-use crate::node::{CheckRules, GOSSIP_PORT, Interference, StartError};
+use crate::node::{CheckRules, Ended, GOSSIP_PORT, Interference, StartError};
 use crate::view::WITHDRAW_MAX;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -132,7 +132,8 @@ impl Builder {
     }
 
     /// Starts the node. If it knows members to join, it waits for their data for up to a second, so that the first
-    /// answers are complete. Joining goes on afterwards if nobody has answered by then.
+    /// answers are complete. Joining goes on afterwards if nobody has answered by then. If another live node has
+    /// the name, the start fails; if that shows only later, [`Node::ended`] says so.
     ///
     /// Must be called in a tokio runtime with I/O and time enabled. Dropping the future ends the node.
     pub async fn start(self) -> Result<Node, StartError> {
@@ -141,6 +142,11 @@ impl Builder {
         let started = tokio::task::spawn_blocking(move || self.start_on(&runtime)).await;
         let node = started.map_err(|died| StartError::System(std::io::Error::other(died)))??;
         node.inner.view.caught_up().await;
+        if !node.is_running()
+            && let Ended::NameTaken { name, holder } = node.ended().await
+        {
+            return Err(StartError::NameTaken { name: name.to_string(), holder });
+        }
         Ok(node)
     }
 
@@ -162,9 +168,9 @@ impl Builder {
             Some(Watched { purpose: Purpose::Bind, place: bind, addr: ready.addr }),
             advertise.map(|place| Watched { purpose: Purpose::Advertise, place, addr: ready.identity.addr }),
         ];
-        let view = ready.view.clone();
+        let (view, steps) = (ready.view.clone(), ready.steps());
         let running = ready.start((), in_use.into_iter().flatten(), interference, runtime)?;
-        Ok(Node::new(running, view))
+        Ok(Node::new(running, view, steps))
     }
 
     fn setup(self, addresses: GossipAddresses) -> Result<Setup, StartError> {

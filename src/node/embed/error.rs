@@ -7,7 +7,7 @@ use std::time::Duration;
 use tokio::sync::mpsc::error::TrySendError;
 
 /// Why a call of a [`Node`](super::Node) failed.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[derive(Clone, PartialEq, Eq, thiserror::Error)]
 #[non_exhaustive]
 pub enum Error {
     /// An argument is invalid. Nothing was changed.
@@ -32,6 +32,16 @@ pub enum Error {
     /// Too few members have confirmed the leave in time. The node has ended anyway.
     #[error("too few members confirmed within {0:?} that this node left; others may mark it failed")]
     NotLeft(Duration),
+    /// No other member was found in time.
+    #[error(
+        "no other member within {timeout:?} ({seen}): expected a running node with the same key and cluster name"
+    )]
+    Alone {
+        /// How long the node has waited.
+        timeout: Duration,
+        /// What came from each join address.
+        seen: String,
+    },
     /// The node has ended.
     #[error("the node has ended")]
     Ended,
@@ -62,5 +72,12 @@ impl From<RequestError> for Error {
 impl From<client::Error> for Error {
     fn from(error: client::Error) -> Self {
         Self::Service(error.to_string())
+    }
+}
+
+/// Prints the sentence, because `main` and `unwrap` show this form.
+impl std::fmt::Debug for Error {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        std::fmt::Display::fmt(self, f)
     }
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum Event {
-    /// The members at the start. This is the first event of every reader.
+    /// The members when the reader was created. This is the first event of every reader.
     Members(Members),
     /// A member has joined, or is back after it had failed or left.
     Joined(Member),
@@ -30,8 +30,8 @@ pub enum Event {
 #[derive(Debug)]
 pub struct Events {
     waiter: ViewWaiter,
-    /// Number of the last change that was read; `None` before the first event.
-    last: Option<u64>,
+    /// Number of the last change that was read.
+    last: u64,
     /// The members as the reader knows them.
     known: BTreeMap<NodeKey, Arc<MemberView>>,
     /// Events that are ready.
@@ -39,8 +39,12 @@ pub struct Events {
 }
 
 impl Events {
-    pub(super) const fn new(waiter: ViewWaiter) -> Self {
-        Self { waiter, last: None, known: BTreeMap::new(), ready: VecDeque::new() }
+    pub(super) fn new(mut waiter: ViewWaiter) -> Self {
+        let view = waiter.load();
+        let mut events = Self { waiter, last: 0, known: BTreeMap::new(), ready: VecDeque::new() };
+        let members = events.begin(view);
+        events.ready.push_back(Event::Members(members));
+        events
     }
 
     /// The next event, or `None` once the node has ended. Dropping the future loses nothing.
@@ -50,15 +54,12 @@ impl Events {
                 return Some(event);
             }
             let view = self.waiter.load();
-            let Some(last) = self.last else {
-                return Some(Event::Members(self.begin(view)));
-            };
-            let Some(changes) = view.log().after(last) else {
+            let Some(changes) = view.log().after(self.last) else {
                 return Some(Event::Lagged(self.begin(view)));
             };
             let events: Vec<Event> = changes.filter_map(|change| self.read(change)).collect();
             self.ready.extend(events);
-            self.last = Some(view.log().last());
+            self.last = view.log().last();
             if self.ready.is_empty() {
                 self.waiter.changed().await.ok()?;
             }
@@ -66,7 +67,7 @@ impl Events {
     }
 
     fn begin(&mut self, view: Arc<View>) -> Members {
-        self.last = Some(view.log().last());
+        self.last = view.log().last();
         self.known = view.members().map(|member| (member.member.key, Arc::clone(member))).collect();
         Members::new(view)
     }

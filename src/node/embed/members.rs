@@ -38,6 +38,30 @@ impl Members {
         self.iter().filter(Member::is_live)
     }
 
+    /// The number of members that are alive or only suspect.
+    pub fn live_count(&self) -> usize {
+        self.live().count()
+    }
+
+    /// The live member with the lowest name. Nodes with the same members find the same one.
+    pub fn first_live(&self) -> Option<Member> {
+        self.live().next()
+    }
+
+    /// Whether this node reaches more than half of the members that it knows and that have not left.
+    ///
+    /// A node that has not found its cluster yet knows only itself, and is a majority of one. Prefer
+    /// [`has_majority_of`](Self::has_majority_of) if the size of the cluster is known.
+    pub fn has_majority(&self) -> bool {
+        self.has_majority_of(self.iter().filter(|member| member.status() != MemberStatus::Left).count())
+    }
+
+    /// Whether this node reaches more than half of `size` members, itself included. Suspects do not count, so that the
+    /// smaller side of a cut usually stops before the larger one takes over.
+    pub fn has_majority_of(&self, size: usize) -> bool {
+        self.iter().filter(|member| member.status() == MemberStatus::Alive).count() > size / 2
+    }
+
     /// Finds a member by name, ignoring case.
     pub fn get(&self, name: &str) -> Option<Member> {
         self.view.member(name).map(Member::new)

@@ -1,9 +1,11 @@
 //! Messages to all members.
 
+use super::reordering::{Reordering, WAIT_MAX};
 use crate::model::{UserEvent, UserEventId};
 use crate::view::{USER_EVENTS_MAX, View, ViewWaiter};
 use std::collections::VecDeque;
 use std::sync::Arc;
+use tokio::time::{Instant, timeout_at};
 
 /// A message that a member has sent to all.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -15,7 +17,10 @@ pub struct Message {
     pub name: String,
     /// Its content.
     pub payload: Vec<u8>,
-    /// This reader was too slow, and may have lost messages before this one.
+    /// Counts the messages of the sender since its start, whatever their names. `None` for senders before version 0.2.0,
+    /// and for events of agents that have filters.
+    pub number: Option<u32>,
+    /// Messages before this one may be lost: on their way, or because this reader was too slow.
     pub is_after_gap: bool,
 }
 
@@ -28,13 +33,15 @@ pub struct Messages {
     last: Option<UserEventId>,
     /// Messages may be lost, and the reader does not know it yet.
     has_gap: bool,
+    reordering: Reordering,
     ready: VecDeque<Message>,
 }
 
 impl Messages {
     pub(super) fn new(mut waiter: ViewWaiter, name: String) -> Self {
-        let last = newest(&waiter.load());
-        Self { waiter, name, last, has_gap: false, ready: VecDeque::new() }
+        let (view, mut reordering) = (waiter.load(), Reordering::default());
+        view.user_events().for_each(|event| reordering.skip(event));
+        Self { waiter, name, last: newest(&view), reordering, has_gap: false, ready: VecDeque::new() }
     }
 
     /// The next message, or `None` once the node has ended. Dropping the future loses nothing.
@@ -44,25 +51,38 @@ impl Messages {
                 return Some(message);
             }
             let view = self.waiter.load();
-            self.read(&view);
-            if self.ready.is_empty() {
+            self.read(&view, Instant::now());
+            if !self.ready.is_empty() {
+                continue;
+            }
+            let Some(deadline) = self.reordering.next_deadline() else {
                 self.waiter.changed().await.ok()?;
+                continue;
+            };
+            if let Ok(Err(_)) = timeout_at(deadline, self.waiter.changed()).await {
+                // The node has ended, so nothing is worth waiting for.
+                self.read(&view, deadline + WAIT_MAX);
             }
         }
     }
 
-    fn read(&mut self, view: &View) {
-        let mut new: Vec<&Arc<UserEvent>> =
-            view.user_events().rev().take_while(|event| Some(event.id) != self.last).collect();
+    fn read(&mut self, view: &View, now: Instant) {
+        let mut new: Vec<Arc<UserEvent>> =
+            view.user_events().rev().take_while(|event| Some(event.id) != self.last).cloned().collect();
         new.reverse();
         // The view keeps the latest messages only. If all of them are new, earlier ones may be lost.
         self.has_gap |= new.len() >= USER_EVENTS_MAX;
         self.last = newest(view).or(self.last);
-        for event in new.into_iter().filter(|event| event.content.name == self.name) {
+        for (event, is_after_gap) in self.reordering.advance(new, now) {
+            self.has_gap |= is_after_gap;
+            if event.content.name != self.name {
+                continue;
+            }
             self.ready.push_back(Message {
                 from: event.from.to_string(),
                 name: event.content.name.clone(),
                 payload: event.content.payload.clone(),
+                number: event.id.sequence().map(|(_, number)| number),
                 is_after_gap: std::mem::take(&mut self.has_gap),
             });
         }

@@ -5,6 +5,7 @@ mod error;
 mod events;
 mod members;
 mod messages;
+mod reordering;
 #[cfg(test)]
 mod tests;
 mod values;
@@ -16,11 +17,12 @@ pub use members::{Member, Members, owner};
 pub use messages::{Message, Messages};
 pub use values::{Value, ValueEvent, Values};
 
-use super::{Ended, checks, start};
+use super::{Ended, Steps, checks, start};
 use crate::client::{Endpoint, Service};
 use crate::definition::{make_ids_unique, service_registration};
 use crate::model::{
-    CheckId, CheckKind, CheckStatus, InstanceId, LocalCommand, UserEventContent, ValueKey, truncate_output,
+    CheckId, CheckKind, CheckStatus, InstanceId, KEY_WANT, KeyMaterial, KeyringCommand, LocalCommand,
+    UserEventContent, ValueKey, truncate_output,
 };
 use crate::request::{Reply, Request};
 use crate::view::{View, ViewReader};
@@ -29,7 +31,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{Mutex, oneshot};
 
 /// A member of a Shoal cluster inside this program: a node to embed.
 ///
@@ -78,6 +80,9 @@ pub struct Node {
 struct Inner {
     running: start::Running,
     view: ViewReader,
+    steps: Steps,
+    /// Held while the tags are changed, so that changes of single ones do not undo each other.
+    tags: Mutex<()>,
 }
 
 impl Node {
@@ -86,8 +91,8 @@ impl Node {
         Builder::new(name.into())
     }
 
-    fn new(running: start::Running, view: ViewReader) -> Self {
-        Self { inner: Arc::new(Inner { running, view }) }
+    fn new(running: start::Running, view: ViewReader, steps: Steps) -> Self {
+        Self { inner: Arc::new(Inner { running, view, steps, tags: Mutex::default() }) }
     }
 
     fn view(&self) -> Arc<View> {
@@ -111,7 +116,12 @@ impl Node {
         Members::new(self.view())
     }
 
-    /// Follows the members: first a snapshot, then each change.
+    /// Whether this node runs and is responsible for `key`; see [`owner`].
+    pub fn owns(&self, key: &str) -> bool {
+        self.is_running() && self.members().owner(key).is_some_and(|owner| owner.name() == self.name())
+    }
+
+    /// Follows the members: first a snapshot of this moment, then each change.
     pub fn events(&self) -> Events {
         Events::new(self.inner.view.waiter())
     }
@@ -123,10 +133,75 @@ impl Node {
         self.ask(|reply| Request::Join(addresses, reply)).await
     }
 
+    /// Waits until this node knows another live member, and returns the members.
+    ///
+    /// Members do not answer a node with another key or cluster name. So these mistakes show after `timeout`, as
+    /// [`Error::Alone`] with what came from each join address. The node goes on trying.
+    pub async fn wait_for_peer(&self, timeout: Duration) -> Result<Members, Error> {
+        let mut events = self.events();
+        let found = async {
+            loop {
+                events.next().await.filter(|_| self.is_running()).ok_or(Error::Ended)?;
+                let members = self.members();
+                if members.live_count() > 1 {
+                    return Ok(members);
+                }
+            }
+        };
+        if let Ok(found) = tokio::time::timeout(timeout, found).await {
+            return found;
+        }
+        let joins = self.inner.steps.run(|driver, _| driver.join_facts()).await?;
+        let seen: Vec<String> = joins.iter().map(|join| format!("{}: {}", join.name, join.seen)).collect();
+        let seen = if seen.is_empty() { "no join address".to_owned() } else { seen.join("; ") };
+        Err(Error::Alone { timeout, seen })
+    }
+
+    /// Sets one tag of this node, and keeps the others.
+    pub async fn set_tag(&self, name: impl Into<String>, value: impl Into<String>) -> Result<(), Error> {
+        let _changing = self.inner.tags.lock().await;
+        let mut tags = self.members().get(self.name()).map(|own| own.tags().clone()).unwrap_or_default();
+        tags.insert(name.into(), value.into());
+        self.send_tags(tags).await
+    }
+
     /// Replaces this node's tags.
     pub async fn set_tags(&self, tags: BTreeMap<String, String>) -> Result<(), Error> {
+        let _changing = self.inner.tags.lock().await;
+        self.send_tags(tags).await
+    }
+
+    async fn send_tags(&self, tags: BTreeMap<String, String>) -> Result<(), Error> {
         builder::check_tags(&tags)?;
         self.ask(|reply| Request::SetTags(tags, reply)).await
+    }
+
+    // ---- keys
+
+    /// Makes all members accept a further key. This is the first step to replace one, and any one member can do it.
+    pub async fn install_key(&self, base64: &str) -> Result<(), Error> {
+        self.change_keyring(base64, KeyringCommand::Install).await
+    }
+
+    /// Makes all members encrypt with an installed key. It is refused while a live member lacks the key, so try again.
+    pub async fn use_key(&self, base64: &str) -> Result<(), Error> {
+        self.change_keyring(base64, |key| KeyringCommand::Use { id: key.id(), force: false }).await
+    }
+
+    /// Makes all members drop a key. It is refused while a live member encrypts with the key, so try again.
+    pub async fn remove_key(&self, base64: &str) -> Result<(), Error> {
+        self.change_keyring(base64, |key| KeyringCommand::Remove { id: key.id(), force: false }).await
+    }
+
+    async fn change_keyring(
+        &self,
+        base64: &str,
+        command: fn(KeyMaterial) -> KeyringCommand,
+    ) -> Result<(), Error> {
+        // An error shows no key.
+        let invalid = || Error::Invalid { what: "key", value: String::new(), want: KEY_WANT.to_owned() };
+        let command = command(KeyMaterial::parse(base64).ok_or_else(invalid)?);
+        self.ask(|reply| Request::Keyring(command, reply)).await
     }
 
     // ---- values
@@ -186,7 +261,10 @@ impl Node {
         self.inner.running.requests.try_send(request).map_err(Error::not_sent)
     }
 
-    /// Receives the messages with this name that arrive from now on.
+    /// Receives the messages with this name that arrive from now on, those of one sender in their order.
+    ///
+    /// A message waits for earlier ones for half a second. One that is later than that is delivered all the same, and
+    /// has a lower [`Message::number`] than the one before.
     pub fn subscribe(&self, name: impl Into<String>) -> Messages {
         Messages::new(self.inner.view.waiter(), name.into())
     }
@@ -228,7 +306,7 @@ impl Node {
     }
 
     /// The usable instances of a service, passing before warning and nearest first. [`Endpoint::choose`] chooses
-    /// one of them by weight and distance.
+    /// one of them by weight.
     pub fn resolve(&self, service: &str) -> Vec<Endpoint> {
         members::endpoints(&self.view(), service)
     }
@@ -253,7 +331,13 @@ impl Node {
         }
     }
 
-    /// Waits until the node has ended, and returns why. It ends by itself if another live node already has its name.
+    /// Whether the node has not ended. Afterwards reads return what it knew last.
+    pub fn is_running(&self) -> bool {
+        !self.inner.running.requests.is_closed()
+    }
+
+    /// Waits until the node has ended, and returns why. It ends by itself if another node has taken its name, for example
+    /// while this one was paused or cut off.
     pub async fn ended(&self) -> Ended {
         self.inner.running.wait().await
     }

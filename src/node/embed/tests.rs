@@ -34,6 +34,10 @@ fn set(view: &mut ViewBuilder, name: &str, generation: u64, status: MemberStatus
 }
 
 fn push(view: &mut ViewBuilder, number: u128, name: &str) {
+    push_with(view, UserEventId::from_random(number << 64), name);
+}
+
+fn push_with(view: &mut ViewBuilder, id: UserEventId, name: &str) {
     let content = UserEventContent {
         name: name.to_owned(),
         payload: Vec::new(),
@@ -41,7 +45,7 @@ fn push(view: &mut ViewBuilder, number: u128, name: &str) {
         service_filter: String::new(),
         tag_filter: String::new(),
     };
-    let (id, from) = (UserEventId::from_random(number << 64), NodeName::new("n1").expect("valid"));
+    let from = NodeName::new("n1").expect("valid");
     view.push_user_event(Arc::new(UserEvent { id, from, content }));
     view.publish();
 }
@@ -193,4 +197,46 @@ async fn invalid_settings_are_refused_with_name_value_and_expectation() {
     let first = node().start().await.expect("starts");
     let taken = Node::builder("n2").bind(first.addr()).start().await.expect_err("is taken");
     assert!(matches!(taken, StartError::InUse(addr) if addr == first.addr()), "{taken}");
+}
+
+#[tokio::test(start_paused = true)]
+async fn message_waits_for_earlier_ones_of_its_sender_but_not_for_lost_ones() {
+    let (mut builder, reader) = view();
+    let first = UserEventId::from_random(7).successor();
+    let ids: Vec<_> = std::iter::successors(Some(first), |id| Some(id.successor())).take(6).collect();
+    push_with(&mut builder, ids[0], "m");
+    let mut messages = Messages::new(reader.waiter(), "m".to_owned());
+    for (number, name) in [(5, "m"), (3, "m"), (2, "other"), (1, "m")] {
+        assert!(messages.next().now_or_never().is_none());
+        push_with(&mut builder, ids[number], name);
+    }
+    for expected in [(Some(1), false), (Some(3), false), (Some(5), true)] {
+        let message = messages.next().await.expect("the view lives");
+        assert_eq!((message.number, message.is_after_gap), expected);
+    }
+}
+
+#[tokio::test]
+async fn events_begin_when_the_reader_is_created() {
+    let (mut builder, reader) = view();
+    set(&mut builder, "n1", 1, MemberStatus::Alive);
+    let mut events = Events::new(reader.waiter());
+    set(&mut builder, "n1", 1, MemberStatus::Failed);
+    assert!(matches!(events.next().await, Some(super::Event::Members(all)) if all.live_count() == 1));
+    assert!(matches!(events.next().await, Some(super::Event::Failed(_))));
+}
+
+#[test]
+fn majority_counts_alive_members_among_those_that_have_not_left() {
+    use MemberStatus::{Alive, Failed, Left, Suspect};
+    for (other, expected) in
+        [([Alive, Failed], true), ([Suspect, Suspect], false), ([Left, Failed], false), ([Left, Left], true)]
+    {
+        let (mut builder, reader) = view();
+        for (name, status) in [("n0", Alive), ("n1", other[0]), ("n2", other[1])] {
+            set(&mut builder, name, 1, status);
+        }
+        let members = Members::new(reader.load());
+        assert_eq!((members.has_majority(), members.has_majority_of(5)), (expected, false), "{other:?}");
+    }
 }

@@ -55,7 +55,7 @@ impl fmt::Debug for Value {
 #[derive(Debug, Clone)]
 #[non_exhaustive]
 pub enum ValueEvent {
-    /// All values at the start, in the order of the keys. This is the first event of every reader.
+    /// All values when the reader was created, in the order of the keys. This is the first event of every reader.
     Values(Vec<Value>),
     /// A value is new or was changed.
     Put(Value),
@@ -70,7 +70,7 @@ pub struct Values {
     waiter: ViewWaiter,
     prefix: String,
     /// The last view that was read, and the values as the reader knows them.
-    read: Option<Arc<View>>,
+    read: Arc<View>,
     known: BTreeMap<(String, String), Value>,
     ready: VecDeque<ValueEvent>,
 }
@@ -81,8 +81,11 @@ pub(super) fn of(view: &View, prefix: &str) -> Vec<Value> {
 }
 
 impl Values {
-    pub(super) const fn new(waiter: ViewWaiter, prefix: String) -> Self {
-        Self { waiter, prefix, read: None, known: BTreeMap::new(), ready: VecDeque::new() }
+    pub(super) fn new(mut waiter: ViewWaiter, prefix: String) -> Self {
+        let read = waiter.load();
+        let values = of(&read, &prefix);
+        let known = values.iter().map(|value| (name(value), value.clone())).collect();
+        Self { waiter, prefix, read, known, ready: VecDeque::from([ValueEvent::Values(values)]) }
     }
 
     /// The next event, or `None` once the node has ended. Dropping the future loses nothing.
@@ -92,11 +95,7 @@ impl Values {
                 return Some(event);
             }
             let view = self.waiter.load();
-            let Some(read) = self.read.replace(Arc::clone(&view)) else {
-                let values = of(&view, &self.prefix);
-                self.known = values.iter().map(|value| (name(value), value.clone())).collect();
-                return Some(ValueEvent::Values(values));
-            };
+            let read = std::mem::replace(&mut self.read, Arc::clone(&view));
             if view.values_revision() != read.values_revision() {
                 self.compare(&view);
             }

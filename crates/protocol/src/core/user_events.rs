@@ -37,16 +37,33 @@ pub(crate) struct SeenEvents {
     /// The same ids, with the time at which they were received, in that order.
     order: VecDeque<(Instant, UserEventId)>,
     rng: SmallRng,
+    /// The id of this node's last numbered event.
+    last: Option<UserEventId>,
 }
 
 impl SeenEvents {
     pub(crate) fn new(seed: u64) -> Self {
-        Self { known: BTreeSet::new(), order: VecDeque::new(), rng: SmallRng::seed_from_u64(seed) }
+        Self {
+            known: BTreeSet::new(),
+            order: VecDeque::new(),
+            rng: SmallRng::seed_from_u64(seed),
+            last: None,
+        }
     }
 
-    /// The id for a new event.
-    pub(crate) fn next_id(&mut self) -> UserEventId {
+    /// A random id.
+    fn next_id(&mut self) -> UserEventId {
         UserEventId::from_random(self.rng.random())
+    }
+
+    /// Accepts an event of this node and returns its id. Only events for all nodes are numbered, because receivers
+    /// would wait for the others.
+    pub(crate) fn admit_own(&mut self, is_for_all: bool, now: Instant) -> Result<UserEventId, Refused> {
+        let random = self.next_id();
+        let id = if is_for_all { self.last.unwrap_or(random).successor() } else { random };
+        self.admit(id, Some(Duration::ZERO), now)?;
+        self.last = is_for_all.then_some(id).or(self.last);
+        Ok(id)
     }
 
     /// Accepts an event if it is new, and remembers it.

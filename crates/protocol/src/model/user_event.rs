@@ -18,6 +18,27 @@ pub const USER_EVENT_REGEX_BYTES_MAX: usize = 256 << 10;
 pub struct UserEventId(pub [u8; 16]);
 
 impl UserEventId {
+    /// The run of the sender and the number of the event in it, if the id has them: bytes 4 to 11 and 12 to 15. The
+    /// first four bytes are their checksum. Ids of earlier releases are random.
+    #[doc(hidden)]
+    pub fn sequence(self) -> Option<(u64, u32)> {
+        let bits = u128::from_be_bytes(self.0);
+        (self.numbered(bits as u32) == self).then_some(((bits >> 32) as u64, bits as u32))
+    }
+
+    /// The next id of the same run. A random id begins a run.
+    #[doc(hidden)]
+    pub fn successor(self) -> Self {
+        self.numbered(self.sequence().map_or(0, |(_, number)| number.wrapping_add(1)))
+    }
+
+    fn numbered(mut self, number: u32) -> Self {
+        self.0[12..].copy_from_slice(&number.to_be_bytes());
+        let checksum = xxhash_rust::xxh3::xxh3_64(&self.0[4..]) as u32;
+        self.0[..4].copy_from_slice(&checksum.to_be_bytes());
+        self
+    }
+
     /// Creates an id from 128 random bits.
     pub fn from_random(bits: u128) -> Self {
         Self(NodeId::from_random(bits).0)

@@ -37,6 +37,8 @@ pub(super) struct Naming {
     /// The current contest.
     contest: Option<Contest>,
     claimed_at: Option<Instant>,
+    /// The epoch of the last node that lost against this one before it had joined.
+    beaten: Option<Epoch>,
     /// Whether this run has known another live member, so that this node was a member under its name.
     pub(super) was_member: bool,
     /// The node that holds this node's name while this one is displaced.
@@ -52,7 +54,7 @@ struct Contest {
 
 impl Naming {
     pub(super) const fn new(started: Generation) -> Self {
-        Self { started, contest: None, claimed_at: None, was_member: false, holder: None }
+        Self { started, contest: None, claimed_at: None, beaten: None, was_member: false, holder: None }
     }
 
     pub(super) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
@@ -124,6 +126,10 @@ impl Agent {
     pub(super) fn handle_rival(&mut self, addr: SocketAddr, epoch: Epoch, now: Instant) {
         self.begin_contest(epoch > self.swim.epoch(), now);
         self.claim_name_at(addr, now);
+        // A member had admitted it after all.
+        if self.naming.beaten == Some(epoch) {
+            self.renew_after(epoch, now);
+        }
     }
 
     /// Starts a contest, unless one is under way, and fixes what this node claims during it. `replaced` means
@@ -186,8 +192,11 @@ impl Agent {
             return self.take_name_back(theirs.epoch, now);
         }
         self.claim_name_at(theirs.addr, now);
-        // Members may associate the name with the other node. A later epoch of this node corrects that.
-        if theirs.epoch > self.swim.epoch() {
+        if ours.joined && !theirs.joined {
+            // Members know nothing of the other node. To them a later generation would be a restart of this one.
+            self.naming.beaten = Some(theirs.epoch);
+        } else if theirs.epoch > self.swim.epoch() {
+            // Members may associate the name with the other node. A later epoch of this node corrects that.
             self.renew_after(theirs.epoch, now);
         }
     }

@@ -20,10 +20,13 @@ impl Agent {
             return Err(UserEventError::Leaving);
         }
         content.check()?;
-        let id = self.gossip.user_events.next_id();
-        self.gossip
+        let is_for_all = [&content.node_filter, &content.service_filter, &content.tag_filter]
+            .iter()
+            .all(|it| it.is_empty());
+        let id = self
+            .gossip
             .user_events
-            .admit(id, Some(std::time::Duration::ZERO), now)
+            .admit_own(is_for_all, now)
             .map_err(|_| UserEventError::TooMany { known: KNOWN_MAX })?;
         let event = Arc::new(UserEvent { id, from: self.identity.name.clone(), content });
         self.gossip.rumours.user_event(Arc::clone(&event), Age::none(now), None, now);

@@ -113,6 +113,8 @@ const INTERNAL_BYTES_MAX: usize = 256;
 const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 /// The watchdog acts after this many probe intervals without a scheduled probe.
 const WATCHDOG_INTERVALS: u32 = 3;
+/// With up to this many other live members, an agent can afford to look at all of them at once.
+const SMALL_CLUSTER_OTHERS: usize = 16;
 
 pub(crate) struct Swim {
     foca: Foca<FocaId, Adapter, SmallRng, NoCustomBroadcast>,

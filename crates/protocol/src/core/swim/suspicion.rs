@@ -9,7 +9,7 @@
 //! other hosts do not. How long a host may be silent is its own property and not that of its accusers. So each
 //! node publishes its `suspicion_min`, and the longer one of suspect and accuser applies.
 
-use super::Swim;
+use super::{SMALL_CLUSTER_OTHERS, Swim};
 use crate::core::config::Capability;
 use crate::core::config::Config;
 use crate::model::{Incarnation, Instant, NodeKey};
@@ -194,12 +194,12 @@ impl Suspicions {
     }
 
     /// Stops waiting for confirmations by members that have failed or are accused by several themselves. `others` is
-    /// the number of live members besides this node. A minority keeps waiting, because it may be the faulty part.
+    /// the number of live members besides this node.
     fn expect_fewer(&mut self, others: usize, now: Instant) {
         let accused = self.table.iter().filter(|(_, s)| s.accusers.len() >= ACCUSERS_MIN);
         let accused: Vec<NodeKey> = accused.map(|(key, _)| *key).collect();
         let witnesses = others.saturating_sub(accused.len());
-        if witnesses == 0 || witnesses + 1 < accused.len() {
+        if witnesses == 0 {
             return;
         }
         let possible = u32::try_from(witnesses).unwrap_or(u32::MAX);
@@ -280,7 +280,7 @@ impl Swim {
     /// When several members of a small cluster fail together, too few are left for all confirmations.
     fn count_witnesses(&mut self, now: Instant) {
         let others = self.peers.live().len();
-        if self.config.has(Capability::ShortSuspicions) && others < 2 * self.config.confirmations() as usize {
+        if self.config.has(Capability::ShortSuspicions) && others <= SMALL_CLUSTER_OTHERS {
             self.suspicions.expect_fewer(others, now);
         }
     }

@@ -9,11 +9,9 @@
 
 use super::Probe;
 use crate::core::config::Capability;
-use crate::core::swim::Swim;
+use crate::core::swim::{SMALL_CLUSTER_OTHERS, Swim};
 use crate::model::Instant;
 
-/// The most members that a roll call probes. A larger cluster has none.
-const MEMBERS_MAX: usize = 16;
 /// Probe intervals between two roll calls.
 const PAUSE: u32 = 5;
 
@@ -22,7 +20,7 @@ impl Swim {
     pub(super) fn call_roll_after(&mut self, probe: &Probe, now: Instant) {
         if probe.answered
             || probe.missing_nacks(&self.peers) == 0
-            || self.peers.live().len() > MEMBERS_MAX
+            || self.peers.live().len() > SMALL_CLUSTER_OTHERS
             || !self.config.has(Capability::WitnessProbes)
             || self.loss_factor() > 1.0
             || self.probing.roll_call.is_some_and(|at| now.since(at) < self.config.probe_interval * PAUSE)

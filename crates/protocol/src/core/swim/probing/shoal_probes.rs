@@ -287,7 +287,14 @@ impl Swim {
             self.call_roll_after(probe, now);
         }
         let proves_nothing = !refused && self.heard_nothing_since(probe.began);
-        if probe.answered || u.epoch != probe.epoch || !u.state.is_live() || proves_nothing {
+        if probe.answered || u.epoch != probe.epoch || !u.state.is_live() {
+            return;
+        }
+        if proves_nothing {
+            // Nobody is accused, but programs on this host must learn that it reaches no majority.
+            if self.probing.roll_call == Some(probe.began) && u.state == Liveness::Alive {
+                self.apply(&MemberUpdate { state: Liveness::Suspect, ..u }, false, now);
+            }
             return;
         }
         let missing_nacks = probe.missing_nacks(&self.peers);
