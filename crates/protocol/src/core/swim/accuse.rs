@@ -52,6 +52,9 @@ impl Swim {
         {
             self.begin_extra_probe(a.subject, false, now);
         }
+        if begins {
+            self.call_roll_among_suspects(now);
+        }
     }
 
     /// Records and spreads an accusation by this node, after a probe that added `cost` to its health score.

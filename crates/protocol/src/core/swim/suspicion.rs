@@ -136,6 +136,10 @@ impl Suspicions {
         self.by_due.first().map(|(at, _)| *at)
     }
 
+    pub(super) fn len(&self) -> usize {
+        self.table.len()
+    }
+
     pub(super) fn get(&self, key: NodeKey) -> Option<&Suspicion> {
         self.table.get(&key)
     }

@@ -31,7 +31,11 @@ fn smaller_side_of_a_cut_notices_it_as_soon_as_the_larger_one() {
             }
             worst = std::array::from_fn(|at| worst[at].max(tenths[at]));
         }
-        eprintln!("CUT {few} of {all}: {worst:?}");
+        let [majority, overlap, smaller, larger] = worst;
+        assert!(
+            majority <= 40 && overlap == 0 && smaller <= 60 && larger <= 60,
+            "{few} of {all}, in tenths of a second: {worst:?}"
+        );
     }
 }
 

@@ -4,8 +4,7 @@
 //! Regular probes would find these members one after the other, and ever more slowly, because each failure raises the
 //! local health score. The answers to a roll call also show that this agent is not isolated.
 //!
-//! Only a failed probe of the regular cycle starts a roll call, so one cannot cause the next. With packet loss there is
-//! none: silent helpers are normal then.
+//! With packet loss there is no roll call: silent helpers are normal then.
 
 use super::Probe;
 use crate::core::config::Capability;
@@ -18,9 +17,20 @@ const PAUSE: u32 = 5;
 impl Swim {
     /// Probes all members if the regular `probe`, which has ended, suggests that several are gone.
     pub(super) fn call_roll_after(&mut self, probe: &Probe, now: Instant) {
-        if probe.answered
-            || probe.missing_nacks(&self.peers) == 0
-            || self.peers.live().len() > SMALL_CLUSTER_OTHERS
+        if !probe.answered && probe.missing_nacks(&self.peers) > 0 {
+            self.call_roll(now);
+        }
+    }
+
+    /// Probes all members if most of them are suspect. The witnesses of these suspicions may be gone as well.
+    pub(in crate::core::swim) fn call_roll_among_suspects(&mut self, now: Instant) {
+        if self.suspicions.len() * 2 > self.peers.live().len() {
+            self.call_roll(now);
+        }
+    }
+
+    fn call_roll(&mut self, now: Instant) {
+        if self.peers.live().len() > SMALL_CLUSTER_OTHERS
             || !self.config.has(Capability::WitnessProbes)
             || self.loss_factor() > 1.0
             || self.probing.roll_call.is_some_and(|at| now.since(at) < self.config.probe_interval * PAUSE)
