@@ -450,6 +450,8 @@ fn agent_commands_reach_the_agent() {
     assert_eq!(answer(&agent, &["maintenance", "on", "--reason", "a b"]), "this node is in maintenance\n");
     assert_eq!(agent.asked("PUT /v1/agent/maintenance?enable=true&reason=a b"), 1);
     assert!(refused(&agent, &["resolve", "web"]).1.contains("(a b)"));
+    assert!(answer(&agent, &["services", "web"]).contains("whole node: a b"));
+    assert_eq!(answer_json(&agent, &["maintenance"])[0]["reason"], "a b");
     answer(&agent, &["maintenance", "off"]);
     assert_eq!(answer(&agent, &["maintenance", "off", "--service", "web"]), "web is out of maintenance\n");
     assert_eq!(answer(&agent, &["force-leave", "n2", "--prune"]), "marked n2 as left\n");

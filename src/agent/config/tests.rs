@@ -90,6 +90,9 @@ fn error_names_file_line_key_value_and_what_was_expected() {
         ),
         ("profile = \"moon\"", "profile = \"moon\": expected lan, fast, wan or local"),
         ("allow_plaintext = \"yes\"", "allow_plaintext = \"yes\": expected true or false"),
+        ("former_cluster = \"shoal\"", "former_cluster = \"shoal\": expected another name"),
+        ("former_plaintext = true", "former_plaintext = true: expected key_file beside it"),
+        ("former_until = \"1h\"", "former_until = \"1h\": expected the time until which"),
         ("log_level = \"inof\"", "log_level = \"inof\": expected off, error, warn, info"),
         ("log_format = \"xml\"", "log_format = \"xml\": expected text or json"),
         ("probe_interval = \"soon\"", "shoal.toml:1: probe_interval = \"soon\": expected a duration such as"),
@@ -287,7 +290,7 @@ fn configuration_page_lists_every_key_with_its_default() {
     let (node_rows, rows): (Vec<&str>, Vec<&str>) = rows.into_iter().partition(has_flag);
     let flags = <AgentArgs as clap::Args>::augment_args(clap::Command::new("agent"));
     let flags: Vec<&str> = flags.get_arguments().filter_map(clap::Arg::get_long).collect();
-    let keys = || raw::KEYS.iter().chain(scripts::KEYS);
+    let keys = || raw::KEYS.iter().chain(scripts::KEYS).chain(transition::KEYS);
     assert_eq!(node_rows.len(), keys().count(), "one row a key");
     for key in keys() {
         let flag = key.replace('_', "-");

@@ -67,7 +67,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     }
     // The agent keeps contacting failed members, so it can rejoin its cluster without a join address.
     let is_only_member = !facts.members.iter().any(|m| m.name != e.node && m.status != MemberStatus::Left);
-    if is_only_member && !have_all_left && e.joins.is_empty() {
+    if is_only_member && e.joins.is_empty() {
         report.add(alone(&e.bound));
     }
     let seen = if !silent.is_empty() || !unresolved.is_empty() {

@@ -151,7 +151,7 @@ fn each_cause_has_one_finding() {
         f.members = vec![member(1, "alive"), member(2, "left"), member(3, "left")];
         (f.examination.links, f.examination.since_heard_ms) = (Vec::new(), Some(600_000));
     });
-    assert_eq!(all_left, [""; 0]);
+    assert_eq!(all_left, ["not_joined"], "a note");
     let typo = found(all, |f| {
         f.members.truncate(1);
         let e = &mut f.examination;
