@@ -54,7 +54,7 @@ use super::stats::Stats;
 use super::swim::{Output, Swim};
 use super::user_events::SeenEvents;
 use crate::model::{Generation, Instant, LocalState, NodeId, NodeKey, NodeName};
-use crate::wire::frame::Epoch;
+use crate::wire::frame::{Charge, Epoch};
 use crate::wire::{ClusterHash, Frame};
 use datagrams::Datagrams;
 use diagnostics::Diagnostics;
@@ -319,6 +319,7 @@ impl Agent {
                 | Output::Tell(..)
                 | Output::Notice(..)
                 | Output::Accused(_)
+                | Output::TellAccusation(..)
                 | Output::Nack(..)
                 | Output::Remembered(_)
                 | Output::Rival(..)
@@ -333,6 +334,9 @@ impl Agent {
                     self.follow_accusation(&accusation, now);
                 }
                 Output::Absolved(subject, accusers) => self.gossip.rumours.absolve(subject, &accusers),
+                Output::TellAccusation(addr, own) => {
+                    self.send_frames(addr, &[Frame::Accusations(Charge::group(&[own]))])
+                }
                 Output::Nack(addr, nack) => self.send_frames(addr, &[Frame::Nack(nack)]),
                 Output::Measured(key, rtt) => self.measured(key, rtt),
                 Output::Changed(key) => {

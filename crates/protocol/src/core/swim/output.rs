@@ -22,6 +22,8 @@ pub(crate) enum Output {
     Accused(Accusation),
     /// The suspicion of this member is over. The accusations by these members need not be spread any more.
     Absolved(NodeKey, Vec<NodeKey>),
+    /// Send an accusation to an address.
+    TellAccusation(SocketAddr, Accusation),
     /// Send a nack to an address: the member that it asked about is silent.
     Nack(SocketAddr, Nack),
     /// This member answered a probe after this round-trip time.

@@ -307,6 +307,10 @@ impl Swim {
         if self.suspicions.confirm(&a, now) {
             self.restore_health(a.subject, a.accuser);
             self.output.push_back(super::Output::Accused(a));
+            if self.suspicions.get(a.subject).is_some_and(|s| s.is_accused_by(self.id.key)) {
+                let refused = a.refused && a.accuser == self.id.key;
+                self.tell_the_rest(Accusation { accuser: self.id.key, refused, ..a });
+            }
             self.count_witnesses(now);
         }
     }

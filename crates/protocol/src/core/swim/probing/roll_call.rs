@@ -8,8 +8,9 @@
 
 use super::Probe;
 use crate::core::config::Capability;
-use crate::core::swim::{SMALL_CLUSTER_OTHERS, Swim};
+use crate::core::swim::{Output, SMALL_CLUSTER_OTHERS, Swim};
 use crate::model::Instant;
+use crate::wire::frame::Accusation;
 
 /// Probe intervals between two roll calls.
 const PAUSE: u32 = 5;
@@ -24,9 +25,25 @@ impl Swim {
 
     /// Probes all members if most of them are suspect. The witnesses of these suspicions may be gone as well.
     pub(in crate::core::swim) fn call_roll_among_suspects(&mut self, now: Instant) {
-        if self.suspicions.len() * 2 > self.peers.live().len() {
+        if self.are_most_suspect() {
             self.call_roll(now);
         }
+    }
+
+    /// Sends an accusation of this agent to each member that still answers, if most are suspect. Rumours go to random
+    /// members, and may all be lost then.
+    pub(in crate::core::swim) fn tell_the_rest(&mut self, own: Accusation) {
+        if self.are_most_suspect() {
+            let alive = self.peers.successors(self.id.key).filter_map(|key| self.peers.get(key));
+            self.output.extend(alive.map(|peer| Output::TellAccusation(peer.addr, own)));
+        }
+    }
+
+    fn are_most_suspect(&self) -> bool {
+        let others = self.peers.live().len();
+        self.config.has(Capability::WitnessProbes)
+            && others <= SMALL_CLUSTER_OTHERS
+            && self.suspicions.len() * 2 > others
     }
 
     fn call_roll(&mut self, now: Instant) {
