@@ -29,7 +29,8 @@ use tokio::time::{Instant, timeout};
 /// Default TTL of the registration.
 const TTL: Duration = Duration::from_secs(10);
 /// Time limit for the call that starts draining, so that an unresponsive agent does not delay the signal.
-const DRAIN_CALL_MAX: Duration = Duration::from_secs(2);
+/// It is longer than the agent waits for a hanging disk.
+const DRAIN_CALL_MAX: Duration = Duration::from_secs(3);
 /// Time limit for the first registration, so that an agent that waits for its disk does not delay the command.
 const REGISTER_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of attempts to find the instance, which another command may deregister at the same time.
@@ -209,7 +210,13 @@ impl Finder<'_> {
                 Ok(Err(e)) if e.is_unknown() && left > 0 => may_replace = false,
                 Ok(Err(e)) if is_temporary(&e) => return Ok((held, Some(e.to_string()))),
                 Ok(Err(e)) => return Err(e.into()),
-                Err(_) => return Ok((held, Some("the agent does not answer".to_owned()))),
+                // It has just answered reads.
+                Err(_) => {
+                    return Ok((
+                        held,
+                        Some("the agent has not saved it in time; its disk may hang".to_owned()),
+                    ));
+                }
             }
         }
     }

@@ -102,7 +102,7 @@ pub(crate) fn advice(missing: &MissingKey, primary: KeyId) -> String {
         return format!(
             "{from} encrypts with key {id}, which was removed from this cluster's keyring: that host was away during \
              a rotation; on that host, run `shoal keyring install --key-file FILE` with key {primary} in FILE, or add \
-             the key to its --key-file and run `shoal reload`"
+             the key to its --key-file and run `shoal reload`; but if key {id} has leaked, follow docs/transitions.md"
         );
     }
     format!(
