@@ -152,8 +152,12 @@ fn full_disk_refuses_registrations_and_keeps_the_old_state() {
     assert_eq!(agent.put("/v1/agent/check/fail/service:web", "").status, 200);
     agent.get_until("/v1/health/service/web", |s| s[0]["Checks"][1]["Status"] == "critical");
     // Nor does a withdrawal, but it says that it is not saved.
-    let withdrawn = agent.put("/v1/agent/service/deregister/web", "");
-    assert!(withdrawn.status == 200 && format!("{withdrawn:?}").contains("not saved yet"), "{withdrawn:?}");
+    let withdrawn = agent.send("PUT", "/v1/agent/service/deregister/web", "");
+    let withdrawn = std::io::read_to_string(withdrawn).expect("is text").to_lowercase();
+    assert!(
+        withdrawn.contains(" 200 ") && withdrawn.contains("x-shoal-warning: not saved yet"),
+        "{withdrawn}"
+    );
     assert_eq!(services(&agent), BTreeSet::new());
     assert_eq!(std::fs::read(place.path("data/state")).expect("is there"), before);
     // A killed agent comes back with the old state and logs the problem. Once there is room, everything works

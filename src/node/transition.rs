@@ -52,7 +52,7 @@ impl TransitionPlan {
                 return (keys::at_start(saved, file), Keyring::new(former));
             }
             tracing::error!(
-                "the new key was in one keyring with the former one, so whoever has that one may know it"
+                "the new key was in one keyring with the former one, so a holder of that one may know it"
             );
         }
         // Any key of the saved keyring may have travelled under a former one.

@@ -533,7 +533,7 @@ impl Driver {
     }
 
     async fn finish(mut self, ended: Ended, program: impl Program) -> Ended {
-        // Whoever sees the last view can tell that the node has ended.
+        // A reader of the last view can tell that the node has ended.
         self.requests.close();
         if ended == Ended::Aborted {
             // Behave as if the process had been killed: callers see a closed connection.

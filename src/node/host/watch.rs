@@ -66,7 +66,7 @@ struct Kept {
     of: Watched,
     /// The interface that should have the address, if a rule selects it.
     home: Option<String>,
-    /// Whether the address is a `/32`. Only then can another one of that kind replace it.
+    /// Whether the last address of that interface was a `/32`. Only then can another one of that kind replace it.
     is_floating: bool,
     /// Number of consecutive checks without the address.
     missing: u32,
@@ -124,9 +124,11 @@ impl Watch {
         for kept in self.kept.iter_mut().filter(|kept| kept.of.purpose == purpose) {
             let host = Host::read();
             let interface = host.interface_of(addr.ip());
-            kept.is_floating = host.floating.contains(&addr.ip());
             if interface.as_ref().is_some_and(|name| host.routed.contains(name)) {
                 kept.home = interface;
+            }
+            if kept.home == host.interface_of(addr.ip()) {
+                kept.is_floating = host.floating.contains(&addr.ip());
             }
             kept.of.addr = addr;
             (kept.missing, kept.is_logged) = (0, false);
