@@ -162,6 +162,8 @@ impl Builder {
         let addresses = GossipAddresses::find(&host, &bind, advertise.as_ref())?;
         let interference = self.interference.clone();
         let mut ready = Bound::new(self.setup(addresses)?)?.restore()?;
+        // A member that is back works on its keys. If others still took it for failed, these would have two owners.
+        ready.agent_mut().0.show_returns_at_once();
         ready.log_start(None);
         ready.publish();
         let in_use = [

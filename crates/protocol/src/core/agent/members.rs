@@ -210,6 +210,11 @@ impl Agent {
         }
     }
 
+    /// Shows a flapping member as live as soon as it is back. Call this before the first input.
+    pub const fn show_returns_at_once(&mut self) {
+        self.details.damping.never_holds = true;
+    }
+
     /// Reports members that were up for long enough to be shown differently from now on.
     pub(super) fn release_held(&mut self, now: Instant) {
         while let Some(key) = self.details.damping.release(now) {

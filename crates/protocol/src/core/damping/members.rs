@@ -42,12 +42,14 @@ struct Past {
 pub(crate) struct Damping {
     past: BTreeMap<NodeKey, Past>,
     by_due: BTreeSet<(Instant, NodeKey)>,
+    /// Flapping members are only ranked last.
+    pub(crate) never_holds: bool,
 }
 
 impl Damping {
     /// Whether a member is shown as failed although it is reachable.
     pub(crate) fn is_held(&self, key: NodeKey) -> bool {
-        self.past.get(&key).is_some_and(|p| p.hidden)
+        !self.never_holds && self.past.get(&key).is_some_and(|p| p.hidden)
     }
 
     /// Whether a member keeps failing and coming back.

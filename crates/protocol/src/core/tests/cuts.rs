@@ -53,3 +53,18 @@ fn leaving_does_not_wait_for_a_member_that_has_just_failed() {
         assert_eq!(count(&net, 1, MemberStatus::Left), 1);
     }
 }
+
+#[test]
+fn flapping_member_can_be_shown_as_soon_as_it_is_back() {
+    let mut net = Net::of(3);
+    net.with(1, |agent, _| agent.show_returns_at_once());
+    for _ in 0..2 {
+        net.run(5 * SECOND);
+        net.lost = Box::new(|from, to, _| from == addr(3) || to == addr(3));
+        net.run(10 * SECOND);
+        net.lost = Box::new(|_, _, _| false);
+        net.until(10 * SECOND, |net| count(net, 1, MemberStatus::Alive) == 3);
+    }
+    net.run(SECOND);
+    assert_eq!(count(&net, 2, MemberStatus::Failed), 1, "an agent still waits");
+}
