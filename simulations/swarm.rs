@@ -35,7 +35,7 @@ fn runs_are_deterministic() {
 /// - 4391, 8848: when another peer took over a pull after some of its pages, the agent forgot what the first
 ///   pages had listed, and dropped it (`core::gossip::session`).
 /// - 1306: a node got no answer if its only contact had lost its name to another node
-///   (`core::agent::joining`).
+///   (`core::agent::admission`).
 /// - 2744, 3661: after one of two hosts with the same name had left, the simulator missed what the other one
 ///   deregistered (`sim::oracle::catalog`).
 /// - 3618, 8934: a node that had left came back, and others accepted the services of its earlier generation again

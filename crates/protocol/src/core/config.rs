@@ -1,11 +1,9 @@
 //! Timings and limits of the protocol, and their validation. A [`Config`] that exists is valid.
 
-mod capability;
 mod derived;
 mod keys;
 mod profiles;
 
-pub(crate) use capability::Capability;
 pub use derived::Effective;
 pub use keys::SettingValue;
 
@@ -257,12 +255,13 @@ impl Config {
 
     /// The time between rounds of gossip, or `None` if rumours are sent at once.
     pub(crate) fn gossip_tick(&self) -> Option<Duration> {
-        (!self.has(Capability::UrgentGossip)).then_some(GOSSIP_TICK)
+        (!self.is_shoal()).then_some(GOSSIP_TICK)
     }
 
-    /// Whether a `Down` that others report is treated as a suspicion first.
-    pub(crate) fn verifies_downs(&self) -> bool {
-        self.has(Capability::VerifiedDowns)
+    /// Whether the agent does what Shoal adds to SWIM and Lifeguard. Only simulations that compare them turn this off. An
+    /// adapter could not do that from outside: the additions change timers and verdicts, not only messages.
+    pub(crate) const fn is_shoal(&self) -> bool {
+        matches!(self.membership, Membership::Shoal)
     }
 
     /// Whether suspicions name their accusers.
@@ -317,11 +316,6 @@ impl Config {
     /// Whether members that talk to a suspect report the suspicion to it.
     pub(crate) fn tells_suspects(&self) -> bool {
         self.membership != Membership::Swim
-    }
-
-    /// Whether time in which this agent did not run counts against no member.
-    pub(crate) fn forgives_stalls(&self) -> bool {
-        self.has(Capability::ForgivenStalls)
     }
 
     /// The basic suspicion timeout in a cluster of `live` members.

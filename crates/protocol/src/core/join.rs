@@ -3,11 +3,19 @@
 //!
 //! The agent sends requests to all addresses in parallel, with growing waits, until they answer. It never
 //! gives up an address that does not answer, so that a partition of any length heals.
+//!
+//! An answer may come from another address than the one that was asked: behind address translation, or from a
+//! host with several addresses. Each request therefore carries a token, which the answer repeats. An answer
+//! with the token of an address counts as if it came from there, and this agent continues to use the address
+//! that it asked.
 
+use crate::core::Identity;
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::Config;
+use crate::core::proof::Proofs;
+use crate::core::swim::Peers;
 use crate::model::Instant;
-use crate::wire::frame::Epoch;
+use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, MemberUpdate};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, VecDeque};
@@ -26,6 +34,8 @@ const REMEMBERED_MAX: usize = 64;
 /// Destinations of join requests that are remembered.
 const ASKED_MAX: usize = 64;
 
+/// Members that a displaced agent names in its answer to a join request.
+pub(crate) const ELSEWHERE_MAX: usize = 3;
 /// Rate limit for requests to addresses that another agent named.
 const FOLLOWED: Rate = Rate { at_once: 12.0, per_s: 1.0 };
 
@@ -54,23 +64,36 @@ pub(crate) enum Step {
     AskHolder(SocketAddr),
     /// The holder did not answer. This node takes the name in an epoch after that one.
     NameIsFree(Epoch),
+    /// The member at this address has admitted the node. Compare tables with it.
+    Admitted(SocketAddr),
+    /// Members know another node with this name, in this epoch.
+    NameHeld(Epoch),
+    /// The member at this address knows a later epoch of this node. Ask it again in an epoch after that one.
+    Remembered(SocketAddr, Epoch),
+    /// Announce this node: the first live member is known, and knows nothing of it yet.
+    Announce,
+    /// The node has joined only to leave.
+    Leave,
+    /// The node wanted to leave, but another host has its name.
+    End,
 }
 
+/// This node's requests to be admitted. Its inputs return the steps that the caller has to take.
 pub(crate) struct Join {
     targets: BTreeMap<SocketAddr, Target>,
     /// Addresses of forgotten members, the longest forgotten first.
     remembered: VecDeque<SocketAddr>,
     check: Option<NameCheck>,
     /// The holder of this node's name did not answer. Join requests say so.
-    pub(crate) name_checked: bool,
+    name_checked: bool,
     joined: bool,
     /// This agent joins only to leave; see [`Agent::leave_once_joined`](crate::core::Agent::leave_once_joined).
-    pub(crate) only_leaves: bool,
+    only_leaves: bool,
     /// Whether no other live member was known after the last input.
-    pub(crate) was_alone: bool,
+    was_alone: bool,
     /// An agent that was asked but does not reach this node at its advertised address, and the address at
     /// which it sees this node.
-    pub(crate) unreached: Option<(SocketAddr, SocketAddr)>,
+    unreached: Option<(SocketAddr, SocketAddr)>,
     /// Destinations of the last requests, each with the other host that answered, if there was one.
     asked: VecDeque<(SocketAddr, Option<IpAddr>)>,
     followed: Bucket,
@@ -125,25 +148,119 @@ impl Join {
         self.asked.push_back((addr, None));
     }
 
-    /// Whether a recent join request went to `addr`.
-    pub(crate) fn has_asked(&self, addr: SocketAddr) -> bool {
+    fn has_asked(&self, addr: SocketAddr) -> bool {
         self.asked.iter().any(|(asked, _)| *asked == addr)
     }
 
-    /// Whether a request may go to an address that another agent named.
-    pub(crate) fn may_follow(&mut self, now: Instant) -> bool {
-        self.followed.take(FOLLOWED, now)
+    /// The address that was asked to admit this node, for an answer from `from` with `token`.
+    pub(crate) fn asked_for(
+        &mut self,
+        from: SocketAddr,
+        token: Option<Digest>,
+        proofs: &Proofs,
+    ) -> Option<SocketAddr> {
+        if self.has_asked(from) {
+            return Some(from);
+        }
+        let token = token?;
+        let (asked, answered_by) =
+            self.asked.iter_mut().find(|(addr, _)| proofs.join_token(*addr) == token.0)?;
+        if answered_by.replace(from.ip()) != Some(from.ip()) {
+            tracing::info!(
+                target: "shoal::core::agent",
+                %asked, %from, "a join request was answered from another address than the one asked"
+            );
+        }
+        Some(*asked)
     }
 
-    /// Destinations of recent join requests.
-    pub(crate) fn asked(&self) -> impl Iterator<Item = SocketAddr> {
-        self.asked.iter().map(|(addr, _)| *addr)
+    pub(crate) const fn only_to_leave(&mut self) {
+        self.only_leaves = true;
     }
 
-    /// A request to `asked` was answered from `host`. Returns whether this is new.
-    pub(crate) fn note_answered_from(&mut self, asked: SocketAddr, host: IpAddr) -> bool {
-        let entry = self.asked.iter_mut().find(|(addr, _)| *addr == asked);
-        entry.is_some_and(|(_, known)| known.replace(host) != Some(host))
+    pub(crate) const fn unreached_by(&self) -> Option<(SocketAddr, SocketAddr)> {
+        self.unreached
+    }
+
+    pub(crate) fn request(&self, identity: &Identity, own: &MemberUpdate) -> JoinRequest {
+        let MemberUpdate { epoch, incarnation, addr, .. } = *own;
+        JoinRequest {
+            name: identity.name.clone(),
+            id: identity.id,
+            epoch,
+            incarnation,
+            addr,
+            name_checked: self.name_checked,
+        }
+    }
+
+    pub(crate) fn handle_reply(&mut self, asked: SocketAddr, reply: JoinReply, now: Instant) -> Step {
+        self.unreached = None;
+        match reply {
+            JoinReply::Welcome { .. } => {
+                self.name_checked = false;
+                Step::Admitted(asked)
+            }
+            JoinReply::NameHeld { .. } if self.only_leaves => Step::End,
+            JoinReply::NameHeld { holder, epoch } => {
+                if self.check.is_none() && !self.name_checked {
+                    self.check = Some(NameCheck { holder, epoch, tries: 0, due: now });
+                }
+                Step::NameHeld(epoch)
+            }
+            JoinReply::Remembered { epoch } => Step::Remembered(asked, epoch),
+        }
+    }
+
+    /// The agent that was asked receives this agent's requests from the address `seen`, but has not reached
+    /// it at its advertised address. Behind address translation this is normal for a moment.
+    pub(crate) const fn handle_unreached(&mut self, asked: SocketAddr, seen: SocketAddr) {
+        self.unreached = Some((asked, seen));
+    }
+
+    /// The agent that was asked names members that can admit the node at `own`.
+    pub(crate) fn handle_elsewhere(
+        &mut self,
+        members: &[SocketAddr],
+        own: SocketAddr,
+        peers: &Peers,
+        now: Instant,
+    ) -> Vec<Step> {
+        let unknown =
+            members.iter().take(ELSEWHERE_MAX).filter(|addr| !peers.is_live_at(**addr) && **addr != own);
+        // A single answer must not make this agent send to many addresses repeatedly.
+        let followed = unknown.filter(|_| self.followed.take(FOLLOWED, now));
+        followed.map(|to| Step::Request { to: *to, attempts: 1 }).collect()
+    }
+
+    /// Call this after each input of the agent.
+    pub(crate) fn handle_members(&mut self, is_alone: bool) -> impl Iterator<Item = Step> + use<> {
+        let was_alone = std::mem::replace(&mut self.was_alone, is_alone);
+        let steps = [was_alone.then_some(Step::Announce), self.only_leaves.then_some(Step::Leave)];
+        steps.into_iter().flatten().filter(move |_| !is_alone)
+    }
+
+    pub(crate) fn handle_timeout(&mut self, config: &Config, peers: &Peers, now: Instant) -> Vec<Step> {
+        if self.next_deadline().is_none_or(|(at, _)| at > now) {
+            return Vec::new();
+        }
+        let lost = peers.failed().map(|(_, peer)| peer.addr);
+        self.steps(config, lost, &|addr| peers.is_live_at(*addr), peers.live().is_empty(), now)
+    }
+
+    /// Logs why an address has not admitted this agent after several requests, if the reason is known.
+    pub(crate) fn explain_retry(&self, asked: SocketAddr, attempts: u32, advertised: SocketAddr) {
+        if let Some((by, seen)) = self.unreached.filter(|(by, _)| *by == asked && attempts.is_power_of_two())
+        {
+            tracing::warn!(
+                target: "shoal::core::agent",
+                %by,
+                %seen,
+                %advertised,
+                "join requests arrive there, but this agent cannot be reached at the address that it advertises; set \
+                 --advertise to one at which other hosts reach it"
+            );
+        }
     }
 
     /// Join addresses, and addresses of forgotten members.
@@ -204,12 +321,6 @@ impl Join {
         }
     }
 
-    pub(crate) fn name_held(&mut self, holder: SocketAddr, epoch: Epoch, now: Instant) {
-        if self.check.is_none() && !self.name_checked {
-            self.check = Some(NameCheck { holder, epoch, tries: 0, due: now });
-        }
-    }
-
     /// The holder of this node's name answered and lost the contest.
     pub(crate) fn name_settled(&mut self) {
         self.check = None;
@@ -217,7 +328,7 @@ impl Join {
 
     /// Returns the steps that are due. `lost` are the addresses of failed members. `reached` tells whether a
     /// live member is at an address. `alone` means that there are no live members.
-    pub(crate) fn steps(
+    fn steps(
         &mut self,
         config: &Config,
         lost: impl Iterator<Item = SocketAddr>,
@@ -292,7 +403,7 @@ mod tests {
         let steps = join.steps(&Config::default(), std::iter::empty(), &reached, false, now);
         let to = steps.into_iter().filter_map(|step| match step {
             Step::Request { to, .. } => Some(to),
-            Step::AskHolder(_) | Step::NameIsFree(_) => None,
+            _ => None,
         });
         to.collect()
     }

@@ -2,9 +2,11 @@
 //! enough of them have confirmed it or the time for it is over.
 
 use crate::core::config::Config;
+use crate::core::swim::Peers;
 use crate::model::{Instant, NodeKey};
 use crate::wire::Frame;
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Time between two rounds.
@@ -12,8 +14,17 @@ const ROUND: Duration = Duration::from_millis(150);
 /// How often each member is asked before fewer confirmations are enough.
 const TRIES: usize = 5;
 
+/// What the caller has to do for the announcement.
+pub(crate) enum LeaveOutput {
+    /// Send the message to these addresses.
+    Send(Frame, Vec<SocketAddr>),
+    /// End the agent.
+    Done { acknowledged_by: usize },
+}
+
+/// The announcement of an agent that ends. Call [`Self::poll`] after each input and at [`Self::next_deadline`].
 pub(crate) struct Leave {
-    pub(crate) message: Frame,
+    message: Frame,
     /// The members that receive the message, in this order.
     targets: Vec<NodeKey>,
     acks: BTreeSet<NodeKey>,
@@ -21,7 +32,7 @@ pub(crate) struct Leave {
     round_at: Instant,
     ends_at: Instant,
     round: usize,
-    pub(crate) done: bool,
+    done: bool,
 }
 
 impl Leave {
@@ -50,18 +61,23 @@ impl Leave {
         (!self.done).then(|| self.round_at.min(self.ends_at))
     }
 
-    pub(crate) fn acknowledged(&self) -> usize {
-        self.acks.len()
+    pub(crate) fn poll(&mut self, peers: &Peers, now: Instant) -> LeaveOutput {
+        let round = self.round(now);
+        if self.finished(now) {
+            return LeaveOutput::Done { acknowledged_by: self.acks.len() };
+        }
+        let addrs = round.into_iter().filter_map(|key| peers.get(key)).map(|peer| peer.addr);
+        LeaveOutput::Send(self.message.clone(), addrs.collect())
     }
 
-    pub(crate) fn on_ack(&mut self, by: NodeKey) {
+    pub(crate) fn handle_ack(&mut self, by: NodeKey) {
         if self.targets.contains(&by) {
             self.acks.insert(by);
         }
     }
 
     /// The member has crashed, so it will not confirm.
-    pub(crate) fn on_closed_port(&mut self, key: NodeKey) {
+    pub(crate) fn handle_closed_port(&mut self, key: NodeKey) {
         if !self.acks.contains(&key) {
             self.targets.retain(|target| *target != key);
             self.wanted = self.wanted.min(self.targets.len());
@@ -69,7 +85,7 @@ impl Leave {
     }
 
     /// Whether leaving is over. Returns `true` only once.
-    pub(crate) fn finished(&mut self, now: Instant) -> bool {
+    fn finished(&mut self, now: Instant) -> bool {
         // A member that has confirmed spreads the news. The silent ones have probably failed.
         let are_others_silent = !self.acks.is_empty()
             && self.round * self.wanted * 2 > TRIES * self.targets.len().max(self.wanted * 2);
@@ -80,7 +96,7 @@ impl Leave {
 
     /// The members that receive the message in the round that is due. Members that have not received it yet
     /// come first, so that members that do not answer do not hold it up.
-    pub(crate) fn round(&mut self, now: Instant) -> Vec<NodeKey> {
+    fn round(&mut self, now: Instant) -> Vec<NodeKey> {
         if self.done || now < self.round_at {
             return Vec::new();
         }

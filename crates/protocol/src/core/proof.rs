@@ -12,7 +12,9 @@
 //! be sent to every other member in the sender's name.
 
 use crate::core::bucket::{Bucket, Rate};
+use crate::core::swim::Peers;
 use crate::model::Instant;
+use crate::wire::frame::SwimFrame;
 use crate::wire::seal::CookieKey;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::{IpAddr, SocketAddr};
@@ -38,6 +40,16 @@ const REQUESTS: Rate = Rate { at_once: 400.0, per_s: 200.0 };
 /// start on one host, and low enough to cost next to nothing.
 const REQUESTS_OF_PROVEN: Rate = Rate { at_once: 8_000.0, per_s: 2_000.0 };
 
+/// Why a message is not processed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ProofRefusal {
+    /// Its sender asks too often.
+    OverRate,
+    /// Send the cookie to the address. The sender repeats its message when it has returned the cookie.
+    Unproven { addr: SocketAddr, cookie: u64 },
+}
+
+/// Decides whose messages are processed.
 pub(crate) struct Proofs {
     cookies: CookieKey,
     proven: BTreeMap<SocketAddr, Instant>,
@@ -47,7 +59,7 @@ pub(crate) struct Proofs {
     sources: BTreeMap<Source, Bucket>,
     sources_order: VecDeque<Source>,
     /// Challenges that were sent.
-    pub(crate) challenges: u64,
+    challenges: u64,
 }
 
 /// Whose requests are counted together.
@@ -92,12 +104,88 @@ impl Proofs {
         }
     }
 
+    pub(crate) const fn challenges(&self) -> u64 {
+        self.challenges
+    }
+
+    /// Whether a live member is known at `addr`, or the address was proven to this agent. A member has proven
+    /// its address to the agent that admitted it.
+    pub(crate) fn is_vouched_for(&self, addr: SocketAddr, peers: &Peers, now: Instant) -> bool {
+        peers.is_live_at(addr) || self.is_proven(addr, now)
+    }
+
+    /// Requires that `addr` was proven to this agent itself.
+    pub(crate) fn require(&mut self, addr: SocketAddr, now: Instant) -> Result<(), ProofRefusal> {
+        if self.is_proven(addr, now) {
+            return Ok(());
+        }
+        Err(ProofRefusal::Unproven { addr, cookie: self.cookie(addr, now) })
+    }
+
+    /// Counts a request against the rate limits of its sender.
+    pub(crate) fn count_request(&mut self, from: SocketAddr, now: Instant) -> Result<(), ProofRefusal> {
+        if self.admits(from, now) { Ok(()) } else { Err(ProofRefusal::OverRate) }
+    }
+
+    /// A SWIM frame must come from a member at its known address, or from an address that is vouched for. Otherwise foca
+    /// would accept any name at any address as a member.
+    pub(crate) fn handle_swim(
+        &mut self,
+        from: SocketAddr,
+        swim: &SwimFrame,
+        peers: &Peers,
+        now: Instant,
+    ) -> Result<(), ProofRefusal> {
+        let addr = swim.from_addr.unwrap_or(from);
+        let is_known = peers.get(swim.from).is_some_and(|peer| peer.addr == addr) || peers.is_live_at(addr);
+        if is_known { Ok(()) } else { self.require(addr, now) }
+    }
+
+    /// A repair request of a few bytes can ask for whole pages. A live member needs no further proof, unless the request
+    /// `may_be_replayed`: a recorded one that names no receiver may have been meant for another agent.
+    pub(crate) fn handle_ask(
+        &mut self,
+        from: SocketAddr,
+        may_be_replayed: bool,
+        peers: &Peers,
+        now: Instant,
+    ) -> Result<(), ProofRefusal> {
+        if peers.is_live_at(from) && !may_be_replayed {
+            return Ok(());
+        }
+        self.count_request(from, now)?;
+        self.require(from, now)
+    }
+
+    /// A join request must be for an address `addr` that is vouched for.
+    pub(crate) fn handle_join(
+        &mut self,
+        from: SocketAddr,
+        addr: SocketAddr,
+        peers: &Peers,
+        now: Instant,
+    ) -> Result<(), ProofRefusal> {
+        self.count_request(from, now)?;
+        if peers.is_live_at(addr) { Ok(()) } else { self.require(addr, now) }
+    }
+
+    /// Handles a returned cookie. Returns whether it was sent to `from`, or to the address that the sender gives as its own.
+    pub(crate) fn handle_echo(
+        &mut self,
+        from: SocketAddr,
+        cookie: u64,
+        own: SocketAddr,
+        now: Instant,
+    ) -> bool {
+        self.show(from, cookie, now) || (own != from && self.show(own, cookie, now))
+    }
+
     fn span(now: Instant) -> u64 {
         now.as_nanos() / u64::try_from(SPAN.as_nanos()).unwrap_or(u64::MAX)
     }
 
     /// The cookie that proves that an agent receives at `addr`.
-    pub(crate) fn cookie(&mut self, addr: SocketAddr, now: Instant) -> u64 {
+    fn cookie(&mut self, addr: SocketAddr, now: Instant) -> u64 {
         self.challenges += 1;
         self.cookies.cookie(addr, Self::span(now))
     }
@@ -122,7 +210,7 @@ impl Proofs {
     }
 
     /// Handles a cookie that came back from `addr`. Returns whether it is valid for that address.
-    pub(crate) fn show(&mut self, addr: SocketAddr, cookie: u64, now: Instant) -> bool {
+    fn show(&mut self, addr: SocketAddr, cookie: u64, now: Instant) -> bool {
         let span = Self::span(now);
         let good = [span, span.saturating_sub(1)].iter().any(|s| self.cookies.cookie(addr, *s) == cookie);
         if good {
@@ -160,7 +248,7 @@ impl Proofs {
     }
 
     /// Counts a request from `addr`. Returns whether it is within the rate limits.
-    pub(crate) fn admits(&mut self, addr: SocketAddr, now: Instant) -> bool {
+    fn admits(&mut self, addr: SocketAddr, now: Instant) -> bool {
         if self.is_proven(addr, now) {
             self.take(Source::Proven(addr), now) && self.take(Source::ProvenHost(host(addr)), now)
         } else {

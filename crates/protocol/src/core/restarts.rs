@@ -7,9 +7,11 @@
 //!
 //! An announcement holds for one epoch. The restarted agent begins a new one.
 
+use crate::core::swim::{Peer, Peers};
 use crate::model::{Instant, NodeKey};
-use crate::wire::frame::{Epoch, Restarting};
+use crate::wire::frame::{Epoch, Liveness, Restarting};
 use std::collections::BTreeMap;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// The longest time for which instances of a silent member stay in use, whatever its announcement says.
@@ -21,6 +23,15 @@ struct Restart {
     until: Instant,
 }
 
+/// What to do with an announcement that has arrived.
+#[derive(Debug, Default)]
+pub(crate) struct RestartOutput {
+    /// It comes from the member itself, which waits for a confirmation.
+    pub(crate) confirm: bool,
+    /// It is new: spread it, and show it to readers.
+    pub(crate) spread: bool,
+}
+
 /// The announcements that hold. There is at most one for each member.
 #[derive(Debug, Default)]
 pub(crate) struct Restarts {
@@ -28,8 +39,40 @@ pub(crate) struct Restarts {
 }
 
 impl Restarts {
+    /// Handles an announcement, from the member itself or from one that relays it.
+    pub(crate) fn handle_notice(
+        &mut self,
+        from: SocketAddr,
+        notice: &Restarting,
+        peers: &Peers,
+        now: Instant,
+    ) -> RestartOutput {
+        match peers.get(notice.key) {
+            Some(peer) if peer.epoch == notice.epoch && peer.state != Liveness::Left => {
+                RestartOutput { confirm: peer.addr == from, spread: self.insert(notice, now) }
+            }
+            Some(_) | None => RestartOutput::default(),
+        }
+    }
+
+    /// The state of a member changed. Its announcement is over when it has begun a new epoch. When it is marked failed,
+    /// this returns the announcement: spread it again, so that it arrives wherever the failure does.
+    pub(crate) fn handle_member(&mut self, key: NodeKey, peers: &Peers, now: Instant) -> Option<Restarting> {
+        let notice = self.notice(key, now)?;
+        let Some(peer) = peers.get(key).filter(|peer| self.is_restarting(key, peer)) else {
+            self.remove(key);
+            return None;
+        };
+        (peer.state == Liveness::Down).then_some(notice)
+    }
+
+    /// Whether the member does not answer because its agent restarts.
+    pub(crate) fn is_restarting(&self, key: NodeKey, peer: &Peer) -> bool {
+        peer.state != Liveness::Left && self.holds_for(key, peer.epoch)
+    }
+
     /// Stores an announcement. Returns whether it is new.
-    pub(crate) fn insert(&mut self, notice: &Restarting, now: Instant) -> bool {
+    fn insert(&mut self, notice: &Restarting, now: Instant) -> bool {
         let known = self.table.get(&notice.key);
         if notice.grace_ms == 0 || known.is_some_and(|restart| restart.epoch >= notice.epoch) {
             return false;
@@ -40,7 +83,7 @@ impl Restarts {
     }
 
     /// Whether the member restarts in this epoch.
-    pub(crate) fn is_restarting(&self, key: NodeKey, epoch: Epoch) -> bool {
+    fn holds_for(&self, key: NodeKey, epoch: Epoch) -> bool {
         self.table.get(&key).is_some_and(|restart| restart.epoch == epoch)
     }
 
@@ -80,8 +123,8 @@ mod tests {
         let notice = Restarting { key: NodeKey(1), epoch: Epoch(5), grace_ms: 30_000 };
         assert!(restarts.insert(&notice, now));
         assert!(!restarts.insert(&notice, now + Duration::from_secs(1)), "a copy does not extend it");
-        assert!(restarts.is_restarting(NodeKey(1), Epoch(5)));
-        assert!(!restarts.is_restarting(NodeKey(1), Epoch(6)));
+        assert!(restarts.holds_for(NodeKey(1), Epoch(5)));
+        assert!(!restarts.holds_for(NodeKey(1), Epoch(6)));
         let later = now + Duration::from_secs(29);
         assert_eq!(restarts.notice(NodeKey(1), later).map(|notice| notice.grace_ms), Some(1_000));
         assert_eq!(restarts.expire(later), None);

@@ -8,8 +8,7 @@
 use super::{Agent, Phase};
 use crate::core::event::Event;
 use crate::model::Instant;
-use crate::wire::Frame;
-use crate::wire::frame::{Digest, Epoch, RowMember};
+use crate::wire::frame::{Epoch, RowMember};
 use rand::RngExt as _;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -164,26 +163,5 @@ impl Agent {
     fn pick(&mut self, known: &[SocketAddr], count: usize) -> Vec<SocketAddr> {
         let picks = rand::seq::index::sample(&mut self.rng, known.len(), count.min(known.len()));
         picks.into_iter().filter_map(|at| known.get(at).copied()).collect()
-    }
-
-    /// Handles the frames that concern a displaced agent, and ignores all others.
-    pub(super) fn handle_frame_displaced(
-        &mut self,
-        from: SocketAddr,
-        frame: Frame,
-        token: Option<Digest>,
-        bytes: usize,
-        now: Instant,
-    ) {
-        match frame {
-            Frame::NameClaim(claim) => self.handle_name_claim(&claim, now),
-            Frame::Join(_) => self.handle_join_displaced(from, token, now),
-            Frame::Challenge(cookie) => self.handle_challenge(from, cookie, token, now),
-            Frame::Answer(id, answer) => self.handle_answer(from, id, answer, now),
-            Frame::Exam(exam) => self.handle_exam(from, &exam, bytes, now),
-            Frame::Keyring(shared) => self.handle_keyring(from, &shared, now),
-            Frame::KeyringDigest(theirs) => self.handle_keyring_digest(from, theirs, now),
-            _ => {}
-        }
     }
 }

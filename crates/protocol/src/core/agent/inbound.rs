@@ -10,8 +10,8 @@ use crate::wire::Dropped;
 use crate::wire::codec::Malformed;
 use crate::wire::datagram::{self, Frames, HEADER_BYTES};
 use crate::wire::frame::{
-    CoordinateMessage, Digest, FRAME_OVERHEAD_BYTES, Frame, Head, Held, Liveness, MemberUpdate, Record,
-    SwimFrame,
+    CoordinateMessage, Digest, FRAME_OVERHEAD_BYTES, Frame, Head, Held, JoinReply, Liveness, MemberUpdate,
+    Record, SwimFrame,
 };
 use crate::wire::packed::Packed;
 use std::net::SocketAddr;
@@ -103,7 +103,11 @@ impl Agent {
                 Ok(Frame::Coordinate(message)) => sorted.location = Some(message),
                 Ok(Frame::Ages(ages)) => sorted.ages = ages,
                 Ok(Frame::For(key)) => sorted.meant_for = Some(key),
-                Ok(Frame::Echo(cookie, own)) => self.handle_echo(from, cookie, own, now),
+                Ok(Frame::Echo(cookie, own)) => {
+                    if !self.proofs.handle_echo(from, cookie.0, own, now) {
+                        self.drop_counted("cookie_refused");
+                    }
+                }
                 Ok(Frame::Padding(_)) => {}
                 Ok(Frame::Keyring(_) | Frame::KeyringDigest(_)) if sorted.is_former => {}
                 Ok(Frame::JoinToken(token)) => sorted.join_token = Some(token),
@@ -152,13 +156,14 @@ impl Agent {
             self.swim.note_heard(now);
         }
         if self.phase == Phase::Displaced {
-            for frame in sorted.others.drain(..) {
-                self.handle_frame_displaced(from, frame, sorted.join_token, bytes, now);
-            }
-            self.process_outputs(None, now);
-            return self.run_pulls(now);
+            sorted.swim = None;
         }
-        if let Some(swim) = sorted.swim.take_if(|swim| !self.knows_sender(from, swim, now)) {
+        // A sender with this node's own name is handled by its name claim.
+        if let Some(swim) = sorted.swim.filter(|swim| swim.from != self.own)
+            && let Err(refusal) = self.proofs.handle_swim(from, &swim, self.swim.peers(), now)
+        {
+            self.refuse(refusal, None);
+            sorted.swim = None;
             // Only members may report about others.
             tracing::debug!(
                 target: "shoal::core::agent",
@@ -182,32 +187,11 @@ impl Agent {
             self.process_outputs(sender, now);
             self.details.coordinates.end_input();
         }
-        for frame in sorted.others.drain(..) {
-            match frame {
-                Frame::Records(records) => self.handle_records(from, sender, records, &sorted.ages, now),
-                Frame::Ask(id, ask) => {
-                    if self.may_ask(from, sorted.meant_for, now) {
-                        self.answer(from, id, &ask, sorted.held.as_deref(), now);
-                    }
-                }
-                Frame::Exam(exam) => self.handle_exam(source, &exam, bytes, now),
-                // A leaving agent admits no nodes and sends no requests.
-                Frame::Join(_)
-                | Frame::JoinReply(_)
-                | Frame::JoinElsewhere(_)
-                | Frame::JoinUnreached(_)
-                | Frame::Challenge(_)
-                    if self.phase != Phase::Running => {}
-                Frame::Join(request) => self.handle_join(from, &request, sorted.join_token, now),
-                Frame::JoinReply(reply) => self.handle_join_reply(from, reply, sorted.join_token, now),
-                Frame::JoinElsewhere(members) => {
-                    self.handle_join_elsewhere(from, &members, sorted.join_token, now)
-                }
-                Frame::JoinUnreached(seen) => self.handle_join_unreached(from, seen, sorted.join_token, now),
-                Frame::Challenge(cookie) => self.handle_challenge(from, cookie, sorted.join_token, now),
-                other => self.handle_frame(from, sender, other, now),
-            }
+        let mut others = std::mem::take(&mut sorted.others);
+        for frame in others.drain(..) {
+            self.handle_frame(from, frame, sorted, (source, bytes), now);
         }
+        sorted.others = others;
         self.process_outputs(sender, now);
         self.run_pulls(now);
     }
@@ -250,19 +234,70 @@ impl Agent {
             && self.catalog.was_dropped(u.key, u.epoch.generation())
     }
 
-    fn handle_frame(&mut self, from: SocketAddr, sender: Option<NodeKey>, frame: Frame, now: Instant) {
-        // A leaving agent answers requests and collects confirmations, but merges nothing any more.
-        let leaving = self.phase != Phase::Running;
+    /// Passes a frame that stands for itself to its part. `source` and `bytes` are those of its datagram.
+    ///
+    /// The arms are in the order of the phases in which they apply: each guard `_ if` ends the frames of one phase.
+    fn handle_frame(
+        &mut self,
+        from: SocketAddr,
+        frame: Frame,
+        beside: &Sorted,
+        (source, bytes): (SocketAddr, usize),
+        now: Instant,
+    ) {
+        let (sender, token) = (beside.swim.map(|swim| swim.from), beside.join_token);
         match frame {
+            Frame::Exam(exam) => self.handle_exam(source, &exam, bytes, now),
+            Frame::Ask(id, ask) if self.phase != Phase::Displaced => {
+                let may_be_replayed = self.keys.sealing.is_some() && beside.meant_for != Some(self.own);
+                match self.proofs.handle_ask(from, may_be_replayed, self.swim.peers(), now) {
+                    Ok(()) => self.answer(from, id, &ask, beside.held.as_deref(), now),
+                    Err(refusal) => self.refuse(refusal, None),
+                }
+            }
             Frame::LeaveAck(by, generation) => {
                 if generation == self.identity.generation
                     && let Some(leave) = &mut self.leave
                 {
-                    leave.on_ack(by);
+                    leave.handle_ack(by);
                     self.run_leave(now);
                 }
             }
-            _ if leaving => {}
+
+            // An agent that ends merges nothing, admits no nodes and sends no requests.
+            _ if !self.serves_host() => {}
+            Frame::Join(request) => self.handle_join(from, &request, token, now),
+            Frame::Challenge(cookie) => self.handle_challenge(from, cookie, token, now),
+            Frame::NameClaim(claim) => self.handle_name_claim(&claim, now),
+            Frame::Keyring(shared) => self.handle_keyring(from, &shared, now),
+            Frame::KeyringDigest(theirs) => self.handle_keyring_digest(from, theirs, now),
+            Frame::Answer(id, answer) => self.handle_answer(from, id, answer, now),
+
+            // A displaced agent only pulls tables, and takes no part in the cluster.
+            _ if self.phase == Phase::Displaced => {}
+            Frame::JoinReply(reply) => {
+                let Some(asked) = self.asked_to_join(from, token) else { return };
+                if matches!(reply, JoinReply::Welcome { .. }) {
+                    self.proofs.note_admission(asked, token.map(|token| token.0));
+                }
+                let step = self.join.handle_reply(asked, reply, now);
+                self.take_join_step(step, now);
+            }
+            Frame::JoinElsewhere(members) => {
+                if self.asked_to_join(from, token).is_some() {
+                    for step in
+                        self.join.handle_elsewhere(&members, self.identity.addr, self.swim.peers(), now)
+                    {
+                        self.take_join_step(step, now);
+                    }
+                }
+            }
+            Frame::JoinUnreached(seen) => {
+                let Some(asked) = self.asked_to_join(from, token) else { return };
+                self.join.handle_unreached(asked, seen);
+                self.note_seen_at(seen, now);
+            }
+            Frame::Records(records) => self.handle_records(from, sender, records, &beside.ages, now),
             Frame::Heads(heads) => {
                 for head in heads {
                     self.handle_head(from, sender, &head, now);
@@ -276,10 +311,6 @@ impl Agent {
                     self.handle_down_notice(epoch, now);
                 }
             }
-            Frame::NameClaim(claim) => self.handle_name_claim(&claim, now),
-            Frame::Keyring(shared) => self.handle_keyring(from, &shared, now),
-            Frame::KeyringDigest(theirs) => self.handle_keyring_digest(from, theirs, now),
-            Frame::Answer(id, answer) => self.handle_answer(from, id, answer, now),
             Frame::Leave(record) => self.handle_leave(from, record, now),
             Frame::Accusations(charges) => {
                 for charge in &charges {
@@ -287,28 +318,50 @@ impl Agent {
                 }
             }
             Frame::Nack(nack) => self.swim.handle_nack(&nack),
-            Frame::Restarting(notice) => self.handle_restarting(from, sender, &notice, now),
+            Frame::Restarting(notice) => {
+                let output = self.details.restarts.handle_notice(from, &notice, self.swim.peers(), now);
+                if output.confirm {
+                    self.send_frames(from, &[Frame::LeaveAck(self.own, notice.epoch.generation())]);
+                }
+                if output.spread {
+                    self.gossip.rumours.restart(notice, sender, now);
+                    self.events.push_back(Event::MemberChanged(notice.key));
+                }
+            }
             Frame::UserEvent(event, age) => self.handle_user_event(from, event, age, now),
-            // `handle_frames` has handled these.
-            Frame::Swim(_)
-            | Frame::Members(_)
-            | Frame::Records(_)
-            | Frame::Ages(_)
-            | Frame::Ask(..)
-            | Frame::Echo(..)
-            | Frame::For(_)
-            | Frame::Exam(_)
-            | Frame::Padding(_)
-            | Frame::Coordinate(_)
-            | Frame::Join(_)
-            | Frame::JoinReply(_)
-            | Frame::JoinToken(_)
-            | Frame::JoinElsewhere(_)
-            | Frame::JoinUnreached(_)
-            | Frame::Challenge(_)
-            | Frame::SizeLimit(_)
-            | Frame::Packed(_)
-            | Frame::Held(_) => {}
+            other => debug_assert!(false, "a {} frame has a handler, or a field of `Sorted`", other.kind()),
+        }
+    }
+
+    /// The address that was asked, for an answer to a join request. Other answers are counted as dropped.
+    fn asked_to_join(&mut self, from: SocketAddr, token: Option<Digest>) -> Option<SocketAddr> {
+        let asked = self.join.asked_for(from, token, &self.proofs);
+        if asked.is_none() {
+            self.drop_counted("join_reply_unasked");
+        }
+        asked
+    }
+
+    /// Another agent asks for proof that this one receives here. Returns the cookie and repeats the message
+    /// that was refused.
+    fn handle_challenge(&mut self, from: SocketAddr, cookie: Digest, token: Option<Digest>, now: Instant) {
+        let asked = self.join.asked_for(from, token, &self.proofs);
+        if asked.is_none() && !self.proofs.is_contact(from) {
+            return self.drop_counted("challenge_unasked");
+        }
+        let from = asked.unwrap_or(from);
+        let mut frames = vec![Frame::Echo(cookie, self.identity.addr)];
+        if self.phase == Phase::Running && asked.is_some() {
+            frames.extend(self.join_frames(from));
+        }
+        if self.naming.has_claimed(now) {
+            frames.push(Frame::NameClaim(self.own_claim(now)));
+        }
+        self.send_frames(from, &frames);
+        self.swim.handle_refusal(from, now);
+        self.process_outputs(None, now);
+        for session in self.gossip.repair.sessions().filter(|x| x.peer == from) {
+            session.ask_again(now);
         }
     }
 
@@ -332,9 +385,6 @@ impl Agent {
         ages: &[u32],
         now: Instant,
     ) {
-        if self.phase != Phase::Running {
-            return;
-        }
         let peers = self.swim.peers();
         let way = peers.live_at(from).and_then(|key| peers.rtt(key)).unwrap_or_default() / 2;
         let ages = ages.iter().copied().map(Age::from_wire).chain(std::iter::repeat(None));

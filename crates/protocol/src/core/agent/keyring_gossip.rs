@@ -195,7 +195,7 @@ impl Agent {
     pub(super) fn handle_keyring_digest(&mut self, from: SocketAddr, theirs: Digest, now: Instant) {
         let differs = self.keyring().is_some_and(|ring| ring.digest() != theirs.0);
         let lately = self.keys.sent_at.is_some_and(|at| now.since(at) < ANSWER_INTERVAL);
-        if differs && !lately && self.is_vouched_for(from, now) {
+        if differs && !lately && self.proofs.is_vouched_for(from, self.swim.peers(), now) {
             self.send_keyring(from, now);
         }
     }
@@ -219,7 +219,9 @@ impl Agent {
             self.adopt_keyring(merged, now);
         }
         // The sender lacks something that this agent has. After this answer both have the same keyring.
-        if self.keyring().is_some_and(|ring| *ring != theirs) && self.is_vouched_for(from, now) {
+        if self.keyring().is_some_and(|ring| *ring != theirs)
+            && self.proofs.is_vouched_for(from, self.swim.peers(), now)
+        {
             self.send_keyring(from, now);
         }
     }

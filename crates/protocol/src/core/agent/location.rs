@@ -1,7 +1,6 @@
 //! Network coordinates: they are exchanged along with probes, and give the round-trip times between nodes.
 
 use super::{Agent, Event};
-use crate::core::config::Capability;
 use crate::model::{Coordinate, Instant, NodeKey, Rtt};
 use crate::wire::frame::{CoordinateMessage, SwimFrame, SwimMessage};
 use std::time::Duration;
@@ -27,8 +26,7 @@ impl Agent {
     pub(super) fn location_beside(&mut self, frame: &SwimFrame, now: Instant) -> Option<CoordinateMessage> {
         match frame.message {
             SwimMessage::Ping(_) => {
-                let asks =
-                    self.config.has(Capability::Coordinates) && self.details.coordinates.asks(frame.to, now);
+                let asks = self.config.is_shoal() && self.details.coordinates.asks(frame.to, now);
                 asks.then_some(CoordinateMessage::Wanted)
             }
             SwimMessage::Ack(_) => self.details.coordinates.answers(frame.to).map(CoordinateMessage::Told),

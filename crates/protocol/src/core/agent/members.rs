@@ -1,7 +1,7 @@
 //! What this agent believes about each member.
 
 use super::{Agent, Phase};
-use crate::core::config::{Capability, Config};
+use crate::core::config::Config;
 use crate::core::coordinates::Coordinates;
 use crate::core::damping::Damping;
 use crate::core::event::Event;
@@ -34,14 +34,9 @@ impl MemberDetails {
         }
     }
 
-    /// Whether the member does not answer because its agent restarts.
-    pub(super) fn is_restarting(&self, key: NodeKey, peer: &Peer) -> bool {
-        peer.state != Liveness::Left && self.restarts.is_restarting(key, peer.epoch)
-    }
-
     /// The state or the address of a member changed. `counts` says whether a failure counts against it.
     fn changed(&mut self, key: NodeKey, peer: &Peer, counts: bool, config: &Config, now: Instant) {
-        if config.has(Capability::Damping) && (peer.state != Liveness::Down || counts) {
+        if config.is_shoal() && (peer.state != Liveness::Down || counts) {
             self.damping.note(key, peer.state, peer.epoch.generation(), config, now);
         }
         self.coordinates.handle_member(key, peer.addr);
@@ -55,7 +50,7 @@ impl MemberDetails {
 
     fn describe(&self, key: NodeKey, peer: &Peer, replaced: bool, rtt: Option<Duration>) -> Member {
         let held = self.damping.is_held(key) && !replaced;
-        let restarting = self.is_restarting(key, peer) && !replaced;
+        let restarting = self.restarts.is_restarting(key, peer) && !replaced;
         Member {
             key,
             generation: peer.epoch.generation(),
@@ -151,7 +146,7 @@ impl Agent {
     pub(super) fn member_changed(&mut self, key: NodeKey, now: Instant) {
         if let Some(peer) = self.swim.peers().get(key) {
             // An isolated agent's failure verdicts say nothing about the links of other members.
-            let counts = !(self.swim.is_isolated(now) || self.details.is_restarting(key, peer));
+            let counts = !(self.swim.is_isolated(now) || self.details.restarts.is_restarting(key, peer));
             self.details.changed(key, peer, counts, &self.config, now);
             match peer.state {
                 Liveness::Alive | Liveness::Suspect => {
@@ -162,19 +157,13 @@ impl Agent {
             }
         }
         self.give_asked_time(key);
-        self.follow_restart(key, now);
-        self.follow_failure(key, now);
-        self.touch(key);
-        self.events.push_back(Event::MemberChanged(key));
-    }
-
-    /// Another member took or gave up the address of this one.
-    pub(super) fn neighbour_changed(&mut self, key: NodeKey, now: Instant) {
-        // An agent that joins later may not know the member that took the address, and would believe the report.
-        if self.swim.is_replaced(key) {
-            self.delete_report(key, now);
+        if let Some(notice) = self.details.restarts.handle_member(key, self.swim.peers(), now)
+            && self.config.is_shoal()
+        {
+            self.gossip.rumours.restart(notice, None, now);
         }
-        self.evaluate_reports(key, now);
+        self.with_port_checks(now, |checks, cx| checks.handle_member(key, cx));
+        self.touch(key);
         self.events.push_back(Event::MemberChanged(key));
     }
 

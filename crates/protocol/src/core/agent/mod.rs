@@ -4,26 +4,24 @@
 //! The agent owns the parts, and the queues of datagrams and events. It makes no protocol decisions itself:
 //! those belong to [`super::swim`], [`super::catalog`] and [`super::gossip`].
 
+mod admission;
 mod aliases;
 mod datagrams;
 mod diagnostics;
 mod displaced;
+mod ending;
 mod force_leave;
 mod inbound;
-mod joining;
 mod keyring_gossip;
-mod leaving;
 mod location;
 mod members;
 mod moving;
 mod naming;
 mod other_entries;
-mod port_checking;
-mod proving;
+mod outputs;
 mod pulls;
 mod records;
 mod registrations;
-mod restarting;
 mod sending;
 mod settled;
 mod sole_instances;
@@ -51,11 +49,11 @@ use super::proof::Proofs;
 use super::registrations::Registrations;
 use super::sealing::{MissingKey, Sealing};
 use super::stats::Stats;
-use super::swim::{Output, Swim};
+use super::swim::Swim;
 use super::user_events::SeenEvents;
-use crate::model::{Generation, Instant, LocalState, NodeId, NodeKey, NodeName};
-use crate::wire::frame::{Charge, Epoch};
-use crate::wire::{ClusterHash, Frame};
+use crate::model::{Generation, Instant, LocalState, NodeId, NodeKey, NodeName, Port};
+use crate::wire::ClusterHash;
+use crate::wire::frame::Epoch;
 use datagrams::Datagrams;
 use diagnostics::Diagnostics;
 use keyring_gossip::Keys;
@@ -263,6 +261,12 @@ impl Agent {
         self.keys.sealing.as_ref().and_then(|s| s.last_missing)
     }
 
+    /// An agent that was asked to admit this one but does not reach it at its advertised address, and the
+    /// address at which it sees this one.
+    pub fn unreached_by(&self) -> Option<(SocketAddr, SocketAddr)> {
+        self.join.unreached_by()
+    }
+
     // ---- commands
 
     /// Sends join requests to these addresses until each has answered. Keeps the addresses to reconnect after
@@ -286,8 +290,23 @@ impl Agent {
         } else if let (Phase::Leaving, Some(leave), Some(key)) =
             (self.phase, &mut self.leave, self.swim.peers().live_at(addr))
         {
-            leave.on_closed_port(key);
+            leave.handle_closed_port(key);
             self.run_leave(now);
+        }
+    }
+
+    /// Handles results of [`Event::PortCheckDue`]: the ports that accepted a connection. `is_last` ends the
+    /// check; until then results may come in any number of calls.
+    pub fn handle_port_check(
+        &mut self,
+        node: NodeKey,
+        number: u64,
+        open: &[Port],
+        is_last: bool,
+        now: Instant,
+    ) {
+        if self.with_port_checks(now, |checks, cx| checks.handle_found(node, number, open, is_last, cx)) {
+            self.process_outputs(None, now);
         }
     }
 
@@ -299,72 +318,6 @@ impl Agent {
     }
 
     // ---- effects of an input
-
-    /// Carries out the outputs of membership until none are left, and sends the rumours that result. `from`
-    /// is the member that sent the input.
-    fn process_outputs(&mut self, from: Option<NodeKey>, now: Instant) {
-        self.carry_out(from, now);
-        self.follow_others(now);
-        self.follow_reports(now);
-        self.greet_first_peer(now);
-        self.flush(now);
-    }
-
-    fn carry_out(&mut self, from: Option<NodeKey>, now: Instant) {
-        while let Some(output) = self.swim.poll() {
-            match output {
-                // A displaced agent speaks for no member, so it drops these.
-                Output::Send(..)
-                | Output::SendAgain(..)
-                | Output::Tell(..)
-                | Output::Notice(..)
-                | Output::Accused(_)
-                | Output::TellAccusation(..)
-                | Output::Nack(..)
-                | Output::Remembered(_)
-                | Output::Rival(..)
-                    if self.phase == Phase::Displaced => {}
-                Output::Send(addr, frame) => self.send_swim(addr, frame, false, now),
-                Output::SendAgain(addr, frame) => self.send_swim(addr, frame, true, now),
-                Output::Tell(addr, update) => self.send_frames(addr, &[Frame::Members(vec![update])]),
-                Output::Notice(addr, key, epoch) => self.send_frames(addr, &[Frame::DownNotice(key, epoch)]),
-                Output::News(update) => self.gossip.rumours.member(update, from, now),
-                Output::Accused(accusation) => {
-                    self.gossip.rumours.accusation(accusation, from, now);
-                    self.follow_accusation(&accusation, now);
-                }
-                Output::Absolved(subject, accusers) => self.gossip.rumours.absolve(subject, &accusers),
-                Output::TellAccusation(addr, own) => {
-                    self.send_frames(addr, &[Frame::Accusations(Charge::group(&[own]))])
-                }
-                Output::Nack(addr, nack) => self.send_frames(addr, &[Frame::Nack(nack)]),
-                Output::Measured(key, rtt) => self.measured(key, rtt),
-                Output::Changed(key) => {
-                    self.member_changed(key, now);
-                    self.end_pending_leave(key, now);
-                }
-                Output::Neighbour(key) => self.neighbour_changed(key, now),
-                Output::Removed(key, addr) => {
-                    self.member_removed(key);
-                    if let Some(addr) = addr {
-                        self.join.remember(addr);
-                    }
-                }
-                Output::Renewed(epoch) => {
-                    tracing::info!(
-                        target: "shoal::core::agent",
-                        epoch = epoch.0,
-                        "other members marked this node failed; it continues in a new epoch"
-                    );
-                    self.touch(self.own);
-                    self.events.push_back(Event::MemberChanged(self.own));
-                }
-                Output::Remembered(epoch) => self.renew_after(epoch, now),
-                Output::Rival(addr, epoch) => self.handle_rival(addr, epoch, now),
-                Output::Asked(addr) => self.send_join_request(addr),
-            }
-        }
-    }
 
     fn flush(&mut self, now: Instant) {
         let need = self.need();

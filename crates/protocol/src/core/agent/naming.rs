@@ -182,8 +182,8 @@ impl Agent {
         if rank(theirs) < rank(&ours) {
             // The claim may be a recording. This node gives up its name only if the sender proves that it is
             // at that address now.
-            if !self.proofs.is_proven(theirs.addr, now) {
-                return self.challenge(theirs.addr, None, now);
+            if let Err(refusal) = self.proofs.require(theirs.addr, now) {
+                return self.refuse(refusal, None);
             }
             return self.lose_name(theirs, now);
         }

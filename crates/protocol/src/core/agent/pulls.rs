@@ -2,7 +2,6 @@
 
 use super::Agent;
 use crate::core::catalog::Owner;
-use crate::core::config::Capability;
 use crate::core::event::Event;
 use crate::core::gossip::answer::Known;
 use crate::core::gossip::session::{Progress, Wanted};
@@ -78,7 +77,7 @@ impl Agent {
     /// missing. An empty list says that this agent reads packed frames.
     fn held(&self, peer: SocketAddr, ask: &Ask) -> Option<Vec<Held>> {
         let Ask::Records(wants) = ask else { return None };
-        if !self.config.has(Capability::PackedRecords) {
+        if !self.config.is_shoal() {
             return None;
         }
         let peers = self.swim.peers();

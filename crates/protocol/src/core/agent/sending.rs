@@ -5,7 +5,7 @@ use crate::core::config::DATAGRAM_BYTES_MIN;
 use crate::model::Instant;
 use crate::wire::Frame;
 use crate::wire::datagram::frames_of_plain;
-use crate::wire::frame::{Liveness, SwimFrame, SwimMessage};
+use crate::wire::frame::{Digest, Liveness, SwimFrame, SwimMessage};
 use std::net::SocketAddr;
 
 impl Agent {
@@ -68,5 +68,19 @@ impl Agent {
         let need = self.need();
         self.gossip.rumours.fill(&mut datagram, receiver, need, now);
         self.datagrams.push(Outgoing { to, bytes: datagram.finish() });
+    }
+
+    pub(super) fn send_join_request(&mut self, to: SocketAddr) {
+        self.join.note_asked(to);
+        let frames = self.join_frames(to);
+        self.send_frames(to, &frames);
+    }
+
+    /// The frames of a join request to `to`. They include the digest of this node's keyring, because the node
+    /// may need the current keyring first.
+    pub(super) fn join_frames(&self, to: SocketAddr) -> Vec<Frame> {
+        let token = Frame::JoinToken(Digest(self.proofs.join_token(to)));
+        let request = self.join.request(&self.identity, &self.swim.own_update());
+        [Frame::Join(request), token].into_iter().chain(self.keyring_digest()).collect()
     }
 }

@@ -45,7 +45,7 @@ impl Agent {
             rumours_sent: self.gossip.rumours.sent(),
             rumours_shed: self.gossip.rumours.shed(),
             rumours_waiting: self.gossip.rumours.waiting(),
-            challenges: self.proofs.challenges,
+            challenges: self.proofs.challenges(),
             keys: self.key_ids().len(),
             sync_rounds: self.gossip.repair.rounds,
             records_hidden: self.catalog.hidden_count(),

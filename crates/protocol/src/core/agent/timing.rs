@@ -1,7 +1,6 @@
 //! The agent's timer: when it is due, and what the agent does then.
 
-use super::{Agent, Phase};
-use crate::core::config::Capability;
+use super::{Agent, Event, Phase};
 use crate::core::leave::Leave;
 use crate::model::Instant;
 use std::time::Duration;
@@ -30,11 +29,16 @@ impl Agent {
         self.detours.expire(now);
         if self.phase == Phase::Running {
             self.swim.handle_timeout(now);
-            self.run_join(now);
+            for step in self.join.handle_timeout(&self.config, self.swim.peers(), now) {
+                self.take_join_step(step, now);
+            }
             self.greet_members(now);
             self.run_pending_leaves(now);
-            self.run_restarts(now);
-            self.run_port_checks(now);
+            while let Some(key) = self.details.restarts.expire(now) {
+                self.with_port_checks(now, |checks, cx| checks.begin(key, cx));
+                self.events.push_back(Event::MemberChanged(key));
+            }
+            self.with_port_checks(now, |checks, cx| checks.handle_timeout(cx));
         }
         if self.serves_host() {
             self.release_held(now);
@@ -99,6 +103,6 @@ impl Agent {
     /// When to call [`Self::handle_timeout_aside`].
     #[doc(hidden)]
     pub fn poll_timeout_aside(&self) -> Option<(Instant, &'static str)> {
-        (!self.config.has(Capability::OneThread)).then(|| self.swim.next_suspicion()).flatten()
+        (!self.config.is_shoal()).then(|| self.swim.next_suspicion()).flatten()
     }
 }

@@ -15,7 +15,6 @@ use super::packing::Packing;
 use super::queue::Queue;
 use crate::core::Outgoing;
 use crate::core::bucket::{Bucket, Rate};
-use crate::core::config::Capability;
 use crate::core::config::Config;
 use crate::core::swim::Peers;
 use crate::model::{EntryKey, Instant, NodeKey, UserEvent, UserEventId};
@@ -420,7 +419,7 @@ impl Rumours {
         let mut due = due.each_ref().map(Vec::as_slice);
         // All targets get the same datagram. A few rumours fit into a plain one.
         let alone = if storm { &targets[..1] } else { targets.as_slice() };
-        let packs = self.config.has(Capability::PackedRecords)
+        let packs = self.config.is_shoal()
             && due[CATALOG].len() >= PACKED_MIN
             && alone.iter().all(|(key, _)| reads_packed(*key));
         while self.bytes.refill(self.byte_rate, now) > 0.0 && due.iter().any(|topics| !topics.is_empty()) {
@@ -481,13 +480,13 @@ impl Rumours {
     /// Whether more catalog rumours wait than can be sent within [`STORM_AFTER`].
     fn is_storm(&self) -> bool {
         let soon = self.config.gossip_bytes_per_s_max as f64 * STORM_AFTER.as_secs_f64();
-        self.config.has(Capability::StormControl) && self.queues[CATALOG].bytes() as f64 > soon
+        self.config.is_shoal() && self.queues[CATALOG].bytes() as f64 > soon
     }
 
     /// How often each agent sends a rumour of each queue.
     fn budgets(&self, need: Need) -> [u32; QUEUES] {
         let budget = (f64::from(self.config.transmissions(need.live + 1)) * need.factor).ceil() as u32;
-        let brief = self.config.has(Capability::BriefAccusations);
+        let brief = self.config.is_shoal();
         let accusations = if brief { budget / ACCUSATION_BUDGET_SHARE } else { budget };
         let catalog = if self.is_storm() { budget.min(STORM_SENDS) } else { budget };
         [accusations, budget, catalog, budget]
@@ -498,8 +497,7 @@ impl Rumours {
         let live = peers.live();
         let wanted = (self.config.gossip_fanout as f64 * need.factor).ceil() as usize;
         let wanted = wanted.min(live.len());
-        let on_ring =
-            if self.config.has(Capability::RingGossip) { wanted / TARGETS_PER_SUCCESSOR } else { 0 };
+        let on_ring = if self.config.is_shoal() { wanted / TARGETS_PER_SUCCESSOR } else { 0 };
         let successors: Vec<NodeKey> = peers.successors(self.own).take(on_ring).collect();
         // As many as wanted, since successors may be among them.
         let drawn = rand::seq::index::sample(&mut self.rng, live.len(), wanted).into_iter();

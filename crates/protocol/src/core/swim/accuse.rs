@@ -5,7 +5,6 @@
 //! confirmation (Dadgar et al. 2018, "LHA Suspicion").
 
 use super::Swim;
-use crate::core::config::Capability;
 use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Accusation, Charge, Epoch, Liveness, MemberUpdate};
 
@@ -46,10 +45,7 @@ impl Swim {
         self.handle_update(&MemberUpdate { addr, ..as_update }, false, None, now);
         let begins = self.suspicions.get(a.subject).is_some_and(|s| s.is_unheard_of(a.incarnation));
         self.confirm(*a, now);
-        if begins
-            && self.config.has(Capability::WitnessProbes)
-            && self.is_witness(a.subject, a.accuser, a.incarnation)
-        {
+        if begins && self.config.is_shoal() && self.is_witness(a.subject, a.accuser, a.incarnation) {
             self.begin_extra_probe(a.subject, false, now);
         }
         if begins {

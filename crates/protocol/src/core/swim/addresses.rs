@@ -5,7 +5,6 @@
 //! waited for.
 
 use super::{Output, Swim};
-use crate::core::config::Capability;
 use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Liveness, MemberUpdate};
 use std::net::SocketAddr;
@@ -38,7 +37,7 @@ impl Swim {
 
     /// A member appeared at its address. Others there are probably gone, so a few agents ping them at once.
     fn probe_predecessors(&mut self, u: &MemberUpdate, now: Instant) {
-        if !self.config.has(Capability::WitnessProbes) || self.following {
+        if !self.config.is_shoal() || self.following {
             return;
         }
         let others =

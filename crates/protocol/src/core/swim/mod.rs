@@ -383,7 +383,7 @@ impl Swim {
 
     /// Moves every deadline by `stall`, a time in which this agent did not run and so received no answers.
     pub(crate) fn postpone(&mut self, stall: Duration, now: Instant) {
-        if !self.config.forgives_stalls() {
+        if !self.config.is_shoal() {
             return;
         }
         self.runtime.timers.postpone(stall, now);

@@ -5,7 +5,6 @@
 //! decides. A `Down` is ignored if the member has refuted the suspicion behind it, as in memberlist.
 
 use super::Swim;
-use crate::core::config::Capability;
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::{Accusation, Liveness, MemberUpdate};
 
@@ -13,7 +12,7 @@ impl Swim {
     /// Whether this is a `Down` from another member, about an epoch that is live here.
     pub(super) fn is_second_hand_down(&self, u: &MemberUpdate) -> bool {
         u.state == Liveness::Down
-            && self.config.verifies_downs()
+            && self.config.is_shoal()
             && !self.following
             && self.peers.get(u.key).is_some_and(|p| p.epoch == u.epoch && p.state.is_live())
     }
@@ -22,7 +21,7 @@ impl Swim {
     pub(super) fn is_refuted_down(&self, u: &MemberUpdate) -> bool {
         // If the member is suspect here in a later incarnation, it may really have failed. Then a `Down`
         // about an earlier incarnation still counts.
-        let complete = self.config.has(Capability::Corrections);
+        let complete = self.config.is_shoal();
         let stands = |p: &super::peers::Peer| {
             if complete { p.state == Liveness::Alive } else { p.state.is_live() }
         };
@@ -33,8 +32,7 @@ impl Swim {
     /// Sends the known entry to the member that reported a refuted `Down`. That member can then notify the
     /// subject.
     pub(super) fn contradict(&mut self, key: NodeKey, by: Option<NodeKey>) {
-        let teller =
-            by.filter(|_| self.config.has(Capability::Corrections)).and_then(|by| self.peers.get(by));
+        let teller = by.filter(|_| self.config.is_shoal()).and_then(|by| self.peers.get(by));
         if let (Some(teller), Some(known)) = (teller, self.peers.as_update(key)) {
             self.output.push_back(super::Output::Tell(teller.addr, known));
         }

@@ -10,7 +10,6 @@
 //! node publishes its `suspicion_min`, and the longer one of suspect and accuser applies.
 
 use super::{SMALL_CLUSTER_OTHERS, Swim};
-use crate::core::config::Capability;
 use crate::core::config::Config;
 use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Accusation, Epoch, Liveness, MemberUpdate};
@@ -36,7 +35,7 @@ impl Patience {
         if confirmations == 0 {
             return Self { min: unit, max: unit, confirmations };
         }
-        let min = if config.has(Capability::ShortSuspicions) { config.suspicion_min.min(unit) } else { unit };
+        let min = if config.is_shoal() { config.suspicion_min.min(unit) } else { unit };
         Self { min, max: unit * config.suspicion_stretch, confirmations }
     }
 
@@ -284,14 +283,14 @@ impl Swim {
     /// When several members of a small cluster fail together, too few are left for all confirmations.
     fn count_witnesses(&mut self, now: Instant) {
         let others = self.peers.live().len();
-        if self.config.has(Capability::ShortSuspicions) && others <= SMALL_CLUSTER_OTHERS {
+        if self.config.is_shoal() && others <= SMALL_CLUSTER_OTHERS {
             self.suspicions.expect_fewer(others, now);
         }
     }
 
     /// Gives a suspect at least the time to refute that it asks for, but no more than [`ASKED_MAX`].
     pub(crate) fn extend_suspicion(&mut self, key: NodeKey, asked: Duration) {
-        if asked <= self.config.suspicion_min || !self.config.has(Capability::ShortSuspicions) {
+        if asked <= self.config.suspicion_min || !self.config.is_shoal() {
             return;
         }
         self.suspicions.extend(key, asked.min(ASKED_MAX));
@@ -336,7 +335,7 @@ impl Swim {
     pub(crate) fn run_suspicions(&mut self, now: Instant) {
         let mut told = false;
         while let Some(key) = self.suspicions.due(now) {
-            if self.config.has(Capability::WitnessProbes) && self.must_wait(key, now) {
+            if self.config.is_shoal() && self.must_wait(key, now) {
                 if self.suspicions.due(now) == Some(key) {
                     return;
                 }

@@ -4,7 +4,6 @@
 //! Until then late nacks still count, but answers do not: foca's timer has ended the probe.
 
 use super::{Answer, Probe};
-use crate::core::config::Capability;
 use crate::core::swim::identity::FocaId;
 use crate::core::swim::{Output, Swim};
 use crate::model::{Incarnation, Instant, NodeKey};
@@ -59,7 +58,7 @@ impl Swim {
 
     fn follow_ping(&mut self, ping: &SwimFrame, number: u8, addr: SocketAddr, now: Instant) {
         self.counters.probes_sent += 1;
-        let adapts = self.config.has(Capability::AdaptiveProbes);
+        let adapts = self.config.is_shoal();
         if adapts {
             let wait = self.config.direct_wait(self.peers.rtt(ping.to));
             self.runtime.timers.hasten_indirect(now + self.runtime.health.stretch(wait));
@@ -154,9 +153,7 @@ impl Swim {
         now: Instant,
     ) {
         let since = self.probing.foca.as_ref().map(|foca| foca.probe.began);
-        if self.config.has(Capability::IsolationDetection)
-            && since.is_some_and(|began| self.heard_nothing_since(began))
-        {
+        if self.config.is_shoal() && since.is_some_and(|began| self.heard_nothing_since(began)) {
             return;
         }
         let cost = std::mem::take(&mut self.runtime.last_cost);

@@ -6,7 +6,6 @@
 //!
 //! Follows Dadgar, Phillips, Currey: "Lifeguard" (DSN-W 2018), the "LHA Probe".
 
-use crate::core::config::Capability;
 use crate::core::swim::Swim;
 use crate::model::NodeKey;
 use std::time::Duration;
@@ -65,7 +64,7 @@ impl Swim {
     /// accused the subject.
     pub(in crate::core::swim) fn charge_health(&mut self, subject: NodeKey, cost: u32) {
         let Some(s) = self.suspicions.get_mut(subject) else { return };
-        if s.is_accused_by_others(self.id.key) && self.config.has(Capability::ConfirmedProbesAreFree) {
+        if s.is_accused_by_others(self.id.key) && self.config.is_shoal() {
             self.refund(cost);
         } else {
             s.cost += cost;
@@ -75,7 +74,7 @@ impl Swim {
     /// Refunds the cost of a failed probe, if it was another member that accused the subject just now.
     pub(in crate::core::swim) fn restore_health(&mut self, subject: NodeKey, accuser: NodeKey) {
         if accuser != self.id.key
-            && self.config.has(Capability::ConfirmedProbesAreFree)
+            && self.config.is_shoal()
             && let Some(s) = self.suspicions.get_mut(subject)
         {
             let cost = std::mem::take(&mut s.cost);

@@ -47,7 +47,6 @@ mod shoal_probes;
 mod witnesses;
 
 use super::{Counters, Output, Peers, Swim};
-use crate::core::config::Capability;
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, Nack, SwimFrame, SwimMessage};
 use foca_probe::FocaProbe;
@@ -192,7 +191,7 @@ impl Swim {
     /// Number of times to send something so that packet loss does not reduce what arrives. 1 on a normal
     /// network.
     pub(crate) fn loss_factor(&self) -> f64 {
-        if self.config.has(Capability::LossCompensation) { self.probing.loss.factor() } else { 1.0 }
+        if self.config.is_shoal() { self.probing.loss.factor() } else { 1.0 }
     }
 
     /// Sends the pings, requests and nacks that are due, and ends the probes whose time is over.

@@ -10,7 +10,6 @@
 //! of `exp(-2 x)`. It is detected after 0.74 intervals on average, and after two at the latest.
 
 use super::witnesses::mixed;
-use crate::core::config::Capability;
 use crate::core::swim::Swim;
 use crate::model::{Instant, NodeKey};
 use std::time::Duration;
@@ -56,7 +55,7 @@ impl Ring {
 impl Swim {
     /// Whether this agent runs ring probes.
     pub(in crate::core::swim) fn walks_ring(&self) -> bool {
-        self.config.has(Capability::RingProbes) && self.peers.live().len() >= OTHERS_MIN
+        self.config.is_shoal() && self.peers.live().len() >= OTHERS_MIN
     }
 
     /// Schedules the next ring probe after foca has started a probe. Foca skips the next interval.

@@ -7,7 +7,6 @@
 //! With packet loss there is no roll call: silent helpers are normal then.
 
 use super::Probe;
-use crate::core::config::Capability;
 use crate::core::swim::{Output, SMALL_CLUSTER_OTHERS, Swim};
 use crate::model::Instant;
 use crate::wire::frame::Accusation;
@@ -41,14 +40,12 @@ impl Swim {
 
     fn are_most_suspect(&self) -> bool {
         let others = self.peers.live().len();
-        self.config.has(Capability::WitnessProbes)
-            && others <= SMALL_CLUSTER_OTHERS
-            && self.suspicions.len() * 2 > others
+        self.config.is_shoal() && others <= SMALL_CLUSTER_OTHERS && self.suspicions.len() * 2 > others
     }
 
     fn call_roll(&mut self, now: Instant) {
         if self.peers.live().len() > SMALL_CLUSTER_OTHERS
-            || !self.config.has(Capability::WitnessProbes)
+            || !self.config.is_shoal()
             || self.loss_factor() > 1.0
             || self.probing.roll_call.is_some_and(|at| now.since(at) < self.config.probe_interval * PAUSE)
         {

@@ -12,7 +12,6 @@
 
 use super::witnesses::mixed;
 use super::{Answer, Probe};
-use crate::core::config::Capability;
 use crate::core::swim::{Output, Swim};
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, MemberUpdate, SwimFrame, SwimMessage, Third};
@@ -173,7 +172,7 @@ impl Swim {
     /// Handles a report of the kernel that no process listens at `addr`. Anybody can forge such a report, so
     /// it only starts an extra probe or shortens the one that is running. A member has at most one at a time.
     pub(crate) fn handle_unreachable(&mut self, addr: SocketAddr, now: Instant) {
-        if !self.config.has(Capability::WitnessProbes) {
+        if !self.config.is_shoal() {
             return;
         }
         let Some(key) = self.peers.live_at(addr) else { return };

@@ -1,11 +1,15 @@
-//! Leaving the cluster, and the announcement of an agent that ends. See [`crate::core::leave`].
+//! The commands that end an agent: leaving the cluster, and ending for a restart.
 
 use super::{Agent, Phase};
 use crate::core::event::Event;
-use crate::core::leave::Leave;
+use crate::core::leave::{Leave, LeaveOutput};
 use crate::model::Instant;
 use crate::wire::Frame;
+use crate::wire::frame::Restarting;
 use std::time::Duration;
+
+/// How long an agent that ends for a restart waits for confirmations. Agents of earlier versions send none.
+const ANNOUNCE_MAX: Duration = Duration::from_millis(300);
 
 impl Agent {
     /// Leaves the cluster. [`Event::Left`] reports when enough members have confirmed, or the time for it is
@@ -13,9 +17,7 @@ impl Agent {
     pub fn leave(&mut self, now: Instant) {
         if self.phase == Phase::Displaced {
             // To other members this name belongs to another node, which stays.
-            self.phase = Phase::Stopped;
-            self.events.push_back(Event::Left { acknowledged_by: 0 });
-            return;
+            return self.end_silently();
         }
         if self.phase != Phase::Running {
             return;
@@ -33,17 +35,37 @@ impl Agent {
     /// in the former one with this. If the name belongs to another live host there, as after a clone, nothing happens to
     /// that one. [`Event::Left`] reports the end in both cases.
     pub fn leave_once_joined(&mut self) {
-        self.join.only_leaves = true;
+        self.join.only_to_leave();
     }
 
-    /// Another host has this name, so there is nothing to leave.
-    pub(super) fn end_farewell(&mut self) {
+    /// Announces that this agent ends and starts again soon. Other members keep its instances in use for
+    /// `restart_grace`. [`Event::Left`] reports when enough members have confirmed, or the time for it is
+    /// over; end the process then.
+    pub fn announce_restart(&mut self, now: Instant) {
+        if self.phase == Phase::Displaced || self.config.restart_grace.is_zero() {
+            return self.end_silently();
+        }
+        if self.phase != Phase::Running {
+            return;
+        }
+        self.phase = Phase::Restarting;
+        let grace = self.config.restart_grace.as_millis();
+        let notice = Restarting {
+            key: self.own,
+            epoch: self.swim.epoch(),
+            grace_ms: u32::try_from(grace).unwrap_or(u32::MAX),
+        };
+        self.announce_end(Frame::Restarting(notice), ANNOUNCE_MAX, now);
+    }
+
+    /// Ends without a message to other members.
+    pub(super) fn end_silently(&mut self) {
         self.phase = Phase::Stopped;
         self.events.push_back(Event::Left { acknowledged_by: 0 });
     }
 
     /// Sends `message` to random members until enough have confirmed it, or `timeout` is over.
-    pub(super) fn announce_end(&mut self, message: Frame, timeout: Duration, now: Instant) {
+    fn announce_end(&mut self, message: Frame, timeout: Duration, now: Instant) {
         let mut targets = self.swim.peers().live().to_vec();
         rand::seq::SliceRandom::shuffle(targets.as_mut_slice(), &mut self.rng);
         self.leave = Some(Leave::new(message, targets, &self.config, timeout, now));
@@ -52,18 +74,14 @@ impl Agent {
     }
 
     pub(super) fn run_leave(&mut self, now: Instant) {
-        let Some(leave) = &mut self.leave else { return };
-        let told = leave.round(now);
-        let message = leave.message.clone();
-        if leave.finished(now) {
-            let acknowledged_by = leave.acknowledged();
-            self.events.push_back(Event::Left { acknowledged_by });
-            return;
-        }
-        for key in told {
-            if let Some(addr) = self.swim.peers().get(key).map(|p| p.addr) {
-                self.send_frames(addr, std::slice::from_ref(&message));
+        match self.leave.as_mut().map(|leave| leave.poll(self.swim.peers(), now)) {
+            Some(LeaveOutput::Send(message, addrs)) => {
+                addrs.into_iter().for_each(|to| self.send_frames(to, std::slice::from_ref(&message)));
             }
+            Some(LeaveOutput::Done { acknowledged_by }) => {
+                self.events.push_back(Event::Left { acknowledged_by })
+            }
+            None => {}
         }
     }
 }

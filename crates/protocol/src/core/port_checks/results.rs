@@ -1,22 +1,4 @@
-//! Port checks: an agent that died is not a service that died.
-//!
-//! When an agent crashes, the programs beside it usually go on. So the members that accuse a node connect to
-//! the ports of its services, while they wait for the node to refute. What accepts a connection stays in use
-//! after the verdict, and the rest becomes critical with it.
-//!
-//! Each member writes what it found into a table entry of its own ([`PortReport`]). Thus all agents learn it,
-//! joining ones too. After the first round one member at a time repeats the check, [`REPEAT_AFTER`] after the
-//! last report. That is rare because some databases lock out hosts that connect and say nothing. The members
-//! that have reported take turns by rank; when none of them is live, others follow.
-//!
-//! A check uses only ports that are registered on the node, and only the address at which the node itself has
-//! answered this agent. So no record can make the cluster connect to an address of somebody else. In a young or
-//! large cluster most accusers have never probed the node before. So when it does not refute at once, about
-//! [`STAND_INS`] members that have probed it check it as well, one after the other, until a few have reported.
-//!
-//! A check ends when the agent is back, when another member appears at the address, or after `verify_max`.
-//!
-//! This module keeps the checks of this agent and the reports of all members. The caller connects.
+//! The bounded tables of port checks: what this agent found, and what all members have reported.
 
 use crate::model::{Incarnation, Instant, NodeKey, OpenPorts, Port};
 use crate::wire::frame::Epoch;
@@ -96,9 +78,9 @@ struct Subject {
     ends_at: Option<Instant>,
 }
 
-/// The state of port checks.
+/// The checks of this agent and the reports of all members.
 #[derive(Debug, Default)]
-pub(crate) struct PortChecks {
+pub(super) struct PortResults {
     runs: BTreeMap<NodeKey, Run>,
     subjects: BTreeMap<NodeKey, Subject>,
     /// When [`Due::StandIn`] is due for a node.
@@ -118,7 +100,7 @@ pub(super) enum Due {
     End(NodeKey),
 }
 
-impl PortChecks {
+impl PortResults {
     /// The open ports of a failed node.
     pub(super) fn open(&self, node: NodeKey) -> Option<&Arc<OpenPorts>> {
         self.subjects.get(&node)?.open.as_ref()
@@ -312,7 +294,7 @@ impl PortChecks {
     }
 
     /// When there is something to do.
-    pub(crate) fn next(&self) -> Option<Instant> {
+    pub(super) fn next(&self) -> Option<Instant> {
         let subjects =
             self.subjects.values().flat_map(|subject| [subject.repeat_at, subject.ends_at]).flatten();
         subjects.chain(self.standing_in.values().copied()).min()
@@ -390,7 +372,7 @@ mod tests {
 
     #[test]
     fn first_round_reports_open_ports_at_once_and_later_rounds_at_their_end() {
-        let mut checks = PortChecks::default();
+        let mut checks = PortResults::default();
         let (addr, now) = (IpAddr::from([10, 0, 0, 1]), Instant::START);
         let check = checks.begin(NODE, ACCUSED, (addr, vec![80, 443]), now);
         assert_eq!(checks.report(NODE, ACCUSED), None);
@@ -414,7 +396,7 @@ mod tests {
     /// The report of a round replaces the one before it. Older ones of other members say that the port is open.
     #[test]
     fn port_that_closed_stays_closed_in_later_rounds() {
-        let mut checks = PortChecks::default();
+        let mut checks = PortResults::default();
         let (addr, now) = (IpAddr::from([10, 0, 0, 1]), Instant::START);
         let failed = Some((ACCUSED, now + REPEAT_AFTER * 9));
         for by in [1, 2] {
@@ -432,7 +414,7 @@ mod tests {
 
     #[test]
     fn reports_count_while_the_node_is_down_and_not_for_ever() {
-        let mut checks = PortChecks::default();
+        let mut checks = PortResults::default();
         let until = Instant::START + Duration::from_secs(600);
         checks.put_report(NODE, NodeKey(1), Some(report(1, &[80], &[])));
         assert!(!checks.evaluate(NODE, None, Some(0), Instant::START), "its agent is live");
@@ -445,7 +427,7 @@ mod tests {
 
     #[test]
     fn checks_and_reports_are_bounded() {
-        let mut checks = PortChecks::default();
+        let mut checks = PortResults::default();
         for n in 0..1_000 {
             checks.put_report(NODE, NodeKey(n), Some(report(1, &[80], &[])));
             if checks.may_begin(NodeKey(n), ACCUSED, Instant::START) {
@@ -456,7 +438,7 @@ mod tests {
     }
     #[test]
     fn hosts_that_never_return_do_not_end_port_checks() {
-        let mut checks = PortChecks::default();
+        let mut checks = PortResults::default();
         for n in 0..1_000 {
             let now = Instant::START + Duration::from_secs(60) * n;
             assert!(checks.may_begin(NodeKey(n.into()), ACCUSED, now), "node {n}");

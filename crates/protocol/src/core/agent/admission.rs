@@ -1,0 +1,96 @@
+//! Answers the join requests of other nodes. This keeps no state: the tables of members and entries decide.
+
+use super::{Agent, Phase};
+use crate::core::join::ELSEWHERE_MAX;
+use crate::core::proof::ProofRefusal;
+use crate::model::{Instant, NodeKey};
+use crate::wire::Frame;
+use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, Liveness, MemberUpdate};
+use std::net::SocketAddr;
+
+impl Agent {
+    pub(super) fn handle_join(
+        &mut self,
+        from: SocketAddr,
+        request: &JoinRequest,
+        token: Option<Digest>,
+        now: Instant,
+    ) {
+        if self.phase == Phase::Displaced {
+            return self.refer_elsewhere(from, token, now);
+        }
+        let key = request.name.key();
+        if key == self.own {
+            if request.epoch == self.swim.epoch() && request.id == self.identity.id {
+                // This agent's own request, which arrived through another of its addresses.
+                let asked = self.join.asked_for(from, token, &self.proofs).unwrap_or(from);
+                self.join.settled(asked);
+                return;
+            }
+            self.diagnostics.unknown_senders.note(request.addr, "name_taken", Some(&request.name), now);
+            let reply = JoinReply::NameHeld { holder: self.identity.addr, epoch: self.swim.epoch() };
+            return self.answer_join(from, Frame::JoinReply(reply), token);
+        }
+        if let Err(refusal) = self.proofs.handle_join(from, request.addr, self.swim.peers(), now) {
+            self.refuse(refusal, token);
+            if refusal != ProofRefusal::OverRate && from != request.addr {
+                self.answer_join(from, Frame::JoinUnreached(from), token);
+            }
+            return;
+        }
+        let reply = self.judge_join(key, request, now);
+        self.answer_join(from, Frame::JoinReply(reply), token);
+        if matches!(reply, JoinReply::Welcome { .. }) {
+            self.process_outputs(Some(key), now);
+        }
+    }
+
+    pub(super) fn answer_join(&mut self, to: SocketAddr, answer: Frame, token: Option<Digest>) {
+        let frames: Vec<Frame> = [answer].into_iter().chain(token.map(Frame::JoinToken)).collect();
+        self.send_frames(to, &frames);
+    }
+
+    /// A displaced agent cannot admit other nodes, because it speaks for no member. It names members that
+    /// can.
+    fn refer_elsewhere(&mut self, from: SocketAddr, token: Option<Digest>, now: Instant) {
+        if let Err(refusal) = self.proofs.count_request(from, now) {
+            return self.refuse(refusal, token);
+        }
+        let members = self.live_contacts(ELSEWHERE_MAX);
+        if !members.is_empty() {
+            self.answer_join(from, Frame::JoinElsewhere(members), token);
+        }
+    }
+
+    fn judge_join(&mut self, key: NodeKey, request: &JoinRequest, now: Instant) -> JoinReply {
+        if let Some(p) = self.swim.peers().get(key) {
+            if p.state.is_live() && p.addr != request.addr && !request.name_checked {
+                self.diagnostics.unknown_senders.note(request.addr, "name_taken", Some(&request.name), now);
+                return JoinReply::NameHeld { holder: p.addr, epoch: p.epoch };
+            }
+            let over = p.epoch == request.epoch && (!p.state.is_live() || p.addr != request.addr);
+            if p.epoch > request.epoch || over {
+                return JoinReply::Remembered { epoch: p.epoch };
+            }
+        }
+        let generation = request.epoch.generation();
+        if let Some(table) = self.catalog.table(key)
+            && (table.generation > generation || self.catalog.left_in(key) == Some(generation))
+        {
+            return JoinReply::Remembered { epoch: Epoch::first_of(table.generation) };
+        }
+        let update = MemberUpdate {
+            key,
+            epoch: request.epoch,
+            incarnation: request.incarnation,
+            state: Liveness::Alive,
+            addr: request.addr,
+        };
+        if self.swim.welcome(&update, now) {
+            JoinReply::Welcome { from: self.own }
+        } else {
+            self.drop_counted("join_refused");
+            JoinReply::Remembered { epoch: request.epoch }
+        }
+    }
+}

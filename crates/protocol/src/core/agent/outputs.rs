@@ -1,0 +1,174 @@
+//! Carries out what the parts return: passes it to other parts, or turns it into datagrams and events.
+
+use super::{Agent, Phase};
+use crate::core::event::Event;
+use crate::core::join::Step;
+use crate::core::port_checks::{PortCheckContext, PortCheckOutput, PortChecks};
+use crate::core::proof::ProofRefusal;
+use crate::core::swim::Output;
+use crate::model::{Instant, NodeKey};
+use crate::wire::frame::{Charge, Digest};
+use crate::wire::port_report::report_key;
+use crate::wire::{Frame, record};
+
+impl Agent {
+    /// Carries out the outputs of membership until none are left, and sends the rumours that result. `from`
+    /// is the member that sent the input.
+    pub(super) fn process_outputs(&mut self, from: Option<NodeKey>, now: Instant) {
+        self.carry_out(from, now);
+        self.follow_others(now);
+        while let Some((by, entry)) = self.events.changed_report() {
+            self.with_port_checks(now, |checks, cx| checks.handle_report(by, &entry, cx));
+        }
+        let is_alone = self.swim.peers().live().is_empty();
+        self.naming.was_member |= !is_alone;
+        for step in self.join.handle_members(is_alone) {
+            self.take_join_step(step, now);
+        }
+        self.flush(now);
+    }
+
+    pub(super) fn carry_out(&mut self, from: Option<NodeKey>, now: Instant) {
+        while let Some(output) = self.swim.poll() {
+            match output {
+                // A displaced agent speaks for no member, so it drops these.
+                Output::Send(..)
+                | Output::SendAgain(..)
+                | Output::Tell(..)
+                | Output::Notice(..)
+                | Output::Accused(_)
+                | Output::TellAccusation(..)
+                | Output::Nack(..)
+                | Output::Remembered(_)
+                | Output::Rival(..)
+                    if self.phase == Phase::Displaced => {}
+                Output::Send(addr, frame) => self.send_swim(addr, frame, false, now),
+                Output::SendAgain(addr, frame) => self.send_swim(addr, frame, true, now),
+                Output::Tell(addr, update) => self.send_frames(addr, &[Frame::Members(vec![update])]),
+                Output::Notice(addr, key, epoch) => self.send_frames(addr, &[Frame::DownNotice(key, epoch)]),
+                Output::News(update) => self.gossip.rumours.member(update, from, now),
+                Output::Accused(accusation) => {
+                    self.gossip.rumours.accusation(accusation, from, now);
+                    self.with_port_checks(now, |checks, cx| checks.handle_accusation(&accusation, cx));
+                }
+                Output::Absolved(subject, accusers) => self.gossip.rumours.absolve(subject, &accusers),
+                Output::TellAccusation(addr, own) => {
+                    self.send_frames(addr, &[Frame::Accusations(Charge::group(&[own]))])
+                }
+                Output::Nack(addr, nack) => self.send_frames(addr, &[Frame::Nack(nack)]),
+                Output::Measured(key, rtt) => self.measured(key, rtt),
+                Output::Changed(key) => {
+                    self.member_changed(key, now);
+                    self.end_pending_leave(key, now);
+                }
+                Output::Neighbour(key) => {
+                    self.with_port_checks(now, |checks, cx| checks.handle_neighbour(key, cx));
+                    self.events.push_back(Event::MemberChanged(key));
+                }
+                Output::Removed(key, addr) => {
+                    self.member_removed(key);
+                    if let Some(addr) = addr {
+                        self.join.remember(addr);
+                    }
+                }
+                Output::Renewed(epoch) => {
+                    tracing::info!(
+                        target: "shoal::core::agent",
+                        epoch = epoch.0,
+                        "other members marked this node failed; it continues in a new epoch"
+                    );
+                    self.touch(self.own);
+                    self.events.push_back(Event::MemberChanged(self.own));
+                }
+                Output::Remembered(epoch) => self.renew_after(epoch, now),
+                Output::Rival(addr, epoch) => self.handle_rival(addr, epoch, now),
+                Output::Asked(addr) => self.send_join_request(addr),
+            }
+        }
+    }
+
+    pub(super) fn take_join_step(&mut self, step: Step, now: Instant) {
+        match step {
+            Step::Announce | Step::Leave if self.phase != Phase::Running => {}
+            Step::Request { to, attempts } => {
+                self.vary_key(to, attempts);
+                self.send_join_request(to);
+                if attempts > 1 && !self.join.is_joined() {
+                    self.join.explain_retry(to, attempts, self.identity.addr);
+                    self.events.push_back(Event::JoinRetried { addr: to, attempts });
+                }
+            }
+            Step::AskHolder(holder) => self.send_name_claim(holder, now),
+            Step::NameIsFree(epoch) => self.renew_after(epoch, now),
+            Step::NameHeld(epoch) => self.begin_contest(epoch > self.swim.epoch(), now),
+            Step::Admitted(by) => {
+                let joining = !self.join.is_joined();
+                if self.gossip.repair.begin(by, joining, self.gossip.tree.has_only(self.own)) {
+                    self.join.settled(by);
+                    if joining {
+                        self.gossip.repair.look_again(now);
+                    }
+                }
+            }
+            Step::Remembered(by, epoch) => {
+                self.renew_after(epoch, now);
+                // Without a later epoch the answer would be the same again.
+                if self.swim.epoch() > epoch {
+                    self.join.again(by, now);
+                    // A peer that this agent has marked failed is not among the join addresses, so ask it here.
+                    self.send_join_request(by);
+                }
+            }
+            Step::Announce => {
+                self.gossip.rumours.member(self.swim.own_update(), None, now);
+                self.announce_own_table(now);
+            }
+            Step::Leave => self.leave(now),
+            Step::End => self.end_silently(),
+        }
+    }
+
+    /// Drops a message, and asks for a proof if that helps. `token` is that of the join request that needs it.
+    pub(super) fn refuse(&mut self, refusal: ProofRefusal, token: Option<Digest>) {
+        match refusal {
+            ProofRefusal::OverRate => self.drop_counted("over_rate"),
+            ProofRefusal::Unproven { addr, cookie } => {
+                self.drop_counted("unproved");
+                self.answer_join(addr, Frame::Challenge(Digest(cookie)), token);
+            }
+        }
+    }
+
+    /// Gives an input to the port checks, and carries out their outputs.
+    pub(super) fn with_port_checks<T>(
+        &mut self,
+        now: Instant,
+        input: impl FnOnce(&mut PortChecks, &PortCheckContext<'_>) -> T,
+    ) -> T {
+        let context = PortCheckContext {
+            own: self.own,
+            is_running: self.phase == Phase::Running,
+            config: &self.config,
+            swim: &self.swim,
+            catalog: &self.catalog,
+            proofs: &self.proofs,
+            restarts: &self.details.restarts,
+            now,
+        };
+        let result = input(&mut self.details.port_checks, &context);
+        while let Some(output) = self.details.port_checks.poll() {
+            match output {
+                PortCheckOutput::Connect(check) => self.events.push_back(Event::PortCheckDue(check)),
+                PortCheckOutput::Changed(key) => self.events.push_back(Event::MemberChanged(key)),
+                PortCheckOutput::Report(key, body) => {
+                    let entry = report_key(key);
+                    let known = self.catalog.packed(self.own, &entry).and_then(|(_, _, it)| record::body(it));
+                    if known != body {
+                        self.tell_own(entry, body, now);
+                    }
+                }
+            }
+        }
+        result
+    }
+}
