@@ -2,6 +2,7 @@
 
 use super::key_lines::key_of;
 use super::raw::RawConfig;
+use super::section::{self, ConfigSection};
 use super::{ConfigFault, Remark, read_keys};
 use crate::model::{DURATION_WANT, parse_duration, show_duration};
 use crate::node::address::{self, JoinAddress};
@@ -10,7 +11,6 @@ use crate::node::rules::{CLUSTER_WANT, is_cluster};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::time::Duration;
 
 /// The key of the tables.
 pub(super) const KEY: &str = "link";
@@ -66,7 +66,7 @@ impl LinkConfig {
                 },
                 why,
             };
-            let link = Link::parse(table, allow_plaintext, &fault)?;
+            let link = Link::parse(table, allow_plaintext).map_err(&fault)?;
             if link.spec.cluster == own {
                 return Err(fault("expected another cluster than this one".to_owned()));
             }
@@ -117,67 +117,34 @@ impl LinkConfig {
 }
 
 impl Link {
-    fn parse(
-        value: &toml::Value,
-        allow_plaintext: bool,
-        fault: &impl Fn(String) -> ConfigFault,
-    ) -> Result<Self, ConfigFault> {
-        let Some(table) = value.as_table() else { return Err(fault(format!("expected {WANT}"))) };
-        let text = |key: &str, want: &str| match table.get(key) {
-            None => Ok(None),
-            Some(toml::Value::String(text)) => Ok(Some(text.as_str())),
-            Some(other) => Err(fault(format!("{key} = {other}: expected {want}"))),
-        };
-        let texts = |key: &str, want: &str| -> Result<Vec<String>, ConfigFault> {
-            let wrong = |value: &toml::Value| fault(format!("{key} = {value}: expected {want}"));
-            match table.get(key) {
-                None => Ok(Vec::new()),
-                Some(toml::Value::String(text)) => Ok(vec![text.clone()]),
-                Some(toml::Value::Array(list)) => {
-                    let item =
-                        |item: &toml::Value| item.as_str().map(str::to_owned).ok_or_else(|| wrong(item));
-                    list.iter().map(item).collect()
-                }
-                Some(other) => Err(wrong(other)),
-            }
-        };
-        const KNOWN: [&str; 6] = ["cluster", "join", "key_file", "export", "speakers", "stale_after"];
-        if let Some(key) = table.keys().find(|key| !KNOWN.contains(&key.as_str())) {
-            return Err(fault(format!("unknown key {key}: expected {}", KNOWN.join(", "))));
-        }
-        let cluster = text("cluster", CLUSTER_WANT)?.unwrap_or_default();
+    fn parse(value: &toml::Value, allow_plaintext: bool) -> Result<Self, String> {
+        let table = ConfigSection::new(value.as_table().ok_or_else(|| format!("expected {WANT}"))?);
+        table.allow_keys(&["cluster", "join", "key_file", "export", "speakers", "stale_after"])?;
+        let cluster = table.parsed("cluster", CLUSTER_WANT, Some)?.unwrap_or_default();
         if !is_cluster(cluster) {
-            return Err(fault(format!("cluster = {cluster:?}: expected {CLUSTER_WANT}")));
+            return Err(format!("cluster = {cluster:?}: expected {CLUSTER_WANT}"));
         }
-        let join = texts("join", address::GOSSIP_WANT)?;
+        let join = table.value("join", address::GOSSIP_WANT, section::texts)?.unwrap_or_default();
         let parse = |text: &String| {
-            text.parse().map_err(|()| fault(format!("join = {text:?}: expected HOST[:PORT] of a host there")))
+            text.parse().map_err(|()| format!("join = {text:?}: expected HOST[:PORT] of a host there"))
         };
         let join: Vec<JoinAddress> = join.iter().map(parse).collect::<Result<_, _>>()?;
-        let key_file = text("key_file", "a path")?.map(PathBuf::from);
+        let key_file = table.parsed("key_file", "a path", Some)?.map(PathBuf::from);
         let keys = key_file.as_deref().map(read_keys).transpose();
-        let keys = keys.map_err(|error| fault(format!("key_file: {error}")))?.unwrap_or_default();
+        let keys = keys.map_err(|error| format!("key_file: {error}"))?.unwrap_or_default();
         if keys.is_empty() && !allow_plaintext {
             let want = "a file with a key that both clusters have for this link (`shoal keygen` makes one)";
-            return Err(fault(format!("key_file is missing: expected {want}, or allow_plaintext")));
+            return Err(format!("key_file is missing: expected {want}, or allow_plaintext"));
         }
-        let exports = Exports::new(texts("export", EXPORT_WANT)?);
+        let exports = Exports::new(table.value("export", EXPORT_WANT, section::texts)?.unwrap_or_default());
         if let Some(name) = exports.names().iter().find(|name| name.is_empty()) {
-            return Err(fault(format!("export = {name:?}: expected {EXPORT_WANT}")));
+            return Err(format!("export = {name:?}: expected {EXPORT_WANT}"));
         }
-        let speakers = match text("speakers", SPEAKERS_WANT)? {
-            None => None,
-            Some(tag) => {
-                let pair = tag.split_once('=').filter(|(key, _)| !key.is_empty());
-                let pair = pair.map(|(key, value)| (key.to_owned(), value.to_owned()));
-                Some(pair.ok_or_else(|| fault(format!("speakers = {tag:?}: expected {SPEAKERS_WANT}")))?)
-            }
-        };
-        let stale_after = match text("stale_after", DURATION_WANT)? {
-            None => Duration::ZERO,
-            Some(time) => parse_duration(time)
-                .ok_or_else(|| fault(format!("stale_after = {time:?}: expected {DURATION_WANT}")))?,
-        };
+        let speakers = table.parsed("speakers", SPEAKERS_WANT, |tag| {
+            let (key, value) = tag.split_once('=').filter(|(key, _)| !key.is_empty())?;
+            Some((key.to_owned(), value.to_owned()))
+        })?;
+        let stale_after = table.parsed("stale_after", DURATION_WANT, parse_duration)?.unwrap_or_default();
         let spec =
             LinkSpec { cluster: cluster.to_owned(), keys, exports, stale_after, bounds: Bounds::default() };
         Ok(Self { spec, join, key_file, speakers })

@@ -17,6 +17,7 @@ mod queries;
 mod raw;
 mod remark;
 mod scripts;
+mod section;
 mod settings;
 mod show;
 mod sources;

@@ -5,6 +5,7 @@
 use super::ConfigFault;
 use super::key_lines::key_of;
 use super::raw::RawConfig;
+use super::section::{self, ConfigSection};
 use crate::model::{DURATION_WANT, PreparedQuery, ServiceName, parse_duration};
 use std::collections::BTreeMap;
 
@@ -18,83 +19,19 @@ const LIST_MAX: usize = 64;
 const KEYS: [&str; 9] =
     ["name", "service", "tags", "only_passing", "near", "node_meta", "service_meta", "failover", "ttl"];
 
-/// A key without the differences between spellings.
-fn folded(key: &str) -> String {
-    key.chars().filter(|c| *c != '_').collect::<String>().to_lowercase()
-}
-
-/// One table, or a table inside it.
-struct Table<'a>(&'a toml::Table);
-
-impl<'a> Table<'a> {
-    fn get(&self, key: &str) -> Option<&'a toml::Value> {
-        let key = folded(key);
-        self.0.iter().find(|(name, _)| folded(name) == key).map(|(_, value)| value)
-    }
-
-    fn check_keys(&self, known: &[&str]) -> Result<(), String> {
-        let is_known = |key: &String| known.iter().any(|known| folded(known) == folded(key));
-        match self.0.keys().find(|key| !is_known(key)) {
-            Some(key) => Err(format!("unknown key {key}: expected {}", known.join(", "))),
-            None => Ok(()),
-        }
-    }
-
-    fn text(&self, key: &str) -> Result<String, String> {
-        match self.get(key) {
-            None => Ok(String::new()),
-            Some(toml::Value::String(text)) => Ok(text.clone()),
-            Some(value) => Err(format!("{key} = {value}: expected a text")),
-        }
-    }
-
-    fn texts(&self, key: &str) -> Result<Vec<String>, String> {
-        let wrong =
-            |value: &toml::Value| format!("{key} = {value}: expected a list of at most {LIST_MAX} texts");
-        match self.get(key) {
-            None => Ok(Vec::new()),
-            Some(value @ toml::Value::Array(list)) if list.len() <= LIST_MAX => {
-                list.iter().map(|item| item.as_str().map(str::to_owned).ok_or_else(|| wrong(value))).collect()
-            }
-            Some(value) => Err(wrong(value)),
-        }
-    }
-
-    fn pairs(&self, key: &str) -> Result<BTreeMap<String, String>, String> {
-        let wrong = |value: &toml::Value| format!("{key} = {value}: expected a table of texts");
-        match self.get(key) {
-            None => Ok(BTreeMap::new()),
-            Some(value @ toml::Value::Table(table)) if table.len() <= LIST_MAX => {
-                let pair = |(key, text): (&String, &toml::Value)| {
-                    Ok((key.clone(), text.as_str().ok_or_else(|| wrong(value))?.to_owned()))
-                };
-                table.iter().map(pair).collect()
-            }
-            Some(value) => Err(wrong(value)),
-        }
-    }
-
-    fn table(&self, key: &str) -> Result<Option<&'a toml::Table>, String> {
-        match self.get(key) {
-            None => Ok(None),
-            Some(toml::Value::Table(table)) => Ok(Some(table)),
-            Some(value) => Err(format!("{key} = {value}: expected a table")),
-        }
-    }
-}
-
 /// Parses all queries.
 pub(super) fn from_raw(raw: &RawConfig) -> Result<Vec<PreparedQuery>, ConfigFault> {
     let mut queries: Vec<PreparedQuery> = Vec::new();
     for (at, value) in raw.list(KEY, "[[query]] tables with name and service")?.iter().enumerate() {
-        let name = value.as_table().and_then(|table| Table(table).get("name")).and_then(toml::Value::as_str);
+        let table = value.as_table().map(ConfigSection::in_any_spelling);
+        let name = table.and_then(|table| table.get("name")).and_then(toml::Value::as_str);
         let fault = |why: String| ConfigFault::Definition {
             origin: raw.origin_inside(KEY, at, key_of(&why)),
             what: name.map_or_else(|| KEY.to_owned(), |name| format!("query {name:?}")),
             why,
         };
-        let table = value.as_table().ok_or_else(|| fault("expected a table".to_owned()))?;
-        let query = parse(&Table(table)).map_err(&fault)?;
+        let table = table.ok_or_else(|| fault("expected a table".to_owned()))?;
+        let query = parse(table).map_err(&fault)?;
         if queries.iter().any(|known| known.name.to_lowercase() == query.name.to_lowercase()) {
             return Err(fault("expected another name: there is a query with this one".to_owned()));
         }
@@ -106,64 +43,57 @@ pub(super) fn from_raw(raw: &RawConfig) -> Result<Vec<PreparedQuery>, ConfigFaul
     Ok(queries)
 }
 
-fn parse(table: &Table<'_>) -> Result<PreparedQuery, String> {
-    // Consul nests these keys in a table `Service` and calls the service itself `Service` as well.
-    let inner = match table.get("service") {
-        Some(toml::Value::Table(inner)) => Some(inner),
-        _ => None,
-    };
-    let outer_keys: &[&str] = if inner.is_some() { &["name", "service", "dns", "ttl"] } else { &KEYS };
-    table.check_keys(outer_keys)?;
-    let of_service = Table(inner.unwrap_or(table.0));
-    if inner.is_some() {
-        of_service.check_keys(&KEYS[1..8])?;
-    }
+fn parse(table: ConfigSection<'_>) -> Result<PreparedQuery, String> {
     const NAME_WANT: &str = "1 to 256 bytes without control characters and slashes";
-    let (name, service) = (table.text("name")?, of_service.text("service")?);
+    let text = |of: ConfigSection<'_>, key| {
+        of.parsed(key, "a text", Some).map(|text| text.unwrap_or_default().to_owned())
+    };
+    let texts = |of: ConfigSection<'_>, key| {
+        let read = |value: &toml::Value| {
+            value.as_array().filter(|list| list.len() <= LIST_MAX).and(section::texts(value))
+        };
+        of.value(key, &format!("a list of at most {LIST_MAX} texts"), read).map(Option::unwrap_or_default)
+    };
+    // Consul nests these keys in a table `Service` and calls the service itself `Service` as well.
+    let inner = table.section("service").ok().flatten();
+    table.allow_keys(if inner.is_some() { &["name", "service", "dns", "ttl"] } else { &KEYS })?;
+    inner.map_or(Ok(()), |inner| inner.allow_keys(&KEYS[1..8]))?;
+    let of_service = inner.unwrap_or(table);
+    let (name, service) = (text(table, "name")?, text(of_service, "service")?);
     if ServiceName::new(&name).is_err() || name.contains('/') {
         return Err(format!("name = {name:?}: expected {NAME_WANT}"));
     }
     ServiceName::new(&service).map_err(|error| error.to_string())?;
-    let failover = of_service.table("failover")?;
-    let (mut nearest_clusters, mut clusters) = (0, Vec::new());
-    if let Some(failover) = failover.map(Table) {
-        failover.check_keys(&["nearest_n", "datacenters"])?;
-        clusters = failover.texts("datacenters")?;
-        if let Some(number) = failover.get("nearest_n") {
-            let count = number.as_integer().and_then(|number| u32::try_from(number).ok());
-            nearest_clusters =
-                count.ok_or_else(|| format!("nearest_n = {number}: expected a whole number"))?;
-        }
+    let (mut nearest_clusters, mut clusters) = (None, Vec::new());
+    if let Some(failover) = of_service.section("failover")? {
+        failover.allow_keys(&["nearest_n", "datacenters"])?;
+        clusters = texts(failover, "datacenters")?;
+        nearest_clusters =
+            failover.value("nearest_n", "a whole number", |n| n.as_integer()?.try_into().ok())?;
     }
-    let only_passing = match of_service.get("only_passing") {
-        None => false,
-        Some(toml::Value::Boolean(on)) => *on,
-        Some(value) => return Err(format!("only_passing = {value}: expected true or false")),
-    };
-    let of_dns = table.table("dns")?.map(|dns| Table(dns).text("ttl")).transpose()?;
-    let ttl = match of_dns {
-        Some(ttl) => ttl,
-        None => table.text("ttl")?,
-    };
-    let ttl_s = match ttl.as_str() {
-        "" => None,
-        text => {
-            let time = parse_duration(text).and_then(|time| u32::try_from(time.as_secs()).ok());
-            Some(time.ok_or_else(|| format!("ttl = {text:?}: expected {DURATION_WANT}"))?)
-        }
+    let seconds = |text: &str| match text {
+        "" => Some(None),
+        text => u32::try_from(parse_duration(text)?.as_secs()).ok().map(Some),
     };
     Ok(PreparedQuery {
         name,
         service,
-        tags: of_service.texts("tags")?,
-        only_passing,
-        near: of_service.text("near")?,
-        node_meta: of_service.pairs("node_meta")?,
-        service_meta: of_service.pairs("service_meta")?,
-        nearest_clusters,
+        tags: texts(of_service, "tags")?,
+        only_passing: of_service
+            .value("only_passing", "true or false", toml::Value::as_bool)?
+            .unwrap_or(false),
+        near: text(of_service, "near")?,
+        node_meta: of_service.value("node_meta", "a table of texts", pairs)?.unwrap_or_default(),
+        service_meta: of_service.value("service_meta", "a table of texts", pairs)?.unwrap_or_default(),
+        nearest_clusters: nearest_clusters.unwrap_or(0),
         clusters,
-        ttl_s,
+        ttl_s: table.section("dns")?.unwrap_or(table).parsed("ttl", DURATION_WANT, seconds)?.flatten(),
     })
+}
+
+fn pairs(value: &toml::Value) -> Option<BTreeMap<String, String>> {
+    let table = value.as_table().filter(|table| table.len() <= LIST_MAX)?;
+    table.iter().map(|(key, text)| Some((key.clone(), text.as_str()?.to_owned()))).collect()
 }
 
 pub(super) fn show(queries: &[PreparedQuery], table: &mut toml::Table) {

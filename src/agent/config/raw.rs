@@ -215,14 +215,11 @@ impl RawConfig {
 
     /// Reads a string or a list of strings.
     pub(super) fn texts(&self, key: &str, want: &str) -> Result<Vec<String>, ConfigFault> {
-        let list = match self.values.get(key) {
-            None => return Ok(Vec::new()),
-            Some((toml::Value::String(text), Origin::Variable(_))) => return Ok(environment::list(text)),
-            Some((toml::Value::String(one), _)) => return Ok(vec![one.clone()]),
-            Some((toml::Value::Array(list), _)) => list,
-            Some(_) => return Err(self.fault(key, want)),
-        };
-        list.iter().map(|v| v.as_str().map(str::to_owned).ok_or_else(|| self.fault(key, want))).collect()
+        match self.values.get(key) {
+            None => Ok(Vec::new()),
+            Some((toml::Value::String(text), Origin::Variable(_))) => Ok(environment::list(text)),
+            Some((value, _)) => super::section::texts(value).ok_or_else(|| self.fault(key, want)),
+        }
     }
 
     /// The node's tags. Each tag is a separate key, so a flag can replace one and keep the others.
@@ -499,28 +496,12 @@ pub(super) fn near_matches(name: &str) -> Vec<&'static str> {
     let mut near: Vec<(usize, &'static str)> = all_keys()
         .map(|key| {
             let part = wanted.len() >= 4 && (key.contains(&wanted) || wanted.contains(key));
-            (if part { 1 } else { edit_distance(&wanted, key) }, key)
+            (if part { 1 } else { strsim::levenshtein(&wanted, key) }, key)
         })
         .filter(|(distance, key)| *distance <= 1 + key.len() / 4)
         .collect();
     near.sort_unstable();
     near.into_iter().take(3).map(|(_, key)| key).collect()
-}
-
-/// The Levenshtein distance, computed row by row.
-fn edit_distance(a: &str, b: &str) -> usize {
-    let b: Vec<char> = b.chars().collect();
-    let mut row: Vec<usize> = (0..=b.len()).collect();
-    for (i, ca) in a.chars().enumerate() {
-        let mut diagonal = row[0];
-        row[0] = i + 1;
-        for (j, cb) in b.iter().enumerate() {
-            let replaced = diagonal + usize::from(ca != *cb);
-            diagonal = row[j + 1];
-            row[j + 1] = replaced.min(row[j] + 1).min(diagonal + 1);
-        }
-    }
-    row[b.len()]
 }
 
 /// Parses a TOML file.

@@ -7,10 +7,10 @@
 use super::ConfigFault;
 use super::key_lines::{KeyLines, key_of};
 use super::raw::RawConfig;
+use super::section::ConfigSection;
 use crate::follow::render::{DEBOUNCE, Format, MAX_WAIT, Pair, Plan, TIMEOUT};
 use crate::model::{DURATION_WANT, parse_duration, show_duration};
 use std::path::Path;
-use std::time::Duration;
 
 /// The key of the list.
 pub(super) const KEY: &str = "template";
@@ -43,7 +43,7 @@ pub(super) fn from_raw(raw: &RawConfig) -> Result<Vec<Plan>, ConfigFault> {
             },
             why,
         };
-        let plan = Entry(value).plan().map_err(&fault)?;
+        let plan = parse(value).map_err(&fault)?;
         pairs.extend(plan.files.iter().cloned());
         if !Pair::are_apart(&pairs) {
             return Err(fault("expected a file for each template: another one has the same out".to_owned()));
@@ -56,79 +56,47 @@ pub(super) fn from_raw(raw: &RawConfig) -> Result<Vec<Plan>, ConfigFault> {
     Ok(plans)
 }
 
-/// One `[[template]]` table.
-struct Entry<'a>(&'a toml::Value);
-
-impl Entry<'_> {
-    fn plan(&self) -> Result<Plan, String> {
-        let Some(table) = self.0.as_table() else {
-            return Err(format!("expected [[template]] tables with {KEYS}"));
-        };
-        let known = |key: &str| KEYS.split([' ', ',', ';']).any(|word| word == key);
-        if let Some(key) = table.keys().find(|key| !known(key) || matches!(key.as_str(), "and" | "or")) {
-            return Err(format!("unknown key {key}: expected {KEYS}"));
-        }
-        Ok(Plan {
-            files: self.files()?,
-            escape: self.format("escape")?,
-            verify: self.command("verify")?,
-            exec: self.command("exec")?,
-            debounce: self.duration("debounce")?.unwrap_or(DEBOUNCE),
-            max_wait: self.duration("max_wait")?.unwrap_or(MAX_WAIT),
-            interval: self.duration("interval")?,
-            timeout: self.duration("timeout")?.unwrap_or(TIMEOUT),
-        })
+fn parse(value: &toml::Value) -> Result<Plan, String> {
+    let table = value.as_table().ok_or_else(|| format!("expected [[template]] tables with {KEYS}"))?;
+    let known = |key: &str| KEYS.split([' ', ',', ';']).any(|word| word == key);
+    if let Some(key) = table.keys().find(|key| !known(key) || matches!(key.as_str(), "and" | "or")) {
+        return Err(format!("unknown key {key}: expected {KEYS}"));
     }
+    let table = ConfigSection::new(table);
+    let command =
+        |key| table.parsed(key, "a shell command", |line| (!line.trim().is_empty()).then(|| line.to_owned()));
+    let positive = format!("{DURATION_WANT} of more than zero");
+    let duration =
+        |key| table.parsed(key, &positive, |text| parse_duration(text).filter(|time| !time.is_zero()));
+    Ok(Plan {
+        files: files(table)?,
+        escape: table.parsed("escape", Format::WANT, Format::parse)?,
+        verify: command("verify")?,
+        exec: command("exec")?,
+        debounce: duration("debounce")?.unwrap_or(DEBOUNCE),
+        max_wait: duration("max_wait")?.unwrap_or(MAX_WAIT),
+        interval: duration("interval")?,
+        timeout: duration("timeout")?.unwrap_or(TIMEOUT),
+    })
+}
 
-    fn files(&self) -> Result<Vec<Pair>, String> {
-        let (template, out, files) = (self.0.get("template"), self.0.get("out"), self.0.get("files"));
-        let pairs = match (template, out, files) {
-            (Some(template), Some(out), None) => {
-                let path = |key: &str, value: &toml::Value| {
-                    value
-                        .as_str()
-                        .map(Into::into)
-                        .ok_or_else(|| format!("{key} = {value}: expected {PATH_WANT}"))
-                };
-                vec![Pair { template: path("template", template)?, out: path("out", out)? }]
-            }
-            (None, None, Some(files)) => {
-                let fault = || format!("files = {files}: expected {PAIRS_WANT}, {FILES_MAX} at most");
-                let list = files.as_array().filter(|list| (1..=FILES_MAX).contains(&list.len()));
-                let pair = |text: &toml::Value| text.as_str().and_then(Pair::parse).ok_or_else(fault);
-                list.ok_or_else(fault)?.iter().map(pair).collect::<Result<Vec<Pair>, String>>()?
-            }
+fn files(table: ConfigSection<'_>) -> Result<Vec<Pair>, String> {
+    let files = table.value("files", &format!("{PAIRS_WANT}, {FILES_MAX} at most"), |files| {
+        let list = files.as_array().filter(|list| (1..=FILES_MAX).contains(&list.len()))?;
+        list.iter().map(|text| text.as_str().and_then(Pair::parse)).collect()
+    })?;
+    let pairs =
+        match (table.parsed("template", PATH_WANT, Some)?, table.parsed("out", PATH_WANT, Some)?, files) {
+            (Some(template), Some(out), None) => vec![Pair { template: template.into(), out: out.into() }],
+            (None, None, Some(files)) => files,
             _ => return Err("expected template and out, or files with more of them".to_owned()),
         };
-        // Paths must be absolute, because the agent has no meaningful working directory, and its standard
-        // output is not for templates.
-        let relative = pairs.iter().flat_map(|pair| [&pair.template, &pair.out]).find(|p| !p.is_absolute());
-        match relative {
-            None => Ok(pairs),
-            Some(path) => Err(format!("{:?}: expected {PATH_WANT}", path.display().to_string())),
-        }
-    }
-
-    fn format(&self, key: &str) -> Result<Option<Format>, String> {
-        let Some(value) = self.0.get(key) else { return Ok(None) };
-        let format = value.as_str().and_then(Format::parse);
-        format.map(Some).ok_or_else(|| format!("{key} = {value}: expected {}", Format::WANT))
-    }
-
-    fn command(&self, key: &str) -> Result<Option<String>, String> {
-        match self.0.get(key) {
-            None => Ok(None),
-            Some(toml::Value::String(line)) if !line.trim().is_empty() => Ok(Some(line.clone())),
-            Some(value) => Err(format!("{key} = {value}: expected a shell command")),
-        }
-    }
-
-    fn duration(&self, key: &str) -> Result<Option<Duration>, String> {
-        let Some(value) = self.0.get(key) else { return Ok(None) };
-        let duration = value.as_str().and_then(parse_duration).filter(|d| !d.is_zero());
-        duration
-            .map(Some)
-            .ok_or_else(|| format!("{key} = {value}: expected {DURATION_WANT} of more than zero"))
+    // Paths must be absolute, because the agent has no meaningful working directory, and its standard
+    // output is not for templates.
+    let relative = pairs.iter().flat_map(|pair| [&pair.template, &pair.out]).find(|path| !path.is_absolute());
+    match relative {
+        None => Ok(pairs),
+        Some(path) => Err(format!("{:?}: expected {PATH_WANT}", path.display().to_string())),
     }
 }
 
