@@ -92,7 +92,7 @@ impl Shell {
         let http_addr = listeners.http.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
         let xds_addr = listeners.xds.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
         let dns_addr = listeners.dns.as_ref().map(dns::Bound::addr).transpose()?;
-        let mut ready = bound.restore()?;
+        let mut ready = bound.restore(wiring.runtime)?;
         ready.log_start(Some(config.socket()));
         let (agent, clock) = ready.agent_mut();
         reload::take_definitions(agent, config.definitions(), clock.now())
@@ -152,7 +152,7 @@ impl Shell {
             listeners.socket_file,
             wiring.runtime,
         );
-        let node = ready.start(program, watched, wiring.interference, wiring.runtime)?;
+        let node = ready.start(program, watched, wiring.interference)?;
         Ok(Running { node, socket, http: http_addr, xds: xds_addr, dns: dns_addr })
     }
 }

@@ -40,7 +40,6 @@ mod publish;
 mod registrations;
 mod reply_source;
 pub(crate) mod rules;
-pub(crate) mod start;
 pub(crate) mod transition;
 mod udp;
 mod user_events;
@@ -50,7 +49,7 @@ pub use crate::core::Settings;
 pub use crate::model::{CheckStatus, MemberStatus};
 pub use crate::request::RequestError;
 pub use driver::Ended;
-pub(crate) use driver::{CheckRules, Driver, Steps};
+pub(crate) use driver::{CheckRules, Driver, Steps, start};
 pub use embed::{
     Builder, Error, Event, Events, Member, Members, Message, Messages, Node, Value, ValueEvent, Values, owner,
 };

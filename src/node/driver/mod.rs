@@ -11,9 +11,9 @@ mod host;
 mod inputs;
 mod links;
 mod requests;
+pub(crate) mod start;
 
-use super::address::JoinAddress;
-use super::checks::{Context, Outcome, Runner};
+use super::checks::{Outcome, Runner};
 use super::clock::{self, Clock};
 use super::facts::ClockWatch;
 use super::farewell::Farewell;
@@ -32,7 +32,7 @@ use super::user_events::{Evaluated, PendingEvents};
 use crate::core::Agent;
 use crate::model::{Instant, KeyId, KeyMaterial, NodeName};
 use crate::request::{Reply, Request, RequestError};
-pub(super) use diagnostics::Diagnostics;
+use diagnostics::Diagnostics;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -87,37 +87,6 @@ pub(super) struct Shutdown {
     pub(super) at_once: CancellationToken,
 }
 
-/// The components from which the loop is built.
-pub(super) struct Parts {
-    pub(super) agent: Agent,
-    pub(super) clock: Clock,
-    pub(super) socket: GossipSocket,
-    pub(super) publisher: Publisher,
-    pub(super) registrations: Registrations,
-    pub(super) requests: mpsc::Receiver<Request>,
-    /// The addresses to join.
-    pub(super) join: Vec<JoinAddress>,
-    pub(super) check_rules: CheckRules,
-    /// The keys of the key file. They do not need to be saved.
-    pub(super) file_keys: Vec<KeyMaterial>,
-    /// The data directory, for diagnostics.
-    pub(super) data_dir: Option<PathBuf>,
-    /// Whether the node advertises another address than the one that it has bound.
-    pub(super) has_own_advertise: bool,
-    pub(super) interference: Option<Arc<dyn Interference>>,
-    pub(super) shutdown: Shutdown,
-    /// The runtime that runs the health checks.
-    pub(super) runtime: Handle,
-    pub(super) jobs: JobQueue,
-    /// Whether the agent expects other members: it has addresses to join, or knows some from an earlier run.
-    pub(super) has_peers: bool,
-    pub(super) host: Watch,
-    pub(super) former_names: FormerNames,
-    pub(super) links: NodeLinks,
-    pub(super) farewell: Option<Farewell>,
-    pub(super) diagnostics: Diagnostics,
-}
-
 /// How this node runs checks. A script check may have been registered and saved while more was allowed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct CheckRules {
@@ -164,24 +133,6 @@ impl From<port_checks::Found> for Background {
     }
 }
 
-/// The queue for results of background jobs.
-pub(super) struct JobQueue {
-    inbox: mpsc::Receiver<Background>,
-    outbox: mpsc::Sender<Background>,
-}
-
-impl JobQueue {
-    pub(super) fn new() -> Self {
-        let (outbox, inbox) = mpsc::channel(BACKGROUND_MAX);
-        Self { inbox, outbox }
-    }
-
-    /// Creates a handle for jobs of the surrounding program.
-    pub(super) fn steps(&self) -> Steps {
-        Steps(self.outbox.clone())
-    }
-}
-
 /// Runs parts of a longer job in the loop, where the protocol's state can be read and changed.
 #[derive(Clone)]
 pub(crate) struct Steps(mpsc::Sender<Background>);
@@ -223,8 +174,11 @@ pub(crate) struct Driver {
     runner: Runner,
     outcomes: mpsc::Receiver<Outcome>,
     check_rules: CheckRules,
+    /// The keys of the key file. They do not need to be saved.
     file_keys: Vec<KeyMaterial>,
+    /// The data directory, for diagnostics.
     data_dir: Option<PathBuf>,
+    /// Whether the node advertises another address than the one that it has bound.
     has_own_advertise: bool,
     /// See [`Program::is_embedded`].
     is_embedded: bool,
@@ -268,61 +222,6 @@ fn answer_later<T: Send + 'static>(reply: Reply<T>, result: Result<T, RequestErr
 }
 
 impl Driver {
-    pub(super) fn new(parts: Parts) -> Self {
-        let JobQueue { inbox: background, outbox: to_background } = parts.jobs;
-        let now = parts.clock.now();
-        let context = Context::new().with_udp_needs_answer(parts.check_rules.udp_needs_answer);
-        let (runner, outcomes) = Runner::new(parts.runtime.clone(), context, Runner::RUNS_MAX);
-        let identity = parts.agent.identity();
-        let is_upgraded = parts.agent.config().agent_version() != crate::VERSION;
-        Self {
-            member_log: MemberLog::new(identity.name.key()),
-            joiner: Joiner::new(identity.addr, parts.join, now),
-            pending_events: PendingEvents::default(),
-            agent: parts.agent,
-            clock: parts.clock,
-            socket: parts.socket,
-            publisher: parts.publisher,
-            registrations: parts.registrations,
-            requests: parts.requests,
-            requests_open: true,
-            background,
-            to_background,
-            runner,
-            outcomes,
-            check_rules: parts.check_rules,
-            file_keys: parts.file_keys,
-            data_dir: parts.data_dir,
-            has_own_advertise: parts.has_own_advertise,
-            is_embedded: false,
-            reloads: Vec::new(),
-            interference: parts.interference,
-            runtime: parts.runtime,
-            diagnostics: parts.diagnostics,
-            forcing: forcing::Waiting::new(),
-            clock_watch: ClockWatch::default(),
-            host: parts.host,
-            former_names: parts.former_names,
-            links: parts.links,
-            farewell: parts.farewell,
-            shutdown: parts.shutdown,
-            answers: Vec::new(),
-            version_at: is_upgraded.then(|| now + VERSION_AFTER),
-            leave_by: None,
-            leave_replies: Vec::new(),
-            catch_up_by: parts.has_peers.then(|| now + CATCH_UP_MAX),
-            ended: None,
-            members_changed: true,
-            name_holder: None,
-            others: 0,
-            status_at: now,
-            status_stale: true,
-            stats: LoopStats::default(),
-            keys_at_risk: Vec::new(),
-            buffer: vec![0; DATAGRAM_BYTES_MAX],
-        }
-    }
-
     /// Runs until the agent has ended.
     pub(super) async fn run(mut self, mut program: impl Program) -> Ended {
         self.is_embedded = program.is_embedded();

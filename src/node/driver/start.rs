@@ -3,36 +3,42 @@
 //! The start has three steps, so that the agent can open its own sockets and build its API in between:
 //!
 //! 1. [`Bound::new`] takes the lock of the data directory, reads the saved state and binds the gossip socket.
-//! 2. [`Bound::restore`] chooses the generation, saves it, and creates the protocol's state and the view.
+//! 2. [`Bound::restore`] chooses the generation, saves it, and builds the loop with the protocol's state and the view.
 //! 3. [`Ready::start`] starts the loop on a thread of its own.
 //!
 //! A failure in any step leaves nothing behind except directories.
 
-use super::StartError;
-use super::address::JoinAddress;
-use super::clock::{self, Clock};
-use super::driver::{CheckRules, Diagnostics, Driver, Ended, JobQueue, Parts, Shutdown, Steps};
-use super::farewell::Farewell;
-use super::former::{self, FormerName, FormerNames};
-use super::host::{GossipAddresses, Watch, Watched};
-use super::interference::Interference;
-use super::keys;
-use super::links::{LinkSetup, NodeLinks};
-use super::persist::{Author, DataDir, Saved, StateWriter};
-use super::program::Program;
-use super::publish::Publisher;
-use super::registrations::Registrations;
-use super::transition::TransitionPlan;
-use super::udp::{self, GossipSocket, without_zone};
+use super::{
+    BACKGROUND_MAX, CATCH_UP_MAX, CheckRules, DATAGRAM_BYTES_MAX, Diagnostics, Driver, Ended, Shutdown,
+    Steps, VERSION_AFTER,
+};
 use crate::core::{Agent, Config, Identity, Keyring};
 use crate::model::{Generation, KeyMaterial, LocalState, NodeId, NodeName};
+use crate::node::StartError;
+use crate::node::address::JoinAddress;
+use crate::node::checks::{Context, Runner};
+use crate::node::clock::{self, Clock};
+use crate::node::farewell::Farewell;
+use crate::node::former::{self, FormerName, FormerNames};
+use crate::node::host::{GossipAddresses, Watch, Watched};
+use crate::node::interference::Interference;
+use crate::node::join::Joiner;
+use crate::node::keys;
+use crate::node::links::{LinkSetup, NodeLinks};
+use crate::node::member_log::MemberLog;
+use crate::node::persist::{Author, DataDir, Saved, StateWriter};
+use crate::node::program::Program;
+use crate::node::publish::Publisher;
+use crate::node::registrations::Registrations;
+use crate::node::transition::TransitionPlan;
+use crate::node::udp::{self, GossipSocket, without_zone};
 use crate::request::Request;
 use crate::view::{ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::runtime::Handle;
+use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, watch};
 
 /// Requests that can be queued for the driver loop. When the queue is full, callers wait.
@@ -134,8 +140,8 @@ impl Bound {
         })
     }
 
-    /// Creates the protocol's state from the saved one.
-    pub(crate) fn restore(self) -> Result<Ready, StartError> {
+    /// Builds the loop from the saved state. `runtime` runs health checks.
+    pub(crate) fn restore(self, runtime: &Handle) -> Result<Ready, StartError> {
         let Self { setup, clock, data_dir, saved, former, cluster_on_disk, keyring, socket, addr, .. } = self;
         let mut keyring_on_disk = self.keyring_on_disk;
         let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
@@ -212,31 +218,83 @@ impl Bound {
         let mut publisher = Publisher::new(builder, setup.withdraw_max);
         publisher.mirror.set_clock(index_seed / 1_000);
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
-        let links = NodeLinks::new(setup.links, &identity, view.clone(), now);
-        Ok(Ready {
-            links,
-            identity,
-            view,
-            requests,
-            started_unix_ms: index_seed / 1_000,
-            addr,
+        let (to_background, background) = mpsc::channel(BACKGROUND_MAX);
+        let context = Context::new().with_udp_needs_answer(setup.check_rules.udp_needs_answer);
+        let (runner, outcomes) = Runner::new(runtime.clone(), context, Runner::RUNS_MAX);
+        let start_writer = |dir| StateWriter::start(dir, keyring_on_disk, run.former.clone());
+        let writer = data_dir.map(start_writer).transpose()?;
+        let protocol = LoopRuntime::new()?;
+        let driver = Driver {
             agent,
             clock,
-            socket,
+            socket: {
+                let _inside = protocol.get().enter();
+                GossipSocket::new(socket)?
+            },
             publisher,
-            writing: (data_dir, keyring_on_disk, run.former),
-            book: on_disk,
-            has_peers,
-            inbox,
-            jobs: JobQueue::new(),
-            join: setup.join,
+            member_log: MemberLog::new(identity.name.key()),
+            registrations: Registrations::new(writer, &on_disk, run.former.clone()),
+            joiner: Joiner::new(identity.addr, setup.join, now),
+            pending_events: Default::default(),
+            requests: inbox,
+            requests_open: true,
+            background,
+            to_background,
+            runner,
+            outcomes,
             check_rules: setup.check_rules,
             file_keys: setup.keys,
             data_dir: setup.data_dir,
             has_own_advertise: setup.addresses.advertise.is_some(),
-            farewell,
+            is_embedded: false,
+            reloads: Vec::new(),
+            interference: None,
+            runtime: runtime.clone(),
             diagnostics,
-        })
+            forcing: Default::default(),
+            clock_watch: Default::default(),
+            host: Watch::default(),
+            former_names: FormerNames::new(run.former),
+            links: NodeLinks::new(setup.links, &identity, view.clone(), now),
+            farewell,
+            shutdown: Shutdown::default(),
+            answers: Vec::new(),
+            version_at: None,
+            leave_by: None,
+            leave_replies: Vec::new(),
+            catch_up_by: has_peers.then(|| now + CATCH_UP_MAX),
+            ended: None,
+            members_changed: true,
+            name_holder: None,
+            others: 0,
+            status_at: now,
+            status_stale: true,
+            stats: Default::default(),
+            keys_at_risk: Vec::new(),
+            buffer: vec![0; DATAGRAM_BYTES_MAX],
+        };
+        Ok(Ready { identity, view, requests, started_unix_ms: index_seed / 1_000, addr, driver, protocol })
+    }
+}
+
+/// The runtime of the loop. Dropping it does not block: a name server may not answer, and a start may fail in async code.
+struct LoopRuntime(Option<Runtime>);
+
+impl LoopRuntime {
+    fn new() -> std::io::Result<Self> {
+        Ok(Self(Some(tokio::runtime::Builder::new_current_thread().enable_all().build()?)))
+    }
+
+    fn get(&self) -> &Runtime {
+        self.0.as_ref().expect("only the drop takes the runtime")
+    }
+}
+
+impl Drop for LoopRuntime {
+    fn drop(&mut self) {
+        if let Some(runtime) = self.0.take() {
+            runtime.shutdown_background();
+        }
     }
 }
 
@@ -250,35 +308,19 @@ pub(crate) struct Ready {
     pub(crate) started_unix_ms: u64,
     /// The bound gossip address.
     pub(crate) addr: SocketAddr,
-    agent: Agent,
-    clock: Clock,
-    socket: std::net::UdpSocket,
-    publisher: Publisher,
-    /// What the thread needs that writes the data directory.
-    writing: (Option<DataDir>, Option<Keyring>, Vec<FormerName>),
-    book: Vec<SocketAddr>,
-    has_peers: bool,
-    inbox: mpsc::Receiver<Request>,
-    jobs: JobQueue,
-    join: Vec<JoinAddress>,
-    check_rules: CheckRules,
-    file_keys: Vec<KeyMaterial>,
-    data_dir: Option<PathBuf>,
-    has_own_advertise: bool,
-    links: NodeLinks,
-    farewell: Option<Farewell>,
-    diagnostics: Diagnostics,
+    driver: Driver,
+    protocol: LoopRuntime,
 }
 
 impl Ready {
     /// The protocol's state and the clock, for changes before the start.
     pub(crate) fn agent_mut(&mut self) -> (&mut Agent, Clock) {
-        (&mut self.agent, self.clock)
+        (&mut self.driver.agent, self.driver.clock)
     }
 
     /// Logs the start. `socket` is the one of the agent's API.
     pub(crate) fn log_start(&self, socket: Option<&Path>) {
-        let (identity, local) = (&self.identity, self.agent.local());
+        let (identity, local) = (&self.identity, self.driver.agent.local());
         tracing::info!(
             node = %identity.name,
             cluster = identity.cluster,
@@ -288,76 +330,49 @@ impl Ready {
             generation = identity.generation.0,
             services = local.services.len(),
             checks = local.checks.len(),
-            primary_key = self.agent.keyring().map(|ring| ring.primary().id().to_string()),
+            primary_key = self.driver.agent.keyring().map(|ring| ring.primary().id().to_string()),
             "agent starts"
         );
     }
 
     /// Publishes the first view. Readers see the restored state from then on.
     pub(crate) fn publish(&mut self) {
-        self.publisher.mirror.everything(&self.agent);
-        self.publisher.status(&self.agent, self.clock.now(), Default::default(), self.has_peers);
-        self.publisher.mirror.publish();
+        let Driver { agent, publisher, clock, catch_up_by, .. } = &mut self.driver;
+        publisher.mirror.everything(agent);
+        publisher.status(agent, clock.now(), Default::default(), catch_up_by.is_some());
+        publisher.mirror.publish();
     }
 
     /// A handle for jobs of the program that need the protocol's state.
     pub(crate) fn steps(&self) -> Steps {
-        self.jobs.steps()
+        Steps(self.driver.to_background.clone())
     }
 
-    /// Starts the loop. `in_use` are the addresses that the host can lose. `runtime` runs health checks.
+    /// Starts the loop. `in_use` are the addresses that the host can lose.
     pub(crate) fn start(
         self,
         program: impl Program,
         in_use: impl IntoIterator<Item = Watched>,
         interference: Option<Arc<dyn Interference>>,
-        runtime: &Handle,
     ) -> Result<Running, StartError> {
-        let (data_dir, keyring_on_disk, former) = self.writing;
-        let start_writer = |dir| StateWriter::start(dir, keyring_on_disk, former.clone());
-        let writer = data_dir.map(start_writer).transpose()?;
-        let shutdown = Shutdown::default();
+        let Self { identity, requests, addr, mut driver, protocol, .. } = self;
+        let now = driver.clock.now();
+        driver.host = Watch::new(in_use, now);
+        driver.interference = interference;
+        driver.version_at =
+            (driver.agent.config().agent_version() != crate::VERSION).then(|| now + VERSION_AFTER);
         let (end, ended) = watch::channel(None);
         let running = Running {
-            gossip_addr: self.addr,
-            join_addr: self.identity.addr,
-            node: self.identity.name,
-            requests: self.requests,
-            shutdown: shutdown.clone(),
+            gossip_addr: addr,
+            join_addr: identity.addr,
+            node: identity.name,
+            requests,
+            shutdown: driver.shutdown.clone(),
             ended,
         };
-        let protocol = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let socket = {
-            let _inside = protocol.enter();
-            GossipSocket::new(self.socket)?
-        };
-        let driver = Driver::new(Parts {
-            agent: self.agent,
-            host: Watch::new(in_use, self.clock.now()),
-            clock: self.clock,
-            socket,
-            publisher: self.publisher,
-            registrations: Registrations::new(writer, &self.book, former.clone()),
-            requests: self.inbox,
-            join: self.join,
-            check_rules: self.check_rules,
-            file_keys: self.file_keys,
-            data_dir: self.data_dir,
-            has_own_advertise: self.has_own_advertise,
-            interference,
-            shutdown,
-            runtime: runtime.clone(),
-            jobs: self.jobs,
-            has_peers: self.has_peers,
-            former_names: FormerNames::new(former),
-            links: self.links,
-            farewell: self.farewell,
-            diagnostics: self.diagnostics,
-        });
         std::thread::Builder::new().name("shoal-protocol".to_owned()).spawn(move || {
-            let ended = protocol.block_on(driver.run(program));
-            // Do not wait for a name server that does not answer.
-            protocol.shutdown_background();
+            let ended = protocol.get().block_on(driver.run(program));
+            drop(protocol);
             let _ = end.send(Some(ended));
         })?;
         Ok(running)

@@ -161,7 +161,7 @@ impl Builder {
         let host = Host::read_for([Some(&bind), advertise.as_ref()].into_iter().flatten());
         let addresses = GossipAddresses::find(&host, &bind, advertise.as_ref())?;
         let interference = self.interference.clone();
-        let mut ready = Bound::new(self.setup(addresses)?)?.restore()?;
+        let mut ready = Bound::new(self.setup(addresses)?)?.restore(runtime)?;
         // A member that is back works on its keys. If others still took it for failed, these would have two owners.
         ready.agent_mut().0.show_returns_at_once();
         ready.log_start(None);
@@ -171,7 +171,7 @@ impl Builder {
             advertise.map(|place| Watched { purpose: Purpose::Advertise, place, addr: ready.identity.addr }),
         ];
         let (view, steps) = (ready.view.clone(), ready.steps());
-        let running = ready.start((), in_use.into_iter().flatten(), interference, runtime)?;
+        let running = ready.start((), in_use.into_iter().flatten(), interference)?;
         Ok(Node::new(running, view, steps))
     }
 
