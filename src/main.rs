@@ -12,11 +12,11 @@ use shoal::demo::{self, DemoArgs};
 #[command(name = "shoal", version = shoal::VERSION, about = "A service directory with no servers", propagate_version = true)]
 struct Shoal {
     #[command(subcommand)]
-    command: Command,
+    command: MainCommand,
 }
 
 #[derive(Subcommand)]
-enum Command {
+enum MainCommand {
     /// Run the agent of this host
     Agent(AgentArgs),
 
@@ -50,17 +50,17 @@ fn main() -> ExitCode {
     }
     let (mut out, mut err) = (stdout(), stderr());
     match Shoal::try_parse().map(|shoal| shoal.command) {
-        Ok(Command::Agent(args)) => {
+        Ok(MainCommand::Agent(args)) => {
             agent::run(&args.with_environment(), ApiParts::into_api, &mut out, &mut err)
         }
-        Ok(Command::Demo(args)) => demo::run(&args, ApiParts::into_api, &mut out, &mut err),
-        Ok(Command::Config(ConfigCommand::Check { paths, mut args })) => {
+        Ok(MainCommand::Demo(args)) => demo::run(&args, ApiParts::into_api, &mut out, &mut err),
+        Ok(MainCommand::Config(ConfigCommand::Check { paths, mut args })) => {
             for path in paths {
                 if path.is_dir() { args.config_dirs.push(path) } else { args.config_files.push(path) }
             }
             agent::config_check(&args.with_environment(), &mut out, &mut err)
         }
-        Ok(Command::Ask(command)) => {
+        Ok(MainCommand::Ask(command)) => {
             // Standard output alone would make a system call of every line of a table.
             shoal::cli::execute(command, Shoal::command(), &mut BufWriter::new(out), &mut err).into()
         }

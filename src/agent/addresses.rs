@@ -3,7 +3,7 @@
 //! A host can get addresses late, for example from DHCP or a tunnel.
 
 use super::config::AgentConfig;
-use crate::node::host::{Family, GossipAddresses, Host, NoAddress, has_address};
+use crate::node::host::{Family, GossipAddresses, HostNetwork, NoAddress, has_address};
 use crate::node::place::{Place, Which};
 use sd_notify::NotifyState;
 use std::net::SocketAddr;
@@ -25,19 +25,19 @@ fn has_just_booted() -> bool {
 
 /// The addresses on which the agent listens and which it advertises.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Addresses {
+pub(super) struct AgentAddresses {
     pub(super) gossip: GossipAddresses,
     pub(super) http: Option<SocketAddr>,
     pub(super) xds: Option<SocketAddr>,
     pub(super) dns: Option<SocketAddr>,
 }
 
-impl Addresses {
+impl AgentAddresses {
     /// Finds the current addresses for `config`.
     pub(super) fn find(config: &AgentConfig) -> Result<Self, NoAddress> {
         let (bind, advertise) = (config.bind(), config.advertise());
         let places = [Some(bind), advertise, config.http(), config.xds(), config.dns().addr()];
-        let host = Host::read_for(places.into_iter().flatten());
+        let host = HostNetwork::read_for(places.into_iter().flatten());
         let other = |key, place: Option<&Place>| place.map(|p| host.find(key, p, Family::Any)).transpose();
         Ok(Self {
             gossip: GossipAddresses::find(&host, bind, advertise)?,
@@ -89,7 +89,7 @@ impl Addresses {
     /// Whether `bind` already selects the address that it will select when the network is complete. IPv4 may
     /// follow IPv6, and the default route may follow the bridge of a container engine.
     fn is_settled(config: &AgentConfig) -> bool {
-        let host = Host::read();
+        let host = HostNetwork::read();
         let is_v4 = || host.find("bind", config.bind(), Family::V4).is_ok();
         match config.bind().host() {
             Which::Fixed(..) => true,
@@ -116,7 +116,7 @@ impl Addresses {
                 key,
                 value: place.to_string(),
                 want: format!("an address of this host, which {} is not", addr.ip()),
-                has: Host::read().to_string(),
+                has: HostNetwork::read().to_string(),
             };
             (!has_address(addr)).then(missing)
         })

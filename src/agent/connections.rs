@@ -30,12 +30,12 @@ pub(super) fn allowed() -> usize {
 
 /// The slots for connections, shared by all listeners.
 #[derive(Debug, Clone)]
-pub(super) struct Places {
+pub(super) struct ConnectionSlots {
     free: Arc<Semaphore>,
     refused: Arc<AtomicU64>,
 }
 
-impl Places {
+impl ConnectionSlots {
     pub(super) fn new(most: usize) -> Self {
         Self { free: Arc::new(Semaphore::new(most)), refused: Arc::default() }
     }

@@ -3,14 +3,14 @@
 use super::config;
 use crate::core::Keyring;
 use crate::model::{Generation, Instant, KeyMaterial, LocalCommand, LocalState, NodeId, NodeName};
-use crate::node::clock::Moment;
+use crate::node::clock::ClockReading;
 use crate::node::persist::{
-    Author, Saved, file_bytes, file_value, file_with, keyring_bytes, keyring_value, with_record,
+    Saved, StateAuthor, file_bytes, file_value, file_with, keyring_bytes, keyring_value, with_record,
 };
 use std::time::Duration;
 
 /// The state is saved and restored at the same moment, so no time passes.
-const MOMENT: Moment = Moment { now: Instant::START, unix_ms: 1_700_000_000_000 };
+const MOMENT: ClockReading = ClockReading { now: Instant::START, unix_ms: 1_700_000_000_000 };
 
 /// Decodes the data as a state file, as a record of its journal, and as a keyring file.
 pub(crate) fn state_file(data: &[u8]) {
@@ -39,7 +39,7 @@ fn keyring(kept: &Keyring) {
 }
 
 fn saved(local: &LocalState) -> Saved {
-    let author = Author {
+    let author = StateAuthor {
         node: NodeName::new("fuzz").expect("is a name"),
         node_id: NodeId([0; 16]),
         generation: Generation(1),

@@ -1,6 +1,6 @@
 //! The sockets at which an agent answers requests: those of the API and of DNS.
 
-use super::addresses::Addresses;
+use super::addresses::AgentAddresses;
 use super::config::AgentConfig;
 use super::error::StartError;
 use super::passed::{PassedSockets, Serves, store};
@@ -18,7 +18,7 @@ pub(super) struct Listeners {
     pub(super) socket_file: Option<SocketFile>,
     pub(super) http: Option<TcpListener>,
     pub(super) xds: Option<TcpListener>,
-    pub(super) dns: Option<dns::Bound>,
+    pub(super) dns: Option<dns::DnsSockets>,
 }
 
 impl Listeners {
@@ -27,7 +27,7 @@ impl Listeners {
     pub(super) fn open(
         passed: PassedSockets,
         config: &AgentConfig,
-        addresses: &Addresses,
+        addresses: &AgentAddresses,
     ) -> Result<Self, StartError> {
         let (path, mode, group) = (config.socket(), config.socket_mode(), config.socket_group());
         let permit = || unix_socket::permit(path, mode, group);

@@ -22,19 +22,19 @@ pub(super) struct TextFields;
 
 impl<'w> FormatFields<'w> for TextFields {
     fn format_fields<R: RecordFields>(&self, writer: Writer<'w>, fields: R) -> fmt::Result {
-        let mut line = Fields { writer, is_first: true, result: Ok(()) };
+        let mut line = LogFieldWriter { writer, is_first: true, result: Ok(()) };
         fields.record(&mut line);
         line.result
     }
 }
 
-struct Fields<'w> {
+struct LogFieldWriter<'w> {
     writer: Writer<'w>,
     is_first: bool,
     result: fmt::Result,
 }
 
-impl Visit for Fields<'_> {
+impl Visit for LogFieldWriter<'_> {
     fn record_str(&mut self, field: &Field, value: &str) {
         if SENTENCES.contains(&field.name()) {
             // `write` adds the quotes that a sentence needs.
@@ -52,7 +52,7 @@ impl Visit for Fields<'_> {
     }
 }
 
-impl Fields<'_> {
+impl LogFieldWriter<'_> {
     fn write(&mut self, name: &str, text: &str) -> fmt::Result {
         if !std::mem::replace(&mut self.is_first, false) {
             self.writer.write_char(' ')?;

@@ -129,13 +129,13 @@ impl<S> Filter<S> for Tail {
 }
 
 /// A line that is being written to the feed.
-struct Line<'a> {
+struct LogLine<'a> {
     tail: &'a Tail,
     level: Level,
     bytes: Vec<u8>,
 }
 
-impl Write for Line<'_> {
+impl Write for LogLine<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
         self.bytes.extend_from_slice(bytes);
         Ok(bytes.len())
@@ -146,7 +146,7 @@ impl Write for Line<'_> {
     }
 }
 
-impl Drop for Line<'_> {
+impl Drop for LogLine<'_> {
     fn drop(&mut self) {
         if !self.bytes.is_empty() {
             self.tail.feed.publish(self.level, self.tail.style, &self.bytes);
@@ -155,14 +155,14 @@ impl Drop for Line<'_> {
 }
 
 impl<'a> MakeWriter<'a> for Tail {
-    type Writer = Line<'a>;
+    type Writer = LogLine<'a>;
 
-    fn make_writer(&'a self) -> Line<'a> {
-        Line { tail: self, level: Level::INFO, bytes: Vec::new() }
+    fn make_writer(&'a self) -> LogLine<'a> {
+        LogLine { tail: self, level: Level::INFO, bytes: Vec::new() }
     }
 
-    fn make_writer_for(&'a self, meta: &Metadata<'_>) -> Line<'a> {
-        Line { tail: self, level: *meta.level(), bytes: Vec::new() }
+    fn make_writer_for(&'a self, meta: &Metadata<'_>) -> LogLine<'a> {
+        LogLine { tail: self, level: *meta.level(), bytes: Vec::new() }
     }
 }
 

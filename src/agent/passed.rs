@@ -14,8 +14,8 @@
 //! setting with the same address. An agent does not start with a unit socket for which there is no setting,
 //! because its callers would wait for ever.
 
-use super::addresses::Addresses;
-use super::dns::Bound;
+use super::addresses::AgentAddresses;
+use super::dns::DnsSockets;
 use super::error::StartError;
 use super::systemd::notify;
 use super::unix_socket;
@@ -63,14 +63,14 @@ impl Serves {
 }
 
 #[derive(Debug)]
-struct Passed {
+struct PassedSocket {
     name: String,
     kind: Type,
     addr: SockAddr,
     socket: Socket,
 }
 
-impl Passed {
+impl PassedSocket {
     fn new(name: String, socket: Socket) -> io::Result<Self> {
         let (kind, addr) = (socket.r#type()?, socket.local_addr()?);
         if kind == Type::STREAM && !os::is_listener(&socket)? {
@@ -91,7 +91,7 @@ impl Passed {
     }
 }
 
-impl fmt::Display for Passed {
+impl fmt::Display for PassedSocket {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let kind = if self.kind == Type::DGRAM { "ListenDatagram" } else { "ListenStream" };
         match (self.addr.as_pathname(), self.addr.as_socket()) {
@@ -105,7 +105,7 @@ impl fmt::Display for Passed {
 
 /// The sockets that this process was started with. The configuration takes out those that it asks for.
 #[derive(Debug, Default)]
-pub(super) struct PassedSockets(Vec<Passed>);
+pub(super) struct PassedSockets(Vec<PassedSocket>);
 
 impl PassedSockets {
     /// Takes the sockets over from the environment. Must be called once in a process only.
@@ -119,7 +119,7 @@ impl PassedSockets {
         let descriptors = sd_listen_fds::get().map_err(|error| fault(&error))?;
         let sockets = descriptors.into_iter().map(|(name, descriptor)| {
             let name = name.unwrap_or_default();
-            Passed::new(name.clone(), Socket::from(descriptor.into_std())).map_err(|error| {
+            PassedSocket::new(name.clone(), Socket::from(descriptor.into_std())).map_err(|error| {
                 fault(&format_args!("the descriptor named {name:?} cannot be used: {error}"))
             })
         });
@@ -131,7 +131,7 @@ impl PassedSockets {
     pub(super) fn select(
         mut self,
         socket: &Path,
-        addresses: &Addresses,
+        addresses: &AgentAddresses,
         prepare: impl Fn() -> Result<(), StartError>,
     ) -> Result<Selected, StartError> {
         let mut selected = Selected::default();
@@ -158,7 +158,7 @@ impl PassedSockets {
             && let Some(udp) = self.find(Serves::Dns, Type::DGRAM, |addr| is_at(addr, wanted))
         {
             match self.find(Serves::Dns, Type::STREAM, |addr| addr.as_socket() == udp.addr.as_socket()) {
-                Some(tcp) => selected.dns = Some(Bound::new(udp.socket.into(), tcp.socket.into())),
+                Some(tcp) => selected.dns = Some(DnsSockets::new(udp.socket.into(), tcp.socket.into())),
                 None => self.0.push(udp),
             }
         }
@@ -166,8 +166,9 @@ impl PassedSockets {
         Ok(selected)
     }
 
-    fn find(&mut self, what: Serves, kind: Type, fits: impl Fn(&SockAddr) -> bool) -> Option<Passed> {
-        let is_it = |passed: &Passed| passed.kind == kind && passed.may_serve(what) && fits(&passed.addr);
+    fn find(&mut self, what: Serves, kind: Type, fits: impl Fn(&SockAddr) -> bool) -> Option<PassedSocket> {
+        let is_it =
+            |passed: &PassedSocket| passed.kind == kind && passed.may_serve(what) && fits(&passed.addr);
         self.0.iter().position(is_it).map(|at| self.0.swap_remove(at))
     }
 
@@ -199,7 +200,7 @@ pub(super) struct Selected {
     pub(super) api: Option<UnixListener>,
     pub(super) http: Option<TcpListener>,
     pub(super) xds: Option<TcpListener>,
-    pub(super) dns: Option<Bound>,
+    pub(super) dns: Option<DnsSockets>,
 }
 
 /// Waits until the service manager has processed all notifications: it then closes its copy of a pipe.

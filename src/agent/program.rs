@@ -11,7 +11,7 @@ use super::unix_socket::SocketFile;
 use crate::api::access::Access;
 use crate::model::Instant;
 use crate::node::host::Purpose;
-use crate::node::{Driver, Program, Steps};
+use crate::node::{Driver, NodeProgram, Steps};
 use crate::request::{Reply, Request, RequestError};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -57,7 +57,7 @@ impl AgentProgram {
     }
 }
 
-impl Program for AgentProgram {
+impl NodeProgram for AgentProgram {
     fn next_wake(&self) -> Option<Instant> {
         self.watchdog.as_ref().map(Watchdog::next)
     }

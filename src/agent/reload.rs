@@ -138,7 +138,7 @@ impl CheckedDefinitions {
         let mut left_out = Vec::new();
         loop {
             let command = LocalCommand::TakeFiles(Arc::clone(definitions.files()));
-            let refused = match agent.check(agent.local(), &command, now) {
+            let refused = match agent.dry_run(agent.local(), &command, now) {
                 Ok(after) => {
                     let command = (after != *agent.local()).then_some(command);
                     let Some(error) = taken(agent, &definitions).filter(|e| definitions.is_optional(e))

@@ -7,7 +7,7 @@
 //! - 2: wrong usage or configuration. This includes a socket, port or directory that is already in use, and a
 //!   name that another live node has.
 
-use super::addresses::Addresses;
+use super::addresses::AgentAddresses;
 use super::api_parts::ApiParts;
 use super::args::AgentArgs;
 use super::config::{AgentConfig, JoinCommand, Remark};
@@ -83,7 +83,7 @@ pub fn config_check(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) 
     };
     // Ignore a closed pipe: the reader chose to stop.
     let _ = write!(out, "{}", config.to_text());
-    for line in Addresses::lines(&config).into_iter().chain(definitions.lines()) {
+    for line in AgentAddresses::lines(&config).into_iter().chain(definitions.lines()) {
         let _ = writeln!(out, "# {line}");
     }
     ExitCode::SUCCESS
@@ -110,8 +110,8 @@ where
         .build()?;
     // Install the handlers before binding anything. A signal's default action would end the process and leave
     // a socket file behind.
-    let mut signals = Signals::install(&runtime)?;
-    if !runtime.block_on(signals.run_unless_stopped(Addresses::wait(&config))) {
+    let mut signals = AgentSignals::install(&runtime)?;
+    if !runtime.block_on(signals.run_unless_stopped(AgentAddresses::wait(&config))) {
         return Ok(ExitCode::SUCCESS);
     }
     let (cluster, join_command) = (config.cluster().to_owned(), JoinCommand::of(&config));
@@ -153,14 +153,14 @@ fn print_addresses(
 }
 
 /// The signals that an agent handles.
-struct Signals {
+struct AgentSignals {
     interrupt: Signal,
     terminate: Signal,
     hangup: Signal,
     restart: Signal,
 }
 
-impl Signals {
+impl AgentSignals {
     fn install(runtime: &Runtime) -> std::io::Result<Self> {
         let _inside = runtime.enter();
         Ok(Self {

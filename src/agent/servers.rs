@@ -11,14 +11,14 @@ use tokio::runtime::Handle;
 /// The API server, and the DNS server if it is configured.
 #[derive(Debug)]
 pub(super) struct Servers {
-    pub(super) api: http::Server,
+    pub(super) api: http::ApiServer,
     pub(super) dns: Option<Dns>,
 }
 
 /// A running DNS server with everything that is needed to start it again.
 #[derive(Debug)]
 pub(super) struct Dns {
-    server: dns::Server,
+    server: dns::DnsServer,
     runtime: Handle,
     options: Options,
     clusters: ClusterReader,
@@ -28,13 +28,13 @@ pub(super) struct Dns {
 impl Dns {
     pub(super) fn start(
         runtime: &Handle,
-        bound: dns::Bound,
+        bound: dns::DnsSockets,
         options: Options,
         clusters: ClusterReader,
         metrics: Arc<Metrics>,
     ) -> std::io::Result<Self> {
         let server =
-            dns::Server::start(runtime, bound, options.clone(), clusters.clone(), Arc::clone(&metrics))?;
+            dns::DnsServer::start(runtime, bound, options.clone(), clusters.clone(), Arc::clone(&metrics))?;
         Ok(Self { server, runtime: runtime.clone(), options, clusters, metrics })
     }
 }
@@ -55,8 +55,13 @@ impl Servers {
         let Some(dns) = &mut self.dns else { return Ok(()) };
         let (options, clusters) = (dns.options.clone(), dns.clusters.clone());
         // The previous server ends when it is dropped.
-        dns.server =
-            dns::Server::start(&dns.runtime, dns::bind(addr)?, options, clusters, Arc::clone(&dns.metrics))?;
+        dns.server = dns::DnsServer::start(
+            &dns.runtime,
+            dns::bind(addr)?,
+            options,
+            clusters,
+            Arc::clone(&dns.metrics),
+        )?;
         Ok(())
     }
 

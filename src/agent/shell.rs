@@ -4,12 +4,12 @@
 //! order. [`Running`] is the handle to the running agent. Command line flags, signals and printed output
 //! belong to [`super::run`], so several agents can run in one process.
 
-use super::addresses::Addresses;
+use super::addresses::AgentAddresses;
 use super::api_parts::ApiParts;
 use super::config::AgentConfig;
 use super::dns;
 use super::error::StartError;
-use super::http::Server;
+use super::http::ApiServer;
 use super::listeners::Listeners;
 use super::logging::LogControl;
 use super::passed::PassedSockets;
@@ -22,8 +22,8 @@ use crate::api::{Api, MoreMetrics};
 use crate::clusters::ClusterReader;
 use crate::dns::Metrics as DnsMetrics;
 use crate::model::NodeName;
-use crate::node::host::{Purpose, Watched};
-use crate::node::start::{self, Bound, Setup};
+use crate::node::host::{Purpose, WatchedAddress};
+use crate::node::start::{self, BoundNode, NodeSetup};
 use crate::node::{Ended, Interference};
 use crate::request::Request;
 use std::net::SocketAddr;
@@ -60,7 +60,7 @@ pub struct Shell;
 /// A running agent. Dropping it aborts the agent without leaving the cluster.
 #[derive(Debug)]
 pub struct Running {
-    node: start::Running,
+    node: start::RunningNode,
     socket: PathBuf,
     http: Option<SocketAddr>,
     xds: Option<SocketAddr>,
@@ -86,12 +86,12 @@ impl Shell {
     where
         F: FnOnce(ApiParts) -> Api,
     {
-        let addresses = Addresses::find(&config)?;
-        let bound = Bound::new(setup(&config, &addresses))?;
+        let addresses = AgentAddresses::find(&config)?;
+        let bound = BoundNode::new(setup(&config, &addresses))?;
         let listeners = Listeners::open(passed, &config, &addresses)?;
         let http_addr = listeners.http.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
         let xds_addr = listeners.xds.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
-        let dns_addr = listeners.dns.as_ref().map(dns::Bound::addr).transpose()?;
+        let dns_addr = listeners.dns.as_ref().map(dns::DnsSockets::addr).transpose()?;
         let mut ready = bound.restore(wiring.runtime)?;
         ready.log_start(Some(config.socket()));
         let (agent, clock) = ready.agent_mut();
@@ -118,7 +118,7 @@ impl Shell {
             access: Arc::clone(&access),
         });
         let needs_restart = api.needs_restart();
-        let mut api = Server::start(wiring.runtime, api, listeners.api, listeners.http)?;
+        let mut api = ApiServer::start(wiring.runtime, api, listeners.api, listeners.http)?;
         if let Some(xds) = listeners.xds {
             api.move_xds(xds)?;
         }
@@ -139,9 +139,9 @@ impl Shell {
             (Purpose::Dns, config.dns().addr(), dns_addr),
         ];
         let watched = in_use.into_iter().filter_map(|(purpose, place, addr)| {
-            Some(Watched { purpose, place: place?.clone(), addr: addr? })
+            Some(WatchedAddress { purpose, place: place?.clone(), addr: addr? })
         });
-        let watched: Vec<Watched> = watched.collect();
+        let watched: Vec<WatchedAddress> = watched.collect();
         let socket = config.socket().to_owned();
         let (steps, requests) = (ready.steps(), ready.requests.clone());
         let live = Live { config, log: wiring.log, access, templates, needs_restart };
@@ -157,8 +157,8 @@ impl Shell {
     }
 }
 
-fn setup(config: &AgentConfig, addresses: &Addresses) -> Setup {
-    Setup {
+fn setup(config: &AgentConfig, addresses: &AgentAddresses) -> NodeSetup {
+    NodeSetup {
         node: config.node().clone(),
         cluster: config.cluster().to_owned(),
         addresses: addresses.gossip,

@@ -6,7 +6,7 @@
 //! others, and is started again. Errors are logged and counted, and the last good file stays.
 
 use crate::client::{Client, Error};
-use crate::follow::render::{self, Plan, Report};
+use crate::follow::render::{self, RenderPlan, RenderReporter};
 use crate::view::Exposition;
 use nix::sys::signal::Signal;
 use std::path::{Path, PathBuf};
@@ -79,9 +79,9 @@ impl Drop for Failing {
     }
 }
 
-enum Order {
+enum TemplateCommand {
     /// Keep these entries and end all others. Entries that already run are rendered again.
-    Keep(Vec<Plan>),
+    Keep(Vec<RenderPlan>),
     /// End all entries. No file is written after this was handled.
     End(oneshot::Sender<()>),
 }
@@ -90,7 +90,7 @@ enum Order {
 #[derive(Debug)]
 pub(super) struct Templates {
     socket: PathBuf,
-    orders: Option<mpsc::UnboundedSender<Order>>,
+    orders: Option<mpsc::UnboundedSender<TemplateCommand>>,
     ending: Option<oneshot::Receiver<()>>,
     stats: Arc<TemplateStats>,
 }
@@ -103,7 +103,7 @@ impl Templates {
     }
 
     /// Replaces the entries with `plans` and renders all of them.
-    pub(super) fn keep(&mut self, plans: &[Plan]) {
+    pub(super) fn keep(&mut self, plans: &[RenderPlan]) {
         if self.ending.is_some() || (plans.is_empty() && self.orders.is_none()) {
             return;
         }
@@ -118,7 +118,7 @@ impl Templates {
             }
         }
         if let Some(orders) = &self.orders {
-            orders.send(Order::Keep(plans.to_vec())).ok();
+            orders.send(TemplateCommand::Keep(plans.to_vec())).ok();
         }
     }
 
@@ -126,7 +126,7 @@ impl Templates {
     pub(super) fn end(&mut self) {
         if let (Some(orders), None) = (&self.orders, &self.ending) {
             let (done, ending) = oneshot::channel();
-            orders.send(Order::End(done)).ok();
+            orders.send(TemplateCommand::End(done)).ok();
             self.ending = Some(ending);
         }
     }
@@ -148,7 +148,10 @@ impl Templates {
     }
 }
 
-fn start(socket: PathBuf, stats: Arc<TemplateStats>) -> std::io::Result<mpsc::UnboundedSender<Order>> {
+fn start(
+    socket: PathBuf,
+    stats: Arc<TemplateStats>,
+) -> std::io::Result<mpsc::UnboundedSender<TemplateCommand>> {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // The channel needs no limit: it holds one order per reload, and reloads run one at a time.
     let (orders, inbox) = mpsc::unbounded_channel();
@@ -160,8 +163,8 @@ fn start(socket: PathBuf, stats: Arc<TemplateStats>) -> std::io::Result<mpsc::Un
 }
 
 /// A template entry.
-struct Entry {
-    plan: Plan,
+struct TemplateTask {
+    plan: RenderPlan,
     signals: mpsc::UnboundedSender<Signal>,
     running: Option<Id>,
     began: Instant,
@@ -170,8 +173,8 @@ struct Entry {
     failing: Arc<Failing>,
 }
 
-impl Entry {
-    fn new(plan: Plan, stats: &Arc<TemplateStats>) -> Self {
+impl TemplateTask {
+    fn new(plan: RenderPlan, stats: &Arc<TemplateStats>) -> Self {
         let now = Instant::now();
         Self {
             plan,
@@ -192,14 +195,14 @@ impl Entry {
 struct Supervisor {
     socket: PathBuf,
     stats: Arc<TemplateStats>,
-    kept: Vec<Entry>,
-    running: JoinSet<Result<render::Kept, Error>>,
+    kept: Vec<TemplateTask>,
+    running: JoinSet<Result<render::RenderEnd, Error>>,
 }
 
-type Ended = Result<(Id, Result<render::Kept, Error>), tokio::task::JoinError>;
+type TemplateTaskResult = Result<(Id, Result<render::RenderEnd, Error>), tokio::task::JoinError>;
 
 impl Supervisor {
-    async fn run(mut self, mut orders: mpsc::UnboundedReceiver<Order>) {
+    async fn run(mut self, mut orders: mpsc::UnboundedReceiver<TemplateCommand>) {
         loop {
             let again_at = self.kept.iter().filter_map(|kept| kept.again_at).min();
             let again = async {
@@ -210,8 +213,8 @@ impl Supervisor {
             };
             tokio::select! {
                 order = orders.recv() => match order {
-                    Some(Order::Keep(plans)) => self.keep(plans).await,
-                    Some(Order::End(done)) => {
+                    Some(TemplateCommand::Keep(plans)) => self.keep(plans).await,
+                    Some(TemplateCommand::End(done)) => {
                         self.finish(Vec::new()).await;
                         done.send(()).ok();
                         return;
@@ -224,7 +227,7 @@ impl Supervisor {
         }
     }
 
-    async fn keep(&mut self, plans: Vec<Plan>) {
+    async fn keep(&mut self, plans: Vec<RenderPlan>) {
         // End removed entries before new ones start, because both may write the same files.
         self.finish(plans.clone()).await;
         for plan in plans {
@@ -233,15 +236,15 @@ impl Supervisor {
                     kept.signals.send(Signal::SIGHUP).ok();
                     kept.again_at = kept.again_at.map(|_| Instant::now());
                 }
-                None => self.kept.push(Entry::new(plan, &self.stats)),
+                None => self.kept.push(TemplateTask::new(plan, &self.stats)),
             }
         }
         self.start_due_entries();
     }
 
     /// Ends all entries that are not in `staying`.
-    async fn finish(&mut self, staying: Vec<Plan>) {
-        let (stay, go): (Vec<Entry>, Vec<Entry>) =
+    async fn finish(&mut self, staying: Vec<RenderPlan>) {
+        let (stay, go): (Vec<TemplateTask>, Vec<TemplateTask>) =
             std::mem::take(&mut self.kept).into_iter().partition(|kept| staying.contains(&kept.plan));
         self.kept = stay;
         let mut going: Vec<Id> = go.iter().filter_map(|kept| kept.running).collect();
@@ -279,7 +282,7 @@ impl Supervisor {
     }
 
     /// Handles the unexpected end of an entry.
-    fn handle_end(kept: &mut [Entry], ended: Ended) {
+    fn handle_end(kept: &mut [TemplateTask], ended: TemplateTaskResult) {
         let id = ended.as_ref().map_or_else(tokio::task::JoinError::id, |(id, _)| *id);
         let Some(kept) = kept.iter_mut().find(|kept| kept.running == Some(id)) else { return };
         let error = match ended {
@@ -301,10 +304,10 @@ impl Supervisor {
 
 async fn run_entry(
     socket: PathBuf,
-    plan: Plan,
+    plan: RenderPlan,
     signals: mpsc::UnboundedReceiver<Signal>,
     mut reporter: Reporter,
-) -> Result<render::Kept, Error> {
+) -> Result<render::RenderEnd, Error> {
     render::keep(plan, Client::connect(&socket)?, signals, &mut reporter).await
 }
 
@@ -315,7 +318,7 @@ struct Reporter {
     failing: Arc<Failing>,
 }
 
-impl Report for Reporter {
+impl RenderReporter for Reporter {
     type Stop = Error;
     const CAPTURES: bool = true;
 

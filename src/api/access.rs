@@ -14,7 +14,7 @@
 
 use super::App;
 use super::reply::Failure;
-use super::route::Endpoint;
+use super::route::ApiEndpoint;
 use crate::view::Exposition;
 use arc_swap::ArcSwap;
 use http::header::{AUTHORIZATION, HOST};
@@ -194,21 +194,23 @@ impl fmt::Display for Permission<'_> {
 
 /// The permission that `method` on `endpoint` needs. Changes that are not listed here are reserved for
 /// administrators.
-pub(super) fn needed_permission(endpoint: Endpoint, method: &Method) -> Permission<'static> {
+pub(super) fn needed_permission(endpoint: ApiEndpoint, method: &Method) -> Permission<'static> {
     match endpoint {
-        Endpoint::Leader | Endpoint::Dashboard | Endpoint::RedirectToDashboard => Permission::Nothing,
-        Endpoint::RegisterService
-        | Endpoint::DeregisterService
-        | Endpoint::ServiceMaintenance
-        | Endpoint::RegisterCheck
-        | Endpoint::DeregisterCheck
-        | Endpoint::PassCheck
-        | Endpoint::WarnCheck
-        | Endpoint::FailCheck
-        | Endpoint::UpdateCheck
-        | Endpoint::CatalogRegister
-        | Endpoint::CatalogDeregister => Permission::Later,
-        Endpoint::Keyring => Permission::Administer,
+        ApiEndpoint::Leader | ApiEndpoint::Dashboard | ApiEndpoint::RedirectToDashboard => {
+            Permission::Nothing
+        }
+        ApiEndpoint::RegisterService
+        | ApiEndpoint::DeregisterService
+        | ApiEndpoint::ServiceMaintenance
+        | ApiEndpoint::RegisterCheck
+        | ApiEndpoint::DeregisterCheck
+        | ApiEndpoint::PassCheck
+        | ApiEndpoint::WarnCheck
+        | ApiEndpoint::FailCheck
+        | ApiEndpoint::UpdateCheck
+        | ApiEndpoint::CatalogRegister
+        | ApiEndpoint::CatalogDeregister => Permission::Later,
+        ApiEndpoint::Keyring => Permission::Administer,
         _ if *method == Method::GET => Permission::Read,
         _ => Permission::Administer,
     }
@@ -328,7 +330,7 @@ impl Access {
         &self,
         caller: Caller,
         parts: &Parts,
-        endpoint: Option<Endpoint>,
+        endpoint: Option<ApiEndpoint>,
     ) -> Result<(), Failure> {
         if !matches!(caller, Caller::Tcp(_)) {
             return Ok(());

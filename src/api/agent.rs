@@ -3,11 +3,11 @@
 use super::CONSUL_VERSION;
 use super::coordinate::Coord;
 use super::filter::{self, Filter};
-use super::local::refused;
+use super::local_writes::refused;
 use super::query::{check_datacenter, check_tenancy};
-use super::reply::{Failure, Outcome, done, json};
+use super::reply::{Failure, HandlerResult, done, json};
 use super::route::Call;
-use super::shapes::Member;
+use super::shapes::MemberJson;
 use crate::model::{CheckKind, NodeName};
 use crate::request::Request;
 use serde_json::{Value, json as object};
@@ -17,7 +17,7 @@ const BUILD_DATE: &str = "2025-08-13T00:00:00Z";
 /// The port that clients expect in the leader's address.
 const SERVER_PORT: u16 = 8300;
 
-pub(super) fn own(call: &Call) -> Outcome {
+pub(super) fn own(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
     let info = &call.app.info;
     let member = view.own_member();
@@ -40,7 +40,7 @@ pub(super) fn own(call: &Call) -> Outcome {
         },
         "DebugConfig": debug,
         "Coord": member.and_then(|member| member.member.coordinate.as_ref()).map(Coord::from),
-        "Member": member.map(|member| Member::new(&view, member)),
+        "Member": member.map(|member| MemberJson::new(&view, member)),
         "Stats": {
             "agent": {
                 "check_monitors": "0",
@@ -64,7 +64,7 @@ pub(super) fn own(call: &Call) -> Outcome {
     json(&answer, call.pretty())
 }
 
-pub(super) fn members(call: &Call) -> Outcome {
+pub(super) fn members(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     let filter = Filter::parse(call.query.get("filter"), filter::MEMBER)?;
     let segment = call.query.get("segment");
@@ -72,12 +72,12 @@ pub(super) fn members(call: &Call) -> Outcome {
         return Err(Failure::internal(format!("segment {segment:?} not found")));
     }
     let view = call.app.view.load();
-    let shapes: Vec<Member> =
-        view.members().map(|m| Member::new(&view, m)).filter(|shape| filter.keeps(shape)).collect();
+    let shapes: Vec<MemberJson> =
+        view.members().map(|m| MemberJson::new(&view, m)).filter(|shape| filter.keeps(shape)).collect();
     json(&shapes, call.pretty())
 }
 
-pub(super) fn version(call: &Call) -> Outcome {
+pub(super) fn version(call: &Call) -> HandlerResult {
     let human = format!("{CONSUL_VERSION} (Shoal {})", call.app.info.agent_version);
     let answer = object!({ "SHA": "", "BuildDate": BUILD_DATE, "HumanVersion": human, "FIPS": "" });
     json(&answer, call.pretty())
@@ -85,7 +85,7 @@ pub(super) fn version(call: &Call) -> Outcome {
 
 /// Information about the host, as far as the agent has it without asking the system. Consul calls this answer
 /// unstable.
-pub(super) fn host(call: &Call) -> Outcome {
+pub(super) fn host(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     let now_ns = call.app.wall_clock().as_nanosecond();
     let answer = object!({
@@ -103,7 +103,7 @@ pub(super) fn host(call: &Call) -> Outcome {
     json(&answer, call.pretty())
 }
 
-pub(super) async fn join(call: Call) -> Outcome {
+pub(super) async fn join(call: Call) -> HandlerResult {
     if call.id.is_empty() {
         return Err(Failure::bad("Missing address to join"));
     }
@@ -115,17 +115,17 @@ pub(super) async fn join(call: Call) -> Outcome {
     Ok(done())
 }
 
-pub(super) async fn leave(call: Call) -> Outcome {
+pub(super) async fn leave(call: Call) -> HandlerResult {
     call.app.ask(Request::Leave).await?.map_err(refused)?;
     Ok(done())
 }
 
-pub(super) async fn stop(call: Call) -> Outcome {
+pub(super) async fn stop(call: Call) -> HandlerResult {
     call.app.ask(Request::Stop).await?.map_err(refused)?;
     Ok(done())
 }
 
-pub(super) async fn force_leave(call: Call) -> Outcome {
+pub(super) async fn force_leave(call: Call) -> HandlerResult {
     let unknown = || Failure::internal(format!("agent: No node found with name '{}'", call.id));
     let view = call.app.view.load();
     let member = view.member(&call.id).ok_or_else(unknown)?;
@@ -135,7 +135,7 @@ pub(super) async fn force_leave(call: Call) -> Outcome {
     Ok(done())
 }
 
-pub(super) async fn reload(call: Call) -> Outcome {
+pub(super) async fn reload(call: Call) -> HandlerResult {
     call.app.ask(Request::Reload).await?.map_err(refused)?;
     let keys = call.app.needs_restart.load().join(", ");
     let warning = (!keys.is_empty()).then(|| format!("these changes need a restart of the agent: {keys}"));
@@ -144,7 +144,7 @@ pub(super) async fn reload(call: Call) -> Outcome {
 
 /// There is no leader. Clients interpret any address as "the cluster works", so the answer is this agent's
 /// address.
-pub(super) fn leader(call: &Call) -> Outcome {
+pub(super) fn leader(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
     if !view.clusters().iter().any(|linked| check_datacenter(&call.query, &linked.name).is_ok()) {
         check_datacenter(&call.query, view.datacenter())?;
@@ -154,7 +154,7 @@ pub(super) fn leader(call: &Call) -> Outcome {
     json(&std::net::SocketAddr::new(ip, SERVER_PORT).to_string(), call.pretty())
 }
 
-pub(super) fn peers(call: &Call) -> Outcome {
+pub(super) fn peers(call: &Call) -> HandlerResult {
     check_datacenter(&call.query, &call.app.info.datacenter)?;
     let view = call.app.view.load();
     let peers: Vec<String> = view

@@ -10,7 +10,7 @@
 
 use super::App;
 use super::reply::Failure;
-use super::topics::Question;
+use super::topics::IndexScope;
 use crate::view::View;
 use http::StatusCode;
 use std::sync::Arc;
@@ -35,7 +35,7 @@ impl App {
         &self,
         known: u64,
         wait: Duration,
-        question: Question<'_>,
+        question: IndexScope<'_>,
     ) -> Result<Arc<View>, Failure> {
         let view = self.view.load();
         if known == 0 || question.index(&view) != known {
@@ -50,7 +50,7 @@ impl App {
     pub(super) async fn view_when(
         &self,
         wait: Duration,
-        question: Question<'_>,
+        question: IndexScope<'_>,
         ready: impl Fn(&View) -> bool,
     ) -> Result<Arc<View>, Failure> {
         let _permit = self.waiter_permit()?;

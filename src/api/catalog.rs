@@ -2,11 +2,11 @@
 
 use super::filter::{self, Filter};
 use super::query::{ReadOptions, WaitLimits};
-use super::rendered::Answer;
-use super::reply::{Failure, Freshness, Outcome, Reply, done, json, to_json};
+use super::rendered::CachedResponse;
+use super::reply::{Failure, Freshness, HandlerResult, HttpReply, done, json, to_json};
 use super::route::Call;
-use super::shapes::{Node, NodeService, ServiceNode};
-use super::topics::{Question, Revision};
+use super::shapes::{NodeJson, NodeService, ServiceNode};
+use super::topics::{IndexScope, Revision};
 use crate::model::Rtt;
 use crate::view::{self, View};
 use http::{HeaderMap, StatusCode};
@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The view to answer from, and the options of the caller.
-pub(super) struct Read {
+pub(super) struct CatalogRead {
     pub(super) view: Arc<View>,
     pub(super) options: ReadOptions,
     revision: Revision,
@@ -30,7 +30,7 @@ impl Call {
     }
 
     /// Loads the view for an answer. A blocking query waits first.
-    pub(super) async fn read(&self, question: Question<'_>) -> Result<Read, Failure> {
+    pub(super) async fn read(&self, question: IndexScope<'_>) -> Result<CatalogRead, Failure> {
         let options = self.read_options()?;
         self.read_with(options, question).await
     }
@@ -42,11 +42,11 @@ impl Call {
     pub(super) async fn read_with(
         &self,
         options: ReadOptions,
-        question: Question<'_>,
-    ) -> Result<Read, Failure> {
+        question: IndexScope<'_>,
+    ) -> Result<CatalogRead, Failure> {
         let view = self.app.view_after(options.index, options.wait, question).await?;
         let revision = question.revision(&view);
-        Ok(Read { view, options, revision, pretty: self.pretty() })
+        Ok(CatalogRead { view, options, revision, pretty: self.pretty() })
     }
 
     /// Returns the id in the path. If it is empty, fails with the error text `missing`.
@@ -55,9 +55,9 @@ impl Call {
     }
 }
 
-impl Read {
+impl CatalogRead {
     /// Answers this request alone.
-    pub(super) fn answer<T: Serialize>(&self, value: &T) -> Outcome {
+    pub(super) fn answer<T: Serialize>(&self, value: &T) -> HandlerResult {
         let mut reply = json(value, self.pretty)?;
         self.freshness().apply(&mut reply);
         Ok(reply)
@@ -65,7 +65,7 @@ impl Read {
 
     /// Answers requests that a change has woken. Those with the same question share the answer, and only one
     /// of them calls `value`. Other requests rarely come together, and get an answer of their own.
-    pub(super) async fn share<T: Serialize>(&self, call: &Call, value: impl FnOnce() -> T) -> Outcome {
+    pub(super) async fn share<T: Serialize>(&self, call: &Call, value: impl FnOnce() -> T) -> HandlerResult {
         if self.is_woken() {
             self.share_rendered(call, None, || (value(), HeaderMap::new())).await
         } else {
@@ -79,7 +79,7 @@ impl Read {
         &self,
         call: &Call,
         value: impl FnOnce() -> (T, HeaderMap),
-    ) -> Outcome {
+    ) -> HandlerResult {
         // A request with `cached` has to be parsed each time, because its headers can be invalid. One for any cluster
         // can get another cluster the next time.
         let service = (!self.options.cached && !call.is_anywhere).then_some(call.id.as_str());
@@ -91,10 +91,10 @@ impl Read {
         call: &Call,
         service: Option<&str>,
         value: impl FnOnce() -> (T, HeaderMap),
-    ) -> Outcome {
+    ) -> HandlerResult {
         let render = || {
             let (value, headers) = value();
-            Ok(Answer::new(service, self.revision, headers, to_json(&value, self.pretty)?))
+            Ok(CachedResponse::new(service, self.revision, headers, to_json(&value, self.pretty)?))
         };
         // Distances change without a new index.
         let answer = if self.options.near.is_empty() {
@@ -120,7 +120,7 @@ impl Read {
     }
 
     /// 404 without a body. The index allows the caller to wait until the requested item exists.
-    pub(super) fn nothing(&self) -> Reply {
+    pub(super) fn nothing(&self) -> HttpReply {
         let mut reply = done();
         *reply.status_mut() = StatusCode::NOT_FOUND;
         self.freshness().apply(&mut reply);
@@ -182,28 +182,28 @@ pub(super) fn last_contact_ms(view: &View) -> u64 {
     view.status().since_heard_ms.unwrap_or(0)
 }
 
-pub(super) async fn nodes(call: &Call) -> Outcome {
-    let read = call.read(Question::Nodes).await?;
+pub(super) async fn nodes(call: &Call) -> HandlerResult {
+    let read = call.read(IndexScope::Nodes).await?;
     let filter = Filter::parse(&read.options.filter, filter::NODE)?;
-    let shapes = || -> Vec<Node<'_>> {
+    let shapes = || -> Vec<NodeJson<'_>> {
         let mut found: Vec<&view::Node> =
             read.view.nodes().map(|n| &**n).filter(|n| read.matches_node(n)).collect();
         read.sort_by_distance(&mut found, |node| node);
         found
             .into_iter()
-            .map(|node| Node::new(node, read.view.datacenter()))
+            .map(|node| NodeJson::new(node, read.view.datacenter()))
             .filter(|node| filter.keeps(node))
             .collect()
     };
     read.share(call, shapes).await
 }
 
-pub(super) async fn services(call: &Call) -> Outcome {
+pub(super) async fn services(call: &Call) -> HandlerResult {
     let options = call.read_options()?;
     let filter = Filter::of_read(&options, filter::SERVICE_NODE)?;
     let plain = options.node_meta.is_empty() && filter.is_empty() && options.peer.is_empty();
     // With a filter, the answer can change although the list of names and tags does not.
-    let question = if plain { Question::Services } else { Question::Catalog };
+    let question = if plain { IndexScope::Services } else { IndexScope::Catalog };
     let read = call.read_with(options, question).await?;
     if plain {
         let list = || -> BTreeMap<&str, Vec<&String>> {
@@ -228,11 +228,11 @@ pub(super) async fn services(call: &Call) -> Outcome {
     read.share(call, list).await
 }
 
-pub(super) async fn service(call: &Call) -> Outcome {
+pub(super) async fn service(call: &Call) -> HandlerResult {
     let options = call.read_options()?;
     let name = call.id_or("Missing service name")?;
     let filter = Filter::of_read(&options, filter::SERVICE_NODE)?;
-    let read = call.read_with(options, Question::Service(name)).await?;
+    let read = call.read_with(options, IndexScope::Service(name)).await?;
     let shapes = || {
         let found = read.instances(name).into_iter();
         let shapes = found.map(|(node, instance)| ServiceNode::new(node, instance, read.view.datacenter()));
@@ -249,19 +249,19 @@ fn find_node<'a>(view: &'a View, name: &str) -> Option<&'a view::Node> {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 struct NodeServices<'a, S: Serialize> {
-    node: Option<Node<'a>>,
+    node: Option<NodeJson<'a>>,
     services: Option<S>,
 }
 
-async fn read_node(call: &Call) -> Result<(Read, Filter, &str), Failure> {
+async fn read_node(call: &Call) -> Result<(CatalogRead, Filter, &str), Failure> {
     let options = call.read_options()?;
     let name = call.id_or("Missing node name")?;
     let filter = Filter::of_read(&options, filter::NODE_SERVICE)?;
-    let read = call.read_with(options, Question::NodeOrId(name)).await?;
+    let read = call.read_with(options, IndexScope::NodeOrId(name)).await?;
     Ok((read, filter, name))
 }
 
-pub(super) async fn node(call: &Call) -> Outcome {
+pub(super) async fn node(call: &Call) -> HandlerResult {
     let (read, filter, name) = read_node(call).await?;
     let shapes = || {
         let node = find_node(&read.view, name).filter(|_| read.options.peer.is_empty())?;
@@ -271,12 +271,15 @@ pub(super) async fn node(call: &Call) -> Outcome {
             .map(|i| (i.record.id(), NodeService::new(i)))
             .filter(|(_, shape)| filter.keeps(shape))
             .collect();
-        Some(NodeServices { node: Some(Node::new(node, read.view.datacenter())), services: Some(services) })
+        Some(NodeServices {
+            node: Some(NodeJson::new(node, read.view.datacenter())),
+            services: Some(services),
+        })
     };
     read.share(call, shapes).await
 }
 
-pub(super) async fn node_services(call: &Call) -> Outcome {
+pub(super) async fn node_services(call: &Call) -> HandlerResult {
     let (read, filter, name) = read_node(call).await?;
     let shapes = || {
         let node = find_node(&read.view, name).filter(|_| read.options.peer.is_empty());
@@ -284,7 +287,7 @@ pub(super) async fn node_services(call: &Call) -> Outcome {
             let shapes = node.instances.values().map(|i| NodeService::new(i));
             shapes.filter(|shape| filter.keeps(shape)).collect()
         });
-        NodeServices { node: node.map(|node| Node::new(node, read.view.datacenter())), services }
+        NodeServices { node: node.map(|node| NodeJson::new(node, read.view.datacenter())), services }
     };
     read.share(call, shapes).await
 }

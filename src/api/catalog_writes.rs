@@ -5,9 +5,9 @@
 //! come from the agent's configuration. A request may contain them, but they are ignored.
 
 use super::access;
-use super::local::refused;
+use super::local_writes::refused;
 use super::query::{check_datacenter, check_tenancy};
-use super::reply::{Failure, Outcome, json};
+use super::reply::{Failure, HandlerResult, json};
 use super::route::Call;
 use crate::definition::json::{Field, Json, Object, Path};
 use crate::definition::{check_registration, service_registration};
@@ -183,7 +183,7 @@ fn permits(call: &Call, commands: &[LocalCommand]) -> Result<(), Failure> {
 }
 
 /// Sends the commands to the agent's loop. Like Consul, answers `true` on success.
-async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> Outcome {
+async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> HandlerResult {
     permits(call, &commands)?;
     let mut warning = None;
     for command in commands {
@@ -193,7 +193,7 @@ async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> Outcom
             Err(RequestError::Local(LocalError::UnknownService(id))) => {
                 tracing::debug!(id, "the instance to deregister does not exist");
             }
-            Err(RequestError::NotKept(reason)) => warning = Some(super::local::not_saved(&reason)),
+            Err(RequestError::NotKept(reason)) => warning = Some(super::local_writes::not_saved(&reason)),
             Err(error) => return Err(refused(error)),
         }
     }
@@ -201,7 +201,7 @@ async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> Outcom
     Ok(super::reply::with_warning(json(&true, call.pretty())?, warning))
 }
 
-pub(super) async fn register(mut call: Call) -> Outcome {
+pub(super) async fn register(mut call: Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     check_datacenter(&call.query, &call.app.info.datacenter)?;
     let body = Json::parse(&call.body().await?).map_err(decode_failed)?;
@@ -267,7 +267,7 @@ pub(super) async fn register(mut call: Call) -> Outcome {
     execute(&call, "catalog/register", commands).await
 }
 
-pub(super) async fn deregister(mut call: Call) -> Outcome {
+pub(super) async fn deregister(mut call: Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     check_datacenter(&call.query, &call.app.info.datacenter)?;
     let body = Json::parse(&call.body().await?).map_err(decode_failed)?;

@@ -3,10 +3,10 @@
 //! A linked cluster has a view like this one. Its reads are answered by an [`App`] of its own around that view, so
 //! every endpoint, blocking query and event stream works for it without knowing.
 
-use super::query::{Query, WaitLimits, parse_blocking};
-use super::reply::{Failure, Outcome, json};
-use super::route::{Call, Endpoint};
-use super::topics::{Question, Registration};
+use super::query::{QueryString, WaitLimits, parse_blocking};
+use super::reply::{Failure, HandlerResult, json};
+use super::route::{ApiEndpoint, Call};
+use super::topics::{IndexScope, TopicSubscription};
 use super::{App, StaticInfo};
 use crate::clusters::{ANY, anywhere, usable};
 use crate::model::{ClusterLink, ClusterPart, ClusterSpeaker};
@@ -27,38 +27,38 @@ const CHOOSE_EVERY: Duration = Duration::from_secs(5);
 pub(super) struct Clusters(Mutex<BTreeMap<String, Arc<App>>>);
 
 /// The cluster that a request names, if it is another one than `own`.
-fn wanted<'a>(query: &'a Query, own: &str) -> Option<&'a str> {
+fn wanted<'a>(query: &'a QueryString, own: &str) -> Option<&'a str> {
     let name = if query.has("datacenter") { query.get("datacenter") } else { query.get("dc") };
     (!name.is_empty() && name != own).then_some(name)
 }
 
 /// The part of a cluster that the answer of an endpoint needs as a whole. `None` if the endpoint reads only its own
 /// cluster.
-fn part_of(endpoint: Endpoint, id: &str) -> Option<Option<ClusterPart>> {
+fn part_of(endpoint: ApiEndpoint, id: &str) -> Option<Option<ClusterPart>> {
     match endpoint {
-        Endpoint::CatalogService | Endpoint::HealthService | Endpoint::HealthChecks => {
+        ApiEndpoint::CatalogService | ApiEndpoint::HealthService | ApiEndpoint::HealthChecks => {
             Some(Some(ClusterPart::service(id)))
         }
-        Endpoint::CatalogNodes
-        | Endpoint::CatalogNode
-        | Endpoint::CatalogNodeServices
-        | Endpoint::HealthNode
-        | Endpoint::Coordinates
-        | Endpoint::CoordinatesOfNode
-        | Endpoint::Peers
-        | Endpoint::ShoalMembers => Some(Some(ClusterPart::Nodes)),
-        Endpoint::CatalogServices
-        | Endpoint::HealthState
-        | Endpoint::ShoalTroubles
-        | Endpoint::ShoalChanges => Some(None),
+        ApiEndpoint::CatalogNodes
+        | ApiEndpoint::CatalogNode
+        | ApiEndpoint::CatalogNodeServices
+        | ApiEndpoint::HealthNode
+        | ApiEndpoint::Coordinates
+        | ApiEndpoint::CoordinatesOfNode
+        | ApiEndpoint::Peers
+        | ApiEndpoint::ShoalMembers => Some(Some(ClusterPart::Nodes)),
+        ApiEndpoint::CatalogServices
+        | ApiEndpoint::HealthState
+        | ApiEndpoint::ShoalTroubles
+        | ApiEndpoint::ShoalChanges => Some(None),
         _ => None,
     }
 }
 
 /// What answers a request.
-pub(super) struct Asked {
+pub(super) struct AskedCluster {
     pub(super) app: Arc<App>,
-    pub(super) query: Query,
+    pub(super) query: QueryString,
     /// Whether the request leaves the choice of the cluster to the agent. The next one may get another cluster.
     pub(super) is_anywhere: bool,
 }
@@ -67,15 +67,15 @@ impl App {
     /// What answers this request, and its parameters: this value, unless the request names a linked cluster.
     pub(super) async fn where_asked(
         self: Arc<Self>,
-        endpoint: Endpoint,
+        endpoint: ApiEndpoint,
         id: &str,
-        query: Query,
-    ) -> Result<Asked, Failure> {
-        let here = |app, query| Ok(Asked { app, query, is_anywhere: false });
+        query: QueryString,
+    ) -> Result<AskedCluster, Failure> {
+        let here = |app, query| Ok(AskedCluster { app, query, is_anywhere: false });
         let Some(name) = wanted(&query, &self.info.datacenter) else { return here(self, query) };
         let part = match part_of(endpoint, id) {
             Some(part) => part,
-            None if endpoint == Endpoint::ShoalWatch => {
+            None if endpoint == ApiEndpoint::ShoalWatch => {
                 let service = query.get("service");
                 (!service.is_empty()).then(|| ClusterPart::service(service))
             }
@@ -89,7 +89,7 @@ impl App {
             let app = self.nearest(service, &query).await?;
             // The wait is over, and the index that it was for may be that of another cluster.
             let query = query.with("datacenter", &app.info.datacenter).with("index", "0");
-            return Ok(Asked { app, query, is_anywhere: true });
+            return Ok(AskedCluster { app, query, is_anywhere: true });
         }
         // The handler refuses names of unknown clusters.
         if !is_linked {
@@ -100,11 +100,11 @@ impl App {
 
     /// What answers for the nearest cluster with usable instances of a service. A blocking query waits until its index
     /// is no longer that of the answer: the service changed in that cluster, or another cluster is chosen.
-    async fn nearest(self: &Arc<Self>, service: &str, query: &Query) -> Result<Arc<Self>, Failure> {
+    async fn nearest(self: &Arc<Self>, service: &str, query: &QueryString) -> Result<Arc<Self>, Failure> {
         let limits = &self.info.limits;
         let limits = WaitLimits { default: limits.wait_default, max: limits.wait_max };
         let (known, wait) = parse_blocking(query, limits)?;
-        let (question, part) = (Question::Service(service), Some(ClusterPart::service(service)));
+        let (question, part) = (IndexScope::Service(service), Some(ClusterPart::service(service)));
         let deadline = Instant::now() + self.shorten(wait);
         let mut permit = None;
         loop {
@@ -114,7 +114,7 @@ impl App {
                 // A cluster that was silent until now is asked again later.
                 all.extend(self.of_cluster(name, part.clone()).await);
             }
-            let seats: Vec<Registration> =
+            let seats: Vec<TopicSubscription> =
                 all.iter().map(|app| app.topics.register(question, &app.view)).collect();
             // Register for the wake-ups before choosing. Otherwise a change between the two steps would be missed.
             let mut woken: Vec<_> = seats.iter().map(|seat| Box::pin(seat.woken())).collect();
@@ -122,7 +122,7 @@ impl App {
                 woken.as_mut().enable();
             }
             let chosen = self.reader().choose(&anywhere(service), unix_ms).await;
-            let is_over = Instant::now() >= deadline || seats.iter().any(Registration::is_closed);
+            let is_over = Instant::now() >= deadline || seats.iter().any(TopicSubscription::is_closed);
             if known == 0 || question.index(&chosen.view) != known || is_over {
                 return match &chosen.cluster {
                     Some(name) => self.of_cluster(name, part).await,
@@ -143,7 +143,7 @@ impl App {
         name: &str,
         part: Option<ClusterPart>,
     ) -> Result<Arc<Self>, Failure> {
-        let view = self.reader().read(name, part).await.map_err(super::local::refused)?;
+        let view = self.reader().read(name, part).await.map_err(super::local_writes::refused)?;
         let mut known = self.clusters.0.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(app) = known.get(name).filter(|app| app.view.is_same(&view)) {
             return Ok(Arc::clone(app));
@@ -156,14 +156,14 @@ impl App {
             more_metrics: self.more_metrics.clone(),
             logs: None,
             access: Arc::clone(&self.access),
-            counts: super::counts::Requests::default(),
+            counts: super::counts::RequestCounts::default(),
             started: self.started,
             waiters: Arc::clone(&self.waiters),
             rendered: super::rendered::Rendered::default(),
             holders: super::holders::Holders::default(),
             clusters: Clusters::default(),
             needs_restart: self.needs_restart.clone(),
-            xds: super::xds::Shared::default(),
+            xds: super::xds::XdsState::default(),
             jitter: std::sync::atomic::AtomicU64::new(self.info.started_unix_ms),
         });
         // Forget clusters that are no longer linked.
@@ -175,7 +175,7 @@ impl App {
 }
 
 /// The names of this cluster and of the linked ones, the nearest first.
-pub(super) fn names(call: &Call) -> Outcome {
+pub(super) fn names(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
     let linked = view.nearest_clusters().into_iter().map(|cluster| cluster.name.as_str());
     let all: Vec<&str> = std::iter::once(call.app.info.datacenter.as_str()).chain(linked).collect();
@@ -183,11 +183,11 @@ pub(super) fn names(call: &Call) -> Outcome {
 }
 
 /// The linked clusters, with the traffic of this host's own links.
-pub(super) async fn links(call: &Call) -> Outcome {
+pub(super) async fn links(call: &Call) -> HandlerResult {
     let (reply, counts) = oneshot::channel();
-    let gone = || super::local::refused(RequestError::ShuttingDown);
+    let gone = || super::local_writes::refused(RequestError::ShuttingDown);
     call.app.requests.send(Request::Links(reply)).await.map_err(|_| gone())?;
-    let counts = counts.await.map_err(|_| gone())?.map_err(super::local::refused)?;
+    let counts = counts.await.map_err(|_| gone())?.map_err(super::local_writes::refused)?;
     let view: Arc<View> = call.app.view.load();
     let mut links: BTreeMap<String, ClusterLink> = BTreeMap::new();
     for cluster in view.clusters() {

@@ -3,10 +3,10 @@
 //! Coordinates change a little with each probe. Answers contain the current ones, but a change of a
 //! coordinate does not wake blocking queries. They wait for a change of the node or of the list of nodes.
 
-use super::catalog::Read;
-use super::reply::{Failure, Outcome, json};
+use super::catalog::CatalogRead;
+use super::reply::{Failure, HandlerResult, json};
 use super::route::Call;
-use super::topics::Question;
+use super::topics::IndexScope;
 use crate::model::Coordinate;
 use crate::view::{MemberView, View};
 use http::StatusCode;
@@ -39,7 +39,7 @@ struct Located<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Datacenter<'a> {
+struct DatacenterJson<'a> {
     datacenter: &'a str,
     #[serde(rename = "AreaID")]
     area_id: &'static str,
@@ -56,14 +56,14 @@ fn located(view: &View) -> Vec<Located<'_>> {
     view.nodes().filter_map(|node| locate(view, node.record.name.as_str())).collect()
 }
 
-pub(super) async fn nodes(call: &Call) -> Outcome {
-    let read: Read = call.read(Question::Nodes).await?;
+pub(super) async fn nodes(call: &Call) -> HandlerResult {
+    let read: CatalogRead = call.read(IndexScope::Nodes).await?;
     read.answer(&located(&read.view))
 }
 
-pub(super) async fn node(call: &Call) -> Outcome {
+pub(super) async fn node(call: &Call) -> HandlerResult {
     let name = call.id_or("Missing node name")?;
-    let read = call.read(Question::Node(name)).await?;
+    let read = call.read(IndexScope::Node(name)).await?;
     let node = read.view.node(name).and_then(|node| locate(&read.view, node.record.name.as_str()));
     match node {
         Some(node) => read.answer(&[node]),
@@ -72,14 +72,14 @@ pub(super) async fn node(call: &Call) -> Outcome {
 }
 
 /// There is only one datacenter, and no network between several.
-pub(super) fn datacenters(call: &Call) -> Outcome {
+pub(super) fn datacenters(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
-    let here = Datacenter { datacenter: view.datacenter(), area_id: "wan", coordinates: located(&view) };
+    let here = DatacenterJson { datacenter: view.datacenter(), area_id: "wan", coordinates: located(&view) };
     json(&[here], call.pretty())
 }
 
 /// Rejects coordinates from clients. Agents measure their own, and other values would distort distances.
-pub(super) fn update() -> Outcome {
+pub(super) fn update() -> HandlerResult {
     let text = "coordinate/update is not supported: every agent measures its own coordinate";
     Err(Failure::new(StatusCode::NOT_IMPLEMENTED, text))
 }
@@ -93,7 +93,7 @@ struct Distance<'a> {
 }
 
 /// The round-trip time between the nodes `a` and `b`. Each defaults to this agent's node.
-pub(super) fn rtt(call: &Call) -> Outcome {
+pub(super) fn rtt(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
     let (a, b) = (find_member(&view, call.query.get("a"))?, find_member(&view, call.query.get("b"))?);
     let rtt = view.rtt_between(&a, &b);

@@ -11,13 +11,13 @@ use std::sync::atomic::{AtomicU64, Ordering};
 const CLASSES: [&str; 5] = ["1xx", "2xx", "3xx", "4xx", "5xx"];
 
 /// Counters since the start of the agent.
-pub(super) struct Requests {
+pub(super) struct RequestCounts {
     classes: Vec<[AtomicU64; CLASSES.len()]>,
     /// Requests that failed because of an error in the agent, by path.
     failures: Vec<AtomicU64>,
 }
 
-impl Default for Requests {
+impl Default for RequestCounts {
     fn default() -> Self {
         Self {
             classes: (0..=route::ROUTES).map(|_| Default::default()).collect(),
@@ -26,7 +26,7 @@ impl Default for Requests {
     }
 }
 
-impl Requests {
+impl RequestCounts {
     /// Counts an answer. `position` is the position of the path in the table of routes; `None` for an unknown
     /// path.
     pub(super) fn answered(&self, position: Option<usize>, status: StatusCode) {

@@ -5,11 +5,11 @@
 //! to a number. It does not increase, and may not fit into 63 bits. So a query waits while the index is
 //! *equal* to the caller's.
 
-use super::local::refused;
+use super::local_writes::refused;
 use super::query::{check_datacenter, check_tenancy, parse_blocking};
-use super::reply::{Failure, Outcome, json, set_header};
+use super::reply::{Failure, HandlerResult, json, set_header};
 use super::route::Call;
-use super::topics::Question;
+use super::topics::IndexScope;
 use crate::model::{USER_EVENT_REGEX_BYTES_MAX, UserEvent, UserEventContent};
 use crate::request::{Request, RequestError};
 use crate::view::View;
@@ -59,7 +59,7 @@ fn check_filter(kind: &str, filter: &str) -> Result<(), Failure> {
 }
 
 /// Fires an event. The request body is its payload.
-pub(super) async fn fire(mut call: Call) -> Outcome {
+pub(super) async fn fire(mut call: Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     check_datacenter(&call.query, &call.app.info.datacenter)?;
     if call.id.is_empty() {
@@ -95,13 +95,13 @@ pub(super) fn index(view: &View, name: &str) -> u64 {
     listed(view, name).next_back().map_or(EMPTY_INDEX, |newest| newest.id.folded().max(EMPTY_INDEX))
 }
 
-pub(super) async fn list(call: &Call) -> Outcome {
+pub(super) async fn list(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     let (known, wait) = parse_blocking(&call.query, call.wait_limits())?;
     let name = call.query.get("name");
     let mut view = call.app.view.load();
     if known != 0 && index(&view, name) == known {
-        view = call.app.view_when(wait, Question::Events, |view| index(view, name) != known).await?;
+        view = call.app.view_when(wait, IndexScope::Events, |view| index(view, name) != known).await?;
     }
     let shapes: Vec<EventObject<'_>> = listed(&view, name).map(EventObject::new).collect();
     let mut reply = json(&shapes, call.pretty())?;

@@ -1,12 +1,12 @@
 //! `health/*`: instances with their checks, and checks by themselves.
 
-use super::catalog::Read;
+use super::catalog::CatalogRead;
 use super::filter::{self, Filter};
 use super::query::parse_passing;
-use super::reply::Outcome;
+use super::reply::HandlerResult;
 use super::route::Call;
 use super::shapes::{HealthCheck, ServiceEntry};
-use super::topics::Question;
+use super::topics::IndexScope;
 use crate::model::CheckStatus;
 use crate::view;
 use http::HeaderMap;
@@ -14,12 +14,12 @@ use http::HeaderMap;
 /// Number of instances in an answer that are kept as a last resort.
 const LAST_RESORT_HEADER: &str = "x-shoal-last-resort";
 
-pub(super) async fn service(call: &Call) -> Outcome {
+pub(super) async fn service(call: &Call) -> HandlerResult {
     let options = call.read_options()?;
     let name = call.id_or("Missing service name")?;
     let passing = parse_passing(&call.query)?;
     let filter = Filter::of_read(&options, filter::SERVICE_ENTRY)?;
-    let read = call.read_with(options, Question::Service(name)).await?;
+    let read = call.read_with(options, IndexScope::Service(name)).await?;
     let last_resort = read.view.is_last_resort(name);
     let shapes = || {
         let mut held = 0;
@@ -43,11 +43,11 @@ pub(super) async fn service(call: &Call) -> Outcome {
     read.share_service(call, shapes).await
 }
 
-pub(super) async fn checks(call: &Call) -> Outcome {
+pub(super) async fn checks(call: &Call) -> HandlerResult {
     let options = call.read_options()?;
     let name = call.id_or("Missing service name")?;
     let filter = Filter::of_read(&options, filter::HEALTH_CHECK)?;
-    let read = call.read_with(options, Question::Service(name)).await?;
+    let read = call.read_with(options, IndexScope::Service(name)).await?;
     let shapes = || -> Vec<HealthCheck<'_>> {
         let mut found: Vec<(&view::Node, &view::Instance)> = read
             .view
@@ -65,11 +65,11 @@ pub(super) async fn checks(call: &Call) -> Outcome {
     read.share(call, shapes).await
 }
 
-pub(super) async fn node(call: &Call) -> Outcome {
+pub(super) async fn node(call: &Call) -> HandlerResult {
     let options = call.read_options()?;
     let name = call.id_or("Missing node name")?;
     let filter = Filter::of_read(&options, filter::HEALTH_CHECK)?;
-    let read = call.read_with(options, Question::Node(name)).await?;
+    let read = call.read_with(options, IndexScope::Node(name)).await?;
     let shapes = || -> Vec<HealthCheck<'_>> {
         read.view
             .node(name)
@@ -82,11 +82,11 @@ pub(super) async fn node(call: &Call) -> Outcome {
     read.share(call, shapes).await
 }
 
-pub(super) async fn state(call: &Call) -> Outcome {
+pub(super) async fn state(call: &Call) -> HandlerResult {
     let options = call.read_options()?;
     let word = call.id_or("Missing check state")?;
     let filter = Filter::of_read(&options, filter::HEALTH_CHECK)?;
-    let read = call.read_with(options, Question::Checks).await?;
+    let read = call.read_with(options, IndexScope::Checks).await?;
     let shapes = || -> Vec<HealthCheck<'_>> {
         let found = match word {
             "any" => in_state(&read, None),
@@ -100,7 +100,7 @@ pub(super) async fn state(call: &Call) -> Outcome {
     read.share(call, shapes).await
 }
 
-fn in_state(read: &Read, status: Option<CheckStatus>) -> Vec<HealthCheck<'_>> {
+fn in_state(read: &CatalogRead, status: Option<CheckStatus>) -> Vec<HealthCheck<'_>> {
     let mut nodes: Vec<&view::Node> =
         read.view.nodes().map(|n| &**n).filter(|n| read.matches_node(n)).collect();
     read.sort_by_distance(&mut nodes, |node| node);

@@ -5,8 +5,8 @@
 //! Members publish the ids of their keys in their own records.
 
 use super::access::Caller;
-use super::local::refused;
-use super::reply::{Failure, Outcome, done, json};
+use super::local_writes::refused;
+use super::reply::{Failure, HandlerResult, done, json};
 use super::route::Call;
 use crate::model::{KEY_WANT, KeyId, KeyMaterial, KeyringCommand};
 use crate::request::Request;
@@ -54,7 +54,7 @@ pub(super) fn summary(view: &View) -> Value {
 
 /// Lists the keys of this agent. Shows for each how many live members have it, how many encrypt with it, and
 /// which members lack it.
-pub(super) fn list(call: &Call) -> Outcome {
+pub(super) fn list(call: &Call) -> HandlerResult {
     require_socket(call)?;
     let view = call.app.view.load();
     let own = own_keys(&view);
@@ -82,7 +82,7 @@ pub(super) fn list(call: &Call) -> Outcome {
     json(&object!({ "sealed": !own.is_empty(), "alive": live.len(), "keys": keys }), call.pretty())
 }
 
-pub(super) async fn install(mut call: Call) -> Outcome {
+pub(super) async fn install(mut call: Call) -> HandlerResult {
     require_owner(&call)?;
     let body = call.body().await?;
     let value: Value = serde_json::from_slice(&body)
@@ -97,14 +97,14 @@ pub(super) async fn install(mut call: Call) -> Outcome {
     json(&object!({ "id": id.to_string() }), call.pretty())
 }
 
-pub(super) async fn use_key(call: Call) -> Outcome {
+pub(super) async fn use_key(call: Call) -> HandlerResult {
     require_owner(&call)?;
     let (id, force) = (key_id(&call)?, call.query.has("force"));
     change(&call, KeyringCommand::Use { id, force }).await?;
     Ok(done())
 }
 
-pub(super) async fn remove(call: Call) -> Outcome {
+pub(super) async fn remove(call: Call) -> HandlerResult {
     require_owner(&call)?;
     let (id, force) = (key_id(&call)?, call.query.has("force"));
     change(&call, KeyringCommand::Remove { id, force }).await?;

@@ -3,10 +3,10 @@
 
 use super::filter::{self, Filter};
 use super::query::{check_tenancy, parse_blocking};
-use super::reply::{Failure, Outcome, Reply, json, set_header, text};
+use super::reply::{Failure, HandlerResult, HttpReply, json, set_header, text};
 use super::route::Call;
 use super::shapes::{AgentService, HealthCheck};
-use super::topics::Question;
+use super::topics::IndexScope;
 use crate::model::{LocalCheck, LocalState, ServiceRecord, ServiceText};
 use crate::view::Health;
 use http::StatusCode;
@@ -14,7 +14,7 @@ use http::header::ACCEPT;
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-pub(super) fn services(call: &Call) -> Outcome {
+pub(super) fn services(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     let filter = Filter::parse(call.query.get("filter"), filter::AGENT_SERVICE)?;
     let view = call.app.view.load();
@@ -41,7 +41,7 @@ fn content_hash(record: &ServiceRecord, datacenter: &str) -> Result<String, Fail
     record_hash(record, datacenter).map(|hash| format!("{hash:016x}"))
 }
 
-pub(super) async fn service(call: &Call) -> Outcome {
+pub(super) async fn service(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     let (_, wait) = parse_blocking(&call.query, call.wait_limits())?;
     let datacenter = &call.app.info.datacenter;
@@ -52,7 +52,7 @@ pub(super) async fn service(call: &Call) -> Outcome {
         record.is_some_and(|record| content_hash(record, datacenter).is_ok_and(|now| now == hash))
     };
     if !hash.is_empty() && same(&view) {
-        let question = Question::Local(call.id.as_str());
+        let question = IndexScope::Local(call.id.as_str());
         view = call.app.view_when(wait, question, |view| !same(view)).await?;
     }
     let Some(record) = view.local().services.get(call.id.as_str()) else {
@@ -71,7 +71,7 @@ fn shape<'a>(call: &'a Call, local: &'a LocalState, check: &'a LocalCheck) -> He
     HealthCheck::local(call.app.info.node.as_str(), service.map(|record| &**record), check)
 }
 
-pub(super) fn checks(call: &Call) -> Outcome {
+pub(super) fn checks(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     let filter = Filter::parse(call.query.get("filter"), filter::HEALTH_CHECK)?;
     let view = call.app.view.load();
@@ -131,14 +131,15 @@ fn wants_text(call: &Call) -> bool {
     }
 }
 
-fn health_reply<T: Serialize>(call: &Call, status: StatusCode, reason: &str, value: &T) -> Outcome {
-    let mut reply: Reply = if wants_text(call) { text(status, reason) } else { json(value, call.pretty())? };
+fn health_reply<T: Serialize>(call: &Call, status: StatusCode, reason: &str, value: &T) -> HandlerResult {
+    let mut reply: HttpReply =
+        if wants_text(call) { text(status, reason) } else { json(value, call.pretty())? };
     *reply.status_mut() = status;
     set_header(&mut reply, "x-consul-reason", reason);
     Ok(reply)
 }
 
-pub(super) fn health_by_id(call: &Call) -> Outcome {
+pub(super) fn health_by_id(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     if call.id.is_empty() {
         return Err(Failure::internal("Missing serviceID"));
@@ -152,7 +153,7 @@ pub(super) fn health_by_id(call: &Call) -> Outcome {
     health_reply(call, status_code(health), health.as_str(), &shape)
 }
 
-pub(super) fn health_by_name(call: &Call) -> Outcome {
+pub(super) fn health_by_name(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     if call.id.is_empty() {
         return Err(Failure::internal("Missing service Name"));

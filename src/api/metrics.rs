@@ -2,7 +2,7 @@
 //!
 //! Both are based on the same list of values. The names of counters end in `_total`.
 
-use super::reply::{Outcome, json, text};
+use super::reply::{HandlerResult, json, text};
 use super::route::Call;
 use crate::model::CheckStatus;
 use crate::view::{Exposition, MemberCounts, View};
@@ -53,7 +53,7 @@ fn is_counter(name: &str) -> bool {
 /// The agent stores times as whole milliseconds. Prometheus expects seconds.
 const MILLISECONDS: &str = "_milliseconds";
 
-pub(super) fn prometheus(call: &Call) -> Outcome {
+pub(super) fn prometheus(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
     let (info, status) = (&call.app.info, view.status());
     let mut out = Exposition::default();
@@ -113,7 +113,7 @@ struct Counter<'a> {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct Metrics<'a> {
+struct MetricsJson<'a> {
     timestamp: String,
     gauges: Vec<Gauge<'a>>,
     points: [(); 0],
@@ -136,14 +136,14 @@ fn wants_prometheus(call: &Call) -> bool {
         || accept.contains("text/plain;version=0.4.0")
 }
 
-pub(super) fn agent(call: &Call) -> Outcome {
+pub(super) fn agent(call: &Call) -> HandlerResult {
     if wants_prometheus(call) {
         return prometheus(call);
     }
     let view = call.app.view.load();
     let up = call.app.started.elapsed();
     let values = values(call, &view);
-    let mut answer = Metrics {
+    let mut answer = MetricsJson {
         timestamp: call.app.wall_clock().strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string(),
         gauges: Vec::new(),
         points: [],

@@ -17,15 +17,15 @@ mod catalog_writes;
 mod clusters;
 mod coordinate;
 mod counts;
-mod doctor;
+mod diagnostics;
 mod event;
 mod filter;
 pub(crate) mod fuzzing;
 mod health;
 mod holders;
 mod keyring;
-mod local;
 mod local_reads;
+mod local_writes;
 mod metrics;
 mod monitor;
 mod openapi;
@@ -179,7 +179,7 @@ struct App {
     /// When the API was created, for the current time and for rates.
     started: tokio::time::Instant,
     access: Arc<Access>,
-    counts: counts::Requests,
+    counts: counts::RequestCounts,
     /// One permit per request that waits for a change.
     waiters: Arc<Semaphore>,
     /// Wakes waiting requests after a change.
@@ -191,7 +191,7 @@ struct App {
     /// What answers for linked clusters.
     clusters: clusters::Clusters,
     /// The streams of gRPC clients and Envoy.
-    xds: xds::Shared,
+    xds: xds::XdsState,
     needs_restart: ChangedKeys,
     /// Spreads the ends of wait times.
     jitter: std::sync::atomic::AtomicU64,
@@ -221,9 +221,9 @@ impl std::fmt::Debug for Api {
 }
 
 /// The future of an answer. It is ready at once if the answer was cached.
-pub type Answering = Either<Ready<Answer>, Pin<Box<dyn Future<Output = Answer> + Send>>>;
+pub type Answering = Either<Ready<ApiResponse>, Pin<Box<dyn Future<Output = ApiResponse> + Send>>>;
 
-type Answer = Result<http::Response<Body>, Infallible>;
+type ApiResponse = Result<http::Response<Body>, Infallible>;
 
 impl Api {
     /// Creates the API.
@@ -239,13 +239,13 @@ impl Api {
             more_metrics,
             logs,
             access,
-            counts: counts::Requests::default(),
+            counts: counts::RequestCounts::default(),
             started: tokio::time::Instant::now(),
             waiters,
             rendered: rendered::Rendered::default(),
             holders: holders::Holders::default(),
             clusters: clusters::Clusters::default(),
-            xds: xds::Shared::default(),
+            xds: xds::XdsState::default(),
             needs_restart: ChangedKeys::default(),
             jitter,
         }))

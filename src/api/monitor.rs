@@ -5,7 +5,7 @@
 //! receives their number in their place, and a metric counts them. This module does no formatting:
 //! [`LogFeed::publish`] receives complete lines.
 
-use super::reply::{Failure, Outcome, Reply, text};
+use super::reply::{Failure, HandlerResult, HttpReply, text};
 use super::route::Call;
 use axum::body::Body;
 use bytes::Bytes;
@@ -33,7 +33,7 @@ pub enum LogStyle {
     Json,
 }
 
-struct Reader {
+struct LogReader {
     number: u64,
     level: Level,
     style: LogStyle,
@@ -43,8 +43,8 @@ struct Reader {
 }
 
 #[derive(Default)]
-struct Inner {
-    readers: Mutex<Vec<Reader>>,
+struct LogFeedInner {
+    readers: Mutex<Vec<LogReader>>,
     /// The most detailed level that is read in each style, as a [`rank`]; 0 if there is no reader.
     levels: [AtomicU8; 2],
     numbers: AtomicU64,
@@ -53,7 +53,7 @@ struct Inner {
 
 /// Distributes log lines to readers. The logger and the API share it. Cheap to clone.
 #[derive(Clone, Default)]
-pub struct LogFeed(Arc<Inner>);
+pub struct LogFeed(Arc<LogFeedInner>);
 
 impl fmt::Debug for LogFeed {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -112,7 +112,7 @@ impl LogFeed {
         self.0.lost.load(Ordering::Relaxed)
     }
 
-    fn change(&self, change: impl FnOnce(&mut Vec<Reader>)) {
+    fn change(&self, change: impl FnOnce(&mut Vec<LogReader>)) {
         let mut readers = self.0.readers.lock().unwrap_or_else(PoisonError::into_inner);
         change(&mut readers);
         for style in [LogStyle::Text, LogStyle::Json] {
@@ -130,7 +130,7 @@ impl LogFeed {
         let (lines, received) = mpsc::channel(LINES_MAX);
         let lost = Arc::new(AtomicU64::new(0));
         let number = self.0.numbers.fetch_add(1, Ordering::Relaxed);
-        let reader = Reader { number, level, style, lines, lost: Arc::clone(&lost) };
+        let reader = LogReader { number, level, style, lines, lost: Arc::clone(&lost) };
         let mut admitted = false;
         self.change(|readers| {
             if readers.len() < READERS_MAX {
@@ -183,7 +183,7 @@ fn parse_level(word: &str) -> Result<Level, Failure> {
     }
 }
 
-pub(super) fn stream(call: &Call) -> Outcome {
+pub(super) fn stream(call: &Call) -> HandlerResult {
     let level = parse_level(call.query.get("loglevel"))?;
     let wants_json = call.query.has("logjson") && !matches!(call.query.get("logjson"), "0" | "false");
     let style = if wants_json { LogStyle::Json } else { LogStyle::Text };
@@ -199,7 +199,7 @@ pub(super) fn stream(call: &Call) -> Outcome {
         let line = reading.next().await?;
         Some((Ok::<Bytes, Infallible>(line), reading))
     });
-    let mut reply: Reply = text(StatusCode::OK, "").map(|_: Body| Body::from_stream(lines));
+    let mut reply: HttpReply = text(StatusCode::OK, "").map(|_: Body| Body::from_stream(lines));
     if wants_json {
         reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
     }

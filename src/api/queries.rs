@@ -1,10 +1,10 @@
 //! `query/*`: prepared queries. They are defined in configuration files; see `docs/links.md`.
 
 use super::catalog::last_contact_ms;
-use super::reply::{Failure, Freshness, Outcome, json, text};
+use super::reply::{Failure, Freshness, HandlerResult, json, text};
 use super::route::Call;
 use super::shapes::ServiceEntry;
-use super::topics::Question;
+use super::topics::IndexScope;
 use crate::clusters::Chosen;
 use crate::model::{NodeId, PreparedQuery};
 use crate::view::View;
@@ -56,7 +56,7 @@ fn definition(query: &PreparedQuery) -> Value {
     })
 }
 
-pub(super) async fn queries(call: &Call) -> Outcome {
+pub(super) async fn queries(call: &Call) -> HandlerResult {
     if call.method != Method::GET {
         return Err(Failure::unsupported("changing prepared queries over the API is"));
     }
@@ -66,7 +66,7 @@ pub(super) async fn queries(call: &Call) -> Outcome {
     };
     let view = if verb.is_empty() {
         let options = call.read_options()?;
-        call.app.view_after(options.index, options.wait, Question::Queries).await?
+        call.app.view_after(options.index, options.wait, IndexScope::Queries).await?
     } else {
         call.app.view.load()
     };
@@ -85,13 +85,13 @@ pub(super) async fn queries(call: &Call) -> Outcome {
     }
 }
 
-fn fresh(view: &View, mut reply: super::reply::Reply) -> Outcome {
+fn fresh(view: &View, mut reply: super::reply::HttpReply) -> HandlerResult {
     Freshness { index: view.queries_index(), last_contact_ms: last_contact_ms(view), cached: false }
         .apply(&mut reply);
     Ok(reply)
 }
 
-async fn execute(call: &Call, query: &PreparedQuery) -> Outcome {
+async fn execute(call: &Call, query: &PreparedQuery) -> HandlerResult {
     let near = call.query.get("near");
     let limit = match call.query.get("limit") {
         "" => usize::MAX,

@@ -11,9 +11,9 @@ use std::time::Duration;
 
 /// The decoded parameters of a request.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct Query(Vec<(String, String)>);
+pub(super) struct QueryString(Vec<(String, String)>);
 
-impl Query {
+impl QueryString {
     /// Splits and decodes a query string. If it cannot be decoded, the answer is that of Consul: 500 without
     /// a text.
     pub(super) fn parse(raw: &str) -> Result<Self, Failure> {
@@ -71,7 +71,7 @@ pub(super) fn parse_bool(text: &str) -> Option<bool> {
 }
 
 /// Rejects namespaces and partitions other than the default, in the query or the headers.
-pub(super) fn check_tenancy(query: &Query, headers: &HeaderMap) -> Result<(), Failure> {
+pub(super) fn check_tenancy(query: &QueryString, headers: &HeaderMap) -> Result<(), Failure> {
     let kinds = [
         ("ns", "X-Consul-Namespace", "Namespaces are a Consul Enterprise feature"),
         ("partition", "X-Consul-Partition", "Partitions are a Consul Enterprise feature"),
@@ -89,7 +89,7 @@ pub(super) fn check_tenancy(query: &Query, headers: &HeaderMap) -> Result<(), Fa
 }
 
 /// Rejects datacenters other than this one.
-pub(super) fn check_datacenter(query: &Query, datacenter: &str) -> Result<(), Failure> {
+pub(super) fn check_datacenter(query: &QueryString, datacenter: &str) -> Result<(), Failure> {
     let wanted = if query.has("datacenter") { query.get("datacenter") } else { query.get("dc") };
     if wanted.is_empty() || wanted == datacenter {
         return Ok(());
@@ -124,7 +124,7 @@ pub(super) struct ReadOptions {
 
 impl ReadOptions {
     pub(super) fn parse(
-        query: &Query,
+        query: &QueryString,
         headers: &HeaderMap,
         datacenter: &str,
         limits: WaitLimits,
@@ -168,7 +168,7 @@ impl ReadOptions {
 }
 
 /// Parses `index` and `wait`. They must be valid even if the query does not block.
-pub(super) fn parse_blocking(query: &Query, limits: WaitLimits) -> Result<(u64, Duration), Failure> {
+pub(super) fn parse_blocking(query: &QueryString, limits: WaitLimits) -> Result<(u64, Duration), Failure> {
     let wait = match query.get("wait") {
         "" => 0,
         text => duration::parse(text).map_err(|_| Failure::bad("Invalid wait time"))?,
@@ -196,7 +196,7 @@ fn check_cache_control(headers: &HeaderMap) -> Result<(), Failure> {
 }
 
 /// Parses `passing`. Without a value, or if true, the answer contains only instances whose checks all pass.
-pub(super) fn parse_passing(query: &Query) -> Result<bool, Failure> {
+pub(super) fn parse_passing(query: &QueryString) -> Result<bool, Failure> {
     if !query.has("passing") {
         return Ok(false);
     }
@@ -215,7 +215,7 @@ mod tests {
 
     fn options(raw: &str) -> Result<ReadOptions, (u16, String)> {
         let status_and_text = |f: Failure| (f.status.as_u16(), f.text);
-        let query = Query::parse(raw).map_err(status_and_text)?;
+        let query = QueryString::parse(raw).map_err(status_and_text)?;
         ReadOptions::parse(&query, &HeaderMap::new(), "dc1", LIMITS).map_err(status_and_text)
     }
 
@@ -273,7 +273,7 @@ mod tests {
             ("passing=false", Some(false)),
             ("passing=maybe", None),
         ] {
-            let query = Query::parse(raw).expect("decodable");
+            let query = QueryString::parse(raw).expect("decodable");
             assert_eq!(parse_passing(&query).ok(), want, "{raw}");
         }
     }

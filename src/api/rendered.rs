@@ -14,9 +14,9 @@
 
 use super::App;
 use super::catalog::last_contact_ms;
-use super::reply::{Failure, Freshness, Reply, with_json};
+use super::reply::{Failure, Freshness, HttpReply, with_json};
 use super::route::position;
-use super::topics::{Question, Revision};
+use super::topics::{IndexScope, Revision};
 use crate::view::View;
 use axum::body::Body;
 use bytes::Bytes;
@@ -41,7 +41,7 @@ const WAITING: [&str; 2] = ["index", "wait"];
 
 /// A rendered answer with its headers.
 #[derive(Debug)]
-pub(super) struct Answer {
+pub(super) struct CachedResponse {
     /// The requested service, decoded; `None` if requests have to be parsed to get this answer.
     service: Option<Box<str>>,
     revision: Revision,
@@ -49,7 +49,7 @@ pub(super) struct Answer {
     body: Bytes,
 }
 
-impl Answer {
+impl CachedResponse {
     /// `headers` are added to those that all reads have.
     pub(super) fn new(service: Option<&str>, revision: Revision, headers: HeaderMap, body: Vec<u8>) -> Self {
         let mut reply = with_json(Body::empty());
@@ -63,8 +63,8 @@ impl Answer {
     }
 
     /// The answer to one more request. The body is not copied.
-    pub(super) fn reply(&self, view: &View) -> Reply {
-        let mut reply = Reply::new(Body::from(self.body.clone()));
+    pub(super) fn reply(&self, view: &View) -> HttpReply {
+        let mut reply = HttpReply::new(Body::from(self.body.clone()));
         *reply.headers_mut() = self.headers.clone();
         let contact = last_contact_ms(view);
         if contact > 0 {
@@ -75,23 +75,23 @@ impl Answer {
 }
 
 /// A question, and the state of its answer.
-type Key = (Box<str>, Revision);
+type ResponseKey = (Box<str>, Revision);
 
 #[derive(Default)]
-struct Answers {
-    newer: BTreeMap<Box<str>, Arc<Answer>>,
-    older: BTreeMap<Box<str>, Arc<Answer>>,
+struct ResponseGenerations {
+    newer: BTreeMap<Box<str>, Arc<CachedResponse>>,
+    older: BTreeMap<Box<str>, Arc<CachedResponse>>,
     newer_bytes: usize,
     /// Answers that are being rendered, while requests wait for them.
-    next: BTreeMap<Key, Arc<OnceCell<Arc<Answer>>>>,
+    next: BTreeMap<ResponseKey, Arc<OnceCell<Arc<CachedResponse>>>>,
 }
 
-impl Answers {
-    fn find(&self, question: &str) -> Option<&Arc<Answer>> {
+impl ResponseGenerations {
+    fn find(&self, question: &str) -> Option<&Arc<CachedResponse>> {
         self.newer.get(question).or_else(|| self.older.get(question))
     }
 
-    fn keep(&mut self, question: &str, answer: &Arc<Answer>) {
+    fn keep(&mut self, question: &str, answer: &Arc<CachedResponse>) {
         let bytes = answer.body.len();
         if bytes > BYTES_MAX || question.len() > QUESTION_BYTES_MAX {
             return;
@@ -111,16 +111,16 @@ impl Answers {
 
 /// See the [module documentation](self).
 #[derive(Default)]
-pub(super) struct Rendered(Mutex<Answers>);
+pub(super) struct Rendered(Mutex<ResponseGenerations>);
 
 /// The part of one request in an answer that is being rendered. It ends when this value is dropped.
-struct Part<'a> {
+struct RenderShare<'a> {
     rendered: &'a Rendered,
-    key: Key,
-    cell: Option<Arc<OnceCell<Arc<Answer>>>>,
+    key: ResponseKey,
+    cell: Option<Arc<OnceCell<Arc<CachedResponse>>>>,
 }
 
-impl Drop for Part<'_> {
+impl Drop for RenderShare<'_> {
     fn drop(&mut self) {
         let mut answers = self.rendered.lock();
         // References are only added and dropped under the lock, so the last request sees that it is the last.
@@ -132,7 +132,7 @@ impl Drop for Part<'_> {
 }
 
 impl Rendered {
-    fn lock(&self) -> MutexGuard<'_, Answers> {
+    fn lock(&self) -> MutexGuard<'_, ResponseGenerations> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -144,8 +144,8 @@ impl Rendered {
         question: &str,
         revision: Revision,
         woken: bool,
-        render: impl FnOnce() -> Result<Answer, Failure>,
-    ) -> Result<Arc<Answer>, Failure> {
+        render: impl FnOnce() -> Result<CachedResponse, Failure>,
+    ) -> Result<Arc<CachedResponse>, Failure> {
         let question = without_waiting(question);
         let part = {
             let mut answers = self.lock();
@@ -154,7 +154,7 @@ impl Rendered {
             }
             let key = (Box::from(&*question), revision);
             let cell = Arc::clone(answers.next.entry(key.clone()).or_default());
-            Part { rendered: self, key, cell: Some(cell) }
+            RenderShare { rendered: self, key, cell: Some(cell) }
         };
         let rendering = async {
             if woken {
@@ -198,14 +198,14 @@ fn has_tenancy(headers: &HeaderMap) -> bool {
 
 impl App {
     /// The cached answer to this request, if it is still valid.
-    pub(super) fn rendered<B>(&self, request: &Request<B>) -> Option<Reply> {
+    pub(super) fn rendered<B>(&self, request: &Request<B>) -> Option<HttpReply> {
         let question = question(request)?;
         let answer = Arc::clone(self.rendered.lock().find(question)?);
         if has_tenancy(request.headers()) {
             return None;
         }
         let view: Arc<View> = self.view.load();
-        if Question::Service(answer.service.as_deref()?).revision(&view) != answer.revision {
+        if IndexScope::Service(answer.service.as_deref()?).revision(&view) != answer.revision {
             return None;
         }
         let reply = answer.reply(&view);
@@ -224,8 +224,8 @@ mod tests {
     const WEB: &str = "/v1/health/service/web";
     const REVISION: Revision = Revision { index: 7, outputs: 1 };
 
-    fn answer(bytes: usize) -> Answer {
-        Answer::new(Some("web"), REVISION, HeaderMap::new(), vec![b' '; bytes])
+    fn answer(bytes: usize) -> CachedResponse {
+        CachedResponse::new(Some("web"), REVISION, HeaderMap::new(), vec![b' '; bytes])
     }
 
     fn keep(rendered: &Rendered, question: &str, bytes: usize) {
@@ -233,7 +233,12 @@ mod tests {
     }
 
     /// Shares an answer of this length, and counts how often it is rendered.
-    async fn share(rendered: &Rendered, question: &str, bytes: usize, count: &AtomicUsize) -> Arc<Answer> {
+    async fn share(
+        rendered: &Rendered,
+        question: &str,
+        bytes: usize,
+        count: &AtomicUsize,
+    ) -> Arc<CachedResponse> {
         let render = || {
             count.fetch_add(1, Ordering::SeqCst);
             Ok(answer(bytes))
@@ -258,7 +263,8 @@ mod tests {
         for n in 0..200 {
             keep(&rendered, &(n % 70).to_string(), (n % 5) << 20);
             let answers = rendered.lock();
-            let bytes = |half: &BTreeMap<_, Arc<Answer>>| half.values().map(|a| a.body.len()).sum::<usize>();
+            let bytes =
+                |half: &BTreeMap<_, Arc<CachedResponse>>| half.values().map(|a| a.body.len()).sum::<usize>();
             assert_eq!(answers.newer_bytes, bytes(&answers.newer));
             assert!(bytes(&answers.newer) <= BYTES_MAX && bytes(&answers.older) <= BYTES_MAX, "after {n}");
         }

@@ -7,7 +7,7 @@ use http::{Response, StatusCode};
 use serde::Serialize;
 
 /// The answer of a handler.
-pub(super) type Reply = Response<Body>;
+pub(super) type HttpReply = Response<Body>;
 
 /// An error answer.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -44,7 +44,7 @@ impl Failure {
         Self::new(StatusCode::NOT_IMPLEMENTED, text)
     }
 
-    pub(super) fn into_reply(self) -> Reply {
+    pub(super) fn into_reply(self) -> HttpReply {
         text(self.status, self.text)
     }
 }
@@ -59,9 +59,9 @@ impl From<Invalid> for Failure {
     }
 }
 
-pub(super) type Outcome = Result<Reply, Failure>;
+pub(super) type HandlerResult = Result<HttpReply, Failure>;
 
-fn with_body(status: StatusCode, kind: Option<&'static str>, body: Body) -> Reply {
+fn with_body(status: StatusCode, kind: Option<&'static str>, body: Body) -> HttpReply {
     let mut reply = Response::new(body);
     *reply.status_mut() = status;
     if let Some(kind) = kind {
@@ -71,16 +71,16 @@ fn with_body(status: StatusCode, kind: Option<&'static str>, body: Body) -> Repl
 }
 
 /// 200 with an empty body, after a change.
-pub(super) fn done() -> Reply {
+pub(super) fn done() -> HttpReply {
     with_body(StatusCode::OK, None, Body::empty())
 }
 
-pub(super) fn text(status: StatusCode, text: impl Into<String>) -> Reply {
+pub(super) fn text(status: StatusCode, text: impl Into<String>) -> HttpReply {
     with_body(status, Some("text/plain; charset=utf-8"), Body::from(text.into()))
 }
 
 /// 200 with JSON that is already rendered.
-pub(super) fn with_json(body: Body) -> Reply {
+pub(super) fn with_json(body: Body) -> HttpReply {
     with_body(StatusCode::OK, Some("application/json"), body)
 }
 
@@ -99,19 +99,19 @@ pub(super) fn to_json<T: Serialize + ?Sized>(value: &T, pretty: bool) -> Result<
 }
 
 /// Answers with an object or a list, as [`to_json`] writes it.
-pub(super) fn json<T: Serialize + ?Sized>(value: &T, pretty: bool) -> Outcome {
+pub(super) fn json<T: Serialize + ?Sized>(value: &T, pretty: bool) -> HandlerResult {
     Ok(with_json(Body::from(to_json(value, pretty)?)))
 }
 
 /// Sets a header. Does nothing if the value is not valid in a header.
-pub(super) fn set_header(reply: &mut Reply, name: &'static str, value: &str) {
+pub(super) fn set_header(reply: &mut HttpReply, name: &'static str, value: &str) {
     if let Ok(value) = HeaderValue::from_str(value) {
         reply.headers_mut().insert(HeaderName::from_static(name), value);
     }
 }
 
 /// Adds a sentence about a change that succeeded only in part. Commands print it.
-pub(super) fn with_warning(mut reply: Reply, warning: Option<String>) -> Reply {
+pub(super) fn with_warning(mut reply: HttpReply, warning: Option<String>) -> HttpReply {
     if let Some(warning) = warning {
         let visible = warning.replace(|c: char| c != ' ' && !c.is_ascii_graphic(), "?");
         set_header(&mut reply, "x-shoal-warning", &visible);
@@ -131,7 +131,7 @@ pub(super) struct Freshness {
 }
 
 impl Freshness {
-    pub(super) fn apply(self, reply: &mut Reply) {
+    pub(super) fn apply(self, reply: &mut HttpReply) {
         set_header(reply, "x-consul-index", &self.index.to_string());
         set_header(reply, "x-consul-knownleader", "true");
         set_header(reply, "x-consul-lastcontact", &self.last_contact_ms.to_string());

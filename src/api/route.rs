@@ -4,13 +4,13 @@
 //! The method is checked before the id and the query are parsed.
 
 use super::access::{self, Caller};
-use super::clusters::Asked;
-use super::query::{Query, decode};
-use super::reply::{Failure, Outcome, Reply, set_header, text};
-use super::unread::Unread;
+use super::clusters::AskedCluster;
+use super::query::{QueryString, decode};
+use super::reply::{Failure, HandlerResult, HttpReply, set_header, text};
+use super::unread::UnreadBody;
 use super::{
-    App, agent, catalog, catalog_writes, clusters, coordinate, doctor, event, health, keyring, local,
-    local_reads, metrics, monitor, openapi, origin, queries, shoal, ui, unsupported, watch,
+    App, agent, catalog, catalog_writes, clusters, coordinate, diagnostics, event, health, keyring,
+    local_reads, local_writes, metrics, monitor, openapi, origin, queries, shoal, ui, unsupported, watch,
 };
 use axum::body::Body;
 use http::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue, IF_NONE_MATCH};
@@ -23,7 +23,7 @@ use std::time::Duration;
 
 /// The endpoint of a path. Each has a handler.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Endpoint {
+pub(super) enum ApiEndpoint {
     Greeting,
     RegisterService,
     DeregisterService,
@@ -104,97 +104,97 @@ const KEY_VALUE: &[Method] = &[Method::GET, Method::PUT, Method::DELETE];
 const ANY: &[Method] = &[Method::GET, Method::PUT, Method::POST, Method::DELETE, Method::PATCH];
 
 /// Paths without an id.
-const EXACT: &[(&str, &[Method], Endpoint)] = &[
-    ("/", GET, Endpoint::Greeting),
-    ("/metrics", GET, Endpoint::Metrics),
-    ("/ui", GET, Endpoint::RedirectToDashboard),
-    ("/v1/agent/service/register", PUT, Endpoint::RegisterService),
-    ("/v1/agent/maintenance", PUT, Endpoint::NodeMaintenance),
-    ("/v1/agent/check/register", PUT, Endpoint::RegisterCheck),
-    ("/v1/agent/services", GET, Endpoint::LocalServices),
-    ("/v1/agent/checks", GET, Endpoint::LocalChecks),
-    ("/v1/agent/self", GET, Endpoint::Own),
-    ("/v1/agent/members", GET, Endpoint::Members),
-    ("/v1/agent/version", GET, Endpoint::Version),
-    ("/v1/agent/leave", PUT, Endpoint::Leave),
-    ("/v1/agent/reload", PUT, Endpoint::Reload),
-    ("/v1/agent/metrics", GET, Endpoint::AgentMetrics),
-    ("/v1/agent/monitor", GET, Endpoint::Monitor),
-    ("/v1/agent/host", GET, Endpoint::Host),
-    ("/v1/catalog/datacenters", GET, Endpoint::Datacenters),
-    ("/v1/catalog/nodes", GET, Endpoint::CatalogNodes),
-    ("/v1/catalog/services", GET, Endpoint::CatalogServices),
-    ("/v1/catalog/register", PUT, Endpoint::CatalogRegister),
-    ("/v1/catalog/deregister", PUT, Endpoint::CatalogDeregister),
-    ("/v1/coordinate/nodes", GET, Endpoint::Coordinates),
-    ("/v1/coordinate/datacenters", GET, Endpoint::CoordinatesOfDatacenters),
-    ("/v1/coordinate/update", PUT, Endpoint::UpdateCoordinate),
-    ("/v1/status/leader", GET, Endpoint::Leader),
-    ("/v1/status/peers", GET, Endpoint::Peers),
-    ("/v1/shoal/stop", PUT, Endpoint::Stop),
-    ("/v1/shoal/status", GET, Endpoint::ShoalStatus),
-    ("/v1/shoal/members", GET, Endpoint::ShoalMembers),
-    ("/v1/shoal/troubles", GET, Endpoint::ShoalTroubles),
-    ("/v1/shoal/watch", GET, Endpoint::ShoalWatch),
-    ("/v1/shoal/changes", GET, Endpoint::ShoalChanges),
-    ("/v1/shoal/rtt", GET, Endpoint::ShoalRtt),
-    ("/v1/shoal/links", GET, Endpoint::ShoalLinks),
-    ("/v1/shoal/doctor", GET, Endpoint::ShoalDoctor),
-    ("/v1/shoal/keyring", GET, Endpoint::Keyring),
-    ("/v1/shoal/keyring/install", PUT, Endpoint::InstallKey),
-    ("/v1/shoal/openapi.json", GET, Endpoint::OpenApi),
-    ("/v1/txn", PUT, Endpoint::Unsupported("transactions are")),
-    ("/v1/query", GET_POST, Endpoint::Queries),
-    ("/v1/exported-services", GET, Endpoint::Unsupported("exported services are")),
-    ("/v1/imported-services", GET, Endpoint::Unsupported("imported services are")),
-    ("/v1/peerings", GET, Endpoint::Unsupported("peering is")),
-    ("/v1/config", PUT, Endpoint::Unsupported("configuration entries are")),
-    ("/v1/snapshot", GET_PUT, Endpoint::Unsupported("snapshots are")),
-    ("/v1/event/list", GET, Endpoint::EventList),
+const EXACT: &[(&str, &[Method], ApiEndpoint)] = &[
+    ("/", GET, ApiEndpoint::Greeting),
+    ("/metrics", GET, ApiEndpoint::Metrics),
+    ("/ui", GET, ApiEndpoint::RedirectToDashboard),
+    ("/v1/agent/service/register", PUT, ApiEndpoint::RegisterService),
+    ("/v1/agent/maintenance", PUT, ApiEndpoint::NodeMaintenance),
+    ("/v1/agent/check/register", PUT, ApiEndpoint::RegisterCheck),
+    ("/v1/agent/services", GET, ApiEndpoint::LocalServices),
+    ("/v1/agent/checks", GET, ApiEndpoint::LocalChecks),
+    ("/v1/agent/self", GET, ApiEndpoint::Own),
+    ("/v1/agent/members", GET, ApiEndpoint::Members),
+    ("/v1/agent/version", GET, ApiEndpoint::Version),
+    ("/v1/agent/leave", PUT, ApiEndpoint::Leave),
+    ("/v1/agent/reload", PUT, ApiEndpoint::Reload),
+    ("/v1/agent/metrics", GET, ApiEndpoint::AgentMetrics),
+    ("/v1/agent/monitor", GET, ApiEndpoint::Monitor),
+    ("/v1/agent/host", GET, ApiEndpoint::Host),
+    ("/v1/catalog/datacenters", GET, ApiEndpoint::Datacenters),
+    ("/v1/catalog/nodes", GET, ApiEndpoint::CatalogNodes),
+    ("/v1/catalog/services", GET, ApiEndpoint::CatalogServices),
+    ("/v1/catalog/register", PUT, ApiEndpoint::CatalogRegister),
+    ("/v1/catalog/deregister", PUT, ApiEndpoint::CatalogDeregister),
+    ("/v1/coordinate/nodes", GET, ApiEndpoint::Coordinates),
+    ("/v1/coordinate/datacenters", GET, ApiEndpoint::CoordinatesOfDatacenters),
+    ("/v1/coordinate/update", PUT, ApiEndpoint::UpdateCoordinate),
+    ("/v1/status/leader", GET, ApiEndpoint::Leader),
+    ("/v1/status/peers", GET, ApiEndpoint::Peers),
+    ("/v1/shoal/stop", PUT, ApiEndpoint::Stop),
+    ("/v1/shoal/status", GET, ApiEndpoint::ShoalStatus),
+    ("/v1/shoal/members", GET, ApiEndpoint::ShoalMembers),
+    ("/v1/shoal/troubles", GET, ApiEndpoint::ShoalTroubles),
+    ("/v1/shoal/watch", GET, ApiEndpoint::ShoalWatch),
+    ("/v1/shoal/changes", GET, ApiEndpoint::ShoalChanges),
+    ("/v1/shoal/rtt", GET, ApiEndpoint::ShoalRtt),
+    ("/v1/shoal/links", GET, ApiEndpoint::ShoalLinks),
+    ("/v1/shoal/doctor", GET, ApiEndpoint::ShoalDoctor),
+    ("/v1/shoal/keyring", GET, ApiEndpoint::Keyring),
+    ("/v1/shoal/keyring/install", PUT, ApiEndpoint::InstallKey),
+    ("/v1/shoal/openapi.json", GET, ApiEndpoint::OpenApi),
+    ("/v1/txn", PUT, ApiEndpoint::Unsupported("transactions are")),
+    ("/v1/query", GET_POST, ApiEndpoint::Queries),
+    ("/v1/exported-services", GET, ApiEndpoint::Unsupported("exported services are")),
+    ("/v1/imported-services", GET, ApiEndpoint::Unsupported("imported services are")),
+    ("/v1/peerings", GET, ApiEndpoint::Unsupported("peering is")),
+    ("/v1/config", PUT, ApiEndpoint::Unsupported("configuration entries are")),
+    ("/v1/snapshot", GET_PUT, ApiEndpoint::Unsupported("snapshots are")),
+    ("/v1/event/list", GET, ApiEndpoint::EventList),
 ];
 
 /// Paths that an id follows. The first matching prefix counts, so none may be a prefix of a later one.
-const WITH_ID: &[(&str, &[Method], Endpoint)] = &[
-    (ui::BASE_PATH, GET, Endpoint::Dashboard),
-    ("/v1/agent/service/deregister/", PUT, Endpoint::DeregisterService),
-    ("/v1/agent/service/maintenance/", PUT, Endpoint::ServiceMaintenance),
-    ("/v1/agent/check/deregister/", PUT, Endpoint::DeregisterCheck),
-    ("/v1/agent/check/pass/", PUT, Endpoint::PassCheck),
-    ("/v1/agent/check/warn/", PUT, Endpoint::WarnCheck),
-    ("/v1/agent/check/fail/", PUT, Endpoint::FailCheck),
-    ("/v1/agent/check/update/", PUT, Endpoint::UpdateCheck),
-    ("/v1/agent/service/", GET, Endpoint::LocalService),
-    ("/v1/agent/health/service/id/", GET, Endpoint::LocalHealthById),
-    ("/v1/agent/health/service/name/", GET, Endpoint::LocalHealthByName),
-    ("/v1/agent/join/", PUT, Endpoint::Join),
-    ("/v1/agent/force-leave/", PUT, Endpoint::ForceLeave),
-    ("/v1/agent/token/", ANY, Endpoint::Acl),
-    ("/v1/agent/connect/", ANY, Endpoint::Unsupported("Connect is")),
-    ("/v1/catalog/service/", GET, Endpoint::CatalogService),
-    ("/v1/catalog/connect/", GET, Endpoint::EmptyList),
-    ("/v1/catalog/gateway-services/", GET, Endpoint::Unsupported("Connect is")),
-    ("/v1/catalog/node/", GET, Endpoint::CatalogNode),
-    ("/v1/catalog/node-services/", GET, Endpoint::CatalogNodeServices),
-    ("/v1/health/service/", GET, Endpoint::HealthService),
-    ("/v1/health/connect/", GET, Endpoint::EmptyList),
-    ("/v1/health/ingress/", GET, Endpoint::Unsupported("Connect is")),
-    ("/v1/health/node/", GET, Endpoint::HealthNode),
-    ("/v1/health/checks/", GET, Endpoint::HealthChecks),
-    ("/v1/health/state/", GET, Endpoint::HealthState),
-    ("/v1/shoal/keyring/use/", PUT, Endpoint::UseKey),
-    ("/v1/shoal/keyring/remove/", PUT, Endpoint::RemoveKey),
-    ("/v1/kv/", KEY_VALUE, Endpoint::KeyValue),
-    ("/v1/acl/", ANY, Endpoint::Acl),
-    ("/v1/query/", ANY, Endpoint::Queries),
-    ("/v1/coordinate/node/", GET, Endpoint::CoordinatesOfNode),
-    ("/v1/session/", ANY, Endpoint::Unsupported("sessions are")),
-    ("/v1/event/fire/", PUT_POST, Endpoint::FireEvent),
-    ("/v1/operator/", ANY, Endpoint::Unsupported("operator endpoints are")),
-    ("/v1/connect/", ANY, Endpoint::Unsupported("Connect is")),
-    ("/v1/config/", ANY, Endpoint::Unsupported("configuration entries are")),
-    ("/v1/discovery-chain/", ANY, Endpoint::Unsupported("discovery chains are")),
-    ("/v1/peering", ANY, Endpoint::Unsupported("peering is")),
-    ("/v1/internal/", ANY, Endpoint::Unsupported("internal endpoints are")),
+const WITH_ID: &[(&str, &[Method], ApiEndpoint)] = &[
+    (ui::BASE_PATH, GET, ApiEndpoint::Dashboard),
+    ("/v1/agent/service/deregister/", PUT, ApiEndpoint::DeregisterService),
+    ("/v1/agent/service/maintenance/", PUT, ApiEndpoint::ServiceMaintenance),
+    ("/v1/agent/check/deregister/", PUT, ApiEndpoint::DeregisterCheck),
+    ("/v1/agent/check/pass/", PUT, ApiEndpoint::PassCheck),
+    ("/v1/agent/check/warn/", PUT, ApiEndpoint::WarnCheck),
+    ("/v1/agent/check/fail/", PUT, ApiEndpoint::FailCheck),
+    ("/v1/agent/check/update/", PUT, ApiEndpoint::UpdateCheck),
+    ("/v1/agent/service/", GET, ApiEndpoint::LocalService),
+    ("/v1/agent/health/service/id/", GET, ApiEndpoint::LocalHealthById),
+    ("/v1/agent/health/service/name/", GET, ApiEndpoint::LocalHealthByName),
+    ("/v1/agent/join/", PUT, ApiEndpoint::Join),
+    ("/v1/agent/force-leave/", PUT, ApiEndpoint::ForceLeave),
+    ("/v1/agent/token/", ANY, ApiEndpoint::Acl),
+    ("/v1/agent/connect/", ANY, ApiEndpoint::Unsupported("Connect is")),
+    ("/v1/catalog/service/", GET, ApiEndpoint::CatalogService),
+    ("/v1/catalog/connect/", GET, ApiEndpoint::EmptyList),
+    ("/v1/catalog/gateway-services/", GET, ApiEndpoint::Unsupported("Connect is")),
+    ("/v1/catalog/node/", GET, ApiEndpoint::CatalogNode),
+    ("/v1/catalog/node-services/", GET, ApiEndpoint::CatalogNodeServices),
+    ("/v1/health/service/", GET, ApiEndpoint::HealthService),
+    ("/v1/health/connect/", GET, ApiEndpoint::EmptyList),
+    ("/v1/health/ingress/", GET, ApiEndpoint::Unsupported("Connect is")),
+    ("/v1/health/node/", GET, ApiEndpoint::HealthNode),
+    ("/v1/health/checks/", GET, ApiEndpoint::HealthChecks),
+    ("/v1/health/state/", GET, ApiEndpoint::HealthState),
+    ("/v1/shoal/keyring/use/", PUT, ApiEndpoint::UseKey),
+    ("/v1/shoal/keyring/remove/", PUT, ApiEndpoint::RemoveKey),
+    ("/v1/kv/", KEY_VALUE, ApiEndpoint::KeyValue),
+    ("/v1/acl/", ANY, ApiEndpoint::Acl),
+    ("/v1/query/", ANY, ApiEndpoint::Queries),
+    ("/v1/coordinate/node/", GET, ApiEndpoint::CoordinatesOfNode),
+    ("/v1/session/", ANY, ApiEndpoint::Unsupported("sessions are")),
+    ("/v1/event/fire/", PUT_POST, ApiEndpoint::FireEvent),
+    ("/v1/operator/", ANY, ApiEndpoint::Unsupported("operator endpoints are")),
+    ("/v1/connect/", ANY, ApiEndpoint::Unsupported("Connect is")),
+    ("/v1/config/", ANY, ApiEndpoint::Unsupported("configuration entries are")),
+    ("/v1/discovery-chain/", ANY, ApiEndpoint::Unsupported("discovery chains are")),
+    ("/v1/peering", ANY, ApiEndpoint::Unsupported("peering is")),
+    ("/v1/internal/", ANY, ApiEndpoint::Unsupported("internal endpoints are")),
 ];
 
 /// A request with everything that handlers need.
@@ -203,8 +203,8 @@ pub(super) struct Call {
     pub(super) method: Method,
     /// The part of the path after the endpoint's prefix, decoded.
     pub(super) id: String,
-    pub(super) query: Query,
-    /// See [`Asked::is_anywhere`].
+    pub(super) query: QueryString,
+    /// See [`AskedCluster::is_anywhere`].
     pub(super) is_anywhere: bool,
     pub(super) headers: HeaderMap,
     /// The sender of the request.
@@ -212,7 +212,7 @@ pub(super) struct Call {
     /// Path and query as received.
     pub(super) question: String,
     /// The request body. The part that the handler does not read is discarded after the answer is known.
-    body: Arc<Unread>,
+    body: Arc<UnreadBody>,
 }
 
 /// Maximum time for receiving a request body.
@@ -247,12 +247,12 @@ impl Call {
 }
 
 /// Answers one request.
-pub(super) async fn dispatch(app: Arc<App>, request: Request<Body>) -> Reply {
+pub(super) async fn dispatch(app: Arc<App>, request: Request<Body>) -> HttpReply {
     let head = request.method() == Method::HEAD;
     let in_v1 = request.uri().path().starts_with("/v1/");
     let (counting, position) = (Arc::clone(&app), position(request.uri().path()));
     let (parts, body) = request.into_parts();
-    let body = Arc::new(Unread::new(body));
+    let body = Arc::new(UnreadBody::new(body));
     let mut reply = answer(app, parts, Arc::clone(&body)).await.unwrap_or_else(Failure::into_reply);
     body.read_rest().await;
     counting.counts.answered(position, reply.status());
@@ -266,15 +266,15 @@ pub(super) async fn dispatch(app: Arc<App>, request: Request<Body>) -> Reply {
 }
 
 /// The answer to HEAD: as for GET and with its `Content-Length`, but without the body.
-fn without_body(reply: Reply) -> Reply {
+fn without_body(reply: HttpReply) -> HttpReply {
     let (mut parts, body) = reply.into_parts();
     if let Some(length) = axum::body::HttpBody::size_hint(&body).exact() {
         parts.headers.insert(CONTENT_LENGTH, HeaderValue::from(length));
     }
-    Reply::from_parts(parts, Body::empty())
+    HttpReply::from_parts(parts, Body::empty())
 }
 
-fn find(path: &str) -> Option<(&'static [Method], Endpoint, &str)> {
+fn find(path: &str) -> Option<(&'static [Method], ApiEndpoint, &str)> {
     if let Some((_, methods, endpoint)) = EXACT.iter().find(|(exact, ..)| *exact == path) {
         return Some((methods, *endpoint, ""));
     }
@@ -306,32 +306,32 @@ pub(super) fn name(position: usize) -> Cow<'static, str> {
 pub(super) fn status_is_health(position: usize) -> bool {
     let endpoint =
         position.checked_sub(EXACT.len()).and_then(|at| WITH_ID.get(at)).map(|(.., endpoint)| *endpoint);
-    matches!(endpoint, Some(Endpoint::LocalHealthById | Endpoint::LocalHealthByName))
+    matches!(endpoint, Some(ApiEndpoint::LocalHealthById | ApiEndpoint::LocalHealthByName))
 }
 
 /// Whether the answer lists nodes or instances of the whole cluster, so that it has to wait while the agent is
 /// catching up.
-const fn lists_cluster(endpoint: Endpoint) -> bool {
+const fn lists_cluster(endpoint: ApiEndpoint) -> bool {
     matches!(
         endpoint,
-        Endpoint::Members
-            | Endpoint::Peers
-            | Endpoint::CatalogNodes
-            | Endpoint::CatalogServices
-            | Endpoint::CatalogService
-            | Endpoint::CatalogNode
-            | Endpoint::CatalogNodeServices
-            | Endpoint::HealthService
-            | Endpoint::HealthNode
-            | Endpoint::HealthChecks
-            | Endpoint::HealthState
-            | Endpoint::Coordinates
-            | Endpoint::CoordinatesOfNode
-            | Endpoint::ShoalMembers
-            | Endpoint::ShoalTroubles
-            | Endpoint::ShoalWatch
-            | Endpoint::ShoalChanges
-            | Endpoint::ShoalRtt
+        ApiEndpoint::Members
+            | ApiEndpoint::Peers
+            | ApiEndpoint::CatalogNodes
+            | ApiEndpoint::CatalogServices
+            | ApiEndpoint::CatalogService
+            | ApiEndpoint::CatalogNode
+            | ApiEndpoint::CatalogNodeServices
+            | ApiEndpoint::HealthService
+            | ApiEndpoint::HealthNode
+            | ApiEndpoint::HealthChecks
+            | ApiEndpoint::HealthState
+            | ApiEndpoint::Coordinates
+            | ApiEndpoint::CoordinatesOfNode
+            | ApiEndpoint::ShoalMembers
+            | ApiEndpoint::ShoalTroubles
+            | ApiEndpoint::ShoalWatch
+            | ApiEndpoint::ShoalChanges
+            | ApiEndpoint::ShoalRtt
     )
 }
 
@@ -350,11 +350,11 @@ fn not_found(path: &str) -> Failure {
     })
 }
 
-async fn answer(app: Arc<App>, parts: Parts, body: Arc<Unread>) -> Outcome {
+async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerResult {
     let caller = Caller::of(&parts.extensions);
     let found = match find(parts.uri.path()) {
-        Some((methods, Endpoint::Greeting, id)) if ui::wants_page(&parts.headers) => {
-            Some((methods, Endpoint::RedirectToDashboard, id))
+        Some((methods, ApiEndpoint::Greeting, id)) if ui::wants_page(&parts.headers) => {
+            Some((methods, ApiEndpoint::RedirectToDashboard, id))
         }
         found => found,
     };
@@ -369,15 +369,15 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<Unread>) -> Outcome {
         return Ok(wrong_method(&method, methods));
     }
     let is_list = method == Method::GET && unsupported::is_list(parts.uri.path());
-    let endpoint = if is_list { Endpoint::EmptyList } else { endpoint };
+    let endpoint = if is_list { ApiEndpoint::EmptyList } else { endpoint };
     app.permits(caller, access::needed_permission(endpoint, &method))?;
     if lists_cluster(endpoint) {
         app.view.caught_up().await;
     }
     let undecodable = || Failure::bad("Invalid URL path: expected UTF-8 in percent-encoding");
     let id = decode(id, false).ok_or_else(undecodable)?;
-    let query = Query::parse(parts.uri.query().unwrap_or(""))?;
-    let Asked { app, query, is_anywhere } = App::where_asked(app, endpoint, &id, query).await?;
+    let query = QueryString::parse(parts.uri.query().unwrap_or(""))?;
+    let AskedCluster { app, query, is_anywhere } = App::where_asked(app, endpoint, &id, query).await?;
     let question = parts.uri.path_and_query().map_or_else(String::new, |text| text.as_str().to_owned());
     let headers = copied(&parts.headers);
     let changes = method != Method::GET
@@ -417,7 +417,7 @@ fn copied(headers: &HeaderMap) -> HeaderMap {
 }
 
 /// 405 with the list of valid methods, or 200 with this list for `OPTIONS`.
-fn wrong_method(method: &Method, methods: &[Method]) -> Reply {
+fn wrong_method(method: &Method, methods: &[Method]) -> HttpReply {
     let names: Vec<&str> = std::iter::once("OPTIONS").chain(methods.iter().map(Method::as_str)).collect();
     let mut reply = if *method == Method::OPTIONS {
         super::reply::done()
@@ -430,77 +430,77 @@ fn wrong_method(method: &Method, methods: &[Method]) -> Reply {
     reply
 }
 
-async fn handle(endpoint: Endpoint, call: Call) -> Outcome {
+async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
     use crate::model::CheckStatus::{Critical, Passing, Warning};
     match endpoint {
-        Endpoint::Greeting => Ok(text(StatusCode::OK, "Shoal Agent")),
-        Endpoint::RegisterService => local::register_service(call).await,
-        Endpoint::DeregisterService => local::deregister_service(call).await,
-        Endpoint::ServiceMaintenance => local::service_maintenance(call).await,
-        Endpoint::NodeMaintenance => local::node_maintenance(call).await,
-        Endpoint::RegisterCheck => local::register_check(call).await,
-        Endpoint::DeregisterCheck => local::deregister_check(call).await,
-        Endpoint::PassCheck => local::heartbeat(call, Passing).await,
-        Endpoint::WarnCheck => local::heartbeat(call, Warning).await,
-        Endpoint::FailCheck => local::heartbeat(call, Critical).await,
-        Endpoint::UpdateCheck => local::update_check(call).await,
-        Endpoint::LocalServices => local_reads::services(&call),
-        Endpoint::LocalService => local_reads::service(&call).await,
-        Endpoint::LocalChecks => local_reads::checks(&call),
-        Endpoint::LocalHealthById => local_reads::health_by_id(&call),
-        Endpoint::LocalHealthByName => local_reads::health_by_name(&call),
-        Endpoint::Own => agent::own(&call),
-        Endpoint::Members => agent::members(&call),
-        Endpoint::Version => agent::version(&call),
-        Endpoint::Join => agent::join(call).await,
-        Endpoint::Leave => agent::leave(call).await,
-        Endpoint::Stop => agent::stop(call).await,
-        Endpoint::ForceLeave => agent::force_leave(call).await,
-        Endpoint::Reload => agent::reload(call).await,
-        Endpoint::Datacenters => clusters::names(&call),
-        Endpoint::CatalogNodes => catalog::nodes(&call).await,
-        Endpoint::CatalogServices => catalog::services(&call).await,
-        Endpoint::CatalogService => catalog::service(&call).await,
-        Endpoint::CatalogNode => catalog::node(&call).await,
-        Endpoint::CatalogNodeServices => catalog::node_services(&call).await,
-        Endpoint::HealthService => health::service(&call).await,
-        Endpoint::HealthNode => health::node(&call).await,
-        Endpoint::HealthChecks => health::checks(&call).await,
-        Endpoint::HealthState => health::state(&call).await,
-        Endpoint::Leader => agent::leader(&call),
-        Endpoint::Peers => agent::peers(&call),
-        Endpoint::ShoalStatus => shoal::status(&call),
-        Endpoint::ShoalMembers => shoal::members(&call),
-        Endpoint::ShoalTroubles => shoal::troubles(&call),
-        Endpoint::ShoalWatch => watch::stream(&call),
-        Endpoint::ShoalChanges => watch::newest_changes(&call),
-        Endpoint::ShoalRtt => coordinate::rtt(&call),
-        Endpoint::ShoalLinks => clusters::links(&call).await,
-        Endpoint::ShoalDoctor => doctor::examination(call).await,
-        Endpoint::Keyring => keyring::list(&call),
-        Endpoint::InstallKey => keyring::install(call).await,
-        Endpoint::UseKey => keyring::use_key(call).await,
-        Endpoint::RemoveKey => keyring::remove(call).await,
-        Endpoint::OpenApi => Ok(openapi::document()),
-        Endpoint::Metrics => metrics::prometheus(&call),
-        Endpoint::Dashboard => ui::file(&call),
-        Endpoint::RedirectToDashboard => Ok(ui::redirect()),
-        Endpoint::AgentMetrics => metrics::agent(&call),
-        Endpoint::Monitor => monitor::stream(&call),
-        Endpoint::Host => agent::host(&call),
-        Endpoint::KeyValue => unsupported::key_value(&call).await,
-        Endpoint::EmptyList => unsupported::empty_list(&call).await,
-        Endpoint::Acl => unsupported::acl(),
-        Endpoint::Queries => queries::queries(&call).await,
-        Endpoint::Coordinates => coordinate::nodes(&call).await,
-        Endpoint::CoordinatesOfNode => coordinate::node(&call).await,
-        Endpoint::CoordinatesOfDatacenters => coordinate::datacenters(&call),
-        Endpoint::UpdateCoordinate => coordinate::update(),
-        Endpoint::FireEvent => event::fire(call).await,
-        Endpoint::EventList => event::list(&call).await,
-        Endpoint::CatalogRegister => catalog_writes::register(call).await,
-        Endpoint::CatalogDeregister => catalog_writes::deregister(call).await,
-        Endpoint::Unsupported(thing) => Err(Failure::unsupported(thing)),
+        ApiEndpoint::Greeting => Ok(text(StatusCode::OK, "Shoal Agent")),
+        ApiEndpoint::RegisterService => local_writes::register_service(call).await,
+        ApiEndpoint::DeregisterService => local_writes::deregister_service(call).await,
+        ApiEndpoint::ServiceMaintenance => local_writes::service_maintenance(call).await,
+        ApiEndpoint::NodeMaintenance => local_writes::node_maintenance(call).await,
+        ApiEndpoint::RegisterCheck => local_writes::register_check(call).await,
+        ApiEndpoint::DeregisterCheck => local_writes::deregister_check(call).await,
+        ApiEndpoint::PassCheck => local_writes::heartbeat(call, Passing).await,
+        ApiEndpoint::WarnCheck => local_writes::heartbeat(call, Warning).await,
+        ApiEndpoint::FailCheck => local_writes::heartbeat(call, Critical).await,
+        ApiEndpoint::UpdateCheck => local_writes::update_check(call).await,
+        ApiEndpoint::LocalServices => local_reads::services(&call),
+        ApiEndpoint::LocalService => local_reads::service(&call).await,
+        ApiEndpoint::LocalChecks => local_reads::checks(&call),
+        ApiEndpoint::LocalHealthById => local_reads::health_by_id(&call),
+        ApiEndpoint::LocalHealthByName => local_reads::health_by_name(&call),
+        ApiEndpoint::Own => agent::own(&call),
+        ApiEndpoint::Members => agent::members(&call),
+        ApiEndpoint::Version => agent::version(&call),
+        ApiEndpoint::Join => agent::join(call).await,
+        ApiEndpoint::Leave => agent::leave(call).await,
+        ApiEndpoint::Stop => agent::stop(call).await,
+        ApiEndpoint::ForceLeave => agent::force_leave(call).await,
+        ApiEndpoint::Reload => agent::reload(call).await,
+        ApiEndpoint::Datacenters => clusters::names(&call),
+        ApiEndpoint::CatalogNodes => catalog::nodes(&call).await,
+        ApiEndpoint::CatalogServices => catalog::services(&call).await,
+        ApiEndpoint::CatalogService => catalog::service(&call).await,
+        ApiEndpoint::CatalogNode => catalog::node(&call).await,
+        ApiEndpoint::CatalogNodeServices => catalog::node_services(&call).await,
+        ApiEndpoint::HealthService => health::service(&call).await,
+        ApiEndpoint::HealthNode => health::node(&call).await,
+        ApiEndpoint::HealthChecks => health::checks(&call).await,
+        ApiEndpoint::HealthState => health::state(&call).await,
+        ApiEndpoint::Leader => agent::leader(&call),
+        ApiEndpoint::Peers => agent::peers(&call),
+        ApiEndpoint::ShoalStatus => shoal::status(&call),
+        ApiEndpoint::ShoalMembers => shoal::members(&call),
+        ApiEndpoint::ShoalTroubles => shoal::troubles(&call),
+        ApiEndpoint::ShoalWatch => watch::stream(&call),
+        ApiEndpoint::ShoalChanges => watch::newest_changes(&call),
+        ApiEndpoint::ShoalRtt => coordinate::rtt(&call),
+        ApiEndpoint::ShoalLinks => clusters::links(&call).await,
+        ApiEndpoint::ShoalDoctor => diagnostics::collect(call).await,
+        ApiEndpoint::Keyring => keyring::list(&call),
+        ApiEndpoint::InstallKey => keyring::install(call).await,
+        ApiEndpoint::UseKey => keyring::use_key(call).await,
+        ApiEndpoint::RemoveKey => keyring::remove(call).await,
+        ApiEndpoint::OpenApi => Ok(openapi::document()),
+        ApiEndpoint::Metrics => metrics::prometheus(&call),
+        ApiEndpoint::Dashboard => ui::file(&call),
+        ApiEndpoint::RedirectToDashboard => Ok(ui::redirect()),
+        ApiEndpoint::AgentMetrics => metrics::agent(&call),
+        ApiEndpoint::Monitor => monitor::stream(&call),
+        ApiEndpoint::Host => agent::host(&call),
+        ApiEndpoint::KeyValue => unsupported::key_value(&call).await,
+        ApiEndpoint::EmptyList => unsupported::empty_list(&call).await,
+        ApiEndpoint::Acl => unsupported::acl(),
+        ApiEndpoint::Queries => queries::queries(&call).await,
+        ApiEndpoint::Coordinates => coordinate::nodes(&call).await,
+        ApiEndpoint::CoordinatesOfNode => coordinate::node(&call).await,
+        ApiEndpoint::CoordinatesOfDatacenters => coordinate::datacenters(&call),
+        ApiEndpoint::UpdateCoordinate => coordinate::update(),
+        ApiEndpoint::FireEvent => event::fire(call).await,
+        ApiEndpoint::EventList => event::list(&call).await,
+        ApiEndpoint::CatalogRegister => catalog_writes::register(call).await,
+        ApiEndpoint::CatalogDeregister => catalog_writes::deregister(call).await,
+        ApiEndpoint::Unsupported(thing) => Err(Failure::unsupported(thing)),
     }
 }
 
@@ -520,10 +520,10 @@ mod tests {
     #[test]
     fn everything_after_the_prefix_is_the_id() {
         let cases = [
-            ("/v1/agent/check/pass/service:web/1", Some((Endpoint::PassCheck, "service:web/1"))),
-            ("/v1/agent/service/register", Some((Endpoint::RegisterService, ""))),
-            ("/v1/agent/service/registered", Some((Endpoint::LocalService, "registered"))),
-            ("/v1/health/service/", Some((Endpoint::HealthService, ""))),
+            ("/v1/agent/check/pass/service:web/1", Some((ApiEndpoint::PassCheck, "service:web/1"))),
+            ("/v1/agent/service/register", Some((ApiEndpoint::RegisterService, ""))),
+            ("/v1/agent/service/registered", Some((ApiEndpoint::LocalService, "registered"))),
+            ("/v1/health/service/", Some((ApiEndpoint::HealthService, ""))),
             ("/v1/health/service", None),
             ("/v1/nope", None),
             ("/v2", None),

@@ -28,12 +28,12 @@ const PROXY: Proxy = Proxy { mode: "", mesh_gateway: Empty {}, expose: Empty {} 
 
 #[derive(Serialize, Clone, Copy)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Weights {
+pub(super) struct WeightsJson {
     passing: u16,
     warning: u16,
 }
 
-impl Weights {
+impl WeightsJson {
     fn of(weights: model::Weights) -> Self {
         Self { passing: weights.passing, warning: weights.warning }
     }
@@ -41,7 +41,7 @@ impl Weights {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Address<'a> {
+pub(super) struct TaggedAddressJson<'a> {
     address: &'a str,
     port: u16,
 }
@@ -49,15 +49,15 @@ pub(super) struct Address<'a> {
 /// One of the named ports of a service.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct NamedPort {
+pub(super) struct NamedPortJson {
     name: String,
     port: u16,
     default: bool,
 }
 
-fn named_ports(record: &ServiceText<'_>) -> Vec<NamedPort> {
+fn named_ports(record: &ServiceText<'_>) -> Vec<NamedPortJson> {
     let ports = model::named_ports(&record.extensions).into_iter();
-    ports.map(|p| NamedPort { name: p.name, port: p.port, default: p.is_default }).collect()
+    ports.map(|p| NamedPortJson { name: p.name, port: p.port, default: p.is_default }).collect()
 }
 
 /// `Locality` of an instance.
@@ -74,18 +74,19 @@ fn locality(record: &ServiceText<'_>) -> Option<RegionAndZone> {
 }
 
 /// Addresses of an instance by tag.
-pub(super) struct Addresses<'a>(Vec<(&'a str, (&'a str, Port))>);
+pub(super) struct TaggedAddressesJson<'a>(Vec<(&'a str, (&'a str, Port))>);
 
-impl Addresses<'_> {
+impl TaggedAddressesJson<'_> {
     fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
 }
 
-impl Serialize for Addresses<'_> {
+impl Serialize for TaggedAddressesJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        serializer
-            .collect_map(self.0.iter().map(|(tag, (address, port))| (tag, Address { address, port: *port })))
+        serializer.collect_map(
+            self.0.iter().map(|(tag, (address, port))| (tag, TaggedAddressJson { address, port: *port })),
+        )
     }
 }
 
@@ -122,7 +123,7 @@ impl Serialize for IdText {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Node<'a> {
+pub(super) struct NodeJson<'a> {
     #[serde(rename = "ID")]
     id: IdText,
     node: &'a str,
@@ -134,7 +135,7 @@ pub(super) struct Node<'a> {
     modify_index: u64,
 }
 
-impl<'a> Node<'a> {
+impl<'a> NodeJson<'a> {
     pub(super) fn new(node: &'a view::Node, datacenter: &'a str) -> Self {
         let record = &node.record;
         Self {
@@ -159,15 +160,15 @@ pub(super) struct NodeService<'a> {
     service: &'a str,
     tags: Vec<&'a str>,
     address: &'a str,
-    #[serde(skip_serializing_if = "Addresses::is_empty")]
-    tagged_addresses: Addresses<'a>,
+    #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
+    tagged_addresses: TaggedAddressesJson<'a>,
     meta: Meta<'a>,
     port: u16,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    ports: Vec<NamedPort>,
+    ports: Vec<NamedPortJson>,
     #[serde(skip_serializing_if = "str::is_empty")]
     socket_path: &'a str,
-    weights: Weights,
+    weights: WeightsJson,
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<RegionAndZone>,
@@ -187,12 +188,12 @@ impl<'a> NodeService<'a> {
             service: record.name,
             tags: record.tags,
             address: record.address,
-            tagged_addresses: Addresses(record.tagged_addresses),
+            tagged_addresses: TaggedAddressesJson(record.tagged_addresses),
             meta: Meta(record.meta),
             port: record.port,
             ports,
             socket_path: record.socket_path,
-            weights: Weights::of(record.weights),
+            weights: WeightsJson::of(record.weights),
             enable_tag_override: record.enable_tag_override,
             locality,
             proxy: PROXY,
@@ -215,13 +216,13 @@ pub(super) struct AgentService<'a> {
     meta: Meta<'a>,
     port: u16,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    ports: Vec<NamedPort>,
+    ports: Vec<NamedPortJson>,
     address: &'a str,
     #[serde(skip_serializing_if = "str::is_empty")]
     socket_path: &'a str,
-    #[serde(skip_serializing_if = "Addresses::is_empty")]
-    tagged_addresses: Addresses<'a>,
-    weights: Weights,
+    #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
+    tagged_addresses: TaggedAddressesJson<'a>,
+    weights: WeightsJson,
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<RegionAndZone>,
@@ -242,8 +243,8 @@ impl<'a> AgentService<'a> {
             ports,
             address: record.address,
             socket_path: record.socket_path,
-            tagged_addresses: Addresses(record.tagged_addresses),
-            weights: Weights::of(record.weights),
+            tagged_addresses: TaggedAddressesJson(record.tagged_addresses),
+            weights: WeightsJson::of(record.weights),
             enable_tag_override: record.enable_tag_override,
             locality,
             content_hash: None,
@@ -269,13 +270,13 @@ pub(super) struct ServiceNode<'a> {
     service_name: &'a str,
     service_tags: Vec<&'a str>,
     service_address: &'a str,
-    #[serde(skip_serializing_if = "Addresses::is_empty")]
-    service_tagged_addresses: Addresses<'a>,
-    service_weights: Weights,
+    #[serde(skip_serializing_if = "TaggedAddressesJson::is_empty")]
+    service_tagged_addresses: TaggedAddressesJson<'a>,
+    service_weights: WeightsJson,
     service_meta: Meta<'a>,
     service_port: u16,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    service_ports: Vec<NamedPort>,
+    service_ports: Vec<NamedPortJson>,
     service_socket_path: &'a str,
     service_enable_tag_override: bool,
     service_proxy: Proxy,
@@ -302,8 +303,8 @@ impl<'a> ServiceNode<'a> {
             service_name: record.name,
             service_tags: record.tags,
             service_address: record.address,
-            service_tagged_addresses: Addresses(record.tagged_addresses),
-            service_weights: Weights::of(record.weights),
+            service_tagged_addresses: TaggedAddressesJson(record.tagged_addresses),
+            service_weights: WeightsJson::of(record.weights),
             service_meta: Meta(record.meta),
             service_port: record.port,
             service_ports,
@@ -397,7 +398,7 @@ impl<'a> HealthCheck<'a> {
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
 pub(super) struct ServiceEntry<'a> {
-    node: Node<'a>,
+    node: NodeJson<'a>,
     service: NodeService<'a>,
     checks: Vec<HealthCheck<'a>>,
 }
@@ -413,7 +414,7 @@ impl<'a> ServiceEntry<'a> {
         let of_node = node.checks_for(instance, last_resort).map(|c| HealthCheck::new(node, None, c));
         let own = instance.checks.values().map(|c| HealthCheck::new(node, Some(instance), c));
         Self {
-            node: Node::new(node, datacenter),
+            node: NodeJson::new(node, datacenter),
             service: NodeService::new(instance),
             checks: of_node.chain(own).collect(),
         }
@@ -423,7 +424,7 @@ impl<'a> ServiceEntry<'a> {
 /// A member in Serf's format, which clients of `agent/members` decode.
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-pub(super) struct Member {
+pub(super) struct MemberJson {
     name: String,
     addr: String,
     port: u16,
@@ -437,7 +438,7 @@ pub(super) struct Member {
     delegate_cur: u8,
 }
 
-impl Member {
+impl MemberJson {
     pub(super) fn new(view: &view::View, member: &view::MemberView) -> Self {
         let record = &member.record;
         let own = view.own_member().is_some_and(|own| own.member.key == member.member.key);

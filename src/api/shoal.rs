@@ -1,6 +1,6 @@
 //! Shoal's own endpoints `shoal/status`, `shoal/members` and `shoal/troubles`.
 
-use super::reply::{Outcome, json};
+use super::reply::{HandlerResult, json};
 use super::route::Call;
 use crate::model::CheckStatus;
 use crate::view::{Check, MemberCounts, MemberView, Node, View};
@@ -15,7 +15,7 @@ fn counts(counts: MemberCounts) -> Value {
 
 /// The status of this agent and its view. Times are in seconds; `null` means that the event has never
 /// happened.
-pub(super) fn status(call: &Call) -> Outcome {
+pub(super) fn status(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
     let info = &call.app.info;
     let status = view.status();
@@ -100,14 +100,14 @@ fn in_use_without_agent(node: &Node) -> impl Iterator<Item = (&str, String)> {
     })
 }
 
-pub(super) fn members(call: &Call) -> Outcome {
+pub(super) fn members(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
     let list: Vec<Value> = view.members().map(|m| member(&view, m)).collect();
     json(&list, call.pretty())
 }
 
 /// Lists the checks that are not passing, with the time since when they have had that status.
-pub(super) fn troubles(call: &Call) -> Outcome {
+pub(super) fn troubles(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
     let of_nodes = view.nodes().flat_map(|node| node.node_checks().map(move |check| (node, check)));
     let of_instances = view.nodes().flat_map(|node| {

@@ -14,18 +14,18 @@ use std::sync::Arc;
 /// Length at which a piece is complete.
 const PIECE_BYTES: usize = 32 << 10;
 
-enum Part {
+enum SnapshotPart {
     Text(String),
     /// An element of a list; `true` for the first one.
     Element(bool, Value),
 }
 
-type Parts = Box<dyn Iterator<Item = Part> + Send>;
+type SnapshotParts = Box<dyn Iterator<Item = SnapshotPart> + Send>;
 
 /// A snapshot event, in pieces.
-pub(super) struct Snapshot(Parts);
+pub(super) struct SnapshotBody(SnapshotParts);
 
-impl Snapshot {
+impl SnapshotBody {
     /// A snapshot of the whole cluster, with or without its instances. `index` is the number of the event.
     pub(super) fn of_cluster(view: &Arc<View>, with_instances: bool, index: u64) -> Self {
         let members: Vec<Arc<MemberView>> = view.members().cloned().collect();
@@ -70,15 +70,15 @@ fn head(index: u64) -> String {
     format!("event: snapshot\nid: {index}\ndata: ")
 }
 
-fn text(text: String) -> impl Iterator<Item = Part> {
-    std::iter::once(Part::Text(text))
+fn text(text: String) -> impl Iterator<Item = SnapshotPart> {
+    std::iter::once(SnapshotPart::Text(text))
 }
 
-fn list(elements: impl Iterator<Item = Value>) -> impl Iterator<Item = Part> {
-    elements.enumerate().map(|(n, element)| Part::Element(n == 0, element))
+fn list(elements: impl Iterator<Item = Value>) -> impl Iterator<Item = SnapshotPart> {
+    elements.enumerate().map(|(n, element)| SnapshotPart::Element(n == 0, element))
 }
 
-impl Iterator for Snapshot {
+impl Iterator for SnapshotBody {
     type Item = Bytes;
 
     fn next(&mut self) -> Option<Bytes> {
@@ -87,8 +87,8 @@ impl Iterator for Snapshot {
             && let Some(part) = self.0.next()
         {
             match part {
-                Part::Text(text) => piece.extend(text.as_bytes()),
-                Part::Element(first, element) => {
+                SnapshotPart::Text(text) => piece.extend(text.as_bytes()),
+                SnapshotPart::Element(first, element) => {
                     piece.extend(if first { "" } else { "," }.as_bytes());
                     serde_json::to_writer(&mut piece, &element)
                         .expect("a value has JSON, and memory takes it");

@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 /// What an index refers to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Question<'a> {
+pub(super) enum IndexScope<'a> {
     /// A service name: its instances, their checks and their nodes.
     Service(&'a str),
     /// A node and everything on it, by name.
@@ -53,7 +53,7 @@ pub(super) enum Question<'a> {
     Nothing,
 }
 
-impl<'a> Question<'a> {
+impl<'a> IndexScope<'a> {
     /// The current index in a view.
     pub(super) fn index(self, view: &View) -> u64 {
         match self {
@@ -89,22 +89,22 @@ impl<'a> Question<'a> {
     }
 
     /// The topic to wait for. A node that has this name now needs no search by identifier after each change.
-    fn topic(self, view: &View) -> Topic {
+    fn topic(self, view: &View) -> WaitTopic {
         let (kind, name) = match self {
-            Self::Service(name) => (Kind::Service, name),
-            Self::NodeOrId(name) if view.node(name).is_none() => (Kind::NodeOrId, name),
-            Self::Node(name) | Self::NodeOrId(name) => (Kind::Node, name),
-            Self::Nodes => (Kind::Nodes, ""),
-            Self::Services => (Kind::Services, ""),
-            Self::Catalog => (Kind::Catalog, ""),
-            Self::Checks => (Kind::Checks, ""),
+            Self::Service(name) => (TopicKind::Service, name),
+            Self::NodeOrId(name) if view.node(name).is_none() => (TopicKind::NodeOrId, name),
+            Self::Node(name) | Self::NodeOrId(name) => (TopicKind::Node, name),
+            Self::Nodes => (TopicKind::Nodes, ""),
+            Self::Services => (TopicKind::Services, ""),
+            Self::Catalog => (TopicKind::Catalog, ""),
+            Self::Checks => (TopicKind::Checks, ""),
             // Identifiers are case-sensitive.
-            Self::Local(id) => return (Kind::Local, Arc::from(id)),
-            Self::Queries => (Kind::Queries, ""),
-            Self::Events => (Kind::Events, ""),
-            Self::Changes => (Kind::Changes, ""),
-            Self::ChangesOf(name) => (Kind::ChangesOf, name),
-            Self::Nothing => (Kind::Nothing, ""),
+            Self::Local(id) => return (TopicKind::Local, Arc::from(id)),
+            Self::Queries => (TopicKind::Queries, ""),
+            Self::Events => (TopicKind::Events, ""),
+            Self::Changes => (TopicKind::Changes, ""),
+            Self::ChangesOf(name) => (TopicKind::ChangesOf, name),
+            Self::Nothing => (TopicKind::Nothing, ""),
         };
         (kind, Arc::from(name.to_lowercase()))
     }
@@ -121,7 +121,7 @@ pub(super) struct Revision {
 pub(super) const EMPTY_INDEX: u64 = 1;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Kind {
+enum TopicKind {
     Service,
     Node,
     NodeOrId,
@@ -138,27 +138,34 @@ enum Kind {
 }
 
 /// Kinds with a single topic, to which any change can belong.
-const LISTS: [Kind; 7] =
-    [Kind::Nodes, Kind::Services, Kind::Catalog, Kind::Checks, Kind::Queries, Kind::Events, Kind::Changes];
+const LISTS: [TopicKind; 7] = [
+    TopicKind::Nodes,
+    TopicKind::Services,
+    TopicKind::Catalog,
+    TopicKind::Checks,
+    TopicKind::Queries,
+    TopicKind::Events,
+    TopicKind::Changes,
+];
 
-type Topic = (Kind, Arc<str>);
+type WaitTopic = (TopicKind, Arc<str>);
 
-fn question(topic: &Topic) -> Question<'_> {
+fn question(topic: &WaitTopic) -> IndexScope<'_> {
     let (kind, name) = topic;
     match kind {
-        Kind::Service => Question::Service(name),
-        Kind::Node => Question::Node(name),
-        Kind::NodeOrId => Question::NodeOrId(name),
-        Kind::Nodes => Question::Nodes,
-        Kind::Services => Question::Services,
-        Kind::Catalog => Question::Catalog,
-        Kind::Checks => Question::Checks,
-        Kind::Local => Question::Local(name),
-        Kind::Queries => Question::Queries,
-        Kind::Events => Question::Events,
-        Kind::Changes => Question::Changes,
-        Kind::ChangesOf => Question::ChangesOf(name),
-        Kind::Nothing => Question::Nothing,
+        TopicKind::Service => IndexScope::Service(name),
+        TopicKind::Node => IndexScope::Node(name),
+        TopicKind::NodeOrId => IndexScope::NodeOrId(name),
+        TopicKind::Nodes => IndexScope::Nodes,
+        TopicKind::Services => IndexScope::Services,
+        TopicKind::Catalog => IndexScope::Catalog,
+        TopicKind::Checks => IndexScope::Checks,
+        TopicKind::Local => IndexScope::Local(name),
+        TopicKind::Queries => IndexScope::Queries,
+        TopicKind::Events => IndexScope::Events,
+        TopicKind::Changes => IndexScope::Changes,
+        TopicKind::ChangesOf => IndexScope::ChangesOf(name),
+        TopicKind::Nothing => IndexScope::Nothing,
     }
 }
 
@@ -169,7 +176,7 @@ struct Waiters {
     waiting: usize,
     /// The index at the last check.
     seen: u64,
-    /// The topic was woken a moment ago and rests until its time in [`Table::rests`].
+    /// The topic was woken a moment ago and rests until its time in [`TopicTable::rests`].
     is_resting: bool,
     /// There was a change while the topic rested.
     is_due: bool,
@@ -184,15 +191,15 @@ struct Checked {
 }
 
 #[derive(Debug, Default)]
-struct Table {
-    topics: BTreeMap<Topic, Waiters>,
+struct TopicTable {
+    topics: BTreeMap<WaitTopic, Waiters>,
     /// The topics that rest, by the end of the rest.
-    rests: BTreeSet<(Instant, Topic)>,
+    rests: BTreeSet<(Instant, WaitTopic)>,
     /// `None` if no view was checked since the table was empty.
     checked: Option<Checked>,
 }
 
-impl Table {
+impl TopicTable {
     /// Wakes the topics that a new view concerns, and those whose rest is over. Returns the end of the next rest.
     fn advance(&mut self, view: &View, now: Instant, coalesce: Duration) -> Option<Instant> {
         for topic in self.concerned(view) {
@@ -209,53 +216,55 @@ impl Table {
     }
 
     /// The topics whose index may have changed since the last check.
-    fn concerned(&self, view: &View) -> Vec<Topic> {
+    fn concerned(&self, view: &View) -> Vec<WaitTopic> {
         let all = || self.topics.keys().cloned().collect();
         let Some(checked) = &self.checked else { return all() };
         let Some(touched) = view.touched_after(checked.index) else { return all() };
         let unnamed: Arc<str> = Arc::from("");
-        let mut topics: Vec<Topic> = LISTS.iter().map(|kind| (*kind, Arc::clone(&unnamed))).collect();
+        let mut topics: Vec<WaitTopic> = LISTS.iter().map(|kind| (*kind, Arc::clone(&unnamed))).collect();
         let mut has_node = false;
         for name in touched {
             match name {
                 Touched::Service(name) => {
-                    topics.extend([Kind::Service, Kind::ChangesOf].map(|kind| (kind, Arc::clone(name))));
+                    topics.extend(
+                        [TopicKind::Service, TopicKind::ChangesOf].map(|kind| (kind, Arc::clone(name))),
+                    );
                 }
                 Touched::Node(name) => {
-                    topics.push((Kind::Node, Arc::clone(name)));
+                    topics.push((TopicKind::Node, Arc::clone(name)));
                     has_node = true;
                 }
                 Touched::Absent => return all(),
             }
         }
         if has_node {
-            topics.extend(self.of_kind(Kind::NodeOrId).cloned());
+            topics.extend(self.of_kind(TopicKind::NodeOrId).cloned());
         }
-        if self.of_kind(Kind::Local).next().is_some() {
+        if self.of_kind(TopicKind::Local).next().is_some() {
             topics.extend(checked.local.diff(&view.local().services).map(|item| {
                 let (DiffItem::Add(id, _) | DiffItem::Update { new: (id, _), .. } | DiffItem::Remove(id, _)) =
                     item;
-                (Kind::Local, Arc::from(id.as_str()))
+                (TopicKind::Local, Arc::from(id.as_str()))
             }));
         }
         topics
     }
 
-    fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &Topic> {
+    fn of_kind(&self, kind: TopicKind) -> impl Iterator<Item = &WaitTopic> {
         self.topics
             .range((kind, Arc::from(""))..)
             .map(|(topic, _)| topic)
             .take_while(move |(of, _)| *of == kind)
     }
 
-    fn check(&mut self, topic: &Topic, view: &View, now: Instant, coalesce: Duration) {
+    fn check(&mut self, topic: &WaitTopic, view: &View, now: Instant, coalesce: Duration) {
         let Some(waiters) = self.topics.get_mut(topic) else { return };
         let index = question(topic).index(view);
         if index == waiters.seen {
             return;
         }
         waiters.seen = index;
-        if matches!(topic.0, Kind::Changes | Kind::ChangesOf) {
+        if matches!(topic.0, TopicKind::Changes | TopicKind::ChangesOf) {
             waiters.notify.notify_waiters();
         } else if waiters.is_resting {
             waiters.is_due = true;
@@ -266,7 +275,7 @@ impl Table {
         }
     }
 
-    fn end_rest(&mut self, topic: Topic, now: Instant, coalesce: Duration) {
+    fn end_rest(&mut self, topic: WaitTopic, now: Instant, coalesce: Duration) {
         let Some(waiters) = self.topics.get_mut(&topic) else { return };
         waiters.is_resting = std::mem::take(&mut waiters.is_due);
         if waiters.is_resting {
@@ -279,15 +288,15 @@ impl Table {
 }
 
 #[derive(Default)]
-struct Shared {
-    table: Mutex<Table>,
+struct TopicsState {
+    table: Mutex<TopicTable>,
     /// The agent has stopped, so nothing changes any more.
     closed: AtomicBool,
     started: AtomicBool,
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Table> {
+impl TopicsState {
+    fn lock(&self) -> MutexGuard<'_, TopicTable> {
         self.table.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -295,18 +304,18 @@ impl Shared {
 /// All topics. See the [module documentation](self).
 #[derive(Clone)]
 pub(super) struct Topics {
-    shared: Arc<Shared>,
+    shared: Arc<TopicsState>,
     coalesce: Duration,
 }
 
 /// The registration of a waiting request with its topic. It ends when this value is dropped.
-pub(super) struct Registration {
-    shared: Arc<Shared>,
-    topic: Topic,
+pub(super) struct TopicSubscription {
+    shared: Arc<TopicsState>,
+    topic: WaitTopic,
     notify: Arc<Notify>,
 }
 
-impl Registration {
+impl TopicSubscription {
     pub(super) fn woken(&self) -> Notified<'_> {
         self.notify.notified()
     }
@@ -316,7 +325,7 @@ impl Registration {
     }
 }
 
-impl Drop for Registration {
+impl Drop for TopicSubscription {
     fn drop(&mut self) {
         let mut table = self.shared.lock();
         if let Some(waiters) = table.topics.get_mut(&self.topic) {
@@ -335,7 +344,7 @@ impl Topics {
     }
 
     /// Registers a request that waits for `question`. Must be called within a Tokio runtime.
-    pub(super) fn register(&self, question: Question<'_>, views: &ViewReader) -> Registration {
+    pub(super) fn register(&self, question: IndexScope<'_>, views: &ViewReader) -> TopicSubscription {
         let (topic, notify) = {
             let mut table = self.shared.lock();
             // Load the view under the lock. Then the next check covers all later changes.
@@ -354,7 +363,7 @@ impl Topics {
         if !self.shared.started.swap(true, Ordering::AcqRel) {
             tokio::spawn(wake(Arc::clone(&self.shared), views.waiter(), self.coalesce));
         }
-        Registration { shared: Arc::clone(&self.shared), topic, notify }
+        TopicSubscription { shared: Arc::clone(&self.shared), topic, notify }
     }
 
     /// Number of topics with waiting requests.
@@ -365,7 +374,7 @@ impl Topics {
 }
 
 /// Checks each new view, and wakes the topics that it affects.
-async fn wake(shared: Arc<Shared>, mut views: ViewWaiter, coalesce: Duration) {
+async fn wake(shared: Arc<TopicsState>, mut views: ViewWaiter, coalesce: Duration) {
     loop {
         let view = views.load();
         let due = shared.lock().advance(&view, Instant::now(), coalesce);
@@ -396,7 +405,7 @@ mod tests {
     use std::sync::atomic::AtomicUsize;
 
     /// Counts how often a request that waits for `question` is woken.
-    fn count(topics: &Topics, views: &ViewReader, question: Question<'static>) -> Arc<AtomicUsize> {
+    fn count(topics: &Topics, views: &ViewReader, question: IndexScope<'static>) -> Arc<AtomicUsize> {
         let woken = Arc::new(AtomicUsize::new(0));
         let (topics, views, counted) = (topics.clone(), views.clone(), Arc::clone(&woken));
         tokio::spawn(async move {
@@ -413,9 +422,9 @@ mod tests {
     async fn changes_wake_only_their_topic_and_bursts_are_coalesced() {
         let world = World::new();
         let topics = Topics::new(Duration::from_millis(20));
-        let web = count(&topics, &world.context.view, Question::Service("web"));
-        let db = count(&topics, &world.context.view, Question::Service("db"));
-        let nodes = count(&topics, &world.context.view, Question::Nodes);
+        let web = count(&topics, &world.context.view, IndexScope::Service("web"));
+        let db = count(&topics, &world.context.view, IndexScope::Service("db"));
+        let nodes = count(&topics, &world.context.view, IndexScope::Nodes);
         let seen = || [&web, &db, &nodes].map(|n| n.load(Ordering::SeqCst));
         let pause = |ms| tokio::time::sleep(Duration::from_millis(ms));
         pause(50).await;
@@ -439,14 +448,14 @@ mod tests {
     async fn topics_exist_only_while_requests_wait() {
         let world = World::new();
         let topics = Topics::new(Duration::from_millis(20));
-        let seats = [(); 3].map(|()| topics.register(Question::Service("web"), &world.context.view));
+        let seats = [(); 3].map(|()| topics.register(IndexScope::Service("web"), &world.context.view));
         assert_eq!(topics.shared.lock().topics.len(), 1);
         world.service("n1", service_record("w", "web", &[], 1));
         tokio::time::sleep(Duration::from_millis(1)).await;
         drop(seats);
         tokio::time::sleep(Duration::from_millis(100)).await;
         assert_eq!(topics.shared.lock().topics.len(), 0, "a topic disappears when it may be woken again");
-        drop(topics.register(Question::Node("n1"), &world.context.view));
+        drop(topics.register(IndexScope::Node("n1"), &world.context.view));
         assert_eq!(topics.shared.lock().topics.len(), 0);
     }
 }

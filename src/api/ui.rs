@@ -10,7 +10,7 @@
 //! cannot send a token. Its memory is bounded: 10,000 instances (in larger clusters only those of the service
 //! on view), 500 events, 150 readings, and 100 rows of a table. `.ci/ui` tests it in Chromium.
 
-use super::reply::{Failure, Outcome, Reply, set_header};
+use super::reply::{Failure, HandlerResult, HttpReply, set_header};
 use super::route::Call;
 use axum::body::Body;
 use http::header::{ACCEPT, CONTENT_LENGTH, IF_NONE_MATCH};
@@ -78,7 +78,7 @@ impl File {
 }
 
 /// Answers with a file, or with 304 if the caller has the same version.
-pub(super) fn file(call: &Call) -> Outcome {
+pub(super) fn file(call: &Call) -> HandlerResult {
     let name = if call.id.is_empty() { "index.html" } else { &call.id };
     let Some(file) = FILES.iter().find(|file| file.name == name) else {
         let text = format!("the dashboard has no file {name:?}; open {BASE_PATH}");
@@ -86,11 +86,11 @@ pub(super) fn file(call: &Call) -> Outcome {
     };
     let tag = file.tag();
     let mut reply = if has(&call.headers, &tag) {
-        let mut reply = Reply::new(Body::empty());
+        let mut reply = HttpReply::new(Body::empty());
         *reply.status_mut() = StatusCode::NOT_MODIFIED;
         reply
     } else {
-        let mut reply = Reply::new(Body::from(file.body));
+        let mut reply = HttpReply::new(Body::from(file.body));
         reply.headers_mut().insert(CONTENT_LENGTH, file.body.len().into());
         set_header(&mut reply, "content-type", file.kind());
         reply
@@ -110,7 +110,7 @@ fn has(headers: &HeaderMap, tag: &str) -> bool {
     })
 }
 
-fn with_policy(mut reply: Reply) -> Reply {
+fn with_policy(mut reply: HttpReply) -> HttpReply {
     for (name, value) in [
         ("content-security-policy", POLICY),
         ("x-content-type-options", "nosniff"),
@@ -125,7 +125,7 @@ fn with_policy(mut reply: Reply) -> Reply {
 }
 
 /// Redirects the caller to the dashboard.
-pub(super) fn redirect() -> Reply {
+pub(super) fn redirect() -> HttpReply {
     let mut reply = super::reply::text(StatusCode::FOUND, format!("the dashboard is at {BASE_PATH}\n"));
     set_header(&mut reply, "location", BASE_PATH);
     set_header(&mut reply, "vary", "accept");

@@ -15,9 +15,9 @@ const BYTES_MAX: usize = 16 << 20;
 const TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The part of a request body that has not been read yet.
-pub(super) struct Unread(Mutex<Body>);
+pub(super) struct UnreadBody(Mutex<Body>);
 
-impl Unread {
+impl UnreadBody {
     pub(super) const fn new(body: Body) -> Self {
         Self(Mutex::new(body))
     }

@@ -3,19 +3,19 @@
 //! If Consul defines an answer for a disabled feature, clients know it, and this module gives the same one.
 
 use super::query::ReadOptions;
-use super::reply::{Failure, Freshness, Outcome, done, json};
+use super::reply::{Failure, Freshness, HandlerResult, done, json};
 use super::route::Call;
-use super::topics::{EMPTY_INDEX, Question};
+use super::topics::{EMPTY_INDEX, IndexScope};
 use http::{Method, StatusCode};
 
 /// Reads are answered like those of an empty store, including blocking queries. So clients with optional
 /// settings there continue without them and do not poll in a tight loop. Writes are rejected.
-pub(super) async fn key_value(call: &Call) -> Outcome {
+pub(super) async fn key_value(call: &Call) -> HandlerResult {
     if call.method != Method::GET {
         return Err(Failure::unsupported("the key/value store is"));
     }
     let options: ReadOptions = call.read_options()?;
-    let view = call.app.view_after(options.index, options.wait, Question::Nothing).await?;
+    let view = call.app.view_after(options.index, options.wait, IndexScope::Nothing).await?;
     drop(view);
     let mut reply = if call.query.has("keys") && call.id.is_empty() {
         json::<[(); 0]>(&[], call.pretty())?
@@ -49,14 +49,14 @@ pub(super) fn is_list(path: &str) -> bool {
 }
 
 /// A list that is always empty, but supports blocking queries.
-pub(super) async fn empty_list(call: &Call) -> Outcome {
+pub(super) async fn empty_list(call: &Call) -> HandlerResult {
     let options: ReadOptions = call.read_options()?;
-    drop(call.app.view_after(options.index, options.wait, Question::Nothing).await?);
+    drop(call.app.view_after(options.index, options.wait, IndexScope::Nothing).await?);
     let mut reply = json::<[(); 0]>(&[], call.pretty())?;
     Freshness { index: EMPTY_INDEX, last_contact_ms: 0, cached: options.cached }.apply(&mut reply);
     Ok(reply)
 }
 
-pub(super) fn acl() -> Outcome {
+pub(super) fn acl() -> HandlerResult {
     Err(Failure::new(StatusCode::UNAUTHORIZED, "ACL support disabled"))
 }

@@ -14,12 +14,12 @@
 //! stream ends.
 
 use super::App;
-use super::reply::{Failure, Outcome, Reply, json};
+use super::reply::{Failure, HandlerResult, HttpReply, json};
 use super::route::Call;
 use super::shapes::{AgentService, HealthCheck};
 use super::shoal::member;
-use super::snapshot::Snapshot;
-use super::topics::{Question, Registration};
+use super::snapshot::SnapshotBody;
+use super::topics::{IndexScope, TopicSubscription};
 use crate::view::{Change, ChangeKind, Check, Folded, Health, Instance, Node, View, fold};
 use axum::body::Body;
 use axum::response::IntoResponse as _;
@@ -43,7 +43,7 @@ const LISTED_MAX: usize = 1_000;
 struct Watcher {
     app: Arc<App>,
     /// Wakes the stream when it has something to send.
-    seat: Registration,
+    seat: TopicSubscription,
     /// Only send changes of this service (in lower case).
     service: Option<Folded>,
     /// Number of the last event.
@@ -55,7 +55,7 @@ struct Watcher {
     _permit: OwnedSemaphorePermit,
 }
 
-pub(super) fn stream(call: &Call) -> Outcome {
+pub(super) fn stream(call: &Call) -> HandlerResult {
     let permit = call.app.waiter_permit()?;
     let service = Some(call.query.get("service")).filter(|name| !name.is_empty()).map(fold);
     let instances = match call.query.get("snapshot") {
@@ -65,7 +65,7 @@ pub(super) fn stream(call: &Call) -> Outcome {
             return Err(Failure::bad(format!("snapshot={other}: expected members, or no such parameter")));
         }
     };
-    let topic = service.as_deref().map_or(Question::Changes, Question::ChangesOf);
+    let topic = service.as_deref().map_or(IndexScope::Changes, IndexScope::ChangesOf);
     let seat = call.app.topics.register(topic, &call.app.view);
     let view = call.app.view.load();
     let resume = call
@@ -85,8 +85,8 @@ pub(super) fn stream(call: &Call) -> Outcome {
     };
     let snapshot = match (&resume, &watcher.service) {
         (Some(_), _) => None,
-        (None, Some(name)) => Some(Snapshot::of_service(&view, name, watcher.last)),
-        (None, None) => Some(Snapshot::of_cluster(&view, instances, watcher.last)),
+        (None, Some(name)) => Some(SnapshotBody::of_service(&view, name, watcher.last)),
+        (None, None) => Some(SnapshotBody::of_cluster(&view, instances, watcher.last)),
     };
     for change in resume.into_iter().flatten() {
         watcher.ready.push_back(change_event(&view, &change, watcher.service.is_some()));
@@ -98,7 +98,7 @@ pub(super) fn stream(call: &Call) -> Outcome {
     let keep_alive = KeepAlive::new().interval(KEEP_ALIVE).text("alive");
     let (head, events) = Sse::new(events).keep_alive(keep_alive).into_response().into_parts();
     let snapshot = stream::iter(snapshot.into_iter().flatten().map(Ok));
-    let mut reply = Reply::from_parts(head, Body::from_stream(snapshot.chain(events.into_data_stream())));
+    let mut reply = HttpReply::from_parts(head, Body::from_stream(snapshot.chain(events.into_data_stream())));
     super::reply::set_header(&mut reply, "x-accel-buffering", "no");
     Ok(reply)
 }
@@ -185,7 +185,7 @@ impl Watcher {
 }
 
 /// The newest changes, oldest first. They show a new client what happened before it connected.
-pub(super) fn newest_changes(call: &Call) -> Outcome {
+pub(super) fn newest_changes(call: &Call) -> HandlerResult {
     let limit =
         match call.query.get("limit") {
             "" => LISTED,

@@ -1,7 +1,7 @@
 //! Flags and values that several commands share.
 
-use super::failure::Failure;
-use super::output::{Format, Output};
+use super::failure::CliFailure;
+use super::output::{Output, OutputFormat};
 use crate::client::{CheckSpec, Client, Service, parse_duration};
 use crate::model::{CheckStatus, OnAgentFailure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
@@ -24,7 +24,7 @@ pub(super) struct Common {
 
     /// Output format [default: table]
     #[arg(long, value_enum, value_name = "FORMAT")]
-    pub(super) format: Option<Format>,
+    pub(super) format: Option<OutputFormat>,
 
     /// Print only results and errors, no confirmations or notes
     #[arg(short, long)]
@@ -33,14 +33,14 @@ pub(super) struct Common {
 
 impl Common {
     /// Creates the client for the selected agent and sets the output format.
-    pub(super) fn client(&self, output: &mut Output<'_>) -> Result<Client, Failure> {
-        output.set(self.format.unwrap_or(Format::Table), self.quiet);
+    pub(super) fn client(&self, output: &mut Output<'_>) -> Result<Client, CliFailure> {
+        output.set(self.format.unwrap_or(OutputFormat::Table), self.quiet);
         let client = match &self.socket {
             Some(socket) => Client::connect(socket),
             None => Client::connect_default(),
         };
         if self.http_token.is_some() {
-            return Err(Failure::usage(
+            return Err(CliFailure::usage(
                 "--http-token is not accepted: every user of this host can read the arguments of a running command. \
                  Set the environment variable SHOAL_HTTP_TOKEN instead",
             ));
@@ -49,7 +49,7 @@ impl Common {
             Ok(token) if !token.is_empty() => client.and_then(|c| c.with_token(&token)),
             _ => client,
         };
-        client.map_err(|e| Failure::usage(e.to_string()))
+        client.map_err(|e| CliFailure::usage(e.to_string()))
     }
 }
 
@@ -182,7 +182,7 @@ pub(super) struct CheckFlags {
 
 impl CheckFlags {
     /// Returns the described checks. Fails if there are only settings for them.
-    pub(super) fn specs(&self) -> Result<Vec<CheckSpec>, Failure> {
+    pub(super) fn specs(&self) -> Result<Vec<CheckSpec>, CliFailure> {
         let http = self.check_http.iter().map(CheckSpec::http);
         let tcp = self.check_tcp.iter().map(CheckSpec::tcp);
         let grpc = self.check_grpc.iter().map(CheckSpec::grpc);
@@ -193,7 +193,7 @@ impl CheckFlags {
         };
         let checks: Vec<CheckSpec> = http.chain(tcp).chain(grpc).chain(script).map(timed).collect();
         if checks.is_empty() && (self.interval.is_some() || self.timeout.is_some()) {
-            return Err(Failure::usage(
+            return Err(CliFailure::usage(
                 "--interval and --timeout need a check: expected --check-http, --check-tcp, ...",
             ));
         }

@@ -1,6 +1,6 @@
 use super::Exit;
 use super::args::{self, Common};
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
 use super::reason;
 use super::since::{Troubles, ago};
@@ -31,7 +31,7 @@ pub struct Checks {
 }
 
 #[derive(Debug, Serialize)]
-struct Row<'a> {
+struct CheckListRow<'a> {
     node: &'a str,
     id: &'a str,
     name: &'a str,
@@ -44,7 +44,7 @@ struct Row<'a> {
     since_unix_ms: Option<u64>,
 }
 
-impl<'a> Row<'a> {
+impl<'a> CheckListRow<'a> {
     fn new(check: &'a Check, troubles: &Troubles) -> Self {
         Self {
             node: &check.node,
@@ -69,7 +69,7 @@ pub(super) fn title<'a>(id: &'a str, name: &'a str) -> &'a str {
     if is_of_agent || is_automatic { id } else { name }
 }
 
-pub(super) async fn checks(args: Checks, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn checks(args: Checks, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     let mut checks = match &args.name {
         Some(name) => client.service_checks(name).await?,
@@ -81,11 +81,12 @@ pub(super) async fn checks(args: Checks, output: &mut Output<'_>) -> Result<Exit
     {
         let known = client.services().await?;
         let near = did_you_mean(name, known.keys().map(String::as_str));
-        return Err(Failure::no(format!("no service {name:?} is registered{near}")));
+        return Err(CliFailure::no(format!("no service {name:?} is registered{near}")));
     }
     checks.retain(|check| args.status.is_none_or(|status| check.status == status));
     let troubles = Troubles::fetch(&client).await;
-    let rows: Vec<Row<'_>> = checks.iter().map(|check| Row::new(check, &troubles)).collect();
+    let rows: Vec<CheckListRow<'_>> =
+        checks.iter().map(|check| CheckListRow::new(check, &troubles)).collect();
     let empty = match (&args.name, args.status) {
         (_, Some(status)) => format!("no check is {status}"),
         (Some(name), None) => {

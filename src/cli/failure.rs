@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// Why a command failed.
 #[derive(Debug)]
-pub(super) enum Failure {
+pub(super) enum CliFailure {
     /// The reader closed the output, as `head` does. This is not an error.
     Closed,
     /// An error to print.
@@ -17,7 +17,7 @@ pub(super) enum Failure {
     },
 }
 
-impl Failure {
+impl CliFailure {
     /// A negative answer, with exit code 1.
     pub(super) fn no(message: impl Into<String>) -> Self {
         Self::Message { exit: Exit::No, message: message.into() }
@@ -29,7 +29,7 @@ impl Failure {
     }
 }
 
-impl From<io::Error> for Failure {
+impl From<io::Error> for CliFailure {
     /// Converts an error from writing the result.
     fn from(error: io::Error) -> Self {
         if error.kind() == io::ErrorKind::BrokenPipe {
@@ -39,7 +39,7 @@ impl From<io::Error> for Failure {
     }
 }
 
-impl From<Error> for Failure {
+impl From<Error> for CliFailure {
     fn from(error: Error) -> Self {
         if matches!(&error, Error::Api { status: 404, message } if message.starts_with("Invalid URL path")) {
             return Self::no(format!(
@@ -100,9 +100,9 @@ mod tests {
     #[test]
     fn unknown_path_means_that_the_agent_is_older() {
         let message = "Invalid URL path: not a recognized HTTP API endpoint".to_owned();
-        let failure = Failure::from(Error::Api { status: 404, message });
+        let failure = CliFailure::from(Error::Api { status: 404, message });
         assert!(
-            matches!(failure, Failure::Message { message, .. } if message.starts_with("the agent is older"))
+            matches!(failure, CliFailure::Message { message, .. } if message.starts_with("the agent is older"))
         );
     }
 }

@@ -1,6 +1,6 @@
 use super::Exit;
 use super::args::{self, CheckFlags, Common, Definition};
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
 use super::suggest::did_you_mean;
 use super::wrap;
@@ -74,11 +74,11 @@ pub struct Heartbeat {
     pub(super) command: Vec<OsString>,
 }
 
-pub(super) async fn heartbeat(args: Heartbeat, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn heartbeat(args: Heartbeat, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     if !args.command.is_empty() {
         let signals =
-            wrap::signals_of_command().map_err(|e| Failure::no(format!("cannot receive signals: {e}")))?;
+            wrap::signals_of_command().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
         return wrap::run_command(args, &client, signals, output).await;
     }
     if args.definition.is_given()
@@ -87,7 +87,7 @@ pub(super) async fn heartbeat(args: Heartbeat, output: &mut Output<'_>) -> Resul
         || args.ttl.is_some()
         || args.drain.is_some()
     {
-        return Err(Failure::usage(
+        return Err(CliFailure::usage(
             "--id, --port, --ttl, --drain and similar flags describe a registration: expected a command (-- CMD)",
         ));
     }
@@ -107,8 +107,8 @@ async fn repeat(
     client: &Client,
     every: Duration,
     output: &mut Output<'_>,
-) -> Result<Exit, Failure> {
-    let listen = |kind| signal(kind).map_err(|e| Failure::no(format!("cannot receive signals: {e}")));
+) -> Result<Exit, CliFailure> {
+    let listen = |kind| signal(kind).map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")));
     let (mut interrupt, mut terminate) = (listen(SignalKind::interrupt())?, listen(SignalKind::terminate())?);
     let mut ticks = tokio::time::interval(every);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -144,15 +144,17 @@ async fn repeat(
 }
 
 /// Explains why `target` has no TTL check, and suggests similar names.
-async fn unknown_target(client: &Client, target: &str) -> Result<Failure, Error> {
+async fn unknown_target(client: &Client, target: &str) -> Result<CliFailure, Error> {
     let services = client.local_services().await?;
     let here = services.iter().any(|(id, s)| id == target || s.name.eq_ignore_ascii_case(target));
     if here {
-        return Ok(Failure::no(format!("{target} has no TTL check: register it with --check-ttl DURATION")));
+        return Ok(CliFailure::no(format!(
+            "{target} has no TTL check: register it with --check-ttl DURATION"
+        )));
     }
     let checks = client.local_checks().await?;
     let ttl = checks.iter().filter(|(_, check)| check.kind == "ttl").map(|(id, _)| id.as_str());
     let names = services.iter().flat_map(|(id, service)| [id.as_str(), service.name.as_str()]);
     let near = did_you_mean(target, names.chain(ttl));
-    Ok(Failure::no(format!("this host has no instance, check or service {target:?}{near}")))
+    Ok(CliFailure::no(format!("this host has no instance, check or service {target:?}{near}")))
 }

@@ -8,7 +8,7 @@
 //! choose again when they notice.
 
 use super::args::Definition;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::heartbeat::Heartbeat;
 use super::output::Output;
 use crate::client::{
@@ -47,7 +47,7 @@ const SILENT_MAX: Duration = Duration::from_secs(10);
 /// Pause after a failed attempt to choose another id.
 const RETRY: Duration = Duration::from_secs(1);
 
-type Services = BTreeMap<String, ServiceInstance>;
+type ServicesById = BTreeMap<String, ServiceInstance>;
 type Checks = BTreeMap<String, Check>;
 
 /// The instance that this command keeps registered.
@@ -79,7 +79,7 @@ impl Hold {
         args: Heartbeat,
         client: Client,
         output: &mut Output<'_>,
-    ) -> Result<Self, Failure> {
+    ) -> Result<Self, CliFailure> {
         let checks = args.checks.specs()?;
         let finder = Finder { client: &client, args: &args, checks: &checks };
         let (instance, refused) = finder.register(true).await?;
@@ -199,7 +199,7 @@ impl Finder<'_> {
     ///
     /// With `may_replace` it can be an instance of another command that serves nobody. Of two commands that start at
     /// the same time, the one that lost its instance does not take it back.
-    async fn register(&self, mut may_replace: bool) -> Result<(HeldInstance, Option<String>), Failure> {
+    async fn register(&self, mut may_replace: bool) -> Result<(HeldInstance, Option<String>), CliFailure> {
         let mut left = STARTS_MAX;
         loop {
             let mut held = self.find(may_replace).await?;
@@ -222,7 +222,7 @@ impl Finder<'_> {
     }
 
     /// Finds the registered instance, or describes the one to register.
-    async fn find(&self, may_replace: bool) -> Result<HeldInstance, Failure> {
+    async fn find(&self, may_replace: bool) -> Result<HeldInstance, CliFailure> {
         let args = self.args;
         let services = self.client.local_services().await?;
         let checks = self.client.local_checks().await?;
@@ -258,7 +258,7 @@ impl Finder<'_> {
     }
 
     /// Serves an instance that somebody has defined.
-    fn serve(&self, id: &str, checks: &Checks) -> Result<HeldInstance, Failure> {
+    fn serve(&self, id: &str, checks: &Checks) -> Result<HeldInstance, CliFailure> {
         let mut ttl: Vec<String> = checks
             .iter()
             .filter(|(check, c)| c.service_id == id && c.kind == "ttl" && !is_start_check(check))
@@ -269,7 +269,7 @@ impl Finder<'_> {
             ttl.push(if checks.contains_key(&usual) { format!("heartbeat:{id}") } else { usual });
         }
         if ttl.is_empty() {
-            return Err(Failure::usage(format!(
+            return Err(CliFailure::usage(format!(
                 "{id} is registered without a TTL check: pass --ttl DURATION to add one"
             )));
         }
@@ -279,7 +279,7 @@ impl Finder<'_> {
     }
 
     /// The registered instance that the command line names.
-    fn registered<'s>(&self, services: &'s Services) -> Result<Option<&'s str>, Failure> {
+    fn registered<'s>(&self, services: &'s ServicesById) -> Result<Option<&'s str>, CliFailure> {
         let target = &self.args.target;
         if let Some(id) = &self.args.definition.id {
             return Ok(services.get_key_value(id).map(|(id, _)| id.as_str()));
@@ -290,7 +290,7 @@ impl Finder<'_> {
         let mut named = services.iter().filter(|(_, s)| s.name.eq_ignore_ascii_case(target));
         let first = named.next().map(|(id, _)| id.as_str());
         if named.next().is_some() {
-            return Err(Failure::usage(format!(
+            return Err(CliFailure::usage(format!(
                 "this host has several instances of {target}: select one with --id, or pass --port to add another"
             )));
         }
@@ -300,10 +300,10 @@ impl Finder<'_> {
     /// Chooses the id of an instance that the command line describes.
     async fn choose(
         &self,
-        services: &Services,
+        services: &ServicesById,
         checks: &Checks,
         may_replace: bool,
-    ) -> Result<CommandInstance, Failure> {
+    ) -> Result<CommandInstance, CliFailure> {
         let (target, definition) = (&self.args.target, &self.args.definition);
         let address = definition.address.as_deref().unwrap_or_default();
         let port = definition.port.unwrap_or_default();
@@ -315,7 +315,7 @@ impl Finder<'_> {
             if let Some(known) =
                 known.filter(|known| id != target && !known.name.eq_ignore_ascii_case(target))
             {
-                return Err(Failure::usage(format!(
+                return Err(CliFailure::usage(format!(
                     "{id} is an instance of {}, not of {target}: pass another --id",
                     known.name
                 )));
@@ -368,7 +368,7 @@ impl Finder<'_> {
                 return Ok(alone(id));
             }
         }
-        Err(Failure::usage(format!("{target} is another instance on this host: pass --id ID to add one")))
+        Err(CliFailure::usage(format!("{target} is another instance on this host: pass --id ID to add one")))
     }
 
     /// Whether a program serves an instance: its port answers, or without a port it gets heartbeats.

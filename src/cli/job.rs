@@ -22,7 +22,7 @@ use tokio::process::{Child, Command};
 use tokio::signal::unix::{Signal as Arrivals, SignalKind, signal};
 
 /// A running command.
-pub(super) struct Job {
+pub(super) struct ChildJob {
     child: Child,
     /// The process id, which is also the id of the group.
     group: Pid,
@@ -33,7 +33,7 @@ pub(super) struct Job {
     has_terminal: bool,
 }
 
-impl Job {
+impl ChildJob {
     pub(super) fn start(mut command: Command) -> io::Result<Self> {
         let children = signal(SignalKind::child())?;
         let child = command.process_group(0).spawn()?;
@@ -132,7 +132,7 @@ impl Job {
     }
 }
 
-impl Drop for Job {
+impl Drop for ChildJob {
     fn drop(&mut self) {
         // Otherwise a script that continues after this command would be in the background.
         if self.has_terminal {

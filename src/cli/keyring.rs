@@ -1,6 +1,6 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
 use crate::client::{Client, Error};
 use crate::model::{KEY_WANT, KeyId, KeyMaterial, read_text};
@@ -27,7 +27,7 @@ pub struct Keygen {
     file: Option<PathBuf>,
 }
 
-pub(super) fn keygen(args: &Keygen, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) fn keygen(args: &Keygen, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     // `rand::random` is cryptographically secure and seeded by the system.
     let key = KeyMaterial::from_bytes(rand::random());
     let Some(path) = &args.file else {
@@ -37,7 +37,7 @@ pub(super) fn keygen(args: &Keygen, output: &mut Output<'_>) -> Result<Exit, Fai
     };
     write_new(path, &key).map_err(|error| {
         let shown = path.display();
-        Failure::no(match error.kind() {
+        CliFailure::no(match error.kind() {
             ErrorKind::AlreadyExists => {
                 format!(
                     "{shown} exists and may contain the key of a cluster: expected the name of a new file"
@@ -94,11 +94,11 @@ fn write_new(path: &Path, key: &KeyMaterial) -> io::Result<()> {
 )]
 pub struct Keyring {
     #[command(subcommand)]
-    command: KeyringCommand,
+    command: KeyringSubcommand,
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum KeyringCommand {
+enum KeyringSubcommand {
     /// List the ids of the keys, and how many live members have and use each key
     #[command(
         after_help = "JSON fields: id, primary, have, use, alive, missing (names of members without it)."
@@ -157,13 +157,13 @@ enum KeyringCommand {
     },
 }
 
-pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     match args.command {
-        KeyringCommand::List { common } => {
+        KeyringSubcommand::List { common } => {
             let client = common.client(output)?;
             list(&client, output).await
         }
-        KeyringCommand::Install { key, key_file, common } => {
+        KeyringSubcommand::Install { key, key_file, common } => {
             let client = common.client(output)?;
             let key = match (key.as_deref(), key_file) {
                 (_, Some(file)) => from_file(&file, "install")?,
@@ -174,7 +174,7 @@ pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Ex
             output.done(format_args!("installed key {id}; the change is being sent to the other agents"))?;
             Ok(Exit::Done)
         }
-        KeyringCommand::Use { key, key_file, force, common } => {
+        KeyringSubcommand::Use { key, key_file, force, common } => {
             let client = common.client(output)?;
             let id = id_of(key.as_deref(), key_file.as_deref(), "use", output)?;
             explain_refusal(client.use_key(id, force).await)?;
@@ -183,7 +183,7 @@ pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Ex
             ))?;
             Ok(Exit::Done)
         }
-        KeyringCommand::Remove { key, key_file, force, common } => {
+        KeyringSubcommand::Remove { key, key_file, force, common } => {
             let client = common.client(output)?;
             let id = id_of(key.as_deref(), key_file.as_deref(), "remove", output)?;
             explain_refusal(client.remove_key(id, force).await)?;
@@ -193,7 +193,7 @@ pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Ex
     }
 }
 
-async fn list(client: &Client, output: &mut Output<'_>) -> Result<Exit, Failure> {
+async fn list(client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let keys = client.keyring().await?;
     output.list(
         &keys,
@@ -215,9 +215,9 @@ async fn list(client: &Client, output: &mut Output<'_>) -> Result<Exit, Failure>
 }
 
 /// Converts the agent's refusal into a message that names the flag to override it.
-fn explain_refusal(result: Result<(), Error>) -> Result<(), Failure> {
+fn explain_refusal(result: Result<(), Error>) -> Result<(), CliFailure> {
     result.map_err(|error| match error {
-        Error::Api { message, .. } => Failure::no(message.replace("force it", "pass --force")),
+        Error::Api { message, .. } => CliFailure::no(message.replace("force it", "pass --force")),
         error => error.into(),
     })
 }
@@ -228,7 +228,7 @@ fn id_of(
     file: Option<&Path>,
     verb: &str,
     output: &mut Output<'_>,
-) -> Result<KeyId, Failure> {
+) -> Result<KeyId, CliFailure> {
     match (text.unwrap_or("-"), file) {
         (_, Some(file)) => Ok(from_file(file, verb)?.id()),
         ("-", None) => Ok(from_input(output)?.id()),
@@ -238,10 +238,10 @@ fn id_of(
 
 /// Explains why the argument `text` is not accepted. If it is a key, the message shows its id and the command
 /// to use instead.
-fn invalid_key_argument(text: &str, verb: &str) -> Failure {
+fn invalid_key_argument(text: &str, verb: &str) -> CliFailure {
     let Some(id) = KeyMaterial::parse(text).map(|key| key.id()) else {
         // Do not repeat the text, because it may be a mistyped key.
-        return Failure::usage(match verb {
+        return CliFailure::usage(match verb {
             "install" => {
                 "expected the key on standard input or in a file: shoal keyring install --key-file FILE"
                     .to_owned()
@@ -253,7 +253,7 @@ fn invalid_key_argument(text: &str, verb: &str) -> Failure {
     };
     let exposed =
         "a key must not be an argument: every user of this host can read the arguments of a running command";
-    Failure::usage(match verb {
+    CliFailure::usage(match verb {
         "install" => format!(
             "{exposed}. Key {id} was not installed. Generate another one and pass it in a file:\n  \
              shoal keygen new; shoal keyring install --key-file new"
@@ -262,7 +262,7 @@ fn invalid_key_argument(text: &str, verb: &str) -> Failure {
     })
 }
 
-fn from_input(output: &mut Output<'_>) -> Result<KeyMaterial, Failure> {
+fn from_input(output: &mut Output<'_>) -> Result<KeyMaterial, CliFailure> {
     let input = std::io::stdin();
     if input.is_terminal() {
         output.note("reading the key from standard input; end with Enter and Ctrl-D");
@@ -270,7 +270,7 @@ fn from_input(output: &mut Output<'_>) -> Result<KeyMaterial, Failure> {
     read_one_key(input, "standard input")
 }
 
-fn from_file(path: &Path, verb: &str) -> Result<KeyMaterial, Failure> {
+fn from_file(path: &Path, verb: &str) -> Result<KeyMaterial, CliFailure> {
     if let Some(text) = path.to_str()
         && KeyMaterial::parse(text).is_some()
     {
@@ -278,23 +278,24 @@ fn from_file(path: &Path, verb: &str) -> Result<KeyMaterial, Failure> {
     }
     let shown = path.display().to_string();
     let file = std::fs::File::open(path)
-        .map_err(|error| Failure::usage(format!("cannot read the key from {shown}: {error}")))?;
+        .map_err(|error| CliFailure::usage(format!("cannot read the key from {shown}: {error}")))?;
     read_one_key(file, &shown)
 }
 
 /// Reads exactly one key from `input`. Comments are allowed, as in the agent's key file.
-fn read_one_key(input: impl Read, place: &str) -> Result<KeyMaterial, Failure> {
-    let unreadable =
-        |error: &dyn std::fmt::Display| Failure::usage(format!("cannot read the key from {place}: {error}"));
+fn read_one_key(input: impl Read, place: &str) -> Result<KeyMaterial, CliFailure> {
+    let unreadable = |error: &dyn std::fmt::Display| {
+        CliFailure::usage(format!("cannot read the key from {place}: {error}"))
+    };
     let mut bytes = Vec::new();
     input.take(KEY_INPUT_BYTES_MAX).read_to_end(&mut bytes).map_err(|error| unreadable(&error))?;
     let text = read_text(bytes).map_err(|error| unreadable(&error))?;
     let keys = KeyMaterial::parse_lines(&text)
-        .map_err(|line| Failure::usage(format!("{place}, line {line}: expected {KEY_WANT}")))?;
+        .map_err(|line| CliFailure::usage(format!("{place}, line {line}: expected {KEY_WANT}")))?;
     match <[KeyMaterial; 1]>::try_from(keys) {
         Ok([key]) => Ok(key),
         Err(keys) => {
-            Err(Failure::usage(format!("{place} contains {} keys: expected one, {KEY_WANT}", keys.len())))
+            Err(CliFailure::usage(format!("{place} contains {} keys: expected one, {KEY_WANT}", keys.len())))
         }
     }
 }
@@ -303,9 +304,9 @@ fn read_one_key(input: impl Read, place: &str) -> Result<KeyMaterial, Failure> {
 mod tests {
     use super::*;
 
-    fn usage_error(failure: Failure) -> String {
+    fn usage_error(failure: CliFailure) -> String {
         match failure {
-            Failure::Message { exit: Exit::Usage, message } => message,
+            CliFailure::Message { exit: Exit::Usage, message } => message,
             other => panic!("not a usage error: {other:?}"),
         }
     }
@@ -342,7 +343,7 @@ mod tests {
         let key = KeyMaterial::parse(text.trim_end()).expect("a key");
         assert_eq!(mode, 0o600);
         match keygen(&args, &mut output) {
-            Err(Failure::Message { exit: Exit::No, message }) => {
+            Err(CliFailure::Message { exit: Exit::No, message }) => {
                 assert!(message.contains("exists"), "{message}")
             }
             other => panic!("it was written over: {other:?}"),

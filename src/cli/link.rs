@@ -2,7 +2,7 @@
 
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::members::short_millis;
 use super::output::Output;
 use super::since::ago;
@@ -15,13 +15,13 @@ const ANY: &str = "any";
 
 /// The flag that selects a linked cluster.
 #[derive(Debug, Clone, Default, clap::Args)]
-pub(super) struct Elsewhere {
+pub(super) struct ClusterFlag {
     /// Read this linked cluster [default: the agent's own cluster]
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
 }
 
-impl Elsewhere {
+impl ClusterFlag {
     /// Creates the client for the selected agent and cluster. `any` stands for the nearest cluster with usable
     /// instances of `service`, beginning with the agent's own.
     pub(super) async fn client(
@@ -29,7 +29,7 @@ impl Elsewhere {
         common: &Common,
         service: Option<&str>,
         output: &mut Output<'_>,
-    ) -> Result<Client, Failure> {
+    ) -> Result<Client, CliFailure> {
         let client = common.client(output)?;
         let Some(name) = self.cluster.as_deref() else { return Ok(client) };
         let known = client.clusters().await?;
@@ -42,7 +42,7 @@ impl Elsewhere {
             return Ok(client.in_cluster(&nearest));
         }
         let near = did_you_mean(name, known.iter().map(String::as_str));
-        Err(Failure::no(format!("no cluster {name:?} is linked with this one{near}")))
+        Err(CliFailure::no(format!("no cluster {name:?} is linked with this one{near}")))
     }
 }
 
@@ -78,7 +78,7 @@ fn size(bytes: u64) -> String {
     }
 }
 
-pub(super) async fn link(args: Link, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn link(args: Link, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let links = args.common.client(output)?.links().await?;
     let speaks = links.iter().any(|link| link.here.as_ref().is_some_and(|here| here.speaks));
     let mut header =

@@ -2,7 +2,7 @@
 
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
 use super::register::{print_warning, unknown_instance};
 use super::table::on_one_line;
@@ -36,7 +36,7 @@ enum Switch {
     Off,
 }
 
-pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     let Some(state) = args.state else {
         let rows = in_maintenance(&client, args.service.as_deref()).await?;
@@ -78,7 +78,7 @@ impl MaintenanceRow {
 }
 
 /// What is in maintenance on this host, or what keeps one instance in it.
-async fn in_maintenance(client: &Client, instance: Option<&str>) -> Result<Vec<MaintenanceRow>, Failure> {
+async fn in_maintenance(client: &Client, instance: Option<&str>) -> Result<Vec<MaintenanceRow>, CliFailure> {
     let checks = client.local_checks().await?.into_values().filter(Check::is_maintenance);
     let rows = checks.map(|check| MaintenanceRow {
         id: Some(check.service_id).filter(|id| !id.is_empty()),

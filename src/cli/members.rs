@@ -1,7 +1,7 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
-use super::link::Elsewhere;
+use super::failure::CliFailure;
+use super::link::ClusterFlag;
 use super::output::Output;
 use super::since::ago;
 use super::suggest::did_you_mean;
@@ -23,14 +23,14 @@ pub struct Members {
     status: Option<String>,
 
     #[command(flatten)]
-    elsewhere: Elsewhere,
+    elsewhere: ClusterFlag,
 
     #[command(flatten)]
     common: Common,
 }
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct MemberRow {
     name: String,
     address: String,
     status: &'static str,
@@ -44,13 +44,13 @@ struct Row {
     version: String,
 }
 
-pub(super) async fn members(args: Members, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn members(args: Members, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.elsewhere.client(&args.common, None, output).await?;
-    let mut rows: Vec<Row> = client
+    let mut rows: Vec<MemberRow> = client
         .members()
         .await?
         .into_iter()
-        .map(|member| Row {
+        .map(|member| MemberRow {
             shown_status: member.shown_status(),
             name: member.name,
             address: member.address,
@@ -67,7 +67,7 @@ pub(super) async fn members(args: Members, output: &mut Output<'_>) -> Result<Ex
         rows.retain(|row| row.status == status || row.shown_status == status);
     }
     rows.sort_by(|a, b| a.name.cmp(&b.name));
-    let since = |row: &Row| row.since_unix_ms.filter(|_| row.status != MemberStatus::Alive.as_str());
+    let since = |row: &MemberRow| row.since_unix_ms.filter(|_| row.status != MemberStatus::Alive.as_str());
     let dated = rows.iter().any(|row| since(row).is_some());
     let live = rows.iter().filter(|row| matches!(row.status, "alive" | "suspect") && !row.version.is_empty());
     let is_mixed = live.map(|row| &row.version).collect::<BTreeSet<_>>().len() > 1;
@@ -114,7 +114,7 @@ pub struct Join {
     common: Common,
 }
 
-pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     let mut joined = false;
     for address in &args.addresses {
@@ -143,7 +143,7 @@ pub struct Leave {
     common: Common,
 }
 
-pub(super) async fn leave(args: Leave, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn leave(args: Leave, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     args.common.client(output)?.leave().await?;
     output.done("the agent has left its cluster")?;
     Ok(Exit::Done)
@@ -160,7 +160,7 @@ pub struct Stop {
     common: Common,
 }
 
-pub(super) async fn stop(args: Stop, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn stop(args: Stop, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     args.common.client(output)?.stop().await?;
     output.done("the agent has ended; start it again within its restart_grace")?;
     Ok(Exit::Done)
@@ -180,7 +180,7 @@ pub struct ForceLeave {
     common: Common,
 }
 
-pub(super) async fn force_leave(args: ForceLeave, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn force_leave(args: ForceLeave, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     match client.force_leave(&args.node, args.prune).await {
         Ok(()) => {
@@ -204,7 +204,7 @@ pub(super) async fn force_leave(args: ForceLeave, output: &mut Output<'_>) -> Re
             let names = members.iter().map(|member| member.name.as_str());
             let known = names.clone().any(|name| name.eq_ignore_ascii_case(&args.node));
             let near = if known { String::new() } else { did_you_mean(&args.node, names) };
-            Err(Failure::no(format!("{message}{near}")))
+            Err(CliFailure::no(format!("{message}{near}")))
         }
         Err(e) => Err(e.into()),
     }

@@ -45,7 +45,7 @@ mod wrap;
 mod xds;
 
 use clap::{CommandFactory, Parser, Subcommand};
-use failure::Failure;
+use failure::CliFailure;
 use output::Output;
 use std::ffi::OsString;
 use std::io::Write;
@@ -214,8 +214,8 @@ pub fn execute(command: Command, program: clap::Command, out: &mut dyn Write, er
     match done.and_then(|exit| output.flush().map(|()| exit)) {
         Ok(exit) => exit,
         // The reader closed the pipe, as `head` does.
-        Err(Failure::Closed) => Exit::Done,
-        Err(Failure::Message { exit, message }) => {
+        Err(CliFailure::Closed) => Exit::Done,
+        Err(CliFailure::Message { exit, message }) => {
             output.error(&message);
             exit
         }
@@ -226,7 +226,7 @@ async fn dispatch(
     command: Command,
     program: clap::Command,
     output: &mut Output<'_>,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CliFailure> {
     match command {
         Command::Register(args) => register::register(args, output).await,
         Command::Deregister(args) => register::deregister(args, output).await,

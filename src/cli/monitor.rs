@@ -1,6 +1,6 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
 
 /// Flags of `shoal monitor`.
@@ -22,7 +22,7 @@ pub struct Monitor {
     common: Common,
 }
 
-pub(super) async fn monitor(args: Monitor, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn monitor(args: Monitor, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     let json = args.json || output.is_json();
     let mut log = client.monitor(&args.log_level, json).await?;

@@ -12,7 +12,7 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 
 /// The kind of names to complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Kind {
+pub(super) enum NameKind {
     /// Services of the cluster.
     Services,
     /// Nodes that have not left.
@@ -21,7 +21,7 @@ pub(super) enum Kind {
     Instances,
 }
 
-impl Kind {
+impl NameKind {
     const fn as_str(self) -> &'static str {
         match self {
             Self::Services => "services",
@@ -32,35 +32,35 @@ impl Kind {
 }
 
 /// The commands whose arguments are completed, with the kind of names.
-const ARGUMENTS: &[(&str, Kind)] = &[
-    ("services", Kind::Services),
-    ("resolve", Kind::Services),
-    ("checks", Kind::Services),
-    ("watch", Kind::Services),
-    ("deregister", Kind::Instances),
-    ("heartbeat", Kind::Instances),
-    ("rtt", Kind::Nodes),
-    ("force-leave", Kind::Nodes),
+const ARGUMENTS: &[(&str, NameKind)] = &[
+    ("services", NameKind::Services),
+    ("resolve", NameKind::Services),
+    ("checks", NameKind::Services),
+    ("watch", NameKind::Services),
+    ("deregister", NameKind::Instances),
+    ("heartbeat", NameKind::Instances),
+    ("rtt", NameKind::Nodes),
+    ("force-leave", NameKind::Nodes),
 ];
 
 /// The flags whose values are completed: command, flag and kind of names.
-const FLAGS: &[(&str, &str, Kind)] = &[
-    ("services", "node", Kind::Nodes),
-    ("services", "near", Kind::Nodes),
-    ("resolve", "node", Kind::Nodes),
-    ("resolve", "near", Kind::Nodes),
-    ("doctor", "node", Kind::Nodes),
-    ("maintenance", "service", Kind::Instances),
+const FLAGS: &[(&str, &str, NameKind)] = &[
+    ("services", "node", NameKind::Nodes),
+    ("services", "near", NameKind::Nodes),
+    ("resolve", "node", NameKind::Nodes),
+    ("resolve", "near", NameKind::Nodes),
+    ("doctor", "node", NameKind::Nodes),
+    ("maintenance", "service", NameKind::Instances),
 ];
 
 /// Returns the names of `kind`. The list is empty if no agent answers.
-pub(super) async fn known(kind: Kind) -> Vec<String> {
+pub(super) async fn known(kind: NameKind) -> Vec<String> {
     let ask = async {
         let client = Client::connect_default().ok()?;
         Some(match kind {
-            Kind::Services => client.services().await.ok()?.into_keys().collect(),
-            Kind::Instances => client.local_services().await.ok()?.into_keys().collect(),
-            Kind::Nodes => client.members().await.ok()?.into_iter().map(|member| member.name).collect(),
+            NameKind::Services => client.services().await.ok()?.into_keys().collect(),
+            NameKind::Instances => client.local_services().await.ok()?.into_keys().collect(),
+            NameKind::Nodes => client.members().await.ok()?.into_iter().map(|member| member.name).collect(),
         })
     };
     let names: Vec<String> = tokio::time::timeout(ANSWER_MAX, ask).await.ok().flatten().unwrap_or_default();
@@ -149,7 +149,7 @@ _shoal_names() {
 }
 
 fn fish() -> String {
-    let line = |command: &str, what: &str, kind: Kind| {
+    let line = |command: &str, what: &str, kind: NameKind| {
         format!(
             "complete -c shoal -n \"__fish_shoal_using_subcommand {command}\" {what} -f -a \"(shoal completions --list {} \
              2>/dev/null)\"\n",

@@ -1,6 +1,6 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
 use super::register::print_warning;
 use super::table::on_one_line;
@@ -14,7 +14,7 @@ pub struct Info {
     common: Common,
 }
 
-pub(super) async fn info(args: Info, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn info(args: Info, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let status = args.common.client(output)?.status().await?;
     if output.is_json() {
         output.json(&status.all)?;
@@ -58,7 +58,7 @@ pub struct Metrics {
     common: Common,
 }
 
-pub(super) async fn metrics(args: Metrics, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn metrics(args: Metrics, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let text = args.common.client(output)?.metrics().await?;
     output.raw(text.as_bytes())?;
     Ok(Exit::Done)
@@ -71,7 +71,7 @@ pub struct Reload {
     common: Common,
 }
 
-pub(super) async fn reload(args: Reload, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn reload(args: Reload, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     client.reload().await?;
     output.done("the agent reloaded its configuration")?;

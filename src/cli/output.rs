@@ -1,5 +1,5 @@
-use super::failure::Failure;
-use super::table::{Shorten, Table, cut_end};
+use super::failure::CliFailure;
+use super::table::{Shorten, TextTable, cut_end};
 use crate::model::{visible, visible_json};
 use serde::Serialize;
 use std::fmt::Display;
@@ -7,7 +7,7 @@ use std::io::Write;
 
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
-pub(super) enum Format {
+pub(super) enum OutputFormat {
     /// Text in columns, for people.
     Table,
     /// JSON, for programs.
@@ -19,7 +19,7 @@ pub(super) enum Format {
 pub(super) struct Output<'a> {
     out: &'a mut dyn Write,
     err: &'a mut dyn Write,
-    format: Format,
+    format: OutputFormat,
     quiet: bool,
     /// Width of the terminal in columns; `None` if the output is not a terminal.
     width: Option<usize>,
@@ -27,7 +27,7 @@ pub(super) struct Output<'a> {
 
 impl<'a> Output<'a> {
     pub(super) fn new(out: &'a mut dyn Write, err: &'a mut dyn Write) -> Self {
-        Self { out, err, format: Format::Table, quiet: false, width: None }
+        Self { out, err, format: OutputFormat::Table, quiet: false, width: None }
     }
 
     /// Sets the width of the terminal in columns.
@@ -40,13 +40,13 @@ impl<'a> Output<'a> {
         self.width
     }
 
-    pub(super) fn set(&mut self, format: Format, quiet: bool) {
+    pub(super) fn set(&mut self, format: OutputFormat, quiet: bool) {
         self.format = format;
         self.quiet = quiet;
     }
 
     pub(super) fn is_json(&self) -> bool {
-        self.format == Format::Json
+        self.format == OutputFormat::Json
     }
 
     pub(super) fn is_quiet(&self) -> bool {
@@ -54,31 +54,31 @@ impl<'a> Output<'a> {
     }
 
     /// Prints one or more lines of the result.
-    pub(super) fn line(&mut self, line: impl Display) -> Result<(), Failure> {
+    pub(super) fn line(&mut self, line: impl Display) -> Result<(), CliFailure> {
         writeln!(self.out, "{}", visible(&line.to_string()))?;
         Ok(())
     }
 
     /// Prints JSON text as part of the result.
-    pub(super) fn json_line(&mut self, json: &str) -> Result<(), Failure> {
+    pub(super) fn json_line(&mut self, json: &str) -> Result<(), CliFailure> {
         writeln!(self.out, "{}", visible_json(json))?;
         Ok(())
     }
 
     /// Prints bytes of the result unchanged.
-    pub(super) fn raw(&mut self, bytes: &[u8]) -> Result<(), Failure> {
+    pub(super) fn raw(&mut self, bytes: &[u8]) -> Result<(), CliFailure> {
         self.out.write_all(bytes)?;
         Ok(())
     }
 
     /// Flushes the output, for results that arrive in parts.
-    pub(super) fn flush(&mut self) -> Result<(), Failure> {
+    pub(super) fn flush(&mut self) -> Result<(), CliFailure> {
         self.out.flush()?;
         Ok(())
     }
 
     /// Prints the whole result as JSON.
-    pub(super) fn json(&mut self, value: &impl Serialize) -> Result<(), Failure> {
+    pub(super) fn json(&mut self, value: &impl Serialize) -> Result<(), CliFailure> {
         let text = serde_json::to_string_pretty(value).expect("results have text keys and plain values");
         self.json_line(&text)
     }
@@ -91,7 +91,7 @@ impl<'a> Output<'a> {
         header: &[&str],
         cells: impl Fn(&T) -> Vec<String>,
         empty: &str,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliFailure> {
         self.list_with(rows, header, cells, empty, cut_end)
     }
 
@@ -103,7 +103,7 @@ impl<'a> Output<'a> {
         cells: impl Fn(&T) -> Vec<String>,
         empty: &str,
         shorten: Shorten,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliFailure> {
         if self.is_json() {
             return self.json(&rows);
         }
@@ -111,7 +111,7 @@ impl<'a> Output<'a> {
             self.note(empty);
             return Ok(());
         }
-        let mut table = Table::new(header).fit(self.width, shorten);
+        let mut table = TextTable::new(header).fit(self.width, shorten);
         for row in rows {
             table.row(&cells(row));
         }
@@ -119,7 +119,7 @@ impl<'a> Output<'a> {
     }
 
     /// Prints a confirmation, unless the output is quiet or JSON.
-    pub(super) fn done(&mut self, text: impl Display) -> Result<(), Failure> {
+    pub(super) fn done(&mut self, text: impl Display) -> Result<(), CliFailure> {
         if self.quiet || self.is_json() { Ok(()) } else { self.line(text) }
     }
 

@@ -8,12 +8,12 @@ use std::net::IpAddr;
 
 /// The address of an instance, as given on the command line.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
+pub(super) struct AddressArgument {
     address: String,
     port: u16,
 }
 
-impl Place {
+impl AddressArgument {
     pub(super) fn of(definition: &Definition) -> Self {
         let address = definition.address.clone().unwrap_or_default();
         Self { address, port: definition.port.unwrap_or_default() }

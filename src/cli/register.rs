@@ -1,10 +1,10 @@
 use super::Exit;
 use super::args::{self, CheckFlags, Common, Definition};
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
-use super::place::{Place, warn_of_dns};
+use super::place::{AddressArgument, warn_of_dns};
 use super::suggest::did_you_mean;
-use super::target::{self, Target};
+use super::target::{self, AddressAndPort};
 use crate::client::{Client, Instance, Query, Service};
 use crate::model::CheckStatus;
 use serde_json::json;
@@ -29,7 +29,7 @@ pub struct Register {
 
     /// Address of the instance: PORT on this node, HOST:PORT, or SCHEME://HOST[:PORT]
     #[arg(value_parser = target::parse, conflicts_with_all = ["address", "port"])]
-    url: Option<Target>,
+    url: Option<AddressAndPort>,
 
     #[command(flatten)]
     definition: Definition,
@@ -49,11 +49,11 @@ pub struct Register {
     common: Common,
 }
 
-pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     let checks = args.checks.specs()?;
     if checks.is_empty() && args.check_ttl.is_none() && args.status.is_some() {
-        return Err(Failure::usage(
+        return Err(CliFailure::usage(
             "--status needs a check: expected --check-ttl DURATION, --check-http URL, ...",
         ));
     }
@@ -63,11 +63,11 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
         definition.port = Some(target.port);
     }
     if checks.is_empty() && args.check_ttl.is_none() && definition.deregister_after.is_some() {
-        return Err(Failure::usage(
+        return Err(CliFailure::usage(
             "--deregister-after needs a check: expected --check-ttl DURATION, --check-http URL, ...",
         ));
     }
-    let place = Place::of(&definition);
+    let place = AddressArgument::of(&definition);
     let mut service = definition.service(&args.name);
     if let Some(ttl) = args.check_ttl {
         service = service.ttl(ttl);
@@ -102,7 +102,7 @@ pub struct Deregister {
     common: Common,
 }
 
-pub(super) async fn deregister(args: Deregister, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn deregister(args: Deregister, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     match client.deregister(&args.id).await {
         Ok(()) => {
@@ -123,12 +123,12 @@ pub(super) fn print_warning(client: &Client, output: &mut Output<'_>) {
 }
 
 /// Explains why this host has no instance `id`, and names similar ones or instances on other hosts.
-pub(super) async fn unknown_instance(client: &Client, id: &str) -> Result<Failure, Failure> {
+pub(super) async fn unknown_instance(client: &Client, id: &str) -> Result<CliFailure, CliFailure> {
     let services = client.local_services().await?;
     let named: Vec<&str> =
         services.iter().filter(|(_, s)| s.name.eq_ignore_ascii_case(id)).map(|(id, _)| id.as_str()).collect();
     if !named.is_empty() {
-        return Ok(Failure::no(format!(
+        return Ok(CliFailure::no(format!(
             "{id:?} is a service, not an instance: expected one of {}",
             named.join(", ")
         )));
@@ -142,17 +142,17 @@ pub(super) async fn unknown_instance(client: &Client, id: &str) -> Result<Failur
             .collect();
         let more = elsewhere.len().saturating_sub(NAMED_MAX);
         let more = if more > 0 { format!(" and {more} more") } else { String::new() };
-        return Ok(Failure::no(format!(
+        return Ok(CliFailure::no(format!(
             "this host has no instance {id:?}; run this command on the host that has it: {}{more}",
             places.join(", ")
         )));
     }
     let near = did_you_mean(id, services.keys().map(String::as_str));
-    Ok(Failure::no(format!("this host has no instance {id:?}{near}")))
+    Ok(CliFailure::no(format!("this host has no instance {id:?}{near}")))
 }
 
 /// Returns the instances of service `id` on all hosts, or if there are none, all instances with this id.
-async fn elsewhere(client: &Client, id: &str) -> Result<Vec<Instance>, Failure> {
+async fn elsewhere(client: &Client, id: &str) -> Result<Vec<Instance>, CliFailure> {
     let of_service = client.health(id, &Query::default()).await?;
     if !of_service.is_empty() {
         return Ok(of_service);

@@ -1,11 +1,11 @@
 use super::Exit;
 use super::args::Common;
 use super::checks::title;
-use super::failure::Failure;
-use super::link::Elsewhere;
+use super::failure::CliFailure;
+use super::link::ClusterFlag;
 use super::output::Output;
 use super::reason;
-use super::services::{Selection, explain_no_match};
+use super::services::{SelectionFlags, explain_no_match};
 use crate::client::{Check, Endpoint, Health, Instance};
 use crate::model::{CheckStatus, visible_line};
 use serde::Serialize;
@@ -32,7 +32,7 @@ pub struct Resolve {
     name: String,
 
     #[command(flatten)]
-    selection: Selection,
+    selection: SelectionFlags,
 
     /// Print only the first instance
     #[arg(long)]
@@ -47,7 +47,7 @@ pub struct Resolve {
     port: Option<String>,
 
     #[command(flatten)]
-    elsewhere: Elsewhere,
+    elsewhere: ClusterFlag,
 
     #[command(flatten)]
     common: Common,
@@ -65,7 +65,7 @@ struct EndpointRow<'a> {
     status: Health,
 }
 
-pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.elsewhere.client(&args.common, Some(&args.name), output).await?;
     let query = args.selection.query(Some(args.near));
     let mut found = client.health(&args.name, &query).await?;
@@ -104,11 +104,11 @@ pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Ex
         return Err(explain_no_match(&client, &args.name, &query).await?);
     }
     let room = output.width().map(|width| width.max(REASON_CHARS_MAX));
-    Err(Failure::no(why_none_is_healthy(&args.name, &found, room)))
+    Err(CliFailure::no(why_none_is_healthy(&args.name, &found, room)))
 }
 
 /// Keeps the instances that have a port with this name, and sets that port.
-fn choose_port(service: &str, instances: &mut Vec<Instance>, name: &str) -> Result<(), Failure> {
+fn choose_port(service: &str, instances: &mut Vec<Instance>, name: &str) -> Result<(), CliFailure> {
     let all = std::mem::take(instances);
     let mut known: Vec<&str> = all.iter().flat_map(|i| &i.service.ports).map(|p| p.name.as_str()).collect();
     known.sort_unstable();
@@ -117,7 +117,7 @@ fn choose_port(service: &str, instances: &mut Vec<Instance>, name: &str) -> Resu
         [] => "its ports have no names".to_owned(),
         known => format!("expected one of {}", known.join(", ")),
     };
-    let refusal = Failure::no(format!("no instance of {service} has a port {name:?}: {known}"));
+    let refusal = CliFailure::no(format!("no instance of {service} has a port {name:?}: {known}"));
     let is_empty = all.is_empty();
     for mut instance in all {
         let port = instance.service.ports.iter().find(|p| p.name.eq_ignore_ascii_case(name)).map(|p| p.port);

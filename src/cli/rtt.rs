@@ -1,6 +1,6 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::members::short_millis;
 use super::output::Output;
 use super::suggest::did_you_mean;
@@ -28,14 +28,14 @@ pub struct Rtt {
 }
 
 #[derive(Debug, Serialize)]
-struct Row {
+struct RttRow {
     a: String,
     b: String,
     rtt_ms: f64,
     source: &'static str,
 }
 
-pub(super) async fn rtt(args: Rtt, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn rtt(args: Rtt, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     // With one name, print "this node to that node".
     let (a, b) = match args.other.as_str() {
@@ -48,12 +48,12 @@ pub(super) async fn rtt(args: Rtt, output: &mut Output<'_>) -> Result<Exit, Fail
     };
     let Some(rtt) = answer.rtt else {
         let (a, b) = (answer.a, answer.b);
-        return Err(Failure::no(format!(
+        return Err(CliFailure::no(format!(
             "no round-trip time between {a} and {b} is known yet: it takes some minutes of probes to estimate it"
         )));
     };
     let source = if answer.measured { "measured" } else { "estimated" };
-    let row = Row { a: answer.a, b: answer.b, rtt_ms: rtt.as_secs_f64() * 1_000.0, source };
+    let row = RttRow { a: answer.a, b: answer.b, rtt_ms: rtt.as_secs_f64() * 1_000.0, source };
     if output.is_json() {
         output.json(&row)?;
     } else {
@@ -63,10 +63,10 @@ pub(super) async fn rtt(args: Rtt, output: &mut Output<'_>) -> Result<Exit, Fail
 }
 
 /// Adds a similar node name to the agent's error.
-async fn unknown_node(client: &Client, error: Error, named: &[String]) -> Result<Failure, Failure> {
+async fn unknown_node(client: &Client, error: Error, named: &[String]) -> Result<CliFailure, CliFailure> {
     let members = client.members().await?;
     let names = || members.iter().map(|member| member.name.as_str());
     let wrong = named.iter().find(|name| *name != "_agent" && !names().any(|n| n.eq_ignore_ascii_case(name)));
     let near = wrong.map(|name| did_you_mean(name, names())).unwrap_or_default();
-    Ok(Failure::no(format!("{error}{near}")))
+    Ok(CliFailure::no(format!("{error}{near}")))
 }

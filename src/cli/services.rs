@@ -1,7 +1,7 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
-use super::link::Elsewhere;
+use super::failure::CliFailure;
+use super::link::ClusterFlag;
 use super::output::Output;
 use super::suggest::did_you_mean;
 use crate::client::{Client, Endpoint, Health, Instance, Query};
@@ -11,7 +11,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 /// Flags that select instances.
 #[derive(Debug, Clone, clap::Args)]
-pub(super) struct Selection {
+pub(super) struct SelectionFlags {
     /// Only instances whose checks all pass, without warnings
     #[arg(long)]
     pub(super) passing: bool,
@@ -25,7 +25,7 @@ pub(super) struct Selection {
     pub(super) node: Option<String>,
 }
 
-impl Selection {
+impl SelectionFlags {
     pub(super) fn query(&self, near: Option<String>) -> Query {
         Query { passing: self.passing, tags: self.tags.clone(), node: self.node.clone(), near }
     }
@@ -46,20 +46,20 @@ pub struct Services {
     name: Option<String>,
 
     #[command(flatten)]
-    selection: Selection,
+    selection: SelectionFlags,
 
     /// Sort by distance from this node; _agent is the node of the agent that answers
     #[arg(long, value_name = "NODE", requires = "name")]
     near: Option<String>,
 
     #[command(flatten)]
-    elsewhere: Elsewhere,
+    elsewhere: ClusterFlag,
 
     #[command(flatten)]
     common: Common,
 }
 
-pub(super) async fn services(args: Services, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn services(args: Services, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.elsewhere.client(&args.common, args.name.as_deref(), output).await?;
     let query = args.selection.query(args.near);
     match args.name {
@@ -79,7 +79,7 @@ struct ServiceRow {
     tags: BTreeSet<String>,
 }
 
-async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Result<Exit, Failure> {
+async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let mut rows = Vec::new();
     for name in client.services().await?.into_keys() {
         let instances = client.health(&name, query).await?;
@@ -184,7 +184,7 @@ async fn instances(
     name: &str,
     query: &Query,
     output: &mut Output<'_>,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CliFailure> {
     let found = client.health(name, query).await?;
     if found.is_empty() {
         if output.is_json() {
@@ -215,12 +215,16 @@ async fn instances(
 }
 
 /// Explains why `query` matches no instance of `name`.
-pub(super) async fn explain_no_match(client: &Client, name: &str, query: &Query) -> Result<Failure, Failure> {
+pub(super) async fn explain_no_match(
+    client: &Client,
+    name: &str,
+    query: &Query,
+) -> Result<CliFailure, CliFailure> {
     let all = client.health(name, &Query::default()).await?;
     if all.is_empty() {
         let known = client.services().await?;
         let near = did_you_mean(name, known.keys().map(String::as_str));
-        return Ok(Failure::no(format!("no service {name:?} is registered{near}")));
+        return Ok(CliFailure::no(format!("no service {name:?} is registered{near}")));
     }
     let mut filters = Vec::new();
     if query.passing {
@@ -229,5 +233,5 @@ pub(super) async fn explain_no_match(client: &Client, name: &str, query: &Query)
     filters.extend(query.tags.iter().map(|tag| format!("--tag {tag}")));
     filters.extend(query.node.iter().map(|node| format!("--node {node}")));
     let (count, filters) = (all.len(), filters.join(" "));
-    Ok(Failure::no(format!("none of the {count} instances of {name} matches {filters}")))
+    Ok(CliFailure::no(format!("none of the {count} instances of {name} matches {filters}")))
 }

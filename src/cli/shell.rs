@@ -1,6 +1,6 @@
 use super::Exit;
-use super::failure::Failure;
-use super::names::{self, Kind};
+use super::failure::CliFailure;
+use super::names::{self, NameKind};
 use super::output::Output;
 use clap_complete::Shell;
 use std::path::PathBuf;
@@ -18,14 +18,14 @@ pub struct Completions {
 
     /// Print names that the agent knows; the completion scripts use this
     #[arg(long, value_enum, value_name = "KIND", conflicts_with = "shell")]
-    list: Option<Kind>,
+    list: Option<NameKind>,
 }
 
 pub(super) async fn completions(
     args: &Completions,
     mut program: clap::Command,
     output: &mut Output<'_>,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CliFailure> {
     if let Some(kind) = args.list {
         for name in names::known(kind).await {
             output.line(name)?;
@@ -53,10 +53,10 @@ pub struct Man {
     dir: Option<PathBuf>,
 }
 
-pub(super) fn man(args: &Man, program: clap::Command, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) fn man(args: &Man, program: clap::Command, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     if let Some(dir) = &args.dir {
         clap_mangen::generate_to(program, dir)
-            .map_err(|e| Failure::no(format!("cannot write manual pages into {}: {e}", dir.display())))?;
+            .map_err(|e| CliFailure::no(format!("cannot write manual pages into {}: {e}", dir.display())))?;
         return Ok(Exit::Done);
     }
     let mut program = program;
@@ -65,8 +65,9 @@ pub(super) fn man(args: &Man, program: clap::Command, output: &mut Output<'_>) -
         None => program,
         Some(name) => {
             let found = program.find_subcommand(name).cloned();
-            found
-                .ok_or_else(|| Failure::usage(format!("no command {name:?}: expected one of `shoal help`")))?
+            found.ok_or_else(|| {
+                CliFailure::usage(format!("no command {name:?}: expected one of `shoal help`"))
+            })?
         }
     };
     let mut text = Vec::new();

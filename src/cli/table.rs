@@ -11,7 +11,7 @@ const GAP: usize = 2;
 
 /// A plain text table: a header in capitals, and columns separated by two spaces. Each row is one line, so
 /// that tools such as `grep` and `awk` work with it.
-pub(super) struct Table {
+pub(super) struct TextTable {
     header: Vec<String>,
     rows: Vec<Vec<String>>,
     /// Maximum width in columns; `None` if the output is not a terminal.
@@ -22,7 +22,7 @@ pub(super) struct Table {
 /// Shortens the text of a cell in the last column to a maximum number of characters, if there is one.
 pub(super) type Shorten = fn(&str, Option<usize>) -> String;
 
-impl Table {
+impl TextTable {
     pub(super) fn new(header: &[&str]) -> Self {
         let header = header.iter().map(|name| (*name).to_owned()).collect();
         Self { header, rows: Vec::new(), width: None, shorten: cut_end }
@@ -91,7 +91,7 @@ pub(super) fn cut(text: &str, max: usize) -> String {
     format!("{}…", kept.trim_end())
 }
 
-impl fmt::Display for Table {
+impl fmt::Display for TextTable {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let oversized = self.oversized();
         let last_max = self.last_column_max(&oversized);
@@ -127,7 +127,7 @@ mod tests {
 
     #[test]
     fn aligns_columns() {
-        let mut table = Table::new(&["NAME", "STATUS", "TAGS"]);
+        let mut table = TextTable::new(&["NAME", "STATUS", "TAGS"]);
         table.row(&["web".into(), "passing".into(), "a,b".into()]);
         table.row(&["a-longer-name".into(), "critical".into(), String::new()]);
         let want = "NAME           STATUS    TAGS\nweb            passing   a,b\na-longer-name  critical  -";
@@ -137,7 +137,7 @@ mod tests {
     #[test]
     fn shortens_the_last_column_only_on_a_terminal() {
         let table = |width| {
-            let mut table = Table::new(&["NODE", "OUTPUT"]).fit(width, cut_end);
+            let mut table = TextTable::new(&["NODE", "OUTPUT"]).fit(width, cut_end);
             table.row(&["n".repeat(20), "x".repeat(500)]);
             table.to_string()
         };
@@ -151,17 +151,17 @@ mod tests {
 
     #[test]
     fn removes_line_breaks_and_control_characters() {
-        let mut table = Table::new(&["OUTPUT"]);
+        let mut table = TextTable::new(&["OUTPUT"]);
         table.row(&["first\nsecond\r\n\x1b[2Jthird\t\u{9b}x".into()]);
         assert_eq!(table.to_string(), "OUTPUT\nfirst second [2Jthird x");
-        let mut table = Table::new(&["OUTPUT"]);
+        let mut table = TextTable::new(&["OUTPUT"]);
         table.row(&["a\u{202e}b\u{200b}c\u{7f}".into()]);
         assert_eq!(table.to_string(), "OUTPUT\na\\u{202e}b\\u{200b}c");
     }
 
     #[test]
     fn one_long_name_does_not_widen_the_other_rows() {
-        let (mut table, long) = (Table::new(&["NAME", "N"]), "x".repeat(200));
+        let (mut table, long) = (TextTable::new(&["NAME", "N"]), "x".repeat(200));
         for name in ["a", &long, "b"] {
             table.row(&[name.to_owned(), "1".to_owned()]);
         }

@@ -4,7 +4,7 @@ use url::{Host, Url};
 
 /// The address and port of an instance.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Target {
+pub(super) struct AddressAndPort {
     /// IP address or host name, without brackets. Empty for the node's address.
     pub(super) address: String,
     /// Port. If the URL has none, this is the default port of its scheme.
@@ -35,11 +35,11 @@ const SCHEME_PORTS: &[(&str, u16)] = &[
 ];
 
 /// Parses `SCHEME://HOST[:PORT][/...]`, `HOST:PORT` or `PORT`.
-pub(super) fn parse(text: &str) -> Result<Target, String> {
+pub(super) fn parse(text: &str) -> Result<AddressAndPort, String> {
     if !text.is_empty() && text.bytes().all(|b| b.is_ascii_digit()) {
         let port = text.parse().ok().filter(|port| *port != 0);
         let port = port.ok_or_else(|| "expected a port from 1 to 65535".to_owned())?;
-        return Ok(Target { address: String::new(), port });
+        return Ok(AddressAndPort { address: String::new(), port });
     }
     let bare = !text.contains("://");
     // `tcp` has no default port, so HOST without a port is rejected below.
@@ -63,7 +63,7 @@ pub(super) fn parse(text: &str) -> Result<Target, String> {
         let scheme = if bare { String::new() } else { format!(" ({} has no default)", url.scheme()) };
         format!("expected a port{scheme}: {address}:PORT")
     })?;
-    Ok(Target { address, port })
+    Ok(AddressAndPort { address, port })
 }
 
 #[cfg(test)]
@@ -87,7 +87,7 @@ mod tests {
             ("[::1]:8080", "::1", 8080),
             ("8080", "", 8080),
         ] {
-            assert_eq!(parse(text), Ok(Target { address: address.to_owned(), port }), "{text}");
+            assert_eq!(parse(text), Ok(AddressAndPort { address: address.to_owned(), port }), "{text}");
         }
     }
 

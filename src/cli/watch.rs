@@ -3,9 +3,9 @@
 use super::Exit;
 use super::args::{self, Common};
 use super::changes::describe;
-use super::failure::Failure;
-use super::link::Elsewhere;
-use super::output::{Format, Output};
+use super::failure::CliFailure;
+use super::link::ClusterFlag;
+use super::output::{Output, OutputFormat};
 use super::wrap;
 use crate::client::{Client, WatchEvent};
 use crate::follow::command_run::{CommandRun, ShellCommand};
@@ -69,7 +69,7 @@ pub struct Watch {
     count: Option<u64>,
 
     #[command(flatten)]
-    elsewhere: Elsewhere,
+    elsewhere: ClusterFlag,
 
     #[command(flatten)]
     common: Common,
@@ -82,13 +82,13 @@ fn snapshot_line(mut snapshot: Value) -> Value {
     snapshot
 }
 
-type Signals = mpsc::UnboundedReceiver<Signal>;
+type SignalReceiver = mpsc::UnboundedReceiver<Signal>;
 
-pub(super) async fn watch(args: Watch, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn watch(args: Watch, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.elsewhere.client(&args.common, args.name.as_deref(), output).await?;
     // Without a command to wait for, the default action of the signals is right.
     let signals = match &args.exec {
-        Some(_) => Some(wrap::signals().map_err(|e| Failure::no(format!("cannot receive signals: {e}")))?),
+        Some(_) => Some(wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?),
         None => None,
     };
     follow(args, &client, signals, output).await
@@ -97,10 +97,10 @@ pub(super) async fn watch(args: Watch, output: &mut Output<'_>) -> Result<Exit, 
 async fn follow(
     args: Watch,
     client: &Client,
-    mut signals: Option<Signals>,
+    mut signals: Option<SignalReceiver>,
     output: &mut Output<'_>,
-) -> Result<Exit, Failure> {
-    let for_people = args.common.format == Some(Format::Table);
+) -> Result<Exit, CliFailure> {
+    let for_people = args.common.format == Some(OutputFormat::Table);
     let mut events = match &args.name {
         Some(name) => client.watch(name).await?,
         None => client.watch_all().await?,
@@ -110,7 +110,7 @@ async fn follow(
             args.debounce.unwrap_or(Duration::from_millis(200)),
             args.max_wait.unwrap_or(Duration::from_secs(2)),
         );
-        Runner::new(command, args.name, client.address().to_string(), debounce)
+        BatchRunner::new(command, args.name, client.address().to_string(), debounce)
     });
     // With --exec, -q also suppresses the lines.
     let prints = runner.is_none() || !output.is_quiet();
@@ -118,13 +118,13 @@ async fn follow(
     let mut begun = false;
     loop {
         let ended = left == Some(0);
-        if ended && runner.as_ref().is_none_or(Runner::is_idle) {
+        if ended && runner.as_ref().is_none_or(BatchRunner::is_idle) {
             return Ok(Exit::Done);
         }
         let event = tokio::select! {
             event = events.next(), if !ended => event,
             status = step(&mut runner) => {
-                if let Some(status) = status.map_err(|e| Failure::no(format!("cannot run /bin/sh: {e}")))? {
+                if let Some(status) = status.map_err(|e| CliFailure::no(format!("cannot run /bin/sh: {e}")))? {
                     report_failure(status, output);
                 }
                 continue;
@@ -190,14 +190,14 @@ fn report_failure(status: ExitStatus, output: &mut Output<'_>) {
     }
 }
 
-async fn step(runner: &mut Option<Runner>) -> io::Result<Option<ExitStatus>> {
+async fn step(runner: &mut Option<BatchRunner>) -> io::Result<Option<ExitStatus>> {
     match runner {
         Some(runner) => runner.step().await,
         None => pending().await,
     }
 }
 
-async fn next_signal(signals: &mut Option<Signals>) -> Signal {
+async fn next_signal(signals: &mut Option<SignalReceiver>) -> Signal {
     match signals {
         Some(signals) => match signals.recv().await {
             Some(signal) => signal,
@@ -208,7 +208,7 @@ async fn next_signal(signals: &mut Option<Signals>) -> Signal {
 }
 
 /// Collects lines into batches and runs the command for each batch, one run at a time.
-struct Runner {
+struct BatchRunner {
     command: String,
     service: Option<String>,
     /// The address of the agent.
@@ -223,7 +223,7 @@ struct Runner {
     running: Option<CommandRun>,
 }
 
-impl Runner {
+impl BatchRunner {
     fn new(command: String, service: Option<String>, socket: String, debounce: Debounce) -> Self {
         let lines = String::new();
         Self { command, service, socket, debounce, lines, kept: 0, changes: 0, index: 0, running: None }
@@ -276,9 +276,9 @@ impl Runner {
     async fn stop(
         mut self,
         signal: Signal,
-        signals: &mut Option<Signals>,
+        signals: &mut Option<SignalReceiver>,
         output: &mut Output<'_>,
-    ) -> Result<(), Failure> {
+    ) -> Result<(), CliFailure> {
         if self.changes > 0 {
             output.note(format_args!("{} changes were not passed to the command", self.changes));
         }
@@ -287,7 +287,7 @@ impl Runner {
         loop {
             tokio::select! {
                 status = run.ended() => {
-                    let status = status.map_err(|e| Failure::no(format!("cannot wait for the command: {e}")))?;
+                    let status = status.map_err(|e| CliFailure::no(format!("cannot wait for the command: {e}")))?;
                     report_failure(status, output);
                     return Ok(());
                 }
@@ -314,7 +314,7 @@ mod tests {
         format!("id: {index}\nevent: change\ndata: {{\"index\":{index},\"kind\":\"check\"}}\n\n")
     }
 
-    async fn run(agent: &TestAgent, line: &[&str], signals: Option<Signals>) -> (Exit, String) {
+    async fn run(agent: &TestAgent, line: &[&str], signals: Option<SignalReceiver>) -> (Exit, String) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let mut output = Output::new(&mut out, &mut err);
         let args = Line::try_parse_from([&["watch"], line].concat()).expect("valid flags").watch;
@@ -397,7 +397,7 @@ mod tests {
     #[tokio::test(start_paused = true)]
     async fn limits_a_batch_to_10000_lines_and_counts_all_changes() {
         let debounce = Debounce::new(Duration::from_secs(1), Duration::from_secs(1));
-        let mut runner = Runner::new(String::new(), None, String::new(), debounce);
+        let mut runner = BatchRunner::new(String::new(), None, String::new(), debounce);
         let huge = "x".repeat(BATCH_BYTES_MAX);
         runner.add(1, &huge);
         runner.add(2, "second");

@@ -5,12 +5,12 @@
 //! command's exit code is the result.
 
 use super::Exit;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::heartbeat::Heartbeat;
 use super::hold::Hold;
-use super::job::Job;
+use super::job::ChildJob;
 use super::output::Output;
-use super::place::{Place, warn_of_dns};
+use super::place::{AddressArgument, warn_of_dns};
 use crate::client::Client;
 use nix::sys::signal::Signal;
 use std::io;
@@ -53,16 +53,16 @@ pub(super) async fn run_command(
     client: &Client,
     mut signals: mpsc::UnboundedReceiver<Signal>,
     output: &mut Output<'_>,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CliFailure> {
     let (program, rest) = args.command.split_first().expect("a command was given");
     let mut command = Command::new(program);
     command.args(rest);
     let program = program.to_string_lossy().into_owned();
     // Register first, so that the command does not start if the agent refuses the registration.
     let held = Hold::start(args.clone(), client.clone(), output).await?;
-    Place::of(&args.definition).warn_of_loopback(client, output).await;
+    AddressArgument::of(&args.definition).warn_of_loopback(client, output).await;
     warn_of_dns(client, &args.target, output).await;
-    let mut job = match Job::start(command) {
+    let mut job = match ChildJob::start(command) {
         Ok(job) => job,
         Err(e) => {
             held.release(output).await;
@@ -113,7 +113,7 @@ pub(super) async fn run_command(
         ended
     };
     held.release(output).await;
-    let status = ended.map_err(|e| Failure::no(format!("cannot wait for {program}: {e}")))?;
+    let status = ended.map_err(|e| CliFailure::no(format!("cannot wait for {program}: {e}")))?;
     Ok(Exit::Command(exit_code(status)))
 }
 

@@ -2,7 +2,7 @@
 
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
 use crate::client::Address;
 use serde_json::{Value, json};
@@ -27,7 +27,7 @@ pub struct Bootstrap {
     common: Common,
 }
 
-pub(super) fn xds(command: &Xds, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) fn xds(command: &Xds, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let Xds::Bootstrap(args) = command;
     let server = match args.common.client(output)?.address() {
         Address::Unix(path) => format!("unix:{}", std::path::absolute(path)?.display()),

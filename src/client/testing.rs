@@ -5,7 +5,7 @@
 //! records the requests, and replaces event streams by scripts for what the API sends only by chance: streams
 //! that break, repeat events or contain invalid ones.
 
-use crate::agent::http::Server;
+use crate::agent::http::ApiServer;
 use crate::api::Api;
 use crate::api::testing::World;
 use crate::model::LocalState;
@@ -107,7 +107,7 @@ pub(crate) struct TestAgent {
     /// `None` while the agent is being dropped.
     runtime: Option<Runtime>,
     world: Mutex<World>,
-    server: Mutex<Option<Server>>,
+    server: Mutex<Option<ApiServer>>,
     record: Arc<Mutex<Record>>,
 }
 
@@ -138,7 +138,7 @@ impl TestAgent {
         let listener = UnixListener::bind(self.socket()).expect("a free path");
         listener.set_nonblocking(true).expect("is set");
         let recorder = Recorder { api: Api::new(self.world().context), record: Arc::clone(&self.record) };
-        let server = Server::start(self.runtime().handle(), recorder, listener, None).expect("starts");
+        let server = ApiServer::start(self.runtime().handle(), recorder, listener, None).expect("starts");
         *self.server.lock().expect("not poisoned") = Some(server);
     }
 

@@ -3,7 +3,7 @@
 use super::Invalid;
 use super::duration::{self, Nanos};
 use super::json::{DecodeError, Field, Json, Object, Path};
-use super::target::Target;
+use super::target::RawTarget;
 use super::{decode_failed, parse};
 use crate::model::{
     ActiveCheck, Alias, CheckDefinition, CheckId, CheckKind, CheckStatus, CheckTarget, InstanceId,
@@ -84,7 +84,7 @@ pub(super) struct RawCheck {
     failures_before_warning: i64,
     failures_before_critical: i64,
     /// What the agent connects to or runs.
-    target: Target,
+    target: RawTarget,
     /// The name of the first requested kind that this version does not run.
     other_kind: Option<&'static str>,
     alias_node: String,
@@ -124,7 +124,7 @@ impl RawCheck {
             successes_before_passing: object.int("SuccessBeforePassing")?,
             failures_before_warning: object.int("FailuresBeforeWarning")?,
             failures_before_critical: object.int("FailuresBeforeCritical")?,
-            target: Target::read(&object)?,
+            target: RawTarget::read(&object)?,
             other_kind,
             alias_node: object.text("AliasNode")?,
             alias_service: object.text("AliasService")?,

@@ -4,7 +4,7 @@
 //! unchanged. Errors are in plain words, with the line, key and value as written in the file.
 
 use super::check::{self, RawCheck, define_alone};
-use super::json::{DecodeError, Json, Path, Place};
+use super::json::{DecodeError, Json, KeyLocation, Path};
 use super::notations::{self, Note, adapt_check, adapt_service};
 use super::service::{self, RawService};
 use crate::model::{CheckDefinition, CheckKind, CheckTarget, ServiceDefinition, TextError};
@@ -14,7 +14,7 @@ pub(crate) const KEYS: &[(&str, bool)] =
     &[("service", true), ("services", true), ("check", false), ("checks", false)];
 
 /// A parsed definition.
-pub(crate) enum Defined {
+pub(crate) enum ParsedDefinition {
     /// An instance with its checks.
     Service(Box<ServiceDefinition>),
     /// A check of the node, or of an instance that is defined elsewhere.
@@ -31,7 +31,7 @@ pub(crate) enum Notation {
 }
 
 impl Notation {
-    fn pair(self, place: &Place) -> String {
+    fn pair(self, place: &KeyLocation) -> String {
         let sign = if self == Self::Equals { " =" } else { ":" };
         format!("{}{sign} {}", place.key, place.value)
     }
@@ -39,7 +39,7 @@ impl Notation {
 
 /// A remark about a definition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Remark {
+pub(crate) struct DefinitionRemark {
     /// The line number, if known.
     pub(crate) line: Option<usize>,
     /// Key and value, and what was expected.
@@ -51,19 +51,19 @@ pub(crate) struct Remark {
 /// Why a definition was rejected.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Refusal {
-    pub(crate) remark: Remark,
+    pub(crate) remark: DefinitionRemark,
     /// The key, if it is one that no definition has.
     pub(crate) unknown: Option<String>,
     /// Earlier versions accepted the definition. So the agent starts without it, instead of not starting at
     /// all.
     pub(crate) was_taken: bool,
     /// Further remarks about the definition.
-    pub(crate) others: Vec<Remark>,
+    pub(crate) others: Vec<DefinitionRemark>,
 }
 
 impl Refusal {
     pub(crate) fn new(line: Option<usize>, text: String) -> Self {
-        let remark = Remark { line: line.filter(|line| *line > 0), text, is_fault: true };
+        let remark = DefinitionRemark { line: line.filter(|line| *line > 0), text, is_fault: true };
         Self { remark, unknown: None, was_taken: false, others: Vec::new() }
     }
 
@@ -88,19 +88,19 @@ pub(crate) fn read(
     mut value: Json,
     is_service: bool,
     notation: Notation,
-) -> Result<(Defined, Vec<Remark>), Refusal> {
+) -> Result<(ParsedDefinition, Vec<DefinitionRemark>), Refusal> {
     let undecodable = |why: DecodeError| Refusal::undecodable(&why, is_service, notation);
     let mut remarks = Vec::new();
-    let mut note = |place: &Place, text: &str, is_fault: bool| {
+    let mut note = |place: &KeyLocation, text: &str, is_fault: bool| {
         let text = format!("{}: {text}", notation.pair(place));
-        remarks.push(Remark { line: Some(place.line).filter(|line| *line > 0), text, is_fault });
+        remarks.push(DefinitionRemark { line: Some(place.line).filter(|line| *line > 0), text, is_fault });
     };
     if !is_service {
         adapt_check(&mut value, "", &mut note);
         let raw = RawCheck::read(&value, &Path::default()).map_err(undecodable)?;
         check_target(&raw, &value, &mut note);
         let check = define_alone(raw).map_err(|failure| refused(&value, &failure.text, notation))?;
-        return Ok((Defined::Check(Box::new(check)), remarks));
+        return Ok((ParsedDefinition::Check(Box::new(check)), remarks));
     }
     adapt_service(&mut value, &mut note);
     let raw = RawService::read(&value).map_err(undecodable)?;
@@ -117,7 +117,7 @@ pub(crate) fn read(
     if let Err(why) = definition.service.check_texts() {
         return Err(Refusal { others: remarks, ..invalid_text(&value, &why, notation) });
     }
-    Ok((Defined::Service(Box::new(definition)), remarks))
+    Ok((ParsedDefinition::Service(Box::new(definition)), remarks))
 }
 
 /// Reports a check with an invalid address. It can never pass, so its service would never be used.
@@ -145,11 +145,11 @@ fn refused(value: &Json, text: &str, notation: Notation) -> Refusal {
 }
 
 /// The position of a field, if it was given.
-fn place_of(value: &Json, name: &str) -> Option<Place> {
+fn place_of(value: &Json, name: &str) -> Option<KeyLocation> {
     let Json::Object(fields) = value else { return None };
     let (key, value) =
         fields.iter().find(|(key, value)| notations::is_field(key, name) && *value != Json::Null)?;
-    Some(Place { line: key.line, key: key.to_string(), value: value.shown() })
+    Some(KeyLocation { line: key.line, key: key.to_string(), value: value.shown() })
 }
 
 /// Creates the rejection of a service with an invalid text.

@@ -8,7 +8,7 @@
 //! Definition files are parsed into the same tree. There the keys have line numbers.
 
 use super::duration::{self, Nanos};
-use super::lines::Lines;
+use super::lines::LineIndex;
 use serde::de::{DeserializeSeed, MapAccess, SeqAccess, Visitor};
 use std::cell::Cell;
 use std::collections::BTreeMap;
@@ -30,7 +30,7 @@ pub(crate) enum DecodeError {
         /// The key as written.
         key: String,
         /// Position in a file.
-        place: Place,
+        place: KeyLocation,
     },
     /// The value has the wrong type.
     #[error("json: cannot unmarshal {found} into Go struct field {path} of type {go_type}")]
@@ -42,7 +42,7 @@ pub(crate) enum DecodeError {
         /// The expected type, as Go calls it.
         go_type: &'static str,
         /// Position in a file.
-        place: Place,
+        place: KeyLocation,
     },
     /// The text is not a valid duration.
     #[error("{why}")]
@@ -50,13 +50,13 @@ pub(crate) enum DecodeError {
         /// The error message of Go.
         why: String,
         /// Position in a file.
-        place: Place,
+        place: KeyLocation,
     },
 }
 
 /// A key in a file with its value, as written there.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Place {
+pub(crate) struct KeyLocation {
     /// The line number, from 1; 0 in a request.
     pub(crate) line: usize,
     /// The key, preceded by the keys of the enclosing objects.
@@ -67,7 +67,7 @@ pub(crate) struct Place {
 
 impl DecodeError {
     /// The position in a file, and the expected value in plain words without Go's terms.
-    pub(crate) fn in_file(&self) -> Option<(&Place, &'static str)> {
+    pub(crate) fn in_file(&self) -> Option<(&KeyLocation, &'static str)> {
         match self {
             Self::Syntax(_) | Self::NotAnObject(_) => None,
             Self::UnknownField { place, .. } => Some((place, "")),
@@ -93,19 +93,19 @@ pub(crate) const DURATION_EXPECTED: &str = "a duration such as \"30s\"";
 
 /// A key of an object.
 #[derive(Debug, Clone)]
-pub(crate) struct Key {
+pub(crate) struct JsonKey {
     text: String,
     /// The line number in the file, from 1; 0 in a request.
     pub(crate) line: usize,
 }
 
-impl Key {
+impl JsonKey {
     pub(crate) const fn new(text: String, line: usize) -> Self {
         Self { text, line }
     }
 }
 
-impl Deref for Key {
+impl Deref for JsonKey {
     type Target = str;
     fn deref(&self) -> &str {
         &self.text
@@ -113,7 +113,7 @@ impl Deref for Key {
 }
 
 /// Keys are equal if their texts are, whatever their lines.
-impl PartialEq for Key {
+impl PartialEq for JsonKey {
     fn eq(&self, other: &Self) -> bool {
         self.text == other.text
     }
@@ -128,7 +128,7 @@ pub(crate) enum Json {
     Float(f64),
     Text(String),
     List(Vec<Self>),
-    Object(Vec<(Key, Self)>),
+    Object(Vec<(JsonKey, Self)>),
 }
 
 /// Maximum length of a value in error messages, in characters.
@@ -151,7 +151,7 @@ impl Json {
 
     /// Parses a complete file. Nothing may follow the value.
     pub(crate) fn parse_file(text: &str) -> Result<Self, String> {
-        let file = FileText { begin: text.as_ptr().addr(), lines: Lines::new(text), last: Cell::new(1) };
+        let file = FileText { begin: text.as_ptr().addr(), lines: LineIndex::new(text), last: Cell::new(1) };
         let mut reader = serde_json::Deserializer::from_str(text);
         let value = JsonVisitor { file: Some(&file) }.deserialize(&mut reader).map_err(|e| e.to_string())?;
         reader.end().map_err(|e| e.to_string())?;
@@ -225,7 +225,7 @@ struct FileText {
     /// The address of the first byte. Keys are borrowed from the text, so their addresses give their
     /// positions.
     begin: usize,
-    lines: Lines,
+    lines: LineIndex,
     /// The line of the last key. A key with escapes is a copy without a position, so it gets this line. Its
     /// real line is this one or a later one.
     last: Cell<usize>,
@@ -247,25 +247,25 @@ impl<'de> DeserializeSeed<'de> for JsonVisitor<'_> {
 struct KeyVisitor<'f>(Option<&'f FileText>);
 
 impl<'de> DeserializeSeed<'de> for KeyVisitor<'_> {
-    type Value = Key;
-    fn deserialize<D: serde::Deserializer<'de>>(self, reader: D) -> Result<Key, D::Error> {
+    type Value = JsonKey;
+    fn deserialize<D: serde::Deserializer<'de>>(self, reader: D) -> Result<JsonKey, D::Error> {
         reader.deserialize_str(self)
     }
 }
 
 impl<'de> Visitor<'de> for KeyVisitor<'_> {
-    type Value = Key;
+    type Value = JsonKey;
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("a key")
     }
-    fn visit_borrowed_str<E: serde::de::Error>(self, text: &'de str) -> Result<Key, E> {
+    fn visit_borrowed_str<E: serde::de::Error>(self, text: &'de str) -> Result<JsonKey, E> {
         if let Some(file) = self.0 {
             file.last.set(file.lines.at(text.as_ptr().addr() - file.begin));
         }
         self.visit_str(text)
     }
-    fn visit_str<E>(self, text: &str) -> Result<Key, E> {
-        Ok(Key::new(text.to_owned(), self.0.map_or(0, |file| file.last.get())))
+    fn visit_str<E>(self, text: &str) -> Result<JsonKey, E> {
+        Ok(JsonKey::new(text.to_owned(), self.0.map_or(0, |file| file.last.get())))
     }
 }
 
@@ -323,12 +323,12 @@ pub(crate) struct Path {
 
 impl Path {
     /// The position of a value inside, under a key that is not a field.
-    pub(crate) fn with(&self, key: &Key) -> Self {
+    pub(crate) fn with(&self, key: &JsonKey) -> Self {
         Self { go: format!("{}.{}", self.go, &**key), written: dotted(&self.written, key), line: key.line }
     }
 
-    fn place(&self, value: &Json) -> Place {
-        Place { line: self.line, key: self.written.clone(), value: value.shown() }
+    fn place(&self, value: &Json) -> KeyLocation {
+        KeyLocation { line: self.line, key: self.written.clone(), value: value.shown() }
     }
 }
 
@@ -339,7 +339,7 @@ fn dotted(path: &str, key: &str) -> String {
 /// An object that was read with a table of its fields.
 pub(crate) struct Object<'a> {
     path: Path,
-    fields: BTreeMap<&'static str, (&'a Key, &'a Json)>,
+    fields: BTreeMap<&'static str, (&'a JsonKey, &'a Json)>,
 }
 
 impl<'a> Object<'a> {
@@ -392,7 +392,7 @@ impl<'a> Object<'a> {
     }
 
     /// Like [`Self::wrong`], for a value under a free key of a field.
-    fn wrong_under(&self, field: &str, key: &Key, value: &Json, go_type: &'static str) -> DecodeError {
+    fn wrong_under(&self, field: &str, key: &JsonKey, value: &Json, go_type: &'static str) -> DecodeError {
         let path = self.path(field);
         DecodeError::Mismatch {
             path: path.go.clone(),
@@ -463,7 +463,7 @@ impl<'a> Object<'a> {
     }
 
     /// The entries of an object with free keys.
-    pub(crate) fn entries(&self, field: &str) -> Result<&'a [(Key, Json)], DecodeError> {
+    pub(crate) fn entries(&self, field: &str) -> Result<&'a [(JsonKey, Json)], DecodeError> {
         match self.get(field) {
             None => Ok(&[]),
             Some(Json::Object(entries)) => Ok(entries),

@@ -5,7 +5,7 @@
 //! only one of the two weights. This module converts such forms to those of the API, or reports them.
 
 use super::duration::{self, Nanos};
-use super::json::{DURATION_EXPECTED, Field, Json, Key, Place};
+use super::json::{DURATION_EXPECTED, Field, Json, JsonKey, KeyLocation};
 use crate::model::parse_duration;
 
 /// A number as a duration counts nanoseconds. A smaller number than this is a mistake.
@@ -14,7 +14,7 @@ const NANOS_MIN: f64 = 1e6;
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
 /// Receives a remark: its position, its text, and whether the definition cannot work as written.
-pub(super) type Note<'a> = dyn FnMut(&Place, &str, bool) + 'a;
+pub(super) type Note<'a> = dyn FnMut(&KeyLocation, &str, bool) + 'a;
 
 /// Whether `key` is the field `name`. Ignores case and underscores.
 pub(super) fn is_field(key: &str, name: &str) -> bool {
@@ -61,7 +61,7 @@ pub(super) fn adapt_service(value: &mut Json, note: &mut Note<'_>) {
                 if let Json::Object(given) = value
                     && !given.iter().any(|(key, _)| is_field(key, weight))
                 {
-                    given.push((Key::new(weight.to_owned(), key.line), Json::Int(1)));
+                    given.push((JsonKey::new(weight.to_owned(), key.line), Json::Int(1)));
                 }
             }
         } else if is_field(key, "tagged_addresses") {
@@ -72,7 +72,7 @@ pub(super) fn adapt_service(value: &mut Json, note: &mut Note<'_>) {
         } else if is_field(key, "connect") {
             unwrap_single(value);
             if !matches!(value, Json::Null) && *value != Json::Object(Vec::new()) {
-                let place = Place { line: key.line, key: key.to_string(), value: value.shown() };
+                let place = KeyLocation { line: key.line, key: key.to_string(), value: value.shown() };
                 note(&place, "there is no mesh: the service is registered without it", false);
             }
         } else if ["meta", "proxy", "locality"].iter().any(|name| is_field(key, name)) {
@@ -82,7 +82,7 @@ pub(super) fn adapt_service(value: &mut Json, note: &mut Note<'_>) {
     if !more.is_empty() {
         match fields.iter_mut().find(|(key, _)| is_field(key, "checks")) {
             Some((_, Json::List(checks))) => checks.append(&mut more),
-            _ => fields.push((Key::new("checks".to_owned(), 0), Json::List(more))),
+            _ => fields.push((JsonKey::new("checks".to_owned(), 0), Json::List(more))),
         }
     }
     for (key, value) in fields.iter_mut().filter(|(key, _)| is_field(key, "checks")) {
@@ -103,7 +103,7 @@ pub(super) fn adapt_check(value: &mut Json, path: &str, note: &mut Note<'_>) {
             .any(|name| is_field(key, name))
         {
             let full = if path.is_empty() { key.to_string() } else { format!("{path}.{}", &**key) };
-            let place = Place { line: key.line, key: full, value: value.shown() };
+            let place = KeyLocation { line: key.line, key: full, value: value.shown() };
             adapt_duration(value, &place, note);
         } else if is_field(key, "header") {
             unwrap_single(value);
@@ -117,7 +117,7 @@ pub(super) fn adapt_check(value: &mut Json, path: &str, note: &mut Note<'_>) {
 }
 
 /// Converts a duration. Definitions accept the same notation as settings.
-fn adapt_duration(value: &mut Json, place: &Place, note: &mut Note<'_>) {
+fn adapt_duration(value: &mut Json, place: &KeyLocation, note: &mut Note<'_>) {
     let number = match value {
         Json::Int(number) => *number as f64,
         Json::Float(number) => *number,

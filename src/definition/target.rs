@@ -5,14 +5,14 @@ use crate::model::{CheckTarget, CheckTls, HttpCheck};
 
 /// The target of a check, if it has one. Also records whether any option of a target was given.
 #[derive(Debug, Default, PartialEq)]
-pub(super) struct Target {
+pub(super) struct RawTarget {
     target: Option<CheckTarget>,
     /// Whether options of a target were given. They do not define a target by themselves, but the check is
     /// not empty then.
     has_options: bool,
 }
 
-impl Target {
+impl RawTarget {
     pub(super) fn read(object: &Object<'_>) -> Result<Self, DecodeError> {
         let tls = CheckTls {
             server_name: object.text("TLSServerName")?,

@@ -2,8 +2,8 @@
 //! agent.
 
 use super::observer::{self, Dated};
-use super::service::{Serving, registration};
-use super::shop::{Host, Instance};
+use super::service::{RunningInstance, registration};
+use super::shop::{DemoHost, DemoInstance};
 use crate::agent::{AgentArgs, AgentConfig, ApiParts, Running, Shell, Wiring};
 use crate::api::Api;
 use crate::client::Client;
@@ -34,27 +34,27 @@ pub(super) struct Site<F> {
 /// One host.
 #[derive(Debug)]
 pub(super) struct Machine {
-    pub(super) host: Host,
+    pub(super) host: DemoHost,
     socket: PathBuf,
     client: Client,
     /// Its gossip address, which it keeps from the first start on.
     gossip: Option<SocketAddr>,
     /// The TCP address of its API. Only the first host has one.
     http: Option<SocketAddr>,
-    ports: BTreeMap<Instance, u16>,
-    agent: Option<Process>,
-    services: BTreeMap<Instance, Serving>,
+    ports: BTreeMap<DemoInstance, u16>,
+    agent: Option<DemoProcess>,
+    services: BTreeMap<DemoInstance, RunningInstance>,
 }
 
 /// What ends with the agent's process.
 #[derive(Debug)]
-struct Process {
+struct DemoProcess {
     running: Running,
     runtime: Option<Runtime>,
     _observer: JoinSet<()>,
 }
 
-impl Drop for Process {
+impl Drop for DemoProcess {
     fn drop(&mut self) {
         // Do not wait for its threads: a killed process does not finish its work either.
         if let Some(runtime) = self.runtime.take() {
@@ -64,7 +64,7 @@ impl Drop for Process {
 }
 
 impl Machine {
-    pub(super) fn new(host: Host, dir: &Path) -> Result<Self, String> {
+    pub(super) fn new(host: DemoHost, dir: &Path) -> Result<Self, String> {
         let socket = dir.join(format!("{host}.sock"));
         let client = Client::connect(&socket).map_err(|e| e.to_string())?;
         let (ports, services) = (BTreeMap::new(), BTreeMap::new());
@@ -110,7 +110,7 @@ impl Machine {
                 continue;
             }
             let before = self.ports.get(&instance).copied();
-            let serving = Serving::start(instance, before, &self.client)
+            let serving = RunningInstance::start(instance, before, &self.client)
                 .await
                 .map_err(|e| fault(&format!("cannot listen for {instance}"), &e))?;
             // The agent remembers registrations, even after a kill.
@@ -130,12 +130,12 @@ impl Machine {
         site: &Site<F>,
         join: &[SocketAddr],
         http: Option<SocketAddr>,
-    ) -> Result<Process, String>
+    ) -> Result<DemoProcess, String>
     where
         F: Fn(ApiParts) -> Api + Clone + Send + 'static,
     {
         let any = || "127.0.0.1:0".to_owned();
-        let is_first = Host::all().next() == Some(self.host);
+        let is_first = DemoHost::all().next() == Some(self.host);
         let args = AgentArgs {
             node: Some(self.host.name().to_owned()),
             cluster: Some("shop".to_owned()),
@@ -163,7 +163,7 @@ impl Machine {
             Shell::start(config, Wiring { runtime: &handle, api, log: None, interference })
         });
         let mut process = match started.await {
-            Ok(Ok(running)) => Process { running, runtime: Some(runtime), _observer: JoinSet::new() },
+            Ok(Ok(running)) => DemoProcess { running, runtime: Some(runtime), _observer: JoinSet::new() },
             failed => {
                 runtime.shutdown_background();
                 return Err(match failed {
@@ -201,7 +201,7 @@ impl Machine {
         network.set_paused(self.host.index(), false);
     }
 
-    pub(super) fn crash(&mut self, instance: Instance) {
+    pub(super) fn crash(&mut self, instance: DemoInstance) {
         self.services.remove(&instance);
     }
 }

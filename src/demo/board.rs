@@ -10,8 +10,8 @@ mod tests;
 
 use super::sales::Sales;
 use super::script::Act;
-use super::shop::{HOSTS, Host, Instance, listed};
-use super::truth::{AgentState, Opinions, State, Thing, Truth};
+use super::shop::{DemoHost, DemoInstance, HOSTS, listed};
+use super::truth::{DemoAgentState, ObservedState, Opinions, Thing, Truth};
 use crate::client::Health;
 use crate::model::MemberStatus;
 use episode::Episode;
@@ -43,7 +43,7 @@ pub(super) enum Tone {
 
 /// A line of the story.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Line {
+pub(super) struct StoryLine {
     pub(super) at: Duration,
     pub(super) tone: Tone,
     pub(super) text: String,
@@ -51,33 +51,33 @@ pub(super) struct Line {
 
 /// An event that an observer or a shopper reported.
 #[derive(Debug)]
-pub(super) enum News {
+pub(super) enum DemoEvent {
     /// What the agent of `observer` believes of a host now.
-    Member { observer: Host, host: Host, status: MemberStatus },
+    Member { observer: DemoHost, host: DemoHost, status: MemberStatus },
     /// What it believes of all instances now.
-    Instances { observer: Host, health: BTreeMap<Instance, Health> },
+    Instances { observer: DemoHost, health: BTreeMap<DemoInstance, Health> },
     /// The shoppers switched to another agent.
-    Moved { from: Host, to: Host },
+    Moved { from: DemoHost, to: DemoHost },
 }
 
 /// The model.
 #[derive(Debug)]
-pub(super) struct Board {
+pub(super) struct DemoModel {
     truth: Truth,
     expected: Opinions,
     views: Opinions,
     episodes: Vec<Episode>,
     pub(super) sales: Sales,
     /// The host whose agent the shoppers query.
-    pub(super) shoppers_at: Host,
-    lines: VecDeque<Line>,
+    pub(super) shoppers_at: DemoHost,
+    lines: VecDeque<StoryLine>,
     /// Number of lines written so far, including dropped ones.
     written: usize,
     /// The effects of an action did not become known everywhere in time.
     pub(super) unsettled: bool,
 }
 
-impl Board {
+impl DemoModel {
     /// The agents have been started but know nothing yet.
     pub(super) fn new(now: Duration) -> Self {
         let truth = Truth::new();
@@ -89,7 +89,7 @@ impl Board {
             views: Opinions::new(),
             episodes: vec![first],
             sales: Sales::default(),
-            shoppers_at: Host::all().next().expect("there are hosts"),
+            shoppers_at: DemoHost::all().next().expect("there are hosts"),
             lines: VecDeque::new(),
             written: 0,
             unsettled: false,
@@ -101,13 +101,13 @@ impl Board {
     }
 
     /// The lines, newest last.
-    pub(super) fn lines(&self) -> impl DoubleEndedIterator<Item = &Line> {
+    pub(super) fn lines(&self) -> impl DoubleEndedIterator<Item = &StoryLine> {
         self.lines.iter()
     }
 
     /// The lines written after the first `seen` ones, as far as they are still kept, and the number of lines
     /// written so far.
-    pub(super) fn lines_after(&self, seen: usize) -> (impl Iterator<Item = &Line>, usize) {
+    pub(super) fn lines_after(&self, seen: usize) -> (impl Iterator<Item = &StoryLine>, usize) {
         let new = self.written.saturating_sub(seen).min(self.lines.len());
         (self.lines.iter().skip(self.lines.len() - new), self.written)
     }
@@ -116,7 +116,7 @@ impl Board {
         if self.lines.len() >= LINES_MAX {
             self.lines.pop_front();
         }
-        self.lines.push_back(Line { at, tone, text: text.into() });
+        self.lines.push_back(StoryLine { at, tone, text: text.into() });
         self.written += 1;
     }
 
@@ -126,18 +126,18 @@ impl Board {
     }
 
     /// What the running agents believe of a host.
-    pub(super) fn opinions_of(&self, host: Host) -> BTreeMap<Host, MemberStatus> {
-        let of = |observer: Host| match self.views.get(&(observer, Thing::Host(host))) {
-            Some(State::Member(status)) => Some((observer, *status)),
+    pub(super) fn opinions_of(&self, host: DemoHost) -> BTreeMap<DemoHost, MemberStatus> {
+        let of = |observer: DemoHost| match self.views.get(&(observer, Thing::Host(host))) {
+            Some(ObservedState::Member(status)) => Some((observer, *status)),
             _ => None,
         };
         self.truth.running().filter_map(of).collect()
     }
 
     /// What the agent that the shoppers query believes of an instance.
-    pub(super) fn health(&self, instance: Instance) -> Option<Health> {
+    pub(super) fn health(&self, instance: DemoInstance) -> Option<Health> {
         match self.views.get(&(self.shoppers_at, Thing::Instance(instance))) {
-            Some(State::Instance(health)) => Some(*health),
+            Some(ObservedState::Instance(health)) => Some(*health),
             _ => None,
         }
     }
@@ -151,7 +151,7 @@ impl Board {
         self.truth = truth;
         self.expected = self.truth.expected();
         // A killed agent has no opinions any more.
-        self.views.retain(|(observer, _), _| self.truth.agent(*observer) != AgentState::Killed);
+        self.views.retain(|(observer, _), _| self.truth.agent(*observer) != DemoAgentState::Killed);
         self.say(now, Tone::Act, describe(act));
         if self.episodes.len() >= EPISODES_MAX {
             self.episodes.remove(0);
@@ -160,15 +160,15 @@ impl Board {
         Ok(())
     }
 
-    pub(super) fn take(&mut self, news: News, now: Duration) {
+    pub(super) fn take(&mut self, news: DemoEvent, now: Duration) {
         match news {
-            News::Member { observer, host, status } => self.member(observer, host, status, now),
-            News::Instances { observer, health } => {
+            DemoEvent::Member { observer, host, status } => self.member(observer, host, status, now),
+            DemoEvent::Instances { observer, health } => {
                 for (instance, health) in health {
-                    self.views.insert((observer, Thing::Instance(instance)), State::Instance(health));
+                    self.views.insert((observer, Thing::Instance(instance)), ObservedState::Instance(health));
                 }
             }
-            News::Moved { from, to } => {
+            DemoEvent::Moved { from, to } => {
                 self.shoppers_at = to;
                 let text =
                     format!("{from}'s agent does not answer the shoppers, so they switch to {to}'s agent");
@@ -178,13 +178,13 @@ impl Board {
         self.tick(now);
     }
 
-    fn member(&mut self, observer: Host, host: Host, status: MemberStatus, now: Duration) {
-        if self.truth.agent(observer) == AgentState::Killed {
+    fn member(&mut self, observer: DemoHost, host: DemoHost, status: MemberStatus, now: Duration) {
+        if self.truth.agent(observer) == DemoAgentState::Killed {
             return;
         }
         let pair = (observer, Thing::Host(host));
-        let before = self.views.insert(pair, State::Member(status));
-        if before == Some(State::Member(status)) || observer == host {
+        let before = self.views.insert(pair, ObservedState::Member(status));
+        if before == Some(ObservedState::Member(status)) || observer == host {
             return;
         }
         if let Some(episode) = self.episodes.iter_mut().rev().find(|e| e.is_about(pair)) {
@@ -196,8 +196,8 @@ impl Board {
         // A returning host sends its own verdicts about the others, which the agents verify. Such a suspicion
         // needs no remark.
         let returning = self.episodes.iter().any(Episode::is_return);
-        let known = before.is_some() && self.truth.agent(observer) == AgentState::Running && !returning;
-        let is_expected = self.expected.get(&pair) == Some(&State::Member(status));
+        let known = before.is_some() && self.truth.agent(observer) == DemoAgentState::Running && !returning;
+        let is_expected = self.expected.get(&pair) == Some(&ObservedState::Member(status));
         if known && !is_expected {
             let what = match status {
                 MemberStatus::Suspect => format!("{observer} suspects {host}"),
@@ -266,12 +266,12 @@ const fn name_of(thing: Thing) -> &'static str {
     }
 }
 
-fn words(state: Option<&State>) -> &'static str {
+fn words(state: Option<&ObservedState>) -> &'static str {
     match state {
         None => "unknown",
-        Some(State::Member(status)) => status.as_str(),
-        Some(State::Instance(health)) => health.as_str(),
-        Some(State::Unusable) => "critical or in maintenance",
+        Some(ObservedState::Member(status)) => status.as_str(),
+        Some(ObservedState::Instance(health)) => health.as_str(),
+        Some(ObservedState::Unusable) => "critical or in maintenance",
     }
 }
 
@@ -289,7 +289,7 @@ fn describe(act: &Act) -> String {
             format!("UNPLUG {host}: it sends and receives nothing, like a host with a pulled network cable")
         }
         Act::Partition(hosts) => {
-            let rest = Host::all().filter(|host| !hosts.contains(host));
+            let rest = DemoHost::all().filter(|host| !hosts.contains(host));
             format!("PARTITION: {} | {}", listed(rest), listed(hosts))
         }
         Act::Drain(target) => format!("DRAIN {target}: put it into maintenance"),
@@ -307,7 +307,7 @@ fn describe(act: &Act) -> String {
 }
 
 /// Counts the opinions about a host by status, the usual status first, in one line.
-pub(super) fn opinion_in_words(opinions: &BTreeMap<Host, MemberStatus>) -> String {
+pub(super) fn opinion_in_words(opinions: &BTreeMap<DemoHost, MemberStatus>) -> String {
     let count = |status| opinions.values().filter(|s| **s == status).count();
     let parts: Vec<String> =
         [MemberStatus::Alive, MemberStatus::Suspect, MemberStatus::Failed, MemberStatus::Left]

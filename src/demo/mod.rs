@@ -34,9 +34,9 @@ pub use args::DemoArgs;
 
 use crate::agent::ApiParts;
 use crate::api::Api;
-use script::Step;
+use script::ScriptStep;
 use shop::HOSTS;
-use stage::Stage;
+use stage::DemoStage;
 use std::io::{self, IsTerminal, Write, stdin, stdout};
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -49,7 +49,7 @@ const THREADS: usize = 2;
 const EXIT_USAGE: u8 = 2;
 
 /// The result of the demonstration.
-enum Outcome {
+enum DemoOutcome {
     Success,
     /// A step failed, or a signal ended the demonstration before the script was complete.
     Failure,
@@ -83,8 +83,8 @@ where
     let outcome = runtime.block_on(play(args, steps, api, out));
     runtime.shutdown_background();
     match outcome {
-        Ok(Outcome::Success) => ExitCode::SUCCESS,
-        Ok(Outcome::Failure) => ExitCode::FAILURE,
+        Ok(DemoOutcome::Success) => ExitCode::SUCCESS,
+        Ok(DemoOutcome::Failure) => ExitCode::FAILURE,
         Err(error) => {
             print_error(err, &error);
             ExitCode::FAILURE
@@ -94,50 +94,50 @@ where
 
 async fn play<F>(
     args: &DemoArgs,
-    steps: Option<Vec<Step>>,
+    steps: Option<Vec<ScriptStep>>,
     api: F,
     out: &mut dyn Write,
-) -> Result<Outcome, String>
+) -> Result<DemoOutcome, String>
 where
     F: Fn(ApiParts) -> Api + Clone + Send + 'static,
 {
     // Handle signals before anything is bound or written, so that an early signal leaves no files.
-    let mut signals = Signals::install().map_err(|e| format!("cannot receive signals: {e}"))?;
+    let mut signals = DemoSignals::install().map_err(|e| format!("cannot receive signals: {e}"))?;
     let profile = match args.profile.as_str() {
         "fast" => "fast",
         "local" => "local",
         _ => "lan",
     };
-    let mut stage = Stage::new(profile, api)?;
+    let mut stage = DemoStage::new(profile, api)?;
     let opened = tokio::select! {
         opened = stage.open() => opened.map(|()| true),
         () = signals.next() => Ok(false),
     };
     let plain = args.plain || !stdout().is_terminal() || !stdin().is_terminal();
     let ended = if opened != Ok(true) {
-        opened.map(|_| Outcome::Failure)
+        opened.map(|_| DemoOutcome::Failure)
     } else if plain {
         let steps = steps.unwrap_or_else(|| script::parse(script::STORY).expect("the story is a script"));
         tokio::select! {
             played = plain::play(&mut stage, steps, out) => finished(played),
-            () = signals.next() => Ok(Outcome::Failure),
+            () = signals.next() => Ok(DemoOutcome::Failure),
         }
     } else {
         view::show(&mut stage, steps.unwrap_or_default(), &mut signals)
             .await
-            .map(|()| Outcome::Success)
+            .map(|()| DemoOutcome::Success)
             .map_err(|e| format!("cannot open a full-screen view on this terminal: {e}"))
     };
     stage.close().await;
     ended
 }
 
-fn finished(played: io::Result<bool>) -> Result<Outcome, String> {
+fn finished(played: io::Result<bool>) -> Result<DemoOutcome, String> {
     match played {
-        Ok(true) => Ok(Outcome::Success),
-        Ok(false) => Ok(Outcome::Failure),
+        Ok(true) => Ok(DemoOutcome::Success),
+        Ok(false) => Ok(DemoOutcome::Failure),
         // The reader has closed the pipe.
-        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(Outcome::Success),
+        Err(error) if error.kind() == io::ErrorKind::BrokenPipe => Ok(DemoOutcome::Success),
         Err(error) => Err(format!("cannot write the output: {error}")),
     }
 }
@@ -158,9 +158,9 @@ fn commands(sockets: &[PathBuf; HOSTS], http: Option<SocketAddr>) -> Vec<String>
 }
 
 /// The signals that end the demonstration.
-struct Signals([Signal; 3]);
+struct DemoSignals([Signal; 3]);
 
-impl Signals {
+impl DemoSignals {
     fn install() -> io::Result<Self> {
         Ok(Self([
             signal(SignalKind::interrupt())?,

@@ -1,7 +1,7 @@
 //! Watches the catalog through one agent, like any user, and reports what that agent believes.
 
-use super::board::News;
-use super::shop::{Host, Instance};
+use super::board::DemoEvent;
+use super::shop::{DemoHost, DemoInstance};
 use crate::client::{Change, ChangeKind, Check, Client, Health, WatchEvent};
 use crate::model::MemberStatus;
 use serde_json::Value;
@@ -16,10 +16,10 @@ const PAUSE: Duration = Duration::from_millis(50);
 const TOGETHER: Duration = Duration::from_millis(5);
 
 /// An event with the time at which it was seen.
-pub(super) type Dated = (Instant, News);
+pub(super) type Dated = (Instant, DemoEvent);
 
 /// Reports until the receiver is closed.
-pub(super) async fn observe(observer: Host, agent: Client, news: mpsc::Sender<Dated>) {
+pub(super) async fn observe(observer: DemoHost, agent: Client, news: mpsc::Sender<Dated>) {
     // `follow` returns when the stream ends, for example because the agent was too busy to continue it.
     while !news.is_closed() {
         follow(observer, &agent, &news).await;
@@ -27,7 +27,7 @@ pub(super) async fn observe(observer: Host, agent: Client, news: mpsc::Sender<Da
     }
 }
 
-async fn follow(observer: Host, agent: &Client, news: &mpsc::Sender<Dated>) -> Option<()> {
+async fn follow(observer: DemoHost, agent: &Client, news: &mpsc::Sender<Dated>) -> Option<()> {
     let mut changes = agent.watch_all().await.ok()?;
     loop {
         let mut event = changes.next().await?.ok()?;
@@ -37,7 +37,7 @@ async fn follow(observer: Host, agent: &Client, news: &mpsc::Sender<Dated>) -> O
             let now = Instant::now();
             look_again |= !matches!(event, WatchEvent::Interrupted(_) | WatchEvent::Other { .. });
             for (host, status) in members(&event) {
-                news.send((now, News::Member { observer, host, status })).await.ok()?;
+                news.send((now, DemoEvent::Member { observer, host, status })).await.ok()?;
             }
             match tokio::time::timeout_at(together, changes.next()).await {
                 Ok(next) => event = next?.ok()?,
@@ -45,13 +45,15 @@ async fn follow(observer: Host, agent: &Client, news: &mpsc::Sender<Dated>) -> O
             }
         }
         if look_again && let Ok(checks) = agent.checks().await {
-            news.send((Instant::now(), News::Instances { observer, health: healths(&checks) })).await.ok()?;
+            news.send((Instant::now(), DemoEvent::Instances { observer, health: healths(&checks) }))
+                .await
+                .ok()?;
         }
     }
 }
 
 /// The members in an event, with their status.
-fn members(event: &WatchEvent) -> Vec<(Host, MemberStatus)> {
+fn members(event: &WatchEvent) -> Vec<(DemoHost, MemberStatus)> {
     let member = |value: &Value| {
         let name = value["name"].as_str()?;
         let status = match value["status"].as_str()? {
@@ -61,7 +63,7 @@ fn members(event: &WatchEvent) -> Vec<(Host, MemberStatus)> {
             "left" => MemberStatus::Left,
             _ => return None,
         };
-        Some((Host::named(name)?, status))
+        Some((DemoHost::named(name)?, status))
     };
     match event {
         WatchEvent::Snapshot(all) => {
@@ -76,16 +78,16 @@ fn members(event: &WatchEvent) -> Vec<(Host, MemberStatus)> {
 }
 
 /// The health of every instance that has a check: the worst of its own and its host's.
-fn healths(checks: &[Check]) -> BTreeMap<Instance, Health> {
-    let of_host = |host: Host| {
+fn healths(checks: &[Check]) -> BTreeMap<DemoInstance, Health> {
+    let of_host = |host: DemoHost| {
         Health::of(checks.iter().filter(|check| check.service_id.is_empty() && check.node == host.name()))
     };
-    let of = |instance: Instance| {
+    let of = |instance: DemoInstance| {
         let own = |check: &&Check| check.service_id == instance.id() && check.node == instance.host().name();
         let own: Vec<&Check> = checks.iter().filter(own).collect();
         (!own.is_empty()).then(|| (instance, Health::of(own).max(of_host(instance.host()))))
     };
-    Instance::all().filter_map(of).collect()
+    DemoInstance::all().filter_map(of).collect()
 }
 
 #[cfg(test)]
@@ -105,7 +107,7 @@ mod tests {
             check("n5", "serfHealth", "", "critical"),
             check("n5", "service:cart-2", "cart-2", "passing"),
         ]);
-        let cart = |id: &str| Instance::named(id).expect("is there");
+        let cart = |id: &str| DemoInstance::named(id).expect("is there");
         assert_eq!(
             seen,
             BTreeMap::from([(cart("cart-1"), Health::Passing), (cart("cart-2"), Health::Critical)])
@@ -117,7 +119,7 @@ mod tests {
         let member = |name: &str, status: &str| json!({"name": name, "status": status});
         let raw = json!({"members": [member("n1", "alive"), member("n9", "alive"), member("n2", "suspect")]});
         let seen = members(&WatchEvent::Snapshot(crate::client::Snapshot { raw, ..Default::default() }));
-        let host = |name: &str| Host::named(name).expect("is there");
+        let host = |name: &str| DemoHost::named(name).expect("is there");
         assert_eq!(seen, [(host("n1"), MemberStatus::Alive), (host("n2"), MemberStatus::Suspect)]);
         let raw = json!({"member": member("n3", "failed")});
         let change = Change { kind: ChangeKind::Member, raw, ..Default::default() };

@@ -1,9 +1,9 @@
 //! Prints the story as lines of text, for pipes and tests. It ends by itself.
 
-use super::board::{Line, Tone};
-use super::script::Step;
-use super::shop::Host;
-use super::stage::Stage;
+use super::board::{StoryLine, Tone};
+use super::script::ScriptStep;
+use super::shop::DemoHost;
+use super::stage::DemoStage;
 use super::story::Story;
 use crate::agent::ApiParts;
 use crate::api::Api;
@@ -15,7 +15,11 @@ use tokio::time::Instant;
 const TICK: Duration = Duration::from_millis(50);
 
 /// Plays `steps` and returns whether all steps succeeded. Ends early when `out` is closed.
-pub(super) async fn play<F>(stage: &mut Stage<F>, steps: Vec<Step>, out: &mut dyn Write) -> io::Result<bool>
+pub(super) async fn play<F>(
+    stage: &mut DemoStage<F>,
+    steps: Vec<ScriptStep>,
+    out: &mut dyn Write,
+) -> io::Result<bool>
 where
     F: Fn(ApiParts) -> Api + Clone + Send + 'static,
 {
@@ -42,13 +46,13 @@ where
     Ok(!story.failed && !stage.board.unsettled)
 }
 
-fn welcome<F>(stage: &Stage<F>, out: &mut dyn Write) -> io::Result<()>
+fn welcome<F>(stage: &DemoStage<F>, out: &mut dyn Write) -> io::Result<()>
 where
     F: Fn(ApiParts) -> Api + Clone + Send + 'static,
 {
     writeln!(out, "shoal demo: a shop on five agents in this process, profile {}", stage.profile())?;
-    for (host, socket) in Host::all().zip(stage.sockets()) {
-        let instances: Vec<&str> = host.instances().map(super::shop::Instance::id).collect();
+    for (host, socket) in DemoHost::all().zip(stage.sockets()) {
+        let instances: Vec<&str> = host.instances().map(super::shop::DemoInstance::id).collect();
         writeln!(out, "  {host}  {}  --socket {}", instances.join(" "), socket.display())?;
     }
     writeln!(out, "try from another terminal, while the demonstration runs:")?;
@@ -58,7 +62,7 @@ where
     Ok(())
 }
 
-fn text(line: &Line) -> String {
+fn text(line: &StoryLine) -> String {
     let indent = if line.tone == Tone::News { "  " } else { "" };
     format!("{:>7}  {indent}{}", clock(line.at), line.text)
 }

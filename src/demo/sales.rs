@@ -1,6 +1,6 @@
 //! The results of the shoppers' requests.
 
-use super::shop::{Host, Instance, SERVICES};
+use super::shop::{DemoHost, DemoInstance, SERVICES};
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
 
@@ -13,21 +13,21 @@ pub(super) const LATELY: Duration = Duration::from_secs(5);
 
 /// One request and its outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Request {
+pub(super) struct SaleRequest {
     /// When it ended, as time since the start.
     pub(super) at: Duration,
     /// Index in [`SERVICES`].
     pub(super) service: usize,
     /// The instance that received the request, if any.
-    pub(super) instance: Option<Instance>,
-    pub(super) outcome: Result<(), Fault>,
+    pub(super) instance: Option<DemoInstance>,
+    pub(super) outcome: Result<(), SaleError>,
 }
 
 /// Why a request failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Fault {
+pub(super) enum SaleError {
     /// The agent that should name an instance did not answer.
-    AgentSilent(Host),
+    AgentSilent(DemoHost),
     /// The agent knows no usable instance.
     NoInstance,
     /// The instance refused the connection.
@@ -36,7 +36,7 @@ pub(super) enum Fault {
     Unanswered,
 }
 
-impl Fault {
+impl SaleError {
     pub(super) fn words(self) -> String {
         match self {
             Self::AgentSilent(host) => format!("{host}'s agent does not answer"),
@@ -49,7 +49,7 @@ impl Fault {
 
 /// Counts of the requests to one service.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-pub(super) struct Tally {
+pub(super) struct SalesTally {
     pub(super) ok: u64,
     pub(super) failed: u64,
 }
@@ -57,8 +57,8 @@ pub(super) struct Tally {
 /// The results of all requests so far.
 #[derive(Debug, Default)]
 pub(super) struct Sales {
-    recent: VecDeque<Request>,
-    tallies: [Tally; SERVICES.len()],
+    recent: VecDeque<SaleRequest>,
+    tallies: [SalesTally; SERVICES.len()],
 }
 
 /// The requests since a moment.
@@ -67,36 +67,37 @@ pub(super) struct Since {
     pub(super) requests: usize,
     pub(super) failed: usize,
     /// The last failure, as time after that moment, and the most common reason of all failures.
-    pub(super) last: Option<(Duration, Fault)>,
+    pub(super) last: Option<(Duration, SaleError)>,
 }
 
 impl Sales {
-    pub(super) fn take(&mut self, request: Request) {
+    pub(super) fn take(&mut self, request: SaleRequest) {
         let tally = &mut self.tallies[request.service];
         match request.outcome {
             Ok(()) => tally.ok += 1,
             Err(_) => tally.failed += 1,
         }
-        let old = |r: &Request| r.at + REMEMBERED < request.at || self.recent.len() >= REQUESTS_MAX;
+        let old = |r: &SaleRequest| r.at + REMEMBERED < request.at || self.recent.len() >= REQUESTS_MAX;
         if self.recent.front().is_some_and(old) {
             self.recent.pop_front();
         }
         self.recent.push_back(request);
     }
 
-    pub(super) const fn of(&self, service: usize) -> Tally {
+    pub(super) const fn of(&self, service: usize) -> SalesTally {
         self.tallies[service]
     }
 
-    pub(super) fn total(&self) -> Tally {
-        self.tallies
-            .iter()
-            .fold(Tally::default(), |sum, t| Tally { ok: sum.ok + t.ok, failed: sum.failed + t.failed })
+    pub(super) fn total(&self) -> SalesTally {
+        self.tallies.iter().fold(SalesTally::default(), |sum, t| SalesTally {
+            ok: sum.ok + t.ok,
+            failed: sum.failed + t.failed,
+        })
     }
 
     pub(super) fn since(&self, moment: Duration) -> Since {
         let mut since = Since::default();
-        let mut faults: BTreeMap<Fault, usize> = BTreeMap::new();
+        let mut faults: BTreeMap<SaleError, usize> = BTreeMap::new();
         for request in self.recent.iter().filter(|r| r.at >= moment) {
             since.requests += 1;
             if let Err(fault) = request.outcome {
@@ -115,7 +116,7 @@ impl Sales {
 
     /// Successful requests per instance of a service in the last seconds before `now`, and the number of
     /// failed ones.
-    pub(super) fn lately(&self, service: usize, now: Duration) -> (BTreeMap<Instance, usize>, usize) {
+    pub(super) fn lately(&self, service: usize, now: Duration) -> (BTreeMap<DemoInstance, usize>, usize) {
         let (mut answered, mut failed) = (BTreeMap::new(), 0);
         for request in self.recent.iter().rev().take_while(|r| r.at + LATELY >= now) {
             match (request.service == service, request.outcome, request.instance) {
@@ -132,28 +133,28 @@ impl Sales {
 mod tests {
     use super::*;
 
-    fn request(ms: u64, outcome: Result<(), Fault>) -> Request {
-        let instance = Instance::named("cart-1");
-        Request { at: Duration::from_millis(ms), service: 1, instance, outcome }
+    fn request(ms: u64, outcome: Result<(), SaleError>) -> SaleRequest {
+        let instance = DemoInstance::named("cart-1");
+        SaleRequest { at: Duration::from_millis(ms), service: 1, instance, outcome }
     }
 
     #[test]
     fn counts_failures_since_a_moment_with_the_most_common_reason() {
         let mut sales = Sales::default();
         for (ms, outcome) in [
-            (100, Err(Fault::Unanswered)),
+            (100, Err(SaleError::Unanswered)),
             (1_000, Ok(())),
-            (1_200, Err(Fault::Refused)),
-            (1_300, Err(Fault::Refused)),
-            (1_500, Err(Fault::Unanswered)),
+            (1_200, Err(SaleError::Refused)),
+            (1_300, Err(SaleError::Refused)),
+            (1_500, Err(SaleError::Unanswered)),
             (1_600, Ok(())),
         ] {
             sales.take(request(ms, outcome));
         }
         let since = sales.since(Duration::from_secs(1));
         assert_eq!((since.requests, since.failed), (5, 3));
-        assert_eq!(since.last, Some((Duration::from_millis(500), Fault::Refused)));
-        assert_eq!(sales.total(), Tally { ok: 2, failed: 4 });
+        assert_eq!(since.last, Some((Duration::from_millis(500), SaleError::Refused)));
+        assert_eq!(sales.total(), SalesTally { ok: 2, failed: 4 });
         let (answered, failed) = sales.lately(1, Duration::from_secs(6));
         assert_eq!((answered.values().sum::<usize>(), failed), (2, 3));
     }

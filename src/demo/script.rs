@@ -1,6 +1,6 @@
 //! The actions of the demonstration, and scripts of them.
 
-use super::shop::{Host, Instance, listed};
+use super::shop::{DemoHost, DemoInstance, listed};
 use crate::client::parse_duration;
 use std::fmt;
 use std::time::Duration;
@@ -15,18 +15,18 @@ const EXPECTED: &str = "kill HOST, pause HOST, unplug HOST, partition HOST,HOST,
 
 /// What is put into maintenance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Target {
-    Host(Host),
-    Instance(Instance),
+pub(super) enum MaintenanceTarget {
+    Host(DemoHost),
+    Instance(DemoInstance),
 }
 
-impl Target {
+impl MaintenanceTarget {
     fn named(name: &str) -> Option<Self> {
-        Host::named(name).map(Self::Host).or_else(|| Instance::named(name).map(Self::Instance))
+        DemoHost::named(name).map(Self::Host).or_else(|| DemoInstance::named(name).map(Self::Instance))
     }
 
     /// The host whose agent receives the request.
-    pub(super) const fn host(self) -> Host {
+    pub(super) const fn host(self) -> DemoHost {
         match self {
             Self::Host(host) => host,
             Self::Instance(instance) => instance.host(),
@@ -34,7 +34,7 @@ impl Target {
     }
 }
 
-impl fmt::Display for Target {
+impl fmt::Display for MaintenanceTarget {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Host(host) => host.fmt(f),
@@ -47,22 +47,22 @@ impl fmt::Display for Target {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) enum Act {
     /// Ends the agent and the services, like `kill -9`. The host's kernel keeps running.
-    Kill(Host),
+    Kill(DemoHost),
     /// Pauses the agent, like SIGSTOP. The services keep running.
-    Pause(Host),
+    Pause(DemoHost),
     /// Cuts the host off from all others.
-    Unplug(Host),
+    Unplug(DemoHost),
     /// Splits the network: these hosts can reach only each other, and so can the others.
-    Partition(Vec<Host>),
+    Partition(Vec<DemoHost>),
     /// Puts the target into maintenance.
-    Drain(Target),
+    Drain(MaintenanceTarget),
     /// Takes the target out of maintenance.
-    Undrain(Target),
+    Undrain(MaintenanceTarget),
     /// Stops the instance. Its agent has to detect that.
-    Crash(Instance),
+    Crash(DemoInstance),
     /// Repairs one host, or all: killed agents and crashed instances start again, paused agents continue, and
     /// the network is connected.
-    Heal(Option<Host>),
+    Heal(Option<DemoHost>),
 }
 
 impl fmt::Display for Act {
@@ -83,7 +83,7 @@ impl fmt::Display for Act {
 
 /// A step of a script.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Step {
+pub(super) enum ScriptStep {
     Act(Act),
     Wait(Duration),
     /// Waits until all agents know the effects of all actions.
@@ -97,9 +97,9 @@ pub(super) const STORY: &str = "settle; wait 2s; drain n2; settle; undrain n2; s
     settle; partition n4,n5; settle; heal; settle; kill n3; settle; heal n3; settle";
 
 /// Parses steps that are separated by `;` or line ends.
-pub(super) fn parse(text: &str) -> Result<Vec<Step>, String> {
+pub(super) fn parse(text: &str) -> Result<Vec<ScriptStep>, String> {
     let words = text.split([';', '\n']).map(str::trim).filter(|step| !step.is_empty());
-    let steps: Vec<Step> = (1..)
+    let steps: Vec<ScriptStep> = (1..)
         .zip(words)
         .map(|(number, step)| {
             parse_step(step).ok_or_else(|| format!("step {number}, {step:?}: expected {EXPECTED}"))
@@ -112,61 +112,61 @@ pub(super) fn parse(text: &str) -> Result<Vec<Step>, String> {
     }
 }
 
-fn parse_step(step: &str) -> Option<Step> {
+fn parse_step(step: &str) -> Option<ScriptStep> {
     let mut words = step.split_whitespace();
     let (verb, what) = (words.next()?, words.next());
     if words.next().is_some() {
         return None;
     }
-    let host = || what.and_then(Host::named);
-    Some(Step::Act(match (verb, what) {
+    let host = || what.and_then(DemoHost::named);
+    Some(ScriptStep::Act(match (verb, what) {
         ("kill", _) => Act::Kill(host()?),
         ("pause", _) => Act::Pause(host()?),
         ("unplug", _) => Act::Unplug(host()?),
         ("partition", Some(hosts)) => Act::Partition(side(hosts)?),
-        ("drain", Some(target)) => Act::Drain(Target::named(target)?),
-        ("undrain", Some(target)) => Act::Undrain(Target::named(target)?),
-        ("crash", Some(id)) => Act::Crash(Instance::named(id)?),
-        ("heal" | "restart", Some(name)) => Act::Heal(Some(Host::named(name)?)),
+        ("drain", Some(target)) => Act::Drain(MaintenanceTarget::named(target)?),
+        ("undrain", Some(target)) => Act::Undrain(MaintenanceTarget::named(target)?),
+        ("crash", Some(id)) => Act::Crash(DemoInstance::named(id)?),
+        ("heal" | "restart", Some(name)) => Act::Heal(Some(DemoHost::named(name)?)),
         ("heal", None) => Act::Heal(None),
         ("wait", Some(time)) => {
-            return parse_duration(time).filter(|time| *time <= WAIT_MAX).map(Step::Wait);
+            return parse_duration(time).filter(|time| *time <= WAIT_MAX).map(ScriptStep::Wait);
         }
-        ("settle", None) => return Some(Step::Settle),
+        ("settle", None) => return Some(ScriptStep::Settle),
         _ => return None,
     }))
 }
 
 /// Parses a list of hosts, which must not contain all of them.
-fn side(names: &str) -> Option<Vec<Host>> {
-    let mut hosts: Vec<Host> = names.split(',').map(Host::named).collect::<Option<_>>()?;
+fn side(names: &str) -> Option<Vec<DemoHost>> {
+    let mut hosts: Vec<DemoHost> = names.split(',').map(DemoHost::named).collect::<Option<_>>()?;
     hosts.sort_unstable();
     hosts.dedup();
-    (hosts.len() < Host::all().count()).then_some(hosts)
+    (hosts.len() < DemoHost::all().count()).then_some(hosts)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
-    fn host(name: &str) -> Host {
-        Host::named(name).expect("is there")
+    fn host(name: &str) -> DemoHost {
+        DemoHost::named(name).expect("is there")
     }
 
     #[test]
     fn parses_scripts() {
         let steps =
             parse("kill n3; wait 5s;\n heal ; partition n5,n4; drain cart-1;;settle").expect("is one");
-        let cart = Instance::named("cart-1").expect("is there");
+        let cart = DemoInstance::named("cart-1").expect("is there");
         assert_eq!(
             steps,
             [
-                Step::Act(Act::Kill(host("n3"))),
-                Step::Wait(Duration::from_secs(5)),
-                Step::Act(Act::Heal(None)),
-                Step::Act(Act::Partition(vec![host("n4"), host("n5")])),
-                Step::Act(Act::Drain(Target::Instance(cart))),
-                Step::Settle,
+                ScriptStep::Act(Act::Kill(host("n3"))),
+                ScriptStep::Wait(Duration::from_secs(5)),
+                ScriptStep::Act(Act::Heal(None)),
+                ScriptStep::Act(Act::Partition(vec![host("n4"), host("n5")])),
+                ScriptStep::Act(Act::Drain(MaintenanceTarget::Instance(cart))),
+                ScriptStep::Settle,
             ]
         );
         assert!(parse(STORY).is_ok_and(|story| story.len() > 10));

@@ -1,6 +1,6 @@
 //! The shop's services: small HTTP servers, and workers that send heartbeats.
 
-use super::shop::{CHECK_EVERY, HEARTBEAT_EVERY, HEARTBEAT_TTL, Instance};
+use super::shop::{CHECK_EVERY, DemoInstance, HEARTBEAT_EVERY, HEARTBEAT_TTL};
 use crate::client::{CheckSpec, Client, Service};
 use crate::model::CheckStatus;
 use bytes::Bytes;
@@ -25,14 +25,14 @@ const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A running instance. Dropping this ends it like a killed process.
 #[derive(Debug)]
-pub(super) struct Serving {
+pub(super) struct RunningInstance {
     port: u16,
     _tasks: JoinSet<()>,
 }
 
-impl Serving {
+impl RunningInstance {
     /// Serves on `port`, where it was before, or on any port if that is taken.
-    pub(super) async fn start(instance: Instance, port: Option<u16>, agent: &Client) -> io::Result<Self> {
+    pub(super) async fn start(instance: DemoInstance, port: Option<u16>, agent: &Client) -> io::Result<Self> {
         let at = |port| SocketAddr::from((Ipv4Addr::LOCALHOST, port));
         let listener = match TcpListener::bind(at(port.unwrap_or(0))).await {
             // Another process has taken the port.
@@ -54,7 +54,7 @@ impl Serving {
 }
 
 /// The registration of an instance.
-pub(super) fn registration(instance: Instance, port: u16) -> Service {
+pub(super) fn registration(instance: DemoInstance, port: u16) -> Service {
     let service = Service::new(instance.service())
         .id(instance.id())
         .port(port)
@@ -72,7 +72,7 @@ pub(super) fn registration(instance: Instance, port: u16) -> Service {
         .status(CheckStatus::Passing)
 }
 
-async fn serve(listener: TcpListener, instance: Instance) {
+async fn serve(listener: TcpListener, instance: DemoInstance) {
     let mut connections = JoinSet::new();
     loop {
         tokio::select! {
@@ -89,7 +89,7 @@ async fn serve(listener: TcpListener, instance: Instance) {
     }
 }
 
-async fn answer(stream: TcpStream, instance: Instance) {
+async fn answer(stream: TcpStream, instance: DemoInstance) {
     let reply = |_: Request<Incoming>| async move {
         Ok::<_, Infallible>(Response::new(Full::new(Bytes::from(format!("{instance} at your service\n")))))
     };

@@ -37,9 +37,9 @@ const INSTANCES: [(&str, &str, u8); 14] = [
 
 /// One of the hosts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Host(u8);
+pub(super) struct DemoHost(u8);
 
-impl Host {
+impl DemoHost {
     pub(super) fn all() -> impl DoubleEndedIterator<Item = Self> {
         (0..HOSTS as u8).map(Self)
     }
@@ -61,8 +61,8 @@ impl Host {
         ["n1", "n2", "n3", "n4", "n5"][self.0 as usize]
     }
 
-    pub(super) fn instances(self) -> impl Iterator<Item = Instance> {
-        Instance::all().filter(move |instance| instance.host() == self)
+    pub(super) fn instances(self) -> impl Iterator<Item = DemoInstance> {
+        DemoInstance::all().filter(move |instance| instance.host() == self)
     }
 
     /// The next host; the first one follows the last.
@@ -71,7 +71,7 @@ impl Host {
     }
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for DemoHost {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.name())
     }
@@ -79,9 +79,9 @@ impl fmt::Display for Host {
 
 /// One of the instances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Instance(u8);
+pub(super) struct DemoInstance(u8);
 
-impl Instance {
+impl DemoInstance {
     pub(super) fn all() -> impl Iterator<Item = Self> {
         (0..INSTANCES.len() as u8).map(Self)
     }
@@ -98,8 +98,8 @@ impl Instance {
         INSTANCES[self.0 as usize].1
     }
 
-    pub(super) const fn host(self) -> Host {
-        Host(INSTANCES[self.0 as usize].2)
+    pub(super) const fn host(self) -> DemoHost {
+        DemoHost(INSTANCES[self.0 as usize].2)
     }
 
     /// Whether it reports by heartbeats. The others have an HTTP check.
@@ -108,7 +108,7 @@ impl Instance {
     }
 }
 
-impl fmt::Display for Instance {
+impl fmt::Display for DemoInstance {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(self.id())
     }
@@ -129,15 +129,15 @@ mod tests {
     fn every_service_survives_the_loss_of_any_host_and_either_side_of_a_partition() {
         for service in SERVICES {
             let hosts: Vec<usize> =
-                Instance::all().filter(|i| i.service() == service).map(|i| i.host().index()).collect();
+                DemoInstance::all().filter(|i| i.service() == service).map(|i| i.host().index()).collect();
             assert_eq!(hosts.len(), 2, "{service}");
             assert!(hosts[0] < 3 && hosts[1] >= 3, "{service}: {hosts:?}");
         }
-        for instance in Instance::all() {
-            assert_eq!(Instance::named(instance.id()), Some(instance));
+        for instance in DemoInstance::all() {
+            assert_eq!(DemoInstance::named(instance.id()), Some(instance));
             assert!(instance.id().starts_with(instance.service()));
         }
-        assert_eq!(Host::named("n3").map(Host::index), Some(2));
+        assert_eq!(DemoHost::named("n3").map(DemoHost::index), Some(2));
     }
 
     #[test]

@@ -1,9 +1,9 @@
 //! The load: requests to the shop's services, each to an instance that an agent has just named.
 
-use super::board::News;
+use super::board::DemoEvent;
 use super::observer::Dated;
-use super::sales::{Fault, Request};
-use super::shop::{HOSTS, Host, Instance, SERVICES};
+use super::sales::{SaleError, SaleRequest};
+use super::shop::{DemoHost, DemoInstance, HOSTS, SERVICES};
 use crate::client::{Client, Endpoint};
 use crate::testing::Network;
 use bytes::Bytes;
@@ -34,7 +34,7 @@ pub(super) struct Shoppers {
     pub(super) agents: Vec<Client>,
     pub(super) network: Arc<Network>,
     pub(super) news: mpsc::Sender<Dated>,
-    pub(super) requests: mpsc::Sender<(Instant, Request)>,
+    pub(super) requests: mpsc::Sender<(Instant, SaleRequest)>,
 }
 
 impl Shoppers {
@@ -62,48 +62,48 @@ impl Shoppers {
     async fn buy(&self, number: usize, home: &AtomicUsize) {
         let (service, turn) = (number % SERVICES.len(), number / SERVICES.len());
         let at = home.load(Ordering::Relaxed) % HOSTS;
-        let from = Host::all().nth(at).expect("the index is below the number of hosts");
+        let from = DemoHost::all().nth(at).expect("the index is below the number of hosts");
         let (instance, outcome) =
             match timeout(AGENT_PATIENCE, self.agents[at].resolve(SERVICES[service])).await {
                 Ok(Ok(found)) => self.visit(from, &found, turn).await,
                 Ok(Err(_)) | Err(_) => {
                     self.move_on(from, home).await;
-                    (None, Err(Fault::AgentSilent(from)))
+                    (None, Err(SaleError::AgentSilent(from)))
                 }
             };
-        let request = Request { at: Duration::ZERO, service, instance, outcome };
+        let request = SaleRequest { at: Duration::ZERO, service, instance, outcome };
         // This fails once the demonstration is over.
         self.requests.send((Instant::now(), request)).await.ok();
     }
 
     /// Switches to the next host's agent, once for each agent that does not answer.
-    async fn move_on(&self, from: Host, home: &AtomicUsize) {
+    async fn move_on(&self, from: DemoHost, home: &AtomicUsize) {
         let next = from.next();
         let moved =
             home.compare_exchange(from.index(), next.index(), Ordering::Relaxed, Ordering::Relaxed).is_ok();
         if moved {
-            self.news.send((Instant::now(), News::Moved { from, to: next })).await.ok();
+            self.news.send((Instant::now(), DemoEvent::Moved { from, to: next })).await.ok();
         }
     }
 
     async fn visit(
         &self,
-        from: Host,
+        from: DemoHost,
         found: &[Endpoint],
         turn: usize,
-    ) -> (Option<Instance>, Result<(), Fault>) {
+    ) -> (Option<DemoInstance>, Result<(), SaleError>) {
         let Some(endpoint) = found.get(turn % found.len().max(1)) else {
-            return (None, Err(Fault::NoInstance));
+            return (None, Err(SaleError::NoInstance));
         };
-        let instance = Instance::named(&endpoint.id);
+        let instance = DemoInstance::named(&endpoint.id);
         if instance.is_some_and(|i| self.network.is_cut(from.index(), i.host().index())) {
             sleep(PATIENCE).await;
-            return (instance, Err(Fault::Unanswered));
+            return (instance, Err(SaleError::Unanswered));
         }
         let outcome = match timeout(PATIENCE, get(endpoint)).await {
             Ok(Some(())) => Ok(()),
-            Ok(None) => Err(Fault::Refused),
-            Err(_) => Err(Fault::Unanswered),
+            Ok(None) => Err(SaleError::Refused),
+            Err(_) => Err(SaleError::Unanswered),
         };
         (instance, outcome)
     }

@@ -1,13 +1,13 @@
 //! Carries out actions on the shop, and keeps the board up to date.
 
 use super::agents::{Machine, Site};
-use super::board::{Board, Tone};
+use super::board::{DemoModel, Tone};
 use super::observer::Dated;
-use super::sales::Request;
-use super::script::{Act, Target};
-use super::shop::{HOSTS, Host};
+use super::sales::SaleRequest;
+use super::script::{Act, MaintenanceTarget};
+use super::shop::{DemoHost, HOSTS};
 use super::shoppers::Shoppers;
-use super::truth::{AgentState, Truth};
+use super::truth::{DemoAgentState, Truth};
 use crate::agent::ApiParts;
 use crate::api::Api;
 use crate::testing::Network;
@@ -29,19 +29,19 @@ const REMOVALS: usize = 20;
 const BETWEEN_REMOVALS: Duration = Duration::from_millis(20);
 
 /// The shop with everything around it.
-pub(super) struct Stage<F> {
-    pub(super) board: Board,
+pub(super) struct DemoStage<F> {
+    pub(super) board: DemoModel,
     began: Instant,
     site: Site<F>,
     machines: Vec<Machine>,
     news: mpsc::Receiver<Dated>,
-    requests: mpsc::Receiver<(Instant, Request)>,
-    to_requests: mpsc::Sender<(Instant, Request)>,
+    requests: mpsc::Receiver<(Instant, SaleRequest)>,
+    to_requests: mpsc::Sender<(Instant, SaleRequest)>,
     shoppers: JoinSet<()>,
     dir: Option<TempDir>,
 }
 
-impl<F> Stage<F>
+impl<F> DemoStage<F>
 where
     F: Fn(ApiParts) -> Api + Clone + Send + 'static,
 {
@@ -54,10 +54,11 @@ where
         let network = Arc::new(Network::default());
         let (to_news, news) = mpsc::channel(NEWS_MAX);
         let (to_requests, requests) = mpsc::channel(NEWS_MAX);
-        let machines = Host::all().map(|host| Machine::new(host, dir.path())).collect::<Result<_, _>>()?;
+        let machines =
+            DemoHost::all().map(|host| Machine::new(host, dir.path())).collect::<Result<_, _>>()?;
         let site = Site { dir: dir.path().to_owned(), profile, network, news: to_news, api };
         Ok(Self {
-            board: Board::new(Duration::ZERO),
+            board: DemoModel::new(Duration::ZERO),
             began: Instant::now(),
             site,
             machines,
@@ -117,7 +118,7 @@ where
             biased;
             Some((at, news)) = self.news.recv() => self.board.take(news, since(at)),
             Some((at, request)) = self.requests.recv() => {
-                self.board.sales.take(Request { at: since(at), ..request });
+                self.board.sales.take(SaleRequest { at: since(at), ..request });
             }
             () = tokio::time::sleep_until(deadline) => {}
         }
@@ -151,8 +152,8 @@ where
             Act::Crash(instance) => self.machines[instance.host().index()].crash(*instance),
             Act::Heal(host) => {
                 network.cut(self.board.truth().sides().map(usize::from).to_vec());
-                for healed in Host::all().filter(|h| host.is_none_or(|host| host == *h)) {
-                    if before.agent(healed) == AgentState::Paused {
+                for healed in DemoHost::all().filter(|h| host.is_none_or(|host| host == *h)) {
+                    if before.agent(healed) == DemoAgentState::Paused {
                         self.machines[healed.index()].resume(&network);
                     }
                     let join = self.others(healed.index());
@@ -163,12 +164,12 @@ where
         Ok(())
     }
 
-    async fn maintenance(&self, target: Target, on: bool) -> Result<(), String> {
+    async fn maintenance(&self, target: MaintenanceTarget, on: bool) -> Result<(), String> {
         let agent = self.machines[target.host().index()].client();
         let call = async {
             match target {
-                Target::Host(_) => agent.node_maintenance(on, "shoal demo").await,
-                Target::Instance(instance) => {
+                MaintenanceTarget::Host(_) => agent.node_maintenance(on, "shoal demo").await,
+                MaintenanceTarget::Instance(instance) => {
                     agent.service_maintenance(instance.id(), on, "shoal demo").await
                 }
             }

@@ -1,7 +1,7 @@
 //! Plays a script step by step.
 
-use super::script::{Act, Step};
-use super::stage::Stage;
+use super::script::{Act, ScriptStep};
+use super::stage::DemoStage;
 use crate::agent::ApiParts;
 use crate::api::Api;
 use std::collections::VecDeque;
@@ -14,7 +14,7 @@ pub(super) const SETTLE_MAX: Duration = Duration::from_secs(60);
 /// A script that is being played.
 #[derive(Debug)]
 pub(super) struct Story {
-    steps: VecDeque<Step>,
+    steps: VecDeque<ScriptStep>,
     /// The latest end of the current step.
     until: Option<Instant>,
     /// A step failed.
@@ -23,7 +23,7 @@ pub(super) struct Story {
 
 /// What the caller has to do next.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Next {
+pub(super) enum StoryAction {
     /// Carry out this action.
     Act(Act),
     /// Ask again at this time, or after an event.
@@ -35,32 +35,32 @@ pub(super) enum Next {
 }
 
 impl Story {
-    pub(super) fn new(steps: Vec<Step>) -> Self {
+    pub(super) fn new(steps: Vec<ScriptStep>) -> Self {
         Self { steps: steps.into(), until: None, failed: false }
     }
 
-    pub(super) fn next(&mut self, settled: bool, now: Instant) -> Next {
+    pub(super) fn next(&mut self, settled: bool, now: Instant) -> StoryAction {
         loop {
-            let Some(step) = self.steps.front() else { return Next::End };
+            let Some(step) = self.steps.front() else { return StoryAction::End };
             match step {
-                Step::Act(_) => {
-                    let Some(Step::Act(act)) = self.steps.pop_front() else { return Next::End };
-                    return Next::Act(act);
+                ScriptStep::Act(_) => {
+                    let Some(ScriptStep::Act(act)) = self.steps.pop_front() else { return StoryAction::End };
+                    return StoryAction::Act(act);
                 }
-                Step::Wait(time) => {
+                ScriptStep::Wait(time) => {
                     let until = *self.until.get_or_insert(now + *time);
                     if now < until {
-                        return Next::Wait(until);
+                        return StoryAction::Wait(until);
                     }
                 }
-                Step::Settle => {
+                ScriptStep::Settle => {
                     let until = *self.until.get_or_insert(now + SETTLE_MAX);
                     if !settled && now < until {
-                        return Next::Wait(until);
+                        return StoryAction::Wait(until);
                     }
                     if !settled {
                         self.end_step();
-                        return Next::GiveUp;
+                        return StoryAction::GiveUp;
                     }
                 }
             }
@@ -74,19 +74,19 @@ impl Story {
     }
 
     /// Performs the next step if it is due. Returns whether the story is over.
-    pub(super) async fn advance<F>(&mut self, stage: &mut Stage<F>) -> bool
+    pub(super) async fn advance<F>(&mut self, stage: &mut DemoStage<F>) -> bool
     where
         F: Fn(ApiParts) -> Api + Clone + Send + 'static,
     {
         match self.next(stage.board.is_settled(), Instant::now()) {
-            Next::Act(act) => self.failed |= !stage.act(&act).await,
-            Next::GiveUp => {
+            StoryAction::Act(act) => self.failed |= !stage.act(&act).await,
+            StoryAction::GiveUp => {
                 self.failed = true;
                 let now = stage.now();
                 stage.board.give_up(now);
             }
-            Next::Wait(_) => {}
-            Next::End => return true,
+            StoryAction::Wait(_) => {}
+            StoryAction::End => return true,
         }
         false
     }
@@ -101,12 +101,12 @@ mod tests {
     async fn plays_steps_in_order_and_limits_waiting() {
         let mut story = Story::new(parse("wait 2s; heal; settle; settle").expect("a script"));
         let start = Instant::now();
-        assert_eq!(story.next(true, start), Next::Wait(start + Duration::from_secs(2)));
-        assert_eq!(story.next(true, start + Duration::from_secs(2)), Next::Act(Act::Heal(None)));
+        assert_eq!(story.next(true, start), StoryAction::Wait(start + Duration::from_secs(2)));
+        assert_eq!(story.next(true, start + Duration::from_secs(2)), StoryAction::Act(Act::Heal(None)));
         let later = start + Duration::from_secs(3);
-        assert_eq!(story.next(false, later), Next::Wait(later + SETTLE_MAX));
+        assert_eq!(story.next(false, later), StoryAction::Wait(later + SETTLE_MAX));
         // The first `settle` step reaches its time limit. The second one is met at once.
-        assert_eq!(story.next(false, later + SETTLE_MAX), Next::GiveUp);
-        assert_eq!(story.next(true, later + SETTLE_MAX), Next::End);
+        assert_eq!(story.next(false, later + SETTLE_MAX), StoryAction::GiveUp);
+        assert_eq!(story.next(true, later + SETTLE_MAX), StoryAction::End);
     }
 }

@@ -1,14 +1,14 @@
 //! The real state of the shop, and what every agent should therefore believe.
 
-use super::script::{Act, Target};
-use super::shop::{HOSTS, Host, Instance, listed};
+use super::script::{Act, MaintenanceTarget};
+use super::shop::{DemoHost, DemoInstance, HOSTS, listed};
 use crate::client::Health;
 use crate::model::MemberStatus;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The state of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AgentState {
+pub(super) enum DemoAgentState {
     Running,
     Killed,
     Paused,
@@ -17,30 +17,30 @@ pub(super) enum AgentState {
 /// The real state of the shop.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Truth {
-    agents: [AgentState; HOSTS],
+    agents: [DemoAgentState; HOSTS],
     /// Hosts with the same number can reach each other.
     sides: [u8; HOSTS],
-    drained: BTreeSet<Target>,
-    crashed: BTreeSet<Instance>,
+    drained: BTreeSet<MaintenanceTarget>,
+    crashed: BTreeSet<DemoInstance>,
 }
 
 /// The subject of an agent's opinion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Thing {
-    Host(Host),
-    Instance(Instance),
+    Host(DemoHost),
+    Instance(DemoInstance),
 }
 
 /// An opinion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum State {
+pub(super) enum ObservedState {
     Member(MemberStatus),
     Instance(Health),
     /// An instance that must not be used, for whatever reason.
     Unusable,
 }
 
-impl State {
+impl ObservedState {
     /// Whether the opinion `seen` satisfies this expected one.
     pub(super) fn is_met_by(self, seen: Self) -> bool {
         match (self, seen) {
@@ -51,51 +51,51 @@ impl State {
 }
 
 /// Opinions by observer and subject.
-pub(super) type Opinions = BTreeMap<(Host, Thing), State>;
+pub(super) type Opinions = BTreeMap<(DemoHost, Thing), ObservedState>;
 
 impl Truth {
     /// Everything works.
     pub(super) const fn new() -> Self {
         Self {
-            agents: [AgentState::Running; HOSTS],
+            agents: [DemoAgentState::Running; HOSTS],
             sides: [0; HOSTS],
             drained: BTreeSet::new(),
             crashed: BTreeSet::new(),
         }
     }
 
-    pub(super) const fn agent(&self, host: Host) -> AgentState {
+    pub(super) const fn agent(&self, host: DemoHost) -> DemoAgentState {
         self.agents[host.index()]
     }
 
-    pub(super) fn running(&self) -> impl Iterator<Item = Host> {
-        Host::all().filter(|host| self.agent(*host) == AgentState::Running)
+    pub(super) fn running(&self) -> impl Iterator<Item = DemoHost> {
+        DemoHost::all().filter(|host| self.agent(*host) == DemoAgentState::Running)
     }
 
     pub(super) const fn sides(&self) -> [u8; HOSTS] {
         self.sides
     }
 
-    pub(super) const fn are_connected(&self, a: Host, b: Host) -> bool {
+    pub(super) const fn are_connected(&self, a: DemoHost, b: DemoHost) -> bool {
         self.sides[a.index()] == self.sides[b.index()]
     }
 
-    pub(super) fn is_drained(&self, target: Target) -> bool {
+    pub(super) fn is_drained(&self, target: MaintenanceTarget) -> bool {
         self.drained.contains(&target)
     }
 
-    pub(super) fn is_crashed(&self, instance: Instance) -> bool {
+    pub(super) fn is_crashed(&self, instance: DemoInstance) -> bool {
         self.crashed.contains(&instance)
     }
 
     /// Whether the host is cut off from any other.
-    pub(super) fn is_cut(&self, host: Host) -> bool {
-        Host::all().any(|other| !self.are_connected(host, other))
+    pub(super) fn is_cut(&self, host: DemoHost) -> bool {
+        DemoHost::all().any(|other| !self.are_connected(host, other))
     }
 
     /// Whether nothing is broken. Something may be in maintenance.
     pub(super) fn is_whole(&self) -> bool {
-        self.agents.iter().all(|agent| *agent == AgentState::Running)
+        self.agents.iter().all(|agent| *agent == DemoAgentState::Running)
             && self.crashed.is_empty()
             && self.sides.iter().all(|side| *side == self.sides[0])
     }
@@ -104,15 +104,15 @@ impl Truth {
     pub(super) fn apply(&mut self, act: &Act) -> Result<(), String> {
         match act {
             Act::Kill(host) => {
-                self.refuse_unless(self.agent(*host) != AgentState::Killed, *host)?;
-                self.agents[host.index()] = AgentState::Killed;
+                self.refuse_unless(self.agent(*host) != DemoAgentState::Killed, *host)?;
+                self.agents[host.index()] = DemoAgentState::Killed;
             }
             Act::Pause(host) => {
-                self.refuse_unless(self.agent(*host) == AgentState::Running, *host)?;
-                self.agents[host.index()] = AgentState::Paused;
+                self.refuse_unless(self.agent(*host) == DemoAgentState::Running, *host)?;
+                self.agents[host.index()] = DemoAgentState::Paused;
             }
             Act::Unplug(host) => {
-                let alone = Host::all().all(|o| o == *host || !self.are_connected(o, *host));
+                let alone = DemoHost::all().all(|o| o == *host || !self.are_connected(o, *host));
                 if alone {
                     return Err(format!("{host} is already disconnected from all other hosts"));
                 }
@@ -126,19 +126,19 @@ impl Truth {
                 }
             }
             Act::Drain(target) => {
-                self.refuse_unless(self.agent(target.host()) == AgentState::Running, target.host())?;
+                self.refuse_unless(self.agent(target.host()) == DemoAgentState::Running, target.host())?;
                 if !self.drained.insert(*target) {
                     return Err(format!("{target} is already in maintenance"));
                 }
             }
             Act::Undrain(target) => {
-                self.refuse_unless(self.agent(target.host()) == AgentState::Running, target.host())?;
+                self.refuse_unless(self.agent(target.host()) == DemoAgentState::Running, target.host())?;
                 if !self.drained.remove(target) {
                     return Err(format!("{target} is not in maintenance"));
                 }
             }
             Act::Crash(instance) => {
-                let killed = self.agent(instance.host()) == AgentState::Killed;
+                let killed = self.agent(instance.host()) == DemoAgentState::Killed;
                 if killed || !self.crashed.insert(*instance) {
                     return Err(format!("{instance} is not running"));
                 }
@@ -147,15 +147,15 @@ impl Truth {
                 if self.is_whole() {
                     return Err("nothing is broken".to_owned());
                 }
-                (self.agents, self.sides) = ([AgentState::Running; HOSTS], [0; HOSTS]);
+                (self.agents, self.sides) = ([DemoAgentState::Running; HOSTS], [0; HOSTS]);
                 self.crashed.clear();
             }
             Act::Heal(Some(host)) => {
                 let crashed = host.instances().any(|i| self.crashed.contains(&i));
-                if self.agent(*host) == AgentState::Running && !crashed && !self.is_cut(*host) {
+                if self.agent(*host) == DemoAgentState::Running && !crashed && !self.is_cut(*host) {
                     return Err(format!("nothing is broken on {host}"));
                 }
-                self.agents[host.index()] = AgentState::Running;
+                self.agents[host.index()] = DemoAgentState::Running;
                 self.sides[host.index()] = self.main_side(*host);
                 self.crashed.retain(|i| i.host() != *host);
             }
@@ -164,19 +164,19 @@ impl Truth {
     }
 
     /// The side that most of the other hosts are on.
-    fn main_side(&self, but: Host) -> u8 {
-        let others = || Host::all().filter(|host| *host != but).map(|host| self.sides[host.index()]);
+    fn main_side(&self, but: DemoHost) -> u8 {
+        let others = || DemoHost::all().filter(|host| *host != but).map(|host| self.sides[host.index()]);
         others().max_by_key(|side| (others().filter(|s| s == side).count(), u8::MAX - side)).unwrap_or(0)
     }
 
-    fn refuse_unless(&self, sensible: bool, host: Host) -> Result<(), String> {
+    fn refuse_unless(&self, sensible: bool, host: DemoHost) -> Result<(), String> {
         if sensible {
             return Ok(());
         }
         Err(match self.agent(host) {
-            AgentState::Running => format!("{host}'s agent is running"),
-            AgentState::Killed => format!("{host} was killed: heal it first"),
-            AgentState::Paused => format!("{host}'s agent is paused: heal it first"),
+            DemoAgentState::Running => format!("{host}'s agent is running"),
+            DemoAgentState::Killed => format!("{host} was killed: heal it first"),
+            DemoAgentState::Paused => format!("{host}'s agent is paused: heal it first"),
         })
     }
 
@@ -184,19 +184,19 @@ impl Truth {
     pub(super) fn expected(&self) -> Opinions {
         let mut opinions = Opinions::new();
         for observer in self.running() {
-            for host in Host::all() {
-                let alive = self.agent(host) == AgentState::Running && self.are_connected(observer, host);
+            for host in DemoHost::all() {
+                let alive = self.agent(host) == DemoAgentState::Running && self.are_connected(observer, host);
                 let status = if alive { MemberStatus::Alive } else { MemberStatus::Failed };
-                opinions.insert((observer, Thing::Host(host)), State::Member(status));
+                opinions.insert((observer, Thing::Host(host)), ObservedState::Member(status));
                 for instance in host.instances() {
-                    let drained =
-                        self.is_drained(Target::Host(host)) || self.is_drained(Target::Instance(instance));
+                    let drained = self.is_drained(MaintenanceTarget::Host(host))
+                        || self.is_drained(MaintenanceTarget::Instance(instance));
                     let state = match () {
                         // Changes on an unreachable host cannot be known.
-                        () if !alive => State::Unusable,
-                        () if drained => State::Instance(Health::Maintenance),
-                        () if self.crashed.contains(&instance) => State::Instance(Health::Critical),
-                        () => State::Instance(Health::Passing),
+                        () if !alive => ObservedState::Unusable,
+                        () if drained => ObservedState::Instance(Health::Maintenance),
+                        () if self.crashed.contains(&instance) => ObservedState::Instance(Health::Critical),
+                        () => ObservedState::Instance(Health::Passing),
                     };
                     opinions.insert((observer, Thing::Instance(instance)), state);
                 }
@@ -207,8 +207,8 @@ impl Truth {
 
     /// The hosts on each side of the partition, if there is one.
     pub(super) fn cut(&self) -> Option<String> {
-        let mut sides: BTreeMap<u8, Vec<Host>> = BTreeMap::new();
-        for host in Host::all() {
+        let mut sides: BTreeMap<u8, Vec<DemoHost>> = BTreeMap::new();
+        for host in DemoHost::all() {
             sides.entry(self.sides[host.index()]).or_default().push(host);
         }
         (sides.len() > 1).then(|| sides.values().map(listed).collect::<Vec<_>>().join(" | "))
@@ -219,14 +219,14 @@ impl Truth {
 mod tests {
     use super::*;
 
-    fn host(name: &str) -> Host {
-        Host::named(name).expect("is there")
+    fn host(name: &str) -> DemoHost {
+        DemoHost::named(name).expect("is there")
     }
 
-    fn opinion(truth: &Truth, by: &str, of: &str) -> Option<State> {
-        let thing = Host::named(of)
+    fn opinion(truth: &Truth, by: &str, of: &str) -> Option<ObservedState> {
+        let thing = DemoHost::named(of)
             .map(Thing::Host)
-            .or_else(|| Instance::named(of).map(Thing::Instance))
+            .or_else(|| DemoInstance::named(of).map(Thing::Instance))
             .expect("is there");
         truth.expected().get(&(host(by), thing)).copied()
     }
@@ -234,22 +234,25 @@ mod tests {
     #[test]
     fn unusable_matches_critical_and_maintenance() {
         for health in [Health::Critical, Health::Maintenance] {
-            assert!(State::Unusable.is_met_by(State::Instance(health)));
+            assert!(ObservedState::Unusable.is_met_by(ObservedState::Instance(health)));
         }
-        assert!(!State::Unusable.is_met_by(State::Instance(Health::Warning)));
-        assert!(!State::Instance(Health::Critical).is_met_by(State::Instance(Health::Maintenance)));
+        assert!(!ObservedState::Unusable.is_met_by(ObservedState::Instance(Health::Warning)));
+        assert!(
+            !ObservedState::Instance(Health::Critical)
+                .is_met_by(ObservedState::Instance(Health::Maintenance))
+        );
     }
 
-    const FAILED: Option<State> = Some(State::Member(MemberStatus::Failed));
-    const ALIVE: Option<State> = Some(State::Member(MemberStatus::Alive));
-    const CRITICAL: Option<State> = Some(State::Instance(Health::Critical));
+    const FAILED: Option<ObservedState> = Some(ObservedState::Member(MemberStatus::Failed));
+    const ALIVE: Option<ObservedState> = Some(ObservedState::Member(MemberStatus::Alive));
+    const CRITICAL: Option<ObservedState> = Some(ObservedState::Instance(Health::Critical));
 
     #[test]
     fn killed_host_is_failed_and_has_no_opinions() {
         let mut truth = Truth::new();
         truth.apply(&Act::Kill(host("n3"))).expect("makes sense");
         assert_eq!(opinion(&truth, "n1", "n3"), FAILED);
-        assert_eq!(opinion(&truth, "n1", "payment-2"), Some(State::Unusable));
+        assert_eq!(opinion(&truth, "n1", "payment-2"), Some(ObservedState::Unusable));
         assert_eq!(opinion(&truth, "n3", "n1"), None);
         assert_eq!(truth.apply(&Act::Kill(host("n3"))), Err("n3 was killed: heal it first".to_owned()));
         truth.apply(&Act::Heal(Some(host("n3")))).expect("makes sense");
@@ -274,17 +277,17 @@ mod tests {
     #[test]
     fn drained_instances_are_in_maintenance_and_crashed_ones_are_critical() {
         let mut truth = Truth::new();
-        let cart = Instance::named("cart-1").expect("is there");
-        truth.apply(&Act::Drain(Target::Host(host("n2")))).expect("makes sense");
+        let cart = DemoInstance::named("cart-1").expect("is there");
+        truth.apply(&Act::Drain(MaintenanceTarget::Host(host("n2")))).expect("makes sense");
         truth.apply(&Act::Crash(cart)).expect("makes sense");
-        assert_eq!(opinion(&truth, "n5", "orders-1"), Some(State::Instance(Health::Maintenance)));
+        assert_eq!(opinion(&truth, "n5", "orders-1"), Some(ObservedState::Instance(Health::Maintenance)));
         assert_eq!(opinion(&truth, "n5", "cart-1"), CRITICAL);
-        assert!(truth.apply(&Act::Drain(Target::Host(host("n2")))).is_err());
+        assert!(truth.apply(&Act::Drain(MaintenanceTarget::Host(host("n2")))).is_err());
         truth.apply(&Act::Heal(None)).expect("makes sense");
-        assert_eq!(opinion(&truth, "n5", "cart-1"), Some(State::Instance(Health::Passing)));
-        assert_eq!(opinion(&truth, "n5", "orders-1"), Some(State::Instance(Health::Maintenance)));
+        assert_eq!(opinion(&truth, "n5", "cart-1"), Some(ObservedState::Instance(Health::Passing)));
+        assert_eq!(opinion(&truth, "n5", "orders-1"), Some(ObservedState::Instance(Health::Maintenance)));
         // A paused agent accepts no commands.
         truth.apply(&Act::Pause(host("n2"))).expect("makes sense");
-        assert!(truth.apply(&Act::Undrain(Target::Host(host("n2")))).is_err());
+        assert!(truth.apply(&Act::Undrain(MaintenanceTarget::Host(host("n2")))).is_err());
     }
 }

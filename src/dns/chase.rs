@@ -1,10 +1,10 @@
 //! Resolves the host names that some instances have as their address.
 
-use super::endpoints::{Prepared, Wanted};
+use super::endpoints::{ServiceRecords, WantedRecords};
 use super::lookup::{self, Lookup};
 use super::name::QueryName;
 use super::query::rtype;
-use super::responder::Context;
+use super::responder::DnsContext;
 use domain::base::Message;
 use domain::base::iana::Rtype;
 use domain::rdata::{A, Aaaa, Cname};
@@ -23,59 +23,65 @@ pub(super) struct Chased {
     /// The owner name in wire format.
     pub(super) owner: Box<[u8]>,
     pub(super) ttl: u32,
-    pub(super) target: Target,
+    pub(super) target: ChaseTarget,
 }
 
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Target {
+pub(super) enum ChaseTarget {
     Ip(IpAddr),
     Cname(Box<[u8]>),
 }
 
 /// Where a host name is defined.
-pub(super) enum Found {
+pub(super) enum HostDefinition {
     /// In the agent's own zone, with its records.
     InZone(Vec<Chased>),
     OutsideZone,
 }
 
 /// Resolves `host` while the names are in the agent's own zone.
-pub(super) fn chase(context: &Context<'_>, host: &[u8], wanted: Wanted, rng: &mut SmallRng) -> Found {
+pub(super) fn chase(
+    context: &DnsContext<'_>,
+    host: &[u8],
+    wanted: WantedRecords,
+    rng: &mut SmallRng,
+) -> HostDefinition {
     let mut records = Vec::new();
     let mut host: Box<[u8]> = Box::from(host);
     for level in 0..LEVELS_MAX {
         let Some(mut found) = in_zone(context, &host, wanted) else {
-            return if level == 0 { Found::OutsideZone } else { Found::InZone(records) };
+            return if level == 0 { HostDefinition::OutsideZone } else { HostDefinition::InZone(records) };
         };
         found.ips.shuffle(rng);
-        let record = |ip: &IpAddr| Chased { owner: host.clone(), ttl: found.ttl, target: Target::Ip(*ip) };
+        let record =
+            |ip: &IpAddr| Chased { owner: host.clone(), ttl: found.ttl, target: ChaseTarget::Ip(*ip) };
         records.extend(found.ips.iter().map(record));
         if !found.ips.is_empty() {
             break;
         }
         let Some(next) = found.hosts.first() else { break };
-        let target = Target::Cname(next.clone());
+        let target = ChaseTarget::Cname(next.clone());
         records.push(Chased { owner: host, ttl: found.ttl, target });
         host = next.clone();
     }
-    Found::InZone(records)
+    HostDefinition::InZone(records)
 }
 
 /// Returns the records of a name in the agent's own zone, or `None` if the name is outside of it.
-fn in_zone(context: &Context<'_>, host: &[u8], wanted: Wanted) -> Option<Prepared> {
+fn in_zone(context: &DnsContext<'_>, host: &[u8], wanted: WantedRecords) -> Option<ServiceRecords> {
     let options = context.options;
     let name = lookup::parse_host(host, options, context.datacenter)?;
-    let mut found = Prepared::default();
+    let mut found = ServiceRecords::default();
     found.ttl = options.node_ttl;
     if let Lookup::Service { service, tag } = &name {
-        return Some(Prepared::new(context.view, service, tag, wanted, options).unwrap_or(found));
+        return Some(ServiceRecords::new(context.view, service, tag, wanted, options).unwrap_or(found));
     }
     found.ips.extend(address_of(context, &name).filter(|ip| wanted.accepts(*ip)));
     Some(found)
 }
 
 /// The address of a name in the agent's own zone that stands for one host.
-pub(super) fn address_of(context: &Context<'_>, name: &Lookup) -> Option<IpAddr> {
+pub(super) fn address_of(context: &DnsContext<'_>, name: &Lookup) -> Option<IpAddr> {
     match name {
         Lookup::Addr(ip) => Some(*ip),
         Lookup::Node(name) => context.view.node(name).map(|node| node.record.addr.ip()),
@@ -89,8 +95,8 @@ pub(super) fn address_of(context: &Context<'_>, name: &Lookup) -> Option<IpAddr>
 }
 
 /// Builds the query for the addresses of `host`, with the id 0, to be sent to a recursor.
-pub(super) fn question(host: &[u8], wanted: Wanted) -> Vec<u8> {
-    let rtype = if wanted == Wanted::Ipv6 { rtype::AAAA } else { rtype::A };
+pub(super) fn question(host: &[u8], wanted: WantedRecords) -> Vec<u8> {
+    let rtype = if wanted == WantedRecords::Ipv6 { rtype::AAAA } else { rtype::A };
     // The flag "recursion desired" and one question.
     let mut out = vec![0, 0, 1, 0, 0, 1, 0, 0, 0, 0, 0, 0];
     out.extend_from_slice(host);
@@ -100,7 +106,7 @@ pub(super) fn question(host: &[u8], wanted: Wanted) -> Vec<u8> {
 }
 
 /// Returns the addresses and aliases in a recursor's response about `host`.
-pub(super) fn records_about(host: &[u8], message: &[u8], wanted: Wanted) -> Vec<Chased> {
+pub(super) fn records_about(host: &[u8], message: &[u8], wanted: WantedRecords) -> Vec<Chased> {
     let mut records = Vec::new();
     let about = Message::from_slice(message).ok().and_then(|m| m.question().next()?.ok());
     let about = about.and_then(|question| QueryName::new(question.qname()));
@@ -113,17 +119,19 @@ pub(super) fn records_about(host: &[u8], message: &[u8], wanted: Wanted) -> Vec<
     for record in answer.take(RECORDS_MAX).flatten() {
         let Some(owner) = QueryName::new(&record.owner()) else { continue };
         let target = match record.rtype() {
-            Rtype::A => record.to_record::<A>().ok().flatten().map(|r| Target::Ip(r.data().addr().into())),
+            Rtype::A => {
+                record.to_record::<A>().ok().flatten().map(|r| ChaseTarget::Ip(r.data().addr().into()))
+            }
             Rtype::AAAA => {
-                record.to_record::<Aaaa>().ok().flatten().map(|r| Target::Ip(r.data().addr().into()))
+                record.to_record::<Aaaa>().ok().flatten().map(|r| ChaseTarget::Ip(r.data().addr().into()))
             }
             Rtype::CNAME => record.to_record::<Cname<_>>().ok().flatten().and_then(|r| {
-                QueryName::new(r.data().cname()).map(|name| Target::Cname(Box::from(name.wire())))
+                QueryName::new(r.data().cname()).map(|name| ChaseTarget::Cname(Box::from(name.wire())))
             }),
             _ => None,
         };
         let Some(target) = target else { continue };
-        if matches!(target, Target::Ip(ip) if !wanted.accepts(ip)) {
+        if matches!(target, ChaseTarget::Ip(ip) if !wanted.accepts(ip)) {
             continue;
         }
         records.push(Chased { owner: Box::from(owner.wire()), ttl: record.ttl().as_secs(), target });

@@ -5,7 +5,7 @@
 //! order of the records is random for every response. The cache is limited to [`CACHED_MAX`] services and
 //! [`CACHED_ENDPOINTS_MAX`] endpoints. At the limit it is cleared.
 
-use super::lookup::{Datacenter, Lookup, parse_host};
+use super::lookup::{DatacenterLabel, Lookup, parse_host};
 use super::name::{self, NAME_BYTES_MAX};
 use super::options::{Options, Zone};
 use super::packet::NameRef;
@@ -31,14 +31,14 @@ const TEXT_BYTES_MAX: usize = 255;
 
 /// The kind of data that is requested for a service.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Wanted {
+pub(super) enum WantedRecords {
     Ipv4,
     Ipv6,
     Any,
     Srv,
 }
 
-impl Wanted {
+impl WantedRecords {
     /// Returns the kind for a record type. Types that services do not have are treated like `A`, to find out
     /// whether the name exists.
     pub(super) const fn of(rtype: u16) -> Self {
@@ -90,28 +90,28 @@ impl Name {
 
 /// The data of an SRV record.
 #[derive(Debug)]
-pub(super) struct Endpoint {
+pub(super) struct SrvTarget {
     pub(super) weight: u16,
     pub(super) port: u16,
-    /// The index of its target in [`Prepared::names`].
+    /// The index of its target in [`ServiceRecords::names`].
     pub(super) name: usize,
     /// The address of the target, unless the instance has a host name as its address.
     pub(super) ip: Option<IpAddr>,
-    /// The index of its node in [`Prepared::nodes`].
+    /// The index of its node in [`ServiceRecords::nodes`].
     pub(super) node: Option<usize>,
 }
 
 /// The TXT records of a node.
 #[derive(Debug)]
 pub(super) struct PreparedNode {
-    /// The index of the node's name in [`Prepared::names`].
+    /// The index of the node's name in [`ServiceRecords::names`].
     pub(super) name: usize,
     pub(super) texts: Vec<Box<[u8]>>,
 }
 
 /// The prepared response data of a service.
 #[derive(Debug, Default)]
-pub(super) struct Prepared {
+pub(super) struct ServiceRecords {
     view_index: u64,
     service_index: u64,
     /// Whether there is a healthy instance, even if none of its addresses is in the response.
@@ -121,7 +121,7 @@ pub(super) struct Prepared {
     pub(super) ips: Vec<IpAddr>,
     /// Distinct host names, of instances that have a host name as their address.
     pub(super) hosts: Vec<Box<[u8]>>,
-    pub(super) endpoints: Vec<Endpoint>,
+    pub(super) endpoints: Vec<SrvTarget>,
     pub(super) names: Vec<Name>,
     pub(super) nodes: Vec<PreparedNode>,
     /// Indexes into `ips` or `endpoints`, in the order of the last response.
@@ -130,13 +130,13 @@ pub(super) struct Prepared {
     not_flapping: usize,
 }
 
-impl Prepared {
+impl ServiceRecords {
     /// Prepares the data from the view. Returns `None` if there is no such service.
     pub(super) fn new(
         view: &View,
         service: &str,
         tag: &str,
-        wanted: Wanted,
+        wanted: WantedRecords,
         options: &Options,
     ) -> Option<Self> {
         let known = view.service(service)?;
@@ -150,7 +150,7 @@ impl Prepared {
         // While no instance passes, the held ones are used. They are never better than warning.
         let last_resort = view.is_last_resort(service);
         let worst = if last_resort { Health::Warning } else { worst };
-        let mut seen = Seen::default();
+        let mut seen = UniqueValues::default();
         let mut instances: Vec<_> = view.instances_of(service).collect();
         instances.sort_by_key(|(node, _)| node.flapping);
         // `http.port.api` selects the port named `http`, unless it is a tag.
@@ -171,7 +171,7 @@ impl Prepared {
             if names_itself(&record, view, options) {
                 record.address = "";
             }
-            if wanted == Wanted::Srv {
+            if wanted == WantedRecords::Srv {
                 new.add_endpoint(&mut seen, node, instance, &record, health, options);
             } else {
                 new.add_address(&mut seen, node, &record, wanted);
@@ -185,7 +185,13 @@ impl Prepared {
         Some(new)
     }
 
-    fn add_address(&mut self, seen: &mut Seen, node: &Arc<Node>, record: &ServiceText<'_>, wanted: Wanted) {
+    fn add_address(
+        &mut self,
+        seen: &mut UniqueValues,
+        node: &Arc<Node>,
+        record: &ServiceText<'_>,
+        wanted: WantedRecords,
+    ) {
         match InstanceAddress::of(record, wanted) {
             InstanceAddress::Node => self.add_ip(seen, node.record.addr.ip(), wanted),
             InstanceAddress::Ip(ip) => self.add_ip(seen, ip, wanted),
@@ -198,7 +204,7 @@ impl Prepared {
         }
     }
 
-    fn add_ip(&mut self, seen: &mut Seen, ip: IpAddr, wanted: Wanted) {
+    fn add_ip(&mut self, seen: &mut UniqueValues, ip: IpAddr, wanted: WantedRecords) {
         if wanted.accepts(ip) && seen.ips.insert(ip) {
             self.ips.push(ip);
         }
@@ -206,7 +212,7 @@ impl Prepared {
 
     fn add_endpoint(
         &mut self,
-        seen: &mut Seen,
+        seen: &mut UniqueValues,
         node: &Arc<Node>,
         instance: &Arc<Instance>,
         record: &ServiceText<'_>,
@@ -214,7 +220,7 @@ impl Prepared {
         options: &Options,
     ) {
         let node_ip = node.record.addr.ip();
-        let (name, ip) = match InstanceAddress::of(record, Wanted::Srv) {
+        let (name, ip) = match InstanceAddress::of(record, WantedRecords::Srv) {
             InstanceAddress::Node => (node_name(node), Some(node_ip)),
             InstanceAddress::Ip(ip) => (Name::InDatacenter(addr_labels(ip)), Some(ip)),
             InstanceAddress::Host(host) => (Name::Whole(host), None),
@@ -227,10 +233,10 @@ impl Prepared {
         let node = options.node_meta_txt.then(|| self.add_node(seen, node)).flatten();
         let weights = record.weights;
         let weight = if health == Health::Passing { weights.passing } else { weights.warning };
-        self.endpoints.push(Endpoint { weight, port: record.port, name, ip, node });
+        self.endpoints.push(SrvTarget { weight, port: record.port, name, ip, node });
     }
 
-    fn add_name(&mut self, seen: &mut Seen, name: Name) -> usize {
+    fn add_name(&mut self, seen: &mut UniqueValues, name: Name) -> usize {
         *seen.names.entry(name).or_insert_with_key(|name| {
             self.names.push(name.clone());
             self.names.len() - 1
@@ -238,7 +244,7 @@ impl Prepared {
     }
 
     /// Returns the index of a node that has tags.
-    fn add_node(&mut self, seen: &mut Seen, node: &Arc<Node>) -> Option<usize> {
+    fn add_node(&mut self, seen: &mut UniqueValues, node: &Arc<Node>) -> Option<usize> {
         if node.record.tags.is_empty() {
             return None;
         }
@@ -272,7 +278,7 @@ const PORT_SUFFIX: &str = ".port";
 
 /// The values that were already added, to remove duplicates.
 #[derive(Default)]
-struct Seen {
+struct UniqueValues {
     ips: BTreeSet<IpAddr>,
     hosts: BTreeSet<Box<[u8]>>,
     endpoints: BTreeSet<(Arc<Arc<str>>, usize, u16)>,
@@ -291,7 +297,7 @@ enum InstanceAddress {
 }
 
 impl InstanceAddress {
-    fn of(record: &ServiceText<'_>, wanted: Wanted) -> Self {
+    fn of(record: &ServiceText<'_>, wanted: WantedRecords) -> Self {
         let tagged = wanted.tags().iter().find_map(|tag| {
             let found = record.tagged_addresses.iter().find(|(t, _)| t == tag);
             found.map(|(_, (address, _))| *address).filter(|address| !address.is_empty())
@@ -315,7 +321,7 @@ impl InstanceAddress {
 /// the address of the node stands for it.
 fn names_itself(record: &ServiceText<'_>, view: &View, options: &Options) -> bool {
     let InstanceAddress::Host(host) = InstanceAddress::parse(record.address) else { return false };
-    let datacenter = Datacenter::new(view.datacenter(), DATACENTER_BYTES_MAX);
+    let datacenter = DatacenterLabel::new(view.datacenter(), DATACENTER_BYTES_MAX);
     let Some(Lookup::Service { service, tag }) = parse_host(&host, options, &datacenter) else {
         return false;
     };
@@ -378,21 +384,21 @@ fn text(key: &str, value: &str) -> Box<[u8]> {
 
 /// The cached data of services.
 #[derive(Debug, Default)]
-pub(super) struct Cache {
-    known: BTreeMap<(Wanted, String), Prepared>,
+pub(super) struct DnsCache {
+    known: BTreeMap<(WantedRecords, String), ServiceRecords>,
     endpoints: usize,
 }
 
-impl Cache {
+impl DnsCache {
     /// Returns the current data of a service, or `None` if there is no such service.
     pub(super) fn get(
         &mut self,
         view: &View,
         service: &str,
         tag: &str,
-        wanted: Wanted,
+        wanted: WantedRecords,
         options: &Options,
-    ) -> Option<&mut Prepared> {
+    ) -> Option<&mut ServiceRecords> {
         // Neither part can contain a control character.
         let key = (wanted, format!("{service}\n{tag}"));
         let fresh = self.known.get_mut(&key).is_some_and(|known| {
@@ -406,7 +412,7 @@ impl Cache {
         });
         if !fresh {
             self.remove(&key);
-            let prepared = Prepared::new(view, service, tag, wanted, options)?;
+            let prepared = ServiceRecords::new(view, service, tag, wanted, options)?;
             if self.known.len() >= CACHED_MAX || self.endpoints >= CACHED_ENDPOINTS_MAX {
                 self.known.clear();
                 self.endpoints = 0;
@@ -417,7 +423,7 @@ impl Cache {
         self.known.get_mut(&key)
     }
 
-    fn remove(&mut self, key: &(Wanted, String)) {
+    fn remove(&mut self, key: &(WantedRecords, String)) {
         if let Some(known) = self.known.remove(key) {
             self.endpoints -= known.order.len();
         }
@@ -453,7 +459,8 @@ mod tests {
 
     #[test]
     fn shuffle_is_uniform() {
-        let mut prepared = Prepared { order: (0..10).collect(), not_flapping: 10, ..Prepared::default() };
+        let mut prepared =
+            ServiceRecords { order: (0..10).collect(), not_flapping: 10, ..ServiceRecords::default() };
         let mut firsts = [0_u32; 10];
         for seed in 0..10_000 {
             let mut rng = SmallRng::seed_from_u64(seed);
@@ -470,7 +477,8 @@ mod tests {
 
     #[test]
     fn endpoints_on_flapping_nodes_come_last() {
-        let mut prepared = Prepared { order: (0..10).collect(), not_flapping: 7, ..Prepared::default() };
+        let mut prepared =
+            ServiceRecords { order: (0..10).collect(), not_flapping: 7, ..ServiceRecords::default() };
         for seed in 0..100 {
             prepared.shuffle(9, &mut SmallRng::seed_from_u64(seed));
             assert!(prepared.chosen(7).all(|place| place < 7), "{:?}", prepared.order);
@@ -485,14 +493,17 @@ mod tests {
         for n in 0..CACHED_MAX + 100 {
             world.service("n1", service(&format!("s{n}"), &format!("s{n}"), "10.0.0.1", 1));
         }
-        let (view, mut cache) = (world.view.load(), Cache::default());
+        let (view, mut cache) = (world.view.load(), DnsCache::default());
         for n in 0..CACHED_MAX + 100 {
             let name = format!("s{n}");
-            assert!(cache.get(&view, &name, "", Wanted::Ipv4, &Options::default()).is_some(), "{name}");
+            assert!(
+                cache.get(&view, &name, "", WantedRecords::Ipv4, &Options::default()).is_some(),
+                "{name}"
+            );
             assert!(cache.known.len() <= CACHED_MAX);
         }
         assert_eq!(cache.endpoints, cache.known.values().map(|known| known.order.len()).sum::<usize>());
-        assert!(cache.get(&view, "absent", "", Wanted::Ipv4, &Options::default()).is_none());
+        assert!(cache.get(&view, "absent", "", WantedRecords::Ipv4, &Options::default()).is_none());
         assert_eq!(cache.known.len(), 100, "absent services are not cached");
     }
 }

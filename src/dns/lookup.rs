@@ -48,14 +48,14 @@ const MESH: [&str; 3] = ["connect", "virtual", "ingress"];
 
 /// The name of the datacenter in DNS names.
 #[derive(Debug, Default)]
-pub(super) struct Datacenter {
+pub(super) struct DatacenterLabel {
     /// The labels of the name, followed by the optional label `dc`.
     labels: Vec<Box<[u8]>>,
     /// The labels in wire format. Empty if responses use names without the datacenter.
     pub(super) wire: Vec<u8>,
 }
 
-impl Datacenter {
+impl DatacenterLabel {
     /// A name that is longer than `wire_max` bytes is omitted in responses.
     pub(super) fn new(name: &str, wire_max: usize) -> Self {
         let mut wire = Vec::new();
@@ -87,7 +87,7 @@ impl Datacenter {
 
 /// Parses the first `count` labels of `name`; the remaining labels are the zone. `srv` is true for queries
 /// for SRV records, in which `service` may be omitted.
-pub(super) fn parse(name: &QueryName, count: usize, datacenter: &Datacenter, srv: bool) -> Lookup {
+pub(super) fn parse(name: &QueryName, count: usize, datacenter: &DatacenterLabel, srv: bool) -> Lookup {
     let labels: Vec<&[u8]> = (0..count).map(|i| name.label(i)).collect();
     // Try the longest suffix first, because the name of a datacenter may equal a keyword.
     for suffix in [datacenter.with_word(), datacenter.plain(), &[]] {
@@ -105,7 +105,7 @@ pub(super) fn parse(name: &QueryName, count: usize, datacenter: &Datacenter, srv
 }
 
 /// Parses the host name of an instance, in wire format. Returns `None` if it is outside of the agent's zones.
-pub(super) fn parse_host(host: &[u8], options: &Options, datacenter: &Datacenter) -> Option<Lookup> {
+pub(super) fn parse_host(host: &[u8], options: &Options, datacenter: &DatacenterLabel) -> Option<Lookup> {
     let name = QueryName::of_wire(host)?;
     let zones = options.alt_zone.iter().chain([&options.zone]);
     let count = zones.filter_map(|zone| zone.left_of(&name)).min()?;
@@ -248,7 +248,7 @@ mod tests {
 
     fn at(text: &str, datacenter: &str, srv: bool) -> Lookup {
         let name = name(text);
-        parse(&name, name.labels(), &Datacenter::new(datacenter, 64), srv)
+        parse(&name, name.labels(), &DatacenterLabel::new(datacenter, 64), srv)
     }
 
     fn service(service: &str, tag: &str) -> Lookup {
@@ -323,7 +323,7 @@ mod tests {
     fn labels_that_are_not_utf_8_do_not_exist() {
         let wire = [2, 0xff, 0xfe, 7, b's', b'e', b'r', b'v', b'i', b'c', b'e', 0];
         let name = QueryName::of_wire(&wire).expect("valid");
-        assert_eq!(parse(&name, 2, &Datacenter::new("dc1", 64), false), Lookup::Invalid);
+        assert_eq!(parse(&name, 2, &DatacenterLabel::new("dc1", 64), false), Lookup::Invalid);
     }
 
     #[test]

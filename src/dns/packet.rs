@@ -7,7 +7,7 @@
 //!
 //! With the library's builder, a datagram would hold 10 % fewer instances.
 
-use super::query::{Query, Rcode, rtype};
+use super::query::{DnsQuery, Rcode, rtype};
 use std::net::IpAddr;
 
 /// The size of UDP messages that this server accepts, sent to clients with EDNS.
@@ -55,17 +55,17 @@ pub(super) enum Data<'a> {
 
 /// A resource record.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Record<'a> {
+pub(super) struct DnsRecord<'a> {
     pub(super) owner: NameRef<'a>,
     pub(super) ttl: u32,
     pub(super) data: Data<'a>,
     /// The address of the host that `data` names, for the additional section.
     pub(super) glue: Option<IpAddr>,
-    /// The node of the record, as an index into [`Plan::nodes`].
+    /// The node of the record, as an index into [`ResponsePlan::nodes`].
     pub(super) node: Option<usize>,
 }
 
-impl<'a> Record<'a> {
+impl<'a> DnsRecord<'a> {
     pub(super) const fn new(owner: NameRef<'a>, ttl: u32, data: Data<'a>) -> Self {
         Self { owner, ttl, data, glue: None, node: None }
     }
@@ -81,21 +81,21 @@ pub(super) struct NodeTexts<'a> {
 
 /// The complete response, before truncation.
 #[derive(Debug)]
-pub(super) struct Plan<'a> {
+pub(super) struct ResponsePlan<'a> {
     pub(super) rcode: Rcode,
     pub(super) authoritative: bool,
-    pub(super) answers: Vec<Record<'a>>,
-    pub(super) authority: Vec<Record<'a>>,
-    pub(super) additional: Vec<Record<'a>>,
+    pub(super) answers: Vec<DnsRecord<'a>>,
+    pub(super) authority: Vec<DnsRecord<'a>>,
+    pub(super) additional: Vec<DnsRecord<'a>>,
     /// Added once for each node in the answers, if there is space.
     pub(super) nodes: Vec<NodeTexts<'a>>,
     /// Added if there is space.
-    pub(super) extra: Vec<Record<'a>>,
+    pub(super) extra: Vec<DnsRecord<'a>>,
     /// The number of slots that names use.
     pub(super) slots: usize,
 }
 
-impl Plan<'_> {
+impl ResponsePlan<'_> {
     pub(super) const fn new(rcode: Rcode) -> Self {
         Self {
             rcode,
@@ -112,7 +112,7 @@ impl Plan<'_> {
 
 /// The data that all responses share: base names and header flags.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Frame<'a> {
+pub(super) struct ResponseBase<'a> {
     /// The zone in wire format with the root label.
     pub(super) zone: &'a [u8],
     /// The offset of the zone in the name of the query, if it is in the zone.
@@ -124,7 +124,7 @@ pub(super) struct Frame<'a> {
 
 /// The limits of a response.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Limits {
+pub(super) struct ResponseLimits {
     pub(super) bytes: usize,
     pub(super) answers: usize,
     /// Whether to set the TC bit if answers are omitted.
@@ -133,14 +133,14 @@ pub(super) struct Limits {
 
 /// The offset at which a name was written, and whether its address and texts were added.
 #[derive(Debug, Clone, Copy, Default)]
-pub(super) struct Slot {
+pub(super) struct NameSlot {
     at: u16,
     address_written: bool,
     texts_written: bool,
 }
 
 #[derive(Clone, Copy)]
-struct Parts {
+struct SectionCounts {
     answers: usize,
     authority: bool,
     glue: bool,
@@ -152,17 +152,22 @@ struct Parts {
 /// working memory.
 pub(super) fn write(
     out: &mut Vec<u8>,
-    slots: &mut Vec<Slot>,
-    query: &Query,
-    frame: &Frame<'_>,
-    plan: &Plan<'_>,
-    limits: Limits,
+    slots: &mut Vec<NameSlot>,
+    query: &DnsQuery,
+    frame: &ResponseBase<'_>,
+    plan: &ResponsePlan<'_>,
+    limits: ResponseLimits,
 ) -> bool {
-    let mut writer = Writer { out, slots, query, frame, plan, zone_at: 0, datacenter_at: 0 };
+    let mut writer = PacketWriter { out, slots, query, frame, plan, zone_at: 0, datacenter_at: 0 };
     let total = plan.answers.len();
     let counted = total.min(limits.answers);
-    let mut parts =
-        Parts { answers: counted, authority: true, glue: true, extra: counted == total, truncated: false };
+    let mut parts = SectionCounts {
+        answers: counted,
+        authority: true,
+        glue: true,
+        extra: counted == total,
+        truncated: false,
+    };
     // Skip records that certainly do not fit.
     parts.answers = counted.min(1 + limits.bytes / RECORD_BYTES_MIN);
     if counted == total && parts.answers == total && writer.write_message(parts) <= limits.bytes {
@@ -205,23 +210,23 @@ pub(super) fn write(
     fits < total
 }
 
-struct Writer<'w, 'a> {
+struct PacketWriter<'w, 'a> {
     out: &'w mut Vec<u8>,
-    slots: &'w mut Vec<Slot>,
-    query: &'w Query,
-    frame: &'w Frame<'a>,
-    plan: &'w Plan<'a>,
+    slots: &'w mut Vec<NameSlot>,
+    query: &'w DnsQuery,
+    frame: &'w ResponseBase<'a>,
+    plan: &'w ResponsePlan<'a>,
     zone_at: usize,
     datacenter_at: usize,
 }
 
-impl<'a> Writer<'_, 'a> {
+impl<'a> PacketWriter<'_, 'a> {
     /// Writes the complete message again and returns its length.
-    fn write_message(&mut self, parts: Parts) -> usize {
+    fn write_message(&mut self, parts: SectionCounts) -> usize {
         let (query, plan) = (self.query, self.plan);
         self.out.clear();
         self.slots.clear();
-        self.slots.resize(plan.slots, Slot::default());
+        self.slots.resize(plan.slots, NameSlot::default());
         self.zone_at = self.frame.zone_in_name.map_or(0, |at| HEADER_BYTES + at);
         self.datacenter_at = 0;
         self.header(parts.truncated);
@@ -354,7 +359,7 @@ impl<'a> Writer<'_, 'a> {
         self.out.extend_from_slice(self.frame.zone);
     }
 
-    fn record(&mut self, record: &Record<'a>) {
+    fn record(&mut self, record: &DnsRecord<'a>) {
         self.name(record.owner, true);
         let rtype = match record.data {
             Data::Ip(IpAddr::V4(_)) => rtype::A,
@@ -397,7 +402,7 @@ impl<'a> Writer<'_, 'a> {
     /// Adds the address of the name in a record. Each SRV record gets its own address record, even if the
     /// name is the same: HAProxy assigns each address record to one instance, and uses only as many instances
     /// of a host as there are address records.
-    fn glue(&mut self, record: &Record<'a>) -> usize {
+    fn glue(&mut self, record: &DnsRecord<'a>) -> usize {
         let (name, is_shared) = match record.data {
             Data::Srv { target, .. } => (target, false),
             Data::Ns(name) => (name, true),
@@ -410,12 +415,12 @@ impl<'a> Writer<'_, 'a> {
         {
             return 0;
         }
-        self.record(&Record::new(name, record.ttl, Data::Ip(ip)));
+        self.record(&DnsRecord::new(name, record.ttl, Data::Ip(ip)));
         1
     }
 
     /// Adds the TXT records of the record's node, unless they were already added.
-    fn texts(&mut self, record: &Record<'a>) -> usize {
+    fn texts(&mut self, record: &DnsRecord<'a>) -> usize {
         let plan = self.plan;
         let Some(node) = record.node.and_then(|node| plan.nodes.get(node)) else { return 0 };
         if let NameRef::InDatacenter { slot, .. } | NameRef::Whole { slot, .. } = node.owner
@@ -424,7 +429,7 @@ impl<'a> Writer<'_, 'a> {
             return 0;
         }
         for text in node.texts {
-            self.record(&Record::new(node.owner, node.ttl, Data::Txt(text)));
+            self.record(&DnsRecord::new(node.owner, node.ttl, Data::Txt(text)));
         }
         node.texts.len()
     }

@@ -53,7 +53,7 @@ pub(super) struct Edns {
 
 /// A query with the data that its response depends on.
 #[derive(Clone, Copy)]
-pub(super) struct Query {
+pub(super) struct DnsQuery {
     pub(super) id: u16,
     pub(super) recursion_desired: bool,
     pub(super) checking_disabled: bool,
@@ -64,7 +64,7 @@ pub(super) struct Query {
 }
 
 /// A message that contains no valid query.
-pub(super) enum Unread {
+pub(super) enum InvalidQuery {
     /// Respond with a header and this code.
     Unreadable { id: u16, recursion_desired: bool, opcode: u8, rcode: Rcode },
     /// Do not respond.
@@ -72,14 +72,14 @@ pub(super) enum Unread {
 }
 
 /// Parses a message. Returns the query, and a response code if the query must be rejected.
-pub(super) fn read(bytes: &[u8]) -> Result<(Query, Option<Rcode>), Unread> {
-    let message = Message::from_slice(bytes).map_err(|_| Unread::Dropped(Dropped::Short))?;
+pub(super) fn read(bytes: &[u8]) -> Result<(DnsQuery, Option<Rcode>), InvalidQuery> {
+    let message = Message::from_slice(bytes).map_err(|_| InvalidQuery::Dropped(Dropped::Short))?;
     let header = message.header();
     if header.qr() {
         // Two servers could otherwise answer each other for ever.
-        return Err(Unread::Dropped(Dropped::NotAQuery));
+        return Err(InvalidQuery::Dropped(Dropped::NotAQuery));
     }
-    let unreadable = |rcode| Unread::Unreadable {
+    let unreadable = |rcode| InvalidQuery::Unreadable {
         id: header.id(),
         recursion_desired: header.rd(),
         opcode: header.opcode().to_int(),
@@ -95,7 +95,7 @@ pub(super) fn read(bytes: &[u8]) -> Result<(Query, Option<Rcode>), Unread> {
     let question = message.question().next().and_then(Result::ok);
     let question = question.ok_or_else(|| unreadable(Rcode::FormErr))?;
     let name = QueryName::new(question.qname()).ok_or_else(|| unreadable(Rcode::FormErr))?;
-    let mut query = Query {
+    let mut query = DnsQuery {
         id: header.id(),
         recursion_desired: header.rd(),
         checking_disabled: header.cd(),

@@ -3,12 +3,12 @@
 //! This module determines the limits of the response and the kind of name. [`super::service`] answers queries
 //! for services, and [`super::zone`] all others.
 
-use super::endpoints::{Cache, DATACENTER_BYTES_MAX};
-use super::lookup::{self, Datacenter, Lookup};
+use super::endpoints::{DATACENTER_BYTES_MAX, DnsCache};
+use super::lookup::{self, DatacenterLabel, Lookup};
 use super::metrics::{Dropped, Outcome};
 use super::options::{Options, Zone};
-use super::packet::{self, Frame, Limits, Plan, Slot};
-use super::query::{self, Query, Rcode, Unread, rtype};
+use super::packet::{self, NameSlot, ResponseBase, ResponseLimits, ResponsePlan};
+use super::query::{self, DnsQuery, InvalidQuery, Rcode, rtype};
 use super::reverse::Reverse;
 use super::zone;
 use crate::model::{ClusterPart, PreparedQuery};
@@ -101,44 +101,44 @@ pub enum Reply {
 #[derive(Debug)]
 pub struct Responder {
     pub(super) options: Arc<Options>,
-    datacenter: Datacenter,
+    datacenter: DatacenterLabel,
     /// The name of the datacenter in queries, if it is another one.
-    asked_as: Option<Datacenter>,
+    asked_as: Option<DatacenterLabel>,
     /// The service to answer for, if the name in the query is that of a prepared query.
     service: Option<String>,
-    cache: Cache,
-    slots: Vec<Slot>,
+    cache: DnsCache,
+    slots: Vec<NameSlot>,
 }
 
 /// The query, the view and the options, from which the parts of a response are built.
-pub(super) struct Context<'a> {
+pub(super) struct DnsContext<'a> {
     pub(super) options: &'a Options,
     pub(super) view: &'a View,
-    pub(super) query: &'a Query,
+    pub(super) query: &'a DnsQuery,
     pub(super) zone: &'a Zone,
-    pub(super) datacenter: &'a Datacenter,
+    pub(super) datacenter: &'a DatacenterLabel,
     pub(super) service: Option<&'a str>,
     pub(super) resolved: Option<&'a [u8]>,
     pub(super) unix_seconds: u32,
-    pub(super) limits: Limits,
+    pub(super) limits: ResponseLimits,
 }
 
 /// The result of a query: the plan of a response, or something else that the caller must do.
 pub(super) enum Resolution<'a> {
-    Plan(Plan<'a>),
+    Plan(ResponsePlan<'a>),
     Reply(Reply),
 }
 
 impl Responder {
     /// Creates a responder for the cluster `datacenter`.
     pub fn new(options: Arc<Options>, datacenter: &str) -> Self {
-        let datacenter = Datacenter::new(datacenter, DATACENTER_BYTES_MAX);
+        let datacenter = DatacenterLabel::new(datacenter, DATACENTER_BYTES_MAX);
         Self {
             options,
             datacenter,
             asked_as: None,
             service: None,
-            cache: Cache::default(),
+            cache: DnsCache::default(),
             slots: Vec::new(),
         }
     }
@@ -146,7 +146,7 @@ impl Responder {
     /// The same responder for queries that call the cluster by another name.
     #[must_use]
     pub fn asked_as(self, name: &str) -> Self {
-        Self { asked_as: Some(Datacenter::new(name, DATACENTER_BYTES_MAX)), ..self }
+        Self { asked_as: Some(DatacenterLabel::new(name, DATACENTER_BYTES_MAX)), ..self }
     }
 
     /// The same responder for the name of a prepared query. The view that it gets has only the matching instances of
@@ -162,11 +162,11 @@ impl Responder {
         let query = match query::read(asked.message) {
             Ok((query, None)) => query,
             Ok((query, Some(rcode))) => return self.code(&query, rcode, asked.transport, out),
-            Err(Unread::Unreadable { id, recursion_desired, opcode, rcode }) => {
+            Err(InvalidQuery::Unreadable { id, recursion_desired, opcode, rcode }) => {
                 packet::write_header(out, id, recursion_desired, opcode, rcode);
                 return Reply::Answer { rtype: 0, outcome: outcome(rcode, 0), cut: false };
             }
-            Err(Unread::Dropped(why)) => return Reply::Drop(why),
+            Err(InvalidQuery::Dropped(why)) => return Reply::Drop(why),
         };
         let options = Arc::clone(&self.options);
         let in_zone = options
@@ -176,7 +176,7 @@ impl Responder {
             .filter_map(|zone| zone.left_of(&query.name).map(|count| (zone, count)))
             .min_by_key(|(_, count)| *count);
         let limits = limits(&query, asked.transport, &options);
-        let mut context = Context {
+        let mut context = DnsContext {
             options: &options,
             view: asked.view,
             query: &query,
@@ -225,9 +225,9 @@ impl Responder {
         query.rtype
     }
 
-    fn code(&mut self, query: &Query, rcode: Rcode, transport: Transport, out: &mut Vec<u8>) -> Reply {
+    fn code(&mut self, query: &DnsQuery, rcode: Rcode, transport: Transport, out: &mut Vec<u8>) -> Reply {
         let options = Arc::clone(&self.options);
-        let plan = Plan { authoritative: false, ..Plan::new(rcode) };
+        let plan = ResponsePlan { authoritative: false, ..ResponsePlan::new(rcode) };
         let limits = limits(query, transport, &options);
         let frame = frame_of(&options);
         packet::write(out, &mut self.slots, query, &frame, &plan, limits);
@@ -235,8 +235,8 @@ impl Responder {
     }
 }
 
-fn frame_of(options: &Options) -> Frame<'_> {
-    Frame {
+fn frame_of(options: &Options) -> ResponseBase<'_> {
+    ResponseBase {
         zone: options.zone.wire(),
         zone_in_name: None,
         datacenter: &[],
@@ -245,9 +245,9 @@ fn frame_of(options: &Options) -> Frame<'_> {
 }
 
 fn in_own_zone<'a>(
-    context: &'a Context<'a>,
+    context: &'a DnsContext<'a>,
     count: usize,
-    cache: &'a mut Cache,
+    cache: &'a mut DnsCache,
     text: &'a mut zone::Workspace,
     rng: &mut SmallRng,
 ) -> Resolution<'a> {
@@ -258,11 +258,12 @@ fn in_own_zone<'a>(
         _ => {}
     }
     let srv = context.query.rtype == rtype::SRV;
-    let in_datacenter = |datacenter: &Datacenter| lookup::parse(&context.query.name, count, datacenter, srv);
+    let in_datacenter =
+        |datacenter: &DatacenterLabel| lookup::parse(&context.query.name, count, datacenter, srv);
     let mut asked = in_datacenter(context.datacenter);
     if matches!(asked, Lookup::Invalid) && context.view.clusters().is_empty() {
         // Without linked clusters the nearest one is this one.
-        let any = in_datacenter(&Datacenter::new(ANY, DATACENTER_BYTES_MAX));
+        let any = in_datacenter(&DatacenterLabel::new(ANY, DATACENTER_BYTES_MAX));
         if matches!(any, Lookup::Service { .. } | Lookup::ServiceBySrv { .. } | Lookup::EmptyNonTerminal) {
             asked = any;
         }
@@ -288,13 +289,13 @@ fn in_own_zone<'a>(
 }
 
 /// The name has no meaning in this cluster. It may have one in a linked cluster.
-fn in_linked_cluster<'a>(context: &Context<'a>, count: usize, srv: bool) -> Resolution<'a> {
+fn in_linked_cluster<'a>(context: &DnsContext<'a>, count: usize, srv: bool) -> Resolution<'a> {
     let view = context.view;
     let any = (!view.clusters().is_empty()).then_some(ANY);
     let names = view.clusters().iter().map(|cluster| cluster.name.as_str());
     for name in names.chain(any) {
         let found =
-            lookup::parse(&context.query.name, count, &Datacenter::new(name, DATACENTER_BYTES_MAX), srv);
+            lookup::parse(&context.query.name, count, &DatacenterLabel::new(name, DATACENTER_BYTES_MAX), srv);
         let part = match found {
             Lookup::Service { service, .. } | Lookup::ServiceBySrv { service, .. } => {
                 ClusterPart::service(&service)
@@ -320,11 +321,11 @@ fn outcome(rcode: Rcode, answers: usize) -> Outcome {
     }
 }
 
-fn udp_bytes(query: &Query) -> usize {
+fn udp_bytes(query: &DnsQuery) -> usize {
     query.edns.map_or(UDP_BYTES, |edns| usize::from(edns.size).clamp(UDP_BYTES, UDP_BYTES_MAX))
 }
 
-fn limits(query: &Query, transport: Transport, options: &Options) -> Limits {
+fn limits(query: &DnsQuery, transport: Transport, options: &Options) -> ResponseLimits {
     let (bytes, answers) = match transport {
         Transport::Udp => {
             let bytes = udp_bytes(query);
@@ -334,7 +335,7 @@ fn limits(query: &Query, transport: Transport, options: &Options) -> Limits {
         Transport::Tcp if query.rtype == rtype::SRV => (TCP_BYTES_MAX, TCP_SRV_MAX),
         Transport::Tcp => (TCP_BYTES_MAX, TCP_ANSWERS_MAX),
     };
-    Limits { bytes, answers, set_tc: options.enable_truncate && transport == Transport::Udp }
+    ResponseLimits { bytes, answers, set_tc: options.enable_truncate && transport == Transport::Udp }
 }
 
 /// Truncates a recursor's response for a client that sent `message` over UDP. A response that is too long

@@ -1,11 +1,11 @@
 //! Answers queries for services.
 
 use super::chase::{self, Chased};
-use super::endpoints::{Cache, Prepared, Wanted};
+use super::endpoints::{DnsCache, ServiceRecords, WantedRecords};
 use super::lookup::parse_host;
-use super::packet::{Data, NameRef, NodeTexts, Plan, Record};
+use super::packet::{Data, DnsRecord, NameRef, NodeTexts, ResponsePlan};
 use super::query::{Rcode, rtype};
-use super::responder::{Context, Reply, Resolution};
+use super::responder::{DnsContext, Reply, Resolution};
 use super::zone::{self, Workspace};
 use rand::RngExt;
 use rand::rngs::SmallRng;
@@ -14,14 +14,19 @@ use rand::rngs::SmallRng;
 const RECORD_BYTES_MIN: usize = 16;
 
 /// Whether a service has healthy instances.
-pub(super) fn exists(context: &Context<'_>, service: &str, tag: &str, cache: &mut Cache) -> bool {
-    let prepared = cache.get(context.view, service, tag, Wanted::Srv, context.options);
+pub(super) fn exists(context: &DnsContext<'_>, service: &str, tag: &str, cache: &mut DnsCache) -> bool {
+    let prepared = cache.get(context.view, service, tag, WantedRecords::Srv, context.options);
     prepared.is_some_and(|prepared| prepared.has_healthy)
 }
 
 /// Resolves the ambiguity of service names with dots. `shop.cart` is first read as service `cart` with the
 /// tag `shop`. If there is no such instance, it is read as the service `shop.cart`.
-fn with_dots(context: &Context<'_>, service: &str, tag: &str, cache: &mut Cache) -> Option<(String, String)> {
+fn with_dots(
+    context: &DnsContext<'_>,
+    service: &str,
+    tag: &str,
+    cache: &mut DnsCache,
+) -> Option<(String, String)> {
     if tag.is_empty() || exists(context, service, tag, cache) {
         return None;
     }
@@ -35,16 +40,16 @@ fn with_dots(context: &Context<'_>, service: &str, tag: &str, cache: &mut Cache)
 
 /// Answers a query for the instances of a service.
 pub(super) fn answer<'a>(
-    context: &'a Context<'a>,
+    context: &'a DnsContext<'a>,
     service: &str,
     tag: &str,
-    cache: &'a mut Cache,
+    cache: &'a mut DnsCache,
     work: &'a mut Workspace,
     rng: &mut SmallRng,
 ) -> Resolution<'a> {
     let dotted = with_dots(context, service, tag, cache);
     let (service, tag) = dotted.as_ref().map_or((service, tag), |(service, tag)| (service, tag));
-    let wanted = Wanted::of(context.query.rtype);
+    let wanted = WantedRecords::of(context.query.rtype);
     let found =
         cache.get(context.view, service, tag, wanted, context.options).filter(|found| found.has_healthy);
     let Some(found) = found else {
@@ -67,7 +72,7 @@ pub(super) fn answer<'a>(
 
 /// Whether the name exists only because there are names below it: `_tcp` because of `_web._tcp`, or `b`
 /// because of the tag `a.b`.
-fn is_empty_non_terminal(context: &Context<'_>, service: &str, tag: &str) -> bool {
+fn is_empty_non_terminal(context: &DnsContext<'_>, service: &str, tag: &str) -> bool {
     if tag.is_empty() {
         return service.starts_with('_');
     }
@@ -82,25 +87,29 @@ fn is_empty_non_terminal(context: &Context<'_>, service: &str, tag: &str) -> boo
 
 /// The number of records to choose. It is slightly more than can fit, so that a truncated response is
 /// recognised as such.
-fn records_to_choose(context: &Context<'_>) -> usize {
+fn records_to_choose(context: &DnsContext<'_>) -> usize {
     context.limits.answers.min(context.limits.bytes / RECORD_BYTES_MIN) + 2
 }
 
-fn addresses<'a>(context: &Context<'_>, found: &'a mut Prepared, rng: &mut SmallRng) -> Plan<'a> {
+fn addresses<'a>(
+    context: &DnsContext<'_>,
+    found: &'a mut ServiceRecords,
+    rng: &mut SmallRng,
+) -> ResponsePlan<'a> {
     let most = if context.options.a_record_limit == 0 { usize::MAX } else { context.options.a_record_limit };
     found.shuffle(most.min(records_to_choose(context)), rng);
     let found = &*found;
-    let mut plan = Plan::new(Rcode::NoError);
+    let mut plan = ResponsePlan::new(Rcode::NoError);
     let places = found.chosen(most.min(records_to_choose(context)));
     plan.answers =
-        places.map(|place| Record::new(NameRef::Asked, found.ttl, Data::Ip(found.ips[place]))).collect();
+        places.map(|place| DnsRecord::new(NameRef::Asked, found.ttl, Data::Ip(found.ips[place]))).collect();
     plan
 }
 
-fn srv<'a>(context: &Context<'_>, found: &'a mut Prepared, rng: &mut SmallRng) -> Plan<'a> {
+fn srv<'a>(context: &DnsContext<'_>, found: &'a mut ServiceRecords, rng: &mut SmallRng) -> ResponsePlan<'a> {
     found.shuffle(records_to_choose(context), rng);
     let found = &*found;
-    let mut plan = Plan::new(Rcode::NoError);
+    let mut plan = ResponsePlan::new(Rcode::NoError);
     plan.slots = found.names.len();
     plan.nodes = found
         .nodes
@@ -122,7 +131,7 @@ fn srv<'a>(context: &Context<'_>, found: &'a mut Prepared, rng: &mut SmallRng) -
                 let NameRef::Whole { wire, .. } = target else { return None };
                 chase::address_of(context, &parse_host(wire, context.options, context.datacenter)?)
             });
-            Record { glue, node: endpoint.node, ..Record::new(NameRef::Asked, found.ttl, data) }
+            DnsRecord { glue, node: endpoint.node, ..DnsRecord::new(NameRef::Asked, found.ttl, data) }
         })
         .collect();
     if plan.answers.is_empty() {
@@ -134,23 +143,23 @@ fn srv<'a>(context: &Context<'_>, found: &'a mut Prepared, rng: &mut SmallRng) -
 /// Answers with an alias (CNAME) for an instance that has a host name as its address. Adds the records of
 /// that host name if they are known.
 fn alias<'a>(
-    context: &'a Context<'a>,
+    context: &'a DnsContext<'a>,
     host: &'a [u8],
     ttl: u32,
-    wanted: Wanted,
+    wanted: WantedRecords,
     work: &'a mut Workspace,
     rng: &mut SmallRng,
 ) -> Resolution<'a> {
     match chase::chase(context, host, wanted, rng) {
-        chase::Found::InZone(records) => work.chased = records,
-        chase::Found::OutsideZone => match context.resolved {
+        chase::HostDefinition::InZone(records) => work.chased = records,
+        chase::HostDefinition::OutsideZone => match context.resolved {
             Some(message) => work.chased = chase::records_about(host, message, wanted),
             None => return Resolution::Reply(Reply::Resolve(chase::question(host, wanted))),
         },
     }
     let mut names: Vec<&'a [u8]> = vec![host];
     for record in &work.chased {
-        let target = if let chase::Target::Cname(target) = &record.target { Some(target) } else { None };
+        let target = if let chase::ChaseTarget::Cname(target) = &record.target { Some(target) } else { None };
         for name in std::iter::once(&record.owner).chain(target) {
             if !names.iter().any(|known| known.eq_ignore_ascii_case(name)) {
                 names.push(name);
@@ -161,16 +170,16 @@ fn alias<'a>(
         let slot = names.iter().position(|name| name.eq_ignore_ascii_case(wire));
         NameRef::Whole { wire, slot: slot.unwrap_or(0) }
     };
-    let mut plan = Plan::new(Rcode::NoError);
+    let mut plan = ResponsePlan::new(Rcode::NoError);
     plan.slots = names.len();
-    plan.answers.push(Record::new(NameRef::Asked, ttl, Data::Cname(named(host))));
+    plan.answers.push(DnsRecord::new(NameRef::Asked, ttl, Data::Cname(named(host))));
     for record in &work.chased {
         let data = match &record.target {
-            chase::Target::Ip(ip) => Data::Ip(*ip),
-            chase::Target::Cname(target) => Data::Cname(named(target)),
+            chase::ChaseTarget::Ip(ip) => Data::Ip(*ip),
+            chase::ChaseTarget::Cname(target) => Data::Cname(named(target)),
         };
         let Chased { owner, ttl, .. } = record;
-        plan.answers.push(Record::new(named(owner), *ttl, data));
+        plan.answers.push(DnsRecord::new(named(owner), *ttl, data));
     }
     Resolution::Plan(plan)
 }

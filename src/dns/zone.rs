@@ -2,9 +2,9 @@
 
 use super::endpoints::{Name, node_name, node_texts};
 use super::lookup::ReverseName;
-use super::packet::{Data, NameRef, Plan, Record};
+use super::packet::{Data, DnsRecord, NameRef, ResponsePlan};
 use super::query::{Rcode, rtype};
-use super::responder::{Context, Reply, Resolution};
+use super::responder::{DnsContext, Reply, Resolution};
 use super::reverse::Reverse;
 use crate::view::{Health, Node};
 use std::net::IpAddr;
@@ -21,27 +21,27 @@ pub(super) struct Workspace {
 }
 
 /// A negative response. The SOA record contains its TTL (RFC 2308).
-pub(super) fn negative<'a>(context: &Context<'_>, rcode: Rcode) -> Plan<'a> {
-    let mut plan = Plan::new(rcode);
+pub(super) fn negative<'a>(context: &DnsContext<'_>, rcode: Rcode) -> ResponsePlan<'a> {
+    let mut plan = ResponsePlan::new(rcode);
     plan.authority.push(soa_record(context));
     plan
 }
 
-fn soa_record<'a>(context: &Context<'_>) -> Record<'a> {
+fn soa_record<'a>(context: &DnsContext<'_>) -> DnsRecord<'a> {
     let soa = context.options.soa;
     let numbers = [context.unix_seconds, soa.refresh, soa.retry, soa.expire, soa.minimum];
-    Record::new(NameRef::Zone, soa.minimum, Data::Soa(numbers))
+    DnsRecord::new(NameRef::Zone, soa.minimum, Data::Soa(numbers))
 }
 
 /// Returns the zone's SOA record for any name in the zone.
-pub(super) fn soa<'a>(context: &Context<'_>, work: &'a mut Workspace) -> Plan<'a> {
+pub(super) fn soa<'a>(context: &DnsContext<'_>, work: &'a mut Workspace) -> ResponsePlan<'a> {
     let mut plan = servers(context, work);
     plan.authority = std::mem::replace(&mut plan.answers, vec![soa_record(context)]);
     plan
 }
 
 /// The name servers of the zone: this agent and other healthy ones.
-pub(super) fn servers<'a>(context: &Context<'_>, work: &'a mut Workspace) -> Plan<'a> {
+pub(super) fn servers<'a>(context: &DnsContext<'_>, work: &'a mut Workspace) -> ResponsePlan<'a> {
     let view = context.view;
     let own = view.own_member().map(|member| member.record.name.as_str());
     let own = own.and_then(|name| view.node(name));
@@ -53,7 +53,7 @@ pub(super) fn servers<'a>(context: &Context<'_>, work: &'a mut Workspace) -> Pla
         work.names.push(node_name(node));
         ips.push(node.record.addr.ip());
     }
-    let mut plan = Plan::new(Rcode::NoError);
+    let mut plan = ResponsePlan::new(Rcode::NoError);
     plan.slots = work.names.len();
     plan.answers = work
         .names
@@ -61,8 +61,8 @@ pub(super) fn servers<'a>(context: &Context<'_>, work: &'a mut Workspace) -> Pla
         .zip(ips)
         .enumerate()
         .map(|(slot, (name, ip))| {
-            let server = Record::new(NameRef::Zone, context.options.node_ttl, Data::Ns(name.at(slot)));
-            Record { glue: Some(ip), ..server }
+            let server = DnsRecord::new(NameRef::Zone, context.options.node_ttl, Data::Ns(name.at(slot)));
+            DnsRecord { glue: Some(ip), ..server }
         })
         .collect();
     if plan.answers.is_empty() {
@@ -81,7 +81,7 @@ fn accepts(rtype: u16, ip: IpAddr) -> bool {
 }
 
 /// Answers queries for `ns`, the name server in the SOA record.
-pub(super) fn name_server<'a>(context: &Context<'_>) -> Plan<'a> {
+pub(super) fn name_server<'a>(context: &DnsContext<'_>) -> ResponsePlan<'a> {
     match context.view.own_member() {
         Some(own) => one_address(context, own.record.addr.ip(), false),
         None => negative(context, Rcode::NxDomain),
@@ -90,14 +90,14 @@ pub(super) fn name_server<'a>(context: &Context<'_>) -> Plan<'a> {
 
 /// Answers a query for a name that contains an address. If another type is requested, the address is in the
 /// additional section.
-pub(super) fn address<'a>(context: &Context<'_>, ip: IpAddr) -> Plan<'a> {
+pub(super) fn address<'a>(context: &DnsContext<'_>, ip: IpAddr) -> ResponsePlan<'a> {
     one_address(context, ip, true)
 }
 
-fn one_address<'a>(context: &Context<'_>, ip: IpAddr, in_additional: bool) -> Plan<'a> {
-    let record = Record::new(NameRef::Asked, context.options.node_ttl, Data::Ip(ip));
+fn one_address<'a>(context: &DnsContext<'_>, ip: IpAddr, in_additional: bool) -> ResponsePlan<'a> {
+    let record = DnsRecord::new(NameRef::Asked, context.options.node_ttl, Data::Ip(ip));
     if accepts(context.query.rtype, ip) {
-        return Plan { answers: vec![record], ..Plan::new(Rcode::NoError) };
+        return ResponsePlan { answers: vec![record], ..ResponsePlan::new(Rcode::NoError) };
     }
     let mut plan = negative(context, Rcode::NoError);
     if in_additional {
@@ -107,7 +107,7 @@ fn one_address<'a>(context: &Context<'_>, ip: IpAddr, in_additional: bool) -> Pl
 }
 
 /// Answers a query for a node, whether it is alive or not.
-pub(super) fn node<'a>(context: &Context<'_>, name: &str, work: &'a mut Workspace) -> Plan<'a> {
+pub(super) fn node<'a>(context: &DnsContext<'_>, name: &str, work: &'a mut Workspace) -> ResponsePlan<'a> {
     let Some(node) = context.view.node(name) else { return negative(context, Rcode::NxDomain) };
     let asked = context.query.rtype;
     let (ip, ttl) = (node.record.addr.ip(), context.options.node_ttl);
@@ -115,10 +115,10 @@ pub(super) fn node<'a>(context: &Context<'_>, name: &str, work: &'a mut Workspac
     if texts_wanted || context.options.node_meta_txt {
         work.texts = node_texts(node);
     }
-    let texts = work.texts.iter().map(|text| Record::new(NameRef::Asked, ttl, Data::Txt(text)));
-    let mut plan = Plan::new(Rcode::NoError);
+    let texts = work.texts.iter().map(|text| DnsRecord::new(NameRef::Asked, ttl, Data::Txt(text)));
+    let mut plan = ResponsePlan::new(Rcode::NoError);
     if accepts(asked, ip) {
-        plan.answers.push(Record::new(NameRef::Asked, ttl, Data::Ip(ip)));
+        plan.answers.push(DnsRecord::new(NameRef::Asked, ttl, Data::Ip(ip)));
     }
     match asked {
         rtype::TXT | rtype::ANY => plan.answers.extend(texts),
@@ -133,7 +133,7 @@ pub(super) fn node<'a>(context: &Context<'_>, name: &str, work: &'a mut Workspac
 
 /// Answers a reverse lookup.
 pub(super) fn reverse_lookup<'a>(
-    context: &Context<'_>,
+    context: &DnsContext<'_>,
     name: ReverseName,
     reverse: Option<&Reverse>,
     work: &'a mut Workspace,
@@ -155,9 +155,9 @@ pub(super) fn reverse_lookup<'a>(
         return Resolution::Plan(negative(context, Rcode::NoError));
     }
     work.names.push(name);
-    let mut plan = Plan::new(Rcode::NoError);
+    let mut plan = ResponsePlan::new(Rcode::NoError);
     plan.slots = 1;
     let names = work.names.iter().map(|name| name.at(0));
-    plan.answers.extend(names.map(|name| Record::new(NameRef::Asked, 0, Data::Ptr(name))));
+    plan.answers.extend(names.map(|name| DnsRecord::new(NameRef::Asked, 0, Data::Ptr(name))));
     Resolution::Plan(plan)
 }

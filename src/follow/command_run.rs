@@ -29,9 +29,9 @@ const OUTPUT_REST_MAX: Duration = Duration::from_millis(200);
 
 /// Captures the standard output and standard error of a command.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Capture(Arc<Mutex<Vec<u8>>>);
+pub(crate) struct CommandCapture(Arc<Mutex<Vec<u8>>>);
 
-impl Capture {
+impl CommandCapture {
     fn lock(&self) -> MutexGuard<'_, Vec<u8>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
@@ -54,7 +54,7 @@ impl Capture {
 /// A shell command, ready to run.
 pub(crate) struct ShellCommand {
     command: Command,
-    capture: Option<Capture>,
+    capture: Option<CommandCapture>,
 }
 
 impl ShellCommand {
@@ -65,7 +65,7 @@ impl ShellCommand {
     }
 
     /// Captures its output instead of sending it where this process writes.
-    pub(crate) fn captured(self, capture: &Capture) -> Self {
+    pub(crate) fn captured(self, capture: &CommandCapture) -> Self {
         Self { capture: Some(capture.clone()), ..self }
     }
 
@@ -249,12 +249,12 @@ mod tests {
     async fn captures_limited_output_without_delaying_the_end() {
         let mut attention = Attention::new(tokio::sync::mpsc::unbounded_channel().1);
         let long = Duration::from_secs(60);
-        let capture = Capture::default();
+        let capture = CommandCapture::default();
         let command = ShellCommand::new("echo one; echo two >&2; sleep 300 & exit 3").captured(&capture);
         let end = attention.run(command, long).await.expect("runs");
         assert!(matches!(end, RunEnd::Ended(status) if status.code() == Some(3)), "{end:?}");
         assert_eq!(capture.text(), "one\ntwo");
-        let capture = Capture::default();
+        let capture = CommandCapture::default();
         let command = ShellCommand::new("head -c 1000000 /dev/zero | tr '\\0' x").captured(&capture);
         attention.run(command, long).await.expect("runs");
         assert_eq!(capture.text().len(), OUTPUT_BYTES_MAX);

@@ -12,11 +12,11 @@ const WAIT_MAX: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 pub(crate) struct Debounce {
     quiet: Duration,
     wait_max: Duration,
-    waiting: Option<Waiting>,
+    waiting: Option<PendingBurst>,
 }
 
 #[derive(Debug, Clone, Copy)]
-struct Waiting {
+struct PendingBurst {
     until: Instant,
     /// The deadline that the first change set. Later changes do not move it.
     at_the_latest: Instant,
@@ -32,7 +32,7 @@ impl Debounce {
     pub(crate) fn touch(&mut self) {
         let now = Instant::now();
         let at_the_latest = self.waiting.map_or(now + self.wait_max, |waiting| waiting.at_the_latest);
-        self.waiting = Some(Waiting { until: at_the_latest.min(now + self.quiet), at_the_latest });
+        self.waiting = Some(PendingBurst { until: at_the_latest.min(now + self.quiet), at_the_latest });
     }
 
     /// Resets the state when the changes so far are acted on.

@@ -19,7 +19,7 @@ use crate::model::{
 use crate::wire::seal::NONCE_BYTES;
 use crate::wire::{ClusterHash, DatagramBuilder};
 use forgeries::{any_addr, any_name, any_status, forged_frame};
-use past::Past;
+use past::ShownHistory;
 use sealed::Attackers;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -43,7 +43,7 @@ const PEER: (&str, u16) = ("peer", 2);
 pub fn agent(data: &[u8]) {
     let mut input = Input::new(data);
     let first = input.byte();
-    let mut world = World::new(match (first / 2) % 3 {
+    let mut world = FuzzWorld::new(match (first / 2) % 3 {
         0 => Attackers::Plain,
         1 => Attackers::Outside,
         _ => Attackers::Inside,
@@ -61,7 +61,7 @@ pub fn agent(data: &[u8]) {
     }
 }
 
-struct World {
+struct FuzzWorld {
     now: Instant,
     ours: Agent,
     /// Gets the same inputs as `ours`, and must reach the same state.
@@ -77,8 +77,8 @@ struct World {
     accepted: BTreeSet<KeyId>,
     /// Keys that are no longer accepted, and since when.
     retired: BTreeMap<KeyId, Instant>,
-    past_of_ours: Past,
-    past_of_peer: Past,
+    past_of_ours: ShownHistory,
+    past_of_peer: ShownHistory,
     /// Generations in which our agent left the cluster.
     left: BTreeSet<Generation>,
     /// An operator declared that a member has left.
@@ -97,7 +97,7 @@ struct World {
     stopped: bool,
 }
 
-impl World {
+impl FuzzWorld {
     fn new(attackers: Attackers) -> Self {
         let start =
             |who: (&str, u16)| if attackers.seal() { sealed::first(who) } else { one_agent(who.0, who.1) };
@@ -115,8 +115,8 @@ impl World {
             opened: BTreeSet::new(),
             accepted: BTreeSet::new(),
             retired: BTreeMap::new(),
-            past_of_ours: Past::default(),
-            past_of_peer: Past::default(),
+            past_of_ours: ShownHistory::default(),
+            past_of_peer: ShownHistory::default(),
             left: BTreeSet::new(),
             forced: false,
             gone: false,

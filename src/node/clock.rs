@@ -14,7 +14,7 @@ pub(crate) struct Clock {
 
 /// One moment on both clocks, which relates them to each other.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Moment {
+pub(crate) struct ClockReading {
     pub(crate) now: Instant,
     pub(crate) unix_ms: u64,
 }
@@ -30,8 +30,8 @@ impl Clock {
         Instant::START + self.origin.elapsed()
     }
 
-    pub(crate) fn moment(&self) -> Moment {
-        Moment { now: self.now(), unix_ms: unix_millis() }
+    pub(crate) fn moment(&self) -> ClockReading {
+        ClockReading { now: self.now(), unix_ms: unix_millis() }
     }
 
     /// Converts an instant for the runtime's timer.
@@ -42,7 +42,7 @@ impl Clock {
     }
 }
 
-impl Moment {
+impl ClockReading {
     /// Converts an instant to the wall clock. Times in the future are rounded up to whole milliseconds, so
     /// that nothing expires early because it was saved.
     pub(crate) fn unix_ms_at(self, instant: Instant) -> u64 {
@@ -87,7 +87,7 @@ mod tests {
     #[test]
     fn wall_clock_times_convert_back_to_instants() {
         let now = Instant::START + Duration::from_secs(100);
-        let moment = Moment { now, unix_ms: 1_000_000 };
+        let moment = ClockReading { now, unix_ms: 1_000_000 };
         for seconds in [0, 40, 160] {
             let at = Instant::START + Duration::from_secs(seconds);
             assert_eq!(moment.instant_at(moment.unix_ms_at(at)), at);

@@ -28,7 +28,7 @@ pub(crate) struct FormerName {
 
 /// A former name and its observed state.
 #[derive(Debug)]
-struct Watched {
+struct WatchedName {
     of: FormerName,
     /// Since when the member is live (`true`) or failed (`false`).
     since: Option<(bool, Instant)>,
@@ -36,7 +36,7 @@ struct Watched {
 
 /// What to do with a former name.
 #[derive(Debug, PartialEq, Eq)]
-enum Verdict {
+enum FormerNameAction {
     Wait,
     /// The member belongs to another host, or has left.
     Forget,
@@ -46,7 +46,7 @@ enum Verdict {
 /// All former names of this host.
 #[derive(Debug, Default)]
 pub(crate) struct FormerNames {
-    names: Vec<Watched>,
+    names: Vec<WatchedName>,
 }
 
 /// Returns the `known` names, and adds the name under which the state was written if it differs from `own`.
@@ -66,7 +66,7 @@ pub(super) fn with_last(
 
 impl FormerNames {
     pub(super) fn new(names: Vec<FormerName>) -> Self {
-        Self { names: names.into_iter().map(|of| Watched { of, since: None }).collect() }
+        Self { names: names.into_iter().map(|of| WatchedName { of, since: None }).collect() }
     }
 
     pub(super) const fn is_empty(&self) -> bool {
@@ -88,24 +88,24 @@ impl FormerNames {
         self.names.retain_mut(|watched| {
             let Ok(name) = NodeName::new(&watched.of.name) else { return false };
             let verdict = watched.decide(member(name.key()).as_ref(), now);
-            if verdict == Verdict::Remove {
+            if verdict == FormerNameAction::Remove {
                 remove.push(name);
             }
-            verdict == Verdict::Wait
+            verdict == FormerNameAction::Wait
         });
         remove
     }
 }
 
-impl Watched {
-    fn decide(&mut self, member: Option<&Member>, now: Instant) -> Verdict {
+impl WatchedName {
+    fn decide(&mut self, member: Option<&Member>, now: Instant) -> FormerNameAction {
         let Some(member) = member.filter(|m| m.generation >= self.of.generation) else {
             self.since = None;
-            return Verdict::Wait;
+            return FormerNameAction::Wait;
         };
         let answers = member.rtt.is_some();
         if member.generation > self.of.generation || member.status == MemberStatus::Left || answers {
-            return Verdict::Forget;
+            return FormerNameAction::Forget;
         }
         let is_live = member.status.is_live() || member.held;
         let since = match self.since {
@@ -114,9 +114,9 @@ impl Watched {
         };
         self.since = Some((is_live, since));
         match (is_live, now.since(since)) {
-            (true, time) if time >= ALIVE_FOR => Verdict::Forget,
-            (false, time) if time >= FAILED_FOR => Verdict::Remove,
-            _ => Verdict::Wait,
+            (true, time) if time >= ALIVE_FOR => FormerNameAction::Forget,
+            (false, time) if time >= FAILED_FOR => FormerNameAction::Remove,
+            _ => FormerNameAction::Wait,
         }
     }
 }

@@ -39,21 +39,21 @@ const CLOSED_MAX: usize = 256;
 pub(super) struct Resolved {
     /// The number of the caller that asked; `None` for the configured names.
     caller: Option<u64>,
-    names: Vec<(JoinAddress, Found)>,
+    names: Vec<(JoinAddress, ResolvedName)>,
 }
 
 /// The addresses of a name, or the reason why there are none.
-pub(super) type Found = Result<Vec<SocketAddr>, String>;
+pub(super) type ResolvedName = Result<Vec<SocketAddr>, String>;
 
 /// A name resolution to run in the background.
 #[derive(Debug)]
-pub(super) struct Resolve {
+pub(super) struct ResolveJob {
     caller: Option<u64>,
     names: Vec<JoinAddress>,
 }
 
 #[derive(Debug)]
-struct Caller {
+struct JoinCaller {
     number: u64,
     addrs: Vec<SocketAddr>,
     deadline: Instant,
@@ -61,7 +61,7 @@ struct Caller {
 }
 
 /// A caller and its answer.
-pub(super) type Answer = (Reply<usize>, Result<usize, RequestError>);
+pub(super) type JoinAnswer = (Reply<usize>, Result<usize, RequestError>);
 
 /// Searches for peers and keeps the callers that wait for a join.
 #[derive(Debug)]
@@ -71,7 +71,7 @@ pub(super) struct Joiner {
     /// Addresses that were passed to the protocol since this node was last alone.
     handed: BTreeSet<SocketAddr>,
     /// The latest addresses of the configured names.
-    found: Vec<(JoinAddress, Found)>,
+    found: Vec<(JoinAddress, ResolvedName)>,
     /// Addresses with a closed port, as reported by the network.
     closed: BTreeSet<SocketAddr>,
     /// Whether a warning about unusable join addresses was logged.
@@ -80,7 +80,7 @@ pub(super) struct Joiner {
     is_alone: bool,
     tries: u32,
     next_try: Option<Instant>,
-    callers: Vec<Caller>,
+    callers: Vec<JoinCaller>,
     callers_so_far: u64,
 }
 
@@ -109,7 +109,7 @@ impl Joiner {
     }
 
     /// Returns the next resolution of the configured names, if it is due.
-    pub(super) fn due(&mut self, now: Instant) -> Option<Resolve> {
+    pub(super) fn due(&mut self, now: Instant) -> Option<ResolveJob> {
         self.next_try.filter(|at| *at <= now)?;
         let wait = if self.is_alone {
             RETRY_FIRST.saturating_mul(1 << self.tries.min(8)).min(RETRY_LAST)
@@ -118,7 +118,7 @@ impl Joiner {
         };
         self.tries = self.tries.saturating_add(1);
         self.next_try = Some(now + wait);
-        Some(Resolve { caller: None, names: self.names.clone() })
+        Some(ResolveJob { caller: None, names: self.names.clone() })
     }
 
     /// Whether all configured names have addresses, and live members are at all of them.
@@ -140,7 +140,7 @@ impl Joiner {
     }
 
     /// Returns the callers whose time limit has passed.
-    pub(super) fn overdue(&mut self, now: Instant) -> Vec<Answer> {
+    pub(super) fn overdue(&mut self, now: Instant) -> Vec<JoinAnswer> {
         let late = self.callers.extract_if(.., |c| c.deadline <= now);
         late.map(|caller| {
             let tried: Vec<String> = caller.addrs.iter().map(ToString::to_string).collect();
@@ -160,7 +160,7 @@ impl Joiner {
         texts: &[String],
         reply: Reply<usize>,
         now: Instant,
-    ) -> Result<Resolve, Answer> {
+    ) -> Result<ResolveJob, JoinAnswer> {
         let refuse = |reply, why: String| Err((reply, Err(RequestError::Join(why))));
         if self.callers.len() >= CALLERS_MAX {
             return refuse(reply, format!("{CALLERS_MAX} join requests are already waiting"));
@@ -177,19 +177,19 @@ impl Joiner {
         }
         self.callers_so_far += 1;
         let number = self.callers_so_far;
-        self.callers.push(Caller { number, addrs: Vec::new(), deadline: now + ANSWER_TIMEOUT, reply });
-        Ok(Resolve { caller: Some(number), names })
+        self.callers.push(JoinCaller { number, addrs: Vec::new(), deadline: now + ANSWER_TIMEOUT, reply });
+        Ok(ResolveJob { caller: Some(number), names })
     }
 
     /// Handles resolved names. Returns the addresses to pass to the protocol, and the answer to a caller if
     /// none of its addresses is usable.
-    pub(super) fn resolved(&mut self, resolved: Resolved) -> (Vec<SocketAddr>, Option<Answer>) {
+    pub(super) fn resolved(&mut self, resolved: Resolved) -> (Vec<SocketAddr>, Option<JoinAnswer>) {
         let Resolved { caller, names } = resolved;
-        let usable = |(name, found): (JoinAddress, Found)| {
+        let usable = |(name, found): (JoinAddress, ResolvedName)| {
             let found = found.and_then(|found| self.usable(&name, &found));
             (name, found)
         };
-        let names: Vec<(JoinAddress, Found)> = names.into_iter().map(usable).collect();
+        let names: Vec<(JoinAddress, ResolvedName)> = names.into_iter().map(usable).collect();
         let mut addrs: Vec<SocketAddr> =
             names.iter().filter_map(|(_, found)| found.as_ref().ok()).flatten().copied().collect();
         addrs.sort_unstable();
@@ -219,7 +219,7 @@ impl Joiner {
     }
 
     /// Returns the addresses of other nodes that have the IP version of this one.
-    fn usable(&self, name: &JoinAddress, found: &[SocketAddr]) -> Found {
+    fn usable(&self, name: &JoinAddress, found: &[SocketAddr]) -> ResolvedName {
         let others = found.iter().map(|addr| without_zone(*addr)).filter(|addr| *addr != self.own);
         let (usable, rest): (Vec<SocketAddr>, Vec<SocketAddr>) =
             others.partition(|addr| addr.is_ipv4() == self.own.is_ipv4());
@@ -308,21 +308,21 @@ impl Joiner {
 
     /// Sets another advertised address of this node. If its host has moved, others may have moved too, so the
     /// configured names are resolved again.
-    pub(super) fn moved(&mut self, own: SocketAddr) -> Option<Resolve> {
+    pub(super) fn moved(&mut self, own: SocketAddr) -> Option<ResolveJob> {
         self.own = own;
         self.handed.clear();
-        (!self.names.is_empty()).then(|| Resolve { caller: None, names: self.names.clone() })
+        (!self.names.is_empty()).then(|| ResolveJob { caller: None, names: self.names.clone() })
     }
 
     /// Handles the first answer from a cluster.
-    pub(super) fn joined(&mut self, members: usize) -> Vec<Answer> {
+    pub(super) fn joined(&mut self, members: usize) -> Vec<JoinAnswer> {
         self.closed.clear();
         self.callers.drain(..).map(|c| (c.reply, Ok(members))).collect()
     }
 
     /// Handles a change of the live members, or of the addresses of the configured names. Callers that asked for
     /// a live member are answered. A node that is now alone starts searching again.
-    pub(super) fn members(&mut self, live: &[SocketAddr], now: Instant) -> Vec<Answer> {
+    pub(super) fn members(&mut self, live: &[SocketAddr], now: Instant) -> Vec<JoinAnswer> {
         let was_alone = std::mem::replace(&mut self.is_alone, live.iter().all(|a| *a == self.own));
         if self.is_alone && !was_alone && !self.names.is_empty() {
             self.handed.clear();
@@ -337,12 +337,12 @@ impl Joiner {
     }
 
     /// Returns the answers to all waiting callers when the agent ends.
-    pub(super) fn close(self) -> Vec<Answer> {
+    pub(super) fn close(self) -> Vec<JoinAnswer> {
         self.callers.into_iter().map(|c| (c.reply, Err(RequestError::ShuttingDown))).collect()
     }
 }
 
-impl Resolve {
+impl ResolveJob {
     /// Resolves all names in parallel with the system's resolver.
     pub(super) async fn run(self) -> Resolved {
         let each = self.names.into_iter().map(async |name| {
@@ -354,7 +354,7 @@ impl Resolve {
 }
 
 /// Resolves a name with the system's resolver.
-pub(super) async fn lookup(name: &JoinAddress) -> Found {
+pub(super) async fn lookup(name: &JoinAddress) -> ResolvedName {
     let lookup = tokio::net::lookup_host((name.host(), name.port()));
     match tokio::time::timeout(RESOLVE_TIMEOUT, lookup).await {
         Ok(Ok(addrs)) => Ok(addrs.collect()),
@@ -544,7 +544,7 @@ mod tests {
     async fn resolves_ip_addresses_and_reports_unknown_names() {
         let names =
             vec!["127.0.0.1:9".parse().expect("valid"), "no-such-host.invalid".parse().expect("valid")];
-        let resolved = Resolve { caller: None, names }.run().await;
+        let resolved = ResolveJob { caller: None, names }.run().await;
         assert_eq!(resolved.names[0].1, Ok(vec![addr("127.0.0.1:9")]));
         assert!(resolved.names[1].1.is_err(), "{resolved:?}");
     }

@@ -35,7 +35,7 @@ pub(crate) struct LinkSetup {
 }
 
 /// A reader that waits until a part of a cluster is complete.
-struct Waiting {
+struct WaitingReader {
     cluster: String,
     part: Option<ClusterPart>,
     until: Instant,
@@ -50,7 +50,7 @@ pub(super) struct NodeLinks {
     names: BTreeMap<String, Vec<JoinAddress>>,
     resolve_at: Instant,
     pause: Duration,
-    waiting: Vec<Waiting>,
+    waiting: Vec<WaitingReader>,
     view: ViewReader,
 }
 
@@ -100,7 +100,7 @@ impl NodeLinks {
         now: Instant,
     ) {
         let wait = if self.waiting.len() < READERS_MAX { READ_WITHIN } else { Duration::ZERO };
-        self.waiting.push(Waiting { cluster, part, until: now + wait, reply });
+        self.waiting.push(WaitingReader { cluster, part, until: now + wait, reply });
     }
 
     /// Carries changes between the clusters. Returns readers whose answer is ready.

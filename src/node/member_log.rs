@@ -8,7 +8,7 @@ use crate::model::{Entry, EntryKey, Member, MemberStatus, NodeKey};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Change {
+enum MemberTransition {
     Joined,
     Suspected,
     Refuted,
@@ -40,20 +40,20 @@ impl MemberLog {
             return;
         }
         let Some(change) = change(before.as_ref(), member) else { return };
-        if change == Change::Joined && known_name(agent, member.key).is_none() {
+        if change == MemberTransition::Joined && known_name(agent, member.key).is_none() {
             self.nameless.insert(member.key);
             return;
         }
         let (name, addr) = (name_of(agent, member.key), member.addr);
         match change {
-            Change::Joined => tracing::info!(node = name, %addr, "a member joined"),
-            Change::Suspected => tracing::debug!(node = name, %addr, "a member is suspected"),
-            Change::Refuted => tracing::debug!(node = name, %addr, "a suspicion was refuted"),
-            Change::Failed => tracing::warn!(node = name, %addr, "a member failed"),
-            Change::Recovered => tracing::info!(node = name, %addr, "a member is back"),
-            Change::Left => tracing::info!(node = name, %addr, "a member left"),
-            Change::Moved => tracing::info!(node = name, %addr, "a member has another address"),
-            Change::Restarted => tracing::info!(node = name, %addr, "a member was restarted"),
+            MemberTransition::Joined => tracing::info!(node = name, %addr, "a member joined"),
+            MemberTransition::Suspected => tracing::debug!(node = name, %addr, "a member is suspected"),
+            MemberTransition::Refuted => tracing::debug!(node = name, %addr, "a suspicion was refuted"),
+            MemberTransition::Failed => tracing::warn!(node = name, %addr, "a member failed"),
+            MemberTransition::Recovered => tracing::info!(node = name, %addr, "a member is back"),
+            MemberTransition::Left => tracing::info!(node = name, %addr, "a member left"),
+            MemberTransition::Moved => tracing::info!(node = name, %addr, "a member has another address"),
+            MemberTransition::Restarted => tracing::info!(node = name, %addr, "a member was restarted"),
         }
     }
 
@@ -79,21 +79,21 @@ impl MemberLog {
     }
 }
 
-fn change(before: Option<&Member>, now: &Member) -> Option<Change> {
+fn change(before: Option<&Member>, now: &Member) -> Option<MemberTransition> {
     let was = before.map(|b| b.status);
     match (was, now.status) {
-        (None, MemberStatus::Alive | MemberStatus::Suspect) => Some(Change::Joined),
+        (None, MemberStatus::Alive | MemberStatus::Suspect) => Some(MemberTransition::Joined),
         // This agent learned of an old failure or leave from other members.
         (None, MemberStatus::Failed | MemberStatus::Left) => None,
         (Some(MemberStatus::Failed | MemberStatus::Left), MemberStatus::Alive | MemberStatus::Suspect) => {
-            Some(Change::Recovered)
+            Some(MemberTransition::Recovered)
         }
-        (Some(MemberStatus::Alive), MemberStatus::Suspect) => Some(Change::Suspected),
-        (Some(was), MemberStatus::Failed) if was != MemberStatus::Failed => Some(Change::Failed),
-        (Some(was), MemberStatus::Left) if was != MemberStatus::Left => Some(Change::Left),
-        _ if before.is_some_and(|b| b.addr != now.addr) => Some(Change::Moved),
-        _ if before.is_some_and(|b| b.generation != now.generation) => Some(Change::Restarted),
-        (Some(MemberStatus::Suspect), MemberStatus::Alive) => Some(Change::Refuted),
+        (Some(MemberStatus::Alive), MemberStatus::Suspect) => Some(MemberTransition::Suspected),
+        (Some(was), MemberStatus::Failed) if was != MemberStatus::Failed => Some(MemberTransition::Failed),
+        (Some(was), MemberStatus::Left) if was != MemberStatus::Left => Some(MemberTransition::Left),
+        _ if before.is_some_and(|b| b.addr != now.addr) => Some(MemberTransition::Moved),
+        _ if before.is_some_and(|b| b.generation != now.generation) => Some(MemberTransition::Restarted),
+        (Some(MemberStatus::Suspect), MemberStatus::Alive) => Some(MemberTransition::Refuted),
         _ => None,
     }
 }
@@ -125,19 +125,19 @@ mod tests {
         let logged = |before: Option<MemberStatus>, now| {
             change(before.map(|b| member(b, 1)).as_ref(), &member(now, 1))
         };
-        assert_eq!(logged(None, Alive), Some(Change::Joined));
+        assert_eq!(logged(None, Alive), Some(MemberTransition::Joined));
         assert_eq!(logged(None, Failed), None);
         assert_eq!(logged(Some(Alive), Alive), None);
-        assert_eq!(logged(Some(Alive), Suspect), Some(Change::Suspected));
-        assert_eq!(logged(Some(Suspect), Alive), Some(Change::Refuted));
-        assert_eq!(logged(Some(Suspect), Failed), Some(Change::Failed));
+        assert_eq!(logged(Some(Alive), Suspect), Some(MemberTransition::Suspected));
+        assert_eq!(logged(Some(Suspect), Alive), Some(MemberTransition::Refuted));
+        assert_eq!(logged(Some(Suspect), Failed), Some(MemberTransition::Failed));
         assert_eq!(logged(Some(Failed), Failed), None);
-        assert_eq!(logged(Some(Failed), Alive), Some(Change::Recovered));
-        assert_eq!(logged(Some(Alive), Left), Some(Change::Left));
-        assert_eq!(logged(Some(Failed), Left), Some(Change::Left));
+        assert_eq!(logged(Some(Failed), Alive), Some(MemberTransition::Recovered));
+        assert_eq!(logged(Some(Alive), Left), Some(MemberTransition::Left));
+        assert_eq!(logged(Some(Failed), Left), Some(MemberTransition::Left));
         let restarted = change(Some(&member(Alive, 1)), &member(Alive, 2));
-        assert_eq!(restarted, Some(Change::Restarted));
+        assert_eq!(restarted, Some(MemberTransition::Restarted));
         let moved = Member { addr: "10.0.0.2:7946".parse().expect("valid"), ..member(Alive, 2) };
-        assert_eq!(change(Some(&member(Alive, 1)), &moved), Some(Change::Moved));
+        assert_eq!(change(Some(&member(Alive, 1)), &moved), Some(MemberTransition::Moved));
     }
 }

@@ -18,15 +18,16 @@
 pub(crate) mod address;
 pub mod checks;
 pub(crate) mod clock;
+mod commit_queue;
 mod connect;
 mod driver;
 mod embed;
 mod error;
-mod facts;
 mod farewell;
 pub(crate) mod files;
 mod former;
 pub(crate) mod host;
+mod host_diagnostics;
 mod interference;
 mod join;
 pub(crate) mod keys;
@@ -37,7 +38,6 @@ pub(crate) mod place;
 mod port_checks;
 mod program;
 mod publish;
-mod registrations;
 mod reply_source;
 pub(crate) mod rules;
 pub(crate) mod transition;
@@ -48,6 +48,7 @@ pub use crate::client::{CheckSpec, Endpoint, Health, Service};
 pub use crate::core::Settings;
 pub use crate::model::{CheckStatus, MemberStatus};
 pub use crate::request::RequestError;
+pub(crate) use commit_queue::warn_of_loopback;
 pub use driver::Ended;
 pub(crate) use driver::{CheckRules, Driver, Steps, start};
 pub use embed::{
@@ -56,8 +57,7 @@ pub use embed::{
 pub use error::StartError;
 pub use interference::Interference;
 pub use persist::DataDirError;
-pub(crate) use program::Program;
-pub(crate) use registrations::warn_of_loopback;
+pub(crate) use program::NodeProgram;
 
 /// The default port of gossip.
 pub const GOSSIP_PORT: u16 = 7946;

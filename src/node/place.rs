@@ -1,7 +1,7 @@
 //! Addresses of this host as users write them: an IP address, or a rule that selects one.
 //!
 //! An interface, a network or `private` selects a different address on each host, so all hosts can share one
-//! configuration file. [`Host`](crate::node::host::Host) determines the current address.
+//! configuration file. [`Host`](crate::node::host::HostNetwork) determines the current address.
 
 use super::address;
 use nix::net::if_::if_nametoindex;

@@ -18,7 +18,7 @@ const TOGETHER: Duration = Duration::from_millis(10);
 
 /// What a port check found since the last report.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Found {
+pub(super) struct PortsFound {
     pub(super) node: NodeKey,
     pub(super) number: u64,
     pub(super) open: Vec<Port>,
@@ -26,7 +26,7 @@ pub(super) struct Found {
 }
 
 /// Connects to all ports and closes each connection at once. Reports open ports as they are found.
-pub(super) async fn run<T: From<Found>>(check: PortCheck, reports: mpsc::Sender<T>) {
+pub(super) async fn run<T: From<PortsFound>>(check: PortCheck, reports: mpsc::Sender<T>) {
     let PortCheck { node, number, addr, ports } = check;
     let mut waiting = ports.into_iter();
     let mut running = JoinSet::new();
@@ -50,7 +50,7 @@ pub(super) async fn run<T: From<Found>>(check: PortCheck, reports: mpsc::Sender<
             },
             () = tokio::time::sleep_until(at), if report_at.is_some() => {
                 report_at = None;
-                let found = Found { node, number, open: std::mem::take(&mut open), is_last: false };
+                let found = PortsFound { node, number, open: std::mem::take(&mut open), is_last: false };
                 if reports.send(found.into()).await.is_err() {
                     return;
                 }
@@ -58,7 +58,7 @@ pub(super) async fn run<T: From<Found>>(check: PortCheck, reports: mpsc::Sender<
         }
     }
     // Sending fails only when the agent has ended.
-    let _ = reports.send(Found { node, number, open, is_last: true }.into()).await;
+    let _ = reports.send(PortsFound { node, number, open, is_last: true }.into()).await;
 }
 
 async fn accepts(addr: SocketAddr) -> Option<Port> {
@@ -85,7 +85,7 @@ mod tests {
         };
         ports.push(closed);
         ports.sort_unstable();
-        let (reports, mut found) = mpsc::channel::<Found>(1);
+        let (reports, mut found) = mpsc::channel::<PortsFound>(1);
         let check = PortCheck { node: NodeKey(1), number: 7, addr, ports: ports.clone() };
         tokio::spawn(run(check, reports));
         let mut open = Vec::new();

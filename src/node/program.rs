@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 ///
 /// `shoal agent` serves its API, renders templates and notifies systemd. A node that is embedded in another
 /// program does none of this, and uses `()`.
-pub(crate) trait Program: Send + 'static {
+pub(crate) trait NodeProgram: Send + 'static {
     /// Whether the node is part of a user's program. That acts under the node's name, so the node ends when it loses the
     /// name. And advice in the log must not name flags or commands.
     fn is_embedded(&self) -> bool {
@@ -50,7 +50,7 @@ pub(crate) trait Program: Send + 'static {
 }
 
 /// No program around the node.
-impl Program for () {
+impl NodeProgram for () {
     fn is_embedded(&self) -> bool {
         true
     }

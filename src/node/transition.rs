@@ -1,6 +1,6 @@
 //! What a node starts with while its cluster changes its name or its key; see [`FormerEnvelope`].
 
-use super::clock::{self, Moment};
+use super::clock::{self, ClockReading};
 use super::keys;
 use crate::core::{FormerEnvelope, Keyring};
 use crate::model::KeyMaterial;
@@ -64,7 +64,7 @@ impl TransitionPlan {
         &self,
         cluster: &str,
         keyring: Option<Keyring>,
-        moment: Moment,
+        moment: ClockReading,
     ) -> Option<FormerEnvelope> {
         let left = self.until_unix_ms().checked_sub(moment.unix_ms)?;
         tracing::warn!(former = self.describe(), until = %self.until, "datagrams of the former kind are accepted");

@@ -19,7 +19,7 @@ pub(super) type Evaluated = (Arc<UserEvent>, Result<bool, regex::Error>);
 
 /// What the caller of [`PendingEvents::take`] must do.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum PendingEventStep {
     /// Publish the event: it is meant for all nodes.
     Show,
     /// Wait until its filters have been evaluated.
@@ -37,17 +37,17 @@ pub(super) struct PendingEvents {
 
 impl PendingEvents {
     /// Accepts a received event.
-    pub(super) fn take(&mut self, event: &Arc<UserEvent>) -> Taken {
+    pub(super) fn take(&mut self, event: &Arc<UserEvent>) -> PendingEventStep {
         let content = &event.content;
         let for_all = content.node_filter.is_empty() && content.service_filter.is_empty();
         if for_all && !self.judging && self.waiting.is_empty() {
-            return Taken::Show;
+            return PendingEventStep::Show;
         }
         if self.waiting.len() >= WAITING_MAX {
-            return Taken::Shed;
+            return PendingEventStep::Shed;
         }
         self.waiting.push_back(Arc::clone(event));
-        Taken::Later
+        PendingEventStep::Later
     }
 
     /// Returns the events to pass to [`evaluate`], unless an evaluation is running. [`Self::done`] must be
@@ -167,14 +167,14 @@ mod tests {
     #[test]
     fn events_keep_their_order_while_filters_are_evaluated() {
         let (mut bench, node) = (PendingEvents::default(), NodeName::new("n1").expect("valid"));
-        assert_eq!(bench.take(&event(1, "")), Taken::Show);
+        assert_eq!(bench.take(&event(1, "")), PendingEventStep::Show);
         assert_eq!(bench.next(), None);
-        assert_eq!(bench.take(&event(2, "n1")), Taken::Later);
-        assert_eq!(bench.take(&event(3, "")), Taken::Later, "what is for all does not overtake");
+        assert_eq!(bench.take(&event(2, "n1")), PendingEventStep::Later);
+        assert_eq!(bench.take(&event(3, "")), PendingEventStep::Later, "what is for all does not overtake");
         let first = bench.next().expect("two wait");
-        assert_eq!(bench.take(&event(4, "n2")), Taken::Later);
+        assert_eq!(bench.take(&event(4, "n2")), PendingEventStep::Later);
         assert_eq!(bench.next(), None, "one batch at a time");
-        assert_eq!(bench.take(&event(5, "")), Taken::Later);
+        assert_eq!(bench.take(&event(5, "")), PendingEventStep::Later);
         let evaluated = evaluate(first, &node, &LocalState::default());
         bench.done();
         let second = evaluate(bench.next().expect("two wait"), &node, &LocalState::default());
@@ -182,17 +182,17 @@ mod tests {
         let verdicts: Vec<_> = evaluated.into_iter().chain(second).map(|(e, v)| (e.id, v.ok())).collect();
         let want = [(2, true), (3, true), (4, false), (5, true)];
         assert_eq!(verdicts, want.map(|(n, meant)| (UserEventId::from_random(n), Some(meant))));
-        assert_eq!(bench.take(&event(6, "")), Taken::Show);
+        assert_eq!(bench.take(&event(6, "")), PendingEventStep::Show);
     }
 
     #[test]
     fn limits_events_that_wait_for_their_filters() {
         let mut bench = PendingEvents::default();
         for _ in 0..WAITING_MAX {
-            assert_eq!(bench.take(&event(1, "n1")), Taken::Later);
+            assert_eq!(bench.take(&event(1, "n1")), PendingEventStep::Later);
         }
-        assert_eq!(bench.take(&event(2, "n1")), Taken::Shed);
+        assert_eq!(bench.take(&event(2, "n1")), PendingEventStep::Shed);
         assert_eq!(bench.next().map(|batch| batch.len()), Some(WAITING_MAX));
-        assert_eq!(bench.take(&event(2, "n1")), Taken::Later);
+        assert_eq!(bench.take(&event(2, "n1")), PendingEventStep::Later);
     }
 }

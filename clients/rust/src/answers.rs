@@ -154,7 +154,7 @@ pub struct Key {
 }
 
 #[derive(Debug, Deserialize)]
-pub(super) struct Keyring {
+pub(super) struct KeyringAnswer {
     pub(super) alive: usize,
     pub(super) keys: Vec<Key>,
 }

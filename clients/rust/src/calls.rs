@@ -1,6 +1,6 @@
-use super::answers::{Instance, Key, Keyring, Member, Rtt, ServiceInstance, Status, Trouble};
+use super::answers::{Instance, Key, KeyringAnswer, Member, Rtt, ServiceInstance, Status, Trouble};
 use super::start_check::is_start_check;
-use super::transport::{Call, Transport};
+use super::transport::{AgentConnection, ClientRequest};
 use super::trust::Trust;
 use super::{Address, Error, Registration, Service, Watch};
 use crate::model::{Check, CheckStatus};
@@ -69,7 +69,7 @@ impl Query {
 /// ```
 #[derive(Debug, Clone)]
 pub struct Client {
-    pub(super) transport: Arc<Transport>,
+    pub(super) transport: Arc<AgentConnection>,
     /// The linked cluster to read; `None` for the agent's own.
     cluster: Option<Arc<str>>,
 }
@@ -89,13 +89,13 @@ impl Client {
     }
 
     fn with_trust(address: impl AsRef<OsStr>, trust: Trust) -> Result<Self, Error> {
-        Ok(Self { transport: Arc::new(Transport::new(Address::parse(address)?, trust)), cluster: None })
+        Ok(Self { transport: Arc::new(AgentConnection::new(Address::parse(address)?, trust)), cluster: None })
     }
 
     /// Adds the token that an agent with `http_token_file` requires over TCP.
     pub fn with_token(self, token: &str) -> Result<Self, Error> {
         let (address, trust) = (self.transport.address().clone(), self.transport.trust());
-        let transport = Arc::new(Transport::new(address, trust).with_token(token)?);
+        let transport = Arc::new(AgentConnection::new(address, trust).with_token(token)?);
         Ok(Self { transport, cluster: self.cluster })
     }
 
@@ -342,7 +342,7 @@ impl Client {
 
     /// The keys of this agent, primary key first.
     pub async fn keyring(&self) -> Result<Vec<Key>, Error> {
-        let answer: Keyring = self.get("/v1/shoal/keyring").await?;
+        let answer: KeyringAnswer = self.get("/v1/shoal/keyring").await?;
         let alive = answer.alive;
         Ok(answer.keys.into_iter().map(|key| Key { alive, ..key }).collect())
     }
@@ -400,6 +400,6 @@ impl Client {
         repeatable: bool,
         within: Duration,
     ) -> Result<Bytes, Error> {
-        self.transport.call(&Call { method, path: path.to_owned(), body, repeatable }, within).await
+        self.transport.call(&ClientRequest { method, path: path.to_owned(), body, repeatable }, within).await
     }
 }

@@ -54,14 +54,14 @@ enum Registered {
     /// The agent could not save it.
     NotYet,
     /// It was there in this run of the agent.
-    In(Run),
+    In(AgentRun),
     /// Somebody deregistered the instance.
     Removed,
 }
 
 /// One run of the agent.
 #[derive(Debug, Clone, Copy)]
-struct Run {
+struct AgentRun {
     /// When it began; `None` if the agent does not report it.
     started: Option<u64>,
     /// The client's number of connections then. The run is the same while this number is.
@@ -96,7 +96,7 @@ impl fmt::Display for HeartbeatChange<'_> {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Outcome {
+enum HeartbeatOutcome {
     Accepted,
     Failed,
     Moved,
@@ -236,10 +236,13 @@ impl HeldInstance {
     ) -> T {
         let mut stop = pin!(stop);
         let mut registered = self.begun;
-        let mut last =
-            if matches!(registered, Registered::NotYet) { Outcome::Failed } else { Outcome::Accepted };
+        let mut last = if matches!(registered, Registered::NotYet) {
+            HeartbeatOutcome::Failed
+        } else {
+            HeartbeatOutcome::Accepted
+        };
         loop {
-            let pause = if last == Outcome::Failed { every.min(RETRY_PAUSE_MAX) } else { every };
+            let pause = if last == HeartbeatOutcome::Failed { every.min(RETRY_PAUSE_MAX) } else { every };
             let started = async {
                 match &self.start {
                     Some(start) => start.started().await,
@@ -253,21 +256,25 @@ impl HeldInstance {
             }
             let was_missing = matches!(registered, Registered::NotYet);
             let (outcome, change) = match self.heartbeat(&mut registered).await {
-                Ok(Outcome::Deregistered) => (Outcome::Deregistered, HeartbeatChange::Deregistered(&self.id)),
-                Ok(Outcome::Moved) => (Outcome::Moved, HeartbeatChange::Moved(&self.id)),
+                Ok(HeartbeatOutcome::Deregistered) => {
+                    (HeartbeatOutcome::Deregistered, HeartbeatChange::Deregistered(&self.id))
+                }
+                Ok(HeartbeatOutcome::Moved) => (HeartbeatOutcome::Moved, HeartbeatChange::Moved(&self.id)),
                 Ok(outcome) if was_missing => (outcome, HeartbeatChange::Registered(&self.id)),
                 Ok(outcome) => (outcome, HeartbeatChange::Recovered(&self.id)),
-                Err(error) => (Outcome::Failed, HeartbeatChange::Failing(&self.id, error)),
+                Err(error) => (HeartbeatOutcome::Failed, HeartbeatChange::Failing(&self.id, error)),
             };
             let before = std::mem::replace(&mut last, outcome);
-            if before != outcome && !(before == Outcome::Moved && outcome == Outcome::Accepted) {
+            if before != outcome
+                && !(before == HeartbeatOutcome::Moved && outcome == HeartbeatOutcome::Accepted)
+            {
                 report(change);
             }
         }
     }
 
     /// Sends a heartbeat, and registers the instance again if the agent restarted and lost it.
-    async fn heartbeat(&self, registered: &mut Registered) -> Result<Outcome, Error> {
+    async fn heartbeat(&self, registered: &mut Registered) -> Result<HeartbeatOutcome, Error> {
         // Read the run before the heartbeat: if the agent restarts between the two, the instance counts as
         // registered in the earlier run, and the next heartbeat corrects that.
         let run = match *registered {
@@ -278,7 +285,7 @@ impl HeldInstance {
             match self.register().await {
                 Ok(()) => {
                     *registered = Registered::In(run);
-                    return Ok(Outcome::Accepted);
+                    return Ok(HeartbeatOutcome::Accepted);
                 }
                 // Somebody removed or replaced it at the same time, which the next lines find out.
                 Err(e) if e.is_unknown() => *registered = Registered::In(run),
@@ -292,7 +299,7 @@ impl HeldInstance {
         let unknown = match self.update_checks().await {
             Ok(()) => {
                 *registered = Registered::In(run);
-                return Ok(Outcome::Accepted);
+                return Ok(HeartbeatOutcome::Accepted);
             }
             Err(e) if e.is_unknown() => e,
             Err(e) => return Err(e),
@@ -303,15 +310,15 @@ impl HeldInstance {
         {
             start.set_removed();
             if service.place() != (&known.address, known.port) {
-                return Ok(Outcome::Moved);
+                return Ok(HeartbeatOutcome::Moved);
             }
-            return self.update_checks().await.map(|()| Outcome::Accepted);
+            return self.update_checks().await.map(|()| HeartbeatOutcome::Accepted);
         }
-        let Registered::In(last) = *registered else { return Ok(Outcome::Deregistered) };
+        let Registered::In(last) = *registered else { return Ok(HeartbeatOutcome::Deregistered) };
         let now = self.current_run().await?;
         if now.started.is_some() && now.started == last.started {
             *registered = Registered::Removed;
-            return Ok(Outcome::Deregistered);
+            return Ok(HeartbeatOutcome::Deregistered);
         }
         // This is another run of the agent, which lost its state and the registration with it.
         if self.service.is_none() {
@@ -319,12 +326,12 @@ impl HeldInstance {
         }
         self.register().await?;
         *registered = Registered::In(now);
-        Ok(Outcome::Accepted)
+        Ok(HeartbeatOutcome::Accepted)
     }
 
-    async fn current_run(&self) -> Result<Run, Error> {
+    async fn current_run(&self) -> Result<AgentRun, Error> {
         let connections = self.client.connections();
-        Ok(Run { started: self.client.agent_run().await?, connections })
+        Ok(AgentRun { started: self.client.agent_run().await?, connections })
     }
 
     async fn update_checks(&self) -> Result<(), Error> {

@@ -10,7 +10,7 @@ const EVENT_BYTES_MAX: usize = 256 << 20;
 
 /// One event of a stream.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
-pub(super) struct Event {
+pub(super) struct SseEvent {
     /// The last id in the stream so far, if any.
     pub(super) id: Option<String>,
     /// The event's name; `message` by default.
@@ -21,23 +21,23 @@ pub(super) struct Event {
 
 /// An event grew past [`EVENT_BYTES_MAX`].
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct TooLarge;
+pub(super) struct EventTooLarge;
 
 /// Reassembles events from chunks of a stream, which may be split at any byte.
 #[derive(Debug, Default)]
-pub(super) struct Parser {
+pub(super) struct SseParser {
     line: Vec<u8>,
     after_cr: bool,
     begun: bool,
     id: Option<String>,
     name: Option<String>,
     data: Option<String>,
-    events: VecDeque<Event>,
+    events: VecDeque<SseEvent>,
 }
 
-impl Parser {
+impl SseParser {
     /// Parses the next chunk.
-    pub(super) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), TooLarge> {
+    pub(super) fn feed(&mut self, mut bytes: &[u8]) -> Result<(), EventTooLarge> {
         while !bytes.is_empty() {
             // CR LF is one line end, even if a chunk ends between the two.
             if std::mem::take(&mut self.after_cr) && bytes[0] == b'\n' {
@@ -59,13 +59,13 @@ impl Parser {
     }
 
     /// The next complete event, if one has arrived.
-    pub(super) fn poll_event(&mut self) -> Option<Event> {
+    pub(super) fn poll_event(&mut self) -> Option<SseEvent> {
         self.events.pop_front()
     }
 
-    fn check_size(&self) -> Result<(), TooLarge> {
+    fn check_size(&self) -> Result<(), EventTooLarge> {
         let held = self.line.len() + self.data.as_ref().map_or(0, String::len);
-        if held > EVENT_BYTES_MAX { Err(TooLarge) } else { Ok(()) }
+        if held > EVENT_BYTES_MAX { Err(EventTooLarge) } else { Ok(()) }
     }
 
     fn end_line(&mut self, line: &[u8]) {
@@ -98,7 +98,7 @@ impl Parser {
     fn end_event(&mut self) {
         let (name, data) = (self.name.take(), self.data.take());
         if name.is_some() || data.is_some() {
-            self.events.push_back(Event {
+            self.events.push_back(SseEvent {
                 id: self.id.clone().filter(|id| !id.is_empty()),
                 name: name.filter(|n| !n.is_empty()).unwrap_or_else(|| "message".to_owned()),
                 data: data.unwrap_or_default(),
@@ -112,8 +112,8 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    fn parse(pieces: &[&[u8]]) -> Vec<Event> {
-        let mut parser = Parser::default();
+    fn parse(pieces: &[&[u8]]) -> Vec<SseEvent> {
+        let mut parser = SseParser::default();
         let mut events = Vec::new();
         for piece in pieces {
             parser.feed(piece).expect("small");
@@ -124,15 +124,15 @@ mod tests {
         events
     }
 
-    fn event(id: Option<&str>, name: &str, data: &str) -> Event {
-        Event { id: id.map(str::to_owned), name: name.to_owned(), data: data.to_owned() }
+    fn event(id: Option<&str>, name: &str, data: &str) -> SseEvent {
+        SseEvent { id: id.map(str::to_owned), name: name.to_owned(), data: data.to_owned() }
     }
 
     const STREAM: &[u8] = b"\xef\xbb\xbf: hello\nid: 7\nevent: snapshot\ndata: {\"a\":1}\n\n\
         event: change\r\ndata:one\r\ndata: two\r\n\r\n\
         id: 8\revent: gone\r\rretry: 10\n\ndata\n\nid: 9\nevent: half\ndata: never ended\n";
 
-    fn whole() -> Vec<Event> {
+    fn whole() -> Vec<SseEvent> {
         vec![
             event(Some("7"), "snapshot", "{\"a\":1}"),
             event(Some("7"), "change", "one\ntwo"),

@@ -23,11 +23,11 @@ const ANSWER_BYTES_MAX: usize = 256 << 20;
 /// Maximum length of an error message in bytes.
 const MESSAGE_BYTES_MAX: usize = 4096;
 
-type Sender = SendRequest<Full<Bytes>>;
+type RequestSender = SendRequest<Full<Bytes>>;
 
 /// One request, stored as a value so that it can be sent again.
 #[derive(Debug, Clone)]
-pub(super) struct Call {
+pub(super) struct ClientRequest {
     /// Method.
     pub(super) method: Method,
     /// Path and query, already percent-encoded.
@@ -38,7 +38,7 @@ pub(super) struct Call {
     pub(super) repeatable: bool,
 }
 
-impl Call {
+impl ClientRequest {
     /// Method and path, for messages.
     pub(super) fn name(&self) -> String {
         format!("{} {}", self.method, self.path)
@@ -47,19 +47,19 @@ impl Call {
 
 /// The connection to one agent.
 #[derive(Debug)]
-pub(super) struct Transport {
+pub(super) struct AgentConnection {
     address: Address,
     trust: Trust,
     /// Value of the `Authorization` header, if any.
     authorization: Option<header::HeaderValue>,
-    kept: Mutex<Option<Sender>>,
+    kept: Mutex<Option<RequestSender>>,
     /// Number of connections so far.
     connections: AtomicU64,
     /// The last warning that came with an answer.
     pub(super) warning: Mutex<Option<String>>,
 }
 
-impl Transport {
+impl AgentConnection {
     pub(super) fn new(address: Address, trust: Trust) -> Self {
         Self {
             address,
@@ -99,7 +99,7 @@ impl Transport {
     }
 
     /// Sends `call` and reads the whole answer. A status other than 2xx becomes an [`Error::Api`].
-    pub(super) async fn call(&self, call: &Call, within: Duration) -> Result<Bytes, Error> {
+    pub(super) async fn call(&self, call: &ClientRequest, within: Duration) -> Result<Bytes, Error> {
         let answer = tokio::time::timeout(within, async {
             let (response, sender) = self.send(call).await?;
             let status = response.status();
@@ -125,7 +125,7 @@ impl Transport {
         last_event_id: Option<&str>,
         within: Duration,
     ) -> Result<Incoming, Error> {
-        let call = Call { method: Method::GET, path, body: Bytes::new(), repeatable: true };
+        let call = ClientRequest { method: Method::GET, path, body: Bytes::new(), repeatable: true };
         let opened = tokio::time::timeout(within, async {
             let mut sender = self.connect(&call).await?;
             let mut request = self.request(&call)?;
@@ -149,7 +149,7 @@ impl Transport {
         })?
     }
 
-    async fn send(&self, call: &Call) -> Result<(Response<Incoming>, Sender), Error> {
+    async fn send(&self, call: &ClientRequest) -> Result<(Response<Incoming>, RequestSender), Error> {
         if let Some(mut sender) = self.take_kept()
             && sender.ready().await.is_ok()
         {
@@ -166,7 +166,7 @@ impl Transport {
         Ok((response, sender))
     }
 
-    fn request(&self, call: &Call) -> Result<Request<Full<Bytes>>, Error> {
+    fn request(&self, call: &ClientRequest) -> Result<Request<Full<Bytes>>, Error> {
         let mut request = Request::builder()
             .method(&call.method)
             .uri(&call.path)
@@ -184,7 +184,7 @@ impl Transport {
         })
     }
 
-    async fn connect(&self, call: &Call) -> Result<Sender, Error> {
+    async fn connect(&self, call: &ClientRequest) -> Result<RequestSender, Error> {
         let no_agent = |source| Error::NoAgent { path: self.address.to_string(), source };
         let sender = match &self.address {
             Address::Unix(path) => {
@@ -205,16 +205,16 @@ impl Transport {
         Ok(sender)
     }
 
-    fn take_kept(&self) -> Option<Sender> {
+    fn take_kept(&self) -> Option<RequestSender> {
         self.kept.lock().unwrap_or_else(PoisonError::into_inner).take().filter(|sender| !sender.is_closed())
     }
 
-    fn keep(&self, sender: Sender) {
+    fn keep(&self, sender: RequestSender) {
         *self.kept.lock().unwrap_or_else(PoisonError::into_inner) = Some(sender);
     }
 }
 
-async fn open<S>(call: &Call, stream: S) -> Result<Sender, Error>
+async fn open<S>(call: &ClientRequest, stream: S) -> Result<RequestSender, Error>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
@@ -224,20 +224,20 @@ where
     Ok(sender)
 }
 
-async fn read(call: &Call, response: Response<Incoming>) -> Result<Bytes, Error> {
+async fn read(call: &ClientRequest, response: Response<Incoming>) -> Result<Bytes, Error> {
     let body = Limited::new(response.into_body(), ANSWER_BYTES_MAX).collect().await;
     body.map(http_body_util::Collected::to_bytes)
         .map_err(|e| Error::Io { request: call.name(), source: io::Error::other(e) })
 }
 
-fn broken(call: &Call, error: hyper::Error) -> Error {
+fn broken(call: &ClientRequest, error: hyper::Error) -> Error {
     if error.is_parse() {
         return Error::Protocol { request: call.name(), problem: error.to_string() };
     }
     Error::Io { request: call.name(), source: io::Error::other(error) }
 }
 
-fn refused(call: &Call, status: StatusCode, body: &[u8]) -> Error {
+fn refused(call: &ClientRequest, status: StatusCode, body: &[u8]) -> Error {
     let text = String::from_utf8_lossy(&body[..body.len().min(MESSAGE_BYTES_MAX)]);
     let message = match text.trim() {
         "" => format!("{}: {status}", call.name()),

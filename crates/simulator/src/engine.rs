@@ -2,7 +2,7 @@
 //! collects what that process sends and reports.
 //!
 //! The engine owns the hosts' sockets, clocks and timers, and the network between them. It uses processes
-//! only through the [`Process`] trait, so it depends on no cluster, disk or oracle. Each step touches one
+//! only through the [`SimProcess`] trait, so it depends on no cluster, disk or oracle. Each step touches one
 //! host; no step iterates over all hosts.
 
 mod hinder;
@@ -11,11 +11,11 @@ mod recent;
 
 pub(crate) use recent::Recent;
 
-use super::lines::Lines;
-use super::network::{Conditions, Network};
-use super::process::Process;
-use super::queue::{Key, Queue, Rank};
-use super::trace::{Mark, Trace};
+use super::lines::NetworkLines;
+use super::network::{Conditions, SimNetwork};
+use super::process::SimProcess;
+use super::queue::{EventPriority, EventSchedule, ScheduleKey};
+use super::trace::{Trace, TraceTag};
 use super::{HostId, Traffic};
 use crate::core::{Event, Outgoing};
 use crate::model::Instant;
@@ -37,7 +37,7 @@ struct Datagram {
     bytes: Vec<u8>,
 }
 
-enum Item {
+enum EngineEvent {
     Deliver(Datagram),
     /// Tells the process on `host` that a datagram hit the closed port at `addr`. `started` identifies the
     /// process; one that started later ignores the report.
@@ -55,7 +55,7 @@ enum Item {
 }
 
 /// A machine with an address, and the process on it if one runs.
-pub(crate) struct Host<P> {
+pub(crate) struct SimHost<P> {
     pub(crate) addr: SocketAddr,
     pub(crate) process: Option<P>,
     /// The machine is powered on, so it reports closed ports.
@@ -65,13 +65,13 @@ pub(crate) struct Host<P> {
     /// The engine reports a violation if a datagram is longer than this.
     pub(crate) datagram_bytes_max: usize,
     hindered: Option<Box<Hindrance>>,
-    wake: Option<Key>,
+    wake: Option<ScheduleKey>,
     woken: (Instant, u32),
     /// The current second, and the datagrams sent in it.
     sent: (u64, u32),
 }
 
-impl<P> Host<P> {
+impl<P> SimHost<P> {
     /// Time on the process's own clock, which reads zero when the process starts.
     pub(crate) const fn local(&self, now: Instant) -> Instant {
         Instant::from_nanos(now.as_nanos().saturating_sub(self.started.as_nanos()))
@@ -80,7 +80,7 @@ impl<P> Host<P> {
 
 /// The kind of step that the engine has made.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum EngineStep {
     /// This host's process handled a datagram or a report.
     Input(HostId),
     /// This host's process handled its timeout.
@@ -94,33 +94,33 @@ pub(crate) enum Step {
 /// Virtual time, hosts and network of one world.
 pub(crate) struct Engine<P> {
     now: Instant,
-    queue: Queue<Item>,
-    hosts: Vec<Host<P>>,
+    queue: EventSchedule<EngineEvent>,
+    hosts: Vec<SimHost<P>>,
     by_addr: BTreeMap<SocketAddr, HostId>,
     /// Events that processes reported since this list was last emptied.
     pub(crate) events: Vec<(HostId, Event)>,
     /// A violation by a process, such as a datagram that is too long.
     pub(crate) violation: Option<(HostId, String)>,
-    pub(crate) network: Network,
+    pub(crate) network: SimNetwork,
     /// Lines between clusters, if there are several.
-    pub(crate) lines: Lines,
+    pub(crate) lines: NetworkLines,
     pub(crate) trace: Trace,
     /// The last datagrams sent. Recorded only if a hostile sender needs them.
     pub(crate) recent: Option<Recent>,
     starvations: u64,
 }
 
-impl<P: Process> Engine<P> {
+impl<P: SimProcess> Engine<P> {
     pub(crate) fn new(seed: u64, conditions: Conditions) -> Self {
         Self {
             now: Instant::START,
-            queue: Queue::new(),
+            queue: EventSchedule::new(),
             hosts: Vec::new(),
             by_addr: BTreeMap::new(),
             events: Vec::new(),
             violation: None,
-            network: Network::new(seed, conditions),
-            lines: Lines::new(seed),
+            network: SimNetwork::new(seed, conditions),
+            lines: NetworkLines::new(seed),
             trace: Trace::new(),
             recent: None,
             starvations: 0,
@@ -131,7 +131,7 @@ impl<P: Process> Engine<P> {
         self.now
     }
 
-    pub(crate) fn host(&self, id: HostId) -> &Host<P> {
+    pub(crate) fn host(&self, id: HostId) -> &SimHost<P> {
         &self.hosts[id.index()]
     }
 
@@ -149,7 +149,7 @@ impl<P: Process> Engine<P> {
     pub(crate) fn add_host(&mut self, addr: SocketAddr, datagram_bytes_max: usize) -> HostId {
         let id = HostId(self.hosts.len());
         self.by_addr.insert(addr, id);
-        self.hosts.push(Host {
+        self.hosts.push(SimHost {
             addr,
             process: None,
             powered: true,
@@ -212,35 +212,35 @@ impl<P: Process> Engine<P> {
 
     /// Schedules the scenario's plan `number` for the time `at`.
     pub(crate) fn plan(&mut self, at: Instant, number: u64) {
-        self.queue.push(at.max(self.now), Rank::Plan, Item::Plan(number));
+        self.queue.push(at.max(self.now), EventPriority::Plan, EngineEvent::Plan(number));
     }
 
     /// Delivers a datagram from outside the simulated network to `to` now.
     pub(crate) fn inject(&mut self, from: SocketAddr, to: SocketAddr, bytes: Vec<u8>) {
         let datagram = Datagram { from, from_host: None, to, bytes };
-        self.queue.push(self.now, Rank::Datagram, Item::Deliver(datagram));
+        self.queue.push(self.now, EventPriority::Datagram, EngineEvent::Deliver(datagram));
     }
 
     /// Handles the next item that is due at or before `until`. If there is none, sets the clock to `until`
     /// and returns `None`.
-    pub(crate) fn step(&mut self, until: Instant) -> Option<Step> {
+    pub(crate) fn step(&mut self, until: Instant) -> Option<EngineStep> {
         let Some((at, item)) = self.queue.pop_until(until) else {
             self.now = self.now.max(until);
             return None;
         };
         self.now = at;
         Some(match item {
-            Item::Deliver(datagram) => self.deliver(datagram),
-            Item::Report { host, started, addr } => self.report(host, started, addr),
-            Item::Wake(host) => self.wake(host),
-            Item::Ready(host) => self.ready(host),
-            Item::Slice(host, number) => self.slice(host, number),
-            Item::Plan(number) => Step::Plan(number),
+            EngineEvent::Deliver(datagram) => self.deliver(datagram),
+            EngineEvent::Report { host, started, addr } => self.report(host, started, addr),
+            EngineEvent::Wake(host) => self.wake(host),
+            EngineEvent::Ready(host) => self.ready(host),
+            EngineEvent::Slice(host, number) => self.slice(host, number),
+            EngineEvent::Plan(number) => EngineStep::Plan(number),
         })
     }
 
-    fn deliver(&mut self, datagram: Datagram) -> Step {
-        let Some(&id) = self.by_addr.get(&datagram.to) else { return Step::Nothing };
+    fn deliver(&mut self, datagram: Datagram) -> EngineStep {
+        let Some(&id) = self.by_addr.get(&datagram.to) else { return EngineStep::Nothing };
         let now = self.now;
         let host = &mut self.hosts[id.index()];
         if let Some(hindrance) = &mut host.hindered
@@ -249,7 +249,7 @@ impl<P: Process> Engine<P> {
         {
             let length = datagram.bytes.len();
             host.traffic.datagrams_overflowed += u64::from(!hindrance.inbox.push(datagram, length));
-            return Step::Nothing;
+            return EngineStep::Nothing;
         }
         let local = host.local(now);
         let Some(process) = &mut host.process else {
@@ -260,64 +260,68 @@ impl<P: Process> Engine<P> {
             {
                 self.send_report(id, sender, datagram.to);
             }
-            return Step::Nothing;
+            return EngineStep::Nothing;
         };
         host.traffic.datagrams_received += 1;
         host.traffic.bytes_received += datagram.bytes.len() as u64;
         // The trace got the bytes when they were sent. Only the order of arrival is new.
-        self.trace.record(now, Mark::Delivered, id.index(), &(datagram.bytes.len() as u64).to_le_bytes());
+        self.trace.record(now, TraceTag::Delivered, id.index(), &(datagram.bytes.len() as u64).to_le_bytes());
         process.handle_datagram(datagram.from, &datagram.bytes, local);
         if host.hindered.is_some() {
             self.spend_cpu_time(id);
         }
         self.drain(id);
-        Step::Input(id)
+        EngineStep::Input(id)
     }
 
     fn send_report(&mut self, from: HostId, to: HostId, addr: SocketAddr) {
         if let Some(after) = self.network.send(from, to, 0).first {
             let started = self.hosts[to.index()].started;
-            self.queue.push(self.now + after, Rank::Report, Item::Report { host: to, started, addr });
+            self.queue.push(
+                self.now + after,
+                EventPriority::Report,
+                EngineEvent::Report { host: to, started, addr },
+            );
         }
     }
 
-    fn report(&mut self, id: HostId, started: Instant, addr: SocketAddr) -> Step {
+    fn report(&mut self, id: HostId, started: Instant, addr: SocketAddr) -> EngineStep {
         let now = self.now;
         let host = &mut self.hosts[id.index()];
         let local = host.local(now);
         if host.started != started || host.is_frozen() || host.is_socket_blocked() {
-            return Step::Nothing;
+            return EngineStep::Nothing;
         }
-        let Some(process) = &mut host.process else { return Step::Nothing };
-        self.trace.record(now, Mark::Unreachable, id.index(), &[]);
+        let Some(process) = &mut host.process else { return EngineStep::Nothing };
+        self.trace.record(now, TraceTag::Unreachable, id.index(), &[]);
         process.handle_unreachable(addr, local);
         self.drain(id);
-        Step::Input(id)
+        EngineStep::Input(id)
     }
 
-    fn wake(&mut self, id: HostId) -> Step {
+    fn wake(&mut self, id: HostId) -> EngineStep {
         let now = self.now;
         let host = &mut self.hosts[id.index()];
         host.wake = None;
         let local = host.local(now);
-        let Some(process) = &mut host.process else { return Step::Nothing };
+        let Some(process) = &mut host.process else { return EngineStep::Nothing };
         if host.hindered.as_ref().is_some_and(|h| !h.timers_run()) {
-            return Step::Nothing;
+            return EngineStep::Nothing;
         }
         host.woken = if host.woken.0 == now { (now, host.woken.1 + 1) } else { (now, 1) };
         if host.woken.1 > WAKES_AT_ONCE_MAX {
             let reason = process.poll_timeout().map_or("nothing", |(_, reason)| reason);
             self.violation = Some((id, format!("wakes endlessly at the same virtual time, for {reason:?}")));
-            return Step::Nothing;
+            return EngineStep::Nothing;
         }
-        self.trace.record(now, Mark::Woken, id.index(), &[]);
+        self.trace.record(now, TraceTag::Woken, id.index(), &[]);
         if host.hindered.as_ref().is_some_and(|h| h.is_stopped_at_send()) {
             process.handle_timeout_aside(local);
         } else {
             process.handle_timeout(local);
         }
         self.drain(id);
-        Step::Woken(id)
+        EngineStep::Woken(id)
     }
 
     fn drain(&mut self, id: HostId) {
@@ -371,7 +375,7 @@ impl<P: Process> Engine<P> {
             host.sent = (second, 0);
         }
         host.sent.1 += 1;
-        self.trace.record(now, Mark::Sent, id.index(), &out.bytes);
+        self.trace.record(now, TraceTag::Sent, id.index(), &out.bytes);
         if bytes > host.datagram_bytes_max {
             let violation =
                 format!("sent {bytes} bytes in one datagram: expected at most {}", host.datagram_bytes_max);
@@ -390,7 +394,11 @@ impl<P: Process> Engine<P> {
         let Some(crossing) = self.lines.cross(id, to_host, bytes, now) else { return };
         let mut put = |after, bytes| {
             let datagram = Datagram { from, from_host: Some(id), to: out.to, bytes };
-            self.queue.push(now + queued + crossing + after, Rank::Datagram, Item::Deliver(datagram));
+            self.queue.push(
+                now + queued + crossing + after,
+                EventPriority::Datagram,
+                EngineEvent::Deliver(datagram),
+            );
         };
         if let Some(after) = passage.second {
             put(after, out.bytes.clone());
@@ -418,7 +426,7 @@ impl<P: Process> Engine<P> {
         if let Some(key) = host.wake.take() {
             self.queue.cancel(key);
         }
-        host.wake = at.map(|at| self.queue.push(at, Rank::Wake, Item::Wake(id)));
+        host.wake = at.map(|at| self.queue.push(at, EventPriority::Wake, EngineEvent::Wake(id)));
     }
 }
 

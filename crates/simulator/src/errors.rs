@@ -46,7 +46,7 @@ impl Subscriber for Errors {
     }
 
     fn event(&self, event: &Event<'_>) {
-        let mut text = Text(String::new());
+        let mut text = EventText(String::new());
         event.record(&mut text);
         self.0.texts.lock().unwrap_or_else(PoisonError::into_inner).push(text.0);
         self.0.count.fetch_add(1, Ordering::Relaxed);
@@ -63,9 +63,9 @@ impl Subscriber for Errors {
 }
 
 /// Formats an event as one line: the message, then the fields.
-struct Text(String);
+struct EventText(String);
 
-impl Visit for Text {
+impl Visit for EventText {
     fn record_debug(&mut self, field: &Field, value: &dyn std::fmt::Debug) {
         let written = if field.name() == "message" {
             write!(self.0, "{value:?}")

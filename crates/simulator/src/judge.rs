@@ -12,7 +12,7 @@
 use super::HostId;
 use super::calls::given_out;
 use super::truth::{DefinedInstance, InstanceState, ServedAddress, TrueInstances};
-use super::window::Window;
+use super::window::AgentView;
 use crate::core::{Agent, Event};
 use crate::model::{CheckStatus, Entry, InstanceId, Instant, NodeKey};
 use std::collections::{BTreeMap, BTreeSet};
@@ -50,7 +50,7 @@ impl fmt::Display for GivenOut {
 struct AgentAnswers {
     /// The number of the process that answers.
     run: u64,
-    window: Window,
+    window: AgentView,
     /// The indexes of the view when it was read last. They are the same while no answer changes.
     read_at: (u64, u64),
     /// The answers before the last change, until they have been compared.
@@ -130,7 +130,7 @@ impl Judge {
         for asked in hosts.iter().filter(|asked| all || touched.contains(&asked.host)) {
             let Some(agent) = asked.agent else { continue };
             if self.readers.get(&asked.host).is_none_or(|reader| reader.run != asked.run) {
-                let window = Window::of(agent, asked.withdraw_max, now);
+                let window = AgentView::of(agent, asked.withdraw_max, now);
                 let reader =
                     AgentAnswers { run: asked.run, window, read_at: (0, 0), before: vec![], answers: vec![] };
                 self.readers.insert(asked.host, reader);

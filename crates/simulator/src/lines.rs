@@ -22,7 +22,7 @@ pub struct Line {
 }
 
 /// The lines of a world.
-pub(crate) struct Lines {
+pub(crate) struct NetworkLines {
     lines: Vec<Line>,
     /// The cluster of each host, as an index of `names`.
     of: Vec<usize>,
@@ -34,7 +34,7 @@ pub(crate) struct Lines {
     rng: SmallRng,
 }
 
-impl Lines {
+impl NetworkLines {
     pub(crate) fn new(seed: u64) -> Self {
         let rng = seed::stream(seed, "lines between clusters", 0);
         Self { lines: Vec::new(), of: Vec::new(), names: Vec::new(), free: Vec::new(), bytes: 0, rng }
@@ -96,8 +96,8 @@ impl Lines {
 mod tests {
     use super::*;
 
-    fn lines(loss: f64, bandwidth: Option<u64>) -> Lines {
-        let mut lines = Lines::new(1);
+    fn lines(loss: f64, bandwidth: Option<u64>) -> NetworkLines {
+        let mut lines = NetworkLines::new(1);
         ["us", "us", "eu"].into_iter().for_each(|cluster| lines.add_host(cluster));
         let latency = Duration::from_millis(40);
         lines.add(Line { clusters: ["eu".to_owned(), "us".to_owned()], latency, loss, bandwidth });

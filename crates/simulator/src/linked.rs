@@ -1,6 +1,6 @@
 //! The links of a simulated agent, as the shipped agent's loop runs them.
 
-use super::window::Window;
+use super::window::AgentView;
 use crate::core::{Agent, Event, Outgoing};
 use crate::links::Links;
 use crate::model::{ClusterPart, Health, Instant, NodeKey};
@@ -31,7 +31,7 @@ pub(crate) struct Linked {
     read_at: Instant,
     /// The clusters that are read, each with the index of the view that was looked at last.
     readers: BTreeMap<String, (ViewReader, u64)>,
-    window: Option<Window>,
+    window: Option<AgentView>,
     /// What hosts pass to their links that do not speak on any.
     empty: Arc<View>,
     /// Something has happened since the links last ran.
@@ -121,7 +121,7 @@ impl Linked {
         if !self.links.needs_view() {
             self.window = None;
         } else if self.window.is_none() {
-            self.window = Some(Window::of(agent, WITHDRAW_MAX, self.now));
+            self.window = Some(AgentView::of(agent, WITHDRAW_MAX, self.now));
         }
         match &mut self.window {
             Some(window) => self.links.run(agent, &window.view(), unix_ms, self.now),

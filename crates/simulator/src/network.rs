@@ -223,7 +223,7 @@ pub(crate) struct Passage {
 }
 
 /// The network of one world.
-pub(crate) struct Network {
+pub(crate) struct SimNetwork {
     conditions: Conditions,
     /// When each host's outgoing line becomes free.
     lines: Vec<Instant>,
@@ -234,7 +234,7 @@ pub(crate) struct Network {
     copies: SmallRng,
 }
 
-impl Network {
+impl SimNetwork {
     pub(crate) fn new(seed: u64, conditions: Conditions) -> Self {
         Self {
             conditions,

@@ -126,7 +126,7 @@ impl Disk {
 
 /// The state of a host's process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Stage {
+pub(crate) enum ProcessStage {
     Down,
     Running,
     /// The process runs, but another live node has its name.
@@ -137,11 +137,11 @@ pub(crate) enum Stage {
 }
 
 /// The state of a host that the world keeps beside the engine.
-pub(crate) struct Node {
+pub(crate) struct SimNode {
     pub(crate) spec: NodeSpec,
     pub(crate) disk: Disk,
     pub(crate) programs: Programs,
-    pub(crate) stage: Stage,
+    pub(crate) stage: ProcessStage,
     /// The next agent was to start before the last one had ended. It starts right after that.
     pub(crate) start_next: bool,
     /// Milliseconds by which this host's wall clock is ahead of true time.

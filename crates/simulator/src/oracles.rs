@@ -4,7 +4,7 @@
 //! only of those in its cluster.
 
 use super::oracle::{Difference, End, EntryReader, Metrics, Oracle, Standing, Tally};
-use super::process::Program;
+use super::process::HostProgram;
 use super::{HostId, Journal};
 use crate::core::Event;
 use crate::model::{Generation, Instant, MemberStatus, NodeName};
@@ -95,13 +95,13 @@ impl Oracles {
     pub(crate) fn verify(
         &self,
         host: HostId,
-        agent: &Program,
+        agent: &HostProgram,
         reader: &mut EntryReader,
     ) -> Result<(), String> {
         self.at(host).verify(host, agent, reader)
     }
 
-    pub(crate) fn started(&mut self, host: HostId, agent: &Program, now: Instant) -> Result<(), String> {
+    pub(crate) fn started(&mut self, host: HostId, agent: &HostProgram, now: Instant) -> Result<(), String> {
         self.at_mut(host).started(host, agent, now)
     }
 
@@ -116,7 +116,7 @@ impl Oracles {
         self.at_mut(host).stopped(host, end, now);
     }
 
-    pub(crate) fn regained_name(&mut self, host: HostId, agent: &Program) {
+    pub(crate) fn regained_name(&mut self, host: HostId, agent: &HostProgram) {
         self.at_mut(host).regained_name(host, agent);
     }
 
@@ -144,7 +144,7 @@ impl Oracles {
     pub(crate) fn observe(
         &mut self,
         host: HostId,
-        agent: &Program,
+        agent: &HostProgram,
         event: &Event,
         now: Instant,
         standing: &dyn Fn(HostId, HostId) -> Standing,

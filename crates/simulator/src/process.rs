@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 
 /// A state machine without sockets, clocks or threads. All times are on the process's own clock, which reads
 /// zero when the process starts.
-pub(crate) trait Process {
+pub(crate) trait SimProcess {
     fn handle_datagram(&mut self, from: SocketAddr, bytes: &[u8], now: Instant);
     fn handle_timeout(&mut self, now: Instant);
     fn handle_unreachable(&mut self, addr: SocketAddr, now: Instant);
@@ -33,14 +33,14 @@ pub(crate) trait Process {
 }
 
 /// The program on a host.
-pub(crate) enum Program {
+pub(crate) enum HostProgram {
     /// The agent, and its links with other clusters if it has any.
     Shoal(Box<Agent>, Option<Box<Linked>>),
     /// The foca library alone, for comparison.
     Foca(Box<StockFoca>),
 }
 
-impl Program {
+impl HostProgram {
     /// The agent; `None` for foca alone.
     pub(crate) fn agent(&self) -> Option<&Agent> {
         match self {
@@ -151,7 +151,7 @@ impl Program {
     }
 }
 
-impl Process for Program {
+impl SimProcess for HostProgram {
     fn handle_datagram(&mut self, from: SocketAddr, bytes: &[u8], now: Instant) {
         match self {
             Self::Shoal(agent, linked) => {

@@ -8,7 +8,7 @@ use std::collections::BTreeMap;
 
 /// The order of items that are due at the same time.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Rank {
+pub(crate) enum EventPriority {
     /// Actions of the scenario come first.
     Plan,
     /// Datagrams are read before timers fire, as a shell under load should do.
@@ -21,33 +21,33 @@ pub(crate) enum Rank {
 
 /// The position of an item in the order. It identifies the item.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Key {
+pub(crate) struct ScheduleKey {
     pub(crate) at: Instant,
-    rank: Rank,
+    rank: EventPriority,
     sequence: u64,
 }
 
 /// The scheduled items.
-pub(crate) struct Queue<T> {
-    items: BTreeMap<Key, T>,
+pub(crate) struct EventSchedule<T> {
+    items: BTreeMap<ScheduleKey, T>,
     sequence: u64,
 }
 
-impl<T> Queue<T> {
+impl<T> EventSchedule<T> {
     pub(crate) const fn new() -> Self {
         Self { items: BTreeMap::new(), sequence: 0 }
     }
 
     /// Schedules `item`. Pass the returned key to [`Self::cancel`] to remove it.
-    pub(crate) fn push(&mut self, at: Instant, rank: Rank, item: T) -> Key {
+    pub(crate) fn push(&mut self, at: Instant, rank: EventPriority, item: T) -> ScheduleKey {
         self.sequence += 1;
-        let key = Key { at, rank, sequence: self.sequence };
+        let key = ScheduleKey { at, rank, sequence: self.sequence };
         self.items.insert(key, item);
         key
     }
 
     /// Removes an item that is still scheduled.
-    pub(crate) fn cancel(&mut self, key: Key) -> Option<T> {
+    pub(crate) fn cancel(&mut self, key: ScheduleKey) -> Option<T> {
         self.items.remove(&key)
     }
 
@@ -74,14 +74,14 @@ mod tests {
 
     #[test]
     fn items_are_ordered_by_time_then_rank_then_scheduling() {
-        let mut q = Queue::new();
+        let mut q = EventSchedule::new();
         let at = Instant::from_nanos;
-        q.push(at(5), Rank::Wake, "wake");
-        q.push(at(5), Rank::Datagram, "first datagram");
-        q.push(at(5), Rank::Datagram, "second datagram");
-        q.push(at(5), Rank::Plan, "plan");
-        let gone = q.push(at(1), Rank::Wake, "cancelled");
-        q.push(at(9), Rank::Plan, "later");
+        q.push(at(5), EventPriority::Wake, "wake");
+        q.push(at(5), EventPriority::Datagram, "first datagram");
+        q.push(at(5), EventPriority::Datagram, "second datagram");
+        q.push(at(5), EventPriority::Plan, "plan");
+        let gone = q.push(at(1), EventPriority::Wake, "cancelled");
+        q.push(at(9), EventPriority::Plan, "later");
         assert_eq!(q.cancel(gone), Some("cancelled"));
         let mut seen = Vec::new();
         while let Some((_, item)) = q.pop_until(at(8)) {

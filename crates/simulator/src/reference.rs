@@ -15,7 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 #[derive(Debug, Clone)]
-struct Check {
+struct ReferenceCheck {
     service: Option<InstanceId>,
     status: CheckStatus,
     time_to_live: Option<Duration>,
@@ -34,7 +34,7 @@ const UNDAMPED_FALLS_MAX: u32 = 3;
 /// How long after the last status change the agent may do so.
 const DAMPED_FOR: Duration = Duration::from_secs(61);
 
-impl Check {
+impl ReferenceCheck {
     fn becomes(&mut self, status: CheckStatus, now: Instant) {
         if status != self.status {
             self.falls += u32::from(status > self.status);
@@ -50,7 +50,7 @@ impl Check {
 }
 
 /// What the checks of an instance say, those of its node included.
-pub(crate) struct Health {
+pub(crate) struct ReferenceHealth {
     pub(crate) passes: bool,
     /// A check keeps changing, so its agent may announce it as worse than it is.
     pub(crate) flaps: bool,
@@ -66,7 +66,7 @@ pub(crate) struct Reference {
     hidden: BTreeSet<InstanceId>,
     /// Instances that definition files define.
     from_files: BTreeSet<InstanceId>,
-    checks: BTreeMap<CheckId, Check>,
+    checks: BTreeMap<CheckId, ReferenceCheck>,
     tags: BTreeMap<String, String>,
     values: BTreeMap<ValueKey, Bytes>,
 }
@@ -95,11 +95,11 @@ impl Reference {
     }
 
     /// The registered instances, with what their checks say.
-    pub(crate) fn health(&self, now: Instant) -> impl Iterator<Item = (&ServiceRecord, Health)> {
+    pub(crate) fn health(&self, now: Instant) -> impl Iterator<Item = (&ServiceRecord, ReferenceHealth)> {
         self.services.values().map(move |service| {
-            let of = |check: &&Check| check.service.as_ref().is_none_or(|id| *id == service.id);
+            let of = |check: &&ReferenceCheck| check.service.as_ref().is_none_or(|id| *id == service.id);
             let checks = || self.checks.values().filter(of);
-            let health = Health {
+            let health = ReferenceHealth {
                 passes: checks().all(|check| check.status == CheckStatus::Passing),
                 flaps: checks().any(|check| check.may_be_announced_as(CheckStatus::Critical, now)),
                 is_checked: checks().any(|check| check.time_to_live.is_some()),
@@ -194,7 +194,7 @@ impl Reference {
                 check.critical_since.get_or_insert(at);
             }
         }
-        let over = |c: &Check| Some(c.critical_since? + c.deregister_after? <= now);
+        let over = |c: &ReferenceCheck| Some(c.critical_since? + c.deregister_after? <= now);
         let gone: Vec<InstanceId> = self
             .checks
             .values()
@@ -231,7 +231,7 @@ impl Reference {
         };
         let known = self.checks.get(&definition.id);
         let status = known.map_or(definition.initial_status.unwrap_or(CheckStatus::Critical), |c| c.status);
-        let check = Check {
+        let check = ReferenceCheck {
             service: definition.service_id.clone(),
             status,
             time_to_live,
@@ -254,7 +254,7 @@ impl Reference {
     fn maintenance(&mut self, id: &str, service: Option<InstanceId>, enable: bool, now: Instant) {
         let id = CheckId::new(id).expect("a maintenance check id is a prefix and a valid instance id");
         if enable {
-            let check = Check {
+            let check = ReferenceCheck {
                 service,
                 status: CheckStatus::Critical,
                 time_to_live: None,

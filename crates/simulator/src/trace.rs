@@ -17,7 +17,7 @@ pub(crate) struct Trace {
 
 /// The kind of a record. It keeps a datagram and an event with the same bytes apart.
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum Mark {
+pub(crate) enum TraceTag {
     Sent,
     Delivered,
     Unreachable,
@@ -33,7 +33,7 @@ impl Trace {
     }
 
     /// Records that something happened at `host`, with its bytes.
-    pub(crate) fn record(&mut self, at: Instant, mark: Mark, host: usize, bytes: &[u8]) {
+    pub(crate) fn record(&mut self, at: Instant, mark: TraceTag, host: usize, bytes: &[u8]) {
         self.steps += 1;
         let mut head = [0; 17];
         head[..8].copy_from_slice(&at.as_nanos().to_le_bytes());
@@ -46,7 +46,7 @@ impl Trace {
     /// Records an event that an agent reported. The frequent kinds are hashed field by field, because
     /// formatting them costs more than handling them.
     pub(crate) fn record_event(&mut self, at: Instant, host: usize, event: &Event) {
-        self.record(at, Mark::Reported, host, &[]);
+        self.record(at, TraceTag::Reported, host, &[]);
         match event {
             Event::MemberChanged(key) => (1_u8, key).hash(&mut self.hash),
             Event::MemberRemoved(key) => (2_u8, key).hash(&mut self.hash),
@@ -72,7 +72,7 @@ impl Trace {
 
     /// Records an action of the scenario.
     pub(crate) fn record_act(&mut self, at: Instant, act: &dyn std::fmt::Debug) {
-        self.record(at, Mark::Acted, 0, &[]);
+        self.record(at, TraceTag::Acted, 0, &[]);
         write!(Sink(&mut self.hash), "{act:?}").expect("hashing takes any text");
     }
 

@@ -7,12 +7,12 @@ use crate::view::{View, ViewBuilder, ViewReader};
 use std::sync::Arc;
 
 /// The view of one agent. It follows the agent's events.
-pub(crate) struct Window {
+pub(crate) struct AgentView {
     mirror: Mirror,
     reader: ViewReader,
 }
 
-impl Window {
+impl AgentView {
     pub(crate) fn of(agent: &Agent, withdraw_max: u8, now: Instant) -> Self {
         let (mut builder, reader) = ViewBuilder::new("sim".to_owned(), agent.identity().name.key(), 1);
         builder.set_withdraw_max(withdraw_max);

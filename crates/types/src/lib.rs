@@ -6,9 +6,9 @@ mod check;
 mod check_status;
 #[cfg(feature = "admin")]
 mod cluster_link;
-mod duration;
 #[cfg(feature = "admin")]
-mod examination;
+mod diagnostics;
+mod duration;
 mod health;
 #[cfg(feature = "admin")]
 mod key;
@@ -22,12 +22,12 @@ pub use check::null_as_default;
 pub use check_status::CheckStatus;
 #[cfg(feature = "admin")]
 pub use cluster_link::{ClusterLink, ClusterSpeaker, LinkCounts};
-pub use duration::{DURATION_WANTED, format_duration, parse_duration};
 #[cfg(feature = "admin")]
-pub use examination::{
+pub use diagnostics::{
     DiskFacts, Examination, JoinFacts, LinkFacts, LostAddress, ProcessFacts, RecordFacts, SocketFacts,
     StrangerFacts, TripFacts,
 };
+pub use duration::{DURATION_WANTED, format_duration, parse_duration};
 pub use health::{Health, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 #[cfg(feature = "admin")]
 pub use key::{KEY_BYTES, KEY_WANT, KeyId, KeyMaterial};

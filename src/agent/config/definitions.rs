@@ -7,9 +7,9 @@ use super::raw::{Origin, RawConfig, known, parse};
 use super::remark::Remark;
 use super::sources::Language;
 use super::{AgentConfig, ConfigFault, hcl, syntax};
-use crate::definition::file::{self, Defined, Notation, Refusal};
-use crate::definition::json::{Json, Key};
-use crate::definition::lines::Lines;
+use crate::definition::file::{self, Notation, ParsedDefinition, Refusal};
+use crate::definition::json::{Json, JsonKey};
+use crate::definition::lines::LineIndex;
 use crate::model::{CheckDefinition, EntryKey, FileDefinitions, LocalError, ServiceDefinition, fault_in_dns};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -35,8 +35,8 @@ impl RawDefinition {
     }
 
     /// Adds the file and line of the definition to remarks.
-    fn with_origin(&self, remarks: Vec<file::Remark>) -> Vec<Remark> {
-        let with_origin = |remark: file::Remark| {
+    fn with_origin(&self, remarks: Vec<file::DefinitionRemark>) -> Vec<Remark> {
+        let with_origin = |remark: file::DefinitionRemark| {
             let text = format!("{}: {}: {}", self.at(remark.line), self.title(), remark.text);
             Remark::new(text, remark.is_fault)
         };
@@ -100,8 +100,8 @@ impl Definitions {
     ) -> Result<Vec<Remark>, Refusal> {
         let (defined, remarks) = file::read(found.value.clone(), found.is_service, found.notation)?;
         let (keys, checks) = match &defined {
-            Defined::Service(service) => (keys_of(service).collect(), service.checks.as_slice()),
-            Defined::Check(check) => {
+            ParsedDefinition::Service(service) => (keys_of(service).collect(), service.checks.as_slice()),
+            ParsedDefinition::Check(check) => {
                 (vec![EntryKey::Check(check.id.clone())], std::slice::from_ref(check.as_ref()))
             }
         };
@@ -124,8 +124,8 @@ impl Definitions {
             self.origins.insert(key, found.origin.clone());
         }
         match defined {
-            Defined::Service(service) => files.services.push(*service),
-            Defined::Check(check) => files.checks.push(*check),
+            ParsedDefinition::Service(service) => files.services.push(*service),
+            ParsedDefinition::Check(check) => files.checks.push(*check),
         }
         Ok(found.with_origin(remarks))
     }
@@ -253,7 +253,7 @@ pub(super) fn in_toml(
     value: &DeValue<'_>,
     is_service: bool,
     origin: &Origin,
-    lines: &Lines,
+    lines: &LineIndex,
     is_optional: bool,
 ) -> Vec<RawDefinition> {
     let found = |value: &DeValue<'_>, origin: Origin| RawDefinition {
@@ -272,7 +272,7 @@ pub(super) fn alone_in_toml(
     path: &Path,
     text: &str,
 ) -> Result<(Vec<RawDefinition>, Vec<String>), ConfigFault> {
-    let (lines, table) = (Lines::new(text), parse(path, text)?);
+    let (lines, table) = (LineIndex::new(text), parse(path, text)?);
     let (mut found, mut others) = (Vec::new(), Vec::new());
     for (key, value) in table.get_ref() {
         let origin = Origin::File(Arc::from(path), lines.at(key.span().start));
@@ -358,7 +358,7 @@ pub(in crate::agent) fn definitions_in(toml: bool, text: &str) -> Option<Arc<Fil
 }
 
 /// Converts a TOML value to the representation that the API uses.
-fn json(value: &DeValue<'_>, lines: &Lines) -> Json {
+fn json(value: &DeValue<'_>, lines: &LineIndex) -> Json {
     match value {
         DeValue::String(text) => Json::Text(text.to_string()),
         DeValue::Integer(number) => i64::from_str_radix(number.as_str(), number.radix())
@@ -372,7 +372,7 @@ fn json(value: &DeValue<'_>, lines: &Lines) -> Json {
         DeValue::Table(table) => {
             let field = |(key, value): (&toml::Spanned<_>, &toml::Spanned<DeValue<'_>>)| {
                 let text: &std::borrow::Cow<'_, str> = key.get_ref();
-                (Key::new(text.to_string(), lines.at(key.span().start)), json(value.get_ref(), lines))
+                (JsonKey::new(text.to_string(), lines.at(key.span().start)), json(value.get_ref(), lines))
             };
             Json::Object(table.iter().map(field).collect())
         }

@@ -5,7 +5,7 @@
 //! do not use. Version 1 is small: a file is a list of items, an item is a key with a value or a block, and a
 //! block is an object. Blocks with the same name become a list.
 
-use crate::definition::json::{Json, Key};
+use crate::definition::json::{Json, JsonKey};
 use std::collections::BTreeMap;
 
 /// Maximum nesting, more than any definition has.
@@ -13,12 +13,12 @@ const DEPTH_MAX: usize = 64;
 
 /// Parses a file. An error contains the line and what was expected there.
 pub(super) fn parse(text: &str) -> Result<Json, String> {
-    let mut reader = Reader { text, at: 0, line: 1, depth: 0 };
+    let mut reader = HclParser { text, at: 0, line: 1, depth: 0 };
     let fields = reader.items(None);
     fields.map(Json::Object).map_err(|expected| format!("line {}: expected {expected}", reader.line))
 }
 
-struct Reader<'a> {
+struct HclParser<'a> {
     text: &'a str,
     at: usize,
     line: usize,
@@ -26,9 +26,9 @@ struct Reader<'a> {
 }
 
 /// The error is what was expected where parsing stopped.
-type Read<T> = Result<T, String>;
+type HclResult<T> = Result<T, String>;
 
-impl<'a> Reader<'a> {
+impl<'a> HclParser<'a> {
     fn rest(&self) -> &'a str {
         &self.text[self.at..]
     }
@@ -52,7 +52,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Skips white space and comments.
-    fn space(&mut self) -> Read<()> {
+    fn space(&mut self) -> HclResult<()> {
         loop {
             let rest = self.rest();
             let blank = rest.len() - rest.trim_start().len();
@@ -70,7 +70,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads the items of a block up to `end`, or all items of the file.
-    fn items(&mut self, end: Option<char>) -> Read<Vec<(Key, Json)>> {
+    fn items(&mut self, end: Option<char>) -> HclResult<Vec<(JsonKey, Json)>> {
         let (mut fields, mut blocks) = (Vec::new(), BTreeMap::new());
         loop {
             self.space()?;
@@ -91,7 +91,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads `key = value`, `key { ... }` or `key "label" { ... }`. The latter is an object in an object.
-    fn item(&mut self) -> Read<(Key, Json)> {
+    fn item(&mut self) -> HclResult<(JsonKey, Json)> {
         let key = self.key()?;
         self.space()?;
         if self.take('=') || self.take(':') {
@@ -107,10 +107,10 @@ impl<'a> Reader<'a> {
         Ok((key, Json::Object(vec![inner])))
     }
 
-    fn key(&mut self) -> Read<Key> {
+    fn key(&mut self) -> HclResult<JsonKey> {
         let line = self.line;
         let text = if self.peek() == Some('"') { self.quoted()? } else { self.word().to_owned() };
-        if text.is_empty() { Err("a key".to_owned()) } else { Ok(Key::new(text, line)) }
+        if text.is_empty() { Err("a key".to_owned()) } else { Ok(JsonKey::new(text, line)) }
     }
 
     fn word(&mut self) -> &'a str {
@@ -121,7 +121,7 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a nested value and checks the nesting limit.
-    fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> Read<T>) -> Read<T> {
+    fn nested<T>(&mut self, read: impl FnOnce(&mut Self) -> HclResult<T>) -> HclResult<T> {
         if self.depth == DEPTH_MAX {
             return Err(format!("at most {DEPTH_MAX} levels of blocks and lists"));
         }
@@ -131,7 +131,7 @@ impl<'a> Reader<'a> {
         inner
     }
 
-    fn value(&mut self) -> Read<Json> {
+    fn value(&mut self) -> HclResult<Json> {
         self.space()?;
         match self.peek() {
             Some('{') => {
@@ -154,7 +154,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn list(&mut self) -> Read<Vec<Json>> {
+    fn list(&mut self) -> HclResult<Vec<Json>> {
         let mut items = Vec::new();
         loop {
             self.space()?;
@@ -169,7 +169,7 @@ impl<'a> Reader<'a> {
         }
     }
 
-    fn quoted(&mut self) -> Read<String> {
+    fn quoted(&mut self) -> HclResult<String> {
         let inner = &self.rest()[1..];
         let mut text = String::new();
         let mut chars = inner.char_indices();
@@ -189,7 +189,7 @@ impl<'a> Reader<'a> {
 
     /// Reads `<<END`, then lines up to one that contains only END. `<<-END` removes the common indentation of
     /// all lines.
-    fn heredoc(&mut self) -> Read<String> {
+    fn heredoc(&mut self) -> HclResult<String> {
         let fault = || "a text that begins with <<NAME and ends with NAME on a line of its own".to_owned();
         let (first, body) = self.rest().split_once('\n').ok_or_else(fault)?;
         let name = first.strip_prefix("<<").ok_or_else(fault)?;
@@ -248,7 +248,7 @@ fn escaped(chars: &mut std::str::CharIndices<'_>) -> Option<char> {
 
 /// Adds a field. Blocks with the same name form a list. Of other values with the same name the last one
 /// counts, as in JSON. `blocks` maps the name of a block to its index in `fields`.
-fn add(fields: &mut Vec<(Key, Json)>, blocks: &mut BTreeMap<String, usize>, key: Key, value: Json) {
+fn add(fields: &mut Vec<(JsonKey, Json)>, blocks: &mut BTreeMap<String, usize>, key: JsonKey, value: Json) {
     if !matches!(value, Json::Object(_) | Json::List(_)) {
         fields.push((key, value));
         return;

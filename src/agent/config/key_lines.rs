@@ -1,7 +1,7 @@
 //! The lines of the keys inside a table, so that an error names the line of its key and not that of the table.
 
 use super::Origin;
-use crate::definition::lines::Lines;
+use crate::definition::lines::LineIndex;
 use std::collections::BTreeMap;
 use toml::de::DeValue;
 
@@ -18,7 +18,7 @@ fn folded(key: &str) -> String {
 }
 
 impl KeyLines {
-    pub(super) fn new(value: &DeValue<'_>, table: Origin, lines: &Lines) -> Self {
+    pub(super) fn new(value: &DeValue<'_>, table: Origin, lines: &LineIndex) -> Self {
         let mut keys = BTreeMap::new();
         for (key, value) in value.as_table().into_iter().flatten() {
             let line = lines.at(key.span().start);
@@ -30,7 +30,7 @@ impl KeyLines {
     }
 
     /// One for each item of a list, or for a value that is no list.
-    pub(super) fn of_each(value: &DeValue<'_>, origin: &Origin, lines: &Lines) -> Vec<Self> {
+    pub(super) fn of_each(value: &DeValue<'_>, origin: &Origin, lines: &LineIndex) -> Vec<Self> {
         let DeValue::Array(list) = value else { return vec![Self::new(value, origin.clone(), lines)] };
         list.iter()
             .map(|item| Self::new(item.get_ref(), origin.at_line(lines.at(item.span().start)), lines))

@@ -24,7 +24,7 @@ const SPEAKERS_WANT: &str = "a tag K=V that the hosts have which may speak with 
 
 /// One link as configured.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Link {
+struct ConfiguredLink {
     spec: LinkSpec,
     join: Vec<JoinAddress>,
     key_file: Option<PathBuf>,
@@ -41,7 +41,7 @@ fn is_in_dns(cluster: &str) -> bool {
 /// All links.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(in crate::agent) struct LinkConfig {
-    links: Vec<Link>,
+    links: Vec<ConfiguredLink>,
     advertise: Option<SocketAddr>,
 }
 
@@ -56,7 +56,7 @@ impl LinkConfig {
             let addr = address::with_port(text, port)?;
             (!addr.ip().is_unspecified()).then_some(addr)
         })?;
-        let mut links: Vec<Link> = Vec::new();
+        let mut links: Vec<ConfiguredLink> = Vec::new();
         for (at, table) in raw.list(KEY, WANT)?.iter().enumerate() {
             let fault = |why: String| ConfigFault::Definition {
                 origin: raw.origin_inside(KEY, at, key_of(&why)),
@@ -66,7 +66,7 @@ impl LinkConfig {
                 },
                 why,
             };
-            let link = Link::parse(table, allow_plaintext).map_err(&fault)?;
+            let link = ConfiguredLink::parse(table, allow_plaintext).map_err(&fault)?;
             if link.spec.cluster == own {
                 return Err(fault("expected another cluster than this one".to_owned()));
             }
@@ -83,7 +83,7 @@ impl LinkConfig {
 
     /// The links as the node runs them. `tags` are the node's own.
     pub(in crate::agent) fn setup(&self, tags: &BTreeMap<String, String>) -> LinkSetup {
-        let speaks = |link: &Link| {
+        let speaks = |link: &ConfiguredLink| {
             link.speakers.as_ref().is_none_or(|(key, value)| tags.get(key).is_some_and(|own| own == value))
         };
         LinkSetup {
@@ -109,14 +109,14 @@ impl LinkConfig {
         if let Some(advertise) = self.advertise {
             table.insert("advertise_wan".to_owned(), advertise.to_string().into());
         }
-        let links: Vec<toml::Value> = self.links.iter().map(Link::show).collect();
+        let links: Vec<toml::Value> = self.links.iter().map(ConfiguredLink::show).collect();
         if !links.is_empty() {
             table.insert(KEY.to_owned(), links.into());
         }
     }
 }
 
-impl Link {
+impl ConfiguredLink {
     fn parse(value: &toml::Value, allow_plaintext: bool) -> Result<Self, String> {
         let table = ConfigSection::new(value.as_table().ok_or_else(|| format!("expected {WANT}"))?);
         table.allow_keys(&["cluster", "join", "key_file", "export", "speakers", "stale_after"])?;

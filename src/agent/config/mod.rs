@@ -40,7 +40,7 @@ pub use remark::Remark;
 
 use super::args::AgentArgs;
 use crate::core::{Config, Settings};
-use crate::follow::render::Plan;
+use crate::follow::render::RenderPlan;
 use crate::model::{KeyMaterial, NodeName, OnAgentFailure, PreparedQuery};
 use crate::node::keys::{self, KeyFileError};
 use crate::node::persist::DataDir;
@@ -154,7 +154,7 @@ pub struct AgentConfig {
     scripts: ScriptConfig,
     definitions: Definitions,
     remarks: Vec<Remark>,
-    templates: Vec<Plan>,
+    templates: Vec<RenderPlan>,
     tags: BTreeMap<String, String>,
     links: LinkConfig,
     queries: Vec<PreparedQuery>,
@@ -342,7 +342,7 @@ impl AgentConfig {
         self.transition.as_ref().map(|transition| &transition.plan)
     }
     /// The files to generate from templates.
-    pub(super) fn templates(&self) -> &[Plan] {
+    pub(super) fn templates(&self) -> &[RenderPlan] {
         &self.templates
     }
     /// Warnings and problems that do not prevent the agent from starting.

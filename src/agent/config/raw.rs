@@ -4,12 +4,12 @@
 use super::definitions::{self, RawDefinition};
 use super::key_lines::KeyLines;
 use super::remark::Remark;
-use super::sources::{Directory, Language, Source};
+use super::sources::{ConfigDirectory, ConfigFile, Language};
 use super::templates::{self, RawTemplate};
 use super::{ConfigFault, access, dns, environment, links, queries, scripts, syntax, transition};
 use crate::agent::args::AgentArgs;
 use crate::core::Settings;
-use crate::definition::lines::Lines;
+use crate::definition::lines::LineIndex;
 use crate::node::files;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -103,10 +103,10 @@ impl RawConfig {
             if given.is_empty() { environment::paths(args, key) } else { given.to_vec() }
         };
         for path in &or_variable(&args.config_files, "config") {
-            raw.add_file(&Source::named(path))?;
+            raw.add_file(&ConfigFile::named(path))?;
         }
         for dir in &or_variable(&args.config_dirs, "config_dir") {
-            let found = Directory::read(dir)?;
+            let found = ConfigDirectory::read(dir)?;
             raw.unread.extend(found.others);
             for source in found.sources {
                 match raw.add_file(&source) {
@@ -257,8 +257,8 @@ impl RawConfig {
         self.remarks.iter().cloned().chain(unread).collect()
     }
 
-    fn add_file(&mut self, source: &Source) -> Result<(), ConfigFault> {
-        let Source { path, language, is_optional } = source;
+    fn add_file(&mut self, source: &ConfigFile) -> Result<(), ConfigFault> {
+        let ConfigFile { path, language, is_optional } = source;
         let (_, text) = files::read_input(path, FILE_BYTES_MAX)
             .map_err(|error| ConfigFault::Unreadable { path: path.clone(), error: error.to_string() })?;
         let (found, others) = match language {
@@ -301,7 +301,7 @@ impl RawConfig {
             return Ok(());
         }
         let path: Arc<Path> = Arc::from(path);
-        let lines = Lines::new(text);
+        let lines = LineIndex::new(text);
         for (key, value) in table.get_ref() {
             let origin = Origin::File(Arc::clone(&path), lines.at(key.span().start));
             let name: &str = key.get_ref();
@@ -363,7 +363,7 @@ impl RawConfig {
     }
 
     /// Adds templates: one table or a list of tables.
-    fn add_templates(&mut self, value: &DeValue<'_>, origin: &Origin, lines: &Lines) {
+    fn add_templates(&mut self, value: &DeValue<'_>, origin: &Origin, lines: &LineIndex) {
         let values = match plain(value) {
             toml::Value::Array(list) => list,
             one => vec![one],

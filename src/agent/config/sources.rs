@@ -31,14 +31,14 @@ impl Language {
 
 /// A configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Source {
+pub(super) struct ConfigFile {
     pub(super) path: PathBuf,
     pub(super) language: Language,
     /// The first release ignored this file, so an error in it is reported but does not prevent the start.
     pub(super) is_optional: bool,
 }
 
-impl Source {
+impl ConfigFile {
     /// A file that the user named.
     pub(super) fn named(path: &Path) -> Self {
         let language = Language::of(path).unwrap_or(Language::Toml);
@@ -48,15 +48,15 @@ impl Source {
 
 /// The content of a configuration directory.
 #[derive(Debug, Default)]
-pub(super) struct Directory {
+pub(super) struct ConfigDirectory {
     /// Sorted by name.
-    pub(super) sources: Vec<Source>,
+    pub(super) sources: Vec<ConfigFile>,
     /// Files with an unsupported extension. Hidden files are ignored: editors, version control and Kubernetes
     /// volumes use them for their own purposes.
     pub(super) others: Vec<PathBuf>,
 }
 
-impl Directory {
+impl ConfigDirectory {
     pub(super) fn read(dir: &Path) -> Result<Self, ConfigFault> {
         let unreadable = |error: std::io::Error| ConfigFault::Unreadable {
             path: dir.to_owned(),
@@ -70,7 +70,7 @@ impl Directory {
             }
             let was_read = matches!(path.extension().and_then(|e| e.to_str()), Some("toml" | "json"));
             match Language::of(&path) {
-                Some(language) => found.sources.push(Source { path, language, is_optional: !was_read }),
+                Some(language) => found.sources.push(ConfigFile { path, language, is_optional: !was_read }),
                 None if path.is_dir() && !holds_sources(&path) => {}
                 None => found.others.push(path),
             }

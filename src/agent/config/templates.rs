@@ -8,7 +8,7 @@ use super::ConfigFault;
 use super::key_lines::{KeyLines, key_of};
 use super::raw::RawConfig;
 use super::section::ConfigSection;
-use crate::follow::render::{DEBOUNCE, Format, MAX_WAIT, Pair, Plan, TIMEOUT};
+use crate::follow::render::{DEBOUNCE, EscapeFormat, MAX_WAIT, RenderPlan, TIMEOUT, TemplateFile};
 use crate::model::{DURATION_WANT, parse_duration, show_duration};
 use std::path::Path;
 
@@ -31,7 +31,7 @@ pub(super) struct RawTemplate {
 }
 
 /// Parses all entries.
-pub(super) fn from_raw(raw: &RawConfig) -> Result<Vec<Plan>, ConfigFault> {
+pub(super) fn from_raw(raw: &RawConfig) -> Result<Vec<RenderPlan>, ConfigFault> {
     let mut plans = Vec::new();
     let mut pairs = Vec::new();
     for RawTemplate { lines, value } in raw.templates() {
@@ -45,7 +45,7 @@ pub(super) fn from_raw(raw: &RawConfig) -> Result<Vec<Plan>, ConfigFault> {
         };
         let plan = parse(value).map_err(&fault)?;
         pairs.extend(plan.files.iter().cloned());
-        if !Pair::are_apart(&pairs) {
+        if !TemplateFile::are_apart(&pairs) {
             return Err(fault("expected a file for each template: another one has the same out".to_owned()));
         }
         plans.push(plan);
@@ -56,7 +56,7 @@ pub(super) fn from_raw(raw: &RawConfig) -> Result<Vec<Plan>, ConfigFault> {
     Ok(plans)
 }
 
-fn parse(value: &toml::Value) -> Result<Plan, String> {
+fn parse(value: &toml::Value) -> Result<RenderPlan, String> {
     let table = value.as_table().ok_or_else(|| format!("expected [[template]] tables with {KEYS}"))?;
     let known = |key: &str| KEYS.split([' ', ',', ';']).any(|word| word == key);
     if let Some(key) = table.keys().find(|key| !known(key) || matches!(key.as_str(), "and" | "or")) {
@@ -68,9 +68,9 @@ fn parse(value: &toml::Value) -> Result<Plan, String> {
     let positive = format!("{DURATION_WANT} of more than zero");
     let duration =
         |key| table.parsed(key, &positive, |text| parse_duration(text).filter(|time| !time.is_zero()));
-    Ok(Plan {
+    Ok(RenderPlan {
         files: files(table)?,
-        escape: table.parsed("escape", Format::WANT, Format::parse)?,
+        escape: table.parsed("escape", EscapeFormat::WANT, EscapeFormat::parse)?,
         verify: command("verify")?,
         exec: command("exec")?,
         debounce: duration("debounce")?.unwrap_or(DEBOUNCE),
@@ -80,14 +80,16 @@ fn parse(value: &toml::Value) -> Result<Plan, String> {
     })
 }
 
-fn files(table: ConfigSection<'_>) -> Result<Vec<Pair>, String> {
+fn files(table: ConfigSection<'_>) -> Result<Vec<TemplateFile>, String> {
     let files = table.value("files", &format!("{PAIRS_WANT}, {FILES_MAX} at most"), |files| {
         let list = files.as_array().filter(|list| (1..=FILES_MAX).contains(&list.len()))?;
-        list.iter().map(|text| text.as_str().and_then(Pair::parse)).collect()
+        list.iter().map(|text| text.as_str().and_then(TemplateFile::parse)).collect()
     })?;
     let pairs =
         match (table.parsed("template", PATH_WANT, Some)?, table.parsed("out", PATH_WANT, Some)?, files) {
-            (Some(template), Some(out), None) => vec![Pair { template: template.into(), out: out.into() }],
+            (Some(template), Some(out), None) => {
+                vec![TemplateFile { template: template.into(), out: out.into() }]
+            }
             (None, None, Some(files)) => files,
             _ => return Err("expected template and out, or files with more of them".to_owned()),
         };
@@ -101,7 +103,7 @@ fn files(table: ConfigSection<'_>) -> Result<Vec<Pair>, String> {
 }
 
 /// Writes the entries to `table`.
-pub(super) fn show(plans: &[Plan], table: &mut toml::Table) {
+pub(super) fn show(plans: &[RenderPlan], table: &mut toml::Table) {
     if plans.is_empty() {
         return;
     }

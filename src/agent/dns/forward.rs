@@ -3,7 +3,7 @@
 //! The recursors are tried in order, each with a timeout. Each query has a random source port and a random id
 //! (RFC 5452). An error response counts as a failure, and the next recursor is tried.
 
-use super::Shared;
+use super::DnsServerState;
 use crate::dns::{Transport, is_answer_to};
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -14,7 +14,7 @@ const MESSAGE_BYTES_MAX: usize = 65_535;
 
 /// Returns the first successful response with the id of `message`, or `None` if all recursors fail.
 /// `transport` is the client's transport: for TCP, truncated responses are fetched again over TCP.
-pub(super) async fn ask(shared: &Shared, message: &[u8], transport: Transport) -> Option<Vec<u8>> {
+pub(super) async fn ask(shared: &DnsServerState, message: &[u8], transport: Transport) -> Option<Vec<u8>> {
     let own_number = message.get(..2)?.to_vec();
     let mut question = message.to_vec();
     for recursor in &shared.options.recursors {

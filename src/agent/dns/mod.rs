@@ -43,12 +43,12 @@ const GRACE: Duration = Duration::from_millis(100);
 
 /// The UDP and TCP sockets of one address.
 #[derive(Debug)]
-pub(super) struct Bound {
+pub(super) struct DnsSockets {
     udp: std::net::UdpSocket,
     tcp: std::net::TcpListener,
 }
 
-impl Bound {
+impl DnsSockets {
     /// Sockets that are bound to one address already.
     pub(super) const fn new(udp: std::net::UdpSocket, tcp: std::net::TcpListener) -> Self {
         Self { udp, tcp }
@@ -65,7 +65,7 @@ impl Bound {
 }
 
 /// Binds the DNS address for UDP and TCP.
-pub(super) fn bind(addr: SocketAddr) -> Result<Bound, StartError> {
+pub(super) fn bind(addr: SocketAddr) -> Result<DnsSockets, StartError> {
     let mut tries = if addr.port() == 0 { PORT_TRIES } else { 1 };
     loop {
         tries -= 1;
@@ -77,7 +77,7 @@ pub(super) fn bind(addr: SocketAddr) -> Result<Bound, StartError> {
     }
 }
 
-fn open(addr: SocketAddr) -> io::Result<Bound> {
+fn open(addr: SocketAddr) -> io::Result<DnsSockets> {
     let udp = Socket::new(Domain::for_address(addr), Type::DGRAM, Some(Protocol::UDP))?;
     udp.set_nonblocking(true)?;
     if addr.is_ipv6() {
@@ -93,11 +93,11 @@ fn open(addr: SocketAddr) -> io::Result<Bound> {
     let udp: std::net::UdpSocket = udp.into();
     let tcp = std::net::TcpListener::bind(udp.local_addr()?)?;
     tcp.set_nonblocking(true)?;
-    Ok(Bound { udp, tcp })
+    Ok(DnsSockets { udp, tcp })
 }
 
 /// The state that all tasks share.
-struct Shared {
+struct DnsServerState {
     view: ViewReader,
     options: Arc<Options>,
     datacenter: String,
@@ -111,7 +111,7 @@ struct Shared {
     stop: CancellationToken,
 }
 
-impl Shared {
+impl DnsServerState {
     /// Waits until the agent has caught up with its cluster. Earlier queries wait in the kernel's buffers.
     /// Returns false if the server ends first.
     async fn has_caught_up(&self) -> bool {
@@ -126,16 +126,16 @@ impl Shared {
 
 /// The running DNS server.
 #[derive(Debug)]
-pub(super) struct Server {
+pub(super) struct DnsServer {
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
-impl Server {
+impl DnsServer {
     /// Serves DNS at `bound`, in tasks of `runtime`.
     pub(super) fn start(
         runtime: &Handle,
-        bound: Bound,
+        bound: DnsSockets,
         options: Options,
         clusters: ClusterReader,
         metrics: Arc<Metrics>,
@@ -144,7 +144,7 @@ impl Server {
         let options = Arc::new(options);
         let view = clusters.own().clone();
         let datacenter = view.load().datacenter().to_owned();
-        let shared = Arc::new(Shared {
+        let shared = Arc::new(DnsServerState {
             clusters,
             view,
             responder: Mutex::new(Responder::new(Arc::clone(&options), &datacenter)),
@@ -176,7 +176,7 @@ impl Server {
     }
 }
 
-impl Drop for Server {
+impl Drop for DnsServer {
     fn drop(&mut self) {
         self.stop.cancel();
     }

@@ -1,7 +1,7 @@
 //! Answers queries that need more than the data in memory: those for recursors, and reverse lookups with an
 //! outdated index.
 
-use super::{Shared, forward, system};
+use super::{DnsServerState, forward, system};
 use crate::clusters::{ANY, anywhere};
 use crate::dns::{Asked, Options, Outcome, Reply, Responder, ServiceTtl, Transport, fits};
 use crate::model::ClusterPart;
@@ -15,29 +15,29 @@ use tokio::sync::OwnedSemaphorePermit;
 const STEPS_MAX: usize = 5;
 
 /// Another cluster than this one, or the result of a prepared query.
-struct Elsewhere {
+struct RemoteLookup {
     view: Arc<View>,
     responder: Responder,
 }
 
 /// A query that occupies one of [`super::SLOW_MAX`] slots.
-pub(super) struct Job {
-    shared: Arc<Shared>,
+pub(super) struct SlowQuery {
+    shared: Arc<DnsServerState>,
     message: Vec<u8>,
     transport: Transport,
     _place: OwnedSemaphorePermit,
 }
 
 /// Answers a query for which no slot is free with SERVFAIL.
-pub(super) fn refuse(shared: &Shared, message: &[u8], transport: Transport, out: &mut Vec<u8>) {
+pub(super) fn refuse(shared: &DnsServerState, message: &[u8], transport: Transport, out: &mut Vec<u8>) {
     shared.metrics.recursion_refused();
     let rtype = shared.responder().fail(message, transport, out);
     shared.metrics.answered(rtype, Outcome::ServFail, false);
 }
 
-impl Job {
+impl SlowQuery {
     /// Returns `None` if all slots are in use.
-    pub(super) fn new(shared: &Arc<Shared>, message: &[u8], transport: Transport) -> Option<Self> {
+    pub(super) fn new(shared: &Arc<DnsServerState>, message: &[u8], transport: Transport) -> Option<Self> {
         let place = Arc::clone(&shared.slow).try_acquire_owned().ok()?;
         Some(Self { shared: Arc::clone(shared), message: message.to_vec(), transport, _place: place })
     }
@@ -52,7 +52,7 @@ impl Job {
     }
 
     /// The cluster that a query asks for, by its name or through a prepared query.
-    async fn elsewhere(&self, reply: &Reply) -> Option<Elsewhere> {
+    async fn elsewhere(&self, reply: &Reply) -> Option<RemoteLookup> {
         let shared = &self.shared;
         let options = Arc::clone(&shared.options);
         let chosen = match reply {
@@ -63,7 +63,7 @@ impl Job {
             Reply::Cluster { cluster, part } => {
                 let view = shared.clusters.read(cluster, Some(part.clone())).await.ok()?.load();
                 let responder = Responder::new(options, cluster);
-                return Some(Elsewhere { view, responder });
+                return Some(RemoteLookup { view, responder });
             }
             _ => return None,
         };
@@ -79,14 +79,14 @@ impl Job {
                 };
                 // The name of a query ends with that of this cluster, or with none.
                 let responder = Responder::new(options, cluster).asked_as(&shared.datacenter);
-                Elsewhere {
+                RemoteLookup {
                     view: Arc::new(chosen.view.narrowed(query)),
                     responder: responder.for_query(&query.service),
                 }
             }
             _ => {
                 let responder = Responder::new(options, cluster).asked_as(ANY);
-                Elsewhere { view: chosen.view, responder }
+                RemoteLookup { view: chosen.view, responder }
             }
         })
     }
@@ -95,7 +95,7 @@ impl Job {
         let (shared, transport) = (&self.shared, self.transport);
         let seed = rand::random();
         let (mut reverse, mut resolved): (_, Option<Vec<u8>>) = (None, None);
-        let mut elsewhere: Option<Elsewhere> = None;
+        let mut elsewhere: Option<RemoteLookup> = None;
         for _ in 0..STEPS_MAX {
             let mut out = Vec::new();
             let view = elsewhere.as_ref().map_or_else(|| shared.view.load(), |it| Arc::clone(&it.view));

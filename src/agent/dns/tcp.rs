@@ -1,7 +1,7 @@
 //! DNS over TCP (RFC 7766). A connection can have several pending queries, which are answered as soon as each
 //! answer is ready.
 
-use super::{Shared, slow};
+use super::{DnsServerState, slow};
 use crate::dns::{Asked, Dropped, Reply, Transport};
 use crate::node::clock;
 use std::io;
@@ -25,7 +25,7 @@ const STALL_MAX: Duration = Duration::from_secs(5);
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Accepts connections until the agent ends.
-pub(super) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
+pub(super) async fn serve(shared: Arc<DnsServerState>, listener: TcpListener) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     if !shared.has_caught_up().await {
         return;
@@ -61,7 +61,7 @@ pub(super) async fn serve(shared: Arc<Shared>, listener: TcpListener) {
     }
 }
 
-async fn connection(shared: &Arc<Shared>, stream: TcpStream) {
+async fn connection(shared: &Arc<DnsServerState>, stream: TcpStream) {
     // Answers are small and clients wait for them, so do not delay them.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::trace!(%error, "cannot disable Nagle's algorithm for a DNS connection");
@@ -89,7 +89,7 @@ async fn connection(shared: &Arc<Shared>, stream: TcpStream) {
 
 /// Reads queries until the client closes its side.
 async fn read(
-    shared: &Arc<Shared>,
+    shared: &Arc<DnsServerState>,
     mut reader: impl AsyncReadExt + Unpin,
     answers: mpsc::Sender<Vec<u8>>,
 ) -> io::Result<()> {
@@ -131,7 +131,7 @@ async fn read(
             | Reply::Cluster { .. }
             | Reply::Query(_) => {
                 let Ok(place) = Arc::clone(&waiting).acquire_owned().await else { return Ok(()) };
-                if let Some(job) = slow::Job::new(shared, &message, Transport::Tcp) {
+                if let Some(job) = slow::SlowQuery::new(shared, &message, Transport::Tcp) {
                     let answers = answers.clone();
                     shared.tasks.spawn(async move {
                         let _place = place;

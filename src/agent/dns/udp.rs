@@ -3,7 +3,7 @@
 //! Each task has its own buffer and its own responder with caches. Queries that can be answered from memory
 //! are answered in place, in batches that share one view. Other queries are answered in separate tasks.
 
-use super::{Shared, slow};
+use super::{DnsServerState, slow};
 use crate::dns::{Asked, Dropped, Reply, Responder, Transport};
 use crate::node::clock;
 use rand::rngs::SmallRng;
@@ -20,7 +20,7 @@ const BATCH_MAX: usize = 64;
 const QUERY_BYTES_MAX: usize = 4_096;
 
 /// Answers queries until the agent ends.
-pub(super) async fn serve(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
+pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
     let mut responder = Responder::new(Arc::clone(&shared.options), &shared.datacenter);
     let mut rng = SmallRng::seed_from_u64(rand::random());
     let (mut buffer, mut out) = (vec![0; QUERY_BYTES_MAX], Vec::with_capacity(QUERY_BYTES_MAX));
@@ -77,8 +77,8 @@ pub(super) async fn serve(shared: Arc<Shared>, socket: Arc<UdpSocket>) {
 }
 
 /// Answers a query in a separate task.
-fn later(shared: &Arc<Shared>, socket: &Arc<UdpSocket>, message: &[u8], from: SocketAddr) {
-    let Some(job) = slow::Job::new(shared, message, Transport::Udp) else {
+fn later(shared: &Arc<DnsServerState>, socket: &Arc<UdpSocket>, message: &[u8], from: SocketAddr) {
+    let Some(job) = slow::SlowQuery::new(shared, message, Transport::Udp) else {
         let mut out = Vec::new();
         slow::refuse(shared, message, Transport::Udp, &mut out);
         send(shared, socket, from, &out);
@@ -94,7 +94,7 @@ fn later(shared: &Arc<Shared>, socket: &Arc<UdpSocket>, message: &[u8], from: So
 }
 
 /// Sends an answer. If that fails, the answer is lost.
-fn send(shared: &Shared, socket: &UdpSocket, to: SocketAddr, bytes: &[u8]) {
+fn send(shared: &DnsServerState, socket: &UdpSocket, to: SocketAddr, bytes: &[u8]) {
     // Call the kernel directly: if the buffer is full, the answer is lost, as in any network.
     if let Err(error) = SockRef::from(socket).send_to(bytes, &to.into()) {
         shared.metrics.dropped(Dropped::Unsent);

@@ -34,32 +34,32 @@ enum Block {
     /// The first byte of a header follows.
     Header,
     /// The rest of a number follows, and then this.
-    Number(Next),
+    Number(NextSection),
     /// The length of a text follows.
-    Length(Text),
+    Length(HeaderText),
     /// The rest of a length follows.
-    LongLength { text: Text, so_far: usize, bits: u32 },
+    LongLength { text: HeaderText, so_far: usize, bits: u32 },
     /// A text of this many bytes follows.
-    Bytes { text: Text, left: usize },
+    Bytes { text: HeaderText, left: usize },
     /// The block makes no sense. The HTTP/2 library will say so.
     Invalid,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Next {
+enum NextSection {
     Header,
-    Text(Text),
+    Text(HeaderText),
 }
 
 /// The meaning of a text in a header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Text {
+enum HeaderText {
     Name,
     Value,
     Authority,
 }
 
-impl Next {
+impl NextSection {
     const fn block(self) -> Block {
         match self {
             Self::Header => Block::Header,
@@ -70,12 +70,12 @@ impl Next {
 
 impl Block {
     /// The position in a text of which `left` bytes follow. `name` is the last name that was read.
-    fn bytes(text: Text, left: usize, name: &[u8]) -> Self {
+    fn bytes(text: HeaderText, left: usize, name: &[u8]) -> Self {
         match text {
             _ if left > 0 => Self::Bytes { text, left },
-            Text::Name if NAMES.contains(&name) => Self::Length(Text::Authority),
-            Text::Name => Self::Length(Text::Value),
-            Text::Value | Text::Authority => Self::Header,
+            HeaderText::Name if NAMES.contains(&name) => Self::Length(HeaderText::Authority),
+            HeaderText::Name => Self::Length(HeaderText::Value),
+            HeaderText::Value | HeaderText::Authority => Self::Header,
         }
     }
 
@@ -88,7 +88,7 @@ impl Block {
             Self::Length(text) => {
                 let length = usize::from(*byte & 0x7f);
                 name.clear();
-                if text == Text::Authority {
+                if text == HeaderText::Authority {
                     // Not in Huffman code.
                     *byte &= 0x7f;
                 }
@@ -109,10 +109,10 @@ impl Block {
             }
             Self::Bytes { text, left } => {
                 match text {
-                    Text::Authority => *byte = b'a',
+                    HeaderText::Authority => *byte = b'a',
                     // One more byte than the longest tells longer names apart.
-                    Text::Name if name.len() <= NAME_BYTES_MAX => name.push(*byte),
-                    Text::Name | Text::Value => {}
+                    HeaderText::Name if name.len() <= NAME_BYTES_MAX => name.push(*byte),
+                    HeaderText::Name | HeaderText::Value => {}
                 }
                 Self::bytes(text, left - 1, name)
             }
@@ -129,10 +129,10 @@ impl Block {
         };
         let index = byte & mask;
         let next = match index {
-            _ if !is_literal => Next::Header,
-            0 => Next::Text(Text::Name),
-            AUTHORITY => Next::Text(Text::Authority),
-            _ => Next::Text(Text::Value),
+            _ if !is_literal => NextSection::Header,
+            0 => NextSection::Text(HeaderText::Name),
+            AUTHORITY => NextSection::Text(HeaderText::Authority),
+            _ => NextSection::Text(HeaderText::Value),
         };
         if index == mask { Self::Number(next) } else { next.block() }
     }
@@ -140,7 +140,7 @@ impl Block {
 
 /// A position in what a client sends.
 #[derive(Debug)]
-struct Requests {
+struct ClientFrames {
     /// Bytes to pass over: the preface, or the beginning of a frame with headers.
     skip: usize,
     frame_header: Vec<u8>,
@@ -154,7 +154,7 @@ struct Requests {
     name: Vec<u8>,
 }
 
-impl Requests {
+impl ClientFrames {
     const fn new() -> Self {
         Self {
             skip: PREFACE_BYTES,
@@ -216,12 +216,12 @@ impl Requests {
 /// A socket whose requests have a valid authority.
 pub(super) struct Readable<S> {
     stream: S,
-    requests: Requests,
+    requests: ClientFrames,
 }
 
 impl<S> Readable<S> {
     pub(super) const fn new(stream: S) -> Self {
-        Self { stream, requests: Requests::new() }
+        Self { stream, requests: ClientFrames::new() }
     }
 }
 
@@ -272,7 +272,7 @@ mod tests {
 
     /// What the server reads if the client's bytes arrive in pieces of this size.
     fn read(sent: &[u8], piece: usize) -> Vec<u8> {
-        let mut requests = Requests::new();
+        let mut requests = ClientFrames::new();
         let mut bytes = sent.to_vec();
         bytes.chunks_mut(piece).for_each(|part| requests.read(part));
         bytes

@@ -4,8 +4,8 @@
 //! it reads the first request, so ordinary connections pay nothing for it.
 
 use super::authority::Readable;
-use super::parking::Socket;
-use super::{Answers, Caller};
+use super::parking::BufferedSocket;
+use super::{Caller, HttpHandler};
 use axum::body::Body;
 use http::Request;
 use hyper::body::Incoming;
@@ -31,9 +31,9 @@ const GRACE: Duration = Duration::from_millis(50);
 
 /// Serves a connection until it ends or the agent stops.
 pub(super) async fn serve<S>(
-    socket: Socket<S>,
+    socket: BufferedSocket<S>,
     caller: Caller,
-    api: impl Answers,
+    api: impl HttpHandler,
     stop: Arc<CancellationToken>,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,

@@ -9,7 +9,7 @@ mod authority;
 mod http2;
 mod parking;
 
-use super::connections::{Places, allowed};
+use super::connections::{ConnectionSlots, allowed};
 use super::error::StartError;
 use crate::api::access::Caller;
 use axum::body::{Body, HttpBody as _};
@@ -19,7 +19,7 @@ use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::{Service, service_fn};
 use hyper_util::rt::TokioIo;
-use parking::{Flight, Socket, may_be_parked};
+use parking::{BufferedSocket, Flight, may_be_parked};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixListener;
@@ -71,7 +71,7 @@ enum Offer {
 type Listen = dyn Fn(std::net::TcpListener, Offer, CancellationToken) -> std::io::Result<()> + Send + Sync;
 
 /// The running API server.
-pub(crate) struct Server {
+pub(crate) struct ApiServer {
     stop: CancellationToken,
     tasks: TaskTracker,
     /// Serves a listener until the token is cancelled.
@@ -83,7 +83,7 @@ pub(crate) struct Server {
 }
 
 /// A service that answers requests.
-pub(crate) trait Answers:
+pub(crate) trait HttpHandler:
     Service<Request<Incoming>, Response = Response<Body>, Error = Infallible, Future: Send>
     + Clone
     + Send
@@ -92,7 +92,7 @@ pub(crate) trait Answers:
 {
 }
 
-impl<S> Answers for S where
+impl<S> HttpHandler for S where
     S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible, Future: Send>
         + Clone
         + Send
@@ -101,30 +101,30 @@ impl<S> Answers for S where
 {
 }
 
-impl Server {
+impl ApiServer {
     /// Serves `api` on both listeners, in tasks of `runtime`.
     pub(crate) fn start(
         runtime: &Handle,
-        api: impl Answers,
+        api: impl HttpHandler,
         unix: UnixListener,
         tcp: Option<std::net::TcpListener>,
     ) -> std::io::Result<Self> {
-        Self::with_places(runtime, api, unix, tcp, Places::new(allowed()))
+        Self::with_places(runtime, api, unix, tcp, ConnectionSlots::new(allowed()))
     }
 
     /// Like [`Self::start`], with the given limit of connections for both listeners together.
     fn with_places(
         runtime: &Handle,
-        api: impl Answers,
+        api: impl HttpHandler,
         unix: UnixListener,
         tcp: Option<std::net::TcpListener>,
-        places: Places,
+        places: ConnectionSlots,
     ) -> std::io::Result<Self> {
         let _inside = runtime.enter();
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
         let unix = tokio::net::UnixListener::from_std(unix)?;
-        let serving = Serving { api, places, stop: stop.clone(), tasks: tasks.clone() };
+        let serving = ListenerState { api, places, stop: stop.clone(), tasks: tasks.clone() };
         tasks.spawn_on(serving.clone().unix(unix), runtime);
         let runtime = runtime.clone();
         let listen = Box::new(move |tcp: std::net::TcpListener, offer, until: CancellationToken| {
@@ -166,13 +166,13 @@ impl Server {
     }
 }
 
-impl std::fmt::Debug for Server {
+impl std::fmt::Debug for ApiServer {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         f.debug_struct("Server").field("tasks", &self.tasks).finish_non_exhaustive()
     }
 }
 
-impl Drop for Server {
+impl Drop for ApiServer {
     fn drop(&mut self) {
         self.stop.cancel();
     }
@@ -180,14 +180,14 @@ impl Drop for Server {
 
 /// The state that all listeners share.
 #[derive(Clone)]
-struct Serving<A> {
+struct ListenerState<A> {
     api: A,
-    places: Places,
+    places: ConnectionSlots,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
-impl<A: Answers> Serving<A> {
+impl<A: HttpHandler> ListenerState<A> {
     /// Serves a connection unless the limit is reached.
     fn take<S>(&self, stream: S, caller: Caller, offer: Offer)
     where
@@ -254,11 +254,16 @@ fn who_calls(stream: &tokio::net::UnixStream) -> Caller {
     }
 }
 
-async fn connection<S>(stream: S, caller: Caller, offer: Offer, api: impl Answers, stop: CancellationToken)
-where
+async fn connection<S>(
+    stream: S,
+    caller: Caller,
+    offer: Offer,
+    api: impl HttpHandler,
+    stop: CancellationToken,
+) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let mut socket = Socket::new(stream);
+    let mut socket = BufferedSocket::new(stream);
     let full = socket.full();
     let stop = Arc::new(stop);
     let mut answered = None;
@@ -388,17 +393,17 @@ mod tests {
 
     /// A running server.
     struct Served {
-        server: Server,
+        server: ApiServer,
         runtime: tokio::runtime::Runtime,
         path: PathBuf,
         _dir: tempfile::TempDir,
     }
 
     fn serve(router: Router) -> Served {
-        serve_with(router, Places::new(allowed()))
+        serve_with(router, ConnectionSlots::new(allowed()))
     }
 
-    fn serve_with(router: Router, places: Places) -> Served {
+    fn serve_with(router: Router, places: ConnectionSlots) -> Served {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -409,7 +414,8 @@ mod tests {
         let listener = UnixListener::bind(&path).expect("binds");
         listener.set_nonblocking(true).expect("is set");
         let router = TowerToHyperService::new(router);
-        let server = Server::with_places(runtime.handle(), router, listener, None, places).expect("starts");
+        let server =
+            ApiServer::with_places(runtime.handle(), router, listener, None, places).expect("starts");
         Served { server, runtime, path, _dir: dir }
     }
 
@@ -488,7 +494,7 @@ mod tests {
     #[test]
     fn closes_connections_over_the_limit_and_reuses_free_slots() {
         let router = Router::new().route("/quick", get(async || "quick"));
-        let places = Places::new(1);
+        let places = ConnectionSlots::new(1);
         let served = serve_with(router, places.clone());
         let mut held = UnixStream::connect(&served.path).expect("listens");
         write!(held, "GET /quick HTTP/1.1\r\nhost: x\r\n\r\n").expect("writes");

@@ -34,7 +34,7 @@ pub(super) fn may_be_parked(request: &Request<Incoming>) -> bool {
         && !request.headers().contains_key(header::EXPECT)
 }
 
-enum Place<F> {
+enum ParkingSlot<F> {
     Empty,
     /// A pending answer and the time since when it is pending. It is polled by its connection.
     Waiting(Pin<Box<F>>, Instant),
@@ -43,7 +43,7 @@ enum Place<F> {
 }
 
 /// Holds the pending answer of the current request.
-pub(super) struct Flight<F>(Arc<Mutex<Place<F>>>);
+pub(super) struct Flight<F>(Arc<Mutex<ParkingSlot<F>>>);
 
 impl<F> Clone for Flight<F> {
     fn clone(&self) -> Self {
@@ -53,10 +53,10 @@ impl<F> Clone for Flight<F> {
 
 impl<F: Future> Flight<F> {
     pub(super) fn new() -> Self {
-        Self(Arc::new(Mutex::new(Place::Empty)))
+        Self(Arc::new(Mutex::new(ParkingSlot::Empty)))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Place<F>> {
+    fn lock(&self) -> MutexGuard<'_, ParkingSlot<F>> {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -67,12 +67,12 @@ impl<F: Future> Flight<F> {
         if let Poll::Ready(ready) = std::future::poll_fn(|cx| Poll::Ready(answer.as_mut().poll(cx))).await {
             return ready;
         }
-        *self.lock() = Place::Waiting(answer, Instant::now());
+        *self.lock() = ParkingSlot::Waiting(answer, Instant::now());
         std::future::poll_fn(|cx| {
             let mut place = self.lock();
-            let Place::Waiting(answer, _) = &mut *place else { return Poll::Pending };
+            let ParkingSlot::Waiting(answer, _) = &mut *place else { return Poll::Pending };
             let ready = std::task::ready!(answer.as_mut().poll(cx));
-            *place = Place::Empty;
+            *place = ParkingSlot::Empty;
             Poll::Ready(ready)
         })
         .await
@@ -88,7 +88,7 @@ impl<F: Future> Flight<F> {
         cx: &mut Context<'_>,
     ) -> Poll<Pin<Box<F>>> {
         let mut place = self.lock();
-        let Place::Waiting(_, since) = &*place else {
+        let ParkingSlot::Waiting(_, since) = &*place else {
             *timer = None;
             return Poll::Pending;
         };
@@ -99,30 +99,30 @@ impl<F: Future> Flight<F> {
         }
         std::task::ready!(sleep.as_mut().poll(cx));
         if full.load(Ordering::Relaxed) {
-            *place = match std::mem::replace(&mut *place, Place::Empty) {
-                Place::Waiting(answer, _) => Place::Waiting(answer, Instant::now()),
+            *place = match std::mem::replace(&mut *place, ParkingSlot::Empty) {
+                ParkingSlot::Waiting(answer, _) => ParkingSlot::Waiting(answer, Instant::now()),
                 other => other,
             };
             cx.waker().wake_by_ref();
             return Poll::Pending;
         }
         *timer = None;
-        match std::mem::replace(&mut *place, Place::Taken) {
-            Place::Waiting(answer, _) => Poll::Ready(answer),
-            Place::Empty | Place::Taken => Poll::Pending,
+        match std::mem::replace(&mut *place, ParkingSlot::Taken) {
+            ParkingSlot::Waiting(answer, _) => Poll::Ready(answer),
+            ParkingSlot::Empty | ParkingSlot::Taken => Poll::Pending,
         }
     }
 }
 
 /// A socket with data that was already read from it.
-pub(super) struct Socket<S> {
+pub(super) struct BufferedSocket<S> {
     read: Bytes,
     stream: S,
     /// Whether the last write found the socket's buffer full.
     full: Arc<AtomicBool>,
 }
 
-impl<S: AsyncRead + Unpin> Socket<S> {
+impl<S: AsyncRead + Unpin> BufferedSocket<S> {
     pub(super) fn new(stream: S) -> Self {
         Self { read: Bytes::new(), stream, full: Arc::default() }
     }
@@ -162,7 +162,7 @@ impl<S: AsyncRead + Unpin> Socket<S> {
     }
 }
 
-impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
+impl<S: AsyncRead + Unpin> AsyncRead for BufferedSocket<S> {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -177,7 +177,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Socket<S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> AsyncWrite for Socket<S> {
+impl<S: AsyncWrite + Unpin> AsyncWrite for BufferedSocket<S> {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         let written = Pin::new(&mut self.stream).poll_write(cx, bytes);
         self.full.store(written.is_pending(), Ordering::Relaxed);
@@ -211,7 +211,7 @@ mod tests {
     #[tokio::test]
     async fn closes_a_parked_connection_after_too_much_data() {
         let (mut client, served) = tokio::io::duplex(1 << 10);
-        let mut socket = Socket::new(served);
+        let mut socket = BufferedSocket::new(served);
         let sends = async {
             client.write_all(&[b'x'; AHEAD_BYTES_MAX]).await.expect("is read");
             std::future::pending::<()>().await;

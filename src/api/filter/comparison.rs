@@ -1,9 +1,11 @@
 //! Compares the evaluator with the [reference], on the objects of the API and with random expressions.
 
 use super::reference;
-use super::schema::{Kind, Schema};
+use super::schema::{FieldKind, Schema};
 use super::{AGENT_SERVICE, Filter, HEALTH_CHECK, MEMBER, NODE, NODE_SERVICE, SERVICE_ENTRY, SERVICE_NODE};
-use crate::api::shapes::{AgentService, HealthCheck, Member, Node, NodeService, ServiceEntry, ServiceNode};
+use crate::api::shapes::{
+    AgentService, HealthCheck, MemberJson, NodeJson, NodeService, ServiceEntry, ServiceNode,
+};
 use crate::api::testing::{World, key, service_record};
 use crate::model::{
     CheckId, CheckRecord, CheckStatus, Generation, MemberStatus, NodeId, NodeName, NodeRecord, PackedCheck,
@@ -79,7 +81,7 @@ fn world(rng: &mut SmallRng) -> Arc<View> {
 }
 
 /// A selector of a field, and the kind of that field. Selects an object itself only where that is valid.
-fn selector(rng: &mut SmallRng, schema: Schema) -> (String, Kind) {
+fn selector(rng: &mut SmallRng, schema: Schema) -> (String, FieldKind) {
     let (name, kind) = pick(rng, schema);
     let inner = |rng: &mut SmallRng, inner: Schema, path: String| {
         let (rest, kind) = selector(rng, inner);
@@ -87,10 +89,10 @@ fn selector(rng: &mut SmallRng, schema: Schema) -> (String, Kind) {
     };
     let keyed = |rng: &mut SmallRng| format!("{name}[`{}`]", pick(rng, &TEXTS));
     match kind {
-        Kind::Record(fields) => inner(rng, fields, name.to_owned()),
-        Kind::Records(fields) if rng.random_ratio(9, 10) => inner(rng, fields, name.to_owned()),
-        Kind::Map if rng.random_ratio(2, 3) => (keyed(rng), Kind::Text),
-        Kind::MapOf(fields) if rng.random_ratio(2, 3) => {
+        FieldKind::Record(fields) => inner(rng, fields, name.to_owned()),
+        FieldKind::Records(fields) if rng.random_ratio(9, 10) => inner(rng, fields, name.to_owned()),
+        FieldKind::Map if rng.random_ratio(2, 3) => (keyed(rng), FieldKind::Text),
+        FieldKind::MapOf(fields) if rng.random_ratio(2, 3) => {
             let path = keyed(rng);
             inner(rng, fields, path)
         }
@@ -104,15 +106,21 @@ fn condition(rng: &mut SmallRng, schema: Schema) -> String {
     let equals = pick(rng, &["==", "!="]);
     let text = format!("`{}`", pick(rng, &TEXTS));
     match kind {
-        Kind::Text => match rng.random_range(0..3) {
+        FieldKind::Text => match rng.random_range(0..3) {
             0 => format!("{selector} {equals} {text}"),
             1 => format!("{selector} {not}contains {text}"),
             _ => format!("{selector} {not}matches `^{}`", pick(rng, &["", "a", "web|n", "10"])),
         },
-        Kind::Int => format!("{selector} {equals} {}", pick(rng, &NUMBERS)),
-        Kind::Bool => format!("{selector} {equals} {}", pick(rng, &["true", "false"])),
-        Kind::Texts | Kind::Map | Kind::MapOf(_) if rng.random() => format!("{text} {not}in {selector}"),
-        Kind::Texts | Kind::Map | Kind::MapOf(_) | Kind::Record(_) | Kind::Records(_) => {
+        FieldKind::Int => format!("{selector} {equals} {}", pick(rng, &NUMBERS)),
+        FieldKind::Bool => format!("{selector} {equals} {}", pick(rng, &["true", "false"])),
+        FieldKind::Texts | FieldKind::Map | FieldKind::MapOf(_) if rng.random() => {
+            format!("{text} {not}in {selector}")
+        }
+        FieldKind::Texts
+        | FieldKind::Map
+        | FieldKind::MapOf(_)
+        | FieldKind::Record(_)
+        | FieldKind::Records(_) => {
             format!("{selector} is {not}empty")
         }
     }
@@ -148,7 +156,7 @@ async fn filters_agree_with_the_json_of_all_elements() {
     for seed in 0..60 {
         let rng = &mut SmallRng::seed_from_u64(seed);
         let view = world(rng);
-        let nodes: Vec<Node<'_>> = view.nodes().map(|node| Node::new(node, "dc1")).collect();
+        let nodes: Vec<NodeJson<'_>> = view.nodes().map(|node| NodeJson::new(node, "dc1")).collect();
         compare(rng, NODE, &nodes, &mut counts[0]);
         let instances = || view.nodes().flat_map(|node| node.instances.values().map(move |i| (node, i)));
         let own: Vec<AgentService<'_>> =
@@ -166,7 +174,7 @@ async fn filters_agree_with_the_json_of_all_elements() {
         let entries: Vec<ServiceEntry<'_>> =
             instances().map(|(node, i)| ServiceEntry::new(node, i, false, "dc1")).collect();
         compare(rng, SERVICE_ENTRY, &entries, &mut counts[5]);
-        let members: Vec<Member> = view.members().map(|member| Member::new(&view, member)).collect();
+        let members: Vec<MemberJson> = view.members().map(|member| MemberJson::new(&view, member)).collect();
         compare(rng, MEMBER, &members, &mut counts[6]);
     }
     for [dropped, kept] in counts {
@@ -197,12 +205,12 @@ async fn elements_have_all_fields_of_their_schema() {
     world.checked_service("n1", full, CheckStatus::Passing);
     let view = world.context.view.load();
     let (node, instance) = view.instances_of("web").next().expect("is registered");
-    check(NODE, &Node::new(node, "dc1"));
+    check(NODE, &NodeJson::new(node, "dc1"));
     check(AGENT_SERVICE, &AgentService::new(instance.record.read(), "dc1"));
     check(NODE_SERVICE, &NodeService::new(instance));
     check(SERVICE_NODE, &ServiceNode::new(node, instance, "dc1"));
     check(SERVICE_ENTRY, &ServiceEntry::new(node, instance, false, "dc1"));
     let health = instance.checks.values().next().expect("has a check");
     check(HEALTH_CHECK, &HealthCheck::new(node, Some(instance), health));
-    check(MEMBER, &Member::new(&view, view.own_member().expect("is known")));
+    check(MEMBER, &MemberJson::new(&view, view.own_member().expect("is known")));
 }

@@ -10,7 +10,7 @@ use std::fmt::Error;
 
 /// One step from an element to the selected value.
 #[derive(Debug)]
-pub(super) enum Step {
+pub(super) enum SelectorStep {
     /// To a field of an object. A field that is omitted when empty counts as null.
     Field(&'static str),
     /// To the value of a key. A missing key equals nothing and matches nothing.
@@ -21,7 +21,7 @@ pub(super) enum Step {
 
 /// What a condition expects of the selected value.
 #[derive(Debug)]
-pub(super) enum Expected {
+pub(super) enum FilterOperand {
     Text(String),
     Int(i64),
     Bool(bool),
@@ -38,8 +38,8 @@ pub(super) enum Expected {
 /// A condition with its selector resolved.
 #[derive(Debug)]
 pub(super) struct Test {
-    pub(super) steps: Vec<Step>,
-    pub(super) expected: Expected,
+    pub(super) steps: Vec<SelectorStep>,
+    pub(super) expected: FilterOperand,
     pub(super) negated: bool,
 }
 
@@ -53,7 +53,7 @@ impl Test {
 
 #[derive(Clone, Copy)]
 enum Goal<'a> {
-    Expected(&'a Expected),
+    Expected(&'a FilterOperand),
     /// Exactly this text, as an element of a list or a key of a map.
     Same(&'a str),
 }
@@ -72,7 +72,7 @@ enum Plain<'v> {
 #[derive(Clone, Copy)]
 struct Evaluator<'a> {
     /// The steps that are left from the current value.
-    steps: &'a [Step],
+    steps: &'a [SelectorStep],
     expected: Goal<'a>,
     negated: bool,
 }
@@ -95,9 +95,9 @@ impl<'a> Evaluator<'a> {
     fn missing(self) -> bool {
         for step in self.steps {
             match step {
-                Step::Field(_) => {}
-                Step::Key(_) => return self.negated,
-                Step::Any => return false,
+                SelectorStep::Field(_) => {}
+                SelectorStep::Key(_) => return self.negated,
+                SelectorStep::Any => return false,
             }
         }
         self.test(Plain::Null)
@@ -108,13 +108,15 @@ impl<'a> Evaluator<'a> {
         let holds = match self.expected {
             Goal::Same(expected) => matches!(value, Plain::Text(text) if text == expected),
             Goal::Expected(expected) => match expected {
-                Expected::Text(expected) => text == expected,
-                Expected::Int(expected) => *expected == if let Plain::Int(value) = value { value } else { 0 },
-                Expected::Bool(expected) => *expected == matches!(value, Plain::Bool(true)),
-                Expected::Part(expected) => text.contains(expected.as_str()),
-                Expected::Pattern(pattern) => pattern.is_match(text),
-                Expected::Empty => matches!(value, Plain::Null),
-                Expected::Element(_) | Expected::Key(_) => false,
+                FilterOperand::Text(expected) => text == expected,
+                FilterOperand::Int(expected) => {
+                    *expected == if let Plain::Int(value) = value { value } else { 0 }
+                }
+                FilterOperand::Bool(expected) => *expected == matches!(value, Plain::Bool(true)),
+                FilterOperand::Part(expected) => text.contains(expected.as_str()),
+                FilterOperand::Pattern(pattern) => pattern.is_match(text),
+                FilterOperand::Empty => matches!(value, Plain::Null),
+                FilterOperand::Element(_) | FilterOperand::Key(_) => false,
             },
         };
         holds != self.negated
@@ -124,8 +126,8 @@ impl<'a> Evaluator<'a> {
     /// expected element or key.
     fn parts(self, found: bool, empty: bool) -> bool {
         match self.expected {
-            Goal::Expected(Expected::Element(_) | Expected::Key(_)) => found != self.negated,
-            Goal::Expected(Expected::Empty) => empty != self.negated,
+            Goal::Expected(FilterOperand::Element(_) | FilterOperand::Key(_)) => found != self.negated,
+            Goal::Expected(FilterOperand::Empty) => empty != self.negated,
             Goal::Expected(_) | Goal::Same(_) => self.test(Plain::Parts),
         }
     }
@@ -143,8 +145,8 @@ struct Elements<'a> {
 impl<'a> Elements<'a> {
     fn new(of: Evaluator<'a>) -> Self {
         let each = match (of.steps, of.expected) {
-            ([Step::Any, ..], _) => Some(of.after_step()),
-            ([], Goal::Expected(Expected::Element(expected))) => Some(Evaluator::same(expected)),
+            ([SelectorStep::Any, ..], _) => Some(of.after_step()),
+            ([], Goal::Expected(FilterOperand::Element(expected))) => Some(Evaluator::same(expected)),
             _ => None,
         };
         Self { of, each, found: false, empty: true }
@@ -166,14 +168,14 @@ impl SerializeSeq for Elements<'_> {
     fn end(self) -> Result<bool, Error> {
         Ok(match self.of.steps {
             [] => self.of.parts(self.found, self.empty),
-            [Step::Any, ..] => self.found,
-            [Step::Field(_) | Step::Key(_), ..] => self.of.missing(),
+            [SelectorStep::Any, ..] => self.found,
+            [SelectorStep::Field(_) | SelectorStep::Key(_), ..] => self.of.missing(),
         })
     }
 }
 
 /// Visits the fields of an object.
-struct Fields<'a> {
+struct FieldVisitor<'a> {
     of: Evaluator<'a>,
     /// The only field that matters, if any.
     name: Option<&'a str>,
@@ -184,11 +186,13 @@ struct Fields<'a> {
     empty: bool,
 }
 
-impl<'a> Fields<'a> {
+impl<'a> FieldVisitor<'a> {
     fn new(of: Evaluator<'a>) -> Self {
         let name = match (of.steps, of.expected) {
-            ([Step::Field(name), ..], _) => Some(*name),
-            ([Step::Key(key), ..], _) | ([], Goal::Expected(Expected::Key(key))) => Some(key.as_str()),
+            ([SelectorStep::Field(name), ..], _) => Some(*name),
+            ([SelectorStep::Key(key), ..], _) | ([], Goal::Expected(FilterOperand::Key(key))) => {
+                Some(key.as_str())
+            }
             _ => None,
         };
         Self { of, name, result: None, is_next: false, empty: true }
@@ -209,7 +213,7 @@ impl<'a> Fields<'a> {
     }
 }
 
-impl SerializeStruct for Fields<'_> {
+impl SerializeStruct for FieldVisitor<'_> {
     type Ok = bool;
     type Error = Error;
 
@@ -223,7 +227,7 @@ impl SerializeStruct for Fields<'_> {
     }
 }
 
-impl SerializeMap for Fields<'_> {
+impl SerializeMap for FieldVisitor<'_> {
     type Ok = bool;
     type Error = Error;
 
@@ -253,8 +257,8 @@ impl<'a> Serializer for Evaluator<'a> {
     type SerializeTuple = Impossible<bool, Error>;
     type SerializeTupleStruct = Impossible<bool, Error>;
     type SerializeTupleVariant = Impossible<bool, Error>;
-    type SerializeMap = Fields<'a>;
-    type SerializeStruct = Fields<'a>;
+    type SerializeMap = FieldVisitor<'a>;
+    type SerializeStruct = FieldVisitor<'a>;
     type SerializeStructVariant = Impossible<bool, Error>;
 
     fn serialize_bool(self, value: bool) -> Result<bool, Error> {
@@ -374,12 +378,12 @@ impl<'a> Serializer for Evaluator<'a> {
         Err(Error)
     }
 
-    fn serialize_map(self, _: Option<usize>) -> Result<Fields<'a>, Error> {
-        Ok(Fields::new(self))
+    fn serialize_map(self, _: Option<usize>) -> Result<FieldVisitor<'a>, Error> {
+        Ok(FieldVisitor::new(self))
     }
 
-    fn serialize_struct(self, _: &'static str, _: usize) -> Result<Fields<'a>, Error> {
-        Ok(Fields::new(self))
+    fn serialize_struct(self, _: &'static str, _: usize) -> Result<FieldVisitor<'a>, Error> {
+        Ok(FieldVisitor::new(self))
     }
 
     fn serialize_struct_variant(

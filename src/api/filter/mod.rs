@@ -21,10 +21,10 @@ pub(super) use schema::{
 
 use super::query::{ReadOptions, parse_bool};
 use super::reply::Failure;
-use evaluate::{Expected, Step, Test};
-use parse::{Condition, Operator, Tree};
+use evaluate::{FilterOperand, SelectorStep, Test};
+use parse::{Condition, FilterSyntax, Operator};
 use pattern::Pattern;
-use schema::{Kind, Schema};
+use schema::{FieldKind, Schema};
 use serde::Serialize;
 
 /// Maximum length of an expression in bytes.
@@ -32,17 +32,17 @@ const FILTER_BYTES_MAX: usize = 64 * 1024;
 
 /// An expression that is ready for evaluation. `None` keeps all elements.
 #[derive(Debug)]
-pub(super) struct Filter(Option<Node>);
+pub(super) struct Filter(Option<FilterNode>);
 
 #[derive(Debug)]
-enum Node {
+enum FilterNode {
     Or(Box<Self>, Box<Self>),
     And(Box<Self>, Box<Self>),
     Not(Box<Self>),
     Test(Test),
 }
 
-impl Node {
+impl FilterNode {
     /// Frees the memory of compiled regular expressions.
     fn release(&mut self) {
         match self {
@@ -51,7 +51,7 @@ impl Node {
                 b.release();
             }
             Self::Not(a) => a.release(),
-            Self::Test(Test { expected: Expected::Pattern(pattern), .. }) => pattern.release(),
+            Self::Test(Test { expected: FilterOperand::Pattern(pattern), .. }) => pattern.release(),
             Self::Test(_) => {}
         }
     }
@@ -96,12 +96,16 @@ impl Filter {
     }
 }
 
-fn compile(tree: Tree, schema: Schema) -> Result<Node, String> {
+fn compile(tree: FilterSyntax, schema: Schema) -> Result<FilterNode, String> {
     Ok(match tree {
-        Tree::Or(a, b) => Node::Or(Box::new(compile(*a, schema)?), Box::new(compile(*b, schema)?)),
-        Tree::And(a, b) => Node::And(Box::new(compile(*a, schema)?), Box::new(compile(*b, schema)?)),
-        Tree::Not(a) => Node::Not(Box::new(compile(*a, schema)?)),
-        Tree::Match(condition) => Node::Test(compile_test(condition, schema)?),
+        FilterSyntax::Or(a, b) => {
+            FilterNode::Or(Box::new(compile(*a, schema)?), Box::new(compile(*b, schema)?))
+        }
+        FilterSyntax::And(a, b) => {
+            FilterNode::And(Box::new(compile(*a, schema)?), Box::new(compile(*b, schema)?))
+        }
+        FilterSyntax::Not(a) => FilterNode::Not(Box::new(compile(*a, schema)?)),
+        FilterSyntax::Match(condition) => FilterNode::Test(compile_test(condition, schema)?),
     })
 }
 
@@ -114,7 +118,7 @@ fn compile_test(condition: Condition, schema: Schema) -> Result<Test, String> {
 }
 
 /// Checks that the operator and the value are valid for a field of this kind.
-fn expected(condition: Condition, name: &str, kind: Kind) -> Result<Expected, String> {
+fn expected(condition: Condition, name: &str, kind: FieldKind) -> Result<FilterOperand, String> {
     let Condition { operator, negated, value, .. } = condition;
     let cannot = |word: &str| {
         let not = if negated { "Not " } else { "" };
@@ -122,64 +126,74 @@ fn expected(condition: Condition, name: &str, kind: Kind) -> Result<Expected, St
     };
     let coerce = |why: String| format!("Failed to coerce value {value:?} for selector {name:?}: {why}");
     Ok(match (operator, kind) {
-        (Operator::Equal, Kind::Text) => Expected::Text(value),
-        (Operator::Equal, Kind::Int) => {
-            Expected::Int(parse_int(&value).ok_or_else(|| coerce("invalid syntax".to_owned()))?)
+        (Operator::Equal, FieldKind::Text) => FilterOperand::Text(value),
+        (Operator::Equal, FieldKind::Int) => {
+            FilterOperand::Int(parse_int(&value).ok_or_else(|| coerce("invalid syntax".to_owned()))?)
         }
-        (Operator::Equal, Kind::Bool) => {
-            Expected::Bool(parse_bool(&value).ok_or_else(|| coerce("invalid syntax".to_owned()))?)
+        (Operator::Equal, FieldKind::Bool) => {
+            FilterOperand::Bool(parse_bool(&value).ok_or_else(|| coerce("invalid syntax".to_owned()))?)
         }
-        (Operator::Equal, Kind::Texts | Kind::Map | Kind::MapOf(_) | Kind::Record(_) | Kind::Records(_)) => {
+        (
+            Operator::Equal,
+            FieldKind::Texts
+            | FieldKind::Map
+            | FieldKind::MapOf(_)
+            | FieldKind::Record(_)
+            | FieldKind::Records(_),
+        ) => {
             return Err(cannot("Equal"));
         }
-        (Operator::In, Kind::Text) => Expected::Part(value),
-        (Operator::In, Kind::Texts) => Expected::Element(value),
-        (Operator::In, Kind::Map | Kind::MapOf(_)) => Expected::Key(value),
-        (Operator::In, Kind::Int | Kind::Bool | Kind::Record(_) | Kind::Records(_)) => {
+        (Operator::In, FieldKind::Text) => FilterOperand::Part(value),
+        (Operator::In, FieldKind::Texts) => FilterOperand::Element(value),
+        (Operator::In, FieldKind::Map | FieldKind::MapOf(_)) => FilterOperand::Key(value),
+        (Operator::In, FieldKind::Int | FieldKind::Bool | FieldKind::Record(_) | FieldKind::Records(_)) => {
             return Err(cannot("In"));
         }
-        (Operator::Matches, Kind::Text) => {
+        (Operator::Matches, FieldKind::Text) => {
             let failed = |e: regex::Error| coerce(e.to_string());
-            Expected::Pattern(Pattern::new(value.clone()).map_err(failed)?)
+            FilterOperand::Pattern(Pattern::new(value.clone()).map_err(failed)?)
         }
         (
             Operator::Matches,
-            Kind::Int
-            | Kind::Bool
-            | Kind::Texts
-            | Kind::Map
-            | Kind::MapOf(_)
-            | Kind::Record(_)
-            | Kind::Records(_),
+            FieldKind::Int
+            | FieldKind::Bool
+            | FieldKind::Texts
+            | FieldKind::Map
+            | FieldKind::MapOf(_)
+            | FieldKind::Record(_)
+            | FieldKind::Records(_),
         ) => return Err(cannot("Matches")),
-        (Operator::Empty, Kind::Texts | Kind::Map | Kind::MapOf(_) | Kind::Records(_)) => Expected::Empty,
-        (Operator::Empty, Kind::Text | Kind::Int | Kind::Bool | Kind::Record(_)) => {
+        (
+            Operator::Empty,
+            FieldKind::Texts | FieldKind::Map | FieldKind::MapOf(_) | FieldKind::Records(_),
+        ) => FilterOperand::Empty,
+        (Operator::Empty, FieldKind::Text | FieldKind::Int | FieldKind::Bool | FieldKind::Record(_)) => {
             return Err(cannot("Is Empty"));
         }
     })
 }
 
 /// The kind of the field that a selector refers to. Appends the steps that lead there.
-fn resolve(selector: &[String], schema: Schema, steps: &mut Vec<Step>) -> Option<Kind> {
+fn resolve(selector: &[String], schema: Schema, steps: &mut Vec<SelectorStep>) -> Option<FieldKind> {
     let (first, rest) = selector.split_first()?;
     let (name, kind) = schema.iter().find(|(name, _)| name == first)?;
-    steps.push(Step::Field(name));
+    steps.push(SelectorStep::Field(name));
     match (*kind, rest) {
         (kind, []) => Some(kind),
-        (Kind::Record(inner), rest) => resolve(rest, inner, steps),
-        (Kind::Records(inner), rest) => {
-            steps.push(Step::Any);
+        (FieldKind::Record(inner), rest) => resolve(rest, inner, steps),
+        (FieldKind::Records(inner), rest) => {
+            steps.push(SelectorStep::Any);
             resolve(rest, inner, steps)
         }
-        (Kind::Map, [key]) => {
-            steps.push(Step::Key(key.clone()));
-            Some(Kind::Text)
+        (FieldKind::Map, [key]) => {
+            steps.push(SelectorStep::Key(key.clone()));
+            Some(FieldKind::Text)
         }
-        (Kind::MapOf(inner), [key, rest @ ..]) => {
-            steps.push(Step::Key(key.clone()));
-            if rest.is_empty() { Some(Kind::Record(inner)) } else { resolve(rest, inner, steps) }
+        (FieldKind::MapOf(inner), [key, rest @ ..]) => {
+            steps.push(SelectorStep::Key(key.clone()));
+            if rest.is_empty() { Some(FieldKind::Record(inner)) } else { resolve(rest, inner, steps) }
         }
-        (Kind::Map | Kind::Text | Kind::Int | Kind::Bool | Kind::Texts, _) => None,
+        (FieldKind::Map | FieldKind::Text | FieldKind::Int | FieldKind::Bool | FieldKind::Texts, _) => None,
     }
 }
 
@@ -205,11 +219,11 @@ fn parse_int(text: &str) -> Option<i64> {
     Some(if negative { -value } else { value })
 }
 
-fn evaluate<T: Serialize>(node: &Node, item: &T) -> Result<bool, std::fmt::Error> {
+fn evaluate<T: Serialize>(node: &FilterNode, item: &T) -> Result<bool, std::fmt::Error> {
     Ok(match node {
-        Node::Or(a, b) => evaluate(a, item)? || evaluate(b, item)?,
-        Node::And(a, b) => evaluate(a, item)? && evaluate(b, item)?,
-        Node::Not(a) => !evaluate(a, item)?,
-        Node::Test(test) => test.holds(item)?,
+        FilterNode::Or(a, b) => evaluate(a, item)? || evaluate(b, item)?,
+        FilterNode::And(a, b) => evaluate(a, item)? && evaluate(b, item)?,
+        FilterNode::Not(a) => !evaluate(a, item)?,
+        FilterNode::Test(test) => test.holds(item)?,
     })
 }

@@ -35,7 +35,7 @@ pub(super) struct Condition {
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Tree {
+pub(super) enum FilterSyntax {
     Or(Box<Self>, Box<Self>),
     And(Box<Self>, Box<Self>),
     Not(Box<Self>),
@@ -48,7 +48,7 @@ enum Operand {
     Value(String),
 }
 
-struct Parser<'a> {
+struct FilterParser<'a> {
     text: &'a str,
     at: usize,
     conditions: usize,
@@ -57,8 +57,8 @@ struct Parser<'a> {
 }
 
 /// Parses a complete expression. The error contains the position at which parsing failed.
-pub(super) fn parse(text: &str) -> Result<Tree, String> {
-    let mut parser = Parser { text, at: 0, conditions: 0, patterns: 0, depth: 0 };
+pub(super) fn parse(text: &str) -> Result<FilterSyntax, String> {
+    let mut parser = FilterParser { text, at: 0, conditions: 0, patterns: 0, depth: 0 };
     parser.spaces();
     let tree = parser.any_of()?;
     parser.spaces();
@@ -68,7 +68,7 @@ pub(super) fn parse(text: &str) -> Result<Tree, String> {
     Ok(tree)
 }
 
-impl<'a> Parser<'a> {
+impl<'a> FilterParser<'a> {
     fn rest(&self) -> &'a str {
         &self.text[self.at..]
     }
@@ -116,21 +116,21 @@ impl<'a> Parser<'a> {
         false
     }
 
-    fn any_of(&mut self) -> Result<Tree, String> {
+    fn any_of(&mut self) -> Result<FilterSyntax, String> {
         let left = self.all_of()?;
         if !self.connective("or") {
             return Ok(left);
         }
         // Both sides contain at least one condition, so the limit on conditions also limits the recursion.
-        Ok(Tree::Or(Box::new(left), Box::new(self.any_of()?)))
+        Ok(FilterSyntax::Or(Box::new(left), Box::new(self.any_of()?)))
     }
 
-    fn all_of(&mut self) -> Result<Tree, String> {
+    fn all_of(&mut self) -> Result<FilterSyntax, String> {
         let left = self.negation()?;
         if !self.connective("and") {
             return Ok(left);
         }
-        Ok(Tree::And(Box::new(left), Box::new(self.all_of()?)))
+        Ok(FilterSyntax::And(Box::new(left), Box::new(self.all_of()?)))
     }
 
     fn connective(&mut self, word: &str) -> bool {
@@ -144,14 +144,14 @@ impl<'a> Parser<'a> {
         false
     }
 
-    fn negation(&mut self) -> Result<Tree, String> {
+    fn negation(&mut self) -> Result<FilterSyntax, String> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
             return Err(self.fail(&format!("nested too deeply, expected at most {DEPTH_MAX} levels")));
         }
         let start = self.at;
         let tree = if self.word("not") && (self.spaces() || self.peek() == Some('(')) {
-            Tree::Not(Box::new(self.negation()?))
+            FilterSyntax::Not(Box::new(self.negation()?))
         } else {
             self.at = start;
             if self.peek() == Some('(') {
@@ -165,7 +165,7 @@ impl<'a> Parser<'a> {
                 self.at += 1;
                 inner
             } else {
-                Tree::Match(self.condition()?)
+                FilterSyntax::Match(self.condition()?)
             }
         };
         self.depth -= 1;

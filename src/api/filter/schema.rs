@@ -2,7 +2,7 @@
 
 /// The kind of a field. It determines which operators are valid.
 #[derive(Debug, Clone, Copy)]
-pub(in crate::api) enum Kind {
+pub(in crate::api) enum FieldKind {
     Text,
     Int,
     Bool,
@@ -19,117 +19,117 @@ pub(in crate::api) enum Kind {
 }
 
 /// The fields of an element by name, as in its JSON.
-pub(in crate::api) type Schema = &'static [(&'static str, Kind)];
+pub(in crate::api) type Schema = &'static [(&'static str, FieldKind)];
 
-const WEIGHTS: Schema = &[("Passing", Kind::Int), ("Warning", Kind::Int)];
-const ADDRESS: Schema = &[("Address", Kind::Text), ("Port", Kind::Int)];
-const LOCALITY: Schema = &[("Region", Kind::Text), ("Zone", Kind::Text)];
+const WEIGHTS: Schema = &[("Passing", FieldKind::Int), ("Warning", FieldKind::Int)];
+const ADDRESS: Schema = &[("Address", FieldKind::Text), ("Port", FieldKind::Int)];
+const LOCALITY: Schema = &[("Region", FieldKind::Text), ("Zone", FieldKind::Text)];
 
 // The fields of a mesh are empty in every instance. Callers select them to leave out sidecars.
-const CONNECT: Schema = &[("Native", Kind::Bool)];
-const MESH_GATEWAY: Schema = &[("Mode", Kind::Text)];
+const CONNECT: Schema = &[("Native", FieldKind::Bool)];
+const MESH_GATEWAY: Schema = &[("Mode", FieldKind::Text)];
 const UPSTREAM: Schema = &[
-    ("Datacenter", Kind::Text),
-    ("DestinationName", Kind::Text),
-    ("DestinationNamespace", Kind::Text),
-    ("DestinationPeer", Kind::Text),
-    ("DestinationType", Kind::Text),
-    ("LocalBindAddress", Kind::Text),
-    ("LocalBindPort", Kind::Int),
-    ("MeshGateway", Kind::Record(MESH_GATEWAY)),
+    ("Datacenter", FieldKind::Text),
+    ("DestinationName", FieldKind::Text),
+    ("DestinationNamespace", FieldKind::Text),
+    ("DestinationPeer", FieldKind::Text),
+    ("DestinationType", FieldKind::Text),
+    ("LocalBindAddress", FieldKind::Text),
+    ("LocalBindPort", FieldKind::Int),
+    ("MeshGateway", FieldKind::Record(MESH_GATEWAY)),
 ];
 const PROXY: Schema = &[
-    ("DestinationServiceID", Kind::Text),
-    ("DestinationServiceName", Kind::Text),
-    ("LocalServiceAddress", Kind::Text),
-    ("LocalServicePort", Kind::Int),
-    ("LocalServiceSocketPath", Kind::Text),
-    ("MeshGateway", Kind::Record(MESH_GATEWAY)),
-    ("Mode", Kind::Text),
+    ("DestinationServiceID", FieldKind::Text),
+    ("DestinationServiceName", FieldKind::Text),
+    ("LocalServiceAddress", FieldKind::Text),
+    ("LocalServicePort", FieldKind::Int),
+    ("LocalServiceSocketPath", FieldKind::Text),
+    ("MeshGateway", FieldKind::Record(MESH_GATEWAY)),
+    ("Mode", FieldKind::Text),
     (
         "TransparentProxy",
-        Kind::Record(&[("OutboundListenerPort", Kind::Int), ("DialedDirectly", Kind::Bool)]),
+        FieldKind::Record(&[("OutboundListenerPort", FieldKind::Int), ("DialedDirectly", FieldKind::Bool)]),
     ),
-    ("Upstreams", Kind::Records(UPSTREAM)),
+    ("Upstreams", FieldKind::Records(UPSTREAM)),
 ];
 
 pub(in crate::api) const NODE: Schema = &[
-    ("ID", Kind::Text),
-    ("Node", Kind::Text),
-    ("Address", Kind::Text),
-    ("Datacenter", Kind::Text),
-    ("TaggedAddresses", Kind::Map),
-    ("Meta", Kind::Map),
+    ("ID", FieldKind::Text),
+    ("Node", FieldKind::Text),
+    ("Address", FieldKind::Text),
+    ("Datacenter", FieldKind::Text),
+    ("TaggedAddresses", FieldKind::Map),
+    ("Meta", FieldKind::Map),
 ];
 
 pub(in crate::api) const AGENT_SERVICE: Schema = &[
-    ("Kind", Kind::Text),
-    ("ID", Kind::Text),
-    ("Service", Kind::Text),
-    ("Tags", Kind::Texts),
-    ("Meta", Kind::Map),
-    ("Port", Kind::Int),
-    ("Address", Kind::Text),
-    ("SocketPath", Kind::Text),
-    ("TaggedAddresses", Kind::MapOf(ADDRESS)),
-    ("Weights", Kind::Record(WEIGHTS)),
-    ("EnableTagOverride", Kind::Bool),
-    ("Locality", Kind::Record(LOCALITY)),
-    ("Connect", Kind::Record(CONNECT)),
-    ("Proxy", Kind::Record(PROXY)),
+    ("Kind", FieldKind::Text),
+    ("ID", FieldKind::Text),
+    ("Service", FieldKind::Text),
+    ("Tags", FieldKind::Texts),
+    ("Meta", FieldKind::Map),
+    ("Port", FieldKind::Int),
+    ("Address", FieldKind::Text),
+    ("SocketPath", FieldKind::Text),
+    ("TaggedAddresses", FieldKind::MapOf(ADDRESS)),
+    ("Weights", FieldKind::Record(WEIGHTS)),
+    ("EnableTagOverride", FieldKind::Bool),
+    ("Locality", FieldKind::Record(LOCALITY)),
+    ("Connect", FieldKind::Record(CONNECT)),
+    ("Proxy", FieldKind::Record(PROXY)),
 ];
 
 pub(in crate::api) const NODE_SERVICE: Schema = AGENT_SERVICE;
 
 pub(in crate::api) const SERVICE_NODE: Schema = &[
-    ("ID", Kind::Text),
-    ("Node", Kind::Text),
-    ("Address", Kind::Text),
-    ("Datacenter", Kind::Text),
-    ("TaggedAddresses", Kind::Map),
-    ("NodeMeta", Kind::Map),
-    ("ServiceKind", Kind::Text),
-    ("ServiceID", Kind::Text),
-    ("ServiceName", Kind::Text),
-    ("ServiceTags", Kind::Texts),
-    ("ServiceAddress", Kind::Text),
-    ("ServiceTaggedAddresses", Kind::MapOf(ADDRESS)),
-    ("ServiceWeights", Kind::Record(WEIGHTS)),
-    ("ServiceMeta", Kind::Map),
-    ("ServicePort", Kind::Int),
-    ("ServiceSocketPath", Kind::Text),
-    ("ServiceEnableTagOverride", Kind::Bool),
-    ("ServiceLocality", Kind::Record(LOCALITY)),
-    ("ServiceConnect", Kind::Record(CONNECT)),
-    ("ServiceProxy", Kind::Record(PROXY)),
+    ("ID", FieldKind::Text),
+    ("Node", FieldKind::Text),
+    ("Address", FieldKind::Text),
+    ("Datacenter", FieldKind::Text),
+    ("TaggedAddresses", FieldKind::Map),
+    ("NodeMeta", FieldKind::Map),
+    ("ServiceKind", FieldKind::Text),
+    ("ServiceID", FieldKind::Text),
+    ("ServiceName", FieldKind::Text),
+    ("ServiceTags", FieldKind::Texts),
+    ("ServiceAddress", FieldKind::Text),
+    ("ServiceTaggedAddresses", FieldKind::MapOf(ADDRESS)),
+    ("ServiceWeights", FieldKind::Record(WEIGHTS)),
+    ("ServiceMeta", FieldKind::Map),
+    ("ServicePort", FieldKind::Int),
+    ("ServiceSocketPath", FieldKind::Text),
+    ("ServiceEnableTagOverride", FieldKind::Bool),
+    ("ServiceLocality", FieldKind::Record(LOCALITY)),
+    ("ServiceConnect", FieldKind::Record(CONNECT)),
+    ("ServiceProxy", FieldKind::Record(PROXY)),
 ];
 
 pub(in crate::api) const HEALTH_CHECK: Schema = &[
-    ("Node", Kind::Text),
-    ("CheckID", Kind::Text),
-    ("Name", Kind::Text),
-    ("Status", Kind::Text),
-    ("Notes", Kind::Text),
-    ("Output", Kind::Text),
-    ("ServiceID", Kind::Text),
-    ("ServiceName", Kind::Text),
-    ("ServiceTags", Kind::Texts),
-    ("Type", Kind::Text),
-    ("Interval", Kind::Text),
-    ("Timeout", Kind::Text),
-    ("ExposedPort", Kind::Int),
+    ("Node", FieldKind::Text),
+    ("CheckID", FieldKind::Text),
+    ("Name", FieldKind::Text),
+    ("Status", FieldKind::Text),
+    ("Notes", FieldKind::Text),
+    ("Output", FieldKind::Text),
+    ("ServiceID", FieldKind::Text),
+    ("ServiceName", FieldKind::Text),
+    ("ServiceTags", FieldKind::Texts),
+    ("Type", FieldKind::Text),
+    ("Interval", FieldKind::Text),
+    ("Timeout", FieldKind::Text),
+    ("ExposedPort", FieldKind::Int),
 ];
 
 pub(in crate::api) const SERVICE_ENTRY: Schema = &[
-    ("Node", Kind::Record(NODE)),
-    ("Service", Kind::Record(NODE_SERVICE)),
-    ("Checks", Kind::Records(HEALTH_CHECK)),
+    ("Node", FieldKind::Record(NODE)),
+    ("Service", FieldKind::Record(NODE_SERVICE)),
+    ("Checks", FieldKind::Records(HEALTH_CHECK)),
 ];
 
 pub(in crate::api) const MEMBER: Schema = &[
-    ("Name", Kind::Text),
-    ("Addr", Kind::Text),
-    ("Port", Kind::Int),
-    ("Tags", Kind::Map),
-    ("Status", Kind::Int),
+    ("Name", FieldKind::Text),
+    ("Addr", FieldKind::Text),
+    ("Port", FieldKind::Int),
+    ("Tags", FieldKind::Map),
+    ("Status", FieldKind::Int),
 ];

@@ -10,8 +10,8 @@
 //! instance is usable, there are no endpoints at all, and requests fail at once.
 
 use super::messages::{
-    Address, ClusterLoadAssignment, Endpoint, LbEndpoint, Locality, LocalityLbEndpoints, SocketAddress,
-    UInt32Value, health,
+    ClusterLoadAssignment, LbEndpoint, Locality, LocalityLbEndpoints, SocketAddress, UInt32Value, XdsAddress,
+    XdsEndpoint, health,
 };
 use super::resource::Resource;
 use crate::model::ServiceText;
@@ -28,13 +28,13 @@ const DOTS_MAX: usize = 8;
 
 /// The instances that a name stands for.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Selection {
+pub(super) struct XdsSelection {
     pub(super) service: String,
     /// Empty for all instances.
     pub(super) tag: String,
 }
 
-impl Selection {
+impl XdsSelection {
     /// The possible meanings of a name, in the order of precedence. `v2.web` is the service `web` with the tag `v2`,
     /// or else the service `v2.web`. DNS resolves such names in the same way.
     pub(super) fn readings(name: &str) -> Vec<Self> {
@@ -65,7 +65,7 @@ impl Selection {
 
 /// Where endpoints are: the order of these values is that of preference.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Rank {
+enum LocalityRank {
     OwnZone,
     OwnCluster,
     Elsewhere,
@@ -73,8 +73,8 @@ enum Rank {
 
 /// A group of endpoints with the same place and weight.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-struct Place {
-    rank: Rank,
+struct LocalityGroup {
+    rank: LocalityRank,
     cluster: String,
     zone: String,
     weight: u32,
@@ -83,7 +83,7 @@ struct Place {
 /// Endpoints that are being collected.
 #[derive(Debug, Default)]
 struct Collected {
-    places: BTreeMap<Place, Vec<(SocketAddr, bool)>>,
+    places: BTreeMap<LocalityGroup, Vec<(SocketAddr, bool)>>,
     /// gRPC clients reject a list with duplicates.
     seen: BTreeSet<SocketAddr>,
     unusable: usize,
@@ -100,14 +100,18 @@ pub(super) struct Assignment {
 impl Assignment {
     /// Collects the endpoints from the agent's own cluster and, if there is one, from the linked cluster that comes
     /// next.
-    pub(super) fn new(name: &str, selection: &Selection, own: &View, next: Option<&View>) -> Self {
+    pub(super) fn new(name: &str, selection: &XdsSelection, own: &View, next: Option<&View>) -> Self {
         let mut collected = Collected::default();
         let own_zone = own.own_member().map_or("", |member| zone(&member.record.tags));
         collected.add(selection, own, |zone| {
-            if own_zone.is_empty() || zone == own_zone { Rank::OwnZone } else { Rank::OwnCluster }
+            if own_zone.is_empty() || zone == own_zone {
+                LocalityRank::OwnZone
+            } else {
+                LocalityRank::OwnCluster
+            }
         });
         if let Some(next) = next {
-            collected.add(selection, next, |_| Rank::Elsewhere);
+            collected.add(selection, next, |_| LocalityRank::Elsewhere);
         }
         let unusable = collected.unusable;
         let assignment =
@@ -116,15 +120,15 @@ impl Assignment {
     }
 
     /// Whether a cluster has a usable endpoint.
-    pub(super) fn has_usable(selection: &Selection, view: &View) -> bool {
+    pub(super) fn has_usable(selection: &XdsSelection, view: &View) -> bool {
         let mut collected = Collected::default();
-        collected.add(selection, view, |_| Rank::Elsewhere);
+        collected.add(selection, view, |_| LocalityRank::Elsewhere);
         !collected.finish().is_empty()
     }
 }
 
 impl Collected {
-    fn add(&mut self, selection: &Selection, view: &View, rank: impl Fn(&str) -> Rank) {
+    fn add(&mut self, selection: &XdsSelection, view: &View, rank: impl Fn(&str) -> LocalityRank) {
         let last_resort = view.is_last_resort(&selection.service);
         for (node, instance) in view.instances_of(&selection.service) {
             let record = instance.record.read();
@@ -145,7 +149,7 @@ impl Collected {
                 continue;
             }
             let zone = zone(&node.record.tags);
-            let place = Place {
+            let place = LocalityGroup {
                 rank: rank(zone),
                 cluster: view.datacenter().to_owned(),
                 zone: zone.to_owned(),
@@ -159,7 +163,7 @@ impl Collected {
     fn finish(mut self) -> Vec<LocalityLbEndpoints> {
         let is_usable = |endpoints: &[(SocketAddr, bool)]| endpoints.iter().any(|(_, draining)| !draining);
         let usable = self.places.iter().filter(|(_, endpoints)| is_usable(endpoints));
-        let ranks: BTreeSet<Rank> = usable.map(|(place, _)| place.rank.clone()).collect();
+        let ranks: BTreeSet<LocalityRank> = usable.map(|(place, _)| place.rank.clone()).collect();
         self.places.retain(|place, _| ranks.contains(&place.rank));
         let mut weights: BTreeMap<(String, String), BTreeSet<u32>> = BTreeMap::new();
         for place in self.places.keys() {
@@ -189,7 +193,7 @@ impl Collected {
 fn endpoint((addr, is_draining): (SocketAddr, bool), weight: u32) -> LbEndpoint {
     let address = SocketAddress { address: addr.ip().to_string(), port_value: addr.port().into() };
     LbEndpoint {
-        endpoint: Some(Endpoint { address: Some(Address { socket_address: Some(address) }) }),
+        endpoint: Some(XdsEndpoint { address: Some(XdsAddress { socket_address: Some(address) }) }),
         health_status: if is_draining { health::DRAINING } else { health::HEALTHY },
         load_balancing_weight: Some(UInt32Value { value: weight }),
     }

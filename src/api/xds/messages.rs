@@ -15,7 +15,7 @@ pub(super) struct DiscoveryRequest {
     #[prost(string, tag = "1")]
     pub(super) version_info: String,
     #[prost(message, optional, tag = "2")]
-    pub(super) node: Option<Node>,
+    pub(super) node: Option<XdsNode>,
     #[prost(string, repeated, tag = "3")]
     pub(super) resource_names: Vec<String>,
     #[prost(string, tag = "4")]
@@ -23,7 +23,7 @@ pub(super) struct DiscoveryRequest {
     #[prost(string, tag = "5")]
     pub(super) response_nonce: String,
     #[prost(message, optional, tag = "6")]
-    pub(super) error_detail: Option<Status>,
+    pub(super) error_detail: Option<RpcStatus>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -42,7 +42,7 @@ pub(super) struct DiscoveryResponse {
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct DeltaDiscoveryRequest {
     #[prost(message, optional, tag = "1")]
-    pub(super) node: Option<Node>,
+    pub(super) node: Option<XdsNode>,
     #[prost(string, tag = "2")]
     pub(super) type_url: String,
     #[prost(string, repeated, tag = "3")]
@@ -54,7 +54,7 @@ pub(super) struct DeltaDiscoveryRequest {
     #[prost(string, tag = "6")]
     pub(super) response_nonce: String,
     #[prost(message, optional, tag = "7")]
-    pub(super) error_detail: Option<Status>,
+    pub(super) error_detail: Option<RpcStatus>,
 }
 
 #[derive(Clone, PartialEq, Message)]
@@ -91,14 +91,14 @@ pub(super) struct Any {
 
 /// `google.rpc.Status`: why a client rejected a response.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Status {
+pub(super) struct RpcStatus {
     #[prost(string, tag = "2")]
     pub(super) message: String,
 }
 
 /// The client.
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Node {
+pub(super) struct XdsNode {
     #[prost(string, tag = "1")]
     pub(super) id: String,
     #[prost(string, tag = "6")]
@@ -261,7 +261,7 @@ pub(super) struct Locality {
 #[derive(Clone, PartialEq, Message)]
 pub(super) struct LbEndpoint {
     #[prost(message, optional, tag = "1")]
-    pub(super) endpoint: Option<Endpoint>,
+    pub(super) endpoint: Option<XdsEndpoint>,
     #[prost(int32, tag = "2")]
     pub(super) health_status: i32,
     #[prost(message, optional, tag = "4")]
@@ -269,13 +269,13 @@ pub(super) struct LbEndpoint {
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Endpoint {
+pub(super) struct XdsEndpoint {
     #[prost(message, optional, tag = "1")]
-    pub(super) address: Option<Address>,
+    pub(super) address: Option<XdsAddress>,
 }
 
 #[derive(Clone, PartialEq, Message)]
-pub(super) struct Address {
+pub(super) struct XdsAddress {
     #[prost(message, optional, tag = "1")]
     pub(super) socket_address: Option<SocketAddress>,
 }

@@ -16,7 +16,7 @@ mod table;
 mod tests;
 
 use super::access::{Caller, Permission};
-use super::reply::{Failure, Reply, text};
+use super::reply::{Failure, HttpReply, text};
 use super::{App, origin};
 use crate::view::Exposition;
 use axum::body::Body;
@@ -24,13 +24,13 @@ use futures_util::{Stream, stream};
 use http::header::CONTENT_TYPE;
 use http::request::Parts;
 use http::{Request, StatusCode};
-use resource::Kind;
-use session::{Incremental, NAMES_MAX, Session, StateOfTheWorld, Taken};
+use resource::ResourceKind;
+use session::{Incremental, NAMES_MAX, RequestMeaning, StateOfTheWorld, XdsSession};
 use std::collections::BTreeMap;
 use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use table::{Inbox, Seat, Table};
+use table::{Inbox, Seat, XdsTable};
 use tokio::sync::OwnedSemaphorePermit;
 use tonic::codec::{BufferSettings, Codec, Streaming};
 use tonic::{Code, Status};
@@ -48,19 +48,19 @@ const ENDPOINTS: &str = "/envoy.service.endpoint.v3.EndpointDiscoveryService/";
 
 /// The state that all streams share.
 #[derive(Default)]
-pub(super) struct Shared {
-    table: Table,
+pub(super) struct XdsState {
+    table: XdsTable,
     streams: AtomicU64,
-    responses: [AtomicU64; Kind::ALL.len()],
+    responses: [AtomicU64; ResourceKind::ALL.len()],
     rejected: AtomicU64,
 }
 
-impl Shared {
+impl XdsState {
     /// Appends the metrics.
     pub(super) fn expose(&self, out: &mut Exposition) {
         out.value("shoal_xds_streams", self.streams.load(Ordering::Relaxed));
         out.value("shoal_xds_names", self.table.len());
-        for (kind, count) in Kind::ALL.into_iter().zip(&self.responses) {
+        for (kind, count) in ResourceKind::ALL.into_iter().zip(&self.responses) {
             let labels = [("type", kind.label())];
             out.labelled("shoal_xds_responses_total", &labels, count.load(Ordering::Relaxed));
         }
@@ -69,7 +69,7 @@ impl Shared {
 }
 
 /// Answers a request over HTTP/2, which has to be a call of xDS.
-pub(super) async fn answer(app: Arc<App>, request: Request<Body>) -> Reply {
+pub(super) async fn answer(app: Arc<App>, request: Request<Body>) -> HttpReply {
     let kind = request.headers().get(CONTENT_TYPE);
     if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
         let why = "Over HTTP/2 this agent answers only xDS (gRPC): expected content-type application/grpc, or HTTP/1.1\n";
@@ -84,7 +84,7 @@ pub(super) async fn answer(app: Arc<App>, request: Request<Body>) -> Reply {
     let request = Request::from_parts(parts, body);
     let (only, method) = match (path.strip_prefix(AGGREGATED), path.strip_prefix(ENDPOINTS)) {
         (Some(method), _) => (None, method),
-        (_, Some(method)) => (Some(Kind::Endpoints), method),
+        (_, Some(method)) => (Some(ResourceKind::Endpoints), method),
         (None, None) => (None, ""),
     };
     match method {
@@ -112,26 +112,26 @@ fn admit(app: &App, parts: &Parts) -> Result<OwnedSemaphorePermit, Status> {
     app.waiter_permit().map_err(refused(Code::ResourceExhausted))
 }
 
-async fn serve<S: Session>(
+async fn serve<S: XdsSession>(
     app: Arc<App>,
     permit: OwnedSemaphorePermit,
-    only: Option<Kind>,
+    only: Option<ResourceKind>,
     request: Request<Body>,
-) -> Reply {
+) -> HttpReply {
     let mut permit = Some(permit);
     let open = tower::service_fn(move |request: tonic::Request<Streaming<S::Request>>| {
-        let client = Client::<S>::new(Arc::clone(&app), permit.take(), only, request.into_inner());
+        let client = XdsClient::<S>::new(Arc::clone(&app), permit.take(), only, request.into_inner());
         std::future::ready(Ok::<_, Status>(tonic::Response::new(client.responses())))
     });
     let mut grpc =
-        tonic::server::Grpc::new(Messages::<S>(PhantomData)).max_decoding_message_size(REQUEST_BYTES_MAX);
+        tonic::server::Grpc::new(XdsCodec::<S>(PhantomData)).max_decoding_message_size(REQUEST_BYTES_MAX);
     grpc.streaming(open, request).await.map(Body::new)
 }
 
 /// Encodes the messages of a protocol, with small buffers.
-struct Messages<S>(PhantomData<fn() -> S>);
+struct XdsCodec<S>(PhantomData<fn() -> S>);
 
-impl<S: Session> Codec for Messages<S> {
+impl<S: XdsSession> Codec for XdsCodec<S> {
     type Encode = S::Response;
     type Decode = S::Request;
     type Encoder = ProstEncoder<S::Response>;
@@ -147,7 +147,7 @@ impl<S: Session> Codec for Messages<S> {
 }
 
 /// One stream.
-struct Client<S: Session> {
+struct XdsClient<S: XdsSession> {
     app: Arc<App>,
     session: S,
     requests: Streaming<S::Request>,
@@ -161,17 +161,17 @@ struct Client<S: Session> {
     _permit: Option<OwnedSemaphorePermit>,
 }
 
-impl<S: Session> Drop for Client<S> {
+impl<S: XdsSession> Drop for XdsClient<S> {
     fn drop(&mut self) {
         self.app.xds.streams.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-impl<S: Session> Client<S> {
+impl<S: XdsSession> XdsClient<S> {
     fn new(
         app: Arc<App>,
         permit: Option<OwnedSemaphorePermit>,
-        only: Option<Kind>,
+        only: Option<ResourceKind>,
         requests: Streaming<S::Request>,
     ) -> Self {
         app.xds.streams.fetch_add(1, Ordering::Relaxed);
@@ -227,13 +227,13 @@ impl<S: Session> Client<S> {
         }
         self.has_resumed |= S::resumes(&request);
         match self.session.take(request) {
-            Taken::Accepted => {}
-            Taken::Rejected(kind, reason) => {
+            RequestMeaning::Accepted => {}
+            RequestMeaning::Rejected(kind, reason) => {
                 self.app.xds.rejected.fetch_add(1, Ordering::Relaxed);
                 let (client, reason) = (&self.name, shorten(&reason));
                 tracing::warn!(client, kind = kind.label(), reason, "a client of xDS rejected a resource");
             }
-            Taken::UnknownType(type_url) => {
+            RequestMeaning::UnknownType(type_url) => {
                 if !std::mem::replace(&mut self.has_warned, true) {
                     let (client, type_url) = (&self.name, shorten(&type_url));
                     tracing::warn!(
@@ -243,7 +243,7 @@ impl<S: Session> Client<S> {
                     );
                 }
             }
-            Taken::TooMany => {
+            RequestMeaning::TooMany => {
                 let text = format!("too many names: expected at most {NAMES_MAX} on a stream");
                 return Err(Status::resource_exhausted(text));
             }
@@ -257,7 +257,8 @@ impl<S: Session> Client<S> {
         if names.len() < self.seats.len() || names.iter().any(|name| !self.seats.contains_key(name)) {
             let mut before = std::mem::take(&mut self.seats);
             for name in names {
-                let seat = before.remove(&name).or_else(|| Table::subscribe(&self.app, &name, &self.inbox));
+                let seat =
+                    before.remove(&name).or_else(|| XdsTable::subscribe(&self.app, &name, &self.inbox));
                 let full = || {
                     Status::resource_exhausted("too many names: those of all streams have reached the limit")
                 };

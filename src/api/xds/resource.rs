@@ -29,14 +29,14 @@ const CONNECTION_MANAGER: &str =
 
 /// The type of a resource.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Kind {
+pub(super) enum ResourceKind {
     Listener,
     Route,
     Cluster,
     Endpoints,
 }
 
-impl Kind {
+impl ResourceKind {
     /// In the order in which clients need them.
     pub(super) const ALL: [Self; 4] = [Self::Listener, Self::Route, Self::Cluster, Self::Endpoints];
 
@@ -84,7 +84,7 @@ impl Resource {
         Self { version: xxh3_64(&body), body }
     }
 
-    pub(super) fn to_any(&self, kind: Kind) -> Any {
+    pub(super) fn to_any(&self, kind: ResourceKind) -> Any {
         Any { type_url: kind.type_url().to_owned(), value: self.body.clone() }
     }
 }
@@ -98,12 +98,12 @@ pub(super) fn is_name(name: &str) -> bool {
 }
 
 /// The resource of a kind other than endpoints.
-pub(super) fn configuration(kind: Kind, name: &str) -> Resource {
+pub(super) fn configuration(kind: ResourceKind, name: &str) -> Resource {
     let name = name.to_owned();
     match kind {
-        Kind::Listener => Resource::new(&listener(name)),
-        Kind::Route => Resource::new(&route(name)),
-        Kind::Cluster | Kind::Endpoints => Resource::new(&cluster(name)),
+        ResourceKind::Listener => Resource::new(&listener(name)),
+        ResourceKind::Route => Resource::new(&route(name)),
+        ResourceKind::Cluster | ResourceKind::Endpoints => Resource::new(&cluster(name)),
     }
 }
 

@@ -9,10 +9,10 @@
 //! responses.
 
 use super::messages::{
-    DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse, NamedResource, Node,
-    Status,
+    DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest, DiscoveryResponse, NamedResource,
+    RpcStatus, XdsNode,
 };
-use super::resource::{Kind, Resource, configuration, is_name};
+use super::resource::{Resource, ResourceKind, configuration, is_name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use xxhash_rust::xxh3::Xxh3Default;
@@ -25,11 +25,11 @@ pub(super) type Endpoints<'a> = &'a dyn Fn(&str) -> Option<Resource>;
 
 /// What a request meant, for metrics and the log.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Taken {
+pub(super) enum RequestMeaning {
     /// A subscription, or the answer to a response.
     Accepted,
     /// The client rejected the last response of this type for the given reason.
-    Rejected(Kind, String),
+    Rejected(ResourceKind, String),
     /// The agent has no resources of this type.
     UnknownType(String),
     /// There are more than [`NAMES_MAX`] names.
@@ -37,20 +37,20 @@ pub(super) enum Taken {
 }
 
 /// A protocol of xDS.
-pub(super) trait Session: Send + 'static {
+pub(super) trait XdsSession: Send + 'static {
     type Request: prost::Message + Default + 'static;
     type Response: prost::Message + Default + 'static;
 
     /// A session for streams on which requests need not name their type, because there is only `kind`.
-    fn of(kind: Option<Kind>) -> Self;
-    fn client(request: &Self::Request) -> Option<&Node>;
+    fn of(kind: Option<ResourceKind>) -> Self;
+    fn client(request: &Self::Request) -> Option<&XdsNode>;
     /// Whether the request says that the client has resources from an earlier stream.
     fn resumes(request: &Self::Request) -> bool;
-    fn take(&mut self, request: Self::Request) -> Taken;
+    fn take(&mut self, request: Self::Request) -> RequestMeaning;
     /// Marks the endpoints of a name as changed.
     fn changed(&mut self, name: Arc<str>);
     /// The next response, if there is one.
-    fn respond(&mut self, endpoints: Endpoints<'_>) -> Option<(Kind, Self::Response)>;
+    fn respond(&mut self, endpoints: Endpoints<'_>) -> Option<(ResourceKind, Self::Response)>;
     /// The names whose endpoints the client wants to know.
     fn names_of_endpoints(&self) -> impl Iterator<Item = &Arc<str>>;
 }
@@ -72,24 +72,26 @@ struct Subscription {
 
 /// What is new for a client.
 #[derive(Debug, Default)]
-struct News {
+struct XdsUpdate {
     resources: Vec<(Arc<str>, Resource)>,
     /// Names that do not exist.
     absent: Vec<Arc<str>>,
 }
 
 /// The resource with this name. `Ok(None)` if it does not exist, and `Err` if it is not known yet.
-fn find(kind: Kind, name: &str, endpoints: Endpoints<'_>) -> Result<Option<Resource>, ()> {
+fn find(kind: ResourceKind, name: &str, endpoints: Endpoints<'_>) -> Result<Option<Resource>, ()> {
     match kind {
         _ if !is_name(name) => Ok(None),
-        Kind::Endpoints => endpoints(name).map(Some).ok_or(()),
-        Kind::Listener | Kind::Route | Kind::Cluster => Ok(Some(configuration(kind, name))),
+        ResourceKind::Endpoints => endpoints(name).map(Some).ok_or(()),
+        ResourceKind::Listener | ResourceKind::Route | ResourceKind::Cluster => {
+            Ok(Some(configuration(kind, name)))
+        }
     }
 }
 
 impl Subscription {
     /// Takes the answer to a response. Returns the reason if the client rejected it.
-    fn answered(&mut self, nonce: &str, error: Option<Status>) -> Option<String> {
+    fn answered(&mut self, nonce: &str, error: Option<RpcStatus>) -> Option<String> {
         let is_last = self.is_unanswered && nonce == self.responses.to_string();
         if !is_last {
             return None;
@@ -109,8 +111,8 @@ impl Subscription {
     }
 
     /// Finds what is new. Names whose resource is not known yet stay marked as changed.
-    fn news(&mut self, kind: Kind, endpoints: Endpoints<'_>) -> News {
-        let mut news = News::default();
+    fn news(&mut self, kind: ResourceKind, endpoints: Endpoints<'_>) -> XdsUpdate {
+        let mut news = XdsUpdate::default();
         for name in std::mem::take(&mut self.changed) {
             let Some(sent) = self.names.get_mut(&name) else { continue };
             match find(kind, &name, endpoints) {
@@ -137,7 +139,7 @@ impl Subscription {
     }
 
     /// All resources that exist.
-    fn all(&self, kind: Kind, endpoints: Endpoints<'_>) -> Vec<(Arc<str>, Resource)> {
+    fn all(&self, kind: ResourceKind, endpoints: Endpoints<'_>) -> Vec<(Arc<str>, Resource)> {
         let found = self.names.keys().map(|name| (name, find(kind, name, endpoints)));
         found.filter_map(|(name, found)| Some((Arc::clone(name), found.ok()??))).collect()
     }
@@ -146,17 +148,17 @@ impl Subscription {
 /// The subscriptions of a client.
 #[derive(Debug, Default)]
 struct Subscriptions {
-    by_kind: BTreeMap<Kind, Subscription>,
+    by_kind: BTreeMap<ResourceKind, Subscription>,
     /// The type of requests that do not name one.
-    only: Option<Kind>,
+    only: Option<ResourceKind>,
 }
 
 impl Subscriptions {
-    fn kind_of(&self, type_url: &str) -> Option<Kind> {
+    fn kind_of(&self, type_url: &str) -> Option<ResourceKind> {
         match self.only {
             Some(only) if type_url.is_empty() || type_url == only.type_url() => Some(only),
             Some(_) => None,
-            None => Kind::of(type_url),
+            None => ResourceKind::of(type_url),
         }
     }
 
@@ -165,7 +167,7 @@ impl Subscriptions {
     }
 
     fn changed(&mut self, name: Arc<str>) {
-        if let Some(subscription) = self.by_kind.get_mut(&Kind::Endpoints)
+        if let Some(subscription) = self.by_kind.get_mut(&ResourceKind::Endpoints)
             && subscription.names.contains_key(&name)
         {
             subscription.changed.insert(name);
@@ -173,7 +175,7 @@ impl Subscriptions {
     }
 
     fn names_of_endpoints(&self) -> impl Iterator<Item = &Arc<str>> {
-        let subscription = self.by_kind.get(&Kind::Endpoints);
+        let subscription = self.by_kind.get(&ResourceKind::Endpoints);
         subscription.into_iter().flat_map(|it| it.names.keys()).filter(|name| is_name(name))
     }
 }
@@ -186,15 +188,15 @@ fn show(version: u64) -> String {
 #[derive(Debug, Default)]
 pub(super) struct StateOfTheWorld(Subscriptions);
 
-impl Session for StateOfTheWorld {
+impl XdsSession for StateOfTheWorld {
     type Request = DiscoveryRequest;
     type Response = DiscoveryResponse;
 
-    fn of(kind: Option<Kind>) -> Self {
+    fn of(kind: Option<ResourceKind>) -> Self {
         Self(Subscriptions { only: kind, ..Subscriptions::default() })
     }
 
-    fn client(request: &DiscoveryRequest) -> Option<&Node> {
+    fn client(request: &DiscoveryRequest) -> Option<&XdsNode> {
         request.node.as_ref()
     }
 
@@ -202,15 +204,15 @@ impl Session for StateOfTheWorld {
         request.response_nonce.is_empty() && !request.version_info.is_empty()
     }
 
-    fn take(&mut self, request: DiscoveryRequest) -> Taken {
+    fn take(&mut self, request: DiscoveryRequest) -> RequestMeaning {
         let Some(kind) = self.0.kind_of(&request.type_url) else {
-            return Taken::UnknownType(request.type_url);
+            return RequestMeaning::UnknownType(request.type_url);
         };
         let subscription = self.0.by_kind.entry(kind).or_default();
         // The request was sent before the client received the last response. It will answer that one too, and repeat
         // all names.
         if subscription.is_unanswered && request.response_nonce != subscription.responses.to_string() {
-            return Taken::Accepted;
+            return RequestMeaning::Accepted;
         }
         let rejected = subscription.answered(&request.response_nonce, request.error_detail);
         let names: BTreeSet<Arc<str>> = request.resource_names.into_iter().map(Arc::from).collect();
@@ -225,9 +227,9 @@ impl Session for StateOfTheWorld {
             subscription.is_owed = kind.is_listed_whole();
         }
         match rejected {
-            _ if self.0.count() > NAMES_MAX => Taken::TooMany,
-            Some(reason) => Taken::Rejected(kind, reason),
-            None => Taken::Accepted,
+            _ if self.0.count() > NAMES_MAX => RequestMeaning::TooMany,
+            Some(reason) => RequestMeaning::Rejected(kind, reason),
+            None => RequestMeaning::Accepted,
         }
     }
 
@@ -235,7 +237,7 @@ impl Session for StateOfTheWorld {
         self.0.changed(name);
     }
 
-    fn respond(&mut self, endpoints: Endpoints<'_>) -> Option<(Kind, DiscoveryResponse)> {
+    fn respond(&mut self, endpoints: Endpoints<'_>) -> Option<(ResourceKind, DiscoveryResponse)> {
         for (kind, subscription) in &mut self.0.by_kind {
             if subscription.is_unanswered {
                 continue;
@@ -272,15 +274,15 @@ impl Session for StateOfTheWorld {
 #[derive(Debug, Default)]
 pub(super) struct Incremental(Subscriptions);
 
-impl Session for Incremental {
+impl XdsSession for Incremental {
     type Request = DeltaDiscoveryRequest;
     type Response = DeltaDiscoveryResponse;
 
-    fn of(kind: Option<Kind>) -> Self {
+    fn of(kind: Option<ResourceKind>) -> Self {
         Self(Subscriptions { only: kind, ..Subscriptions::default() })
     }
 
-    fn client(request: &DeltaDiscoveryRequest) -> Option<&Node> {
+    fn client(request: &DeltaDiscoveryRequest) -> Option<&XdsNode> {
         request.node.as_ref()
     }
 
@@ -288,9 +290,9 @@ impl Session for Incremental {
         !request.initial_resource_versions.is_empty()
     }
 
-    fn take(&mut self, request: DeltaDiscoveryRequest) -> Taken {
+    fn take(&mut self, request: DeltaDiscoveryRequest) -> RequestMeaning {
         let Some(kind) = self.0.kind_of(&request.type_url) else {
-            return Taken::UnknownType(request.type_url);
+            return RequestMeaning::UnknownType(request.type_url);
         };
         let subscription = self.0.by_kind.entry(kind).or_default();
         let rejected = subscription.answered(&request.response_nonce, request.error_detail);
@@ -307,9 +309,9 @@ impl Session for Incremental {
             subscription.subscribe(Arc::from(name), known);
         }
         match rejected {
-            _ if self.0.count() > NAMES_MAX => Taken::TooMany,
-            Some(reason) => Taken::Rejected(kind, reason),
-            None => Taken::Accepted,
+            _ if self.0.count() > NAMES_MAX => RequestMeaning::TooMany,
+            Some(reason) => RequestMeaning::Rejected(kind, reason),
+            None => RequestMeaning::Accepted,
         }
     }
 
@@ -317,7 +319,7 @@ impl Session for Incremental {
         self.0.changed(name);
     }
 
-    fn respond(&mut self, endpoints: Endpoints<'_>) -> Option<(Kind, DeltaDiscoveryResponse)> {
+    fn respond(&mut self, endpoints: Endpoints<'_>) -> Option<(ResourceKind, DeltaDiscoveryResponse)> {
         for (kind, subscription) in &mut self.0.by_kind {
             if subscription.is_unanswered {
                 continue;

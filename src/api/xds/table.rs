@@ -6,10 +6,10 @@
 //! better than none. A client that connects again keeps the endpoints that it has, instead of losing those that the
 //! agent does not know yet.
 
-use super::endpoints::{Assignment, Selection};
+use super::endpoints::{Assignment, XdsSelection};
 use super::resource::Resource;
 use crate::api::App;
-use crate::api::topics::{Question, Registration};
+use crate::api::topics::{IndexScope, TopicSubscription};
 use crate::model::ClusterPart;
 use futures_util::future::select_all;
 use std::collections::{BTreeMap, BTreeSet};
@@ -55,7 +55,7 @@ impl Inbox {
     }
 }
 
-struct Entry {
+struct XdsEntry {
     /// `None` until the agent knows them.
     current: Option<Resource>,
     is_provisional: bool,
@@ -65,8 +65,8 @@ struct Entry {
 
 /// The table of names. See the [module documentation](self).
 #[derive(Default)]
-pub(super) struct Table {
-    entries: Mutex<BTreeMap<Arc<str>, Entry>>,
+pub(super) struct XdsTable {
+    entries: Mutex<BTreeMap<Arc<str>, XdsEntry>>,
     next: AtomicU64,
 }
 
@@ -89,8 +89,8 @@ impl Drop for Seat {
     }
 }
 
-impl Table {
-    fn lock(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, Entry>> {
+impl XdsTable {
+    fn lock(&self) -> MutexGuard<'_, BTreeMap<Arc<str>, XdsEntry>> {
         self.entries.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -117,8 +117,12 @@ impl Table {
             }
             let follower = tokio::spawn(follow(Arc::clone(app), Arc::clone(name)));
             let follower = AbortOnDropHandle::new(follower);
-            let new =
-                Entry { current: None, is_provisional: true, streams: BTreeMap::new(), _follower: follower };
+            let new = XdsEntry {
+                current: None,
+                is_provisional: true,
+                streams: BTreeMap::new(),
+                _follower: follower,
+            };
             entries.insert(Arc::clone(name), new);
         }
         entries.get_mut(name)?.streams.insert(number, Arc::clone(inbox));
@@ -137,9 +141,9 @@ impl Table {
 }
 
 /// The linked cluster whose endpoints follow those of the agent's own.
-struct Next {
+struct FailoverCluster {
     cluster: Arc<App>,
-    seat: Registration,
+    seat: TopicSubscription,
 }
 
 /// Keeps the endpoints of a name up to date.
@@ -147,9 +151,9 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
     let provisional_until = Instant::now() + PROVISIONAL_MAX;
     let mut is_provisional = true;
     app.view.caught_up().await;
-    let readings = Selection::readings(&name);
-    let seat = |reading: &Selection| app.topics.register(Question::Service(&reading.service), &app.view);
-    let seats: Vec<Registration> = readings.iter().map(seat).collect();
+    let readings = XdsSelection::readings(&name);
+    let seat = |reading: &XdsSelection| app.topics.register(IndexScope::Service(&reading.service), &app.view);
+    let seats: Vec<TopicSubscription> = readings.iter().map(seat).collect();
     let search = || Box::pin(find_next(Arc::clone(&app), readings.clone()));
     let mut next = tokio::time::timeout(FIRST_SEARCH_MAX, search()).await.unwrap_or_default();
     let mut searching: Option<Pin<Box<_>>> = None;
@@ -159,10 +163,10 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
         // Register for the wake-ups before loading the views.
         let own_changes = woken(&seats);
         let others_change = woken(next.as_ref().map_or(&[], |next| std::slice::from_ref(&next.seat)));
-        let is_last = seats.iter().any(Registration::is_closed);
+        let is_last = seats.iter().any(TopicSubscription::is_closed);
         let view = app.view.load();
         let further = next.as_ref().map(|next| next.cluster.view.load());
-        let selection = Selection::find(&readings, &view);
+        let selection = XdsSelection::find(&readings, &view);
         let Some(selection) = selection else { return };
         let Assignment { resource, unusable } = Assignment::new(&name, selection, &view, further.as_deref());
         let is_early = Instant::now() < provisional_until;
@@ -218,7 +222,7 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
 }
 
 /// Returns when one of the topics was woken, from now on.
-fn woken(seats: &[Registration]) -> impl Future<Output = ()> {
+fn woken(seats: &[TopicSubscription]) -> impl Future<Output = ()> {
     let mut woken: Vec<_> = seats.iter().map(|seat| Box::pin(seat.woken())).collect();
     for woken in &mut woken {
         woken.as_mut().enable();
@@ -232,19 +236,19 @@ fn woken(seats: &[Registration]) -> impl Future<Output = ()> {
 }
 
 /// Finds the nearest linked cluster with usable instances.
-async fn find_next(app: Arc<App>, readings: Vec<Selection>) -> Option<Next> {
+async fn find_next(app: Arc<App>, readings: Vec<XdsSelection>) -> Option<FailoverCluster> {
     let view = app.view.load();
     if view.clusters().is_empty() {
         return None;
     }
-    let selection = Selection::find(&readings, &view)?;
+    let selection = XdsSelection::find(&readings, &view)?;
     let unix_ms = u64::try_from(app.wall_clock().as_millisecond()).unwrap_or_default();
     for name in crate::clusters::usable(&view, unix_ms) {
         let part = ClusterPart::service(&selection.service);
         let Ok(cluster) = app.of_cluster(&name, Some(part)).await else { continue };
         if Assignment::has_usable(selection, &cluster.view.load()) {
-            let seat = cluster.topics.register(Question::Service(&selection.service), &cluster.view);
-            return Some(Next { cluster, seat });
+            let seat = cluster.topics.register(IndexScope::Service(&selection.service), &cluster.view);
+            return Some(FailoverCluster { cluster, seat });
         }
     }
     None

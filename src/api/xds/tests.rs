@@ -1,11 +1,11 @@
-use super::endpoints::{Assignment, Selection};
+use super::endpoints::{Assignment, XdsSelection};
 use super::messages::{
     Any, Cluster, ClusterLoadAssignment, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest,
-    DiscoveryResponse, Listener, Node, RouteConfiguration, Status as Reason, health,
+    DiscoveryResponse, Listener, RouteConfiguration, RpcStatus as Reason, XdsNode, health,
 };
-use super::resource::{Kind, Resource, configuration};
-use super::session::{Incremental, NAMES_MAX, Session, StateOfTheWorld, Taken};
-use super::table::Table;
+use super::resource::{Resource, ResourceKind, configuration};
+use super::session::{Incremental, NAMES_MAX, RequestMeaning, StateOfTheWorld, XdsSession};
+use super::table::XdsTable;
 use crate::api::Api;
 use crate::api::testing::{World, key, member, service_record};
 use crate::model::{Generation, MemberStatus, NodeId, NodeName, NodeRecord, ServiceRecord, Version, Weights};
@@ -43,8 +43,8 @@ fn at(address: &str) -> (String, i32) {
 
 fn endpoints_of(world: &World, name: &str) -> Shown {
     let view = world.context.view.load();
-    let readings = Selection::readings(name);
-    let selection = Selection::find(&readings, &view).expect("has a reading");
+    let readings = XdsSelection::readings(name);
+    let selection = XdsSelection::find(&readings, &view).expect("has a reading");
     shown(&Assignment::new(name, selection, &view, None).resource.body)
 }
 
@@ -71,12 +71,12 @@ fn with_zones() -> World {
 #[test]
 fn names_are_read_as_in_dns() {
     let read = |name: &str| -> Vec<String> {
-        Selection::readings(name).iter().map(|it| format!("{}/{}", it.service, it.tag)).collect()
+        XdsSelection::readings(name).iter().map(|it| format!("{}/{}", it.service, it.tag)).collect()
     };
     assert_eq!(read("web"), ["web/"]);
     assert_eq!(read("v1.2.web"), ["web/v1.2", "2.web/v1", "v1.2.web/"]);
     assert_eq!(read(".web."), [".web./", ".web./"][..1]);
-    assert_eq!(Selection::readings(&"a.".repeat(100)).len(), 8);
+    assert_eq!(XdsSelection::readings(&"a.".repeat(100)).len(), 8);
 }
 
 #[tokio::test]
@@ -110,12 +110,12 @@ async fn unusable_instances_are_left_out() {
     world.service("n1", with("c", "10.0.0.9", 0));
     world.service("n1", with("same-as-a", "fd00::1", 80));
     let view = world.context.view.load();
-    let assignment = Assignment::new("web", &Selection::readings("web")[0], &view, None);
+    let assignment = Assignment::new("web", &XdsSelection::readings("web")[0], &view, None);
     assert_eq!(assignment.unusable, 2);
     assert_eq!(shown(&assignment.resource.body), [(0, String::new(), 1, vec![at("fd00::1:80")])]);
 }
 
-fn ask(kind: Kind, names: &[&str], nonce: &str) -> DiscoveryRequest {
+fn ask(kind: ResourceKind, names: &[&str], nonce: &str) -> DiscoveryRequest {
     DiscoveryRequest {
         type_url: kind.type_url().to_owned(),
         resource_names: names.iter().map(|name| (*name).to_owned()).collect(),
@@ -133,7 +133,7 @@ fn state_of_the_world_sends_each_version_once() {
     let mut session = StateOfTheWorld::of(None);
     let none = |_: &str| None;
     let one = |name: &str| Some(resource(name));
-    assert_eq!(session.take(ask(Kind::Endpoints, &["a", "b"], "")), Taken::Accepted);
+    assert_eq!(session.take(ask(ResourceKind::Endpoints, &["a", "b"], "")), RequestMeaning::Accepted);
     assert!(session.respond(&none).is_none(), "they are not known yet");
     let (_, first) = session.respond(&one).expect("both are new");
     assert_eq!(first.resources.len(), 2);
@@ -141,20 +141,20 @@ fn state_of_the_world_sends_each_version_once() {
     session.changed("a".into());
     let other = |name: &str| Some(resource(&format!("new {name}")));
     assert!(session.respond(&other).is_none());
-    session.take(ask(Kind::Endpoints, &["a", "b"], &first.nonce));
+    session.take(ask(ResourceKind::Endpoints, &["a", "b"], &first.nonce));
     let (_, second) = session.respond(&other).expect("one has changed");
     assert_eq!(second.resources.len(), 1);
     assert_ne!(first.version_info, second.version_info);
     // A request that crossed the response changes nothing, because the client repeats it.
-    session.take(ask(Kind::Endpoints, &["a"], &first.nonce));
+    session.take(ask(ResourceKind::Endpoints, &["a"], &first.nonce));
     assert_eq!(session.names_of_endpoints().count(), 2);
     let error = Reason { message: "no".to_owned() };
     let rejection =
-        DiscoveryRequest { error_detail: Some(error), ..ask(Kind::Endpoints, &["a"], &second.nonce) };
-    assert_eq!(session.take(rejection), Taken::Rejected(Kind::Endpoints, "no".to_owned()));
+        DiscoveryRequest { error_detail: Some(error), ..ask(ResourceKind::Endpoints, &["a"], &second.nonce) };
+    assert_eq!(session.take(rejection), RequestMeaning::Rejected(ResourceKind::Endpoints, "no".to_owned()));
     session.changed("a".into());
     assert!(session.respond(&other).is_none(), "a rejected version is not repeated");
-    session.take(ask(Kind::Endpoints, &["a", "b"], &second.nonce));
+    session.take(ask(ResourceKind::Endpoints, &["a", "b"], &second.nonce));
     assert!(session.respond(&other).is_some(), "b is a new subscription");
 }
 
@@ -162,20 +162,20 @@ fn state_of_the_world_sends_each_version_once() {
 fn responses_with_listeners_and_clusters_are_complete() {
     let mut session = StateOfTheWorld::of(None);
     let none = |_: &str| None;
-    session.take(ask(Kind::Cluster, &["a"], ""));
+    session.take(ask(ResourceKind::Cluster, &["a"], ""));
     let (_, first) = session.respond(&none).expect("exists");
-    session.take(ask(Kind::Cluster, &["a", "b", "xdstp://x/y"], &first.nonce));
+    session.take(ask(ResourceKind::Cluster, &["a", "b", "xdstp://x/y"], &first.nonce));
     let (_, second) = session.respond(&none).expect("b is new");
     assert_eq!(second.resources.len(), 2);
     // Envoy asks for all listeners, and waits for an answer.
-    session.take(ask(Kind::Listener, &[], ""));
+    session.take(ask(ResourceKind::Listener, &[], ""));
     let (_, third) = session.respond(&none).expect("is owed");
-    assert_eq!((third.resources.len(), third.type_url.as_str()), (0, Kind::Listener.type_url()));
+    assert_eq!((third.resources.len(), third.type_url.as_str()), (0, ResourceKind::Listener.type_url()));
 }
 
 #[test]
 fn incremental_sends_what_the_client_lacks() {
-    let mut session = Incremental::of(Some(Kind::Endpoints));
+    let mut session = Incremental::of(Some(ResourceKind::Endpoints));
     let one = |name: &str| Some(resource(name));
     let version = |name: &str| format!("{:016x}", resource(name).version);
     let subscribe = |names: &[&str], known: &[(&str, String)]| DeltaDiscoveryRequest {
@@ -193,7 +193,7 @@ fn incremental_sends_what_the_client_lacks() {
     session.take(subscribe(&["a"], &[("a", version("a"))]));
     assert_eq!(session.respond(&one).expect("is sent again").1.resources.len(), 1);
     // A client that has everything hears so.
-    let mut session = Incremental::of(Some(Kind::Endpoints));
+    let mut session = Incremental::of(Some(ResourceKind::Endpoints));
     session.take(subscribe(&["a"], &[("a", version("a"))]));
     assert_eq!(session.respond(&one).expect("is owed").1.resources.len(), 0);
 }
@@ -203,17 +203,17 @@ fn names_are_limited_and_unknown_types_are_reported() {
     let names: Vec<String> = (0..=NAMES_MAX).map(|n| n.to_string()).collect();
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut session = StateOfTheWorld::of(None);
-    assert_eq!(session.take(ask(Kind::Route, &names[1..], "")), Taken::Accepted);
-    assert_eq!(session.take(ask(Kind::Cluster, &names[..1], "")), Taken::TooMany);
+    assert_eq!(session.take(ask(ResourceKind::Route, &names[1..], "")), RequestMeaning::Accepted);
+    assert_eq!(session.take(ask(ResourceKind::Cluster, &names[..1], "")), RequestMeaning::TooMany);
     let secret = DiscoveryRequest { type_url: "x".to_owned(), ..DiscoveryRequest::default() };
-    assert_eq!(session.take(secret), Taken::UnknownType("x".to_owned()));
+    assert_eq!(session.take(secret), RequestMeaning::UnknownType("x".to_owned()));
 }
 
 #[tokio::test]
 async fn names_of_all_streams_are_limited() {
     let app = Api::new(World::new().context).0;
     let inbox = Arc::default();
-    let seat = |n: usize| Table::subscribe(&app, &n.to_string().into(), &inbox);
+    let seat = |n: usize| XdsTable::subscribe(&app, &n.to_string().into(), &inbox);
     let mut seats: Vec<_> = (0..super::table::NAMES_MAX).map(seat).collect();
     assert!(seats.iter().all(Option::is_some));
     assert!(seat(usize::MAX).is_none() && seat(7).is_some());
@@ -223,11 +223,12 @@ async fn names_of_all_streams_are_limited() {
 
 #[test]
 fn configuration_leads_from_the_name_to_its_endpoints() {
-    let listener = Listener::decode(configuration(Kind::Listener, "web").body).expect("is valid");
+    let listener = Listener::decode(configuration(ResourceKind::Listener, "web").body).expect("is valid");
     assert_eq!(listener.name, "web");
-    let route = RouteConfiguration::decode(configuration(Kind::Route, "web").body).expect("is valid");
+    let route = RouteConfiguration::decode(configuration(ResourceKind::Route, "web").body).expect("is valid");
     let action = route.virtual_hosts[0].routes[0].route.as_ref().expect("has an action");
-    let cluster = Cluster::decode(configuration(Kind::Cluster, &action.cluster).body).expect("is valid");
+    let cluster =
+        Cluster::decode(configuration(ResourceKind::Cluster, &action.cluster).body).expect("is valid");
     assert_eq!(cluster.eds_cluster_config.expect("has one").service_name, "web");
 }
 
@@ -287,19 +288,19 @@ async fn streams_get_changes_and_release_what_they_held() {
     let world = World::new();
     world.service("n1", service_record("w1", "web", &[], 80));
     let mut client = Client::open(&world, STREAM).await;
-    client.ask(&ask(Kind::Endpoints, &["web"], "")).await;
+    client.ask(&ask(ResourceKind::Endpoints, &["web"], "")).await;
     let first: DiscoveryResponse = client.receive().await;
     let bodies = |resources: &[Any]| -> Vec<usize> {
         resources.iter().map(|it| shown(&it.value).iter().map(|it| it.3.len()).sum()).collect()
     };
     assert_eq!(bodies(&first.resources), [1]);
-    client.ask(&ask(Kind::Endpoints, &["web"], &first.nonce)).await;
+    client.ask(&ask(ResourceKind::Endpoints, &["web"], &first.nonce)).await;
     world.service("n1", service_record("w2", "web", &[], 81));
     let second: DiscoveryResponse = client.receive().await;
     assert_eq!(bodies(&second.resources), [2]);
 
     let mut other = Client::open(&world, DELTA).await;
-    let node = Some(Node { id: "me".to_owned(), user_agent_name: String::new() });
+    let node = Some(XdsNode { id: "me".to_owned(), user_agent_name: String::new() });
     let names = vec!["web".to_owned()];
     other.ask(&DeltaDiscoveryRequest { node, resource_names_subscribe: names, ..Default::default() }).await;
     let found: DeltaDiscoveryResponse = other.receive().await;
@@ -336,7 +337,7 @@ async fn other_calls_are_refused_with_a_reason() {
 
 #[test]
 fn cluster_lifts_the_limit_of_calls_in_flight() {
-    let cluster = Cluster::decode(configuration(Kind::Cluster, "web").body).expect("is valid");
+    let cluster = Cluster::decode(configuration(ResourceKind::Cluster, "web").body).expect("is valid");
     let limit = cluster.circuit_breakers.expect("has them").thresholds.remove(0).max_requests;
     assert_eq!(limit.map(|limit| limit.value), Some(0x7fff_ffff));
 }
@@ -355,7 +356,10 @@ async fn agent_without_its_cluster_answers_before_clients_give_up() {
     let seconds_until_answer = async |name: &str, version: &str| {
         let mut client = Client::open(&world, STREAM).await;
         client
-            .ask(&DiscoveryRequest { version_info: version.to_owned(), ..ask(Kind::Endpoints, &[name], "") })
+            .ask(&DiscoveryRequest {
+                version_info: version.to_owned(),
+                ..ask(ResourceKind::Endpoints, &[name], "")
+            })
             .await;
         client.body.frame().await.expect("is open").expect("is valid");
         began.elapsed().as_secs()

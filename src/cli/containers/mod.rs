@@ -18,7 +18,7 @@ mod traefik;
 
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
 use super::wrap;
 use crate::client::Client;
@@ -106,7 +106,7 @@ impl Options {
     }
 }
 
-pub(super) async fn containers(args: Containers, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn containers(args: Containers, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     let engine = find_engine(args.engine.as_deref().map(Path::new), |name| std::env::var_os(name))?;
     let options = Options {
@@ -124,12 +124,15 @@ pub(super) async fn containers(args: Containers, output: &mut Output<'_>) -> Res
     if args.deregister {
         return deregister(&options, &client, output).await;
     }
-    let signals = wrap::signals().map_err(|e| Failure::no(format!("cannot receive signals: {e}")))?;
+    let signals = wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
     sync::keep(&options, &client, signals, output).await
 }
 
 /// Finds the engine's socket: the given one, that of the environment, or the first that exists.
-fn find_engine(given: Option<&Path>, lookup: impl Fn(&str) -> Option<OsString>) -> Result<PathBuf, Failure> {
+fn find_engine(
+    given: Option<&Path>,
+    lookup: impl Fn(&str) -> Option<OsString>,
+) -> Result<PathBuf, CliFailure> {
     let of_variable = || {
         let mut set = VARIABLES.iter().filter_map(|name| Some((*name, lookup(name)?)));
         set.find(|(_, value)| !value.is_empty())
@@ -144,7 +147,7 @@ fn find_engine(given: Option<&Path>, lookup: impl Fn(&str) -> Option<OsString>) 
     let text = value.to_string_lossy();
     let path = text.strip_prefix("unix://").unwrap_or(&text);
     if !path.starts_with('/') && given.is_none() || path.contains("://") {
-        return Err(Failure::usage(format!(
+        return Err(CliFailure::usage(format!(
             "{source}={text}: expected the path of a Unix socket on this host"
         )));
     }
@@ -168,13 +171,13 @@ fn real_path(socket: &Path) -> PathBuf {
     }
 }
 
-impl From<EngineError> for Failure {
+impl From<EngineError> for CliFailure {
     fn from(error: EngineError) -> Self {
         Self::no(format!("{error}{}", error.hint()))
     }
 }
 
-async fn deregister(options: &Options, client: &Client, output: &mut Output<'_>) -> Result<Exit, Failure> {
+async fn deregister(options: &Options, client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let mut registrations = Registrations::new(client, options);
     registrations.apply(&BTreeMap::new()).await?;
     for notice in registrations.take_notices() {
@@ -201,7 +204,7 @@ struct Row {
     left_out: Option<String>,
 }
 
-async fn dry_run(options: &Options, output: &mut Output<'_>) -> Result<Exit, Failure> {
+async fn dry_run(options: &Options, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let engine = Engine::connect(&options.engine).await?;
     let mut containers = sync::Containers::default();
     containers.read_all(&engine).await?;

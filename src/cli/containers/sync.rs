@@ -12,7 +12,7 @@ use super::engine::{Engine, EngineError, Event, EventKind, Events};
 use super::instance::{META_NAME, plan};
 use super::registrations::{Notice, Registrations, Wanted};
 use crate::cli::Exit;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliFailure;
 use crate::cli::output::Output;
 use crate::client::{Client, Error};
 use futures_util::{FutureExt as _, StreamExt as _, stream};
@@ -127,7 +127,7 @@ impl Containers {
 /// Why following the engine ended.
 enum Ended {
     Engine(EngineError),
-    Output(Failure),
+    Output(CliFailure),
 }
 
 impl From<EngineError> for Ended {
@@ -136,8 +136,8 @@ impl From<EngineError> for Ended {
     }
 }
 
-impl From<Failure> for Ended {
-    fn from(failure: Failure) -> Self {
+impl From<CliFailure> for Ended {
+    fn from(failure: CliFailure) -> Self {
         Self::Output(failure)
     }
 }
@@ -148,7 +148,7 @@ pub(super) async fn keep(
     client: &Client,
     mut signals: UnboundedReceiver<Signal>,
     output: &mut Output<'_>,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CliFailure> {
     let mut sync = Sync {
         options,
         registrations: Registrations::new(client, options),
@@ -247,7 +247,7 @@ impl Sync<'_, '_> {
     }
 
     /// Brings the agent up to date. If it does not answer, returns when to try again.
-    async fn update(&mut self) -> Result<Option<Instant>, Failure> {
+    async fn update(&mut self) -> Result<Option<Instant>, CliFailure> {
         let wanted = self.wanted();
         let result = self.registrations.apply(&wanted).await;
         for notice in self.registrations.take_notices() {

@@ -26,7 +26,7 @@ impl Severity {
 
 /// A finding. `docs/doctor.md` has a section for each name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Finding {
+pub(super) struct DoctorFinding {
     pub(super) name: &'static str,
     pub(super) severity: Severity,
     /// The subject: a node, an address or a file.
@@ -40,7 +40,7 @@ pub(super) struct Finding {
     pub(super) remedy: String,
 }
 
-impl Finding {
+impl DoctorFinding {
     pub(super) fn new(name: &'static str, severity: Severity, about: impl Into<String>) -> Self {
         let about = about.into();
         Self { name, severity, about, seen: String::new(), means: String::new(), remedy: String::new() }
@@ -64,28 +64,28 @@ impl Finding {
 
 /// An examination without problems.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub(super) struct Passed {
+pub(super) struct PassedDiagnostic {
     pub(super) what: &'static str,
     pub(super) seen: String,
 }
 
 /// The result of all examinations.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub(super) struct Report {
-    /// The most severe first, after [`Report::sort`].
-    pub(super) findings: Vec<Finding>,
-    pub(super) passed: Vec<Passed>,
+pub(super) struct DoctorReport {
+    /// The most severe first, after [`DoctorReport::sort`].
+    pub(super) findings: Vec<DoctorFinding>,
+    pub(super) passed: Vec<PassedDiagnostic>,
 }
 
-impl Report {
-    pub(super) fn add(&mut self, finding: Finding) {
+impl DoctorReport {
+    pub(super) fn add(&mut self, finding: DoctorFinding) {
         self.findings.push(finding);
     }
 
     /// Adds `what` as passed if all findings after the first `before` are notes.
     pub(super) fn pass_since(&mut self, before: usize, what: &'static str, seen: impl Into<String>) {
         if self.findings[before.min(self.findings.len())..].iter().all(|f| f.severity == Severity::Note) {
-            self.passed.push(Passed { what, seen: seen.into() });
+            self.passed.push(PassedDiagnostic { what, seen: seen.into() });
         }
     }
 

@@ -8,25 +8,25 @@ mod joining;
 mod keys;
 mod links;
 mod load;
-mod local;
 mod names;
 mod reach;
 mod records;
 mod size;
+mod socket;
 mod strangers;
 #[cfg(test)]
 mod testing;
 mod versions;
 mod xds;
 
-use super::finding::Report;
+use super::finding::DoctorReport;
 use crate::client::{Key, Member};
 use crate::model::{ClusterLink, Examination, MemberStatus};
 pub(super) use xds::XdsFacts;
 
 /// The file of the agent's socket.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct SocketFile {
+pub(super) struct SocketPermissions {
     pub(super) path: String,
     /// Permission bits.
     pub(super) mode: u32,
@@ -47,7 +47,7 @@ pub(super) struct Facts {
     /// The time of the examination, in milliseconds since 1970.
     pub(super) unix_ms: u64,
     /// `None` if the agent was asked over TCP.
-    pub(super) socket: Option<SocketFile>,
+    pub(super) socket: Option<SocketPermissions>,
 }
 
 impl Facts {
@@ -64,8 +64,8 @@ impl Facts {
 }
 
 /// Runs all examinations.
-pub(super) fn judge(facts: &Facts) -> Report {
-    let mut report = Report::default();
+pub(super) fn judge(facts: &Facts) -> DoctorReport {
+    let mut report = DoctorReport::default();
     for examine in [
         reach::judge,
         joining::judge,
@@ -79,7 +79,7 @@ pub(super) fn judge(facts: &Facts) -> Report {
         buffers::judge,
         load::judge,
         disk::judge,
-        local::judge,
+        socket::judge,
         records::judge,
         versions::judge,
         xds::judge,

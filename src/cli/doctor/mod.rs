@@ -9,12 +9,12 @@ mod offline;
 
 use super::Exit;
 use super::args::Common;
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
 use super::table::on_one_line;
 use crate::client::{Address, Client, Error};
-use finding::{Finding, Report, Severity};
-use judge::{Facts, SocketFile, XdsFacts};
+use finding::{DoctorFinding, DoctorReport, Severity};
+use judge::{Facts, SocketPermissions, XdsFacts};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -52,7 +52,7 @@ pub struct Doctor {
     common: Common,
 }
 
-pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     // A suspended agent never answers, hence the time limit.
     match tokio::time::timeout(ANSWER_MAX, client.status()).await {
@@ -105,7 +105,7 @@ async fn without_agent(
     client: &Client,
     error: Option<&Error>,
     output: &mut Output<'_>,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CliFailure> {
     let facts = offline::gather(client.address(), error, &args.config_files).await;
     let report = offline::judge(&facts);
     let head = json!({"node": null, "cluster": null, "version": null, "examined": 0});
@@ -113,18 +113,18 @@ async fn without_agent(
     Ok(Exit::NoAgent)
 }
 
-fn socket_file(client: &Client) -> Option<SocketFile> {
+fn socket_file(client: &Client) -> Option<SocketPermissions> {
     let Address::Unix(path) = client.address() else { return None };
     let mode = std::fs::metadata(path).ok()?.permissions().mode() & 0o7777;
-    Some(SocketFile { path: path.display().to_string(), mode })
+    Some(SocketPermissions { path: path.display().to_string(), mode })
 }
 
 fn print_report(
-    report: &Report,
+    report: &DoctorReport,
     mut head: Value,
     title: &str,
     output: &mut Output<'_>,
-) -> Result<(), Failure> {
+) -> Result<(), CliFailure> {
     if output.is_json() {
         head["well"] = json!(report.is_well());
         head["findings"] = json!(report.findings);
@@ -155,8 +155,8 @@ fn print_report(
 }
 
 /// Formats a finding as text. The remedy stays on one line, so that commands in it can be copied.
-fn lines(finding: &Finding) -> Vec<String> {
-    let Finding { name, severity, about, .. } = finding;
+fn lines(finding: &DoctorFinding) -> Vec<String> {
+    let DoctorFinding { name, severity, about, .. } = finding;
     let mut lines = vec![on_one_line(&format!("{}: {name}: {about}", severity.as_str().to_uppercase()))];
     for (word, text) in [("seen", &finding.seen), ("means", &finding.means)] {
         for (n, part) in wrapped(&on_one_line(text), WIDTH - MARGIN).into_iter().enumerate() {
@@ -189,7 +189,7 @@ mod tests {
 
     #[test]
     fn formats_findings_at_80_columns_with_the_remedy_on_one_line() {
-        let finding = Finding::new("clock_skew", Severity::Warning, "n2")
+        let finding = DoctorFinding::new("clock_skew", Severity::Warning, "n2")
             .seen("its clock is 1m30s behind this host's, ".repeat(4))
             .means("logs\nlie")
             .remedy(format!("`{}`", "timedatectl ".repeat(12).trim_end()));

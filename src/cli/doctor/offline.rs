@@ -1,6 +1,6 @@
 //! Examines the socket, the port, the configuration and the data directory when no agent answers.
 
-use super::finding::{Finding, Report, Severity};
+use super::finding::{DoctorFinding, DoctorReport, Severity};
 use crate::client::{Address, Error};
 use crate::os;
 use std::io::ErrorKind;
@@ -14,7 +14,7 @@ const CHECK_MAX: Duration = Duration::from_secs(10);
 
 /// The state of the socket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Socket {
+pub(super) enum SocketState {
     /// The agent's address is a TCP address.
     Tcp,
     Missing,
@@ -29,7 +29,7 @@ pub(super) enum Socket {
 
 /// The state of the configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) enum Config {
+pub(super) enum ConfigState {
     /// Valid, with the gossip address and the data directory.
     Good {
         bind: String,
@@ -44,8 +44,8 @@ pub(super) enum Config {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct OfflineFacts {
     pub(super) address: String,
-    pub(super) socket: Socket,
-    pub(super) config: Config,
+    pub(super) socket: SocketState,
+    pub(super) config: ConfigState,
     /// The `--config` flags for the given files, to repeat in suggested commands.
     pub(super) config_files: String,
     /// The process that uses the gossip port.
@@ -63,8 +63,8 @@ pub(super) async fn gather(
 ) -> OfflineFacts {
     let config = check(config_files).await;
     let (port_taken_by, data_dir_held_by) = match &config {
-        Config::Good { bind, data_dir } => (port_holder(bind), data_dir.as_deref().and_then(dir_holder)),
-        Config::Bad(_) | Config::Unknown(_) => (None, None),
+        ConfigState::Good { bind, data_dir } => (port_holder(bind), data_dir.as_deref().and_then(dir_holder)),
+        ConfigState::Bad(_) | ConfigState::Unknown(_) => (None, None),
     };
     let files = config_files.iter().map(|path| path.display().to_string());
     OfflineFacts {
@@ -77,26 +77,26 @@ pub(super) async fn gather(
     }
 }
 
-fn socket(address: &Address, error: Option<&Error>) -> Socket {
-    let Address::Unix(path) = address else { return Socket::Tcp };
+fn socket(address: &Address, error: Option<&Error>) -> SocketState {
+    let Address::Unix(path) = address else { return SocketState::Tcp };
     let kind = match error {
         Some(Error::NoAgent { source, .. }) => source.kind(),
-        _ => return Socket::Silent,
+        _ => return SocketState::Silent,
     };
     match std::fs::symlink_metadata(path) {
-        Err(e) if e.kind() == ErrorKind::PermissionDenied => Socket::Denied,
-        Err(_) => Socket::Missing,
-        Ok(found) if !found.file_type().is_socket() => Socket::Other,
-        Ok(_) if kind == ErrorKind::PermissionDenied => Socket::Denied,
-        Ok(_) => Socket::Stale,
+        Err(e) if e.kind() == ErrorKind::PermissionDenied => SocketState::Denied,
+        Err(_) => SocketState::Missing,
+        Ok(found) if !found.file_type().is_socket() => SocketState::Other,
+        Ok(_) if kind == ErrorKind::PermissionDenied => SocketState::Denied,
+        Ok(_) => SocketState::Stale,
     }
 }
 
 /// Checks the configuration with this program's `config check`, which reads it as the agent does.
-async fn check(files: &[PathBuf]) -> Config {
+async fn check(files: &[PathBuf]) -> ConfigState {
     let program = match std::env::current_exe() {
         Ok(program) => program,
-        Err(error) => return Config::Unknown(error.to_string()),
+        Err(error) => return ConfigState::Unknown(error.to_string()),
     };
     let mut command = Command::new(program);
     command.args(["config", "check"]).kill_on_drop(true).stdin(std::process::Stdio::null());
@@ -108,23 +108,23 @@ async fn check(files: &[PathBuf]) -> Config {
         Ok(Ok(done)) => {
             let text = String::from_utf8_lossy(&done.stderr).trim().to_owned();
             // Warnings come before the error.
-            Config::Bad(
+            ConfigState::Bad(
                 text.split_once("shoal: error: ").map_or(text.as_str(), |(_, error)| error).to_owned(),
             )
         }
-        Ok(Err(error)) => Config::Unknown(error.to_string()),
-        Err(_) => Config::Unknown(format!("no answer within {CHECK_MAX:?}")),
+        Ok(Err(error)) => ConfigState::Unknown(error.to_string()),
+        Err(_) => ConfigState::Unknown(format!("no answer within {CHECK_MAX:?}")),
     }
 }
 
-fn parse_config(text: &str) -> Config {
+fn parse_config(text: &str) -> ConfigState {
     let Ok(table) = text.parse::<toml::Table>() else {
-        return Config::Unknown("`shoal config check` printed invalid TOML".to_owned());
+        return ConfigState::Unknown("`shoal config check` printed invalid TOML".to_owned());
     };
     let text = |key: &str| table.get(key).and_then(toml::Value::as_str).map(str::to_owned);
     match text("bind") {
-        Some(bind) => Config::Good { bind, data_dir: text("data_dir") },
-        None => Config::Unknown("`shoal config check` printed no bind".to_owned()),
+        Some(bind) => ConfigState::Good { bind, data_dir: text("data_dir") },
+        None => ConfigState::Unknown("`shoal config check` printed no bind".to_owned()),
     }
 }
 
@@ -154,21 +154,21 @@ fn dir_holder(dir: &str) -> Option<String> {
 }
 
 /// Derives the findings.
-pub(super) fn judge(facts: &OfflineFacts) -> Report {
-    let mut report = Report::default();
+pub(super) fn judge(facts: &OfflineFacts) -> DoctorReport {
+    let mut report = DoctorReport::default();
     let path = &facts.address;
     let start = format!("start one with `systemctl start shoal` or `shoal agent{}`", facts.config_files);
     let found = |name, seen: &str, means: &str, remedy: &str| {
-        Finding::new(name, Severity::Critical, path).seen(seen).means(means).remedy(remedy)
+        DoctorFinding::new(name, Severity::Critical, path).seen(seen).means(means).remedy(remedy)
     };
     report.add(match facts.socket {
-        Socket::Tcp => found(
+        SocketState::Tcp => found(
             "no_agent",
             "no agent answers at this address",
             "no agent runs there, or it was started without --http and this address",
             "use the agent's Unix socket (--socket PATH), and check its --http flag",
         ),
-        Socket::Missing => found(
+        SocketState::Missing => found(
             "no_agent",
             "the socket does not exist",
             "no agent runs for this user, or its socket has another path",
@@ -177,25 +177,25 @@ pub(super) fn judge(facts: &OfflineFacts) -> Report {
                  if root started it"
             ),
         ),
-        Socket::Other => found(
+        SocketState::Other => found(
             "no_socket",
             "the file is not a socket",
             "an agent does not start with this path, because it would have to replace the file",
             &format!("look at the file (`ls -l {path}`) and move it away, or pass another --socket"),
         ),
-        Socket::Stale => found(
+        SocketState::Stale => found(
             "stale_socket",
             "the socket exists, but no process listens",
             "the agent was killed, or crashed; the next start replaces the file",
             &format!("look for the reason in the log (`journalctl -u shoal -n 50`), and {start}"),
         ),
-        Socket::Denied => found(
+        SocketState::Denied => found(
             "socket_denied",
             "this user does not have permission to connect",
             "the socket belongs to the agent's user; the agent itself may be healthy",
             "run this command as that user or as root (`sudo shoal doctor`), or set socket_group and socket_mode",
         ),
-        Socket::Silent => found(
+        SocketState::Silent => found(
             "agent_silent",
             "a process listens, but does not answer",
             "the agent is suspended or the host swaps, or the process is not an agent",
@@ -204,9 +204,9 @@ pub(super) fn judge(facts: &OfflineFacts) -> Report {
     });
     judge_config(facts, &mut report);
     if let Some(holder) = &facts.port_taken_by {
-        let bind = if let Config::Good { bind, .. } = &facts.config { bind } else { "" };
+        let bind = if let ConfigState::Good { bind, .. } = &facts.config { bind } else { "" };
         report.add(
-            Finding::new("port_in_use", Severity::Critical, bind)
+            DoctorFinding::new("port_in_use", Severity::Critical, bind)
                 .seen(format!("{holder} uses UDP {bind}, the agent's gossip address"))
                 .means("an agent with this configuration does not start")
                 .remedy(
@@ -216,9 +216,9 @@ pub(super) fn judge(facts: &OfflineFacts) -> Report {
         );
     }
     if let Some(holder) = &facts.data_dir_held_by {
-        let dir = if let Config::Good { data_dir: Some(dir), .. } = &facts.config { dir } else { "" };
+        let dir = if let ConfigState::Good { data_dir: Some(dir), .. } = &facts.config { dir } else { "" };
         report.add(
-            Finding::new("data_dir_in_use", Severity::Critical, dir)
+            DoctorFinding::new("data_dir_in_use", Severity::Critical, dir)
                 .seen(format!("{holder} has locked {dir}"))
                 .means("an agent uses this data directory, and its socket has another path")
                 .remedy("pass --socket with the path that this agent printed (`ps -o args= -p PID` shows its flags)"),
@@ -228,22 +228,22 @@ pub(super) fn judge(facts: &OfflineFacts) -> Report {
     report
 }
 
-fn judge_config(facts: &OfflineFacts, report: &mut Report) {
+fn judge_config(facts: &OfflineFacts, report: &mut DoctorReport) {
     let before = report.findings.len();
     match &facts.config {
-        Config::Bad(error) => report.add(
-            Finding::new("config_invalid", Severity::Critical, "configuration")
+        ConfigState::Bad(error) => report.add(
+            DoctorFinding::new("config_invalid", Severity::Critical, "configuration")
                 .seen(error)
                 .means("an agent with this configuration does not start")
                 .remedy(format!("correct it, then run `shoal config check{}`", facts.config_files)),
         ),
-        Config::Unknown(why) => report.add(
-            Finding::new("config_unchecked", Severity::Note, "configuration")
+        ConfigState::Unknown(why) => report.add(
+            DoctorFinding::new("config_unchecked", Severity::Note, "configuration")
                 .seen(why)
                 .means("the configuration could not be checked")
                 .remedy(format!("run `shoal config check{}`", facts.config_files)),
         ),
-        Config::Good { bind, .. } => {
+        ConfigState::Good { bind, .. } => {
             let files = if facts.config_files.is_empty() {
                 "only flags and environment variables"
             } else {
@@ -258,11 +258,11 @@ fn judge_config(facts: &OfflineFacts, report: &mut Report) {
 mod tests {
     use super::*;
 
-    fn facts(socket: Socket) -> OfflineFacts {
+    fn facts(socket: SocketState) -> OfflineFacts {
         OfflineFacts {
             address: "/run/shoal/agent.sock".to_owned(),
             socket,
-            config: Config::Good {
+            config: ConfigState::Good {
                 bind: "10.0.0.1:7946".to_owned(),
                 data_dir: Some("/var/lib/shoal".to_owned()),
             },
@@ -275,31 +275,35 @@ mod tests {
     #[test]
     fn each_socket_state_has_a_finding() {
         for (socket, name) in [
-            (Socket::Tcp, "no_agent"),
-            (Socket::Missing, "no_agent"),
-            (Socket::Other, "no_socket"),
-            (Socket::Stale, "stale_socket"),
-            (Socket::Denied, "socket_denied"),
-            (Socket::Silent, "agent_silent"),
+            (SocketState::Tcp, "no_agent"),
+            (SocketState::Missing, "no_agent"),
+            (SocketState::Other, "no_socket"),
+            (SocketState::Stale, "stale_socket"),
+            (SocketState::Denied, "socket_denied"),
+            (SocketState::Silent, "agent_silent"),
         ] {
             let report = judge(&facts(socket));
             assert_eq!((report.findings.len(), report.findings[0].name), (1, name), "{socket:?}");
             assert_eq!(report.passed[0].seen, "valid (--config a.toml), gossip at 10.0.0.1:7946");
         }
-        assert!(judge(&facts(Socket::Missing)).findings[0].remedy.contains("shoal agent --config a.toml"));
+        assert!(
+            judge(&facts(SocketState::Missing)).findings[0].remedy.contains("shoal agent --config a.toml")
+        );
     }
 
     #[test]
     fn finds_problems_that_prevent_a_start() {
-        let mut stuck = facts(Socket::Missing);
+        let mut stuck = facts(SocketState::Missing);
         stuck.port_taken_by = Some("process 12 (named)".to_owned());
         stuck.data_dir_held_by = Some("process 13 (shoal)".to_owned());
         let names: Vec<&str> = judge(&stuck).findings.iter().map(|f| f.name).collect();
         assert_eq!(names, ["no_agent", "port_in_use", "data_dir_in_use"]);
-        let bad =
-            OfflineFacts { config: Config::Bad("a.toml: bind = 7".to_owned()), ..facts(Socket::Missing) };
+        let bad = OfflineFacts {
+            config: ConfigState::Bad("a.toml: bind = 7".to_owned()),
+            ..facts(SocketState::Missing)
+        };
         assert_eq!(judge(&bad).findings[1].name, "config_invalid");
-        assert!(matches!(parse_config("bind = \"127.0.0.1:1\"\n# a remark\n"), Config::Good { .. }));
-        assert!(matches!(parse_config("<html>"), Config::Unknown(_)));
+        assert!(matches!(parse_config("bind = \"127.0.0.1:1\"\n# a remark\n"), ConfigState::Good { .. }));
+        assert!(matches!(parse_config("<html>"), ConfigState::Unknown(_)));
     }
 }

@@ -2,12 +2,14 @@
 
 use super::Exit;
 use super::args::{self, Common};
-use super::failure::Failure;
-use super::link::Elsewhere;
+use super::failure::CliFailure;
+use super::link::ClusterFlag;
 use super::output::Output;
 use super::wrap;
 use crate::client::Client;
-use crate::follow::render::{self, Format, Kept, Outcome, Pair, Plan, Report};
+use crate::follow::render::{
+    self, EscapeFormat, RenderEnd, RenderPass, RenderPlan, RenderReporter, TemplateFile,
+};
 use nix::sys::signal::Signal;
 use std::path::Path;
 use std::time::Duration;
@@ -47,7 +49,7 @@ pub struct Render {
     /// Escape registered text for this format: haproxy, nginx, json, shell or plain [default: by the file
     /// names]
     #[arg(long, value_name = "FORMAT", value_parser = format)]
-    escape: Option<Format>,
+    escape: Option<EscapeFormat>,
 
     /// Replace a file only if this command accepts the new content
     #[arg(long, value_name = "CMD")]
@@ -78,15 +80,15 @@ pub struct Render {
     timeout: Duration,
 
     #[command(flatten)]
-    elsewhere: Elsewhere,
+    elsewhere: ClusterFlag,
 
     #[command(flatten)]
     common: Common,
 }
 
 impl Render {
-    fn plan(self) -> Result<Plan, Failure> {
-        let plan = Plan {
+    fn plan(self) -> Result<RenderPlan, CliFailure> {
+        let plan = RenderPlan {
             files: pairs(&self.files)?,
             escape: self.escape,
             verify: self.verify,
@@ -96,37 +98,43 @@ impl Render {
             interval: self.interval,
             timeout: self.timeout,
         };
-        if plan.verify.is_some() && plan.files.iter().any(Pair::is_printed) {
-            return Err(Failure::usage("--verify cannot check standard output (-): expected a file as OUT"));
+        if plan.verify.is_some() && plan.files.iter().any(TemplateFile::is_printed) {
+            return Err(CliFailure::usage(
+                "--verify cannot check standard output (-): expected a file as OUT",
+            ));
         }
         Ok(plan)
     }
 }
 
-fn format(name: &str) -> Result<Format, String> {
-    Format::parse(name).ok_or_else(|| format!("expected {}", Format::WANT))
+fn format(name: &str) -> Result<EscapeFormat, String> {
+    EscapeFormat::parse(name).ok_or_else(|| format!("expected {}", EscapeFormat::WANT))
 }
 
-fn pairs(files: &[String]) -> Result<Vec<Pair>, Failure> {
-    if let Some(pairs) = files.iter().map(|text| Pair::parse(text)).collect::<Option<Vec<Pair>>>() {
-        if !Pair::are_apart(&pairs) {
-            return Err(Failure::usage("two templates have the same OUT: expected a separate file for each"));
+fn pairs(files: &[String]) -> Result<Vec<TemplateFile>, CliFailure> {
+    if let Some(pairs) =
+        files.iter().map(|text| TemplateFile::parse(text)).collect::<Option<Vec<TemplateFile>>>()
+    {
+        if !TemplateFile::are_apart(&pairs) {
+            return Err(CliFailure::usage(
+                "two templates have the same OUT: expected a separate file for each",
+            ));
         }
         return Ok(pairs);
     }
     match files {
-        [template, out] => Ok(vec![Pair { template: template.into(), out: out.into() }]),
+        [template, out] => Ok(vec![TemplateFile { template: template.into(), out: out.into() }]),
         _ => {
             let files = files.join(" ");
-            Err(Failure::usage(format!("{files}: expected TEMPLATE OUT, or pairs TEMPLATE:OUT")))
+            Err(CliFailure::usage(format!("{files}: expected TEMPLATE OUT, or pairs TEMPLATE:OUT")))
         }
     }
 }
 
-pub(super) async fn render(args: Render, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn render(args: Render, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.elsewhere.client(&args.common, None, output).await?;
     // Handle signals also with --once, so that an interrupted run leaves no temporary file.
-    let signals = wrap::signals().map_err(|e| Failure::no(format!("cannot receive signals: {e}")))?;
+    let signals = wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
     keep_rendered(args, client, signals, output).await
 }
 
@@ -135,33 +143,33 @@ async fn keep_rendered(
     client: Client,
     signals: UnboundedReceiver<Signal>,
     output: &mut Output<'_>,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CliFailure> {
     let once = args.once;
     let plan = args.plan()?;
     if once {
         return match render::once(plan, client, signals, output).await? {
-            Outcome::Done => Ok(Exit::Done),
+            RenderPass::Done => Ok(Exit::Done),
             // With --once, the exit code says whether the files were written.
-            Outcome::Failed | Outcome::Stopped | Outcome::TooEarly => Ok(Exit::No),
-            Outcome::Unanswered(error) => Err(error.into()),
+            RenderPass::Failed | RenderPass::Stopped | RenderPass::TooEarly => Ok(Exit::No),
+            RenderPass::Unanswered(error) => Err(error.into()),
         };
     }
     Ok(match render::keep(plan, client, signals, output).await? {
-        Kept::Stopped => Exit::Done,
-        Kept::Over => Exit::No,
+        RenderEnd::Stopped => Exit::Done,
+        RenderEnd::Over => Exit::No,
     })
 }
 
-impl Report for Output<'_> {
-    type Stop = Failure;
+impl RenderReporter for Output<'_> {
+    type Stop = CliFailure;
     const CAPTURES: bool = false;
 
-    fn printed(&mut self, text: &str) -> Result<(), Failure> {
+    fn printed(&mut self, text: &str) -> Result<(), CliFailure> {
         self.raw(text.as_bytes())?;
         self.flush()
     }
 
-    fn wrote(&mut self, out: &Path) -> Result<(), Failure> {
+    fn wrote(&mut self, out: &Path) -> Result<(), CliFailure> {
         self.done(format_args!("wrote {}", out.display()))?;
         self.flush()
     }

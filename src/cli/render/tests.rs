@@ -53,7 +53,7 @@ impl World {
         &self,
         line: &[&str],
         signals: UnboundedReceiver<Signal>,
-    ) -> (Result<Exit, Failure>, String) {
+    ) -> (Result<Exit, CliFailure>, String) {
         let (mut out, mut err) = (Vec::new(), Vec::new());
         let mut output = Output::new(&mut out, &mut err);
         let args = Line::try_parse_from([&["render"], line].concat()).expect("valid flags").render;
@@ -270,7 +270,7 @@ fn parses_files_as_two_arguments_or_as_pairs() {
     let printed = |words: &[&str]| {
         let words: Vec<String> = words.iter().map(|&word| word.to_owned()).collect();
         pairs(&words).ok().map(|pairs| {
-            let text = |pair: Pair| format!("{} to {}", pair.template.display(), pair.out.display());
+            let text = |pair: TemplateFile| format!("{} to {}", pair.template.display(), pair.out.display());
             pairs.into_iter().map(text).collect::<Vec<_>>().join(", ")
         })
     };

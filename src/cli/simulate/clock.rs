@@ -4,9 +4,9 @@ use std::time::{Duration, Instant};
 
 /// A moment of real time.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Moment(Instant);
+pub(super) struct RealInstant(Instant);
 
-impl Moment {
+impl RealInstant {
     #[expect(clippy::disallowed_methods, reason = "progress needs real time; runs use virtual time")]
     pub(super) fn now() -> Self {
         Self(Instant::now())

@@ -17,18 +17,18 @@ mod workers;
 
 use super::Exit;
 use super::args;
-use super::failure::Failure;
-use super::output::{Format, Output};
+use super::failure::CliFailure;
+use super::output::{Output, OutputFormat};
 use crate::sim::{Mode, report};
 use clap::builder::PossibleValuesParser;
-use plan::{Job, PlanOptions, Planned};
-use progress::{Progress, Shown};
+use plan::{PlanOptions, PlannedScenario, RunIndex};
+use progress::{ProgressDisplay, RunProgress};
 use reports::Results;
 use run::Finished;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::Duration;
-use workers::Event;
+use workers::WorkerEvent;
 
 /// Flags of `shoal simulate`.
 #[derive(Debug, clap::Args)]
@@ -80,15 +80,15 @@ pub struct Simulate {
     fresh: bool,
 
     /// Output format
-    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = Format::Table)]
-    format: Format,
+    #[arg(long, value_enum, value_name = "FORMAT", default_value_t = OutputFormat::Table)]
+    format: OutputFormat,
 
     /// Print only results and errors, no progress
     #[arg(short, long)]
     quiet: bool,
 }
 
-pub(super) fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     output.set(args.format, args.quiet);
     let options = PlanOptions {
         seed: args.seed,
@@ -103,12 +103,12 @@ pub(super) fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result<Exit,
         results.push(Results::open(one, args.out.as_deref(), args.fresh)?);
     }
     let all = planned.iter().enumerate().flat_map(|(number, one)| one.jobs(number));
-    let jobs: Vec<Job> = all.filter(|job| !results[job.file].has(&planned[job.file], *job)).collect();
-    let reused: usize = planned.iter().map(Planned::len).sum::<usize>() - jobs.len();
+    let jobs: Vec<RunIndex> = all.filter(|job| !results[job.file].has(&planned[job.file], *job)).collect();
+    let reused: usize = planned.iter().map(PlannedScenario::len).sum::<usize>() - jobs.len();
     if reused > 0 {
         output.note(format_args!("{reused} finished runs were found and are not repeated"));
     }
-    let mut session = Session { planned: &planned, results, output, reported: 0, failed: false };
+    let mut session = SimulateSession { planned: &planned, results, output, reported: 0, failed: false };
     // Report the files whose runs were all found on disk.
     session.report_finished()?;
     session.run(&jobs, args)?;
@@ -116,8 +116,8 @@ pub(super) fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result<Exit,
 }
 
 /// The state of one call of the command.
-struct Session<'a, 'o> {
-    planned: &'a [Planned],
+struct SimulateSession<'a, 'o> {
+    planned: &'a [PlannedScenario],
     results: Vec<Results>,
     output: &'a mut Output<'o>,
     /// Number of files whose results were reported.
@@ -125,15 +125,15 @@ struct Session<'a, 'o> {
     failed: bool,
 }
 
-impl Session<'_, '_> {
-    fn run(&mut self, jobs: &[Job], args: &Simulate) -> Result<(), Failure> {
+impl SimulateSession<'_, '_> {
+    fn run(&mut self, jobs: &[RunIndex], args: &Simulate) -> Result<(), CliFailure> {
         let planned = self.planned;
         let shown = match (args.quiet, std::io::stderr().is_terminal()) {
-            (true, _) => Shown::Nowhere,
-            (false, true) => Shown::Terminal,
-            (false, false) => Shown::Lines,
+            (true, _) => ProgressDisplay::Nowhere,
+            (false, true) => ProgressDisplay::Terminal,
+            (false, false) => ProgressDisplay::Lines,
         };
-        let mut progress = Progress::new(shown, jobs.len());
+        let mut progress = RunProgress::new(shown, jobs.len());
         let threads = args.jobs.map_or_else(cores, usize::from);
         let with_log = args.out.is_some();
         // A table needs only the figures.
@@ -145,9 +145,9 @@ impl Session<'_, '_> {
         };
         workers::run_all(jobs.len(), threads, work, |event| {
             match event {
-                Event::At(number, at, lasts) => progress.at(number, at, lasts),
-                Event::Nothing => {}
-                Event::Done(number, done) => {
+                WorkerEvent::At(number, at, lasts) => progress.at(number, at, lasts),
+                WorkerEvent::Nothing => {}
+                WorkerEvent::Done(number, done) => {
                     let job = jobs[number];
                     let file = &planned[job.file];
                     let finished = done.unwrap_or_else(|text| Finished::broken(file, job, &text));
@@ -164,12 +164,12 @@ impl Session<'_, '_> {
             if let Some(line) = progress.poll() {
                 self.output.progress(&line);
             }
-            Ok::<(), Failure>(())
+            Ok::<(), CliFailure>(())
         })
     }
 
     /// Reports the files that are complete, in the order of the command line.
-    fn report_finished(&mut self) -> Result<(), Failure> {
+    fn report_finished(&mut self) -> Result<(), CliFailure> {
         while let Some(results) = self.results.get(self.reported)
             && results.is_complete()
         {

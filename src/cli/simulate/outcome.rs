@@ -1,12 +1,12 @@
 //! Converts the runs of one file for [`report`](crate::sim::report).
 
-use super::plan::Planned;
+use super::plan::PlannedScenario;
 use super::reports::{Results, StoredRun};
 use crate::sim::Violation;
 use crate::sim::report::{Measured, Outcome, Run};
 
 /// Converts all runs, in the order of the plan.
-pub(super) fn of(planned: &Planned, results: &Results) -> Outcome {
+pub(super) fn of(planned: &PlannedScenario, results: &Results) -> Outcome {
     Outcome {
         name: planned.file.name.clone(),
         about: planned.file.about.clone(),
@@ -18,7 +18,7 @@ pub(super) fn of(planned: &Planned, results: &Results) -> Outcome {
     }
 }
 
-fn run(planned: &Planned, stored: &StoredRun) -> Run {
+fn run(planned: &PlannedScenario, stored: &StoredRun) -> Run {
     let record = &stored.record;
     let report = match record.trace {
         Some(trace) => Ok(Measured {

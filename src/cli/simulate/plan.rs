@@ -1,8 +1,8 @@
 //! Creates the list of runs from the scenario files and the flags.
 
-use super::record::Record;
+use super::record::RunRecord;
 use super::store;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliFailure;
 use crate::model::read_text;
 use crate::sim::Mode;
 use crate::sim::file::{self, Point, ScenarioFile};
@@ -10,7 +10,7 @@ use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 /// A scenario file with its planned runs.
-pub(super) struct Planned {
+pub(super) struct PlannedScenario {
     pub(super) path: PathBuf,
     pub(super) file: ScenarioFile,
     pub(super) points: Vec<Point>,
@@ -33,7 +33,7 @@ pub(super) struct PlanOptions<'a> {
 
 /// One run, as indexes into the plan.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Job {
+pub(super) struct RunIndex {
     pub(super) file: usize,
     pub(super) point: usize,
     pub(super) mode: usize,
@@ -41,14 +41,14 @@ pub(super) struct Job {
 }
 
 /// Reads all files and plans their runs.
-pub(super) fn plan(paths: &[PathBuf], options: &PlanOptions<'_>) -> Result<Vec<Planned>, Failure> {
+pub(super) fn plan(paths: &[PathBuf], options: &PlanOptions<'_>) -> Result<Vec<PlannedScenario>, CliFailure> {
     let program = store::program();
-    let mut planned: Vec<Planned> = Vec::new();
+    let mut planned: Vec<PlannedScenario> = Vec::new();
     for path in paths {
-        let one = Planned::read(path, options, program)?;
+        let one = PlannedScenario::read(path, options, program)?;
         if planned.iter().any(|other| other.file.name == one.file.name) {
             let name = &one.file.name;
-            return Err(Failure::usage(format!(
+            return Err(CliFailure::usage(format!(
                 "two files have the name {name}: expected different names, because each name has its own reports"
             )));
         }
@@ -58,7 +58,7 @@ pub(super) fn plan(paths: &[PathBuf], options: &PlanOptions<'_>) -> Result<Vec<P
         if !planned.iter().any(|one| one.file.grid.names().any(|n| n == name)) {
             let grid = planned[0].file.grid.clone();
             let want = grid.fixed(name, value).err().unwrap_or_default();
-            return Err(Failure::usage(format!("--set {name}={value}: expected {want}")));
+            return Err(CliFailure::usage(format!("--set {name}={value}: expected {want}")));
         }
     }
     Ok(planned)
@@ -67,11 +67,11 @@ pub(super) fn plan(paths: &[PathBuf], options: &PlanOptions<'_>) -> Result<Vec<P
 /// Maximum size of a scenario file in bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-impl Planned {
-    fn read(path: &Path, options: &PlanOptions<'_>, program: u64) -> Result<Self, Failure> {
+impl PlannedScenario {
+    fn read(path: &Path, options: &PlanOptions<'_>, program: u64) -> Result<Self, CliFailure> {
         let shown = path.display().to_string();
         let unreadable =
-            |error: &dyn std::fmt::Display| Failure::usage(format!("cannot read {shown}: {error}"));
+            |error: &dyn std::fmt::Display| CliFailure::usage(format!("cannot read {shown}: {error}"));
         let mut bytes = Vec::new();
         let read =
             std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
@@ -79,12 +79,12 @@ impl Planned {
             return Err(unreadable(&format_args!("it is larger than {FILE_BYTES_MAX} bytes")));
         }
         let text = read_text(bytes).map_err(|error| unreadable(&error))?;
-        let file = file::parse(&shown, &text).map_err(|error| Failure::usage(error.to_string()))?;
+        let file = file::parse(&shown, &text).map_err(|error| CliFailure::usage(error.to_string()))?;
         let mut grid = file.grid.clone();
         for (name, value) in options.set.iter().filter(|(name, _)| file.grid.names().any(|n| n == name)) {
             grid = grid
                 .fixed(name, value)
-                .map_err(|want| Failure::usage(format!("--set {name}={value}: expected {want}")))?;
+                .map_err(|want| CliFailure::usage(format!("--set {name}={value}: expected {want}")))?;
         }
         let points = if options.sample { grid.sample() } else { grid.points() };
         let modes: Vec<String> = if options.modes.is_empty() {
@@ -109,29 +109,29 @@ impl Planned {
         // A value from --set may be invalid for the scenario. Find that out before the runs start.
         for point in 0..planned.points.len() {
             for mode in 0..planned.modes.len() {
-                planned.scenario(Job { file: 0, point, mode, seed: planned.seeds.0 })?;
+                planned.scenario(RunIndex { file: 0, point, mode, seed: planned.seeds.0 })?;
             }
         }
         Ok(planned)
     }
 
-    pub(super) fn jobs(&self, file: usize) -> impl Iterator<Item = Job> + '_ {
+    pub(super) fn jobs(&self, file: usize) -> impl Iterator<Item = RunIndex> + '_ {
         let (first, count) = self.seeds;
         let modes = self.modes.len();
         (0..self.points.len()).flat_map(move |point| {
             (0..modes).flat_map(move |mode| {
-                (first..first.saturating_add(count)).map(move |seed| Job { file, point, mode, seed })
+                (first..first.saturating_add(count)).map(move |seed| RunIndex { file, point, mode, seed })
             })
         })
     }
 
     /// The run whose log is written.
-    pub(super) const fn first(&self, file: usize) -> Job {
-        Job { file, point: 0, mode: 0, seed: self.seeds.0 }
+    pub(super) const fn first(&self, file: usize) -> RunIndex {
+        RunIndex { file, point: 0, mode: 0, seed: self.seeds.0 }
     }
 
     /// Returns the index of a run among all runs of this file.
-    pub(super) fn index(&self, job: Job) -> usize {
+    pub(super) fn index(&self, job: RunIndex) -> usize {
         let seeds = usize::try_from(self.seeds.1).unwrap_or(usize::MAX);
         let seed = usize::try_from(job.seed - self.seeds.0).unwrap_or(usize::MAX);
         (job.point * self.modes.len() + job.mode) * seeds + seed
@@ -142,11 +142,11 @@ impl Planned {
         self.points.len() * self.modes.len() * usize::try_from(self.seeds.1).unwrap_or(usize::MAX)
     }
 
-    pub(super) fn scenario(&self, job: Job) -> Result<crate::sim::Scenario, Failure> {
+    pub(super) fn scenario(&self, job: RunIndex) -> Result<crate::sim::Scenario, CliFailure> {
         let mode = Mode::named(&self.modes[job.mode]).expect("modes were checked when they were parsed");
         let point = &self.points[job.point];
         let scenario = self.file.scenario(point, mode, job.seed);
-        let mut scenario = scenario.map_err(|error| Failure::usage(error.to_string()))?;
+        let mut scenario = scenario.map_err(|error| CliFailure::usage(error.to_string()))?;
         for (name, value) in point.words() {
             scenario = scenario.parameter(name, &value);
         }
@@ -154,16 +154,16 @@ impl Planned {
     }
 
     /// Like [`replay`](Self::replay), for a finished run.
-    pub(super) fn replay_of(&self, run: &Record) -> String {
+    pub(super) fn replay_of(&self, run: &RunRecord) -> String {
         let is_there =
             |point: &Point| point.words().all(|(name, value)| run.parameters.get(name) == Some(&value));
         let point = self.points.iter().position(is_there).unwrap_or_default();
         let mode = self.modes.iter().position(|mode| *mode == run.mode).unwrap_or_default();
-        self.replay(Job { file: 0, point, mode, seed: run.seed })
+        self.replay(RunIndex { file: 0, point, mode, seed: run.seed })
     }
 
     /// Returns the shell command that repeats a run.
-    pub(super) fn replay(&self, job: Job) -> String {
+    pub(super) fn replay(&self, job: RunIndex) -> String {
         let mut line = format!("shoal simulate {} --seed {}", quoted(&self.path.to_string_lossy()), job.seed);
         if self.modes.len() > 1 || self.modes[job.mode] != Mode::Shoal.word() {
             line.push_str(&format!(" --mode {}", self.modes[job.mode]));
@@ -175,7 +175,7 @@ impl Planned {
     }
 
     /// Returns the key of a run in the [`store`].
-    pub(super) fn key(&self, job: Job) -> String {
+    pub(super) fn key(&self, job: RunIndex) -> String {
         let (program, text) = &self.base_key;
         let point = self.points[job.point].to_string();
         store::key(*program, &[text, &point, &self.modes[job.mode], &job.seed.to_string()])

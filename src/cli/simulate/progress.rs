@@ -1,7 +1,7 @@
 //! Shows the progress of the runs on standard error. On a terminal this is one line that is rewritten.
 //! Otherwise it is a new line every few seconds.
 
-use super::clock::Moment;
+use super::clock::RealInstant;
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -11,16 +11,16 @@ const LINE_INTERVAL: Duration = Duration::from_secs(10);
 
 /// Where progress is shown.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Shown {
+pub(super) enum ProgressDisplay {
     Nowhere,
     Terminal,
     Lines,
 }
 
 /// Counts runs and formats the progress.
-pub(super) struct Progress {
-    shown: Shown,
-    began: Moment,
+pub(super) struct RunProgress {
+    shown: ProgressDisplay,
+    began: RealInstant,
     /// Real time from the start to the last output.
     last: Duration,
     total: usize,
@@ -31,11 +31,11 @@ pub(super) struct Progress {
     active: BTreeMap<usize, (Duration, Duration)>,
 }
 
-impl Progress {
-    pub(super) fn new(shown: Shown, total: usize) -> Self {
+impl RunProgress {
+    pub(super) fn new(shown: ProgressDisplay, total: usize) -> Self {
         Self {
             shown,
-            began: Moment::now(),
+            began: RealInstant::now(),
             last: Duration::ZERO,
             total,
             done: 0,
@@ -68,23 +68,27 @@ impl Progress {
     pub(super) fn poll(&mut self) -> Option<String> {
         let elapsed = self.elapsed();
         let every = match self.shown {
-            Shown::Nowhere => return None,
-            Shown::Terminal => TERMINAL_INTERVAL,
-            Shown::Lines => LINE_INTERVAL,
+            ProgressDisplay::Nowhere => return None,
+            ProgressDisplay::Terminal => TERMINAL_INTERVAL,
+            ProgressDisplay::Lines => LINE_INTERVAL,
         };
         if elapsed < self.last + every {
             return None;
         }
         self.last = elapsed;
         let line = self.line(elapsed);
-        Some(if self.shown == Shown::Terminal { format!("\r{line}\x1b[K") } else { format!("{line}\n") })
+        Some(if self.shown == ProgressDisplay::Terminal {
+            format!("\r{line}\x1b[K")
+        } else {
+            format!("{line}\n")
+        })
     }
 
     /// Returns the text that clears the line on a terminal.
     pub(super) const fn end(&self) -> Option<&'static str> {
         match self.shown {
-            Shown::Terminal if !self.last.is_zero() => Some("\r\x1b[K"),
-            Shown::Terminal | Shown::Nowhere | Shown::Lines => None,
+            ProgressDisplay::Terminal if !self.last.is_zero() => Some("\r\x1b[K"),
+            ProgressDisplay::Terminal | ProgressDisplay::Nowhere | ProgressDisplay::Lines => None,
         }
     }
 
@@ -136,7 +140,7 @@ mod tests {
 
     #[test]
     fn formats_runs_times_and_the_estimated_rest() {
-        let mut progress = Progress::new(Shown::Lines, 4);
+        let mut progress = RunProgress::new(ProgressDisplay::Lines, 4);
         progress.done(0, Duration::from_secs(120), false);
         progress.done(1, Duration::from_secs(120), true);
         progress.at(2, Duration::from_secs(60), Duration::from_secs(120));

@@ -8,7 +8,7 @@ use std::time::Duration;
 
 /// A finished run.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
-pub(super) struct Record {
+pub(super) struct RunRecord {
     pub(super) parameters: BTreeMap<String, String>,
     pub(super) mode: String,
     pub(super) seed: u64,
@@ -19,7 +19,7 @@ pub(super) struct Record {
     pub(super) figures: Figures,
 }
 
-impl Record {
+impl RunRecord {
     pub(super) fn lasted(&self) -> Duration {
         Duration::from_secs_f64(self.figures.get("lasted_s").unwrap_or_default().max(0.0))
     }
@@ -27,11 +27,11 @@ impl Record {
 
 /// Figures by their index in [`FIGURES`]. They are small, so that ten thousand runs fit into memory.
 #[derive(Debug, Clone, PartialEq, Default, Serialize, Deserialize)]
-#[serde(into = "BTreeMap<String, Value>", from = "BTreeMap<String, Value>")]
+#[serde(into = "BTreeMap<String, FigureJson>", from = "BTreeMap<String, FigureJson>")]
 pub(super) struct Figures(Box<[Option<f64>]>);
 
 /// A figure as JSON. `null` stands for infinity: the event never happened.
-type Value = Option<f64>;
+type FigureJson = Option<f64>;
 
 impl Figures {
     pub(super) fn of(report: &Report) -> Self {
@@ -60,7 +60,7 @@ fn index_of(name: &str) -> Option<usize> {
     FIGURES.iter().position(|figure| figure.name == name)
 }
 
-impl From<Figures> for BTreeMap<String, Value> {
+impl From<Figures> for BTreeMap<String, FigureJson> {
     fn from(figures: Figures) -> Self {
         let named = FIGURES.iter().zip(figures.0);
         let known = named.filter_map(|(kind, value)| Some((kind.name.to_owned(), value?)));
@@ -68,8 +68,8 @@ impl From<Figures> for BTreeMap<String, Value> {
     }
 }
 
-impl From<BTreeMap<String, Value>> for Figures {
-    fn from(map: BTreeMap<String, Value>) -> Self {
+impl From<BTreeMap<String, FigureJson>> for Figures {
+    fn from(map: BTreeMap<String, FigureJson>) -> Self {
         let value = |kind: &str| map.get(kind).map(|value| value.unwrap_or(f64::INFINITY));
         Self(FIGURES.iter().map(|kind| value(kind.name)).collect())
     }
@@ -77,7 +77,7 @@ impl From<BTreeMap<String, Value>> for Figures {
 
 /// The distribution of one figure over several runs.
 #[derive(Debug, Clone, Copy, PartialEq)]
-pub(super) struct Spread {
+pub(super) struct FigureSpread {
     pub(super) runs: usize,
     pub(super) min: f64,
     pub(super) median: f64,
@@ -86,9 +86,9 @@ pub(super) struct Spread {
     pub(super) sum: f64,
 }
 
-impl Spread {
+impl FigureSpread {
     /// Computes the distribution over the runs that have the figure. Returns `None` if there are none.
-    pub(super) fn of<'a>(runs: impl Iterator<Item = &'a Record>, name: &str) -> Option<Self> {
+    pub(super) fn of<'a>(runs: impl Iterator<Item = &'a RunRecord>, name: &str) -> Option<Self> {
         let mut values: Vec<f64> = runs.filter_map(|run| run.figures.get(name)).collect();
         values.sort_unstable_by(f64::total_cmp);
         let at = |share: f64| {
@@ -110,10 +110,10 @@ impl Spread {
 mod tests {
     use super::*;
 
-    fn record(name: &str, value: f64) -> Record {
+    fn record(name: &str, value: f64) -> RunRecord {
         let mut figures: Box<[Option<f64>]> = vec![None; FIGURES.len()].into();
         figures[index_of(name).expect("a figure")] = Some(value);
-        Record {
+        RunRecord {
             parameters: BTreeMap::new(),
             mode: "shoal".to_owned(),
             seed: 1,
@@ -127,7 +127,7 @@ mod tests {
     fn records_preserve_infinite_and_missing_figures() {
         for value in [0.25, f64::INFINITY] {
             let written = serde_json::to_string(&record("converged_s", value)).expect("JSON");
-            let read: Record = serde_json::from_str(&written).expect("it reads back");
+            let read: RunRecord = serde_json::from_str(&written).expect("it reads back");
             assert_eq!(read.figures.get("converged_s"), Some(value), "{written}");
             assert_eq!(read.figures.get("detected_p50"), None);
         }
@@ -136,8 +136,8 @@ mod tests {
     #[test]
     fn spread_ignores_runs_without_the_figure() {
         let runs = [3.0, 1.0, 2.0, f64::INFINITY].map(|v| record("converged_s", v));
-        let spread = Spread::of(runs.iter(), "converged_s").expect("four");
+        let spread = FigureSpread::of(runs.iter(), "converged_s").expect("four");
         assert_eq!((spread.runs, spread.min, spread.median, spread.max), (4, 1.0, 2.0, f64::INFINITY));
-        assert_eq!(Spread::of(runs.iter(), "left_p50"), None);
+        assert_eq!(FigureSpread::of(runs.iter(), "left_p50"), None);
     }
 }

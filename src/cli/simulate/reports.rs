@@ -1,11 +1,11 @@
 //! Collects the finished runs of one file, and writes its reports.
 
-use super::clock::Moment;
-use super::plan::{Job, Planned};
-use super::record::Record;
+use super::clock::RealInstant;
+use super::plan::{PlannedScenario, RunIndex};
+use super::record::RunRecord;
 use super::run::Finished;
-use super::store::{self, Store};
-use crate::cli::failure::Failure;
+use super::store::{self, RunStore};
+use crate::cli::failure::CliFailure;
 use crate::sim::{Happening, Journal, Report};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -20,7 +20,7 @@ const WHOLE_FAILURES_MAX: usize = 8;
 /// A finished run, as stored in memory and on disk.
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) struct StoredRun {
-    pub(super) record: Record,
+    pub(super) record: RunRecord,
     /// All measurements. Only a few runs have them.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) report: Option<Box<Report>>,
@@ -29,29 +29,33 @@ pub(super) struct StoredRun {
 /// The finished runs of one file, in the order of the plan.
 pub(super) struct Results {
     dir: Option<PathBuf>,
-    store: Option<Store>,
+    store: Option<RunStore>,
     runs: Vec<Option<StoredRun>>,
     missing: usize,
     failures_kept_whole: usize,
-    began: Moment,
+    began: RealInstant,
 }
 
 impl Results {
     /// Loads the finished runs under `out`. With `fresh`, deletes them instead.
-    pub(super) fn open(planned: &Planned, out: Option<&Path>, fresh: bool) -> Result<Self, Failure> {
+    pub(super) fn open(
+        planned: &PlannedScenario,
+        out: Option<&Path>,
+        fresh: bool,
+    ) -> Result<Self, CliFailure> {
         let mut results = Self {
             dir: out.map(|out| out.join(&planned.file.name)),
             store: None,
             runs: std::iter::repeat_with(|| None).take(planned.len()).collect(),
             missing: planned.len(),
             failures_kept_whole: 0,
-            began: Moment::now(),
+            began: RealInstant::now(),
         };
         let Some(dir) = &results.dir else { return Ok(results) };
         std::fs::create_dir_all(dir).map_err(|error| io_failure("create", dir, &error))?;
         let path = dir.join("runs.jsonl");
         let (store, mut found) =
-            Store::open::<StoredRun>(&path, fresh).map_err(|error| io_failure("use", &path, &error))?;
+            RunStore::open::<StoredRun>(&path, fresh).map_err(|error| io_failure("use", &path, &error))?;
         results.store = Some(store);
         if !found.is_empty() {
             for job in planned.jobs(0) {
@@ -64,7 +68,7 @@ impl Results {
     }
 
     /// Whether this run is finished.
-    pub(super) fn has(&self, planned: &Planned, job: Job) -> bool {
+    pub(super) fn has(&self, planned: &PlannedScenario, job: RunIndex) -> bool {
         self.runs[planned.index(job)].is_some()
     }
 
@@ -89,7 +93,12 @@ impl Results {
     }
 
     /// Adds a finished run and saves it.
-    pub(super) fn add(&mut self, planned: &Planned, job: Job, finished: Finished) -> Result<(), Failure> {
+    pub(super) fn add(
+        &mut self,
+        planned: &PlannedScenario,
+        job: RunIndex,
+        finished: Finished,
+    ) -> Result<(), CliFailure> {
         let Finished { record, mut report } = finished;
         if let (Some(dir), Some(report)) = (&self.dir, &report)
             && job == planned.first(job.file)
@@ -118,14 +127,14 @@ impl Results {
         Ok(())
     }
 
-    fn put(&mut self, planned: &Planned, job: Job, stored: StoredRun) {
+    fn put(&mut self, planned: &PlannedScenario, job: RunIndex, stored: StoredRun) {
         let slot = &mut self.runs[planned.index(job)];
         self.missing -= usize::from(slot.is_none());
         *slot = Some(stored);
     }
 
     /// Writes the reports. Called when all runs are finished.
-    pub(super) fn write(&self, json: &str, html: &str) -> Result<(), Failure> {
+    pub(super) fn write(&self, json: &str, html: &str) -> Result<(), CliFailure> {
         let Some(dir) = &self.dir else { return Ok(()) };
         for (name, text) in [("report.json", json), ("report.html", html)] {
             let path = dir.join(name);
@@ -136,13 +145,13 @@ impl Results {
 }
 
 /// Whether this run keeps all measurements.
-pub(super) fn is_whole(planned: &Planned, job: Job) -> bool {
+pub(super) fn is_whole(planned: &PlannedScenario, job: RunIndex) -> bool {
     let group = job.point * planned.modes.len() + job.mode;
     job.seed == planned.seeds.0 && group < WHOLE_GROUPS_MAX
 }
 
-fn io_failure(verb: &str, path: &Path, error: &io::Error) -> Failure {
-    Failure::usage(format!("cannot {verb} {}: {error}", path.display()))
+fn io_failure(verb: &str, path: &Path, error: &io::Error) -> CliFailure {
+    CliFailure::usage(format!("cannot {verb} {}: {error}", path.display()))
 }
 
 /// Formats the log of a run, with one JSON object per line.

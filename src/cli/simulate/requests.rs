@@ -1,7 +1,7 @@
 //! Requests that failed, over the time of a run.
 
 use super::reports::Results;
-use crate::cli::table::Table;
+use crate::cli::table::TextTable;
 use crate::sim::{Cause, Report, Requests};
 
 /// Runs that are shown.
@@ -10,7 +10,7 @@ const RUNS_MAX: usize = 4;
 const ROWS_MAX: usize = 12;
 
 /// A title and a table for each run in which requests failed, of those that were kept whole.
-pub(super) fn over_time(results: &Results) -> Vec<(String, Table)> {
+pub(super) fn over_time(results: &Results) -> Vec<(String, TextTable)> {
     let whole = results.runs().filter_map(|kept| kept.report.as_deref());
     let failed = whole.filter(|report| report.requests.is_some_and(|requests| requests.failed() > 0));
     failed.take(RUNS_MAX).map(|report| (title(report), table(report))).collect()
@@ -21,9 +21,9 @@ fn title(report: &Report) -> String {
     format!("requests over time, {} seed {}{point}:", report.mode, report.seed)
 }
 
-fn table(report: &Report) -> Table {
+fn table(report: &Report) -> TextTable {
     let mut table =
-        Table::new(&["UNTIL", "REQUESTS", "FAILED", "NO INSTANCE", "DEAD", "OVERLOADED", "TIMED OUT"]);
+        TextTable::new(&["UNTIL", "REQUESTS", "FAILED", "NO INSTANCE", "DEAD", "OVERLOADED", "TIMED OUT"]);
     for samples in report.samples.chunks(report.samples.len().div_ceil(ROWS_MAX).max(1)) {
         let Some(last) = samples.last() else { continue };
         let sum = samples.iter().filter_map(|sample| sample.requests);

@@ -1,21 +1,21 @@
 //! Executes one run and collects its result.
 
-use super::plan::{Job, Planned};
-use super::record::{Figures, Record};
+use super::plan::{PlannedScenario, RunIndex};
+use super::record::{Figures, RunRecord};
 use crate::sim::Report;
 use std::time::Duration;
 
 /// A finished run.
 pub(super) struct Finished {
-    pub(super) record: Record,
+    pub(super) record: RunRecord,
     /// All measurements, for the runs whose curves are shown. The record has the figures of every run.
     pub(super) report: Option<Box<Report>>,
 }
 
 /// Executes `job`. `whole` keeps all measurements, and `logged` also the log of events.
 pub(super) fn run(
-    planned: &Planned,
-    job: Job,
+    planned: &PlannedScenario,
+    job: RunIndex,
     whole: bool,
     logged: bool,
     watch: &mut dyn FnMut(Duration, Duration),
@@ -24,7 +24,7 @@ pub(super) fn run(
     let scenario = if logged { scenario.logged() } else { scenario };
     let lasts = scenario.duration();
     let report = scenario.run_watched(job.seed, &mut |at| watch(at, lasts));
-    let record = Record {
+    let record = RunRecord {
         failures: report.failures.clone(),
         trace: Some(report.trace_hash),
         figures: Figures::of(&report),
@@ -38,16 +38,16 @@ pub(super) fn run(
 impl Finished {
     /// Creates the result of a run that panicked with this message, usually because an invariant was
     /// violated.
-    pub(super) fn broken(planned: &Planned, job: Job, message: &str) -> Self {
+    pub(super) fn broken(planned: &PlannedScenario, job: RunIndex, message: &str) -> Self {
         // The summary prints the replay command for every failure.
         let what = message.split("\nreplay:").next().unwrap_or(message).trim_end();
         let what = format!("invariant violated: {what}");
-        Self { record: Record { failures: vec![what], ..blank(planned, job) }, report: None }
+        Self { record: RunRecord { failures: vec![what], ..blank(planned, job) }, report: None }
     }
 }
 
-fn blank(planned: &Planned, job: Job) -> Record {
-    Record {
+fn blank(planned: &PlannedScenario, job: RunIndex) -> RunRecord {
+    RunRecord {
         parameters: planned.points[job.point].words().map(|(name, value)| (name.to_owned(), value)).collect(),
         mode: planned.modes[job.mode].clone(),
         seed: job.seed,

@@ -18,17 +18,17 @@ const LOCK_PAUSE: Duration = Duration::from_millis(10);
 
 /// A finished run with its key.
 #[derive(Serialize, serde::Deserialize)]
-struct Line<T> {
+struct KeyedRun<T> {
     key: String,
     run: T,
 }
 
 /// The finished runs of one scenario file, on disk.
-pub(super) struct Store {
+pub(super) struct RunStore {
     file: File,
 }
 
-impl Store {
+impl RunStore {
     /// Opens or creates the file, and returns its runs by key. An incomplete last line is removed, and lines
     /// that this version cannot read are skipped. With `fresh`, the file is emptied first.
     pub(super) fn open<T: DeserializeOwned>(
@@ -47,13 +47,13 @@ impl Store {
         file.set_len(whole as u64)?;
         file.seek(SeekFrom::End(0))?;
         let lines = text[..whole].split(|byte| *byte == b'\n');
-        let runs = lines.filter_map(|line| serde_json::from_slice::<Line<T>>(line).ok());
+        let runs = lines.filter_map(|line| serde_json::from_slice::<KeyedRun<T>>(line).ok());
         Ok((Self { file }, runs.map(|line| (line.key, line.run)).collect()))
     }
 
     /// Appends a finished run and syncs the file.
     pub(super) fn append<T: Serialize>(&mut self, key: &str, run: &T) -> io::Result<()> {
-        let mut line = serde_json::to_vec(&Line { key: key.to_owned(), run })?;
+        let mut line = serde_json::to_vec(&KeyedRun { key: key.to_owned(), run })?;
         line.push(b'\n');
         self.file.write_all(&line)?;
         self.file.sync_data()
@@ -110,7 +110,7 @@ mod tests {
     use super::*;
 
     fn open(path: &Path) -> BTreeMap<String, u32> {
-        Store::open(path, false).expect("it opens").1
+        RunStore::open(path, false).expect("it opens").1
     }
 
     #[test]
@@ -118,7 +118,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("runs.jsonl");
         {
-            let (mut store, runs) = Store::open::<u32>(&path, false).expect("it opens");
+            let (mut store, runs) = RunStore::open::<u32>(&path, false).expect("it opens");
             assert!(runs.is_empty());
             store.append("a", &1_u32).expect("written");
             store.append("b", &2_u32).expect("written");
@@ -129,12 +129,12 @@ mod tests {
             let runs = open(&path);
             let want = whole[..cut].iter().filter(|byte| **byte == b'\n').count();
             assert_eq!(runs.len(), want, "cut at {cut}");
-            let (mut store, _) = Store::open::<u32>(&path, false).expect("it opens");
+            let (mut store, _) = RunStore::open::<u32>(&path, false).expect("it opens");
             store.append("c", &3_u32).expect("written");
             drop(store);
             assert_eq!(open(&path).get("c"), Some(&3), "cut at {cut}");
         }
-        Store::open::<u32>(&path, true).expect("it opens");
+        RunStore::open::<u32>(&path, true).expect("it opens");
         assert!(open(&path).is_empty(), "fresh");
     }
 
@@ -144,10 +144,10 @@ mod tests {
         let path = dir.path().join("runs.jsonl");
         let figures: Vec<f64> =
             (1..2_000).map(|n| f64::from(n) * 0.001_234_567_890_123_456_7 / 7.3).collect();
-        let (mut store, _) = Store::open::<Vec<f64>>(&path, false).expect("it opens");
+        let (mut store, _) = RunStore::open::<Vec<f64>>(&path, false).expect("it opens");
         store.append("a", &figures).expect("written");
         drop(store);
-        let (_, found) = Store::open::<Vec<f64>>(&path, false).expect("it opens");
+        let (_, found) = RunStore::open::<Vec<f64>>(&path, false).expect("it opens");
         assert_eq!(found.get("a"), Some(&figures));
     }
 
@@ -155,8 +155,8 @@ mod tests {
     fn rejects_a_second_writer() {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("runs.jsonl");
-        let _first = Store::open::<u32>(&path, false).expect("it opens");
-        let second = Store::open::<u32>(&path, false).err().expect("refused");
+        let _first = RunStore::open::<u32>(&path, false).expect("it opens");
+        let second = RunStore::open::<u32>(&path, false).err().expect("refused");
         assert!(second.to_string().contains("another shoal simulate"), "{second}");
     }
 

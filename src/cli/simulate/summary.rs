@@ -1,13 +1,13 @@
 //! Prints the results of one file for people.
 
-use super::plan::Planned;
+use super::plan::PlannedScenario;
 use super::progress::coarse;
-use super::record::{Record, Spread};
+use super::record::{FigureSpread, RunRecord};
 use super::reports::Results;
 use super::requests;
-use crate::cli::failure::Failure;
+use crate::cli::failure::CliFailure;
 use crate::cli::output::Output;
-use crate::cli::table::Table;
+use crate::cli::table::TextTable;
 use crate::sim::scenario::{FigureKind, Unit};
 
 /// Maximum number of grid points that are listed.
@@ -18,8 +18,12 @@ const FAILURES_MAX: usize = 10;
 const COLUMNS_MAX: usize = 5;
 
 /// Prints the summary.
-pub(super) fn print(planned: &Planned, results: &Results, output: &mut Output<'_>) -> Result<(), Failure> {
-    let runs: Vec<&Record> = results.runs().map(|stored| &stored.record).collect();
+pub(super) fn print(
+    planned: &PlannedScenario,
+    results: &Results,
+    output: &mut Output<'_>,
+) -> Result<(), CliFailure> {
+    let runs: Vec<&RunRecord> = results.runs().map(|stored| &stored.record).collect();
     output.line(head(planned, &runs, results))?;
     let figures = planned.file.figures_of_interest();
     let shown: Vec<&FigureKind> = figures
@@ -38,7 +42,7 @@ pub(super) fn print(planned: &Planned, results: &Results, output: &mut Output<'_
     for (key, text) in &planned.file.known {
         output.line(format_args!("known  {key}: {text}"))?;
     }
-    let failed: Vec<&Record> = runs.iter().copied().filter(|run| !run.failures.is_empty()).collect();
+    let failed: Vec<&RunRecord> = runs.iter().copied().filter(|run| !run.failures.is_empty()).collect();
     if failed.is_empty() {
         return output.line(format_args!("{} met all expectations", count(runs.len(), "run")));
     }
@@ -55,7 +59,7 @@ pub(super) fn print(planned: &Planned, results: &Results, output: &mut Output<'_
     Ok(())
 }
 
-fn head(planned: &Planned, runs: &[&Record], results: &Results) -> String {
+fn head(planned: &PlannedScenario, runs: &[&RunRecord], results: &Results) -> String {
     let mut parts = Vec::new();
     if planned.points.len() > 1 {
         parts.push(count(planned.points.len(), "point"));
@@ -73,7 +77,7 @@ fn head(planned: &Planned, runs: &[&Record], results: &Results) -> String {
 }
 
 /// Creates a table with the distribution of each figure over all runs of a mode.
-fn totals(planned: &Planned, runs: &[&Record], figures: &[&FigureKind]) -> Table {
+fn totals(planned: &PlannedScenario, runs: &[&RunRecord], figures: &[&FigureKind]) -> TextTable {
     let (modes, several) = (planned.modes.len() > 1, runs.len() > planned.modes.len());
     let mut header = vec!["FIGURE"];
     if modes {
@@ -88,12 +92,12 @@ fn totals(planned: &Planned, runs: &[&Record], figures: &[&FigureKind]) -> Table
     if modes {
         header.push(&ratio);
     }
-    let mut table = Table::new(&header);
+    let mut table = TextTable::new(&header);
     for kind in figures {
         let mut first = None;
         for mode in &planned.modes {
             let of_mode = runs.iter().copied().filter(|run| run.mode == *mode);
-            let Some(spread) = Spread::of(of_mode, kind.name) else { continue };
+            let Some(spread) = FigureSpread::of(of_mode, kind.name) else { continue };
             // Compare counts by their sum, because the median of rare events is usually zero.
             let compared = if kind.unit == Unit::Count { spread.sum } else { spread.median };
             let base = *first.get_or_insert(compared);
@@ -119,18 +123,18 @@ fn totals(planned: &Planned, runs: &[&Record], figures: &[&FigureKind]) -> Table
 }
 
 /// Creates a table with the median of each figure for each point and mode.
-fn by_point(planned: &Planned, runs: &[&Record], figures: &[&FigureKind]) -> Table {
+fn by_point(planned: &PlannedScenario, runs: &[&RunRecord], figures: &[&FigureKind]) -> TextTable {
     let columns = &figures[..figures.len().min(COLUMNS_MAX)];
     let mut header = vec!["MEDIAN AT"];
     if planned.modes.len() > 1 {
         header.push("MODE");
     }
     header.extend(columns.iter().map(|kind| kind.name));
-    let mut table = Table::new(&header);
+    let mut table = TextTable::new(&header);
     for point in &planned.points {
         let parameters: Vec<(&str, String)> = point.words().collect();
         for mode in &planned.modes {
-            let here = |run: &&&Record| {
+            let here = |run: &&&RunRecord| {
                 let same = |(name, value): &(&str, String)| run.parameters.get(*name) == Some(value);
                 run.mode == *mode && parameters.iter().all(same)
             };
@@ -139,7 +143,7 @@ fn by_point(planned: &Planned, runs: &[&Record], figures: &[&FigureKind]) -> Tab
                 row.push(mode.clone());
             }
             row.extend(columns.iter().map(|kind| {
-                let spread = Spread::of(runs.iter().filter(here).copied(), kind.name);
+                let spread = FigureSpread::of(runs.iter().filter(here).copied(), kind.name);
                 spread.map_or_else(String::new, |spread| shown(spread.median, kind.unit))
             }));
             table.row(&row);

@@ -15,7 +15,7 @@ const TICK: Duration = Duration::from_millis(200);
 const THREAD_NAME: &str = "simulated run";
 
 /// An event for the caller.
-pub(super) enum Event<T> {
+pub(super) enum WorkerEvent<T> {
     /// A job's number, its current virtual time and its duration.
     At(usize, Duration, Duration),
     /// A job's number and its result. The error is the message of a panic.
@@ -30,7 +30,7 @@ pub(super) fn run_all<T: Send, E>(
     count: usize,
     threads: usize,
     work: impl Fn(usize, &mut dyn FnMut(Duration, Duration)) -> T + Sync,
-    mut handle: impl FnMut(Event<T>) -> Result<(), E>,
+    mut handle: impl FnMut(WorkerEvent<T>) -> Result<(), E>,
 ) -> Result<(), E> {
     let _quiet = Quiet::new();
     let next = AtomicUsize::new(0);
@@ -46,11 +46,11 @@ pub(super) fn run_all<T: Send, E>(
                     }
                     let mut watch = |at, of| {
                         // This fails after `handle` has returned an error.
-                        sender.send(Event::At(job, at, of)).ok();
+                        sender.send(WorkerEvent::At(job, at, of)).ok();
                     };
                     let done = panic::catch_unwind(AssertUnwindSafe(|| work(job, &mut watch)));
                     let done = done.map_err(|panic| message(&*panic) + &take_location());
-                    if sender.send(Event::Done(job, done)).is_err() {
+                    if sender.send(WorkerEvent::Done(job, done)).is_err() {
                         return;
                     }
                 }
@@ -64,7 +64,7 @@ pub(super) fn run_all<T: Send, E>(
         loop {
             let event = match receiver.recv_timeout(TICK) {
                 Ok(event) => event,
-                Err(RecvTimeoutError::Timeout) => Event::Nothing,
+                Err(RecvTimeoutError::Timeout) => WorkerEvent::Nothing,
                 Err(RecvTimeoutError::Disconnected) => return Ok(()),
             };
             if let Err(error) = handle(event) {
@@ -139,7 +139,7 @@ mod tests {
             job * 2
         };
         run_all(20, 3, work, |event| {
-            if let Event::Done(job, result) = event {
+            if let WorkerEvent::Done(job, result) = event {
                 assert!(done[job].replace(result).is_none(), "once");
             }
             Ok::<(), ()>(())
@@ -164,7 +164,7 @@ mod tests {
             2,
             |job, _| job,
             |event| {
-                received += usize::from(matches!(event, Event::Done(..)));
+                received += usize::from(matches!(event, WorkerEvent::Done(..)));
                 if received == 3 { Err("enough") } else { Ok(()) }
             },
         );

@@ -4,7 +4,7 @@ use super::super::checks::title;
 use super::super::reason;
 use super::super::since::short_age;
 use super::super::table::on_one_line;
-use super::model::{Key, Model, Tab};
+use super::model::{Model, Tab, TopAction};
 use crate::client::{Check, Health};
 use crate::model::CheckStatus;
 use std::time::Duration;
@@ -112,23 +112,23 @@ impl Model {
     }
 
     /// Handles a key for the search or the details. Returns `false` if Esc was pressed and nothing is open.
-    pub(super) fn press_choice(&mut self, key: Key) -> bool {
+    pub(super) fn press_choice(&mut self, key: TopAction) -> bool {
         let choice = &mut self.choice;
         match key {
-            Key::Search => (choice.is_typing, choice.open) = (true, None),
-            Key::Letter(letter) if choice.search.chars().count() < SEARCH_CHARS_MAX => {
+            TopAction::Search => (choice.is_typing, choice.open) = (true, None),
+            TopAction::Letter(letter) if choice.search.chars().count() < SEARCH_CHARS_MAX => {
                 choice.search.extend(letter.to_lowercase());
                 choice.row = 0;
             }
-            Key::Erase => {
+            TopAction::Erase => {
                 choice.search.pop();
                 choice.row = 0;
             }
-            Key::Enter if choice.is_typing => choice.is_typing = false,
-            Key::Enter => choice.open = if choice.open.is_some() { None } else { Some(0) },
-            Key::Back if choice.open.is_some() => choice.open = None,
-            Key::Back if choice.is_typing || !choice.search.is_empty() => *choice = Choice::default(),
-            Key::Back => return false,
+            TopAction::Enter if choice.is_typing => choice.is_typing = false,
+            TopAction::Enter => choice.open = if choice.open.is_some() { None } else { Some(0) },
+            TopAction::Back if choice.open.is_some() => choice.open = None,
+            TopAction::Back if choice.is_typing || !choice.search.is_empty() => *choice = Choice::default(),
+            TopAction::Back => return false,
             _ => {}
         }
         if self.rows() == 0 {
@@ -230,9 +230,9 @@ mod tests {
     use super::*;
 
     fn type_in(model: &mut Model, text: &str) {
-        model.press(Key::Search);
+        model.press(TopAction::Search);
         for letter in text.chars() {
-            model.press(Key::Letter(letter));
+            model.press(TopAction::Letter(letter));
         }
     }
 
@@ -241,30 +241,30 @@ mod tests {
         let mut model = busy();
         type_in(&mut model, "RACK=r3");
         assert_eq!((model.rows(), model.chosen()), (1, Some(("n3".to_owned(), String::new()))));
-        model.press(Key::Enter);
-        model.press(Key::Enter);
+        model.press(TopAction::Enter);
+        model.press(TopAction::Enter);
         assert!(!model.choice.is_typing && model.choice.open == Some(0));
-        assert!(model.press(Key::Back) && model.choice.open.is_none() && model.rows() == 1);
-        assert!(model.press(Key::Back) && model.rows() == 4);
-        assert!(!model.press(Key::Back), "nothing is open, so Esc ends the view");
+        assert!(model.press(TopAction::Back) && model.choice.open.is_none() && model.rows() == 1);
+        assert!(model.press(TopAction::Back) && model.rows() == 4);
+        assert!(!model.press(TopAction::Back), "nothing is open, so Esc ends the view");
         type_in(&mut model, "nobody");
         assert_eq!(model.rows(), 0);
-        model.press(Key::Enter);
-        model.press(Key::Enter);
+        model.press(TopAction::Enter);
+        model.press(TopAction::Enter);
         assert_eq!(model.choice.open, None, "there is no row to open");
     }
 
     #[test]
     fn details_of_a_check_include_its_whole_output() {
         let mut model = busy();
-        model.press(Key::Show(Tab::Checks));
-        model.press(Key::Move(1));
+        model.press(TopAction::Show(Tab::Checks));
+        model.press(TopAction::Move(1));
         let lines: Vec<String> = model.details().into_iter().map(|(line, _)| line).collect();
         assert_eq!(
             lines,
             ["service:web of web on n2: critical for 2m", "  because of this", "  | because", "  | of this"]
         );
-        model.press(Key::Show(Tab::Services));
+        model.press(TopAction::Show(Tab::Services));
         let lines: Vec<String> = model.details().into_iter().map(|(line, _)| line).collect();
         assert_eq!(lines[..2], ["web", "web on n1: passing"]);
         assert!(lines.iter().any(|line| line == "web on n3: critical"), "{lines:?}");
@@ -273,10 +273,10 @@ mod tests {
     #[test]
     fn selection_survives_sorting() {
         let mut model = busy();
-        model.press(Key::Move(2));
+        model.press(TopAction::Move(2));
         let chosen = model.chosen();
         assert_eq!(chosen, Some(("n1".to_owned(), String::new())));
-        model.press(Key::Sort);
+        model.press(TopAction::Sort);
         assert_eq!((model.chosen(), model.choice.row), (chosen, 0));
     }
 }

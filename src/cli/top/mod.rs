@@ -14,7 +14,7 @@ mod testing;
 
 use super::Exit;
 use super::args::{self, Common};
-use super::failure::Failure;
+use super::failure::CliFailure;
 use super::output::Output;
 use super::table::on_one_line;
 use super::wrap;
@@ -60,10 +60,10 @@ pub struct Top {
     common: Common,
 }
 
-pub(super) async fn top(args: Top, output: &mut Output<'_>) -> Result<Exit, Failure> {
+pub(super) async fn top(args: Top, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     if output.is_json() {
-        return Err(Failure::usage(
+        return Err(CliFailure::usage(
             "--format json: top prints no JSON: expected shoal members, services, checks, info or watch",
         ));
     }
@@ -71,20 +71,20 @@ pub(super) async fn top(args: Top, output: &mut Output<'_>) -> Result<Exit, Fail
         return print_once(&client, output).await;
     }
     if !stdout().is_terminal() || !stdin().is_terminal() {
-        return Err(Failure::usage("top needs a terminal: pass --once to print the view as text"));
+        return Err(CliFailure::usage("top needs a terminal: pass --once to print the view as text"));
     }
     // Send the first requests before the screen opens, so that their errors stay visible.
     let mut model = Model::new();
     let began = Instant::now();
     model.apply_poll(feed::poll_once(&client, began, true).await?);
     let events = client.watch_all().await?;
-    let signals = wrap::signals().map_err(|e| Failure::no(format!("cannot receive signals: {e}")))?;
+    let signals = wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
     let screen = Screen::open()
-        .map_err(|e| Failure::no(format!("cannot open a full-screen view on this terminal: {e}")))?;
+        .map_err(|e| CliFailure::no(format!("cannot open a full-screen view on this terminal: {e}")))?;
     show(model, began, args.interval, &client, events, signals, screen).await
 }
 
-async fn print_once(client: &Client, output: &mut Output<'_>) -> Result<Exit, Failure> {
+async fn print_once(client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let mut model = Model::new();
     let mut events = client.watch_all().await?;
     // The first event is the snapshot, which lists the instances.
@@ -109,7 +109,7 @@ async fn show(
     mut events: crate::client::Watch,
     mut signals: mpsc::UnboundedReceiver<nix::sys::signal::Signal>,
     mut screen: Screen,
-) -> Result<Exit, Failure> {
+) -> Result<Exit, CliFailure> {
     let refresh_checks: RefreshChecks = Arc::new(AtomicBool::new(false));
     let (answer, mut answers) = mpsc::channel(1);
     // The task ends at the next answer after the receiver is dropped, or with the runtime.
@@ -121,8 +121,8 @@ async fn show(
         model.now = began.elapsed();
         model.page = screen
             .draw(|frame| draw::draw(frame, model))
-            .map_err(|e| Failure::no(format!("cannot write to the terminal: {e}")))?;
-        Ok::<(), Failure>(())
+            .map_err(|e| CliFailure::no(format!("cannot write to the terminal: {e}")))?;
+        Ok::<(), CliFailure>(())
     };
     let mut needs_redraw = true;
     loop {

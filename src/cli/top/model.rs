@@ -36,19 +36,19 @@ impl Tab {
     }
 
     /// The possible orders of the rows. The first one is the default.
-    pub(super) const fn orders(self) -> &'static [Order] {
+    pub(super) const fn orders(self) -> &'static [RowOrder] {
         match self {
-            Self::Members => &[Order::Status, Order::Name, Order::Rtt],
-            Self::Services => &[Order::Status, Order::Name, Order::Count],
-            Self::Checks => &[Order::Status, Order::Node, Order::Name],
-            Self::Events => &[Order::Time],
+            Self::Members => &[RowOrder::Status, RowOrder::Name, RowOrder::Rtt],
+            Self::Services => &[RowOrder::Status, RowOrder::Name, RowOrder::Count],
+            Self::Checks => &[RowOrder::Status, RowOrder::Node, RowOrder::Name],
+            Self::Events => &[RowOrder::Time],
         }
     }
 }
 
 /// An order of rows. By status, the worst rows come first, so that problems are on the first screen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Order {
+pub(super) enum RowOrder {
     Status,
     Name,
     Rtt,
@@ -57,7 +57,7 @@ pub(super) enum Order {
     Time,
 }
 
-impl Order {
+impl RowOrder {
     pub(super) const fn name(self) -> &'static str {
         match self {
             Self::Status => "status",
@@ -72,7 +72,7 @@ impl Order {
 
 /// The action of a key.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Key {
+pub(super) enum TopAction {
     Quit,
     Show(Tab),
     NextTab,
@@ -97,7 +97,7 @@ pub(super) enum Key {
 
 /// A service with the number of its instances by health.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(super) struct ServiceRow {
+pub(super) struct ServiceSummary {
     pub(super) name: String,
     pub(super) passing: usize,
     pub(super) warning: usize,
@@ -105,7 +105,7 @@ pub(super) struct ServiceRow {
     pub(super) critical: usize,
 }
 
-impl ServiceRow {
+impl ServiceSummary {
     pub(super) const fn instances(&self) -> usize {
         self.passing + self.warning + self.critical
     }
@@ -131,7 +131,7 @@ pub(super) struct EventRow {
 
 /// Rates per second, from the agent's counters.
 #[derive(Debug, Clone, Copy, Default, PartialEq)]
-pub(super) struct Rates {
+pub(super) struct TrafficRates {
     pub(super) received: f64,
     pub(super) received_bytes: f64,
     pub(super) sent: f64,
@@ -159,11 +159,11 @@ pub(super) struct Model {
     /// The answer to `/v1/shoal/status`.
     pub(super) status: Value,
     counters: Option<(Duration, Value)>,
-    pub(super) rates: Option<Rates>,
+    pub(super) rates: Option<TrafficRates>,
     pub(super) members: Vec<Member>,
     /// The service of each instance, by node and id.
     pub(super) instances: BTreeMap<(String, String), String>,
-    pub(super) services: Vec<ServiceRow>,
+    pub(super) services: Vec<ServiceSummary>,
     pub(super) checks: Vec<Check>,
     pub(super) troubles: Option<Troubles>,
     /// Wall clock time of the last answer, in milliseconds since 1970.
@@ -198,7 +198,7 @@ impl Model {
         }
     }
 
-    pub(super) fn order(&self) -> Order {
+    pub(super) fn order(&self) -> RowOrder {
         self.tab.orders()[self.orders[self.tab as usize]]
     }
 
@@ -207,32 +207,36 @@ impl Model {
     }
 
     /// Handles a key. Returns `false` if the view has to end.
-    pub(super) fn press(&mut self, key: Key) -> bool {
+    pub(super) fn press(&mut self, key: TopAction) -> bool {
         let at = self.tab as usize;
         let count = Tab::ALL.len();
         match key {
-            Key::Quit => return false,
-            Key::Show(tab) => self.show(tab),
-            Key::NextTab => self.show(Tab::ALL[(at + 1) % count]),
-            Key::PreviousTab => self.show(Tab::ALL[(at + count - 1) % count]),
-            Key::Sort => {
+            TopAction::Quit => return false,
+            TopAction::Show(tab) => self.show(tab),
+            TopAction::NextTab => self.show(Tab::ALL[(at + 1) % count]),
+            TopAction::PreviousTab => self.show(Tab::ALL[(at + count - 1) % count]),
+            TopAction::Sort => {
                 let chosen = self.chosen();
                 self.orders[at] = (self.orders[at] + 1) % self.tab.orders().len();
                 self.sort();
                 self.restore_selection(chosen);
             }
-            Key::Reverse => {
+            TopAction::Reverse => {
                 self.reversed = !self.reversed;
                 self.sort();
             }
-            Key::Move(rows) => self.move_by(rows),
-            Key::Page(pages) => {
+            TopAction::Move(rows) => self.move_by(rows),
+            TopAction::Page(pages) => {
                 let rows = pages.saturating_mul(isize::try_from(self.page.max(1)).unwrap_or(isize::MAX));
                 self.move_by(rows);
             }
-            Key::Top => self.move_by(isize::MIN),
-            Key::Bottom => self.move_by(isize::MAX),
-            Key::Search | Key::Letter(_) | Key::Erase | Key::Enter | Key::Back => {
+            TopAction::Top => self.move_by(isize::MIN),
+            TopAction::Bottom => self.move_by(isize::MAX),
+            TopAction::Search
+            | TopAction::Letter(_)
+            | TopAction::Erase
+            | TopAction::Enter
+            | TopAction::Back => {
                 return self.press_choice(key);
             }
         }
@@ -332,7 +336,7 @@ impl Model {
             };
             *worst = (*worst).max(health);
         }
-        let mut rows: BTreeMap<&str, ServiceRow> = BTreeMap::new();
+        let mut rows: BTreeMap<&str, ServiceSummary> = BTreeMap::new();
         for ((node, id), service) in &self.instances {
             let node_health = of_node.get(node.as_str()).copied().unwrap_or(Health::Passing);
             let own = of_instance.get(&(node.as_str(), id.as_str())).copied().unwrap_or(Health::Passing);
@@ -344,7 +348,7 @@ impl Model {
             }
         }
         self.services =
-            rows.into_iter().map(|(name, row)| ServiceRow { name: name.to_owned(), ..row }).collect();
+            rows.into_iter().map(|(name, row)| ServiceSummary { name: name.to_owned(), ..row }).collect();
     }
 
     fn sort(&mut self) {
@@ -355,25 +359,27 @@ impl Model {
                 let by_name = a.name.cmp(&b.name);
                 let rtt = |m: &Member| m.rtt.unwrap_or(Duration::MAX);
                 turn(match order {
-                    Order::Status => member_severity(b.status).cmp(&member_severity(a.status)).then(by_name),
-                    Order::Rtt => rtt(a).cmp(&rtt(b)).then(by_name),
-                    Order::Name | Order::Count | Order::Node | Order::Time => by_name,
+                    RowOrder::Status => {
+                        member_severity(b.status).cmp(&member_severity(a.status)).then(by_name)
+                    }
+                    RowOrder::Rtt => rtt(a).cmp(&rtt(b)).then(by_name),
+                    RowOrder::Name | RowOrder::Count | RowOrder::Node | RowOrder::Time => by_name,
                 })
             }),
             Tab::Services => self.services.sort_by(|a, b| {
                 let by_name = a.name.cmp(&b.name);
                 turn(match order {
-                    Order::Status => severity(b.status()).cmp(&severity(a.status())).then(by_name),
-                    Order::Count => b.instances().cmp(&a.instances()).then(by_name),
-                    Order::Name | Order::Rtt | Order::Node | Order::Time => by_name,
+                    RowOrder::Status => severity(b.status()).cmp(&severity(a.status())).then(by_name),
+                    RowOrder::Count => b.instances().cmp(&a.instances()).then(by_name),
+                    RowOrder::Name | RowOrder::Rtt | RowOrder::Node | RowOrder::Time => by_name,
                 })
             }),
             Tab::Checks => self.checks.sort_by(|a, b| {
                 let by_name = (&a.id, &a.node).cmp(&(&b.id, &b.node));
                 turn(match order {
-                    Order::Status => severity(b.status).cmp(&severity(a.status)).then(by_name),
-                    Order::Node => a.node.cmp(&b.node).then(by_name),
-                    Order::Name | Order::Rtt | Order::Count | Order::Time => by_name,
+                    RowOrder::Status => severity(b.status).cmp(&severity(a.status)).then(by_name),
+                    RowOrder::Node => a.node.cmp(&b.node).then(by_name),
+                    RowOrder::Name | RowOrder::Rtt | RowOrder::Count | RowOrder::Time => by_name,
                 })
             }),
             // New events are added at the front.
@@ -401,7 +407,7 @@ const fn severity(status: CheckStatus) -> u8 {
 
 /// Computes rates from two answers. Returns `None` if no time has passed, or if the agent restarted and its
 /// counters with it.
-fn rates(before: &Value, after: &Value, over: Duration) -> Option<Rates> {
+fn rates(before: &Value, after: &Value, over: Duration) -> Option<TrafficRates> {
     let seconds = over.as_secs_f64();
     if seconds < 0.01 {
         return None;
@@ -411,7 +417,7 @@ fn rates(before: &Value, after: &Value, over: Duration) -> Option<Rates> {
         let (before, after) = (before[&name].as_u64().unwrap_or(0), after[&name].as_u64().unwrap_or(0));
         after.checked_sub(before).map(|n| n as f64 / seconds)
     };
-    Some(Rates {
+    Some(TrafficRates {
         received: per_second("datagrams_received")?,
         received_bytes: per_second("datagrams_received_bytes")?,
         sent: per_second("datagrams_sent")?,

@@ -2,7 +2,7 @@
 
 use crate::demo::sales::Sales;
 use crate::demo::script::Act;
-use crate::demo::shop::{Host, listed};
+use crate::demo::shop::{DemoHost, listed};
 use crate::demo::truth::{Opinions, Thing};
 use crate::model::MemberStatus;
 use std::collections::BTreeSet;
@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use super::Tone;
 
-type Pair = (Host, Thing);
+type ObservedSubject = (DemoHost, Thing);
 
 /// Tracks the effects of an action.
 #[derive(Debug)]
@@ -19,10 +19,10 @@ pub(super) struct Episode {
     act: Option<Act>,
     at: Duration,
     /// The opinions that have to change.
-    pairs: BTreeSet<Pair>,
+    pairs: BTreeSet<ObservedSubject>,
     /// The first suspicion: by whom, of whom, and when.
-    suspected: Option<(Host, Host, Duration)>,
-    failed: Option<(Host, Host, Duration)>,
+    suspected: Option<(DemoHost, DemoHost, Duration)>,
+    failed: Option<(DemoHost, DemoHost, Duration)>,
     known: Option<(Duration, usize)>,
     reported_long: bool,
 }
@@ -49,15 +49,15 @@ impl Episode {
         }
     }
 
-    pub(super) fn is_about(&self, pair: Pair) -> bool {
+    pub(super) fn is_about(&self, pair: ObservedSubject) -> bool {
         self.known.is_none() && self.pairs.contains(&pair)
     }
 
     /// Handles a changed opinion. Returns a line if it is the first of its kind.
     pub(super) fn noticed(
         &mut self,
-        observer: Host,
-        host: Host,
+        observer: DemoHost,
+        host: DemoHost,
         status: MemberStatus,
         now: Duration,
     ) -> Option<String> {

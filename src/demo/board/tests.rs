@@ -1,9 +1,9 @@
 use super::*;
-use crate::demo::sales::{Fault, Request};
-use crate::demo::script::Target;
+use crate::demo::sales::{SaleError, SaleRequest};
+use crate::demo::script::MaintenanceTarget;
 
-fn host(name: &str) -> Host {
-    Host::named(name).expect("is there")
+fn host(name: &str) -> DemoHost {
+    DemoHost::named(name).expect("is there")
 }
 
 const fn ms(n: u64) -> Duration {
@@ -11,40 +11,40 @@ const fn ms(n: u64) -> Duration {
 }
 
 /// Reports to the board that all running agents see the real state.
-fn update_all_agents(board: &mut Board, now: Duration) {
+fn update_all_agents(board: &mut DemoModel, now: Duration) {
     for ((observer, thing), state) in board.truth.expected() {
         match (thing, state) {
-            (Thing::Host(host), State::Member(status)) => {
-                board.take(News::Member { observer, host, status }, now);
+            (Thing::Host(host), ObservedState::Member(status)) => {
+                board.take(DemoEvent::Member { observer, host, status }, now);
             }
-            (Thing::Instance(instance), State::Instance(health)) => {
+            (Thing::Instance(instance), ObservedState::Instance(health)) => {
                 let health = BTreeMap::from([(instance, health)]);
-                board.take(News::Instances { observer, health }, now);
+                board.take(DemoEvent::Instances { observer, health }, now);
             }
             (Thing::Instance(instance), _) => {
                 let health = BTreeMap::from([(instance, Health::Critical)]);
-                board.take(News::Instances { observer, health }, now);
+                board.take(DemoEvent::Instances { observer, health }, now);
             }
             (Thing::Host(_), _) => unreachable!("a host is a member"),
         }
     }
 }
 
-fn open() -> Board {
-    let mut board = Board::new(ms(0));
+fn open() -> DemoModel {
+    let mut board = DemoModel::new(ms(0));
     update_all_agents(&mut board, ms(900));
     board.tick(ms(900) + QUIET);
     assert!(board.is_settled(), "{:?}", board.lines);
     board
 }
 
-fn texts(board: &Board) -> Vec<&str> {
+fn texts(board: &DemoModel) -> Vec<&str> {
     board.lines().map(|line| line.text.as_str()).collect()
 }
 
 #[test]
 fn shop_opens_when_all_agents_know_everything() {
-    let mut board = Board::new(ms(0));
+    let mut board = DemoModel::new(ms(0));
     board.tick(ms(5_000));
     assert!(!board.is_settled());
     let board = open();
@@ -56,14 +56,16 @@ fn shop_opens_when_all_agents_know_everything() {
 fn reports_a_kill_with_times_and_failed_requests() {
     let mut board = open();
     board.act(&Act::Kill(host("n3")), ms(10_000)).expect("makes sense");
-    let see = |board: &mut Board, by: &str, status, at| {
-        board.take(News::Member { observer: host(by), host: host("n3"), status }, at);
+    let see = |board: &mut DemoModel, by: &str, status, at| {
+        board.take(DemoEvent::Member { observer: host(by), host: host("n3"), status }, at);
     };
     see(&mut board, "n4", MemberStatus::Suspect, ms(10_610));
     see(&mut board, "n1", MemberStatus::Suspect, ms(10_620));
-    for (at, outcome) in [(10_100, Ok(())), (10_500, Err(Fault::Refused)), (11_900, Err(Fault::Refused))] {
-        let instance = Instance::named("payment-2");
-        board.sales.take(Request { at: ms(at), service: 3, instance, outcome });
+    for (at, outcome) in
+        [(10_100, Ok(())), (10_500, Err(SaleError::Refused)), (11_900, Err(SaleError::Refused))]
+    {
+        let instance = DemoInstance::named("payment-2");
+        board.sales.take(SaleRequest { at: ms(at), service: 3, instance, outcome });
     }
     see(&mut board, "n2", MemberStatus::Failed, ms(12_100));
     update_all_agents(&mut board, ms(12_300));
@@ -85,8 +87,8 @@ fn reports_a_kill_with_times_and_failed_requests() {
 #[test]
 fn drain_ends_when_all_agents_agree() {
     let mut board = open();
-    board.act(&Act::Drain(Target::Host(host("n2"))), ms(5_000)).expect("makes sense");
-    board.sales.take(Request { at: ms(5_010), service: 0, instance: None, outcome: Ok(()) });
+    board.act(&Act::Drain(MaintenanceTarget::Host(host("n2"))), ms(5_000)).expect("makes sense");
+    board.sales.take(SaleRequest { at: ms(5_010), service: 0, instance: None, outcome: Ok(()) });
     update_all_agents(&mut board, ms(5_020));
     board.tick(ms(6_000));
     let last = board.lines().next_back().expect("has a line");
@@ -101,7 +103,7 @@ fn rejects_impossible_actions_and_remarks_on_unprovoked_suspicions() {
     assert!(board.act(&Act::Heal(None), ms(5_000)).is_err());
     assert_eq!((board.written, board.is_settled()), (before, true));
     let (observer, n5) = (host("n1"), host("n5"));
-    board.take(News::Member { observer, host: n5, status: MemberStatus::Suspect }, ms(6_000));
+    board.take(DemoEvent::Member { observer, host: n5, status: MemberStatus::Suspect }, ms(6_000));
     assert!(texts(&board).last().expect("has a line").contains("although that host has no fault"));
 }
 

@@ -3,14 +3,14 @@
 //! A terminal of 80 by 24 characters shows everything, with the last lines of the story. A larger one shows
 //! more of these lines. A smaller one leaves out the services first, and then the hosts.
 
-use super::View;
+use super::DemoView;
 use crate::client::{Health, format_duration};
-use crate::demo::board::{Board, Tone, opinion_in_words};
+use crate::demo::board::{DemoModel, Tone, opinion_in_words};
 use crate::demo::plain::clock;
 use crate::demo::sales::LATELY;
-use crate::demo::script::Target;
-use crate::demo::shop::{Host, Instance, SERVICES};
-use crate::demo::truth::AgentState;
+use crate::demo::script::MaintenanceTarget;
+use crate::demo::shop::{DemoHost, DemoInstance, SERVICES};
+use crate::demo::truth::DemoAgentState;
 use crate::model::CheckStatus;
 use crate::screen::{bold, dim, of_status, take_bottom, take_top};
 use ratatui::Frame;
@@ -24,7 +24,7 @@ use std::time::Duration;
 const TALL: u16 = 20;
 const LOW: u16 = 10;
 
-pub(super) fn draw(frame: &mut Frame<'_>, board: &Board, view: &View, now: Duration) {
+pub(super) fn draw(frame: &mut Frame<'_>, board: &DemoModel, view: &DemoView, now: Duration) {
     let area = frame.area();
     if view.help {
         return lines(frame, area, help(view));
@@ -55,7 +55,7 @@ fn lines(frame: &mut Frame<'_>, area: Rect, lines: Vec<Line<'_>>) {
     }
 }
 
-fn title(board: &Board, view: &View, now: Duration) -> Line<'static> {
+fn title(board: &DemoModel, view: &DemoView, now: Duration) -> Line<'static> {
     let mut spans = vec![
         Span::styled("shoal demo", bold()),
         Span::raw(format!(
@@ -79,18 +79,20 @@ fn keys() -> Vec<Line<'static>> {
 }
 
 /// The state of a host, and how good that is.
-fn doing(board: &Board, host: Host) -> (&'static str, CheckStatus) {
+fn doing(board: &DemoModel, host: DemoHost) -> (&'static str, CheckStatus) {
     let truth = board.truth();
     match truth.agent(host) {
-        AgentState::Killed => ("killed", CheckStatus::Critical),
-        AgentState::Paused => ("paused", CheckStatus::Critical),
-        AgentState::Running if truth.is_cut(host) => ("cut off", CheckStatus::Warning),
-        AgentState::Running if truth.is_drained(Target::Host(host)) => ("drained", CheckStatus::Warning),
-        AgentState::Running => ("running", CheckStatus::Passing),
+        DemoAgentState::Killed => ("killed", CheckStatus::Critical),
+        DemoAgentState::Paused => ("paused", CheckStatus::Critical),
+        DemoAgentState::Running if truth.is_cut(host) => ("cut off", CheckStatus::Warning),
+        DemoAgentState::Running if truth.is_drained(MaintenanceTarget::Host(host)) => {
+            ("drained", CheckStatus::Warning)
+        }
+        DemoAgentState::Running => ("running", CheckStatus::Passing),
     }
 }
 
-fn hosts(board: &Board, view: &View) -> Vec<Line<'static>> {
+fn hosts(board: &DemoModel, view: &DemoView) -> Vec<Line<'static>> {
     let header = format!(
         "  {:<5} {:<8} {:<18} INSTANCES, AS {}'S AGENT SEES THEM",
         "HOST",
@@ -98,7 +100,7 @@ fn hosts(board: &Board, view: &View) -> Vec<Line<'static>> {
         "OTHERS SAY",
         board.shoppers_at.name().to_uppercase()
     );
-    let row = |host: Host| {
+    let row = |host: DemoHost| {
         let (word, status) = doing(board, host);
         let mut opinions = board.opinions_of(host);
         opinions.remove(&host);
@@ -119,17 +121,17 @@ fn hosts(board: &Board, view: &View) -> Vec<Line<'static>> {
         spans.extend(instances(board, host));
         Line::from(spans)
     };
-    [Line::styled(header, bold())].into_iter().chain(Host::all().map(row)).collect()
+    [Line::styled(header, bold())].into_iter().chain(DemoHost::all().map(row)).collect()
 }
 
 /// A host's instances by health. Those that are not passing come with the word for their state.
-fn instances(board: &Board, host: Host) -> Vec<Span<'static>> {
-    let mut by_health: BTreeMap<Option<Health>, Vec<Instance>> = BTreeMap::new();
+fn instances(board: &DemoModel, host: DemoHost) -> Vec<Span<'static>> {
+    let mut by_health: BTreeMap<Option<Health>, Vec<DemoInstance>> = BTreeMap::new();
     for instance in host.instances() {
         by_health.entry(board.health(instance)).or_default().push(instance);
     }
-    let part = |(health, instances): (Option<Health>, Vec<Instance>)| {
-        let names: Vec<&str> = instances.into_iter().map(Instance::id).collect();
+    let part = |(health, instances): (Option<Health>, Vec<DemoInstance>)| {
+        let names: Vec<&str> = instances.into_iter().map(DemoInstance::id).collect();
         let names = names.join(" ");
         match health {
             None => Span::styled(format!("unknown: {names}  "), dim()),
@@ -144,7 +146,7 @@ fn instances(board: &Board, host: Host) -> Vec<Span<'static>> {
     by_health.into_iter().map(part).collect()
 }
 
-fn services(board: &Board, now: Duration) -> Vec<Line<'static>> {
+fn services(board: &DemoModel, now: Duration) -> Vec<Line<'static>> {
     let header = format!(
         "  {:<11} {:>7} {:>7}   ANSWERED IN THE LAST {} S",
         "SERVICE",
@@ -160,7 +162,7 @@ fn services(board: &Board, now: Duration) -> Vec<Line<'static>> {
             Span::raw(format!("  {service:<11} {:>7} ", tally.ok)),
             Span::styled(format!("{:>7}   ", tally.failed), style),
         ];
-        for instance in Instance::all().filter(|i| i.service() == *service) {
+        for instance in DemoInstance::all().filter(|i| i.service() == *service) {
             let count = answered.get(&instance).copied().unwrap_or(0);
             let style = if count == 0 { dim() } else { Style::new() };
             spans.push(Span::styled(format!("{:<14}", format!("{instance} {count}")), style));
@@ -173,7 +175,7 @@ fn services(board: &Board, now: Duration) -> Vec<Line<'static>> {
     [Line::styled(header, bold())].into_iter().chain(SERVICES.iter().enumerate().map(row)).collect()
 }
 
-fn shoppers(board: &Board, now: Duration) -> Line<'static> {
+fn shoppers(board: &DemoModel, now: Duration) -> Line<'static> {
     let lately = board.sales.since(now.saturating_sub(LATELY));
     let total = board.sales.total();
     let trouble = if lately.failed == 0 { CheckStatus::Passing } else { CheckStatus::Critical };
@@ -198,7 +200,7 @@ fn style(tone: Tone) -> Style {
 /// Columns in front of the text of a line.
 const MARGIN: usize = 9;
 
-fn story(frame: &mut Frame<'_>, area: Rect, board: &Board) {
+fn story(frame: &mut Frame<'_>, area: Rect, board: &DemoModel) {
     let room = usize::from(area.height);
     let width = usize::from(area.width).saturating_sub(MARGIN).max(16);
     let mut picture: Vec<Line<'static>> = Vec::new();
@@ -241,7 +243,7 @@ fn wrapped(text: &str, width: usize) -> Vec<String> {
 }
 
 /// The first screen.
-fn help(view: &View) -> Vec<Line<'static>> {
+fn help(view: &DemoView) -> Vec<Line<'static>> {
     let plain = |text: &str| Line::raw(text.to_owned());
     let mut lines = vec![
         Line::styled("shoal demo", bold()),
@@ -279,33 +281,33 @@ fn help(view: &View) -> Vec<Line<'static>> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::demo::board::News;
+    use crate::demo::board::DemoEvent;
     use crate::demo::script::Act;
-    use crate::demo::truth::{State, Thing};
+    use crate::demo::truth::{ObservedState, Thing};
     use crate::screen::as_text;
 
-    fn view(help: bool) -> View {
+    fn view(help: bool) -> DemoView {
         let sockets = std::array::from_fn(|n| format!("/tmp/shoal-demo-AbCdEf/n{}.sock", n + 1).into());
         let http = "127.0.0.1:8500".parse().ok();
-        View { selected: Host::named("n3").expect("is there"), help, profile: "lan", sockets, http }
+        DemoView { selected: DemoHost::named("n3").expect("is there"), help, profile: "lan", sockets, http }
     }
 
     /// A shop in which n3 was killed, and all agents know it.
-    fn busy() -> Board {
-        let mut board = Board::new(Duration::from_secs(59));
-        let n3 = Host::named("n3").expect("is there");
+    fn busy() -> DemoModel {
+        let mut board = DemoModel::new(Duration::from_secs(59));
+        let n3 = DemoHost::named("n3").expect("is there");
         board.act(&Act::Kill(n3), Duration::from_secs(60)).expect("makes sense");
         for ((observer, thing), state) in board.truth().expected() {
             let now = Duration::from_secs(62);
             match (thing, state) {
-                (Thing::Host(host), State::Member(status)) => {
-                    board.take(News::Member { observer, host, status }, now);
+                (Thing::Host(host), ObservedState::Member(status)) => {
+                    board.take(DemoEvent::Member { observer, host, status }, now);
                 }
                 (Thing::Instance(instance), _) => {
                     let dead = instance.host() == n3;
                     let health = if dead { Health::Critical } else { Health::Passing };
                     board.take(
-                        News::Instances { observer, health: BTreeMap::from([(instance, health)]) },
+                        DemoEvent::Instances { observer, health: BTreeMap::from([(instance, health)]) },
                         now,
                     );
                 }
@@ -315,7 +317,7 @@ mod tests {
         board
     }
 
-    fn picture(board: &Board, view: &View, width: u16, height: u16) -> Vec<String> {
+    fn picture(board: &DemoModel, view: &DemoView, width: u16, height: u16) -> Vec<String> {
         as_text(width, height, |frame| draw(frame, board, view, Duration::from_secs(63)))
     }
 

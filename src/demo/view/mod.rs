@@ -3,17 +3,17 @@
 mod draw;
 mod keys;
 
-use super::Signals;
-use super::script::Step;
-use super::shop::{HOSTS, Host};
-use super::stage::Stage;
+use super::DemoSignals;
+use super::script::ScriptStep;
+use super::shop::{DemoHost, HOSTS};
+use super::stage::DemoStage;
 use super::story::Story;
 use crate::agent::ApiParts;
 use crate::api::Api;
 use crate::screen::Screen;
 use crossterm::event::EventStream;
 use futures_util::StreamExt;
-use keys::Key;
+use keys::DemoAction;
 use std::io;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -25,8 +25,8 @@ const FRAME: Duration = Duration::from_millis(100);
 
 /// The state of the view.
 #[derive(Debug)]
-pub(super) struct View {
-    selected: Host,
+pub(super) struct DemoView {
+    selected: DemoHost,
     /// Whether the first screen is shown.
     help: bool,
     profile: &'static str,
@@ -34,19 +34,19 @@ pub(super) struct View {
     http: Option<SocketAddr>,
 }
 
-impl View {
+impl DemoView {
     /// Handles a key that concerns only the view. Returns whether it was one.
-    fn press(&mut self, key: Key) -> bool {
+    fn press(&mut self, key: DemoAction) -> bool {
         if self.help {
             self.help = false;
             return true;
         }
         match key {
-            Key::Help => self.help = true,
-            Key::Select(host) => self.selected = host,
-            Key::Move(by) => {
+            DemoAction::Help => self.help = true,
+            DemoAction::Select(host) => self.selected = host,
+            DemoAction::Move(by) => {
                 let at = self.selected.index().saturating_add_signed(by).min(HOSTS - 1);
-                self.selected = Host::all().nth(at).unwrap_or(self.selected);
+                self.selected = DemoHost::all().nth(at).unwrap_or(self.selected);
             }
             _ => return false,
         }
@@ -55,14 +55,18 @@ impl View {
 }
 
 /// Shows the shop until the user quits, and plays `steps` meanwhile.
-pub(super) async fn show<F>(stage: &mut Stage<F>, steps: Vec<Step>, signals: &mut Signals) -> io::Result<()>
+pub(super) async fn show<F>(
+    stage: &mut DemoStage<F>,
+    steps: Vec<ScriptStep>,
+    signals: &mut DemoSignals,
+) -> io::Result<()>
 where
     F: Fn(ApiParts) -> Api + Clone + Send + 'static,
 {
     let mut screen = Screen::open()?;
     let mut typed = EventStream::new();
-    let mut view = View {
-        selected: Host::all().next().expect("there are hosts"),
+    let mut view = DemoView {
+        selected: DemoHost::all().next().expect("there are hosts"),
         // With a script, show its effects at once.
         help: steps.is_empty(),
         profile: stage.profile(),
@@ -85,7 +89,7 @@ where
                 // Draw at once, also because the terminal may have a new size.
                 frame = Instant::now();
                 let Some(key) = keys::action(&event) else { continue };
-                if key == Key::Quit {
+                if key == DemoAction::Quit {
                     return Ok(());
                 }
                 if !view.press(key) && let Some(act) = keys::act(key, view.selected, &stage.board) {

@@ -1,23 +1,23 @@
 //! The functions, filters and tests that templates have in addition to minijinja's own. Some of minijinja's
 //! filters are replaced, because they must distinguish registered text from the template's own.
 
-use super::escape::{Format, unmark};
-use super::rows::{InstanceValue, Known, Row, Rows};
-use super::table::Topic;
+use super::escape::{EscapeFormat, unmark};
+use super::rows::{InstanceValue, KnownRows, Rows, TemplateRow};
+use super::table::TemplateTopic;
 use super::template::{SharedRows, mark_strings};
 use minijinja::value::{Kwargs, Rest, StringInput, Value, from_args};
 use minijinja::{Environment, Error, ErrorKind, HtmlEscape, filters};
 use std::net::IpAddr;
 
-pub(super) fn add(environment: &mut Environment<'static>, format: Format, rows: &SharedRows) {
+pub(super) fn add(environment: &mut Environment<'static>, format: EscapeFormat, rows: &SharedRows) {
     let asked = rows.clone();
     environment
         .add_function("service", move |name: String, args: Kwargs| service(&asked, &unmark(&name), &args));
     let asked = rows.clone();
     environment.add_function("services", move || {
-        ask(&asked, Topic::Services, |rows, known| match known {
-            Known::Services(services) => shown(rows, services.iter()),
-            Known::Instances(_) | Known::Nodes(_) => Vec::new(),
+        ask(&asked, TemplateTopic::Services, |rows, known| match known {
+            KnownRows::Services(services) => shown(rows, services.iter()),
+            KnownRows::Instances(_) | KnownRows::Nodes(_) => Vec::new(),
         })
     });
     let asked = rows.clone();
@@ -50,23 +50,24 @@ pub(super) fn add(environment: &mut Environment<'static>, format: Format, rows: 
         let json = filters::tojson(value, indent, args)?;
         let json = json.as_str().unwrap_or_default();
         // In a JSON file the text is escaped correctly already.
-        let text = if format == Format::Json { json.to_owned() } else { mark_strings(format, json, true) };
+        let text =
+            if format == EscapeFormat::Json { json.to_owned() } else { mark_strings(format, json, true) };
         Ok::<_, Error>(Value::from_safe_string(text))
     });
 }
 
 fn ask(
     shared: &SharedRows,
-    topic: Topic,
-    read: impl FnOnce(&Rows, &Known) -> Vec<Value>,
+    topic: TemplateTopic,
+    read: impl FnOnce(&Rows, &KnownRows) -> Vec<Value>,
 ) -> Result<Value, Error> {
     let mut rows = shared.lock();
     rows.ask(&topic).map_err(|problem| Error::new(ErrorKind::InvalidOperation, problem))?;
     Ok(Value::from(rows.known(&topic).map(|known| read(&rows, known)).unwrap_or_default()))
 }
 
-fn shown<'a>(rows: &Rows, all: impl Iterator<Item = &'a Row>) -> Vec<Value> {
-    all.filter(|row| rows.shows(row)).map(Row::value).collect()
+fn shown<'a>(rows: &Rows, all: impl Iterator<Item = &'a TemplateRow>) -> Vec<Value> {
+    all.filter(|row| rows.shows(row)).map(TemplateRow::value).collect()
 }
 
 /// `service(NAME, all=false, passing=false, tag=..., node=...)`.
@@ -86,9 +87,9 @@ fn service(rows: &SharedRows, name: &str, args: &Kwargs) -> Result<Value, Error>
             && tags.iter().all(|tag| instance.tags.contains(tag))
             && node.as_ref().is_none_or(|node| instance.node.eq_ignore_ascii_case(&unmark(node)))
     };
-    ask(rows, Topic::Service(name.to_lowercase()), |rows, known| match known {
-        Known::Instances(all) => shown(rows, all.iter().filter(wanted).map(|instance| &instance.row)),
-        Known::Services(_) | Known::Nodes(_) => Vec::new(),
+    ask(rows, TemplateTopic::Service(name.to_lowercase()), |rows, known| match known {
+        KnownRows::Instances(all) => shown(rows, all.iter().filter(wanted).map(|instance| &instance.row)),
+        KnownRows::Services(_) | KnownRows::Nodes(_) => Vec::new(),
     })
 }
 
@@ -101,10 +102,10 @@ fn tags(value: &Value) -> Result<Vec<String>, Error> {
 }
 
 fn nodes(rows: &SharedRows, as_members: bool) -> Result<Value, Error> {
-    ask(rows, Topic::Members, |rows, known| match known {
-        Known::Nodes(all) if as_members => shown(rows, all.iter().map(|node| &node.member)),
-        Known::Nodes(all) => shown(rows, all.iter().filter(|node| node.is_live).map(|node| &node.node)),
-        Known::Instances(_) | Known::Services(_) => Vec::new(),
+    ask(rows, TemplateTopic::Members, |rows, known| match known {
+        KnownRows::Nodes(all) if as_members => shown(rows, all.iter().map(|node| &node.member)),
+        KnownRows::Nodes(all) => shown(rows, all.iter().filter(|node| node.is_live).map(|node| &node.node)),
+        KnownRows::Instances(_) | KnownRows::Services(_) => Vec::new(),
     })
 }
 
@@ -164,7 +165,7 @@ fn is_hostname(text: &str) -> bool {
 }
 
 /// Replaces minijinja's `replace`, which would search for `from` in the escaped text.
-fn replace(format: Format, args: &[Value]) -> Result<Value, Error> {
+fn replace(format: EscapeFormat, args: &[Value]) -> Result<Value, Error> {
     let (text, from, to, count, named): (StringInput<'_>, &str, StringInput<'_>, Option<i64>, Kwargs) =
         from_args(args)?;
     let count = match count {

@@ -123,16 +123,16 @@ fn elements(list: &Value) -> Option<Vec<Value>> {
 
 #[cfg(test)]
 mod tests {
-    use crate::follow::render::escape::Format;
-    use crate::follow::render::message::{Job, Outcome};
+    use crate::follow::render::escape::EscapeFormat;
+    use crate::follow::render::message::{RenderJob, WorkerOutcome};
     use crate::follow::render::template::Renderer;
 
     fn render(source: &str) -> Result<String, String> {
-        let job = Job { name: "t".to_owned(), source: source.to_owned(), format: Format::Plain };
+        let job = RenderJob { name: "t".to_owned(), source: source.to_owned(), format: EscapeFormat::Plain };
         match Renderer::new(job).render() {
             (_, Some(text)) => Ok(text),
             (reply, None) => match reply.outcome {
-                Outcome::Failed(problem) => Err(problem),
+                WorkerOutcome::Failed(problem) => Err(problem),
                 _ => Err("no text".to_owned()),
             },
         }

@@ -1,11 +1,11 @@
 //! The messages between the process that keeps files and the workers that render them.
 //!
-//! A message is its length in eight bytes and then JSON. The main process sends a [`Job`], and then answers
-//! about the catalog. The worker sends a [`Reply`] to each message with answers. After [`Outcome::Rendered`]
+//! A message is its length in eight bytes and then JSON. The main process sends a [`RenderJob`], and then answers
+//! about the catalog. The worker sends a [`WorkerReply`] to each message with answers. After [`WorkerOutcome::Rendered`]
 //! it sends the text as it is.
 
-use super::escape::Format;
-use super::table::{Answer, Topic};
+use super::escape::EscapeFormat;
+use super::table::{TemplateData, TemplateTopic};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeSet;
 use std::io::{self, Read, Write};
@@ -15,28 +15,28 @@ pub(super) const OUTPUT_BYTES_MAX: u64 = 128 << 20;
 
 /// A template for a worker to render.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct Job {
+pub(super) struct RenderJob {
     /// The path of the template, for error messages.
     pub(super) name: String,
     pub(super) source: String,
-    pub(super) format: Format,
+    pub(super) format: EscapeFormat,
 }
 
 /// Answers that the worker does not have yet.
-pub(super) type Answers<'a> = Vec<(&'a Topic, &'a Answer)>;
+pub(super) type NewTemplateData<'a> = Vec<(&'a TemplateTopic, &'a TemplateData)>;
 
 /// The result of one attempt to render.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) struct Reply {
+pub(super) struct WorkerReply {
     /// All questions that the template asked.
-    pub(super) asked: BTreeSet<Topic>,
-    pub(super) outcome: Outcome,
+    pub(super) asked: BTreeSet<TemplateTopic>,
+    pub(super) outcome: WorkerOutcome,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Outcome {
+pub(super) enum WorkerOutcome {
     /// The worker needs the answers to these questions and then tries again.
-    Missing(BTreeSet<Topic>),
+    Missing(BTreeSet<TemplateTopic>),
     /// The text follows. `left_out` lists the rows of the catalog that are not in it, with the reasons.
     Rendered { left_out: Vec<String> },
     /// An error message for people, which begins with the name of the template.

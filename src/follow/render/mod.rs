@@ -22,11 +22,11 @@ mod target;
 mod template;
 mod worker;
 
-use super::command_run::{Attention, Capture, RunEnd, ShellCommand};
+use super::command_run::{Attention, CommandCapture, RunEnd, ShellCommand};
 use super::debounce::Debounce;
 use super::exit::describe_exit;
 use crate::client::{Client, Error, WatchEvent};
-use message::{Job, Outcome as Rendered};
+use message::{RenderJob, WorkerOutcome as Rendered};
 use nix::sys::signal::Signal;
 use process::Worker;
 use std::collections::BTreeSet;
@@ -34,11 +34,11 @@ use std::future::pending;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use table::Table;
+use table::TemplateTable;
 use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::{Instant, MissedTickBehavior, interval_at};
 
-pub(crate) use escape::Format;
+pub(crate) use escape::EscapeFormat;
 pub(crate) use process::run_worker;
 
 /// A template may ask about services that earlier answers named. This limits the number of such rounds.
@@ -59,12 +59,12 @@ pub(crate) const TIMEOUT: Duration = Duration::from_secs(60);
 
 /// A template and its output file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Pair {
+pub(crate) struct TemplateFile {
     pub(crate) template: PathBuf,
     pub(crate) out: PathBuf,
 }
 
-impl Pair {
+impl TemplateFile {
     /// Reads `TEMPLATE:OUT`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         let (template, out) = text.split_once(':')?;
@@ -86,10 +86,10 @@ impl Pair {
 
 /// Which files to keep up to date, and how.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Plan {
-    pub(crate) files: Vec<Pair>,
+pub(crate) struct RenderPlan {
+    pub(crate) files: Vec<TemplateFile>,
     /// The format of the files, if their names do not decide it.
-    pub(crate) escape: Option<Format>,
+    pub(crate) escape: Option<EscapeFormat>,
     /// The command that verifies a new file.
     pub(crate) verify: Option<String>,
     /// The command that runs once after any of the files was replaced.
@@ -101,7 +101,7 @@ pub(crate) struct Plan {
     pub(crate) timeout: Duration,
 }
 
-impl Plan {
+impl RenderPlan {
     /// The output files, without standard output.
     fn written(&self) -> impl Iterator<Item = &Path> {
         self.files.iter().filter(|pair| !pair.is_printed()).map(|pair| pair.out.as_path())
@@ -109,7 +109,7 @@ impl Plan {
 }
 
 /// Receives reports of what happens, to print or log them.
-pub(crate) trait Report {
+pub(crate) trait RenderReporter {
     /// The error that ends the work early.
     type Stop: From<Error>;
     /// Whether the output of commands is captured and added to error messages. Otherwise it goes where this
@@ -131,7 +131,7 @@ pub(crate) trait Report {
 }
 
 /// How one pass over all templates ended.
-pub(crate) enum Outcome {
+pub(crate) enum RenderPass {
     Done,
     /// Something failed and was reported.
     Failed,
@@ -145,7 +145,7 @@ pub(crate) enum Outcome {
 
 /// Why [`keep`] ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kept {
+pub(crate) enum RenderEnd {
     /// A signal asked this process to end.
     Stopped,
     /// The stream of changes ended permanently.
@@ -153,18 +153,19 @@ pub(crate) enum Kept {
 }
 
 /// Renders all templates once.
-pub(crate) async fn once<R: Report>(
-    plan: Plan,
+pub(crate) async fn once<R: RenderReporter>(
+    plan: RenderPlan,
     client: Client,
     signals: UnboundedReceiver<Signal>,
     report: &mut R,
-) -> Result<Outcome, R::Stop> {
+) -> Result<RenderPass, R::Stop> {
     let mut work = Work::new(plan, client, signals);
     loop {
         match work.render_all(report).await? {
-            Outcome::TooEarly => match work.attention.or_stopped(tokio::time::sleep(CATCH_UP_PAUSE)).await {
+            RenderPass::TooEarly => match work.attention.or_stopped(tokio::time::sleep(CATCH_UP_PAUSE)).await
+            {
                 Some(()) => {}
-                None => return Ok(Outcome::Stopped),
+                None => return Ok(RenderPass::Stopped),
             },
             outcome => return Ok(outcome),
         }
@@ -172,12 +173,12 @@ pub(crate) async fn once<R: Report>(
 }
 
 /// Renders whenever something changes. SIGHUP among `signals` renders again; any other signal ends this.
-pub(crate) async fn keep<R: Report>(
-    plan: Plan,
+pub(crate) async fn keep<R: RenderReporter>(
+    plan: RenderPlan,
     client: Client,
     signals: UnboundedReceiver<Signal>,
     report: &mut R,
-) -> Result<Kept, R::Stop> {
+) -> Result<RenderEnd, R::Stop> {
     let every = plan.interval;
     let mut debounce = Debounce::new(plan.debounce, plan.max_wait);
     let mut work = Work::new(plan, client, signals);
@@ -192,7 +193,7 @@ pub(crate) async fn keep<R: Report>(
     loop {
         tokio::select! {
             event = events.next() => {
-                let Some(event) = event else { return Ok(Kept::Over) };
+                let Some(event) = event else { return Ok(RenderEnd::Over) };
                 let event = event?;
                 match &event {
                     WatchEvent::Interrupted(error) => report.remark(&format!("{error}; waiting for the agent")),
@@ -211,14 +212,14 @@ pub(crate) async fn keep<R: Report>(
             () = until(work.exec_at) => {
                 match work.exec(report).await {
                     Some(good) => report.round_ended(good && work.is_rendered),
-                    None => return Ok(Kept::Stopped),
+                    None => return Ok(RenderEnd::Stopped),
                 }
                 continue;
             }
             () = tick(&mut ticks) => work.table.forget_all(),
             again = work.attention.is_again() => {
                 if !again {
-                    return Ok(Kept::Stopped);
+                    return Ok(RenderEnd::Stopped);
                 }
                 work.table.forget_all();
             }
@@ -226,15 +227,15 @@ pub(crate) async fn keep<R: Report>(
         debounce.clear();
         let again = retry.take().is_some();
         match work.render_all(report).await? {
-            Outcome::Done | Outcome::Failed => {}
-            Outcome::Stopped => return Ok(Kept::Stopped),
-            Outcome::Unanswered(error) => {
+            RenderPass::Done | RenderPass::Failed => {}
+            RenderPass::Stopped => return Ok(RenderEnd::Stopped),
+            RenderPass::Unanswered(error) => {
                 if !again {
                     report.remark(&format!("{error}; the files remain unchanged, retrying"));
                 }
                 retry = Some(Instant::now() + RETRY_PAUSE);
             }
-            Outcome::TooEarly => {
+            RenderPass::TooEarly => {
                 if !again {
                     report.remark("the agent has just started and is still catching up; the files remain unchanged until then");
                 }
@@ -259,7 +260,7 @@ async fn tick(ticks: &mut Option<tokio::time::Interval>) {
 }
 
 /// The result of one template.
-enum Step {
+enum TemplateOutcome {
     Replaced,
     Unchanged,
     Stopped,
@@ -269,9 +270,9 @@ enum Step {
 }
 
 struct Work {
-    plan: Plan,
+    plan: RenderPlan,
     client: Client,
-    table: Table,
+    table: TemplateTable,
     attention: Attention,
     /// The agent has not been asked yet whether it is still catching up.
     is_fresh: bool,
@@ -285,12 +286,12 @@ struct Work {
 }
 
 impl Work {
-    fn new(plan: Plan, client: Client, signals: UnboundedReceiver<Signal>) -> Self {
+    fn new(plan: RenderPlan, client: Client, signals: UnboundedReceiver<Signal>) -> Self {
         Self {
             is_exec_pending: plan.exec.is_some() && plan.written().any(pending::is_marked),
             plan,
             client,
-            table: Table::default(),
+            table: TemplateTable::default(),
             attention: Attention::new(signals),
             is_fresh: true,
             is_rendered: false,
@@ -300,28 +301,28 @@ impl Work {
     }
 
     /// Renders every template, and runs the `--exec` command if a file was replaced.
-    async fn render_all<R: Report>(&mut self, report: &mut R) -> Result<Outcome, R::Stop> {
+    async fn render_all<R: RenderReporter>(&mut self, report: &mut R) -> Result<RenderPass, R::Stop> {
         if self.is_fresh {
             match self.attention.or_stopped(self.client.status()).await {
-                Some(Ok(status)) if status.catching_up => return Ok(Outcome::TooEarly),
+                Some(Ok(status)) if status.catching_up => return Ok(RenderPass::TooEarly),
                 Some(Ok(_)) => self.is_fresh = false,
-                Some(Err(error)) if is_transient(&error) => return Ok(Outcome::Unanswered(error)),
+                Some(Err(error)) if is_transient(&error) => return Ok(RenderPass::Unanswered(error)),
                 Some(Err(error)) => return Err(error.into()),
-                None => return Ok(Outcome::Stopped),
+                None => return Ok(RenderPass::Stopped),
             }
         }
         let before = self.table.take_used();
         let (mut replaced, mut failed, mut ended) = (false, false, None);
         for at in 0..self.plan.files.len() {
             match self.render_one(at, report).await? {
-                Step::Replaced => replaced = true,
-                Step::Unchanged => {}
-                Step::Failed(problem) => {
+                TemplateOutcome::Replaced => replaced = true,
+                TemplateOutcome::Unchanged => {}
+                TemplateOutcome::Failed(problem) => {
                     report.failed(&problem);
                     failed = true;
                 }
-                Step::Stopped => ended = Some(Outcome::Stopped),
-                Step::Unanswered(error) => ended = Some(Outcome::Unanswered(error)),
+                TemplateOutcome::Stopped => ended = Some(RenderPass::Stopped),
+                TemplateOutcome::Unanswered(error) => ended = Some(RenderPass::Unanswered(error)),
             }
             if ended.is_some() {
                 break;
@@ -335,30 +336,30 @@ impl Work {
             self.exec_pause = EXEC_PAUSE_MIN;
             match self.exec(report).await {
                 Some(good) => failed |= !good,
-                None => ended = Some(Outcome::Stopped),
+                None => ended = Some(RenderPass::Stopped),
             }
         }
         if ended.is_none() {
             // The command may have failed in an earlier pass and not have run since.
             report.round_ended(!failed && self.exec_at.is_none());
         }
-        Ok(ended.unwrap_or(if failed { Outcome::Failed } else { Outcome::Done }))
+        Ok(ended.unwrap_or(if failed { RenderPass::Failed } else { RenderPass::Done }))
     }
 
     /// Runs the `--exec` command, if there is one, and schedules a retry if it fails. Returns `None` if a
     /// signal ended it.
-    async fn exec<R: Report>(&mut self, report: &mut R) -> Option<bool> {
+    async fn exec<R: RenderReporter>(&mut self, report: &mut R) -> Option<bool> {
         self.exec_at = None;
         let Some(line) = &self.plan.exec else { return Some(true) };
         match self.run::<R>("exec", ShellCommand::new(line)).await {
-            Step::Failed(problem) => {
+            TemplateOutcome::Failed(problem) => {
                 report.failed(&problem);
                 self.exec_at = Some(Instant::now() + self.exec_pause);
                 self.exec_pause = (self.exec_pause * 2).min(EXEC_PAUSE_MAX);
                 Some(false)
             }
-            Step::Stopped => None,
-            Step::Replaced | Step::Unchanged | Step::Unanswered(_) => {
+            TemplateOutcome::Stopped => None,
+            TemplateOutcome::Replaced | TemplateOutcome::Unchanged | TemplateOutcome::Unanswered(_) => {
                 for out in self.plan.written() {
                     if let Err(error) = pending::unmark(out) {
                         let out = out.display();
@@ -372,7 +373,11 @@ impl Work {
         }
     }
 
-    async fn render_one<R: Report>(&mut self, at: usize, report: &mut R) -> Result<Step, R::Stop> {
+    async fn render_one<R: RenderReporter>(
+        &mut self,
+        at: usize,
+        report: &mut R,
+    ) -> Result<TemplateOutcome, R::Stop> {
         let (text, left_out) = match self.text(at).await {
             Ok(rendered) => rendered,
             Err(step) => return Ok(step),
@@ -381,12 +386,13 @@ impl Work {
         left_out.iter().for_each(|what| report.left_out(&out, what));
         if self.plan.files[at].is_printed() {
             report.printed(&text)?;
-            return Ok(Step::Replaced);
+            return Ok(TemplateOutcome::Replaced);
         }
-        let failed = |e: io::Error| Step::Failed(format!("{}: cannot be written: {e}", out.display()));
+        let failed =
+            |e: io::Error| TemplateOutcome::Failed(format!("{}: cannot be written: {e}", out.display()));
         let prepared = match target::prepare(&out, text.as_bytes()) {
             Ok(Some(prepared)) => prepared,
-            Ok(None) => return Ok(Step::Unchanged),
+            Ok(None) => return Ok(TemplateOutcome::Unchanged),
             Err(error) => return Ok(failed(error)),
         };
         if let Some(line) = &self.plan.verify {
@@ -395,11 +401,14 @@ impl Work {
                 .env("SHOAL_FILE", Some(prepared.path()))
                 .env("SHOAL_OUT", Some(&out));
             match self.run::<R>("verify", command).await {
-                Step::Failed(problem) => {
-                    return Ok(Step::Failed(format!("{} remains unchanged: {problem}", out.display())));
+                TemplateOutcome::Failed(problem) => {
+                    return Ok(TemplateOutcome::Failed(format!(
+                        "{} remains unchanged: {problem}",
+                        out.display()
+                    )));
                 }
-                Step::Stopped => return Ok(Step::Stopped),
-                Step::Replaced | Step::Unchanged | Step::Unanswered(_) => {}
+                TemplateOutcome::Stopped => return Ok(TemplateOutcome::Stopped),
+                TemplateOutcome::Replaced | TemplateOutcome::Unchanged | TemplateOutcome::Unanswered(_) => {}
             }
         }
         let marked = if self.plan.exec.is_some() { pending::mark(&out) } else { Ok(()) };
@@ -407,33 +416,34 @@ impl Work {
             return Ok(failed(error));
         }
         report.wrote(&out)?;
-        Ok(Step::Replaced)
+        Ok(TemplateOutcome::Replaced)
     }
 
     /// Renders a template with the current catalog. Also returns the rows that were left out.
-    async fn text(&mut self, at: usize) -> Result<(String, Vec<String>), Step> {
-        let Pair { template, out } = &self.plan.files[at];
+    async fn text(&mut self, at: usize) -> Result<(String, Vec<String>), TemplateOutcome> {
+        let TemplateFile { template, out } = &self.plan.files[at];
         let name = template.display().to_string();
-        let failed = |what: &str, error: io::Error| Step::Failed(format!("{name}: {what}: {error}"));
-        let format = self.plan.escape.unwrap_or_else(|| Format::of_files(out, template));
+        let failed =
+            |what: &str, error: io::Error| TemplateOutcome::Failed(format!("{name}: {what}: {error}"));
+        let format = self.plan.escape.unwrap_or_else(|| EscapeFormat::of_files(out, template));
         let source = match self.attention.or_stopped(source::read(template)).await {
             Some(source) => source.map_err(|e| failed("cannot be read", e))?,
-            None => return Err(Step::Stopped),
+            None => return Err(TemplateOutcome::Stopped),
         };
-        let job = Job { name: name.clone(), source, format };
+        let job = RenderJob { name: name.clone(), source, format };
         let mut worker =
             Worker::start(&job).await.map_err(|e| failed("cannot start a process to render it", e))?;
         // The template will ask the same questions as last time, so send these answers at once.
-        let mut answers: message::Answers<'_> = self.table.known().collect();
+        let mut answers: message::NewTemplateData<'_> = self.table.known().collect();
         for _ in 0..ROUNDS_MAX {
             let (reply, text) =
-                self.attention.or_stopped(worker.render(&answers)).await.ok_or(Step::Stopped)?;
+                self.attention.or_stopped(worker.render(&answers)).await.ok_or(TemplateOutcome::Stopped)?;
             self.table
                 .note_used(reply.asked)
-                .map_err(|problem| Step::Failed(format!("{name}: {problem}")))?;
+                .map_err(|problem| TemplateOutcome::Failed(format!("{name}: {problem}")))?;
             let missing = match reply.outcome {
                 Rendered::Rendered { left_out } => return Ok((text, left_out)),
-                Rendered::Failed(problem) => return Err(Step::Failed(problem)),
+                Rendered::Failed(problem) => return Err(TemplateOutcome::Failed(problem)),
                 Rendered::Missing(missing) => missing,
             };
             for topic in &missing {
@@ -441,22 +451,22 @@ impl Work {
                     Some(Ok(answer)) => self.table.put(topic.clone(), answer),
                     Some(Err(error)) if is_transient(&error) => {
                         self.is_fresh = true;
-                        return Err(Step::Unanswered(error));
+                        return Err(TemplateOutcome::Unanswered(error));
                     }
-                    Some(Err(error)) => return Err(Step::Failed(format!("{name}: {error}"))),
-                    None => return Err(Step::Stopped),
+                    Some(Err(error)) => return Err(TemplateOutcome::Failed(format!("{name}: {error}"))),
+                    None => return Err(TemplateOutcome::Stopped),
                 }
             }
             answers = missing.iter().filter_map(|topic| self.table.get_entry(topic)).collect();
         }
-        Err(Step::Failed(format!(
+        Err(TemplateOutcome::Failed(format!(
             "{name}: its requests depend on each other in more than {ROUNDS_MAX} rounds"
         )))
     }
 
-    /// Runs the command of `--NAME`. [`Step::Unchanged`] means that it succeeded.
-    async fn run<R: Report>(&mut self, name: &str, command: ShellCommand) -> Step {
-        let capture = Capture::default();
+    /// Runs the command of `--NAME`. [`TemplateOutcome::Unchanged`] means that it succeeded.
+    async fn run<R: RenderReporter>(&mut self, name: &str, command: ShellCommand) -> TemplateOutcome {
+        let capture = CommandCapture::default();
         let command = if R::CAPTURES { command.captured(&capture) } else { command };
         let output = || match capture.text() {
             text if text.is_empty() => text,
@@ -464,19 +474,21 @@ impl Work {
         };
         let command = command.env("SHOAL_SOCKET", Some(self.client.address().to_string()));
         match self.attention.run(command, self.plan.timeout).await {
-            Ok(RunEnd::Ended(status)) if status.success() => Step::Unchanged,
-            Ok(RunEnd::Ended(status)) => {
-                Step::Failed(format!("the command of --{name} failed: {}{}", describe_exit(status), output()))
-            }
+            Ok(RunEnd::Ended(status)) if status.success() => TemplateOutcome::Unchanged,
+            Ok(RunEnd::Ended(status)) => TemplateOutcome::Failed(format!(
+                "the command of --{name} failed: {}{}",
+                describe_exit(status),
+                output()
+            )),
             Ok(RunEnd::Late) => {
                 let timeout = crate::client::format_duration(self.plan.timeout);
-                Step::Failed(format!(
+                TemplateOutcome::Failed(format!(
                     "the command of --{name} was killed: it took more than {timeout}{}",
                     output()
                 ))
             }
-            Ok(RunEnd::Stopped) => Step::Stopped,
-            Err(error) => Step::Failed(format!("cannot run /bin/sh for --{name}: {error}")),
+            Ok(RunEnd::Stopped) => TemplateOutcome::Stopped,
+            Err(error) => TemplateOutcome::Failed(format!("cannot run /bin/sh for --{name}: {error}")),
         }
     }
 }

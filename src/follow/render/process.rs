@@ -1,6 +1,6 @@
 //! Starts a worker, sends it answers and receives its replies.
 
-use super::message::{Answers, Job, OUTPUT_BYTES_MAX, Outcome, Reply};
+use super::message::{NewTemplateData, OUTPUT_BYTES_MAX, RenderJob, WorkerOutcome, WorkerReply};
 use super::worker;
 use crate::follow::exit::describe_exit;
 use crate::os;
@@ -46,7 +46,7 @@ pub(super) struct Worker {
 
 impl Worker {
     /// Starts a worker.
-    pub(super) async fn start(job: &Job) -> io::Result<Self> {
+    pub(super) async fn start(job: &RenderJob) -> io::Result<Self> {
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
         let stream = UnixStream::from_std(ours)?;
@@ -66,11 +66,11 @@ impl Worker {
         Ok(worker)
     }
 
-    /// Renders with further `answers`. Also returns the text if the outcome is [`Outcome::Rendered`].
-    pub(super) async fn render(&mut self, answers: &Answers<'_>) -> (Reply, String) {
+    /// Renders with further `answers`. Also returns the text if the outcome is [`WorkerOutcome::Rendered`].
+    pub(super) async fn render(&mut self, answers: &NewTemplateData<'_>) -> (WorkerReply, String) {
         let problem = match timeout(WAIT_MAX, self.exchange(answers)).await {
             Ok(Ok((mut reply, text))) => {
-                if let Outcome::Failed(problem) = &mut reply.outcome
+                if let WorkerOutcome::Failed(problem) = &mut reply.outcome
                     && !problem.starts_with(&self.name)
                 {
                     *problem = format!("{}: {problem}", self.name);
@@ -80,16 +80,16 @@ impl Worker {
             Ok(Err(error)) => self.describe_failure(&error).await,
             Err(_) => format!("it takes more than {} s", WAIT_MAX.as_secs()),
         };
-        let outcome = Outcome::Failed(format!("{}: {problem}", self.name));
-        (Reply { asked: [].into(), outcome }, String::new())
+        let outcome = WorkerOutcome::Failed(format!("{}: {problem}", self.name));
+        (WorkerReply { asked: [].into(), outcome }, String::new())
     }
 
-    async fn exchange(&mut self, answers: &Answers<'_>) -> io::Result<(Reply, String)> {
+    async fn exchange(&mut self, answers: &NewTemplateData<'_>) -> io::Result<(WorkerReply, String)> {
         self.send(&serde_json::to_vec(answers)?).await?;
-        let reply: Reply = serde_json::from_slice(&self.receive(REPLY_BYTES_MAX).await?)?;
+        let reply: WorkerReply = serde_json::from_slice(&self.receive(REPLY_BYTES_MAX).await?)?;
         let text = match reply.outcome {
-            Outcome::Rendered { .. } => self.receive(OUTPUT_BYTES_MAX).await?,
-            Outcome::Missing(_) | Outcome::Failed(_) => Vec::new(),
+            WorkerOutcome::Rendered { .. } => self.receive(OUTPUT_BYTES_MAX).await?,
+            WorkerOutcome::Missing(_) | WorkerOutcome::Failed(_) => Vec::new(),
         };
         Ok((reply, String::from_utf8(text).map_err(io::Error::other)?))
     }

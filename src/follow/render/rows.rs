@@ -4,8 +4,10 @@
 //! watched: it records which of its texts the template read. If such a character ends up where it cannot be
 //! written, the rows that it came from are left out and the others are rendered.
 
-use super::escape::{Format, Unwritable};
-use super::table::{Answer, InstanceRow, NodeRow, ServiceRow, TOPICS_MAX, Topic, too_many};
+use super::escape::{EscapeFormat, Unwritable};
+use super::table::{
+    NodeRow, TOPICS_MAX, TemplateData, TemplateInstance, TemplateService, TemplateTopic, too_many,
+};
 use minijinja::Value;
 use minijinja::value::{Enumerator, Object, Serde, ValueKind};
 use serde::Serialize;
@@ -18,55 +20,55 @@ pub(super) struct InstanceValue {
     pub(super) health: String,
     pub(super) node: String,
     pub(super) tags: Vec<String>,
-    pub(super) row: Row,
+    pub(super) row: TemplateRow,
 }
 
 /// A node as an element of `nodes()` and of `members()`.
 #[derive(Debug)]
 pub(super) struct NodeValue {
     pub(super) is_live: bool,
-    pub(super) node: Row,
-    pub(super) member: Row,
+    pub(super) node: TemplateRow,
+    pub(super) member: TemplateRow,
 }
 
 /// A row as a template sees it, and its name in reports about rows that were left out.
 #[derive(Debug)]
-pub(super) struct Row {
+pub(super) struct TemplateRow {
     name: Arc<str>,
     value: Value,
 }
 
 /// The answer to one question.
 #[derive(Debug)]
-pub(super) enum Known {
+pub(super) enum KnownRows {
     Instances(Vec<InstanceValue>),
-    Services(Vec<Row>),
+    Services(Vec<TemplateRow>),
     Nodes(Vec<NodeValue>),
 }
 
 /// The known answers, the questions that were asked, and those without an answer.
 #[derive(Debug)]
 pub(super) struct Rows {
-    format: Format,
-    known: BTreeMap<Topic, Known>,
-    asked: BTreeSet<Topic>,
-    missing: BTreeSet<Topic>,
+    format: EscapeFormat,
+    known: BTreeMap<TemplateTopic, KnownRows>,
+    asked: BTreeSet<TemplateTopic>,
+    missing: BTreeSet<TemplateTopic>,
     /// Names of the rows that are left out.
     left_out: BTreeSet<Arc<str>>,
     /// Names of all watched rows.
     watched: BTreeSet<Arc<str>>,
-    seen: Seen,
+    seen: ReadTexts,
 }
 
 /// The texts with such characters that the template read, and the rows that contain them.
-type Seen = Arc<Mutex<BTreeSet<(Value, Arc<str>)>>>;
+type ReadTexts = Arc<Mutex<BTreeSet<(Value, Arc<str>)>>>;
 
-fn lock(seen: &Seen) -> MutexGuard<'_, BTreeSet<(Value, Arc<str>)>> {
+fn lock(seen: &ReadTexts) -> MutexGuard<'_, BTreeSet<(Value, Arc<str>)>> {
     seen.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
 impl Rows {
-    pub(super) fn new(format: Format) -> Self {
+    pub(super) fn new(format: EscapeFormat) -> Self {
         Self {
             format,
             known: BTreeMap::new(),
@@ -74,12 +76,12 @@ impl Rows {
             missing: BTreeSet::new(),
             left_out: BTreeSet::new(),
             watched: BTreeSet::new(),
-            seen: Seen::default(),
+            seen: ReadTexts::default(),
         }
     }
 
     /// Records that the template asks about `topic`.
-    pub(super) fn ask(&mut self, topic: &Topic) -> Result<(), String> {
+    pub(super) fn ask(&mut self, topic: &TemplateTopic) -> Result<(), String> {
         if !self.asked.contains(topic) {
             if self.asked.len() >= TOPICS_MAX {
                 return Err(too_many());
@@ -93,20 +95,20 @@ impl Rows {
     }
 
     /// The answer, unless it must be fetched first.
-    pub(super) fn known(&self, topic: &Topic) -> Option<&Known> {
+    pub(super) fn known(&self, topic: &TemplateTopic) -> Option<&KnownRows> {
         self.known.get(topic)
     }
 
-    pub(super) fn asked(&self) -> &BTreeSet<Topic> {
+    pub(super) fn asked(&self) -> &BTreeSet<TemplateTopic> {
         &self.asked
     }
 
-    pub(super) fn take_missing(&mut self) -> BTreeSet<Topic> {
+    pub(super) fn take_missing(&mut self) -> BTreeSet<TemplateTopic> {
         std::mem::take(&mut self.missing)
     }
 
     /// Whether `row` is rendered.
-    pub(super) fn shows(&self, row: &Row) -> bool {
+    pub(super) fn shows(&self, row: &TemplateRow) -> bool {
         self.left_out.is_empty() || !self.left_out.contains(&row.name)
     }
 
@@ -137,24 +139,26 @@ impl Rows {
         names.into_iter().filter(|name| self.left_out.insert(Arc::clone(name))).collect()
     }
 
-    pub(super) fn put(&mut self, topic: Topic, answer: Answer) {
+    pub(super) fn put(&mut self, topic: TemplateTopic, answer: TemplateData) {
         let known = match answer {
-            Answer::Instances(rows) => {
-                Known::Instances(rows.into_iter().map(|row| self.instance(row)).collect())
+            TemplateData::Instances(rows) => {
+                KnownRows::Instances(rows.into_iter().map(|row| self.instance(row)).collect())
             }
-            Answer::Services(rows) => Known::Services(rows.iter().map(|row| self.service(row)).collect()),
-            Answer::Nodes(rows) => Known::Nodes(rows.iter().map(|row| self.node(row)).collect()),
+            TemplateData::Services(rows) => {
+                KnownRows::Services(rows.iter().map(|row| self.service(row)).collect())
+            }
+            TemplateData::Nodes(rows) => KnownRows::Nodes(rows.iter().map(|row| self.node(row)).collect()),
         };
         self.known.insert(topic, known);
     }
 
-    fn instance(&mut self, row: InstanceRow) -> InstanceValue {
+    fn instance(&mut self, row: TemplateInstance) -> InstanceValue {
         let name = format!("instance {:?} of {:?} on {:?}", row.id, row.service, row.node);
         let value = self.row(name, &row);
         InstanceValue { health: row.health, node: row.node, tags: row.tags, row: value }
     }
 
-    fn service(&mut self, row: &ServiceRow) -> Row {
+    fn service(&mut self, row: &TemplateService) -> TemplateRow {
         self.row(format!("service {:?}", row.name), row)
     }
 
@@ -175,25 +179,28 @@ impl Rows {
         NodeValue { is_live: *is_live, node: row(ip, None), member: row(address, Some(*rtt_ms)) }
     }
 
-    fn row(&mut self, name: String, fields: &impl Serialize) -> Row {
+    fn row(&mut self, name: String, fields: &impl Serialize) -> TemplateRow {
         let (name, value) = (Arc::<str>::from(name), Value::from(Serde(fields)));
         if !may_be_refused(self.format, &value) {
-            return Row { name, value };
+            return TemplateRow { name, value };
         }
         self.watched.insert(Arc::clone(&name));
         let (format, seen) = (self.format, Arc::clone(&self.seen));
-        Row { name: Arc::clone(&name), value: Watched { format, name, fields: value, seen }.into() }
+        TemplateRow {
+            name: Arc::clone(&name),
+            value: TrackedMap { format, name, fields: value, seen }.into(),
+        }
     }
 }
 
-impl Row {
+impl TemplateRow {
     pub(super) fn value(&self) -> Value {
         self.value.clone()
     }
 }
 
 /// Whether any text in `value` has characters that the format cannot write in every position.
-fn may_be_refused(format: Format, value: &Value) -> bool {
+fn may_be_refused(format: EscapeFormat, value: &Value) -> bool {
     let inside = |value: &Value| {
         value.try_iter().is_ok_and(|mut items| items.any(|item| may_be_refused(format, &item)))
     };
@@ -212,14 +219,14 @@ fn may_be_refused(format: Format, value: &Value) -> bool {
 
 /// A map that records which texts with such characters are read from it.
 #[derive(Debug)]
-struct Watched {
-    format: Format,
+struct TrackedMap {
+    format: EscapeFormat,
     name: Arc<str>,
     fields: Value,
-    seen: Seen,
+    seen: ReadTexts,
 }
 
-impl Watched {
+impl TrackedMap {
     fn note(&self, value: &Value) {
         match value.as_str() {
             Some(text) if text.chars().any(|c| self.format.may_refuse(c)) => {
@@ -231,13 +238,13 @@ impl Watched {
     }
 }
 
-impl From<Watched> for Value {
-    fn from(watched: Watched) -> Self {
+impl From<TrackedMap> for Value {
+    fn from(watched: TrackedMap) -> Self {
         Self::from_object(watched)
     }
 }
 
-impl Object for Watched {
+impl Object for TrackedMap {
     fn get_value(self: &Arc<Self>, key: &Value) -> Option<Value> {
         let value = self.fields.get_item(key).ok().filter(|value| !value.is_undefined())?;
         if value.kind() != ValueKind::Map {

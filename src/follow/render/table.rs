@@ -10,7 +10,7 @@ pub(super) const TOPICS_MAX: usize = 10_000;
 
 /// One question to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(super) enum Topic {
+pub(super) enum TemplateTopic {
     /// The instances of a service, by its name in lower case.
     Service(String),
     /// The names of all services.
@@ -21,7 +21,7 @@ pub(super) enum Topic {
 
 /// An instance with the fields that templates see.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
-pub(super) struct InstanceRow {
+pub(super) struct TemplateInstance {
     pub(super) service: String,
     pub(super) id: String,
     pub(super) node: String,
@@ -37,7 +37,7 @@ pub(super) struct InstanceRow {
 
 /// A service by name.
 #[derive(Debug, Clone, Serialize, Deserialize)]
-pub(super) struct ServiceRow {
+pub(super) struct TemplateService {
     pub(super) name: String,
     pub(super) tags: Vec<String>,
 }
@@ -58,22 +58,22 @@ pub(super) struct NodeRow {
 
 /// The agent's answer to one question.
 #[derive(Debug, Serialize, Deserialize)]
-pub(super) enum Answer {
-    Instances(Vec<InstanceRow>),
-    Services(Vec<ServiceRow>),
+pub(super) enum TemplateData {
+    Instances(Vec<TemplateInstance>),
+    Services(Vec<TemplateService>),
     Nodes(Vec<NodeRow>),
 }
 
 /// The known answers, and the questions that templates ask.
 #[derive(Debug, Default)]
-pub(super) struct Table {
-    known: BTreeMap<Topic, Answer>,
-    used: BTreeSet<Topic>,
+pub(super) struct TemplateTable {
+    known: BTreeMap<TemplateTopic, TemplateData>,
+    used: BTreeSet<TemplateTopic>,
 }
 
-impl Table {
+impl TemplateTable {
     /// Records that a template asked about `topics`.
-    pub(super) fn note_used(&mut self, topics: BTreeSet<Topic>) -> Result<(), String> {
+    pub(super) fn note_used(&mut self, topics: BTreeSet<TemplateTopic>) -> Result<(), String> {
         self.used.extend(topics);
         if self.used.len() > TOPICS_MAX {
             return Err(too_many());
@@ -82,16 +82,16 @@ impl Table {
     }
 
     /// The question `topic` with its answer.
-    pub(super) fn get_entry(&self, topic: &Topic) -> Option<(&Topic, &Answer)> {
+    pub(super) fn get_entry(&self, topic: &TemplateTopic) -> Option<(&TemplateTopic, &TemplateData)> {
         self.known.get_key_value(topic)
     }
 
     /// All known answers.
-    pub(super) fn known(&self) -> impl Iterator<Item = (&Topic, &Answer)> {
+    pub(super) fn known(&self) -> impl Iterator<Item = (&TemplateTopic, &TemplateData)> {
         self.known.iter()
     }
 
-    pub(super) fn put(&mut self, topic: Topic, answer: Answer) {
+    pub(super) fn put(&mut self, topic: TemplateTopic, answer: TemplateData) {
         self.known.insert(topic, answer);
     }
 
@@ -100,13 +100,13 @@ impl Table {
     }
 
     /// Starts a new record of the questions; returns the old one.
-    pub(super) fn take_used(&mut self) -> BTreeSet<Topic> {
+    pub(super) fn take_used(&mut self) -> BTreeSet<TemplateTopic> {
         std::mem::take(&mut self.used)
     }
 
     /// Adds the questions of an earlier pass, and forgets all answers that are not in use. A template that
     /// failed may not have asked all of its questions.
-    pub(super) fn keep_used(&mut self, before: BTreeSet<Topic>) {
+    pub(super) fn keep_used(&mut self, before: BTreeSet<TemplateTopic>) {
         self.used.extend(before);
         let used = &self.used;
         self.known.retain(|topic, _| used.contains(topic));
@@ -124,7 +124,7 @@ impl Table {
             self.forget_all();
             return !self.used.is_empty();
         };
-        let topics = [Topic::Service(service), Topic::Services];
+        let topics = [TemplateTopic::Service(service), TemplateTopic::Services];
         for topic in &topics {
             self.known.remove(topic);
         }
@@ -138,35 +138,35 @@ pub(super) fn too_many() -> String {
 }
 
 /// Asks the agent.
-pub(super) async fn fetch(client: &Client, topic: &Topic) -> Result<Answer, Error> {
+pub(super) async fn fetch(client: &Client, topic: &TemplateTopic) -> Result<TemplateData, Error> {
     Ok(match topic {
-        Topic::Service(name) => {
+        TemplateTopic::Service(name) => {
             let mut instances = client.health(name, &Query::default()).await?;
             // Sort the rows, so that the same catalog always gives the same text.
             instances.sort_by(|a, b| (&a.node.name, &a.service.id).cmp(&(&b.node.name, &b.service.id)));
-            Answer::Instances(instances.into_iter().map(instance_row).collect())
+            TemplateData::Instances(instances.into_iter().map(instance_row).collect())
         }
-        Topic::Services => {
+        TemplateTopic::Services => {
             let services = client.services().await?;
             let row = |(name, mut tags): (String, Vec<String>)| {
                 tags.sort();
-                ServiceRow { name, tags }
+                TemplateService { name, tags }
             };
-            Answer::Services(services.into_iter().map(row).collect())
+            TemplateData::Services(services.into_iter().map(row).collect())
         }
-        Topic::Members => {
+        TemplateTopic::Members => {
             let mut members = client.members().await?;
             members.sort_by(|a, b| a.name.cmp(&b.name));
-            Answer::Nodes(members.into_iter().map(node_row).collect())
+            TemplateData::Nodes(members.into_iter().map(node_row).collect())
         }
     })
 }
 
-fn instance_row(instance: Instance) -> InstanceRow {
+fn instance_row(instance: Instance) -> TemplateInstance {
     let (health, address) = (instance.health(), instance.address().to_owned());
     let (service, node) = (instance.service, instance.node);
     let weights = service.weights;
-    InstanceRow {
+    TemplateInstance {
         endpoint: Endpoint::join(&address, service.port),
         address,
         service: service.name,

@@ -14,14 +14,14 @@ use tempfile::NamedTempFile;
 const NEW_MODE: u32 = 0o666;
 
 /// The new content of a file, in a temporary file beside it.
-pub(super) struct Prepared {
+pub(super) struct StagedFile {
     file: NamedTempFile,
     place: PathBuf,
 }
 
 /// Prepares `content` for the file at `out`, with the mode and owner of the existing file. Returns `None` if
 /// that has the same content already.
-pub(super) fn prepare(out: &Path, content: &[u8]) -> io::Result<Option<Prepared>> {
+pub(super) fn prepare(out: &Path, content: &[u8]) -> io::Result<Option<StagedFile>> {
     let place = place_of(out)?;
     let before = match fs::metadata(&place) {
         Ok(before) if !before.is_file() => return Err(io::Error::other("it is not a regular file")),
@@ -50,7 +50,7 @@ pub(super) fn prepare(out: &Path, content: &[u8]) -> io::Result<Option<Prepared>
     }
     file.write_all(content)?;
     file.as_file().sync_all()?;
-    Ok(Some(Prepared { file, place }))
+    Ok(Some(StagedFile { file, place }))
 }
 
 /// The file that `out` stands for. A symbolic link stays one, and its target gets the new content.
@@ -73,7 +73,7 @@ fn keep_owner_and_mode(file: &File, before: &Metadata) -> io::Result<()> {
     file.set_permissions(Permissions::from_mode(before.mode() & 0o7777))
 }
 
-impl Prepared {
+impl StagedFile {
     /// Path of the new content.
     pub(super) fn path(&self) -> &Path {
         self.file.path()

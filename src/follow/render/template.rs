@@ -7,12 +7,12 @@
 //! are not accessible otherwise. `Cargo.toml` pins the version of minijinja for that reason.
 
 use super::depth;
-use super::escape::{self, Format, Unwritable};
+use super::escape::{self, EscapeFormat, Unwritable};
 use super::functions;
 use super::lists;
-use super::message::{Job, OUTPUT_BYTES_MAX, Outcome, Reply};
+use super::message::{OUTPUT_BYTES_MAX, RenderJob, WorkerOutcome, WorkerReply};
 use super::rows::Rows;
-use super::table::{Answer, Topic};
+use super::table::{TemplateData, TemplateTopic};
 use minijinja::machinery::{self, CompiledTemplate, Instruction, TemplateConfig};
 use minijinja::syntax::SyntaxConfig;
 use minijinja::value::{Kwargs, Tuple, Value, ValueKind};
@@ -40,13 +40,13 @@ impl SharedRows {
 
 /// Renders one template.
 pub(super) struct Renderer {
-    job: Job,
+    job: RenderJob,
     rows: SharedRows,
     environment: Environment<'static>,
 }
 
 impl Renderer {
-    pub(super) fn new(job: Job) -> Self {
+    pub(super) fn new(job: RenderJob) -> Self {
         let format = job.format;
         let rows = SharedRows(Arc::new(Mutex::new(Rows::new(format))));
         let mut environment = Environment::new();
@@ -57,39 +57,42 @@ impl Renderer {
         functions::add(&mut environment, format, &rows);
         environment.add_function(lists::JOIN, lists::join);
         let source = without_spaces_after_blocks(&escape::without_marks(&job.source));
-        Self { job: Job { source, ..job }, rows, environment }
+        Self { job: RenderJob { source, ..job }, rows, environment }
     }
 
     /// Accepts a message with answers.
     pub(super) fn add_answers(&mut self, message: &[u8]) -> io::Result<()> {
         let text = escape::without_marks(std::str::from_utf8(message).map_err(io::Error::other)?);
-        let answers: Vec<(Topic, Answer)> = serde_json::from_str(&text)?;
+        let answers: Vec<(TemplateTopic, TemplateData)> = serde_json::from_str(&text)?;
         let mut rows = self.rows.lock();
         answers.into_iter().for_each(|(topic, answer)| rows.put(topic, answer));
         Ok(())
     }
 
     /// Renders with the answers that are known.
-    pub(super) fn render(&mut self) -> (Reply, Option<String>) {
+    pub(super) fn render(&mut self) -> (WorkerReply, Option<String>) {
         let mut left_out = Vec::new();
         let rendered = self.try_render(&mut left_out);
         let missing = self.rows.lock().take_missing();
         let (outcome, text) = match rendered {
             // Without these answers, any other result is worthless.
-            _ if !missing.is_empty() => (Outcome::Missing(missing), None),
+            _ if !missing.is_empty() => (WorkerOutcome::Missing(missing), None),
             Ok(text) if text.len() as u64 > OUTPUT_BYTES_MAX => {
                 let most = OUTPUT_BYTES_MAX >> 20;
-                (Outcome::Failed(format!("{}: its output has more than {most} MiB", self.job.name)), None)
+                (
+                    WorkerOutcome::Failed(format!("{}: its output has more than {most} MiB", self.job.name)),
+                    None,
+                )
             }
-            Ok(text) => (Outcome::Rendered { left_out }, Some(text)),
-            Err(problem) => (Outcome::Failed(problem), None),
+            Ok(text) => (WorkerOutcome::Rendered { left_out }, Some(text)),
+            Err(problem) => (WorkerOutcome::Failed(problem), None),
         };
-        (Reply { asked: self.rows.lock().asked().clone(), outcome }, text)
+        (WorkerReply { asked: self.rows.lock().asked().clone(), outcome }, text)
     }
 
     /// Renders, and leaves out rows until every character can be written where the template puts it.
     fn try_render(&self, left_out: &mut Vec<String>) -> Result<String, String> {
-        let Job { name, source, format } = &self.job;
+        let RenderJob { name, source, format } = &self.job;
         let syntax = syntax();
         depth::check(source, &syntax)
             .map_err(|(line, error_text)| describe(name, source, Some(line), &error_text))?;
@@ -179,7 +182,7 @@ fn describe(name: &str, source: &str, line: Option<usize>, error_text: &str) -> 
 }
 
 /// Marks those string constants of the template as safe that have special characters.
-fn mark_constants(format: Format, template: &mut CompiledTemplate<'_>) {
+fn mark_constants(format: EscapeFormat, template: &mut CompiledTemplate<'_>) {
     let mut at = 0;
     while let Some(instruction) = template.instructions.get_mut(at) {
         if let Instruction::LoadConst(value) = instruction
@@ -192,7 +195,7 @@ fn mark_constants(format: Format, template: &mut CompiledTemplate<'_>) {
 }
 
 /// Returns `value` with its texts marked as safe, or `None` if there is nothing to mark.
-fn marked_safe(format: Format, value: &Value) -> Option<Value> {
+fn marked_safe(format: EscapeFormat, value: &Value) -> Option<Value> {
     if let Some(text) = value.as_str() {
         return format.has_special(text).then(|| Value::from_safe_string(text.to_owned()));
     }
@@ -224,7 +227,12 @@ fn marked_safe(format: Format, value: &Value) -> Option<Value> {
 }
 
 /// Writes the value of `{{ ... }}`.
-fn show(format: Format, out: &mut Output<'_>, state: &mut State<'_, '_>, value: &Value) -> Result<(), Error> {
+fn show(
+    format: EscapeFormat,
+    out: &mut Output<'_>,
+    state: &mut State<'_, '_>,
+    value: &Value,
+) -> Result<(), Error> {
     // The template chose `{% autoescape false %}` or "html".
     if !matches!(state.auto_escape(), AutoEscape::Custom(_)) {
         return escape_formatter(out, state, value);
@@ -242,7 +250,7 @@ fn show(format: Format, out: &mut Output<'_>, state: &mut State<'_, '_>, value: 
 
 /// Marks the text inside the quotes of a printed list or map. With `keeps_escapes`, the quotes and escapes
 /// are those of JSON, which all formats read alike.
-pub(super) fn mark_strings(format: Format, text: &str, keeps_escapes: bool) -> String {
+pub(super) fn mark_strings(format: EscapeFormat, text: &str, keeps_escapes: bool) -> String {
     let mut out = String::with_capacity(text.len());
     let (mut quote, mut escaping) = (None, false);
     for c in text.chars() {

@@ -10,7 +10,7 @@
 //! refuse `setrlimit`, and the worker can report which limit was exceeded. Where the kernel accepts a memory
 //! limit, the worker sets one as well, against a single allocation that is too large.
 
-use super::message::{self, Job, Outcome, Reply};
+use super::message::{self, RenderJob, WorkerOutcome, WorkerReply};
 use super::template::Renderer;
 use crate::os;
 use nix::sys::resource::{Resource, UsageWho, getrlimit, getrusage, setrlimit};
@@ -106,7 +106,7 @@ pub(super) fn main() -> ExitCode {
         // While this lock is held, the other thread cannot reply.
         let running = attempt.lock();
         if let Some(problem) = running.and_then(Used::exceeded) {
-            let reply = Reply { asked: BTreeSet::new(), outcome: Outcome::Failed(problem) };
+            let reply = WorkerReply { asked: BTreeSet::new(), outcome: WorkerOutcome::Failed(problem) };
             send(&mut replies, &reply).ok();
             return ExitCode::SUCCESS;
         }
@@ -136,7 +136,7 @@ pub(super) fn start_thread(stream: &UnixStream) -> bool {
 
 fn serve(mut stream: UnixStream, attempt: Option<&Attempt>) -> io::Result<()> {
     let Some(job) = message::read(&mut stream)? else { return Ok(()) };
-    let mut renderer = Renderer::new(serde_json::from_slice::<Job>(&job)?);
+    let mut renderer = Renderer::new(serde_json::from_slice::<RenderJob>(&job)?);
     while let Some(answers) = message::read(&mut stream)? {
         renderer.add_answers(&answers)?;
         drop(answers);
@@ -156,6 +156,6 @@ fn serve(mut stream: UnixStream, attempt: Option<&Attempt>) -> io::Result<()> {
     Ok(())
 }
 
-fn send(stream: &mut UnixStream, reply: &Reply) -> io::Result<()> {
+fn send(stream: &mut UnixStream, reply: &WorkerReply) -> io::Result<()> {
     message::write(stream, &serde_json::to_vec(reply)?)
 }

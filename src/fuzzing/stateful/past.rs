@@ -9,14 +9,14 @@ use std::net::SocketAddr;
 
 /// The latest state of other nodes that one agent has shown since it started.
 #[derive(Default)]
-pub(super) struct Past {
+pub(super) struct ShownHistory {
     epochs: BTreeMap<NodeKey, (Epoch, u16)>,
     /// Generation and version in which an entry was last shown, and whether it still exists.
     entries: BTreeMap<(NodeKey, EntryKey), (Generation, Version, bool)>,
     ring: Option<Keyring>,
 }
 
-impl Past {
+impl ShownHistory {
     /// Compares the state of `agent` with its earlier one, and records it. A keyring must never go back,
     /// whoever changes it. The rest is checked only if `honest` is set: no attacker has a key.
     pub(super) fn look(&mut self, agent: &Agent, honest: bool) {
@@ -67,7 +67,7 @@ type ShownMember = (NodeKey, Option<(Epoch, u16)>, MemberStatus, SocketAddr);
 
 /// Everything that a datagram could change.
 #[derive(Debug, PartialEq)]
-pub(super) struct Shown {
+pub(super) struct VisibleState {
     members: Vec<ShownMember>,
     table: u64,
     entries: usize,
@@ -76,7 +76,7 @@ pub(super) struct Shown {
     addresses: Vec<SocketAddr>,
 }
 
-impl Shown {
+impl VisibleState {
     pub(super) fn by(agent: &Agent) -> Self {
         Self {
             members: agent.members().map(|m| (m.key, agent.epoch_of(m.key), m.status, m.addr)).collect(),

@@ -4,8 +4,8 @@
 use super::super::input::Input;
 use super::super::{addr, identity, small};
 use super::forgeries::{any_addr, forged_frame};
-use super::past::{Past, Shown};
-use super::{OURS, PEER, World};
+use super::past::{ShownHistory, VisibleState};
+use super::{FuzzWorld, OURS, PEER};
 use crate::core::{Agent, Keyring};
 use crate::fuzzing::CLUSTER;
 use crate::model::{
@@ -81,7 +81,7 @@ fn all_dropped(agent: &Agent) -> u64 {
     agent.stats().dropped.values().sum()
 }
 
-impl World {
+impl FuzzWorld {
     pub(super) fn sealed_step(&mut self, input: &mut Input<'_>) {
         match input.byte() % 8 {
             0 | 1 => self.change_keys(input),
@@ -96,10 +96,10 @@ impl World {
     /// Delivers a datagram that was not sealed with one of our keys. It must be dropped and counted, and have
     /// no other effect.
     pub(super) fn outside(&mut self, from: SocketAddr, bytes: &[u8]) {
-        let (before, dropped) = (Shown::by(&self.ours), all_dropped(&self.ours));
+        let (before, dropped) = (VisibleState::by(&self.ours), all_dropped(&self.ours));
         let (sent, reported) = (self.sent, self.reported);
         self.receive(from, bytes);
-        assert_eq!(Shown::by(&self.ours), before, "a datagram without a valid seal changed the state");
+        assert_eq!(VisibleState::by(&self.ours), before, "a datagram without a valid seal changed the state");
         assert_eq!((self.sent, self.reported), (sent, reported), "the datagram was answered or reported");
         let counted = all_dropped(&self.ours) - dropped;
         assert!(counted == 1 || self.stopped, "the datagram was counted {counted} times");
@@ -214,7 +214,7 @@ impl World {
         let local = self.ours.local().clone();
         let [ours, twin] = [(); 2].map(|()| agent(OURS, generation, local.clone(), ring.clone(), self.now));
         (self.ours, self.twin) = (ours, twin);
-        self.past_of_ours = Past::default();
+        self.past_of_ours = ShownHistory::default();
         self.opened.clear();
         self.runs.clear();
         self.stopped = false;

@@ -4,14 +4,14 @@ use crate::model::captured_output;
 
 /// The last bytes of an output, and its total length.
 #[derive(Debug)]
-pub(super) struct Capture {
+pub(super) struct OutputTail {
     kept: Vec<u8>,
     bytes_max: usize,
     total: u64,
     is_all: bool,
 }
 
-impl Capture {
+impl OutputTail {
     /// Creates a buffer that keeps the last `bytes_max` bytes.
     pub(super) const fn new(bytes_max: usize) -> Self {
         Self { kept: Vec::new(), bytes_max, total: 0, is_all: false }
@@ -57,7 +57,7 @@ mod tests {
 
     #[test]
     fn keeps_the_end_and_counts_the_rest() {
-        let mut capture = Capture::new(4);
+        let mut capture = OutputTail::new(4);
         for _ in 0..1000 {
             capture.push("aé".as_bytes());
         }
@@ -68,7 +68,7 @@ mod tests {
 
     #[test]
     fn short_output_is_unchanged() {
-        let mut capture = Capture::new(5);
+        let mut capture = OutputTail::new(5);
         capture.push(b"ab\xff");
         capture.end();
         assert_eq!(capture.text(), "ab\u{fffd}");
@@ -76,13 +76,13 @@ mod tests {
 
     #[test]
     fn incomplete_output_is_indicated() {
-        let mut capture = Capture::new(5);
+        let mut capture = OutputTail::new(5);
         capture.push(b"ab");
         assert_eq!(capture.text(), "ab (captured 2 of more than 2 bytes)");
     }
     #[test]
     fn omits_a_truncated_url_with_a_password() {
-        let mut capture = Capture::new(20);
+        let mut capture = OutputTail::new(20);
         capture.push(b"cannot reach http://probe:PASSWORD@db/ today");
         capture.end();
         assert_eq!(capture.text(), "...  today (captured 6 of 44 bytes)");

@@ -1,7 +1,7 @@
 //! An HTTP connection for a single request. Dropping the [`Connection`] ends the tasks that drive it.
 
-use super::net::Endpoint;
-use super::{Context, Fault, tls};
+use super::net::CheckAddress;
+use super::{CheckFault, Context, tls};
 use crate::model::CheckTls;
 use ::http::{Request, Response, Version};
 use bytes::Bytes;
@@ -24,12 +24,12 @@ pub(super) enum Versions {
 
 /// A connection that sends requests with bodies of type `B`.
 pub(super) struct Connection<B> {
-    sender: Sender<B>,
+    sender: HttpSender<B>,
     /// Aborts the tasks when the connection is dropped.
     _tasks: AbortOnDrop,
 }
 
-enum Sender<B> {
+enum HttpSender<B> {
     One(http1::SendRequest<B>),
     Two(http2::SendRequest<B>),
 }
@@ -41,11 +41,11 @@ where
 {
     /// Connects to `endpoint`, with TLS if `with_tls` is given.
     pub(super) async fn open(
-        endpoint: &Endpoint,
+        endpoint: &CheckAddress,
         with_tls: Option<&CheckTls>,
         versions: Versions,
         context: &Context,
-    ) -> Result<Self, Fault> {
+    ) -> Result<Self, CheckFault> {
         let Some(with_tls) = with_tls else {
             let stream = endpoint.connect(context).await?;
             return Self::over(stream, versions == Versions::Two).await;
@@ -59,11 +59,11 @@ where
         Self::over(stream, is_two).await
     }
 
-    async fn over<S>(stream: S, is_two: bool) -> Result<Self, Fault>
+    async fn over<S>(stream: S, is_two: bool) -> Result<Self, CheckFault>
     where
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
-        let failed = |error: hyper::Error| Fault::at("http", &error);
+        let failed = |error: hyper::Error| CheckFault::at("http", &error);
         let tasks = Tasks::default();
         let ends = AbortOnDrop(tasks.clone());
         let stream = TokioIo::new(stream);
@@ -72,14 +72,14 @@ where
             let (sender, driver) =
                 builder.timer(TokioTimer::new()).handshake(stream).await.map_err(failed)?;
             tasks.spawn(driver);
-            Sender::Two(sender)
+            HttpSender::Two(sender)
         } else {
             let mut builder = http1::Builder::new();
             // Write header names as Go does. Some servers require `Host` instead of `host`.
             let (sender, driver) =
                 builder.title_case_headers(true).handshake(stream).await.map_err(failed)?;
             tasks.spawn(driver);
-            Sender::One(sender)
+            HttpSender::One(sender)
         };
         Ok(Self { sender, _tasks: ends })
     }
@@ -87,16 +87,16 @@ where
     /// The HTTP version in use.
     pub(super) const fn version(&self) -> Version {
         match self.sender {
-            Sender::One(_) => Version::HTTP_11,
-            Sender::Two(_) => Version::HTTP_2,
+            HttpSender::One(_) => Version::HTTP_11,
+            HttpSender::Two(_) => Version::HTTP_2,
         }
     }
 
     /// Sends `request` and returns when the head of the response has arrived.
     pub(super) async fn send(&mut self, request: Request<B>) -> hyper::Result<Response<Incoming>> {
         match &mut self.sender {
-            Sender::One(sender) => sender.send_request(request).await,
-            Sender::Two(sender) => sender.send_request(request).await,
+            HttpSender::One(sender) => sender.send_request(request).await,
+            HttpSender::Two(sender) => sender.send_request(request).await,
         }
     }
 }

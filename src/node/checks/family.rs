@@ -34,9 +34,9 @@ const REAPS_MAX: usize = 500;
 
 /// Marks the processes of one run.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Mark(String);
+pub(super) struct ProcessMark(String);
 
-impl Mark {
+impl ProcessMark {
     /// Creates a mark that is unique on this host.
     pub(super) fn new() -> Self {
         static RUNS: AtomicU64 = AtomicU64::new(0);
@@ -51,7 +51,7 @@ impl Mark {
 }
 
 /// Kills all processes of these runs. Each run is given by the process group of its program and its mark.
-pub(super) fn end(runs: &BTreeMap<Pid, Mark>) {
+pub(super) fn end(runs: &BTreeMap<Pid, ProcessMark>) {
     let marks: Vec<String> = runs.values().map(|mark| format!("{VARIABLE}={}", mark.0)).collect();
     let adoption = Adoption::begin();
     let mut killed = BTreeSet::new();
@@ -123,7 +123,7 @@ impl Drop for Adoption {
 }
 
 /// Returns running processes of the runs that have not been killed yet.
-fn members(marks: &[String], runs: &BTreeMap<Pid, Mark>, killed: &BTreeSet<Pid>) -> Vec<Pid> {
+fn members(marks: &[String], runs: &BTreeMap<Pid, ProcessMark>, killed: &BTreeSet<Pid>) -> Vec<Pid> {
     let mut found = BTreeSet::new();
     let mut others: Vec<(Pid, Pid)> = Vec::new();
     let own = getpid();

@@ -8,9 +8,9 @@ use std::time::Duration;
 /// The output of a check whose target could not be reached or queried.
 #[derive(Debug, thiserror::Error)]
 #[error("{0}")]
-pub(super) struct Fault(String);
+pub(super) struct CheckFault(String);
 
-impl Fault {
+impl CheckFault {
     pub(super) fn new(text: impl Into<String>) -> Self {
         Self(text.into())
     }
@@ -59,9 +59,9 @@ mod tests {
     #[test]
     fn system_errors_are_worded_as_in_consul() {
         let refused = io::Error::from_raw_os_error(nix::libc::ECONNREFUSED);
-        let fault = Fault::at("dial tcp 127.0.0.1:1: connect", &refused);
+        let fault = CheckFault::at("dial tcp 127.0.0.1:1: connect", &refused);
         assert_eq!(fault.to_string(), "dial tcp 127.0.0.1:1: connect: connection refused");
-        assert_eq!(Fault::timeout(Duration::from_secs(10)).to_string(), "i/o timeout (10s)");
+        assert_eq!(CheckFault::timeout(Duration::from_secs(10)).to_string(), "i/o timeout (10s)");
     }
 
     #[test]

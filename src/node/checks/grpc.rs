@@ -1,8 +1,8 @@
 //! gRPC health checks (`grpc.health.v1.Health/Check`). Each run makes one call; `Watch` is not used.
 
 use super::connection::{Connection, Versions};
-use super::net::Endpoint;
-use super::{Context, Fault, Finding, fault};
+use super::net::CheckAddress;
+use super::{CheckFault, Context, Finding, fault};
 use crate::model::{ActiveCheck, CheckTls, show_duration};
 use std::error::Error;
 use std::sync::Arc;
@@ -42,17 +42,17 @@ async fn ask(
     with_tls: Option<&CheckTls>,
     context: &Context,
 ) -> Result<ServingStatus, Status> {
-    let unreachable = |fault: Fault| {
+    let unreachable = |fault: CheckFault| {
         let text = format!("connection error: desc = \"transport: Error while dialing: {fault}\"");
         Status::unavailable(text)
     };
-    let endpoint = Endpoint::parse(address).map_err(unreachable)?;
+    let endpoint = CheckAddress::parse(address).map_err(unreachable)?;
     let connection = Connection::open(&endpoint, with_tls, Versions::Two, context).await;
     let connection = Arc::new(Mutex::new(connection.map_err(unreachable)?));
     let scheme = if with_tls.is_some() { "https" } else { "http" };
     let origin = format!("{scheme}://{}", endpoint.authority()).parse();
-    let origin =
-        origin.map_err(|_| unreachable(Fault::new(format!("address {address:?}: expected host:port"))))?;
+    let origin = origin
+        .map_err(|_| unreachable(CheckFault::new(format!("address {address:?}: expected host:port"))))?;
     let send = tower::service_fn(|request| {
         let connection = Arc::clone(&connection);
         async move { connection.lock().await.send(request).await }

@@ -1,7 +1,7 @@
 //! HTTP/2 ping checks (RFC 9113, section 6.7). They send no requests.
 
-use super::net::Endpoint;
-use super::{Context, Fault, Finding, fault, tls};
+use super::net::CheckAddress;
+use super::{CheckFault, Context, Finding, fault, tls};
 use crate::model::{ActiveCheck, CheckTls};
 use h2::{Ping, client};
 use std::time::Duration;
@@ -19,8 +19,8 @@ pub(super) async fn run(
 ) -> Finding {
     let mut is_connected = false;
     let pinged = tokio::time::timeout(check.timeout, async {
-        let failed = |fault: Fault| Fault::new(format!("Failed to dial to {address}: {fault}"));
-        let endpoint = Endpoint::parse(address).map_err(failed)?;
+        let failed = |fault: CheckFault| CheckFault::new(format!("Failed to dial to {address}: {fault}"));
+        let endpoint = CheckAddress::parse(address).map_err(failed)?;
         match with_tls {
             None => {
                 let stream = endpoint.connect(context).await.map_err(failed)?;
@@ -43,20 +43,21 @@ pub(super) async fn run(
             } else {
                 format!("Failed to dial to {address}")
             };
-            Finding::critical(format!("{what}: {}", Fault::timeout(check.timeout)))
+            Finding::critical(format!("{what}: {}", CheckFault::timeout(check.timeout)))
         }
     }
 }
 
-async fn ping<S: AsyncRead + AsyncWrite + Unpin>(stream: S) -> Result<(), Fault> {
-    let failed = |error: h2::Error| Fault::new(format!("HTTP2 ping failed: {}", fault::reason(&error)));
+async fn ping<S: AsyncRead + AsyncWrite + Unpin>(stream: S) -> Result<(), CheckFault> {
+    let failed = |error: h2::Error| CheckFault::new(format!("HTTP2 ping failed: {}", fault::reason(&error)));
     let (requests, mut connection) = client::handshake(stream).await.map_err(failed)?;
-    let mut pings = connection.ping_pong().ok_or_else(|| Fault::new("HTTP2 ping failed: no ping left"))?;
+    let mut pings =
+        connection.ping_pong().ok_or_else(|| CheckFault::new("HTTP2 ping failed: no ping left"))?;
     tokio::select! {
         answered = pings.ping(Ping::opaque()) => answered.map(drop).map_err(failed)?,
         ended = &mut connection => {
             ended.map_err(failed)?;
-            return Err(Fault::new("HTTP2 ping failed: the connection was closed"));
+            return Err(CheckFault::new("HTTP2 ping failed: the connection was closed"));
         }
     }
     drop(requests);

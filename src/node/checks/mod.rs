@@ -42,7 +42,7 @@ mod tests;
 pub use runner::{Outcome, Runner};
 
 use crate::model::{ActiveCheck, CheckStatus, CheckTarget, without_passwords};
-use fault::Fault;
+use fault::CheckFault;
 
 /// The result of one run of a check.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -69,7 +69,7 @@ pub struct Context {
     #[cfg(feature = "agent")]
     roots: tls::Roots,
     lookups: net::Lookups,
-    scripts: script::Runs,
+    scripts: script::ScriptRuns,
     udp_needs_answer: bool,
 }
 

@@ -2,7 +2,7 @@
 //!
 //! Each run resolves the name again. Several addresses are tried in the way of "Happy Eyeballs" (RFC 8305).
 
-use super::{Context, Fault};
+use super::{CheckFault, Context};
 use crate::model::HostPort;
 use crate::node::connect::connect;
 use futures_util::StreamExt;
@@ -36,16 +36,16 @@ impl Default for Lookups {
 
 /// Host and port of a target.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Endpoint {
+pub(super) struct CheckAddress {
     /// A name or an IP address, without brackets.
     pub(super) host: String,
     pub(super) port: u16,
 }
 
-impl Endpoint {
+impl CheckAddress {
     /// Reads `host:port`.
-    pub(super) fn parse(address: &str) -> Result<Self, Fault> {
-        let HostPort { host, port } = HostPort::parse(address).map_err(Fault::new)?;
+    pub(super) fn parse(address: &str) -> Result<Self, CheckFault> {
+        let HostPort { host, port } = HostPort::parse(address).map_err(CheckFault::new)?;
         Ok(Self { host, port })
     }
 
@@ -56,11 +56,11 @@ impl Endpoint {
     }
 
     /// Returns its addresses in the system's order of preference, at least one.
-    pub(super) async fn addresses(&self, context: &Context) -> Result<Vec<SocketAddr>, Fault> {
+    pub(super) async fn addresses(&self, context: &Context) -> Result<Vec<SocketAddr>, CheckFault> {
         if let Ok(ip) = self.host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(ip, self.port)]);
         }
-        let failed = |why: &str| Fault::new(format!("lookup {}: {why}", self.host));
+        let failed = |why: &str| CheckFault::new(format!("lookup {}: {why}", self.host));
         let permit = Arc::clone(&context.lookups.0).acquire_owned().await;
         let permit = permit.map_err(|_| failed("the agent is ending"))?;
         let target = (self.host.clone(), self.port);
@@ -83,12 +83,12 @@ impl Endpoint {
 
     /// Connects to the first address that accepts the connection. If all fail, returns the error of the first
     /// address.
-    pub(super) async fn connect(&self, context: &Context) -> Result<TcpStream, Fault> {
+    pub(super) async fn connect(&self, context: &Context) -> Result<TcpStream, CheckFault> {
         let found =
-            self.addresses(context).await.map_err(|fault| Fault::new(format!("dial tcp: {fault}")))?;
-        let stream = connect_first(&found)
-            .await
-            .map_err(|(address, error)| Fault::at(format_args!("dial tcp {address}: connect"), &error))?;
+            self.addresses(context).await.map_err(|fault| CheckFault::new(format!("dial tcp: {fault}")))?;
+        let stream = connect_first(&found).await.map_err(|(address, error)| {
+            CheckFault::at(format_args!("dial tcp {address}: connect"), &error)
+        })?;
         // HTTP/2 sends small packets, which Nagle's algorithm could delay by 40 ms each. If setting the
         // option fails, the connection is only slower.
         let _ = stream.set_nodelay(true);
@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     fn parsed(address: &str) -> Option<(String, u16)> {
-        Endpoint::parse(address).ok().map(|e| (e.host, e.port))
+        CheckAddress::parse(address).ok().map(|e| (e.host, e.port))
     }
 
     #[test]
@@ -142,10 +142,10 @@ mod tests {
         for wrong in ["", "db", "db:", "db:x", "db:70000", "::1", "::1:1", "[::1:1", "::1]:1"] {
             assert_eq!(parsed(wrong), None, "{wrong}");
         }
-        let authority = |address| Endpoint::parse(address).expect("is one").authority();
+        let authority = |address| CheckAddress::parse(address).expect("is one").authority();
         assert_eq!(authority("[127.0.0.1]:1"), "127.0.0.1:1");
         assert_eq!(authority("[::1]:1"), "[::1]:1");
-        let fault = Endpoint::parse("db").expect_err("has no port");
+        let fault = CheckAddress::parse("db").expect_err("has no port");
         assert_eq!(fault.to_string(), r#"address "db": expected host:port"#);
     }
 
@@ -190,7 +190,7 @@ mod tests {
         let context = Context::new();
         let all = u32::try_from(LOOKUPS_MAX).expect("small");
         let places = Arc::clone(&context.lookups.0).acquire_many_owned(all).await.expect("is open");
-        let name = Endpoint::parse("localhost:1").expect("is one");
+        let name = CheckAddress::parse("localhost:1").expect("is one");
         let waits = tokio::time::timeout(Duration::from_millis(50), name.addresses(&context)).await;
         assert!(waits.is_err(), "{waits:?}");
         drop(places);

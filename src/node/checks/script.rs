@@ -8,9 +8,9 @@
 //! to the run ([`Rest`]) and are killed at the end of the timeout. Background processes with other outputs
 //! are left alone, such as a daemon that the program has restarted.
 
-use super::capture::Capture;
-use super::family::{self, Mark};
-use super::{Context, Fault, Finding, fault};
+use super::capture::OutputTail;
+use super::family::{self, ProcessMark};
+use super::{CheckFault, Context, Finding, fault};
 use crate::follow::exit::describe_exit;
 use crate::model::{ActiveCheck, CheckStatus, show_duration};
 use crate::os;
@@ -49,7 +49,7 @@ const OUTPUT_REST_MAX: Duration = Duration::from_millis(200);
 /// Processes that still hold the output of a run whose program has ended. Dropping it kills them.
 #[derive(Debug)]
 pub(super) struct Rest {
-    program: Program,
+    program: ScriptProcess,
     output: pipe::Receiver,
     until: Instant,
 }
@@ -57,7 +57,7 @@ pub(super) struct Rest {
 impl Rest {
     /// Waits for the end of these processes, and kills them at the end of the run's timeout.
     pub(super) async fn ended(mut self) {
-        let mut nothing = Capture::new(0);
+        let mut nothing = OutputTail::new(0);
         if tokio::time::timeout_at(self.until, read(&mut self.output, &mut nothing)).await.is_ok() {
             self.program.reap().await;
         }
@@ -71,7 +71,7 @@ pub(super) async fn run(args: &[String], check: &ActiveCheck, context: &Context)
         Ok(started) => started,
         Err(fault) => return (Finding::critical(fault), None),
     };
-    let mut capture = Capture::new(check.output_bytes_max);
+    let mut capture = OutputTail::new(check.output_bytes_max);
     let ended = tokio::time::timeout_at(until, async {
         tokio::select! {
             () = read(&mut output, &mut capture) => return (program.ended().await, true),
@@ -104,7 +104,7 @@ pub(super) async fn run(args: &[String], check: &ActiveCheck, context: &Context)
 fn finding(
     args: &[String],
     check: &ActiveCheck,
-    capture: &Capture,
+    capture: &OutputTail,
     exit: Option<&io::Result<ExitStatus>>,
 ) -> Finding {
     match exit {
@@ -117,7 +117,7 @@ fn finding(
             let said_nothing = capture.total() == 0 && status != CheckStatus::Passing;
             Finding { status, output: if said_nothing { describe_exit(*exit) } else { capture.text() } }
         }
-        Some(Err(error)) => Finding::critical(Fault::at(format_args!("wait for {:?}", args[0]), error)),
+        Some(Err(error)) => Finding::critical(CheckFault::at(format_args!("wait for {:?}", args[0]), error)),
         None => {
             let mut text = format!("Timed out ({}) running check", show_duration(check.timeout));
             if capture.total() > 0 {
@@ -129,20 +129,20 @@ fn finding(
     }
 }
 
-fn start(args: &[String], runs: &Runs) -> Result<(Program, pipe::Receiver), Fault> {
+fn start(args: &[String], runs: &ScriptRuns) -> Result<(ScriptProcess, pipe::Receiver), CheckFault> {
     let Some((name, rest)) = args.split_first() else {
-        return Err(Fault::new("args is empty: expected a program and its arguments"));
+        return Err(CheckFault::new("args is empty: expected a program and its arguments"));
     };
     let failed = |error: io::Error| {
         if error.kind() == io::ErrorKind::NotFound && !name.contains('/') {
-            return Fault::new(format!("exec: {name:?}: executable file not found in $PATH"));
+            return CheckFault::new(format!("exec: {name:?}: executable file not found in $PATH"));
         }
-        Fault::new(format!("exec: {name:?}: {}", fault::reason(&error)))
+        CheckFault::new(format!("exec: {name:?}: {}", fault::reason(&error)))
     };
     // One pipe for standard output and standard error, to keep their lines in order.
     let (reader, writer) = io::pipe().map_err(failed)?;
     let output = pipe::Receiver::from_owned_fd(OwnedFd::from(reader)).map_err(failed)?;
-    let mark = Mark::new();
+    let mark = ProcessMark::new();
     let mut command = Command::new(name);
     command
         .args(rest)
@@ -153,11 +153,11 @@ fn start(args: &[String], runs: &Runs) -> Result<(Program, pipe::Receiver), Faul
         .process_group(0)
         .kill_on_drop(true);
     let child = command.spawn().map_err(failed)?;
-    Ok((Program::new(child, mark, runs)?, output))
+    Ok((ScriptProcess::new(child, mark, runs)?, output))
 }
 
 /// Reads until all writers have closed the pipe.
-async fn read(output: &mut pipe::Receiver, capture: &mut Capture) {
+async fn read(output: &mut pipe::Receiver, capture: &mut OutputTail) {
     let mut buffer = vec![0; READ_BYTES];
     loop {
         match output.read(&mut buffer).await {
@@ -173,20 +173,20 @@ async fn read(output: &mut pipe::Receiver, capture: &mut Capture) {
 /// A started program. Dropping it kills the program and all its descendants, unless it was reaped. Until then
 /// the kernel does not reuse its process ID, so killing its process group is safe.
 #[derive(Debug)]
-struct Program {
+struct ScriptProcess {
     child: Child,
     group: Option<Pid>,
-    mark: Mark,
-    runs: Runs,
+    mark: ProcessMark,
+    runs: ScriptRuns,
 }
 
-impl Program {
-    fn new(child: Child, mark: Mark, runs: &Runs) -> Result<Self, Fault> {
+impl ScriptProcess {
+    fn new(child: Child, mark: ProcessMark, runs: &ScriptRuns) -> Result<Self, CheckFault> {
         let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
         let is_ending = group.is_some_and(|group| !runs.enter(group, &mark));
         let program = Self { child, group, mark, runs: runs.clone() };
         // If the agent is ending, dropping `program` kills it.
-        if is_ending { Err(Fault::new("the agent is ending")) } else { Ok(program) }
+        if is_ending { Err(CheckFault::new("the agent is ending")) } else { Ok(program) }
     }
 
     /// Waits until the program has ended, without reaping it. The future can be dropped and created again.
@@ -219,7 +219,7 @@ impl Program {
     }
 }
 
-impl Drop for Program {
+impl Drop for ScriptProcess {
     fn drop(&mut self) {
         self.kill();
         if let Some(group) = self.group {
@@ -230,15 +230,15 @@ impl Drop for Program {
 
 /// The programs of all runs. This allows killing them without waiting for their tasks.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Runs(Arc<Mutex<State>>);
+pub(super) struct ScriptRuns(Arc<Mutex<ScriptTable>>);
 
 #[derive(Debug, Default)]
-struct State {
-    running: BTreeMap<Pid, Mark>,
+struct ScriptTable {
+    running: BTreeMap<Pid, ProcessMark>,
     is_ending: bool,
 }
 
-impl Runs {
+impl ScriptRuns {
     /// Kills all programs, and lets no further program run.
     pub(super) fn end(&self) {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
@@ -250,7 +250,7 @@ impl Runs {
 
     /// Registers a program that has just started. Returns false if it must be killed because the agent is
     /// ending.
-    fn enter(&self, group: Pid, mark: &Mark) -> bool {
+    fn enter(&self, group: Pid, mark: &ProcessMark) -> bool {
         let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
         state.running.insert(group, mark.clone());
         !state.is_ending

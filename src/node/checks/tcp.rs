@@ -1,7 +1,7 @@
 //! TCP checks: connect, optionally with a TLS handshake. No application data is sent.
 
-use super::net::Endpoint;
-use super::{Context, Fault, Finding};
+use super::net::CheckAddress;
+use super::{CheckFault, Context, Finding};
 use crate::model::{ActiveCheck, CheckTls};
 
 /// Connects and closes the connection.
@@ -12,7 +12,7 @@ pub(super) async fn run(
     context: &Context,
 ) -> Finding {
     let connected = tokio::time::timeout(check.timeout, async {
-        let endpoint = Endpoint::parse(address)?;
+        let endpoint = CheckAddress::parse(address)?;
         match with_tls {
             None => endpoint.connect(context).await.map(drop),
             #[cfg(feature = "agent")]
@@ -23,7 +23,7 @@ pub(super) async fn run(
                 Ok(())
             }
             #[cfg(not(feature = "agent"))]
-            Some(_) => Err(Fault::new(super::LEFT_OUT)),
+            Some(_) => Err(CheckFault::new(super::LEFT_OUT)),
         }
     });
     match connected.await {
@@ -32,6 +32,6 @@ pub(super) async fn run(
             Finding::passing(format!("{what} connect {address}: Success"))
         }
         Ok(Err(fault)) => Finding::critical(fault),
-        Err(_) => Finding::critical(format!("dial tcp {address}: {}", Fault::timeout(check.timeout))),
+        Err(_) => Finding::critical(format!("dial tcp {address}: {}", CheckFault::timeout(check.timeout))),
     }
 }

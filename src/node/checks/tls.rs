@@ -3,8 +3,8 @@
 //! This module verifies the server's certificate against the certificates that the host trusts. Sessions are
 //! never resumed, because each run checks whether a new client could connect.
 
-use super::net::Endpoint;
-use super::{Context, Fault};
+use super::net::CheckAddress;
+use super::{CheckFault, Context};
 use crate::model::CheckTls;
 use crate::os;
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
@@ -82,15 +82,15 @@ fn of_system() -> Trusted {
 
 /// Connects to `endpoint` with TLS. `protocols` are the ALPN names to offer, the preferred one first.
 pub(super) async fn connect(
-    endpoint: &Endpoint,
+    endpoint: &CheckAddress,
     tls: &CheckTls,
     protocols: &[&[u8]],
     context: &Context,
-) -> Result<Secured, Fault> {
-    let failed = |error: &(dyn std::error::Error + 'static)| Fault::at("tls", error);
+) -> Result<Secured, CheckFault> {
+    let failed = |error: &(dyn std::error::Error + 'static)| CheckFault::at("tls", error);
     let wanted = if tls.server_name.is_empty() { &endpoint.host } else { &tls.server_name };
     let name = ServerName::try_from(wanted.clone()).map_err(|_| {
-        Fault::new(format!("tls: server name {wanted:?}: expected a host name or an address"))
+        CheckFault::new(format!("tls: server name {wanted:?}: expected a host name or an address"))
     })?;
     let stream = endpoint.connect(context).await?;
     let provider = Arc::new(aws_lc_rs::default_provider());

@@ -3,8 +3,8 @@
 //! Most UDP services, such as statsd, syslog and DNS, do not answer an empty datagram. So silence passes by default, and
 //! only the report of a closed port (ICMP) fails.
 
-use super::net::Endpoint;
-use super::{Context, Fault, Finding};
+use super::net::CheckAddress;
+use super::{CheckFault, Context, Finding};
 use crate::model::ActiveCheck;
 use crate::node::connect::{is_itself, refused};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
@@ -26,18 +26,19 @@ pub(super) async fn run(address: &str, check: &ActiveCheck, context: &Context) -
         Err(_) if is_sent && !context.udp_needs_answer => passing(),
         Err(_) => {
             let what = if is_sent { "read" } else { "dial" };
-            Finding::critical(format!("{what} udp {address}: {}", Fault::timeout(check.timeout)))
+            Finding::critical(format!("{what} udp {address}: {}", CheckFault::timeout(check.timeout)))
         }
     }
 }
 
-async fn ask(address: &str, context: &Context, is_sent: &mut bool) -> Result<(), Fault> {
-    let found = Endpoint::parse(address)?.addresses(context).await;
-    let found = found.map_err(|fault| Fault::new(format!("dial udp: {fault}")))?;
+async fn ask(address: &str, context: &Context, is_sent: &mut bool) -> Result<(), CheckFault> {
+    let found = CheckAddress::parse(address)?.addresses(context).await;
+    let found = found.map_err(|fault| CheckFault::new(format!("dial udp: {fault}")))?;
     let peer = found[0];
     let any: SocketAddr =
         if peer.is_ipv4() { (Ipv4Addr::UNSPECIFIED, 0).into() } else { (Ipv6Addr::UNSPECIFIED, 0).into() };
-    let failed = |what: &str, error: &std::io::Error| Fault::at(format_args!("{what} udp {peer}"), error);
+    let failed =
+        |what: &str, error: &std::io::Error| CheckFault::at(format_args!("{what} udp {peer}"), error);
     let socket = UdpSocket::bind(any).await.map_err(|e| failed("dial", &e))?;
     // Only a connected socket reports a closed port.
     socket.connect(peer).await.map_err(|e| failed("dial", &e))?;

@@ -6,7 +6,7 @@ use crate::model::{
     DiskFacts, EntryKey, Examination, Instant, LinkFacts, MemberStatus, NodeKey, NodeName, ProcessFacts,
     RecordFacts, StrangerFacts, TripFacts,
 };
-use crate::node::facts::{self, SystemQuery, millis};
+use crate::node::host_diagnostics::{self, SystemQuery, millis};
 use crate::node::transition::TransitionPlan;
 use crate::request::{Reply, RequestError};
 use crate::wire::record;
@@ -19,12 +19,12 @@ const WAITING_MAX: usize = 4;
 const UNSHOWN_MAX: usize = 16;
 
 /// A caller with the members that it wants to diagnose. An empty list selects a sample.
-type Caller = (Vec<NodeName>, Reply<Box<Examination>>);
+type DiagnosticCaller = (Vec<NodeName>, Reply<Box<Examination>>);
 
 /// Queued callers. If a diagnostic is running, it belongs to the first caller.
 #[derive(Debug)]
-pub(in crate::node) struct Diagnostics {
-    waiting: VecDeque<Caller>,
+pub(in crate::node) struct DiagnosticQueue {
+    waiting: VecDeque<DiagnosticCaller>,
     under_way: bool,
     /// The cluster of the last run, if this run has left it.
     moved_from: Option<String>,
@@ -32,7 +32,7 @@ pub(in crate::node) struct Diagnostics {
     former: Option<String>,
 }
 
-impl Diagnostics {
+impl DiagnosticQueue {
     pub(in crate::node) fn new(moved_from: Option<String>, plan: Option<&TransitionPlan>) -> Self {
         let former = plan.map(|plan| format!("{} until {}", plan.describe(), plan.until));
         Self { waiting: VecDeque::new(), under_way: false, moved_from, former }
@@ -40,7 +40,12 @@ impl Diagnostics {
 }
 
 impl Driver {
-    pub(super) fn examine(&mut self, nodes: Vec<NodeName>, reply: Reply<Box<Examination>>, now: Instant) {
+    pub(super) fn queue_diagnostic(
+        &mut self,
+        nodes: Vec<NodeName>,
+        reply: Reply<Box<Examination>>,
+        now: Instant,
+    ) {
         if self.diagnostics.waiting.len() >= WAITING_MAX {
             let busy = RequestError::Busy("too many diagnostics are already waiting");
             self.answers.push(answer_later(reply, Err(busy)));
@@ -89,14 +94,14 @@ impl Driver {
 
     /// The protocol has measured the links to the members. Adds the agent's own data and passes the rest to a
     /// background job, which answers the caller.
-    pub(super) fn examined(&mut self, links: &[Link], now: Instant) {
+    pub(super) fn finish_diagnostic(&mut self, links: &[Link], now: Instant) {
         self.diagnostics.under_way = false;
         if let Some((_, reply)) = self.diagnostics.waiting.pop_front() {
             let found = self.own_facts(links, now);
             let query = SystemQuery { data_dir: self.data_dir.clone(), inode: self.socket.inode() };
             // Use the program's runtime: the loop's runtime ends with the loop, without waiting for this job.
             self.runtime.spawn(async move {
-                let found = facts::with_system(query, found).await;
+                let found = host_diagnostics::with_system(query, found).await;
                 // Ignore a caller that no longer waits.
                 drop(reply.send(Ok(Box::new(found))));
             });
@@ -132,12 +137,12 @@ impl Driver {
                 stalls: self.stats.stalls,
                 stall_longest_ms: self.stats.stall_longest_ms,
                 local_health: u64::from(stats.local_health),
-                ..facts::process(self.clock_watch, self.clock.moment())
+                ..host_diagnostics::process(self.clock_watch, self.clock.moment())
             },
-            socket: facts::socket(self.socket.buffers(), socket.sends_failed, max),
+            socket: host_diagnostics::socket(self.socket.buffers(), socket.sends_failed, max),
             disk: self.data_dir.as_ref().map(|path| DiskFacts {
                 path: path.display().to_string(),
-                hangs_ms: self.registrations.hangs_for(now).map(millis),
+                hangs_ms: self.commits.hangs_for(now).map(millis),
                 writes_failed: self.stats.state_writes_failed,
                 keys_unsaved: self.keys_at_risk.iter().map(ToString::to_string).collect(),
                 ..DiskFacts::default()

@@ -6,7 +6,7 @@ use crate::model::{Instant, MemberStatus, NodeKey, NodeName};
 use crate::request::{Reply, RequestError};
 
 /// Callers that wait until the protocol has decided whether the member responds.
-pub(super) type Waiting = Vec<(NodeName, Reply<()>)>;
+pub(super) type ForceLeaveCallers = Vec<(NodeName, Reply<()>)>;
 
 impl Driver {
     pub(super) fn force_leave(&mut self, node: NodeName, prune: bool, reply: Reply<()>, now: Instant) {
@@ -28,7 +28,7 @@ impl Driver {
 
     /// Answers the callers that waited for this member: it has responded, or it has not.
     pub(super) fn failure_awaited(&mut self, key: NodeKey, is_silent: bool) {
-        let (decided, others): (Waiting, Waiting) =
+        let (decided, others): (ForceLeaveCallers, ForceLeaveCallers) =
             std::mem::take(&mut self.forcing).into_iter().partition(|(node, _)| node.key() == key);
         self.forcing = others;
         for (node, reply) in decided {

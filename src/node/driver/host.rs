@@ -4,13 +4,13 @@ use super::Driver;
 use crate::model::{Instant, JoinFacts};
 use crate::node::StartError;
 use crate::node::host::Purpose;
-use crate::node::program::Program;
+use crate::node::program::NodeProgram;
 use crate::node::udp::{self, without_zone};
 use std::net::SocketAddr;
 
 impl Driver {
     /// Moves to new addresses where the host has lost those in use.
-    pub(super) fn follow_host(&mut self, program: &mut impl Program, now: Instant) {
+    pub(super) fn follow_host(&mut self, program: &mut impl NodeProgram, now: Instant) {
         if self.leave_by.is_some() {
             return;
         }
@@ -74,7 +74,7 @@ impl Driver {
         }
         let names = self.former_names.to_keep();
         if names.len() != before {
-            self.registrations.set_former_names(names, now);
+            self.commits.set_former_names(names, now);
         }
     }
 

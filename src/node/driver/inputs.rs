@@ -8,7 +8,7 @@ use crate::node::checks::{Finding, Outcome};
 use crate::node::farewell::Farewell;
 use crate::node::keys;
 use crate::node::port_checks;
-use crate::node::user_events::{Evaluated, Taken, evaluate};
+use crate::node::user_events::{Evaluated, PendingEventStep, evaluate};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -114,9 +114,9 @@ impl Driver {
     /// Receives a user event. A background job evaluates its filters, if it has any.
     fn receive_user_event(&mut self, event: &Arc<UserEvent>) {
         match self.pending_events.take(event) {
-            Taken::Show => self.show(event),
-            Taken::Later => self.evaluate_next_events(),
-            Taken::Shed => {
+            PendingEventStep::Show => self.show(event),
+            PendingEventStep::Later => self.evaluate_next_events(),
+            PendingEventStep::Shed => {
                 let name = &event.content.name;
                 tracing::warn!(name, id = %event.id, "too many user events wait for the evaluation of their filters; this one is dropped");
             }
@@ -218,9 +218,9 @@ impl Driver {
             }
             Event::LocalChanged => {
                 self.publisher.mirror.local(&self.agent);
-                self.registrations.changed(now);
+                self.commits.changed(now);
             }
-            Event::Examined(links) => self.examined(&links, now),
+            Event::Examined(links) => self.finish_diagnostic(&links, now),
             Event::FailureAwaited { key, is_silent } => self.failure_awaited(key, is_silent),
             Event::UserEventHeard(event) => self.receive_user_event(&event),
             Event::ProbeDue { id, number, probe } => self.probe_due(id, number, probe, now),
@@ -234,9 +234,9 @@ impl Driver {
                     generation = generation.0,
                     "peers know a later generation of this node; continuing with a greater one"
                 );
-                self.registrations.changed_for_good(now);
+                self.commits.changed_for_good(now);
             }
-            Event::KeyringChanged => self.registrations.changed_for_good(now),
+            Event::KeyringChanged => self.commits.changed_for_good(now),
             Event::KeyMissing(missing) => {
                 self.status_stale = true;
                 self.status_at = now;

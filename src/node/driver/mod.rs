@@ -15,24 +15,24 @@ pub(crate) mod start;
 
 use super::checks::{Outcome, Runner};
 use super::clock::{self, Clock};
-use super::facts::ClockWatch;
+use super::commit_queue::CommitQueue;
 use super::farewell::Farewell;
 use super::former::FormerNames;
-use super::host::Watch;
+use super::host::AddressWatch;
+use super::host_diagnostics::ClockWatch;
 use super::interference::Interference;
 use super::join::{Joiner, Resolved};
 use super::links::NodeLinks;
 use super::member_log::MemberLog;
 use super::port_checks;
-use super::program::Program;
+use super::program::NodeProgram;
 use super::publish::{LoopStats, Publisher};
-use super::registrations::Registrations;
 use super::udp::GossipSocket;
 use super::user_events::{Evaluated, PendingEvents};
 use crate::core::Agent;
 use crate::model::{Instant, KeyId, KeyMaterial, NodeName};
 use crate::request::{Reply, Request, RequestError};
-use diagnostics::Diagnostics;
+use diagnostics::DiagnosticQueue;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -117,18 +117,18 @@ enum Background {
     /// Addresses of hosts in other clusters, by cluster.
     LinkAddresses(Vec<(String, Vec<SocketAddr>)>),
     /// What a port check found.
-    PortsFound(port_checks::Found),
+    PortsFound(port_checks::PortsFound),
     /// User events, each with the decision whether it is meant for this node.
     Evaluated(Vec<Evaluated>),
     /// Part of a longer job of the surrounding program.
-    Step(Step),
+    Step(LoopJob),
 }
 
 /// Code that runs in the loop.
-type Step = Box<dyn FnOnce(&mut Driver, Instant) + Send>;
+type LoopJob = Box<dyn FnOnce(&mut Driver, Instant) + Send>;
 
-impl From<port_checks::Found> for Background {
-    fn from(found: port_checks::Found) -> Self {
+impl From<port_checks::PortsFound> for Background {
+    fn from(found: port_checks::PortsFound) -> Self {
         Self::PortsFound(found)
     }
 }
@@ -153,7 +153,7 @@ impl Steps {
 }
 
 /// An answer that is sent at the end of the turn.
-type Answer = Box<dyn FnOnce() + Send>;
+type DeferredReply = Box<dyn FnOnce() + Send>;
 
 /// The loop and its state.
 pub(crate) struct Driver {
@@ -162,7 +162,7 @@ pub(crate) struct Driver {
     socket: GossipSocket,
     publisher: Publisher,
     member_log: MemberLog,
-    registrations: Registrations,
+    commits: CommitQueue,
     joiner: Joiner,
     /// User events whose filters have not been evaluated yet.
     pending_events: PendingEvents,
@@ -180,23 +180,23 @@ pub(crate) struct Driver {
     data_dir: Option<PathBuf>,
     /// Whether the node advertises another address than the one that it has bound.
     has_own_advertise: bool,
-    /// See [`Program::is_embedded`].
+    /// See [`NodeProgram::is_embedded`].
     is_embedded: bool,
     /// Requests for the surrounding program.
     reloads: Vec<Reply<()>>,
     interference: Option<Arc<dyn Interference>>,
     /// The runtime of the surrounding program.
     runtime: Handle,
-    diagnostics: Diagnostics,
-    forcing: forcing::Waiting,
+    diagnostics: DiagnosticQueue,
+    forcing: forcing::ForceLeaveCallers,
     clock_watch: ClockWatch,
-    host: Watch,
+    host: AddressWatch,
     former_names: FormerNames,
     links: NodeLinks,
     /// The membership in this host's former cluster, until it has ended.
     farewell: Option<Farewell>,
     shutdown: Shutdown,
-    answers: Vec<Answer>,
+    answers: Vec<DeferredReply>,
     /// See [`VERSION_AFTER`]. `None` if the record names the right version.
     version_at: Option<Instant>,
     leave_by: Option<Instant>,
@@ -216,14 +216,14 @@ pub(crate) struct Driver {
     buffer: Vec<u8>,
 }
 
-fn answer_later<T: Send + 'static>(reply: Reply<T>, result: Result<T, RequestError>) -> Answer {
+fn answer_later<T: Send + 'static>(reply: Reply<T>, result: Result<T, RequestError>) -> DeferredReply {
     // Ignore callers that no longer wait.
     Box::new(move || drop(reply.send(result)))
 }
 
 impl Driver {
     /// Runs until the agent has ended.
-    pub(super) async fn run(mut self, mut program: impl Program) -> Ended {
+    pub(super) async fn run(mut self, mut program: impl NodeProgram) -> Ended {
         self.is_embedded = program.is_embedded();
         let mut now = self.clock.now();
         self.drain(now);
@@ -257,7 +257,7 @@ impl Driver {
         let status = self.wants_status().then_some(self.status_at);
         [
             self.agent.poll_timeout().map(|(at, _)| at),
-            self.registrations.next_wake(),
+            self.commits.next_wake(),
             self.joiner.next_wake(),
             self.version_at,
             self.leave_by,
@@ -296,13 +296,13 @@ impl Driver {
                 None => std::future::pending().await,
             }
         };
-        let take_requests = self.requests_open && self.registrations.has_room();
+        let take_requests = self.requests_open && self.commits.has_room();
         tokio::select! {
             biased;
             () = self.shutdown.at_once.cancelled() => Woken::AtOnce,
             () = self.shutdown.graceful.cancelled(), if self.leave_by.is_none() => Woken::Graceful,
             () = self.shutdown.for_restart.cancelled(), if self.leave_by.is_none() => Woken::ForRestart,
-            result = self.registrations.finished() => Woken::Written(result),
+            result = self.commits.finished() => Woken::Written(result),
             Some(done) = self.background.recv() => Woken::Background(done),
             Some(outcome) = self.outcomes.recv() => Woken::Checked(outcome),
             () = timer => Woken::Timer,
@@ -334,11 +334,11 @@ impl Driver {
             self.version_at = None;
             self.agent.set_agent_version(crate::VERSION, now);
             self.drain(now);
-            self.registrations.changed_for_good(now);
+            self.commits.changed_for_good(now);
         }
         self.datagrams(PER_TURN_MAX, now);
         for _ in 0..PER_TURN_MAX {
-            if !self.registrations.has_room() {
+            if !self.commits.has_room() {
                 break;
             }
             let Ok(request) = self.requests.try_recv() else { break };
@@ -376,7 +376,7 @@ impl Driver {
         if std::mem::take(&mut self.members_changed) {
             self.count_members(now);
         }
-        for (reply, error) in self.registrations.advance(&self.agent, &self.clock) {
+        for (reply, error) in self.commits.advance(&self.agent, &self.clock) {
             self.answers.push(answer_later(reply, Err(error)));
         }
         let was_catching_up = self.catch_up_by.is_some();
@@ -428,17 +428,17 @@ impl Driver {
         }
         let own = self.agent.identity().addr;
         live.retain(|addr| *addr != own);
-        self.registrations.book_changed(&live, now);
+        self.commits.book_changed(&live, now);
     }
 
-    async fn finish(mut self, ended: Ended, program: impl Program) -> Ended {
+    async fn finish(mut self, ended: Ended, program: impl NodeProgram) -> Ended {
         // A reader of the last view can tell that the node has ended.
         self.requests.close();
         if ended == Ended::Aborted {
             // Behave as if the process had been killed: callers see a closed connection.
             return ended;
         }
-        for (reply, error) in self.registrations.close(&self.agent, &self.clock).await {
+        for (reply, error) in self.commits.close(&self.agent, &self.clock).await {
             self.answers.push(answer_later(reply, Err(error)));
         }
         for (reply, result) in self.joiner.close() {

@@ -2,10 +2,10 @@
 
 use super::{Background, Driver, answer_later};
 use crate::model::{Instant, KeyringCommand, LocalCommand};
-use crate::node::join::Resolve;
+use crate::node::commit_queue::{CommitResult, PendingCommand, is_withdrawal, warn_of_loopback};
+use crate::node::join::ResolveJob;
 use crate::node::keys;
 use crate::node::port_checks;
-use crate::node::registrations::{Change, Written, is_withdrawal, warn_of_loopback};
 use crate::request::{Reply, Request, RequestError};
 
 impl Driver {
@@ -16,7 +16,7 @@ impl Driver {
         }
         match request {
             Request::Local(command, reply) => {
-                if let Some((command, reply)) = self.registrations.take((command, reply), now) {
+                if let Some((command, reply)) = self.commits.take((command, reply), now) {
                     self.apply(&command, reply, now);
                 }
             }
@@ -52,7 +52,7 @@ impl Driver {
                 self.drain(now);
                 self.answers.push(answer_later(reply, result));
             }
-            Request::Examine(nodes, reply) => self.examine(nodes, reply, now),
+            Request::Examine(nodes, reply) => self.queue_diagnostic(nodes, reply, now),
             Request::ReadCluster(cluster, part, reply) => self.read_cluster(cluster, part, reply, now),
             Request::Links(reply) => {
                 let facts = self.links.links.facts();
@@ -103,15 +103,15 @@ impl Driver {
 
     /// Answers the callers that have waited too long for the disk.
     pub(super) fn pass_hanging_disk(&mut self, now: Instant) {
-        let Some((changes, reason)) = self.registrations.overdue(now) else { return };
-        for reply in self.registrations.promised() {
+        let Some((changes, reason)) = self.commits.overdue(now) else { return };
+        for reply in self.commits.promised() {
             self.answers.push(answer_later(reply, Err(RequestError::NotKept(reason.clone()))));
         }
         self.answer_unsaved(changes, &reason, now);
     }
 
     /// Applies the withdrawals among changes that could not be saved, and refuses the others.
-    fn answer_unsaved(&mut self, changes: Vec<Change>, reason: &str, now: Instant) {
+    fn answer_unsaved(&mut self, changes: Vec<PendingCommand>, reason: &str, now: Instant) {
         for (command, reply) in changes {
             let result = if is_withdrawal(&command) {
                 self.apply_command(&command, now).and(Err(RequestError::NotKept(reason.to_owned())))
@@ -152,7 +152,7 @@ impl Driver {
         let reply = match &result {
             Ok(()) => {
                 tracing::info!(?command, "changed this node's keyring");
-                self.registrations.promise(reply, now)
+                self.commits.promise(reply, now)
             }
             Err(_) => Some(reply),
         };
@@ -163,12 +163,12 @@ impl Driver {
 
     pub(super) fn written(&mut self, result: Result<(), String>, now: Instant) {
         self.stats.state_writes += 1;
-        for reply in self.registrations.promised() {
+        for reply in self.commits.promised() {
             let result = result.clone().map_err(RequestError::NotKept);
             self.answers.push(answer_later(reply, result));
         }
-        match self.registrations.settle(result, now) {
-            Written::Durable(changes, tried) => {
+        match self.commits.settle(result, now) {
+            CommitResult::Durable(changes, tried) => {
                 if tried.is_some_and(|tried| tried.apply(&mut self.agent, now)) {
                     self.drain(now);
                     self.publisher.mirror.local(&self.agent);
@@ -182,7 +182,7 @@ impl Driver {
                     }
                 }
             }
-            Written::Failed(changes, error) => {
+            CommitResult::Failed(changes, error) => {
                 self.stats.state_writes_failed += 1;
                 self.answer_unsaved(changes, &error, now);
             }
@@ -193,7 +193,7 @@ impl Driver {
     /// Reports keys that are not on disk. They have no effect until the next start, when the agent can no
     /// longer join without them.
     fn report_unsaved_keys(&mut self) {
-        let at_risk = self.registrations.keys_at_risk(self.agent.keyring(), &self.file_keys);
+        let at_risk = self.commits.keys_at_risk(self.agent.keyring(), &self.file_keys);
         if at_risk != self.keys_at_risk {
             if !at_risk.is_empty() {
                 tracing::error!(advice = %keys::unsaved(&at_risk), "keys of the cluster cannot be saved");
@@ -204,7 +204,7 @@ impl Driver {
         }
     }
 
-    pub(super) fn resolve(&self, resolve: Resolve) {
+    pub(super) fn resolve(&self, resolve: ResolveJob) {
         self.spawn(async move { Background::Resolved(resolve.run().await) });
     }
 
@@ -241,7 +241,7 @@ impl Driver {
                 self.drain(now);
             }
             Background::PortsFound(found) => {
-                let port_checks::Found { node, number, open, is_last } = found;
+                let port_checks::PortsFound { node, number, open, is_last } = found;
                 self.agent.handle_port_check(node, number, &open, is_last, now);
                 self.drain(now);
             }

@@ -2,14 +2,14 @@
 //!
 //! The start has three steps, so that the agent can open its own sockets and build its API in between:
 //!
-//! 1. [`Bound::new`] takes the lock of the data directory, reads the saved state and binds the gossip socket.
-//! 2. [`Bound::restore`] chooses the generation, saves it, and builds the loop with the protocol's state and the view.
-//! 3. [`Ready::start`] starts the loop on a thread of its own.
+//! 1. [`BoundNode::new`] takes the lock of the data directory, reads the saved state and binds the gossip socket.
+//! 2. [`BoundNode::restore`] chooses the generation, saves it, and builds the loop with the protocol's state and the view.
+//! 3. [`ReadyNode::start`] starts the loop on a thread of its own.
 //!
 //! A failure in any step leaves nothing behind except directories.
 
 use super::{
-    BACKGROUND_MAX, CATCH_UP_MAX, CheckRules, DATAGRAM_BYTES_MAX, Diagnostics, Driver, Ended, Shutdown,
+    BACKGROUND_MAX, CATCH_UP_MAX, CheckRules, DATAGRAM_BYTES_MAX, DiagnosticQueue, Driver, Ended, Shutdown,
     Steps, VERSION_AFTER,
 };
 use crate::core::{Agent, Config, Identity, Keyring};
@@ -18,18 +18,18 @@ use crate::node::StartError;
 use crate::node::address::JoinAddress;
 use crate::node::checks::{Context, Runner};
 use crate::node::clock::{self, Clock};
+use crate::node::commit_queue::CommitQueue;
 use crate::node::farewell::Farewell;
 use crate::node::former::{self, FormerName, FormerNames};
-use crate::node::host::{GossipAddresses, Watch, Watched};
+use crate::node::host::{AddressWatch, GossipAddresses, WatchedAddress};
 use crate::node::interference::Interference;
 use crate::node::join::Joiner;
 use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
 use crate::node::member_log::MemberLog;
-use crate::node::persist::{Author, DataDir, Saved, StateWriter};
-use crate::node::program::Program;
+use crate::node::persist::{DataDir, Saved, StateAuthor, StateWriter};
+use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
-use crate::node::registrations::Registrations;
 use crate::node::transition::TransitionPlan;
 use crate::node::udp::{self, GossipSocket, without_zone};
 use crate::request::Request;
@@ -46,7 +46,7 @@ const REQUESTS_MAX: usize = 1_024;
 
 /// Everything that a node is made from.
 #[derive(Debug)]
-pub(crate) struct Setup {
+pub(crate) struct NodeSetup {
     pub(crate) node: NodeName,
     pub(crate) cluster: String,
     pub(crate) addresses: GossipAddresses,
@@ -67,7 +67,7 @@ pub(crate) struct Setup {
     pub(crate) links: LinkSetup,
 }
 
-impl Setup {
+impl NodeSetup {
     /// Whether the host leaves the cluster of its last run. It stays in one that gets another name.
     fn moves_from(&self, last: Option<&str>) -> bool {
         let renamed = self.transition.as_ref().and_then(|plan| plan.cluster.as_deref());
@@ -77,8 +77,8 @@ impl Setup {
 
 /// A node whose gossip socket is bound.
 #[derive(Debug)]
-pub(crate) struct Bound {
-    setup: Setup,
+pub(crate) struct BoundNode {
+    setup: NodeSetup,
     clock: Clock,
     data_dir: Option<DataDir>,
     saved: Option<Saved>,
@@ -92,8 +92,8 @@ pub(crate) struct Bound {
     addr: SocketAddr,
 }
 
-impl Bound {
-    pub(crate) fn new(mut setup: Setup) -> Result<Self, StartError> {
+impl BoundNode {
+    pub(crate) fn new(mut setup: NodeSetup) -> Result<Self, StartError> {
         let clock = Clock::start();
         let data_dir = setup.data_dir.as_deref().map(DataDir::open).transpose()?;
         let saved = data_dir.as_ref().map(DataDir::load).transpose()?.flatten();
@@ -141,11 +141,11 @@ impl Bound {
     }
 
     /// Builds the loop from the saved state. `runtime` runs health checks.
-    pub(crate) fn restore(self, runtime: &Handle) -> Result<Ready, StartError> {
+    pub(crate) fn restore(self, runtime: &Handle) -> Result<ReadyNode, StartError> {
         let Self { setup, clock, data_dir, saved, former, cluster_on_disk, keyring, socket, addr, .. } = self;
         let mut keyring_on_disk = self.keyring_on_disk;
         let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
-        let mut run = Run::new(setup.node.clone(), saved, former.clone(), clock);
+        let mut run = InitialState::new(setup.node.clone(), saved, former.clone(), clock);
         let advertise = without_zone(advertised(setup.addresses.advertise, addr));
         let has_moved = setup.moves_from(cluster_on_disk.as_deref());
         // Members of the former cluster do not answer in this one.
@@ -214,7 +214,7 @@ impl Bound {
         {
             agent.accept_former(former, rand::random(), now);
         }
-        let diagnostics = Diagnostics::new(cluster_on_disk.filter(|_| has_moved), plan);
+        let diagnostics = DiagnosticQueue::new(cluster_on_disk.filter(|_| has_moved), plan);
         let mut publisher = Publisher::new(builder, setup.withdraw_max);
         publisher.mirror.set_clock(index_seed / 1_000);
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
@@ -233,7 +233,7 @@ impl Bound {
             },
             publisher,
             member_log: MemberLog::new(identity.name.key()),
-            registrations: Registrations::new(writer, &on_disk, run.former.clone()),
+            commits: CommitQueue::new(writer, &on_disk, run.former.clone()),
             joiner: Joiner::new(identity.addr, setup.join, now),
             pending_events: Default::default(),
             requests: inbox,
@@ -253,7 +253,7 @@ impl Bound {
             diagnostics,
             forcing: Default::default(),
             clock_watch: Default::default(),
-            host: Watch::default(),
+            host: AddressWatch::default(),
             former_names: FormerNames::new(run.former),
             links: NodeLinks::new(setup.links, &identity, view.clone(), now),
             farewell,
@@ -273,7 +273,15 @@ impl Bound {
             keys_at_risk: Vec::new(),
             buffer: vec![0; DATAGRAM_BYTES_MAX],
         };
-        Ok(Ready { identity, view, requests, started_unix_ms: index_seed / 1_000, addr, driver, protocol })
+        Ok(ReadyNode {
+            identity,
+            view,
+            requests,
+            started_unix_ms: index_seed / 1_000,
+            addr,
+            driver,
+            protocol,
+        })
     }
 }
 
@@ -299,7 +307,7 @@ impl Drop for LoopRuntime {
 }
 
 /// A node that is ready to start.
-pub(crate) struct Ready {
+pub(crate) struct ReadyNode {
     pub(crate) identity: Identity,
     pub(crate) view: ViewReader,
     /// Sends requests to the loop.
@@ -312,7 +320,7 @@ pub(crate) struct Ready {
     protocol: LoopRuntime,
 }
 
-impl Ready {
+impl ReadyNode {
     /// The protocol's state and the clock, for changes before the start.
     pub(crate) fn agent_mut(&mut self) -> (&mut Agent, Clock) {
         (&mut self.driver.agent, self.driver.clock)
@@ -351,18 +359,18 @@ impl Ready {
     /// Starts the loop. `in_use` are the addresses that the host can lose.
     pub(crate) fn start(
         self,
-        program: impl Program,
-        in_use: impl IntoIterator<Item = Watched>,
+        program: impl NodeProgram,
+        in_use: impl IntoIterator<Item = WatchedAddress>,
         interference: Option<Arc<dyn Interference>>,
-    ) -> Result<Running, StartError> {
+    ) -> Result<RunningNode, StartError> {
         let Self { identity, requests, addr, mut driver, protocol, .. } = self;
         let now = driver.clock.now();
-        driver.host = Watch::new(in_use, now);
+        driver.host = AddressWatch::new(in_use, now);
         driver.interference = interference;
         driver.version_at =
             (driver.agent.config().agent_version() != crate::VERSION).then(|| now + VERSION_AFTER);
         let (end, ended) = watch::channel(None);
-        let running = Running {
+        let running = RunningNode {
             gossip_addr: addr,
             join_addr: identity.addr,
             node: identity.name,
@@ -381,7 +389,7 @@ impl Ready {
 
 /// A running node. Dropping it aborts the node without leaving the cluster.
 #[derive(Debug)]
-pub(crate) struct Running {
+pub(crate) struct RunningNode {
     /// The address at which gossip is received, with the actual port.
     pub(crate) gossip_addr: SocketAddr,
     /// The address through which other nodes join: the advertised address.
@@ -393,7 +401,7 @@ pub(crate) struct Running {
     ended: watch::Receiver<Option<Ended>>,
 }
 
-impl Running {
+impl RunningNode {
     /// Starts a graceful leave. [`wait`](Self::wait) returns when it is complete.
     pub(crate) fn stop(&self) {
         self.shutdown.graceful.cancel();
@@ -419,14 +427,14 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningNode {
     fn drop(&mut self) {
         self.abort();
     }
 }
 
 /// The state with which a run starts.
-struct Run {
+struct InitialState {
     node: NodeName,
     /// True if an earlier run saved its state.
     is_return: bool,
@@ -439,7 +447,7 @@ struct Run {
     former: Vec<FormerName>,
 }
 
-impl Run {
+impl InitialState {
     fn new(node: NodeName, saved: Option<Saved>, former: Vec<FormerName>, clock: Clock) -> Self {
         let moment = clock.moment();
         // The host was cloned or renamed. Two nodes must not share an identifier.
@@ -483,7 +491,7 @@ impl Run {
     }
 
     fn saved(&self, clock: Clock) -> Saved {
-        let author = Author {
+        let author = StateAuthor {
             node: self.node.clone(),
             node_id: self.node_id,
             generation: self.generation,

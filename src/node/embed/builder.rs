@@ -4,12 +4,12 @@ use super::{Error, Node};
 use crate::core::{Config, Settings};
 use crate::model::{KEY_WANT, KeyMaterial, NodeName};
 use crate::node::address::{self, JoinAddress};
-use crate::node::host::{GossipAddresses, Host, Purpose, Watched};
+use crate::node::host::{GossipAddresses, HostNetwork, Purpose, WatchedAddress};
 use crate::node::keys;
 use crate::node::links::LinkSetup;
 use crate::node::place::Place;
 use crate::node::rules::{CLUSTER, CLUSTER_WANT, TAGS_MAX, check_advertise, check_tag, is_cluster};
-use crate::node::start::{Bound, Setup};
+use crate::node::start::{BoundNode, NodeSetup};
 use crate::node::{CheckRules, Ended, GOSSIP_PORT, Interference, StartError};
 use crate::view::WITHDRAW_MAX;
 use std::collections::BTreeMap;
@@ -158,24 +158,28 @@ impl Builder {
             let value = if what == "bind" { Some(&self.bind) } else { self.advertise.as_ref() };
             invalid(what, value.map_or("", String::as_str), &want)
         })?;
-        let host = Host::read_for([Some(&bind), advertise.as_ref()].into_iter().flatten());
+        let host = HostNetwork::read_for([Some(&bind), advertise.as_ref()].into_iter().flatten());
         let addresses = GossipAddresses::find(&host, &bind, advertise.as_ref())?;
         let interference = self.interference.clone();
-        let mut ready = Bound::new(self.setup(addresses)?)?.restore(runtime)?;
+        let mut ready = BoundNode::new(self.setup(addresses)?)?.restore(runtime)?;
         // A member that is back works on its keys. If others still took it for failed, these would have two owners.
         ready.agent_mut().0.show_returns_at_once();
         ready.log_start(None);
         ready.publish();
         let in_use = [
-            Some(Watched { purpose: Purpose::Bind, place: bind, addr: ready.addr }),
-            advertise.map(|place| Watched { purpose: Purpose::Advertise, place, addr: ready.identity.addr }),
+            Some(WatchedAddress { purpose: Purpose::Bind, place: bind, addr: ready.addr }),
+            advertise.map(|place| WatchedAddress {
+                purpose: Purpose::Advertise,
+                place,
+                addr: ready.identity.addr,
+            }),
         ];
         let (view, steps) = (ready.view.clone(), ready.steps());
         let running = ready.start((), in_use.into_iter().flatten(), interference)?;
         Ok(Node::new(running, view, steps))
     }
 
-    fn setup(self, addresses: GossipAddresses) -> Result<Setup, StartError> {
+    fn setup(self, addresses: GossipAddresses) -> Result<NodeSetup, StartError> {
         let node = NodeName::new(&self.name).map_err(|error| invalid("node name", &self.name, error.want))?;
         if !is_cluster(&self.cluster) {
             return Err(invalid("cluster", &self.cluster, CLUSTER_WANT));
@@ -191,7 +195,7 @@ impl Builder {
             value: error.value,
             want: error.want,
         })?;
-        Ok(Setup {
+        Ok(NodeSetup {
             node,
             cluster: self.cluster.clone(),
             addresses,

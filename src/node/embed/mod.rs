@@ -74,11 +74,11 @@ use tokio::sync::{Mutex, oneshot};
 /// [`leave`](Self::leave) to tell them.
 #[derive(Clone)]
 pub struct Node {
-    inner: Arc<Inner>,
+    inner: Arc<NodeInner>,
 }
 
-struct Inner {
-    running: start::Running,
+struct NodeInner {
+    running: start::RunningNode,
     view: ViewReader,
     steps: Steps,
     /// Held while the tags are changed, so that changes of single ones do not undo each other.
@@ -91,8 +91,8 @@ impl Node {
         Builder::new(name.into())
     }
 
-    fn new(running: start::Running, view: ViewReader, steps: Steps) -> Self {
-        Self { inner: Arc::new(Inner { running, view, steps, tags: Mutex::default() }) }
+    fn new(running: start::RunningNode, view: ViewReader, steps: Steps) -> Self {
+        Self { inner: Arc::new(NodeInner { running, view, steps, tags: Mutex::default() }) }
     }
 
     fn view(&self) -> Arc<View> {

@@ -12,20 +12,20 @@ pub(super) const WAIT_MAX: Duration = Duration::from_millis(500);
 const SENDERS_MAX: usize = 4_096;
 
 /// A member, and one of its runs.
-type Sender = (NodeKey, u64);
+type MessageSource = (NodeKey, u64);
 
 #[derive(Debug, Default)]
 pub(super) struct Reordering {
     /// The number of the next message of each sender.
-    expected: BTreeMap<Sender, u32>,
+    expected: BTreeMap<MessageSource, u32>,
     /// Messages that came early, each with the time until which it waits.
-    early: BTreeMap<(Sender, u32), (Arc<UserEvent>, Instant)>,
+    early: BTreeMap<(MessageSource, u32), (Arc<UserEvent>, Instant)>,
 }
 
 /// A message, and whether earlier ones of its sender are missing.
 pub(super) type Released = (Arc<UserEvent>, bool);
 
-fn position(event: &UserEvent) -> Option<(Sender, u32)> {
+fn position(event: &UserEvent) -> Option<(MessageSource, u32)> {
     event.id.sequence().map(|(run, number)| ((event.from.key(), run), number))
 }
 
@@ -56,7 +56,7 @@ impl Reordering {
             }
         }
         let overdue = self.early.iter().filter(|(_, (_, until))| *until <= now);
-        let last_overdue: BTreeMap<Sender, u32> = overdue.map(|(position, _)| *position).collect();
+        let last_overdue: BTreeMap<MessageSource, u32> = overdue.map(|(position, _)| *position).collect();
         for ((sender, number), (event, until)) in std::mem::take(&mut self.early) {
             let expected = self.expected.get(&sender).copied();
             if number <= expected.max(last_overdue.get(&sender).copied()).unwrap_or(0) {

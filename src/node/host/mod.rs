@@ -1,6 +1,6 @@
 //! Finds this host's addresses, and selects the ones that users refer to by a [`Place`].
 //!
-//! A host can lose an address and get another one. [`Watch`] follows such changes.
+//! A host can lose an address and get another one. [`AddressWatch`] follows such changes.
 //!
 //! Every two seconds the node checks that its addresses still exist, by binding a socket to each and closing
 //! it. Interfaces are read only if an address is gone or a rule selected it.
@@ -9,7 +9,7 @@
 
 mod watch;
 
-pub(crate) use watch::{Purpose, Watch, Watched};
+pub(crate) use watch::{AddressWatch, Purpose, WatchedAddress};
 
 use super::GOSSIP_PORT;
 use super::place::{Place, Which, is_link_local, zone_index};
@@ -33,7 +33,7 @@ struct Owned {
 
 /// The addresses and default routes of this host.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub(crate) struct Host {
+pub(crate) struct HostNetwork {
     /// The addresses of interfaces that are up, in the kernel's order. The primary address of an interface is
     /// its first one.
     owned: Vec<Owned>,
@@ -80,7 +80,7 @@ pub struct NoAddress {
     pub(crate) has: String,
 }
 
-impl Host {
+impl HostNetwork {
     /// Reads the state of the system. Data that cannot be read is missing.
     pub(crate) fn read() -> Self {
         let found: Vec<InterfaceAddress> = getifaddrs().map(|all| all.collect()).unwrap_or_else(|error| {
@@ -190,7 +190,7 @@ impl Host {
     }
 }
 
-impl fmt::Display for Host {
+impl fmt::Display for HostNetwork {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let named = self.owned.iter().take(NAMED_MAX).map(|a| format!("{} {}", a.interface, a.ip));
         let mut names: Vec<String> = named.collect();
@@ -225,7 +225,7 @@ pub(crate) fn is_own(ip: IpAddr) -> bool {
 /// Whether `private` currently selects this address.
 pub(crate) fn is_the_private_one(ip: IpAddr) -> bool {
     let private = Place::parse("private", Some(0)).expect("the word is valid");
-    Host::read().find("bind", &private, Family::of(ip)).is_ok_and(|found| found.ip() == ip)
+    HostNetwork::read().find("bind", &private, Family::of(ip)).is_ok_and(|found| found.ip() == ip)
 }
 
 /// Returns the source address that the kernel would choose for datagrams to `ip`. Sends nothing.
@@ -248,7 +248,11 @@ pub(crate) struct GossipAddresses {
 impl GossipAddresses {
     /// Finds the current addresses. The advertised one must have the same IP version as the one where gossip
     /// is received.
-    pub(crate) fn find(host: &Host, bind: &Place, advertise: Option<&Place>) -> Result<Self, NoAddress> {
+    pub(crate) fn find(
+        host: &HostNetwork,
+        bind: &Place,
+        advertise: Option<&Place>,
+    ) -> Result<Self, NoAddress> {
         let family = advertise.and_then(Place::ip).map_or(Family::Any, Family::of);
         let bind = host.find("bind", bind, family)?;
         let family = if bind.ip() == Ipv6Addr::UNSPECIFIED { Family::Any } else { Family::of(bind.ip()) };
@@ -262,7 +266,7 @@ impl GossipAddresses {
     }
 }
 
-impl Host {
+impl HostNetwork {
     /// Reads the state of the system if one of these places depends on it.
     pub(crate) fn read_for<'a>(places: impl IntoIterator<Item = &'a Place>) -> Self {
         let by_number = |place: &Place| matches!(place.host(), Which::Fixed(ip, None) if !is_link_local(*ip));
@@ -274,11 +278,11 @@ impl Host {
 mod tests {
     use super::*;
 
-    pub(super) fn host(owned: &[(&str, &str)], routed: &[&str]) -> Host {
+    pub(super) fn host(owned: &[(&str, &str)], routed: &[&str]) -> HostNetwork {
         let owned = owned
             .iter()
             .map(|(name, ip)| Owned { interface: (*name).to_owned(), ip: ip.parse().expect("valid") });
-        Host {
+        HostNetwork {
             owned: owned.collect(),
             routed: routed.iter().map(|name| (*name).to_owned()).collect(),
             temporary: BTreeSet::from(["fd00::bad".parse().expect("valid")]),
@@ -287,7 +291,7 @@ mod tests {
         }
     }
 
-    fn find(host: &Host, text: &str, family: Family) -> Result<String, String> {
+    fn find(host: &HostNetwork, text: &str, family: Family) -> Result<String, String> {
         let place = Place::parse(text, Some(1)).expect("valid");
         host.find("bind", &place, family).map(|addr| addr.to_string()).map_err(|error| error.to_string())
     }
@@ -329,12 +333,16 @@ mod tests {
             error.contains("\"10.9.0.0/16:1\": expected an address in the network 10.9.0.0/16; this host"),
             "{error}"
         );
-        assert!(find(&Host::default(), "eth0", Family::Any).expect_err("has nothing").ends_with("has none"));
+        assert!(
+            find(&HostNetwork::default(), "eth0", Family::Any)
+                .expect_err("has nothing")
+                .ends_with("has none")
+        );
     }
 
     #[test]
     fn finds_the_loopback_address_of_this_host() {
-        let host = Host::read();
+        let host = HostNetwork::read();
         assert_eq!(find(&host, "127.0.0.0/8", Family::V4).as_deref(), Ok("127.0.0.1:1"), "{host}");
         assert_eq!(find(&host, "lo", Family::V4).as_deref(), Ok("127.0.0.1:1"));
         assert!(has_address("127.0.0.1:1".parse().expect("valid")));

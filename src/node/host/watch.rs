@@ -10,7 +10,7 @@
 //! address of the same interface, or of the interface with the default route. Any other address is used only
 //! after a while, and only until a better one appears.
 
-use super::{Family, Host, NoAddress, has_address};
+use super::{Family, HostNetwork, NoAddress, has_address};
 use crate::model::{Instant, LostAddress};
 use crate::node::place::Place;
 use crate::os;
@@ -54,7 +54,7 @@ impl Purpose {
 
 /// An address in use.
 #[derive(Debug, Clone)]
-pub(crate) struct Watched {
+pub(crate) struct WatchedAddress {
     pub(crate) purpose: Purpose,
     pub(crate) place: Place,
     /// The address with its actual port.
@@ -62,8 +62,8 @@ pub(crate) struct Watched {
 }
 
 #[derive(Debug)]
-struct Kept {
-    of: Watched,
+struct AddressState {
+    of: WatchedAddress,
     /// The interface that should have the address, if a rule selects it.
     home: Option<String>,
     /// Whether the last address of that interface was a `/32`. Only then can another one of that kind replace it.
@@ -75,23 +75,23 @@ struct Kept {
 
 /// Observes the addresses in use that the host can lose.
 #[derive(Debug, Default)]
-pub(crate) struct Watch {
-    kept: Vec<Kept>,
+pub(crate) struct AddressWatch {
+    kept: Vec<AddressState>,
     next: Option<Instant>,
 }
 
-impl Watch {
-    pub(crate) fn new(in_use: impl IntoIterator<Item = Watched>, now: Instant) -> Self {
-        let can_go = |w: &Watched| {
+impl AddressWatch {
+    pub(crate) fn new(in_use: impl IntoIterator<Item = WatchedAddress>, now: Instant) -> Self {
+        let can_go = |w: &WatchedAddress| {
             let is_own = !w.addr.ip().is_loopback() && !w.addr.ip().is_unspecified();
             // The advertised address may belong to a NAT router.
             is_own && (w.purpose != Purpose::Advertise || has_address(w.addr))
         };
-        let host = Host::read();
-        let home = |w: &Watched| w.place.ip().map_or_else(|| host.interface_of(w.addr.ip()), |_| None);
+        let host = HostNetwork::read();
+        let home = |w: &WatchedAddress| w.place.ip().map_or_else(|| host.interface_of(w.addr.ip()), |_| None);
         let in_use = in_use.into_iter().filter(can_go);
-        let kept: Vec<Kept> = in_use
-            .map(|of| Kept {
+        let kept: Vec<AddressState> = in_use
+            .map(|of| AddressState {
                 home: home(&of),
                 is_floating: host.floating.contains(&of.addr.ip()),
                 of,
@@ -122,7 +122,7 @@ impl Watch {
     /// Records that the agent now uses this address.
     pub(crate) fn moved_to(&mut self, purpose: Purpose, addr: SocketAddr) {
         for kept in self.kept.iter_mut().filter(|kept| kept.of.purpose == purpose) {
-            let host = Host::read();
+            let host = HostNetwork::read();
             let interface = host.interface_of(addr.ip());
             if interface.as_ref().is_some_and(|name| host.routed.contains(name)) {
                 kept.home = interface;
@@ -147,7 +147,7 @@ impl Watch {
     }
 }
 
-impl Host {
+impl HostNetwork {
     /// The same host without its deprecated addresses, and without floating ones unless `with_floating`.
     fn lasting(&self, with_floating: bool) -> Self {
         let mut host = self.clone();
@@ -160,7 +160,7 @@ impl Host {
     /// Returns what the rule selects now, if the address in use is one that the agent should leave.
     fn better_than(
         &self,
-        used: &Watched,
+        used: &WatchedAddress,
         is_on_bridge: bool,
         is_alone: &dyn Fn() -> bool,
     ) -> Option<SocketAddr> {
@@ -181,7 +181,7 @@ impl Host {
     /// module.
     fn replacement_for(
         &self,
-        lost: &Watched,
+        lost: &WatchedAddress,
         home: Option<&str>,
         anywhere: bool,
     ) -> Result<SocketAddr, NoAddress> {
@@ -207,14 +207,14 @@ impl Host {
     }
 }
 
-impl Kept {
+impl AddressState {
     /// Checks one address. `host` caches the state of the system for all addresses of this round.
     fn check(
         &mut self,
-        host: &mut Option<Host>,
+        host: &mut Option<HostNetwork>,
         is_alone: &dyn Fn() -> bool,
     ) -> Option<(Purpose, SocketAddr)> {
-        let Watched { purpose, place, addr } = &self.of;
+        let WatchedAddress { purpose, place, addr } = &self.of;
         let key = purpose.key();
         let is_fixed = place.ip().is_some();
         if has_address(*addr) {
@@ -225,7 +225,7 @@ impl Kept {
             if is_fixed || self.home.is_none() {
                 return None;
             }
-            let host = host.get_or_insert_with(Host::read);
+            let host = host.get_or_insert_with(HostNetwork::read);
             let better = if host.interface_of(addr.ip()) == self.home {
                 host.better_than(&self.of, self.home.as_deref().is_some_and(os::is_bridge), is_alone)?
             } else {
@@ -237,7 +237,7 @@ impl Kept {
         if self.missing < MISSES_UNTIL_LOST {
             return None;
         }
-        let host = host.get_or_insert_with(Host::read);
+        let host = host.get_or_insert_with(HostNetwork::read);
         let found = if is_fixed {
             Err(format!("expected another {key}, or the address back; this host has {host}"))
         } else {
@@ -267,14 +267,14 @@ mod tests {
     const NOW: Instant = Instant::START;
 
     /// 192.0.2.0/24 is reserved for documentation, so no host has such an address.
-    fn watched(purpose: Purpose, place: &str, addr: &str) -> Watched {
+    fn watched(purpose: Purpose, place: &str, addr: &str) -> WatchedAddress {
         let place = Place::parse(place, Some(7946)).expect("valid");
-        Watched { purpose, place, addr: addr.parse().expect("valid") }
+        WatchedAddress { purpose, place, addr: addr.parse().expect("valid") }
     }
 
     #[test]
     fn lost_address_is_replaced_according_to_its_rule() {
-        let mut watch = Watch::new([watched(Purpose::Bind, "127.0.0.0/8:0", "192.0.2.1:7946")], NOW);
+        let mut watch = AddressWatch::new([watched(Purpose::Bind, "127.0.0.0/8:0", "192.0.2.1:7946")], NOW);
         assert_eq!(watch.check(NOW, &|| false), [], "it is not time yet");
         assert_eq!(watch.check(NOW + INTERVAL, &|| false), [], "it may be back in a moment");
         let new: SocketAddr = "127.0.0.1:7946".parse().expect("valid");
@@ -288,7 +288,7 @@ mod tests {
     #[test]
     fn another_interface_is_used_only_until_a_better_one_appears() {
         let lost = watched(Purpose::Bind, "private:0", "10.0.0.5:7946");
-        let instead = |host: &Host, home: &str, anywhere| {
+        let instead = |host: &HostNetwork, home: &str, anywhere| {
             host.replacement_for(&lost, Some(home), anywhere)
                 .map(|addr| addr.to_string())
                 .map_err(|e| e.to_string())
@@ -306,7 +306,7 @@ mod tests {
 
     #[test]
     fn lost_fixed_address_is_reported() {
-        let mut watch = Watch::new([watched(Purpose::Dns, "192.0.2.1:53", "192.0.2.1:53")], NOW);
+        let mut watch = AddressWatch::new([watched(Purpose::Dns, "192.0.2.1:53", "192.0.2.1:53")], NOW);
         for round in 1..4 {
             assert_eq!(watch.check(NOW + INTERVAL * round, &|| false), []);
         }
@@ -322,7 +322,7 @@ mod tests {
             watched(Purpose::Http, "127.0.0.1:8500", "127.0.0.1:8500"),
             watched(Purpose::Advertise, "192.0.2.1", "192.0.2.1:7946"),
         ];
-        assert_eq!(Watch::new(all, NOW).next(), None);
+        assert_eq!(AddressWatch::new(all, NOW).next(), None);
     }
 
     #[test]

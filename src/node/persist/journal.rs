@@ -13,11 +13,11 @@
 //! is damage.
 //!
 //! [`super::store`] replaces the state file while it appends further records. The new state file contains the records
-//! up to a certain one. Just before it is put in place, the journal gets a [`Record::Merged`] with its checksum. So the
+//! up to a certain one. Just before it is put in place, the journal gets a [`JournalRecord::Merged`] with its checksum. So the
 //! journal extends whichever of the two state files is there after a crash.
 
 use super::format::{self, Damage};
-use super::saved::{Changes, Saved};
+use super::saved::{Saved, StateDelta};
 use super::{JOURNAL, read_file};
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -33,8 +33,8 @@ const LENGTHS_BYTES: usize = 4 + 4;
 
 /// What one write adds to the journal.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Record {
-    Changes(Box<Changes>),
+pub(super) enum JournalRecord {
+    Changes(Box<StateDelta>),
     /// A state file with this checksum contains all records before the position `from`.
     Merged {
         state: u128,
@@ -53,7 +53,7 @@ pub(super) fn header(state: u128) -> Vec<u8> {
 }
 
 /// Encodes a record.
-pub(super) fn encode(record: &Record) -> Result<Vec<u8>, String> {
+pub(super) fn encode(record: &JournalRecord) -> Result<Vec<u8>, String> {
     around(&format::to_bytes(record)?)
 }
 
@@ -80,7 +80,7 @@ pub(super) fn replay(dir: &Path, saved: Saved, state: u128) -> io::Result<(Saved
 }
 
 /// Returns the changes that `file` adds to the state file with this checksum, and the damage that ended the reading.
-pub(super) fn changes_after(file: &[u8], state: u128) -> (Vec<Changes>, Option<Damage>) {
+pub(super) fn changes_after(file: &[u8], state: u128) -> (Vec<StateDelta>, Option<Damage>) {
     let extends = match read_header(file) {
         Ok(extends) => extends,
         Err(damage) => return (Vec::new(), Some(damage)),
@@ -90,11 +90,11 @@ pub(super) fn changes_after(file: &[u8], state: u128) -> (Vec<Changes>, Option<D
     let mut at = HEADER_BYTES;
     let damage = loop {
         match read_record(file, at) {
-            Ok(Some((Record::Changes(more), end))) => {
+            Ok(Some((JournalRecord::Changes(more), end))) => {
                 changes.push((at, *more));
                 at = end;
             }
-            Ok(Some((Record::Merged { state: merged, from }, end))) => {
+            Ok(Some((JournalRecord::Merged { state: merged, from }, end))) => {
                 if merged == state && extends != state {
                     is_found = true;
                     changes.retain(|(at, _)| *at as u64 >= from);
@@ -131,7 +131,7 @@ fn read_header(file: &[u8]) -> Result<u128, Damage> {
 }
 
 /// Returns the record at this position and where it ends, or `None` at the end of the complete records.
-fn read_record(file: &[u8], at: usize) -> Result<Option<(Record, usize)>, Damage> {
+fn read_record(file: &[u8], at: usize) -> Result<Option<(JournalRecord, usize)>, Damage> {
     let rest = &file[at..];
     let Some((length, after)) = rest.split_first_chunk::<4>() else { return Ok(None) };
     let Some((complement, _)) = after.split_first_chunk::<4>() else { return Ok(None) };

@@ -13,7 +13,7 @@ mod store;
 mod tests;
 mod writer;
 
-pub(crate) use saved::{Author, Content, Saved};
+pub(crate) use saved::{Content, Saved, StateAuthor};
 pub(crate) use writer::{StateWriter, WriteRequest};
 
 use super::clock;

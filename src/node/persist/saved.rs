@@ -3,8 +3,8 @@
 
 mod changes;
 
-pub(super) use changes::Changes;
 pub(crate) use changes::Content;
+pub(super) use changes::StateDelta;
 
 use super::format;
 use crate::core::config::FIRST_VERSION;
@@ -14,7 +14,7 @@ use crate::model::{
     LocalCheck, LocalState, NameError, NodeId, NodeName, OUTPUT_BYTES_MAX, ServiceName, ServiceRecord,
     TaggedAddress, Weights,
 };
-use crate::node::clock::Moment;
+use crate::node::clock::ClockReading;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,14 +23,14 @@ use std::time::Duration;
 
 /// The node and generation that write a state, and the version in the node's record.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Author {
+pub(crate) struct StateAuthor {
     pub(crate) node: NodeName,
     pub(crate) node_id: NodeId,
     pub(crate) generation: Generation,
     pub(crate) version: String,
 }
 
-impl From<&Agent> for Author {
+impl From<&Agent> for StateAuthor {
     fn from(agent: &Agent) -> Self {
         let identity = agent.identity();
         Self {
@@ -105,10 +105,10 @@ enum SavedKind {
 impl Saved {
     /// The state to save for an agent at `moment`.
     pub(crate) fn new(
-        author: Author,
+        author: StateAuthor,
         local: &LocalState,
         address_book: Vec<SocketAddr>,
-        moment: Moment,
+        moment: ClockReading,
     ) -> Self {
         let services = local.services.values().map(|s| save_service(s)).collect();
         let checks = local.checks.values().map(|c| save_check(c, moment)).collect();
@@ -141,7 +141,7 @@ impl Saved {
 
     /// Restores the registrations at `moment`. A TTL check continues with its remaining time, and is critical
     /// if that has run out. Entries that are no longer valid are skipped and logged.
-    pub(crate) fn restore(&self, moment: Moment) -> LocalState {
+    pub(crate) fn restore(&self, moment: ClockReading) -> LocalState {
         let mut state = LocalState::default();
         for saved in &self.services {
             match restore_service(saved) {
@@ -185,7 +185,7 @@ impl Saved {
 }
 
 /// Encodes the [`Saved`] of this state. It is not built as a whole, because it could take much memory.
-pub(super) fn encode(content: &Content, moment: Moment) -> Result<Vec<u8>, String> {
+pub(super) fn encode(content: &Content, moment: ClockReading) -> Result<Vec<u8>, String> {
     let local = &content.local;
     let (first, last) = around_entries(&content.author, local, &content.address_book);
     let mut payload = format::to_bytes(&first)?;
@@ -204,7 +204,7 @@ pub(super) fn encode(content: &Content, moment: Moment) -> Result<Vec<u8>, Strin
 /// Returns the fields before and after the services and checks of a [`Saved`].
 #[expect(clippy::type_complexity, reason = "the fields as they stand in the file")]
 fn around_entries<'a>(
-    author: &Author,
+    author: &StateAuthor,
     local: &LocalState,
     address_book: &'a [SocketAddr],
 ) -> ((Generation, NodeId), (&'a [SocketAddr], String, Vec<String>, Vec<String>)) {
@@ -281,7 +281,7 @@ fn restore_service(s: &SavedService) -> Result<ServiceRecord, NameError> {
     })
 }
 
-fn save_check(c: &LocalCheck, moment: Moment) -> SavedCheck {
+fn save_check(c: &LocalCheck, moment: ClockReading) -> SavedCheck {
     let d = &c.definition;
     SavedCheck {
         id: d.id.to_string(),
@@ -309,7 +309,11 @@ fn save_check(c: &LocalCheck, moment: Moment) -> SavedCheck {
     }
 }
 
-fn restore_check(c: &SavedCheck, output_bytes_max: usize, moment: Moment) -> Result<LocalCheck, NameError> {
+fn restore_check(
+    c: &SavedCheck,
+    output_bytes_max: usize,
+    moment: ClockReading,
+) -> Result<LocalCheck, NameError> {
     let kind = match c.kind {
         SavedKind::Ttl(ttl) => CheckKind::Ttl { ttl },
         SavedKind::Maintenance => CheckKind::Maintenance,

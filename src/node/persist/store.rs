@@ -7,11 +7,11 @@
 //! If anything fails, the next write replaces the state file as a whole, and is refused if that fails as well.
 
 use super::format;
-use super::journal::{self, Record};
-use super::saved::{self, Changes, Content};
+use super::journal::{self, JournalRecord};
+use super::saved::{self, Content, StateDelta};
 use super::writer::WriteRequest;
 use super::{DataDir, DataDirError, JOURNAL, STATE};
-use crate::node::clock::Moment;
+use crate::node::clock::ClockReading;
 use std::sync::{Arc, Mutex, MutexGuard};
 use std::thread::JoinHandle;
 use std::time::Duration;
@@ -26,7 +26,7 @@ const GROWTH_MAX: u64 = 4;
 
 /// The saved state. One thread writes it.
 #[derive(Debug)]
-pub(super) struct Store {
+pub(super) struct StateStore {
     files: Arc<Files>,
     merging: Option<JoinHandle<()>>,
 }
@@ -35,18 +35,18 @@ pub(super) struct Store {
 struct Files {
     dir: DataDir,
     /// `None` if the next write has to replace the state file.
-    journal: Mutex<Option<Journal>>,
+    journal: Mutex<Option<JournalFile>>,
 }
 
 /// The journal of the current state file.
 #[derive(Debug)]
-struct Journal {
+struct JournalFile {
     /// The checksum of the state file.
     state: u128,
     /// What both files contain together.
     content: Content,
     /// The moment to which the saved times relate.
-    moment: Moment,
+    moment: ClockReading,
     /// The length of the file; 0 if there is none yet.
     bytes: u64,
     /// The length at which the next merge begins.
@@ -55,8 +55,8 @@ struct Journal {
     merged: Option<u64>,
 }
 
-impl Journal {
-    fn of(file: &[u8], content: Content, moment: Moment) -> Self {
+impl JournalFile {
+    fn of(file: &[u8], content: Content, moment: ClockReading) -> Self {
         let merge_at = MERGE_BYTES_MIN.max(file.len() as u64);
         Self { state: format::checksum(file), content, moment, bytes: 0, merge_at, merged: None }
     }
@@ -84,7 +84,7 @@ enum Appended {
     Not,
 }
 
-impl Store {
+impl StateStore {
     pub(super) fn new(dir: DataDir) -> Self {
         Self { files: Arc::new(Files { dir, journal: Mutex::new(None) }), merging: None }
     }
@@ -111,7 +111,7 @@ impl Store {
         }
     }
 
-    fn merge(&mut self, content: Content, moment: Moment) {
+    fn merge(&mut self, content: Content, moment: ClockReading) {
         let files = Arc::clone(&self.files);
         let merge = move || files.merge(&content, moment);
         match std::thread::Builder::new().name("shoal-merge".to_owned()).spawn(merge) {
@@ -128,7 +128,7 @@ impl Store {
     }
 }
 
-impl Drop for Store {
+impl Drop for StateStore {
     /// The directory is locked until the merge has ended.
     fn drop(&mut self) {
         self.wait_for_merge();
@@ -136,7 +136,7 @@ impl Drop for Store {
 }
 
 impl Files {
-    fn journal(&self) -> MutexGuard<'_, Option<Journal>> {
+    fn journal(&self) -> MutexGuard<'_, Option<JournalFile>> {
         self.journal.lock().unwrap_or_else(|poisoned| {
             // After a panic, what the value says about the files may be wrong.
             self.journal.clear_poison();
@@ -153,9 +153,9 @@ impl Files {
         if journal.moment.drift(request.moment) > DRIFT_MAX {
             return Appended::Not;
         }
-        let changes = Changes::between(&journal.content, &request.content, journal.moment);
+        let changes = StateDelta::between(&journal.content, &request.content, journal.moment);
         let Some(changes) = changes else { return Appended::Done };
-        let written = match journal::encode(&Record::Changes(Box::new(changes))) {
+        let written = match journal::encode(&JournalRecord::Changes(Box::new(changes))) {
             Ok(record) if journal.bytes + record.len() as u64 > journal.merge_at * GROWTH_MAX => {
                 return Appended::Not;
             }
@@ -182,19 +182,19 @@ impl Files {
         let file = self.encode(&request.content, request.moment)?;
         self.dir.save_state(&file)?;
         if !request.is_last {
-            *held = Some(Journal::of(&file, request.content, request.moment));
+            *held = Some(JournalFile::of(&file, request.content, request.moment));
         }
         Ok(())
     }
 
-    fn encode(&self, content: &Content, moment: Moment) -> Result<Vec<u8>, DataDirError> {
+    fn encode(&self, content: &Content, moment: ClockReading) -> Result<Vec<u8>, DataDirError> {
         let payload = saved::encode(content, moment).map_err(|error| self.dir.not_encoded(STATE, error))?;
         Ok(format::file_of(&payload))
     }
 
     /// Replaces the state file by one with `content`, which was in the journal when the merge began. The journal keeps
     /// later changes.
-    fn merge(&self, content: &Content, moment: Moment) {
+    fn merge(&self, content: &Content, moment: ClockReading) {
         let merged = self.encode(content, moment).and_then(|file| {
             self.dir.write_new(STATE, &file)?;
             let mut held = self.journal();
@@ -207,15 +207,20 @@ impl Files {
     }
 
     /// Puts the new state file in place, and removes the changes that it contains from the journal.
-    fn put_in_place(&self, journal: &mut Journal, file: &[u8], moment: Moment) -> Result<(), DataDirError> {
+    fn put_in_place(
+        &self,
+        journal: &mut JournalFile,
+        file: &[u8],
+        moment: ClockReading,
+    ) -> Result<(), DataDirError> {
         let from = journal.merged.take().unwrap_or(journal.bytes);
-        let mut next = Journal::of(file, journal.content.clone(), moment);
+        let mut next = JournalFile::of(file, journal.content.clone(), moment);
         let later = self.dir.read_range(JOURNAL, from..journal.bytes)?;
         if later.is_empty() {
             self.dir.put_in_place(STATE)?;
             self.dir.remove(JOURNAL)?;
         } else {
-            let mark = journal::encode(&Record::Merged { state: next.state, from });
+            let mark = journal::encode(&JournalRecord::Merged { state: next.state, from });
             journal.append(&self.dir, &mark.map_err(|error| self.dir.not_encoded(JOURNAL, error))?)?;
             self.dir.put_in_place(STATE)?;
             next.append(&self.dir, &later)?;
@@ -240,7 +245,7 @@ mod tests {
     #[test]
     fn journal_is_bounded_if_a_merge_does_not_end() {
         let dir = tempfile::tempdir().expect("a directory");
-        let mut store = Store::new(DataDir::open(dir.path()).expect("opens"));
+        let mut store = StateStore::new(DataDir::open(dir.path()).expect("opens"));
         let mut state = LocalState::default();
         store.write(request(content(&state, 1))).expect("saves");
         store.files.journal().as_mut().expect("was begun").merged = Some(0);

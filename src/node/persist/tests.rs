@@ -7,7 +7,7 @@ use crate::model::{
     LocalCommand, LocalState, NodeId, NodeName, ServiceDefinition, ServiceName, ServiceRecord, TaggedAddress,
     Weights,
 };
-use crate::node::clock::Moment;
+use crate::node::clock::ClockReading;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 use std::process::{Command, Stdio};
@@ -15,7 +15,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 const NOW: Instant = Instant::from_nanos(1_000_000_000_000);
-const MOMENT: Moment = Moment { now: NOW, unix_ms: 1_700_000_000_000 };
+const MOMENT: ClockReading = ClockReading { now: NOW, unix_ms: 1_700_000_000_000 };
 
 fn check(id: &str, service_id: Option<&str>, ttl_s: u64) -> CheckDefinition {
     CheckDefinition {
@@ -59,10 +59,10 @@ fn sample() -> LocalState {
 }
 
 /// The second generation runs another version.
-fn author(generation: u64) -> Author {
+fn author(generation: u64) -> StateAuthor {
     let node = NodeName::new("n1").expect("valid");
     let version = if generation == 2 { "0.2.0+a" } else { FIRST_VERSION }.to_owned();
-    Author { node, node_id: NodeId::from_random(7), generation: Generation(generation), version }
+    StateAuthor { node, node_id: NodeId::from_random(7), generation: Generation(generation), version }
 }
 
 fn saved_with(generation: u64) -> Saved {
@@ -179,7 +179,7 @@ fn only_the_owner_can_read_the_data_directory() {
 fn ttl_continues_after_a_restart_and_is_critical_if_expired() {
     let saved = saved_with(1);
     // Ten seconds later by the wall clock, in a new process.
-    let later = Moment { now: Instant::START, unix_ms: MOMENT.unix_ms + 10_000 };
+    let later = ClockReading { now: Instant::START, unix_ms: MOMENT.unix_ms + 10_000 };
     let state = saved.restore(later);
     let ttl = &state.checks["ttl"];
     assert_eq!(ttl.status, CheckStatus::Passing);
@@ -202,7 +202,7 @@ fn saving_does_not_expire_a_ttl_shorter_than_a_millisecond() {
 
 #[test]
 fn ttl_does_not_grow_when_the_clock_was_set_back() {
-    let back = Moment { now: Instant::START, unix_ms: MOMENT.unix_ms - 3_600_000 };
+    let back = ClockReading { now: Instant::START, unix_ms: MOMENT.unix_ms - 3_600_000 };
     let state = saved_with(1).restore(back);
     assert_eq!(state.checks["ttl"].deadline, Some(Instant::START + Duration::from_secs(30)));
 }
@@ -405,7 +405,7 @@ fn origin_in_definition_files_survives_a_restart() {
     let saved = Saved::new(author(1), &state, Vec::new(), MOMENT);
     assert_eq!(saved.restore(MOMENT), state);
     // A check that expired while the agent was down still belongs to the definition files.
-    let late = Moment { now: NOW, unix_ms: MOMENT.unix_ms + 40_000 };
+    let late = ClockReading { now: NOW, unix_ms: MOMENT.unix_ms + 40_000 };
     assert_eq!(saved.restore(late).from_files, state.from_files);
 }
 
@@ -491,7 +491,7 @@ fn deregister_timeout_of_a_critical_instance_restarts_with_the_agent() {
     crate::core::local::apply(&mut state, &fail("ttl"), NOW).expect("applies");
     let saved = Saved::new(author(1), &state, Vec::new(), MOMENT);
     // The host was down for an hour, and the check allows ten minutes.
-    let later = Moment { now: Instant::START, unix_ms: MOMENT.unix_ms + 3_600_000 };
+    let later = ClockReading { now: Instant::START, unix_ms: MOMENT.unix_ms + 3_600_000 };
     let state = saved.restore(later);
     assert!(state.services.contains_key("web-1"), "{state:?}");
     assert_eq!(state.checks["ttl"].reap_at(), Some(Instant::START + Duration::from_secs(600)));

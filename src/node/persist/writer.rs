@@ -3,11 +3,11 @@
 //! The thread owns the [`DataDir`] while the agent runs. It performs one write at a time. The driver loop
 //! collects the changes that arrive meanwhile and includes them in the next write.
 
-use super::store::Store;
+use super::store::StateStore;
 use super::{Content, DataDir};
 use crate::core::Keyring;
 use crate::model::Instant;
-use crate::node::clock::Moment;
+use crate::node::clock::ClockReading;
 use crate::node::former::FormerName;
 use std::path::PathBuf;
 use std::thread::JoinHandle;
@@ -17,7 +17,7 @@ use tokio::sync::mpsc;
 #[derive(Debug)]
 pub(crate) struct WriteRequest {
     pub(crate) content: Content,
-    pub(crate) moment: Moment,
+    pub(crate) moment: ClockReading,
     pub(crate) keyring: Option<Keyring>,
     pub(crate) former_names: Vec<FormerName>,
     /// Whether the agent ends after this write. Then everything is in the state file, which all releases read.
@@ -25,13 +25,13 @@ pub(crate) struct WriteRequest {
 }
 
 /// The result of a write, and the keyring that is on disk afterwards.
-type Outcome = (Result<(), String>, Option<Keyring>);
+type WriteOutcome = (Result<(), String>, Option<Keyring>);
 
 /// Sends states to the writer's thread and receives the results.
 #[derive(Debug)]
 pub(crate) struct StateWriter {
     requests: Option<std::sync::mpsc::SyncSender<WriteRequest>>,
-    results: mpsc::Receiver<Outcome>,
+    results: mpsc::Receiver<WriteOutcome>,
     /// The keyring on disk, as of the last write.
     keyring: Option<Keyring>,
     thread: Option<JoinHandle<()>>,
@@ -53,7 +53,7 @@ impl StateWriter {
         let (requests, inbox) = std::sync::mpsc::sync_channel::<WriteRequest>(1);
         let (outbox, results) = mpsc::channel(1);
         let thread = std::thread::Builder::new().name("shoal-state".to_owned()).spawn(move || {
-            let mut store = Store::new(dir);
+            let mut store = StateStore::new(dir);
             while let Ok(request) = inbox.recv() {
                 let ring = request.keyring.clone().filter(|ring| kept.as_ref() != Some(ring));
                 let saved = ring.as_ref().map_or(Ok(()), |ring| store.dir().save_keyring(ring));

@@ -52,8 +52,8 @@ const _: () = assert!(RETRY_PAUSE_MIN.as_millis() < RETRY_PAUSE_MAX.as_millis())
 pub struct Watch {
     client: Client,
     path: String,
-    state: State,
-    parser: sse::Parser,
+    state: WatchState,
+    parser: sse::SseParser,
     ready: VecDeque<WatchEvent>,
     last_id: Option<String>,
     /// Index of the last event delivered. After a reconnect the agent may repeat events up to it.
@@ -65,7 +65,7 @@ pub struct Watch {
 
 type Opening = Pin<Box<dyn Future<Output = Result<Incoming, Error>> + Send>>;
 
-enum State {
+enum WatchState {
     Opening(Opening),
     Reading(Incoming),
     Pausing(Pin<Box<tokio::time::Sleep>>),
@@ -92,8 +92,8 @@ impl Watch {
         Ok(Self {
             client,
             path,
-            state: State::Reading(body),
-            parser: sse::Parser::default(),
+            state: WatchState::Reading(body),
+            parser: sse::SseParser::default(),
             ready: VecDeque::new(),
             last_id: None,
             last_index: 0,
@@ -114,27 +114,27 @@ impl Watch {
                 return Poll::Ready(Some(Ok(event)));
             }
             match &mut self.state {
-                State::Ended => return Poll::Ready(None),
-                State::Pausing(sleep) => {
+                WatchState::Ended => return Poll::Ready(None),
+                WatchState::Pausing(sleep) => {
                     ready!(sleep.as_mut().poll(cx));
-                    self.state = State::Opening(self.reopen());
+                    self.state = WatchState::Opening(self.reopen());
                 }
-                State::Opening(opening) => match ready!(opening.as_mut().poll(cx)) {
+                WatchState::Opening(opening) => match ready!(opening.as_mut().poll(cx)) {
                     Ok(body) => {
-                        self.parser = sse::Parser::default();
+                        self.parser = sse::SseParser::default();
                         self.resumed_at = self.last_index;
-                        self.state = State::Reading(body);
+                        self.state = WatchState::Reading(body);
                         if std::mem::take(&mut self.interrupted) {
                             self.ready.push_back(WatchEvent::Resumed);
                         }
                     }
                     Err(error) if is_transient(&error) => self.interrupt(error),
                     Err(error) => {
-                        self.state = State::Ended;
+                        self.state = WatchState::Ended;
                         return Poll::Ready(Some(Err(error)));
                     }
                 },
-                State::Reading(body) => match ready!(Pin::new(body).poll_frame(cx)) {
+                WatchState::Reading(body) => match ready!(Pin::new(body).poll_frame(cx)) {
                     Some(Ok(frame)) => {
                         if let Ok(data) = frame.into_data() {
                             self.take(&data);
@@ -200,10 +200,10 @@ impl Watch {
         self.state = self.pausing();
     }
 
-    fn pausing(&mut self) -> State {
+    fn pausing(&mut self) -> WatchState {
         let pause = self.pause;
         self.pause = (pause * 2).min(RETRY_PAUSE_MAX);
-        State::Pausing(Box::pin(tokio::time::sleep(pause)))
+        WatchState::Pausing(Box::pin(tokio::time::sleep(pause)))
     }
 
     fn reopen(&self) -> Opening {

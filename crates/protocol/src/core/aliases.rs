@@ -9,7 +9,7 @@ use crate::model::{Alias, CheckId, CheckKind, CheckStatus, InstanceId, LocalChec
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The status of an alias check, and the reason for it.
-pub(super) type Verdict = (CheckStatus, String);
+pub(super) type AliasStatus = (CheckStatus, String);
 
 /// All alias checks of this host.
 #[derive(Debug)]
@@ -116,7 +116,7 @@ impl Aliases {
     }
 
     /// The status of the alias check `id`, which has its target on this host.
-    pub(super) fn verdict_here(&self, state: &LocalState, id: &CheckId, alias: &Alias) -> Verdict {
+    pub(super) fn verdict_here(&self, state: &LocalState, id: &CheckId, alias: &Alias) -> AliasStatus {
         if let Some(service) = &alias.service
             && !state.services.contains_key(service)
         {
@@ -168,7 +168,7 @@ fn remove_from<K: Ord>(index: &mut BTreeMap<K, BTreeSet<CheckId>>, key: &K, id: 
 #[derive(Debug, Default)]
 pub(super) struct Worst {
     any: bool,
-    failing: Option<Verdict>,
+    failing: Option<AliasStatus>,
 }
 
 impl Worst {
@@ -182,7 +182,7 @@ impl Worst {
     }
 
     /// The status that follows from all of them.
-    pub(super) fn verdict(self) -> Verdict {
+    pub(super) fn verdict(self) -> AliasStatus {
         let fine = if self.any { "All checks passing." } else { "No checks found." };
         self.failing.unwrap_or_else(|| (CheckStatus::Passing, fine.to_owned()))
     }

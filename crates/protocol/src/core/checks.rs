@@ -32,7 +32,7 @@ const PER_WAITING_CHECK: Duration = Duration::from_millis(10);
 
 /// A run that is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct Run {
+pub(crate) struct DueCheck {
     pub(crate) id: CheckId,
     pub(crate) number: u64,
     pub(crate) probe: Arc<ActiveCheck>,
@@ -183,7 +183,7 @@ impl Schedule {
     }
 
     /// Starts a run that is due.
-    pub(crate) fn begin(&mut self, now: Instant) -> Option<Run> {
+    pub(crate) fn begin(&mut self, now: Instant) -> Option<DueCheck> {
         if self.next()? > now {
             return None;
         }
@@ -194,7 +194,7 @@ impl Schedule {
         scheduled.began = now;
         scheduled.is_first = scheduled.number == 0;
         scheduled.number = self.begun;
-        Some(Run { id, number: self.begun, probe: Arc::clone(&scheduled.probe) })
+        Some(DueCheck { id, number: self.begun, probe: Arc::clone(&scheduled.probe) })
     }
 
     /// Handles the result of a run. Returns the new status of the check, if the result decides it.
@@ -316,7 +316,7 @@ mod tests {
             schedule.put(&check(&format!("c{n}"), 1, 1, 1), at(100));
         }
         let mut runs_until = |now: Instant| {
-            let runs: Vec<Run> = std::iter::from_fn(|| schedule.begin(now)).collect();
+            let runs: Vec<DueCheck> = std::iter::from_fn(|| schedule.begin(now)).collect();
             for run in &runs {
                 schedule.end(&run.id, run.number, Passing, now);
             }

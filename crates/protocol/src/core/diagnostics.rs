@@ -25,17 +25,17 @@ const ANSWERS: Rate = Rate { at_once: 100.0, per_s: 50.0 };
 const LARGE: u32 = 4;
 
 /// The steps of a diagnostic, with their time in milliseconds after its start.
-const PLAN: [(u64, Step); 6] = [
-    (0, Step::Ask(0)),
-    (300, Step::Ask(1)),
-    (600, Step::Ask(2)),
-    (1_000, Step::Inquire),
-    (1_400, Step::Inquire),
-    (2_000, Step::End),
+const PLAN: [(u64, DiagnosticStep); 6] = [
+    (0, DiagnosticStep::Ask(0)),
+    (300, DiagnosticStep::Ask(1)),
+    (600, DiagnosticStep::Ask(2)),
+    (1_000, DiagnosticStep::Inquire),
+    (1_400, DiagnosticStep::Inquire),
+    (2_000, DiagnosticStep::End),
 ];
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum DiagnosticStep {
     /// Send the questions of this round to all members that have not answered.
     Ask(u32),
     /// Ask other members which questions arrived.
@@ -73,7 +73,7 @@ pub struct Link {
 
 /// A diagnostic that is under way.
 #[derive(Debug)]
-struct Running {
+struct RunningDiagnostic {
     number: u32,
     began: Instant,
     step: usize,
@@ -84,7 +84,7 @@ struct Running {
 
 #[derive(Debug)]
 pub(crate) struct LinkTests {
-    running: Option<Running>,
+    running: Option<RunningDiagnostic>,
     arrived: VecDeque<(NodeKey, u32, u8)>,
     answers: Bucket,
     /// The last known wall clock time, and when it was set.
@@ -123,7 +123,7 @@ impl LinkTests {
         };
         let links = subjects.iter().take(SUBJECTS_MAX).map(link).collect();
         let number = number & !QUESTION_BITS;
-        self.running = Some(Running { number, began: now, step: 0, links, sent: [None; 8] });
+        self.running = Some(RunningDiagnostic { number, began: now, step: 0, links, sent: [None; 8] });
         true
     }
 
@@ -134,13 +134,13 @@ impl LinkTests {
 
     /// Returns the step that is due; each step is returned once. If all members have answered, the diagnostic
     /// ends instead.
-    pub(crate) fn due(&mut self, now: Instant) -> Option<Step> {
+    pub(crate) fn due(&mut self, now: Instant) -> Option<DiagnosticStep> {
         self.next().filter(|at| *at <= now)?;
         let running = self.running.as_mut()?;
         let (_, step) = PLAN.get(running.step)?;
         running.step += 1;
         let complete = running.links.iter().all(|l| l.small.rtt.is_some() && l.large.rtt.is_some());
-        Some(if complete { Step::End } else { *step })
+        Some(if complete { DiagnosticStep::End } else { *step })
     }
 
     /// The questions of a round: the member, its address, the number, and whether the question is full-sized.
@@ -287,7 +287,7 @@ mod tests {
         let subjects: Vec<(NodeKey, SocketAddr)> = (0..100).map(|n| (NodeKey(n), addr)).collect();
         assert!(tests.begin(0xdead_beef, &subjects, Instant::START));
         assert!(!tests.begin(1, &subjects, Instant::START));
-        assert_eq!(tests.due(Instant::START), Some(Step::Ask(0)));
+        assert_eq!(tests.due(Instant::START), Some(DiagnosticStep::Ask(0)));
         assert_eq!(tests.questions(0, Instant::START).len(), 2 * SUBJECTS_MAX);
         assert_eq!(tests.end().map(|links| links.len()), Some(SUBJECTS_MAX));
         assert!(tests.end().is_none() && tests.next().is_none());

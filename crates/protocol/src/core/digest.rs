@@ -54,19 +54,19 @@ pub(crate) fn row_digest(row: &Row) -> u64 {
 }
 
 #[derive(Debug, Clone)]
-pub(crate) struct Tree {
+pub(crate) struct DigestTree {
     rows: OrdMap<NodeKey, u64>,
     buckets: [u64; BUCKETS],
     root: u64,
 }
 
-impl Default for Tree {
+impl Default for DigestTree {
     fn default() -> Self {
         Self { rows: OrdMap::new(), buckets: [0; BUCKETS], root: 0 }
     }
 }
 
-impl Tree {
+impl DigestTree {
     pub(crate) fn root(&self) -> Digest {
         Digest(self.root)
     }
@@ -148,8 +148,8 @@ mod tests {
 
     #[test]
     fn root_depends_only_on_the_current_rows() {
-        let mut a = Tree::default();
-        let mut b = Tree::default();
+        let mut a = DigestTree::default();
+        let mut b = DigestTree::default();
         for n in 0..100u64 {
             a.set(NodeKey(n << 57), Some(n * 7));
         }
@@ -166,7 +166,7 @@ mod tests {
 
     #[test]
     fn a_buckets_keys_are_a_range() {
-        let mut t = Tree::default();
+        let mut t = DigestTree::default();
         for n in [1u64, 2, 3] {
             t.set(NodeKey((5 << 58) + n), Some(n));
         }
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn keys_between_returns_the_keys_in_a_range() {
-        let mut t = Tree::default();
+        let mut t = DigestTree::default();
         assert!(t.has_only(NodeKey(5)));
         for n in [5u64, 1 << 40, u64::MAX] {
             t.set(NodeKey(n), Some(n));
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn parts_add_up_to_their_bucket_and_hold_its_keys() {
-        let mut t = Tree::default();
+        let mut t = DigestTree::default();
         for n in 0..4_096_u64 {
             t.set(NodeKey((n << 52) + n), Some(n * n + 1));
         }

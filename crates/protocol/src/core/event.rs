@@ -24,7 +24,9 @@ pub enum Event {
     /// [`Agent::local`](super::Agent::local) changed, for example because a TTL expired or a heartbeat
     /// changed a status. Save it soon.
     LocalChanged,
-    /// A check is due to run. Return the result to [`Agent::handle_finding`](super::Agent::handle_finding),
+    /// A health check is due to run; it is no SWIM probe.
+    ///
+    /// Return the result to [`Agent::handle_finding`](super::Agent::handle_finding),
     /// whatever it is.
     ProbeDue {
         /// The check.
@@ -90,7 +92,7 @@ pub enum Event {
 
 /// The queue of events, and which of the nodes that alias checks of this host follow have changed.
 #[derive(Debug, Default)]
-pub(super) struct Events {
+pub(super) struct EventQueue {
     queue: VecDeque<Event>,
     /// Watched nodes, each with the number of checks that follow it.
     watched: BTreeMap<NodeKey, usize>,
@@ -99,7 +101,7 @@ pub(super) struct Events {
     reports: VecDeque<(NodeKey, EntryKey)>,
 }
 
-impl Events {
+impl EventQueue {
     pub(super) fn push_back(&mut self, event: Event) {
         if let Event::MemberChanged(key) | Event::MemberRemoved(key) | Event::EntryChanged(key, _) = &event
             && self.watched.contains_key(key)

@@ -40,7 +40,7 @@ pub(crate) const ELSEWHERE_MAX: usize = 3;
 const FOLLOWED: Rate = Rate { at_once: 12.0, per_s: 1.0 };
 
 #[derive(Debug)]
-struct Target {
+struct JoinTarget {
     attempts: u32,
     due: Instant,
     answered: bool,
@@ -57,7 +57,7 @@ struct NameCheck {
 
 /// The next step towards joining a cluster.
 #[derive(Debug, PartialEq, Eq)]
-pub(crate) enum Step {
+pub(crate) enum JoinStep {
     /// Send a join request to this address.
     Request { to: SocketAddr, attempts: u32 },
     /// Ask the holder of this node's name whether it is alive.
@@ -79,8 +79,8 @@ pub(crate) enum Step {
 }
 
 /// This node's requests to be admitted. Its inputs return the steps that the caller has to take.
-pub(crate) struct Join {
-    targets: BTreeMap<SocketAddr, Target>,
+pub(crate) struct JoinState {
+    targets: BTreeMap<SocketAddr, JoinTarget>,
     /// Addresses of forgotten members, the longest forgotten first.
     remembered: VecDeque<SocketAddr>,
     check: Option<NameCheck>,
@@ -101,7 +101,7 @@ pub(crate) struct Join {
     rng: SmallRng,
 }
 
-impl Join {
+impl JoinState {
     pub(crate) fn new(seed: u64, now: Instant) -> Self {
         Self {
             targets: BTreeMap::new(),
@@ -194,21 +194,21 @@ impl Join {
         }
     }
 
-    pub(crate) fn handle_reply(&mut self, asked: SocketAddr, reply: JoinReply, now: Instant) -> Step {
+    pub(crate) fn handle_reply(&mut self, asked: SocketAddr, reply: JoinReply, now: Instant) -> JoinStep {
         self.unreached = None;
         match reply {
             JoinReply::Welcome { .. } => {
                 self.name_checked = false;
-                Step::Admitted(asked)
+                JoinStep::Admitted(asked)
             }
-            JoinReply::NameHeld { .. } if self.only_leaves => Step::End,
+            JoinReply::NameHeld { .. } if self.only_leaves => JoinStep::End,
             JoinReply::NameHeld { holder, epoch } => {
                 if self.check.is_none() && !self.name_checked {
                     self.check = Some(NameCheck { holder, epoch, tries: 0, due: now });
                 }
-                Step::NameHeld(epoch)
+                JoinStep::NameHeld(epoch)
             }
-            JoinReply::Remembered { epoch } => Step::Remembered(asked, epoch),
+            JoinReply::Remembered { epoch } => JoinStep::Remembered(asked, epoch),
         }
     }
 
@@ -225,22 +225,22 @@ impl Join {
         own: SocketAddr,
         peers: &Peers,
         now: Instant,
-    ) -> Vec<Step> {
+    ) -> Vec<JoinStep> {
         let unknown =
             members.iter().take(ELSEWHERE_MAX).filter(|addr| !peers.is_live_at(**addr) && **addr != own);
         // A single answer must not make this agent send to many addresses repeatedly.
         let followed = unknown.filter(|_| self.followed.take(FOLLOWED, now));
-        followed.map(|to| Step::Request { to: *to, attempts: 1 }).collect()
+        followed.map(|to| JoinStep::Request { to: *to, attempts: 1 }).collect()
     }
 
     /// Call this after each input of the agent.
-    pub(crate) fn handle_members(&mut self, is_alone: bool) -> impl Iterator<Item = Step> + use<> {
+    pub(crate) fn handle_members(&mut self, is_alone: bool) -> impl Iterator<Item = JoinStep> + use<> {
         let was_alone = std::mem::replace(&mut self.was_alone, is_alone);
-        let steps = [was_alone.then_some(Step::Announce), self.only_leaves.then_some(Step::Leave)];
+        let steps = [was_alone.then_some(JoinStep::Announce), self.only_leaves.then_some(JoinStep::Leave)];
         steps.into_iter().flatten().filter(move |_| !is_alone)
     }
 
-    pub(crate) fn handle_timeout(&mut self, config: &Config, peers: &Peers, now: Instant) -> Vec<Step> {
+    pub(crate) fn handle_timeout(&mut self, config: &Config, peers: &Peers, now: Instant) -> Vec<JoinStep> {
         if self.next_deadline().is_none_or(|(at, _)| at > now) {
             return Vec::new();
         }
@@ -283,7 +283,7 @@ impl Join {
         if self.targets.len() >= ADDRESSES_MAX && !self.targets.contains_key(&addr) {
             return;
         }
-        self.targets.insert(addr, Target { attempts: 0, due: now, answered: false });
+        self.targets.insert(addr, JoinTarget { attempts: 0, due: now, answered: false });
     }
 
     /// Keeps the address of a failed member that was forgotten. It is still tried from time to time, because
@@ -335,7 +335,7 @@ impl Join {
         reached: &impl Fn(&SocketAddr) -> bool,
         alone: bool,
         now: Instant,
-    ) -> Vec<Step> {
+    ) -> Vec<JoinStep> {
         let mut steps = Vec::new();
         self.check_name(&mut steps, now);
         for (addr, t) in &mut self.targets {
@@ -350,7 +350,7 @@ impl Join {
             if self.joined && reached(addr) {
                 t.answered = true;
             } else {
-                steps.push(Step::Request { to: *addr, attempts: t.attempts });
+                steps.push(JoinStep::Request { to: *addr, attempts: t.attempts });
             }
         }
         if self.heal_at <= now {
@@ -364,13 +364,13 @@ impl Join {
             let picks = if alone { 3 } else { 1 };
             for _ in 0..picks.min(candidates.len()) {
                 let to = candidates[self.rng.random_range(0..candidates.len())];
-                steps.push(Step::Request { to, attempts: 0 });
+                steps.push(JoinStep::Request { to, attempts: 0 });
             }
         }
         steps
     }
 
-    fn check_name(&mut self, steps: &mut Vec<Step>, now: Instant) {
+    fn check_name(&mut self, steps: &mut Vec<JoinStep>, now: Instant) {
         let Some(check) = &mut self.check else { return };
         if check.due > now {
             return;
@@ -378,10 +378,10 @@ impl Join {
         if check.tries < NAME_TRIES {
             check.tries += 1;
             check.due = now + NAME_WAIT;
-            steps.push(Step::AskHolder(check.holder));
+            steps.push(JoinStep::AskHolder(check.holder));
             return;
         }
-        steps.push(Step::NameIsFree(check.epoch));
+        steps.push(JoinStep::NameIsFree(check.epoch));
         self.check = None;
         self.name_checked = true;
         for t in self.targets.values_mut().filter(|t| !t.answered) {
@@ -398,11 +398,11 @@ mod tests {
         SocketAddr::from(([10, 0, 0, 1], n))
     }
 
-    fn asked(join: &mut Join, reached: u16, now: Instant) -> Vec<SocketAddr> {
+    fn asked(join: &mut JoinState, reached: u16, now: Instant) -> Vec<SocketAddr> {
         let reached = |a: &SocketAddr| *a == addr(reached);
         let steps = join.steps(&Config::default(), std::iter::empty(), &reached, false, now);
         let to = steps.into_iter().filter_map(|step| match step {
-            Step::Request { to, .. } => Some(to),
+            JoinStep::Request { to, .. } => Some(to),
             _ => None,
         });
         to.collect()
@@ -410,7 +410,7 @@ mod tests {
 
     #[test]
     fn keeps_trying_addresses_of_forgotten_members_without_a_live_one() {
-        let mut join = Join::new(1, Instant::START);
+        let mut join = JoinState::new(1, Instant::START);
         join.set_joined();
         join.remember(addr(2));
         join.remember(addr(3));
@@ -426,7 +426,7 @@ mod tests {
 
     #[test]
     fn drops_the_longest_forgotten_of_too_many_members() {
-        let mut join = Join::new(1, Instant::START);
+        let mut join = JoinState::new(1, Instant::START);
         for n in 0..1_000 {
             join.remember(addr(n));
             join.remember(addr(n));
@@ -441,7 +441,7 @@ mod tests {
 
     #[test]
     fn keeps_the_first_256_join_addresses() {
-        let mut join = Join::new(1, Instant::START);
+        let mut join = JoinState::new(1, Instant::START);
         for n in 0..1_000 {
             join.add(addr(n), Instant::START);
         }

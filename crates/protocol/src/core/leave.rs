@@ -23,7 +23,7 @@ pub(crate) enum LeaveOutput {
 }
 
 /// The announcement of an agent that ends. Call [`Self::poll`] after each input and at [`Self::next_deadline`].
-pub(crate) struct Leave {
+pub(crate) struct LeaveAnnouncement {
     message: Frame,
     /// The members that receive the message, in this order.
     targets: Vec<NodeKey>,
@@ -35,7 +35,7 @@ pub(crate) struct Leave {
     done: bool,
 }
 
-impl Leave {
+impl LeaveAnnouncement {
     /// `targets` are live members in random order.
     pub(crate) fn new(
         message: Frame,
@@ -124,7 +124,8 @@ mod tests {
     fn agent_that_did_not_run_still_has_time_to_say_goodbye() {
         let (start, timeout) = (Instant::START, Duration::from_secs(4));
         let member = NodeKey(1);
-        let mut leave = Leave::new(Frame::Padding(0), vec![member], &Config::default(), timeout, start);
+        let mut leave =
+            LeaveAnnouncement::new(Frame::Padding(0), vec![member], &Config::default(), timeout, start);
         assert_eq!(leave.round(start), [member]);
         let resumed = start + Duration::from_secs(60);
         assert_eq!(leave.round(resumed), [member]);

@@ -45,7 +45,7 @@ impl PendingLeave {
 
 /// A request that is over.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Ended {
+pub(super) struct FinishedLeave {
     /// Whether to forget the member.
     pub(super) prune: bool,
     /// Whether the caller already knows that the member was silent.
@@ -54,7 +54,7 @@ pub(super) struct Ended {
 
 /// What to do for a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Due {
+pub(super) enum PendingLeaveStep {
     /// Ping the member with this number.
     Ping(NodeKey, u8),
     /// The member has not answered. The request now waits for its failure.
@@ -102,15 +102,15 @@ impl PendingLeaves {
     }
 
     /// Returns the next thing that is due.
-    pub(super) fn run(&mut self, now: Instant) -> Option<Due> {
+    pub(super) fn run(&mut self, now: Instant) -> Option<PendingLeaveStep> {
         loop {
             let (&key, leave) = self.table.iter_mut().find(|(_, leave)| leave.due() <= now)?;
             if leave.pings < PINGS {
                 leave.pings += 1;
-                return Some(Due::Ping(key, leave.number));
+                return Some(PendingLeaveStep::Ping(key, leave.number));
             }
             if !std::mem::replace(&mut leave.is_reported, true) {
-                return Some(Due::Silent(key));
+                return Some(PendingLeaveStep::Silent(key));
             }
             self.table.remove(&key);
         }
@@ -125,14 +125,16 @@ impl PendingLeaves {
 
     /// The member is alive in this epoch and incarnation. If they are later than those of its request, it has
     /// restarted or refuted a suspicion. Then the request is over and is returned.
-    pub(super) fn seen_alive(&mut self, key: NodeKey, epoch: (Epoch, Incarnation)) -> Option<Ended> {
+    pub(super) fn seen_alive(&mut self, key: NodeKey, epoch: (Epoch, Incarnation)) -> Option<FinishedLeave> {
         let is_over = self.table.get(&key).is_some_and(|leave| epoch > leave.epoch);
         if is_over { self.failed(key) } else { None }
     }
 
     /// The member has failed or left. Returns the request that waited for this.
-    pub(super) fn failed(&mut self, key: NodeKey) -> Option<Ended> {
-        self.table.remove(&key).map(|PendingLeave { prune, is_reported, .. }| Ended { prune, is_reported })
+    pub(super) fn failed(&mut self, key: NodeKey) -> Option<FinishedLeave> {
+        self.table
+            .remove(&key)
+            .map(|PendingLeave { prune, is_reported, .. }| FinishedLeave { prune, is_reported })
     }
 }
 
@@ -153,8 +155,8 @@ mod tests {
                 done.push((at.since_start().as_millis(), due));
             }
         }
-        let ping = Due::Ping(NodeKey(1), 1);
-        assert_eq!(done, [(0, ping), (100, ping), (200, ping), (300, Due::Silent(NodeKey(1)))]);
+        let ping = PendingLeaveStep::Ping(NodeKey(1), 1);
+        assert_eq!(done, [(0, ping), (100, ping), (200, ping), (300, PendingLeaveStep::Silent(NodeKey(1)))]);
         assert_eq!(pending.failed(NodeKey(1)), None, "a minute is over");
     }
 
@@ -169,11 +171,14 @@ mod tests {
         assert_eq!(pending.failed(key), None);
         for later in [(EPOCH.0, 4), (Epoch(8), 0)] {
             pending.add(key, EPOCH, false, WINDOW, Instant::START);
-            assert_eq!(pending.seen_alive(key, later), Some(Ended { prune: false, is_reported: false }));
+            assert_eq!(
+                pending.seen_alive(key, later),
+                Some(FinishedLeave { prune: false, is_reported: false })
+            );
             assert_eq!(pending.failed(key), None);
         }
         pending.add(key, EPOCH, true, WINDOW, Instant::START);
-        assert_eq!(pending.failed(key), Some(Ended { prune: true, is_reported: false }));
+        assert_eq!(pending.failed(key), Some(FinishedLeave { prune: true, is_reported: false }));
     }
 
     #[test]

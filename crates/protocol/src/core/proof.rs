@@ -56,15 +56,15 @@ pub(crate) struct Proofs {
     proven_order: VecDeque<(SocketAddr, Instant)>,
     contacts: VecDeque<SocketAddr>,
     admitted_by: VecDeque<SocketAddr>,
-    sources: BTreeMap<Source, Bucket>,
-    sources_order: VecDeque<Source>,
+    sources: BTreeMap<RateKey, Bucket>,
+    sources_order: VecDeque<RateKey>,
     /// Challenges that were sent.
     challenges: u64,
 }
 
 /// Whose requests are counted together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Source {
+enum RateKey {
     /// All unproven addresses of a host.
     Host(IpAddr),
     /// All proven addresses of a host.
@@ -73,7 +73,7 @@ enum Source {
     Proven(SocketAddr),
 }
 
-impl Source {
+impl RateKey {
     const fn rate(self) -> Rate {
         match self {
             Self::Host(_) | Self::Proven(_) => REQUESTS,
@@ -250,13 +250,13 @@ impl Proofs {
     /// Counts a request from `addr`. Returns whether it is within the rate limits.
     fn admits(&mut self, addr: SocketAddr, now: Instant) -> bool {
         if self.is_proven(addr, now) {
-            self.take(Source::Proven(addr), now) && self.take(Source::ProvenHost(host(addr)), now)
+            self.take(RateKey::Proven(addr), now) && self.take(RateKey::ProvenHost(host(addr)), now)
         } else {
-            self.take(Source::Host(host(addr)), now)
+            self.take(RateKey::Host(host(addr)), now)
         }
     }
 
-    fn take(&mut self, source: Source, now: Instant) -> bool {
+    fn take(&mut self, source: RateKey, now: Instant) -> bool {
         if !self.sources.contains_key(&source) {
             if self.sources.len() >= SOURCES_MAX
                 && let Some(oldest) = self.sources_order.pop_front()

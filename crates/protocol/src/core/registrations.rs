@@ -4,7 +4,7 @@
 //! The rules for commands are in [`super::local`]. This module keeps the state that results from them, and
 //! says what a new state changes: which catalog entries, runs and alias checks it concerns.
 
-use super::aliases::{Aliases, Changed, Verdict, alias_of};
+use super::aliases::{AliasStatus, Aliases, Changed, alias_of};
 use super::check_outputs::OutdatedOutputs;
 use super::checks::Schedule;
 use super::config::Config;
@@ -32,7 +32,7 @@ pub(super) type Follows = (Option<NodeKey>, Option<NodeKey>);
 
 /// What a new state changes.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(super) struct RegistrationDelta {
     /// The catalog entries that may differ, in the order in which to write them.
     pub(super) entries: Vec<EntryKey>,
     /// Checks whose last run has to end.
@@ -93,10 +93,10 @@ impl Registrations {
     }
 
     /// Replaces the state.
-    pub(super) fn replace(&mut self, after: LocalState, config: &Config, now: Instant) -> Changes {
+    pub(super) fn replace(&mut self, after: LocalState, config: &Config, now: Instant) -> RegistrationDelta {
         let before = std::mem::replace(&mut self.state, after);
         self.expires_at = local::next_deadline(&self.state);
-        let mut changes = Changes::default();
+        let mut changes = RegistrationDelta::default();
         let of = &mut changes.for_aliases.of;
         for item in before.services.diff(&self.state.services) {
             changes.entries.push(EntryKey::Service(changed_key(&item).clone()));
@@ -203,7 +203,7 @@ impl Registrations {
         &self,
         node: NodeKey,
         now: Instant,
-        verdict: impl Fn(&Alias) -> Verdict,
+        verdict: impl Fn(&Alias) -> AliasStatus,
     ) -> Option<LocalState> {
         self.with_verdicts(self.aliases.of_node(node), now, |_, alias| verdict(alias))
     }
@@ -212,7 +212,7 @@ impl Registrations {
         &self,
         ids: Vec<CheckId>,
         now: Instant,
-        verdict: impl Fn(&CheckId, &Alias) -> Verdict,
+        verdict: impl Fn(&CheckId, &Alias) -> AliasStatus,
     ) -> Option<LocalState> {
         let mut after: Option<LocalState> = None;
         for id in ids {

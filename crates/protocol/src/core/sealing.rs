@@ -5,7 +5,7 @@
 //! argument: a real agent passes 32 random bytes of the operating system.
 
 use crate::core::keyring::Keyring;
-use crate::core::seen::Seen;
+use crate::core::seen::ReplayFilter;
 use crate::model::{Instant, KeyId};
 use crate::wire::Dropped;
 use crate::wire::datagram::Header;
@@ -46,7 +46,7 @@ pub(crate) struct Sealing {
     primary: KeyId,
     retired: BTreeMap<KeyId, (SealKey, Instant)>,
     nonces: StdRng,
-    seen: Seen,
+    seen: ReplayFilter,
     /// Peers whose last datagram used another key than the primary one. They may lack the primary key, so
     /// they are answered with theirs.
     others: BTreeMap<SocketAddr, KeyId>,
@@ -58,7 +58,7 @@ pub(crate) struct Sealing {
 impl Sealing {
     pub(crate) fn new(ring: Keyring, cluster: &str, nonces: [u8; 32]) -> Self {
         let mut nonces = StdRng::from_seed(nonces);
-        let seen = Seen::new(nonces.random());
+        let seen = ReplayFilter::new(nonces.random());
         let mut sealing = Self {
             primary: ring.primary().id(),
             ring,

@@ -19,7 +19,7 @@ const _: () = assert!(SLOTS_MIN.is_power_of_two() && SEEN_MAX.is_power_of_two())
 type Nonce = [u8; NONCE_BYTES];
 
 #[derive(Debug)]
-pub(super) struct Seen {
+pub(super) struct ReplayFilter {
     secret: u64,
     ring: Vec<Nonce>,
     /// The place of the oldest nonce in the ring. When the ring is full, the next nonce replaces it.
@@ -28,7 +28,7 @@ pub(super) struct Seen {
     slots: Vec<u32>,
 }
 
-impl Seen {
+impl ReplayFilter {
     pub(super) fn new(secret: u64) -> Self {
         Self { secret, ring: Vec::new(), oldest: 0, slots: vec![EMPTY; SLOTS_MIN] }
     }
@@ -132,7 +132,7 @@ mod tests {
     /// Compares the window with a set and a queue at every step.
     #[test]
     fn recognises_exactly_the_nonces_in_the_window() {
-        let mut seen = Seen::new(7);
+        let mut seen = ReplayFilter::new(7);
         let (mut set, mut order) = (BTreeSet::new(), VecDeque::new());
         let mut state = 1_u64;
         for step in 0..120_000_u64 {

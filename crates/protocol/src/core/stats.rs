@@ -130,7 +130,7 @@ pub struct Stats {
     /// Members with a known network coordinate.
     pub coordinates_known: usize,
     /// Members that were probed out of turn: suspects by their witnesses, and members at addresses where a
-    /// kernel reported no listener.
+    /// kernel reported no listener. These are SWIM probes, not health checks.
     pub checks: u64,
     /// Flapping members, which keep failing and coming back.
     pub members_held: usize,

@@ -23,7 +23,7 @@ const _: () = assert!(REMEMBERED.as_secs() >= 2 * AGE_MAX.as_secs());
 
 /// Why an event was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum EventRefusal {
     /// It was received before. This is normal for most copies.
     Known,
     /// It is too old to tell whether it was received before.
@@ -58,7 +58,7 @@ impl SeenEvents {
 
     /// Accepts an event of this node and returns its id. Only events for all nodes are numbered, because receivers
     /// would wait for the others.
-    pub(crate) fn admit_own(&mut self, is_for_all: bool, now: Instant) -> Result<UserEventId, Refused> {
+    pub(crate) fn admit_own(&mut self, is_for_all: bool, now: Instant) -> Result<UserEventId, EventRefusal> {
         let random = self.next_id();
         let id = if is_for_all { self.last.unwrap_or(random).successor() } else { random };
         self.admit(id, Some(Duration::ZERO), now)?;
@@ -72,7 +72,7 @@ impl SeenEvents {
         id: UserEventId,
         age: Option<Duration>,
         now: Instant,
-    ) -> Result<(), Refused> {
+    ) -> Result<(), EventRefusal> {
         while let Some((at, oldest)) = self.order.front()
             && now.since(*at) > REMEMBERED
         {
@@ -80,13 +80,13 @@ impl SeenEvents {
             self.order.pop_front();
         }
         if age.is_none_or(|age| age > AGE_MAX) {
-            return Err(Refused::Old);
+            return Err(EventRefusal::Old);
         }
         if self.known.contains(&id) {
-            return Err(Refused::Known);
+            return Err(EventRefusal::Known);
         }
         if self.known.len() >= KNOWN_MAX {
-            return Err(Refused::Flood);
+            return Err(EventRefusal::Flood);
         }
         self.known.insert(id);
         self.order.push_back((now, id));
@@ -112,7 +112,7 @@ mod tests {
             assert_ne!(seen.admit(id(1), age, now), Ok(()), "after {second} s");
             now += Duration::from_secs(1);
         }
-        assert_eq!(seen.admit(id(2), None, now), Err(Refused::Old), "of an unknown age");
+        assert_eq!(seen.admit(id(2), None, now), Err(EventRefusal::Old), "of an unknown age");
     }
 
     #[test]

@@ -13,8 +13,8 @@ mod encoding;
 mod http_url;
 mod ids;
 mod key;
-mod local;
 mod local_checks;
+mod local_state;
 mod locality;
 mod member;
 mod node;
@@ -43,8 +43,8 @@ pub use ids::{
     CheckId, Generation, InstanceId, NameError, NodeId, NodeKey, NodeName, ServiceName, ValueKey, Version,
 };
 pub use key::{KEYS_MAX, KeyringCommand, KeyringError, Stamp};
-pub use local::{FileDefinitions, LocalCheck, LocalCommand, LocalError, LocalState};
 pub use local_checks::LocalChecks;
+pub use local_state::{FileDefinitions, LocalCheck, LocalCommand, LocalError, LocalState};
 pub use locality::ServiceLocality;
 pub use member::{Incarnation, Member};
 pub use node::NodeRecord;
@@ -88,8 +88,8 @@ pub enum EntryKey {
     Service(InstanceId),
     /// One check of the node or of one of its instances.
     Check(CheckId),
-    /// An entry that this version does not know: the number of its kind, and its id. It is relayed, but never
-    /// shown.
+    /// Any other entry: the number of its kind, and its id. Values, prepared queries, port reports and parts of large
+    /// services have such keys. Kinds that this version does not know are relayed, but never shown.
     Unknown(u8, std::sync::Arc<str>),
 }
 

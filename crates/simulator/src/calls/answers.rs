@@ -5,13 +5,13 @@
 //! the programs really do; see [`Withdrawals`].
 
 use super::Surroundings;
-use super::withdrawals::{Changes, Withdrawals};
+use super::withdrawals::{WithdrawalLog, Withdrawals};
 use crate::HostId;
 use crate::core::{Agent, Event};
 use crate::judge::GivenOut;
 use crate::model::Instant;
 use crate::view::{Instance, Node, View};
-use crate::window::Window;
+use crate::window::AgentView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -28,28 +28,28 @@ pub(crate) trait Agents {
 
 /// The last answer about one service.
 #[derive(Default)]
-struct Answer {
+struct CallerAnswer {
     /// Index of the service in the view that it was read from; `None` if that agent has ended.
     index: Option<u64>,
     at: Instant,
     usable: Vec<SocketAddr>,
-    changes: Changes,
+    changes: WithdrawalLog,
 }
 
 /// The views and answers of all hosts with callers.
-pub(crate) struct Answers {
+pub(crate) struct CallerViews {
     hosts: BTreeSet<HostId>,
     /// The services that are called, by number.
     services: Vec<String>,
-    windows: BTreeMap<HostId, Window>,
+    windows: BTreeMap<HostId, AgentView>,
     /// By host and number of the service.
-    last: BTreeMap<(HostId, usize), Answer>,
+    last: BTreeMap<(HostId, usize), CallerAnswer>,
     /// Hosts whose agents may answer differently now.
     touched: BTreeSet<HostId>,
     withdrawals: Withdrawals,
 }
 
-impl Answers {
+impl CallerViews {
     pub(super) fn new(hosts: BTreeSet<HostId>, services: Vec<String>) -> Self {
         Self {
             touched: hosts.clone(),
@@ -89,8 +89,10 @@ impl Answers {
     pub(super) fn update(&mut self, now: Instant, world: &impl Surroundings) {
         while let Some(host) = self.touched.pop_first() {
             let Some(agent) = world.answering(host) else { continue };
-            let window =
-                self.windows.entry(host).or_insert_with(|| Window::of(agent, world.withdraw_max(host), now));
+            let window = self
+                .windows
+                .entry(host)
+                .or_insert_with(|| AgentView::of(agent, world.withdraw_max(host), now));
             let view = window.view();
             for (number, name) in self.services.iter().enumerate() {
                 let last = self.last.entry((host, number)).or_default();

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 /// What asking a cache for a key leads to.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Found {
+pub(super) enum CacheLookup {
     Kept,
     /// The cache lacks the key, or does not answer. The caller knows it after this time.
     Missing {
@@ -21,7 +21,7 @@ pub(super) enum Found {
     },
 }
 
-struct Place {
+struct CacheNode {
     addr: SocketAddr,
     /// Start of the program that holds the keys; `None` until it was first asked.
     since: Option<Instant>,
@@ -30,17 +30,17 @@ struct Place {
 }
 
 /// The places of the caches of one service.
-pub(super) struct Ring {
+pub(super) struct HashRing {
     /// The host of the control plane.
     pub(super) watcher: HostId,
     keys: u32,
     members: Option<usize>,
     /// The usable instances at the last refresh.
     usable: Vec<SocketAddr>,
-    places: Vec<Option<Place>>,
+    places: Vec<Option<CacheNode>>,
 }
 
-impl Ring {
+impl HashRing {
     pub(super) const fn new(watcher: HostId, cache: &Cache) -> Self {
         Self { watcher, keys: cache.keys, members: cache.members, usable: Vec::new(), places: Vec::new() }
     }
@@ -69,7 +69,7 @@ impl Ring {
         for place in self.places.iter_mut().filter(|place| place.is_none()) {
             let Some(&addr) = spare.next() else { return };
             let kept = vec![if is_first { u64::MAX } else { 0 }; words];
-            *place = Some(Place { addr, since: None, kept });
+            *place = Some(CacheNode { addr, since: None, kept });
         }
     }
 
@@ -87,8 +87,8 @@ impl Ring {
     }
 
     /// Looks the key up at its instance, whose program has run since `since`. A new program has no keys.
-    pub(super) fn find(&mut self, key: u32, since: Instant) -> Found {
-        let missing = Found::Missing { after: Duration::ZERO };
+    pub(super) fn find(&mut self, key: u32, since: Instant) -> CacheLookup {
+        let missing = CacheLookup::Missing { after: Duration::ZERO };
         let (place, word, bit) = self.position(key);
         let Some(Some(place)) = self.places.get_mut(place) else { return missing };
         let started = *place.since.get_or_insert(since);
@@ -96,7 +96,7 @@ impl Ring {
             place.since = Some(since);
             place.kept.fill(0);
         }
-        if place.kept[word] & bit == 0 { missing } else { Found::Kept }
+        if place.kept[word] & bit == 0 { missing } else { CacheLookup::Kept }
     }
 
     /// Stores the key at its instance.
@@ -116,14 +116,14 @@ mod tests {
         ([10, 0, 0, number], 80).into()
     }
 
-    fn kept(ring: &mut Ring) -> usize {
-        (0..100).filter(|key| ring.find(*key, Instant::START) == Found::Kept).count()
+    fn kept(ring: &mut HashRing) -> usize {
+        (0..100).filter(|key| ring.find(*key, Instant::START) == CacheLookup::Kept).count()
     }
 
     #[test]
     fn spare_cache_takes_the_place_of_one_that_vanished_and_is_empty() {
         let cache = Cache { keys: 100, members: Some(4), behind: "db".to_owned() };
-        let mut ring = Ring::new(HostId(0), &cache);
+        let mut ring = HashRing::new(HostId(0), &cache);
         assert_eq!(ring.holder(7), None);
         let all: Vec<SocketAddr> = (0..5).map(addr).collect();
         ring.refresh(&all);
@@ -144,10 +144,10 @@ mod tests {
     #[test]
     fn restarted_cache_is_empty() {
         let cache = Cache { keys: 100, members: None, behind: "db".to_owned() };
-        let mut ring = Ring::new(HostId(0), &cache);
+        let mut ring = HashRing::new(HostId(0), &cache);
         ring.refresh(&[addr(0), addr(1)]);
         assert_eq!(kept(&mut ring), 100);
-        assert_ne!(ring.find(0, Instant::from_nanos(5)), Found::Kept);
-        assert_eq!(ring.find(1, Instant::START), Found::Kept);
+        assert_ne!(ring.find(0, Instant::from_nanos(5)), CacheLookup::Kept);
+        assert_eq!(ring.find(1, Instant::START), CacheLookup::Kept);
     }
 }

@@ -28,12 +28,12 @@ pub use withdrawals::Withdrawals;
 use super::seed;
 use crate::HostId;
 use crate::model::Instant;
-use answers::Answers;
+use answers::CallerViews;
 pub(crate) use answers::{Agents, given_out, usable};
-use caches::{Found, Ring};
+use caches::{CacheLookup, HashRing};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use server::Server;
+use server::SimServer;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -71,14 +71,14 @@ pub(crate) trait Surroundings: Agents {
 }
 
 /// Something that is due.
-enum Due {
+enum CallTimer {
     /// The next new request of the caller with this number.
     Next(usize),
     /// A request that is tried again, or goes on to the database behind a cache.
-    Request(Request),
+    Request(SimRequest),
 }
 
-struct Request {
+struct SimRequest {
     caller: usize,
     from: HostId,
     retries_left: u32,
@@ -93,7 +93,7 @@ struct Request {
 }
 
 /// An attempt that failed.
-struct Failure {
+struct FailedAttempt {
     cause: Cause,
     /// How long it takes the caller to notice.
     after: Duration,
@@ -101,21 +101,21 @@ struct Failure {
 }
 
 /// A service that is called, by its number.
-struct Target {
+struct CalledService {
     service: Service,
-    ring: Option<Ring>,
+    ring: Option<HashRing>,
     /// The number of the service behind the caches.
     behind: usize,
 }
 
 /// All callers of a world, with the state of the programs that they call.
 pub(crate) struct Calls {
-    targets: Vec<Target>,
+    targets: Vec<CalledService>,
     /// Each caller with the number of its service.
     callers: Vec<(Caller, usize)>,
-    pub(crate) answers: Answers,
-    servers: BTreeMap<(HostId, u16), Server>,
-    queue: BTreeMap<(Instant, u64), Due>,
+    pub(crate) answers: CallerViews,
+    servers: BTreeMap<(HostId, u16), SimServer>,
+    queue: BTreeMap<(Instant, u64), CallTimer>,
     tick_at: Instant,
     sequence: u64,
     rng: SmallRng,
@@ -129,7 +129,7 @@ impl Calls {
         let mut calls = Self {
             targets: Vec::new(),
             callers: Vec::new(),
-            answers: Answers::new(BTreeSet::new(), Vec::new()),
+            answers: CallerViews::new(BTreeSet::new(), Vec::new()),
             servers: BTreeMap::new(),
             queue: BTreeMap::new(),
             tick_at: Instant::START,
@@ -141,17 +141,17 @@ impl Calls {
         for (number, caller) in callers.iter().enumerate() {
             let target = calls.target(&caller.service, services);
             if let (Some(cache), None) = (&calls.targets[target].service.cache, &calls.targets[target].ring) {
-                let ring = Ring::new(caller.hosts[0], cache);
+                let ring = HashRing::new(caller.hosts[0], cache);
                 let behind = cache.behind.clone();
                 calls.targets[target].ring = Some(ring);
                 calls.targets[target].behind = calls.target(&behind, services);
             }
             calls.callers.push((caller.clone(), target));
-            calls.put(Instant::START + caller.from, Due::Next(number));
+            calls.put(Instant::START + caller.from, CallTimer::Next(number));
         }
         let hosts = callers.iter().flat_map(|caller| &caller.hosts).copied().collect();
         let names = calls.targets.iter().map(|target| target.service.name.clone()).collect();
-        calls.answers = Answers::new(hosts, names);
+        calls.answers = CallerViews::new(hosts, names);
         calls
     }
 
@@ -162,7 +162,7 @@ impl Calls {
         }
         let service = services.iter().find(|service| service.name == name).cloned();
         let service = service.unwrap_or_else(|| Service::named(name));
-        self.targets.push(Target { service, ring: None, behind: self.targets.len() });
+        self.targets.push(CalledService { service, ring: None, behind: self.targets.len() });
         self.targets.len() - 1
     }
 
@@ -180,8 +180,8 @@ impl Calls {
         }
         while let Some(first) = self.queue.first_entry().filter(|first| first.key().0 <= now) {
             match first.remove() {
-                Due::Next(number) => self.begin(number, now, world),
-                Due::Request(request) => self.attempt(request, now, world),
+                CallTimer::Next(number) => self.begin(number, now, world),
+                CallTimer::Request(request) => self.attempt(request, now, world),
             }
         }
     }
@@ -191,7 +191,7 @@ impl Calls {
         self.answers.update(now, world);
     }
 
-    fn put(&mut self, at: Instant, due: Due) {
+    fn put(&mut self, at: Instant, due: CallTimer) {
         self.sequence += 1;
         self.queue.insert((at, self.sequence), due);
     }
@@ -204,7 +204,7 @@ impl Calls {
         }
         let gap = Duration::from_secs_f64((0.5 + self.rng.random::<f64>()) / caller.per_s);
         let from = caller.hosts[self.rng.random_range(0..caller.hosts.len())];
-        let request = Request {
+        let request = SimRequest {
             caller: number,
             from,
             retries_left: caller.retries,
@@ -213,22 +213,22 @@ impl Calls {
             key: self.rng.random(),
             is_behind: false,
         };
-        self.put(now + gap.max(Duration::from_nanos(1)), Due::Next(number));
+        self.put(now + gap.max(Duration::from_nanos(1)), CallTimer::Next(number));
         if world.has_power(from) {
             self.attempt(request, now, world);
         }
     }
 
     /// Sends a request to one instance, and decides what becomes of it.
-    fn attempt(&mut self, mut request: Request, now: Instant, world: &impl Surroundings) {
+    fn attempt(&mut self, mut request: SimRequest, now: Instant, world: &impl Surroundings) {
         let (_, target) = self.callers[request.caller];
         if self.targets[target].ring.is_some() && !request.is_behind {
             match self.ask_cache(target, &request, now, world) {
-                Found::Kept => return self.end(&request, None),
-                Found::Missing { after } => {
+                CacheLookup::Kept => return self.end(&request, None),
+                CacheLookup::Missing { after } => {
                     request.is_behind = true;
                     if !after.is_zero() {
-                        return self.put(now + after, Due::Request(request));
+                        return self.put(now + after, CallTimer::Request(request));
                     }
                 }
             }
@@ -242,12 +242,12 @@ impl Calls {
             // The program's question waits at the agent's socket.
             let since = *request.asked.get_or_insert(now);
             if now.since(since) < timeout && self.queue.len() < WAITING_MAX {
-                return self.put(now + LOOKUP_EVERY, Due::Request(request));
+                return self.put(now + LOOKUP_EVERY, CallTimer::Request(request));
             }
             request.asked = None;
             return self.fail(
                 request,
-                &Failure { cause: Cause::NoInstance, after: Duration::ZERO, at: None },
+                &FailedAttempt { cause: Cause::NoInstance, after: Duration::ZERO, at: None },
                 now,
             );
         };
@@ -256,7 +256,7 @@ impl Calls {
         self.total.behind += u64::from(request.is_behind);
         let outcome = match picked {
             Some(addr) => self.send(asked, &request, addr, now, world).map(|_| ()),
-            None => Err(Failure { cause: Cause::NoInstance, after: Duration::ZERO, at: None }),
+            None => Err(FailedAttempt { cause: Cause::NoInstance, after: Duration::ZERO, at: None }),
         };
         match outcome {
             Ok(()) => {
@@ -270,7 +270,7 @@ impl Calls {
     }
 
     /// Schedules the next try, or gives up.
-    fn fail(&mut self, mut request: Request, failure: &Failure, now: Instant) {
+    fn fail(&mut self, mut request: SimRequest, failure: &FailedAttempt, now: Instant) {
         if request.retries_left == 0 || self.queue.len() >= WAITING_MAX {
             return self.end(&request, Some(failure.cause));
         }
@@ -278,10 +278,10 @@ impl Calls {
         request.failed = failure.at;
         self.total.retried += 1;
         let pause = self.callers[request.caller].0.retry_after.mul_f64(0.5 + self.rng.random::<f64>());
-        self.put(now + failure.after + pause, Due::Request(request));
+        self.put(now + failure.after + pause, CallTimer::Request(request));
     }
 
-    fn end(&mut self, request: &Request, cause: Option<Cause>) {
+    fn end(&mut self, request: &SimRequest, cause: Option<Cause>) {
         self.total.add(cause);
         self.ended.push((request.from, cause));
     }
@@ -290,11 +290,11 @@ impl Calls {
     fn send(
         &mut self,
         target: usize,
-        request: &Request,
+        request: &SimRequest,
         addr: SocketAddr,
         now: Instant,
         world: &impl Surroundings,
-    ) -> Result<Instant, Failure> {
+    ) -> Result<Instant, FailedAttempt> {
         let timeout = self.callers[request.caller].0.timeout;
         let (cause, after) = match world.reach(request.from, addr) {
             Reach::Refused => (Cause::Dead, Duration::ZERO),
@@ -309,30 +309,32 @@ impl Calls {
                 }
             }
         };
-        Err(Failure { cause, after, at: Some(addr) })
+        Err(FailedAttempt { cause, after, at: Some(addr) })
     }
 
     /// Asks the cache that should have the key.
     fn ask_cache(
         &mut self,
         target: usize,
-        request: &Request,
+        request: &SimRequest,
         now: Instant,
         world: &impl Surroundings,
-    ) -> Found {
-        let Target { ring: Some(ring), .. } = &mut self.targets[target] else {
-            return Found::Missing { after: Duration::ZERO };
+    ) -> CacheLookup {
+        let CalledService { ring: Some(ring), .. } = &mut self.targets[target] else {
+            return CacheLookup::Missing { after: Duration::ZERO };
         };
         if let Some(usable) = self.answers.current(ring.watcher, target, now, world) {
             ring.refresh(usable);
         }
-        let Some(addr) = ring.holder(request.key) else { return Found::Missing { after: Duration::ZERO } };
+        let Some(addr) = ring.holder(request.key) else {
+            return CacheLookup::Missing { after: Duration::ZERO };
+        };
         match self.send(target, request, addr, now, world) {
             Ok(since) => self.targets[target]
                 .ring
                 .as_mut()
-                .map_or(Found::Missing { after: Duration::ZERO }, |ring| ring.find(request.key, since)),
-            Err(Failure { after, .. }) => Found::Missing { after },
+                .map_or(CacheLookup::Missing { after: Duration::ZERO }, |ring| ring.find(request.key, since)),
+            Err(FailedAttempt { after, .. }) => CacheLookup::Missing { after },
         }
     }
 }

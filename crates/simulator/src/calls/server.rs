@@ -11,14 +11,14 @@ use std::time::Duration;
 const COLD: f64 = 0.1;
 
 #[derive(Debug, Default)]
-pub(super) struct Server {
+pub(super) struct SimServer {
     /// When its program started.
     since: Instant,
     /// When everything that waits will have been worked off.
     busy_until: Instant,
 }
 
-impl Server {
+impl SimServer {
     /// Takes a request that comes in at `now`. Returns why it fails, if it does.
     pub(super) fn serve(
         &mut self,
@@ -60,13 +60,18 @@ mod tests {
         Service { name: "web".to_owned(), capacity: Some(10.0), queue, warm_up, heartbeat: None, cache: None }
     }
 
-    fn outcomes(server: &mut Server, service: &Service, since: Instant, now: Instant) -> Vec<Option<Cause>> {
+    fn outcomes(
+        server: &mut SimServer,
+        service: &Service,
+        since: Instant,
+        now: Instant,
+    ) -> Vec<Option<Cause>> {
         (0..30).map(|_| server.serve(service, since, Duration::from_secs(1), now)).collect()
     }
 
     #[test]
     fn serves_its_capacity_then_answers_too_late_then_refuses() {
-        let (mut server, service) = (Server::default(), service(20.0, Duration::ZERO));
+        let (mut server, service) = (SimServer::default(), service(20.0, Duration::ZERO));
         let all = outcomes(&mut server, &service, Instant::START, Instant::START);
         assert!(all[..10].iter().all(Option::is_none), "{all:?}");
         assert!(all[10..20].iter().all(|o| *o == Some(Cause::TimedOut)), "{all:?}");
@@ -78,10 +83,10 @@ mod tests {
     #[test]
     fn new_program_serves_a_tenth_at_first_and_has_an_empty_queue() {
         let service = service(20.0, Duration::from_secs(20));
-        let mut server = Server::default();
+        let mut server = SimServer::default();
         outcomes(&mut server, &service, Instant::START, Instant::START);
         let start = Instant::START + Duration::from_millis(1);
-        let served = |server: &mut Server, now| {
+        let served = |server: &mut SimServer, now| {
             outcomes(server, &service, start, now).iter().filter(|o| o.is_none()).count()
         };
         assert_eq!(served(&mut server, start), 1);

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 /// What one agent withdrew of one service.
 #[derive(Debug, Default)]
-pub(super) struct Changes {
+pub(super) struct WithdrawalLog {
     /// Instances that the agent gave out before and that serve, but are not in its answer.
     missing: BTreeSet<SocketAddr>,
 }
@@ -41,7 +41,7 @@ impl Withdrawals {
     pub(super) fn note(
         &mut self,
         host: HostId,
-        changes: &mut Changes,
+        changes: &mut WithdrawalLog,
         (before, after): (&[SocketAddr], &[SocketAddr]),
         now: Instant,
         world: &impl Surroundings,

@@ -2,14 +2,14 @@
 //! processing.
 
 use super::hindrance::{Hindrance, PER_TURN_MAX, Starvation};
-use super::{Engine, Host, Item, Step};
+use super::{Engine, EngineEvent, EngineStep, SimHost};
 use crate::HostId;
-use crate::process::Process;
-use crate::queue::Rank;
+use crate::process::SimProcess;
+use crate::queue::EventPriority;
 use rand::rngs::SmallRng;
 use std::time::Duration;
 
-impl<P> Host<P> {
+impl<P> SimHost<P> {
     /// The process is paused, like after SIGSTOP.
     pub(crate) fn is_paused(&self) -> bool {
         self.hindered.as_ref().is_some_and(|h| h.paused)
@@ -50,7 +50,7 @@ impl<P> Host<P> {
     }
 }
 
-impl<P: Process> Engine<P> {
+impl<P: SimProcess> Engine<P> {
     /// Pauses the process. Its socket buffer fills and its timers do not fire.
     pub(crate) fn pause(&mut self, id: HostId) {
         let host = &mut self.hosts[id.index()];
@@ -120,7 +120,7 @@ impl<P: Process> Engine<P> {
             if let Some(key) = host.wake.take() {
                 self.queue.cancel(key);
             }
-            host.wake = Some(self.queue.push(self.now, Rank::Plan, Item::Wake(id)));
+            host.wake = Some(self.queue.push(self.now, EventPriority::Plan, EngineEvent::Wake(id)));
         }
     }
 
@@ -150,16 +150,16 @@ impl<P: Process> Engine<P> {
     }
 
     /// Begins or ends a slice of processor time.
-    pub(super) fn slice(&mut self, id: HostId, number: u64) -> Step {
+    pub(super) fn slice(&mut self, id: HostId, number: u64) -> EngineStep {
         let hindrance = self.hosts[id.index()].hindered.as_mut();
         let Some(starved) = hindrance.and_then(|h| h.starved.as_mut()).filter(|s| s.number == number) else {
-            return Step::Nothing;
+            return EngineStep::Nothing;
         };
         let lasts = starved.turn();
         // Uses the rank of plans, so that a slice begins before the datagrams of the same moment arrive.
-        self.queue.push(self.now + lasts, Rank::Plan, Item::Slice(id, number));
+        self.queue.push(self.now + lasts, EventPriority::Plan, EngineEvent::Slice(id, number));
         self.release(id);
-        Step::Nothing
+        EngineStep::Nothing
     }
 
     /// Called when a fault ends. The process handles the waiting datagrams, unless another fault still
@@ -171,10 +171,10 @@ impl<P: Process> Engine<P> {
         if !hindrance.is_frozen() && !hindrance.is_socket_blocked() && hindrance.ready.is_none() {
             if hindrance.cost.is_zero() {
                 for datagram in hindrance.inbox.take_all() {
-                    self.queue.push(now, Rank::Datagram, Item::Deliver(datagram));
+                    self.queue.push(now, EventPriority::Datagram, EngineEvent::Deliver(datagram));
                 }
             } else if !hindrance.inbox.is_empty() {
-                hindrance.ready = Some(self.queue.push(now, Rank::Datagram, Item::Ready(id)));
+                hindrance.ready = Some(self.queue.push(now, EventPriority::Datagram, EngineEvent::Ready(id)));
             }
         }
         if hindrance.is_over() {
@@ -191,24 +191,24 @@ impl<P: Process> Engine<P> {
         if !hindrance.cost.is_zero() {
             hindrance.handled += 1;
             let at = now + hindrance.cost;
-            hindrance.ready = Some(self.queue.push(at, Rank::Datagram, Item::Ready(id)));
+            hindrance.ready = Some(self.queue.push(at, EventPriority::Datagram, EngineEvent::Ready(id)));
         }
     }
 
     /// A slow process has finished a datagram. It handles the next one, or its timers.
-    pub(super) fn ready(&mut self, id: HostId) -> Step {
+    pub(super) fn ready(&mut self, id: HostId) -> EngineStep {
         let now = self.now;
         let host = &mut self.hosts[id.index()];
-        let Some(hindrance) = &mut host.hindered else { return Step::Nothing };
+        let Some(hindrance) = &mut host.hindered else { return EngineStep::Nothing };
         hindrance.ready = None;
         if hindrance.is_frozen() || hindrance.is_socket_blocked() {
-            return Step::Nothing;
+            return EngineStep::Nothing;
         }
         if hindrance.cost.is_zero() {
             self.release(id);
-            return Step::Nothing;
+            return EngineStep::Nothing;
         }
-        let due = host.process.as_ref().and_then(Process::poll_timeout);
+        let due = host.process.as_ref().and_then(SimProcess::poll_timeout);
         let overdue = due.is_some_and(|(at, _)| host.started + at.since_start() <= now);
         let hindrance = host.hindered.as_mut().expect("it was there three lines above");
         if !(overdue && hindrance.handled >= PER_TURN_MAX)
@@ -217,7 +217,7 @@ impl<P: Process> Engine<P> {
             return self.deliver(datagram);
         }
         hindrance.handled = 0;
-        let step = if overdue { self.wake(id) } else { Step::Nothing };
+        let step = if overdue { self.wake(id) } else { EngineStep::Nothing };
         self.release(id);
         step
     }

@@ -11,7 +11,7 @@
 
 use super::Datagram;
 use crate::core::Outgoing;
-use crate::queue::Key;
+use crate::queue::ScheduleKey;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use std::collections::VecDeque;
@@ -101,7 +101,7 @@ pub(super) struct Hindrance {
     /// Time that handling a datagram takes; zero if the process is not slow.
     pub(super) cost: Duration,
     /// The event at which the process finishes its current datagram.
-    pub(super) ready: Option<Key>,
+    pub(super) ready: Option<ScheduleKey>,
     /// Datagrams handled since the process last looked at its timers.
     pub(super) handled: u32,
     pub(super) inbox: Buffer<Datagram>,

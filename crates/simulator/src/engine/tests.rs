@@ -32,7 +32,7 @@ impl Ticker {
     }
 }
 
-impl Process for Ticker {
+impl SimProcess for Ticker {
     fn handle_datagram(&mut self, _: SocketAddr, bytes: &[u8], now: Instant) {
         self.received.push((now, bytes[0]));
     }

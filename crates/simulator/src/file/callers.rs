@@ -1,8 +1,8 @@
 //! Reads `[[programs]]`, what the programs behind a service can do, and `[[callers]]`, who sends them requests.
 
-use super::error::Fault;
+use super::error::ScenarioFault;
 use super::nodes::Nodes;
-use super::reader::{Reader, as_number};
+use super::reader::{TableReader, as_number};
 use super::target::Draw;
 use crate::{Cache, Caller, HostId, Service};
 use std::time::Duration;
@@ -20,7 +20,7 @@ const NUMBER_MAX: f64 = 1e6;
 const RETRIES_MAX: u64 = 10;
 
 /// Reads every `[[programs]]`.
-pub(super) fn programs(readers: Vec<Reader<'_>>, nodes: &Nodes) -> Result<Vec<Service>, Fault> {
+pub(super) fn programs(readers: Vec<TableReader<'_>>, nodes: &Nodes) -> Result<Vec<Service>, ScenarioFault> {
     let mut services: Vec<Service> = Vec::new();
     for (number, mut reader) in readers.into_iter().enumerate() {
         if number >= TABLES_MAX {
@@ -36,7 +36,7 @@ pub(super) fn programs(readers: Vec<Reader<'_>>, nodes: &Nodes) -> Result<Vec<Se
     Ok(services)
 }
 
-fn program(reader: &mut Reader<'_>, nodes: &Nodes) -> Result<Service, Fault> {
+fn program(reader: &mut TableReader<'_>, nodes: &Nodes) -> Result<Service, ScenarioFault> {
     let name = service(reader, nodes)?;
     let capacity = positive(reader, "capacity")?;
     let queue = positive(reader, "queue")?;
@@ -68,7 +68,7 @@ fn program(reader: &mut Reader<'_>, nodes: &Nodes) -> Result<Service, Fault> {
     })
 }
 
-fn cache(mut reader: Reader<'_>, name: &str, nodes: &Nodes) -> Result<Cache, Fault> {
+fn cache(mut reader: TableReader<'_>, name: &str, nodes: &Nodes) -> Result<Cache, ScenarioFault> {
     let keys = reader.whole("keys", 1, KEYS_MAX)?;
     let keys = keys.ok_or_else(|| reader.fault("keys", format!("a whole number from 1 to {KEYS_MAX}")))?;
     let members = reader.whole("members", 1, keys)?;
@@ -85,11 +85,11 @@ fn cache(mut reader: Reader<'_>, name: &str, nodes: &Nodes) -> Result<Cache, Fau
 
 /// Reads every `[[callers]]`.
 pub(super) fn callers(
-    readers: Vec<Reader<'_>>,
+    readers: Vec<TableReader<'_>>,
     nodes: &Nodes,
     lasts: Duration,
     seed: u64,
-) -> Result<Vec<Caller>, Fault> {
+) -> Result<Vec<Caller>, ScenarioFault> {
     let mut callers: Vec<Caller> = Vec::new();
     for (number, mut reader) in (0..).zip(readers) {
         if callers.len() >= TABLES_MAX {
@@ -112,7 +112,12 @@ pub(super) fn callers(
     Ok(callers)
 }
 
-fn caller(reader: &mut Reader<'_>, nodes: &Nodes, run_lasts: Duration, draw: Draw) -> Result<Caller, Fault> {
+fn caller(
+    reader: &mut TableReader<'_>,
+    nodes: &Nodes,
+    run_lasts: Duration,
+    draw: Draw,
+) -> Result<Caller, ScenarioFault> {
     let service = service(reader, nodes)?.to_owned();
     let path = reader.path_of("nodes");
     let item = reader.need("nodes", "the nodes whose programs send the requests")?;
@@ -146,12 +151,12 @@ fn caller(reader: &mut Reader<'_>, nodes: &Nodes, run_lasts: Duration, draw: Dra
     })
 }
 
-fn service<'r>(reader: &mut Reader<'r>, nodes: &Nodes) -> Result<&'r str, Fault> {
+fn service<'r>(reader: &mut TableReader<'r>, nodes: &Nodes) -> Result<&'r str, ScenarioFault> {
     nodes.service(reader, "service")?.ok_or_else(|| reader.fault("service", "a service of some node"))
 }
 
 /// A number from a thousandth to a million.
-fn positive<'r>(reader: &mut Reader<'r>, key: &'r str) -> Result<Option<f64>, Fault> {
+fn positive<'r>(reader: &mut TableReader<'r>, key: &'r str) -> Result<Option<f64>, ScenarioFault> {
     let Some(item) = reader.item(key) else { return Ok(None) };
     let number = as_number(&item.value).filter(|number| (0.001..=NUMBER_MAX).contains(number));
     number.map(Some).ok_or_else(|| reader.fault(key, "a number from 0.001 to 1000000"))

@@ -52,12 +52,12 @@ pub enum FileFault {
 
 /// A [`FileError`] without the name of its file.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Fault {
+pub(super) struct ScenarioFault {
     pub(super) line: Option<usize>,
     pub(super) fault: FileFault,
 }
 
-impl Fault {
+impl ScenarioFault {
     pub(super) fn in_file(self, file: &str) -> FileError {
         FileError { file: file.to_owned(), line: self.line, fault: self.fault }
     }

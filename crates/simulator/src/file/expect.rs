@@ -8,9 +8,9 @@
 //! batches_max = [">= 1", "<= 4"]
 //! ```
 
-use super::error::{Fault, one_of};
-use super::reader::{Reader, as_number, value_fault};
-use super::tree::{Item, Value};
+use super::error::{ScenarioFault, one_of};
+use super::reader::{TableReader, as_number, value_fault};
+use super::tree::{LocatedValue, TomlValue};
 use crate::Expectation;
 use crate::model::parse_duration;
 use crate::scenario::{FIGURES, FigureKind, Relation, Unit};
@@ -18,7 +18,7 @@ use crate::scenario::{FIGURES, FigureKind, Relation, Unit};
 const BOUND_WANT: &str = r#"a number, or a text such as "< 4.0", "<= 10s" (for times), ">= 17" or "= 1""#;
 
 /// Reads all keys of one table of expectations.
-pub(super) fn expectations(mut reader: Reader<'_>) -> Result<Vec<Expectation>, Fault> {
+pub(super) fn expectations(mut reader: TableReader<'_>) -> Result<Vec<Expectation>, ScenarioFault> {
     let mut expectations = Vec::new();
     if let Some(within) = reader.duration("converged_within")? {
         expectations.push(Expectation::ConvergedWithin(within));
@@ -31,7 +31,7 @@ pub(super) fn expectations(mut reader: Reader<'_>) -> Result<Vec<Expectation>, F
             return Err(value_fault(&path, item.line, &item.value, want));
         };
         let list = match &item.value {
-            Value::List(list) => list.as_slice(),
+            TomlValue::List(list) => list.as_slice(),
             _ => std::slice::from_ref(item),
         };
         for item in list {
@@ -43,7 +43,7 @@ pub(super) fn expectations(mut reader: Reader<'_>) -> Result<Vec<Expectation>, F
     Ok(expectations)
 }
 
-fn bound(item: &Item, figure: &FigureKind) -> Option<(Relation, f64)> {
+fn bound(item: &LocatedValue, figure: &FigureKind) -> Option<(Relation, f64)> {
     if let Some(number) = as_number(&item.value) {
         return Some((Relation::AtMost, number));
     }

@@ -4,12 +4,12 @@
 //! `repeat = { pause, until }` starts it again `pause` after each end. With `apart`, it affects one node after the
 //! other.
 
-use super::error::Fault;
+use super::error::ScenarioFault;
 use super::network::conditions;
 use super::nodes::{Nodes, Start, text_table};
-use super::reader::{Reader, value_fault};
+use super::reader::{TableReader, value_fault};
 use super::target::Draw;
-use super::tree::Value;
+use super::tree::TomlValue;
 use crate::model::{LocalCommand, ValueKey, parse_duration};
 use crate::scenario::service_without_check;
 use crate::{Action, Conditions, HostId, HostileKind, Impairment, Links};
@@ -114,7 +114,10 @@ impl<'a> Faults<'a> {
     }
 
     /// Reads all faults. Returns the actions with their times.
-    pub(super) fn read(mut self, readers: Vec<Reader<'_>>) -> Result<Vec<(Duration, Action)>, Fault> {
+    pub(super) fn read(
+        mut self,
+        readers: Vec<TableReader<'_>>,
+    ) -> Result<Vec<(Duration, Action)>, ScenarioFault> {
         for (number, mut reader) in (0..).zip(readers) {
             self.fault(&mut reader, number)?;
             reader.finish()?;
@@ -122,7 +125,7 @@ impl<'a> Faults<'a> {
         Ok(self.timeline)
     }
 
-    fn fault(&mut self, reader: &mut Reader<'_>, number: u64) -> Result<(), Fault> {
+    fn fault(&mut self, reader: &mut TableReader<'_>, number: u64) -> Result<(), ScenarioFault> {
         let kind = reader.word("do", KINDS)?;
         let Some(kind) = kind else { return Err(reader.fault("do", format!("one of {}", KINDS.join(", ")))) };
         let at = reader.need_duration("at")?;
@@ -169,11 +172,11 @@ impl<'a> Faults<'a> {
     /// The times at which the fault begins.
     fn occurrences(
         &self,
-        reader: &mut Reader<'_>,
+        reader: &mut TableReader<'_>,
         at: Duration,
         lasts: Option<Duration>,
         effect: &Effect,
-    ) -> Result<Vec<Duration>, Fault> {
+    ) -> Result<Vec<Duration>, ScenarioFault> {
         let Some(mut repeat) = reader.table("repeat")? else { return Ok(vec![at]) };
         let pause = repeat.need_duration("pause")?;
         let until = repeat.duration("until")?;
@@ -204,13 +207,23 @@ impl<'a> Faults<'a> {
         Ok((0..u32::try_from(count).unwrap_or(u32::MAX)).map(|n| at + period * n).collect())
     }
 
-    fn hosts<'r>(&self, reader: &mut Reader<'r>, key: &'r str, number: u64) -> Result<Vec<HostId>, Fault> {
+    fn hosts<'r>(
+        &self,
+        reader: &mut TableReader<'r>,
+        key: &'r str,
+        number: u64,
+    ) -> Result<Vec<HostId>, ScenarioFault> {
         let path = reader.path_of(key);
         let item = reader.need(key, "the affected nodes")?;
         self.nodes.directory.hosts(item, &path, self.draw(number))
     }
 
-    fn host<'r>(&self, reader: &mut Reader<'r>, key: &'r str, number: u64) -> Result<HostId, Fault> {
+    fn host<'r>(
+        &self,
+        reader: &mut TableReader<'r>,
+        key: &'r str,
+        number: u64,
+    ) -> Result<HostId, ScenarioFault> {
         let path = reader.path_of(key);
         let item = reader.need(key, "a node")?;
         self.nodes.directory.host(item, &path, self.draw(number))
@@ -220,7 +233,12 @@ impl<'a> Faults<'a> {
         Draw { seed: self.seed, part: "file picks", index: number }
     }
 
-    fn effect(&mut self, reader: &mut Reader<'_>, kind: &str, number: u64) -> Result<Effect, Fault> {
+    fn effect(
+        &mut self,
+        reader: &mut TableReader<'_>,
+        kind: &str,
+        number: u64,
+    ) -> Result<Effect, ScenarioFault> {
         let each = |hosts: &[HostId], action: fn(HostId) -> Action| -> Vec<Action> {
             hosts.iter().copied().map(action).collect()
         };
@@ -298,7 +316,12 @@ impl<'a> Faults<'a> {
     }
 
     /// Faults that limit the processes of a host: block, clog, starve and slow CPU.
-    fn overload(&self, reader: &mut Reader<'_>, kind: &str, number: u64) -> Result<Effect, Fault> {
+    fn overload(
+        &self,
+        reader: &mut TableReader<'_>,
+        kind: &str,
+        number: u64,
+    ) -> Result<Effect, ScenarioFault> {
         let hosts = self.hosts(reader, "nodes", number)?;
         let mut effect = Effect { begin: Vec::new(), end: Vec::new() };
         match kind {
@@ -328,7 +351,12 @@ impl<'a> Faults<'a> {
     }
 
     /// Faults of the programs on a host.
-    fn programs(&self, reader: &mut Reader<'_>, kind: &str, number: u64) -> Result<Effect, Fault> {
+    fn programs(
+        &self,
+        reader: &mut TableReader<'_>,
+        kind: &str,
+        number: u64,
+    ) -> Result<Effect, ScenarioFault> {
         let hosts = self.hosts(reader, "nodes", number)?;
         let service = self.nodes.service(reader, "service")?.map(str::to_owned);
         let each = |action: &dyn Fn(HostId, Option<String>) -> Action| -> Vec<Action> {
@@ -345,7 +373,12 @@ impl<'a> Faults<'a> {
         })
     }
 
-    fn links(&self, reader: &mut Reader<'_>, kind: &str, number: u64) -> Result<Vec<Links>, Fault> {
+    fn links(
+        &self,
+        reader: &mut TableReader<'_>,
+        kind: &str,
+        number: u64,
+    ) -> Result<Vec<Links>, ScenarioFault> {
         match kind {
             "partition" => Ok(vec![Links::Between(self.parts(reader, number)?)]),
             "isolate" => {
@@ -366,13 +399,13 @@ impl<'a> Faults<'a> {
     }
 
     /// The sides of a partition: `groups = [A, B, ...]`, or `nodes = A` against all other nodes.
-    fn parts(&self, reader: &mut Reader<'_>, number: u64) -> Result<Vec<Vec<HostId>>, Fault> {
+    fn parts(&self, reader: &mut TableReader<'_>, number: u64) -> Result<Vec<Vec<HostId>>, ScenarioFault> {
         if reader.has("nodes") && !reader.has("groups") {
             return Ok(vec![self.hosts(reader, "nodes", number)?]);
         }
         let path = reader.path_of("groups");
         let item = reader.need("groups", "the nodes on each side, or nodes = ... against all others")?;
-        let Value::List(list) = &item.value else {
+        let TomlValue::List(list) = &item.value else {
             return Err(value_fault(&path, item.line, &item.value, "a list with the nodes of each side"));
         };
         let mut parts: Vec<Vec<HostId>> = Vec::new();
@@ -389,7 +422,12 @@ impl<'a> Faults<'a> {
     }
 
     /// Actions of operators and hostile senders.
-    fn operator(&mut self, reader: &mut Reader<'_>, kind: &str, number: u64) -> Result<Effect, Fault> {
+    fn operator(
+        &mut self,
+        reader: &mut TableReader<'_>,
+        kind: &str,
+        number: u64,
+    ) -> Result<Effect, ScenarioFault> {
         let mut effect = Effect { begin: Vec::new(), end: Vec::new() };
         match kind {
             "force_leave" => {
@@ -473,7 +511,7 @@ impl<'a> Faults<'a> {
     }
 }
 
-fn impairment(reader: &mut Reader<'_>, kind: &str) -> Result<Impairment, Fault> {
+fn impairment(reader: &mut TableReader<'_>, kind: &str) -> Result<Impairment, ScenarioFault> {
     match kind {
         "loss_in" | "loss_out" | "loss" => {
             let loss = reader.share("loss")?;

@@ -1,8 +1,8 @@
 //! Reads `[grid]`: parameters with lists of values. The points of the grid are all combinations of values.
 
-use super::error::{Fault, one_of};
-use super::reader::{Reader, value_fault};
-use super::tree::{Item, Value};
+use super::error::{ScenarioFault, one_of};
+use super::reader::{TableReader, value_fault};
+use super::tree::{LocatedValue, TomlValue};
 use std::collections::BTreeMap;
 use std::fmt;
 
@@ -12,7 +12,7 @@ const POINTS_MAX: usize = 100_000;
 /// One value for each parameter of a file.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Point {
-    values: Vec<(String, Value)>,
+    values: Vec<(String, TomlValue)>,
 }
 
 impl Point {
@@ -26,7 +26,7 @@ impl Point {
         self.values.is_empty()
     }
 
-    pub(super) fn parameters(&self) -> BTreeMap<String, Value> {
+    pub(super) fn parameters(&self) -> BTreeMap<String, TomlValue> {
         self.values.iter().cloned().collect()
     }
 }
@@ -43,13 +43,13 @@ impl fmt::Display for Point {
 /// Parameters with their values: all values, and a smaller sample for quick runs.
 #[derive(Debug, Clone, PartialEq, Default)]
 pub struct Grid {
-    full: Vec<(String, Vec<Value>)>,
-    sample: Vec<(String, Vec<Value>)>,
+    full: Vec<(String, Vec<TomlValue>)>,
+    sample: Vec<(String, Vec<TomlValue>)>,
 }
 
 impl Grid {
     /// Reads `[grid]` and `[grid_sample]`.
-    pub(super) fn read(reader: &mut Reader<'_>) -> Result<Self, Fault> {
+    pub(super) fn read(reader: &mut TableReader<'_>) -> Result<Self, ScenarioFault> {
         let Some(mut table) = reader.table("grid")? else {
             return match reader.item("grid_sample") {
                 Some(_) => Err(reader.fault("grid_sample", "a [grid] that it is a sample of")),
@@ -116,7 +116,7 @@ impl Grid {
             });
         }
         for (_, values) in self.full.iter_mut().chain(&mut self.sample).filter(|(n, _)| n == name) {
-            *values = vec![Value::from_word(word)];
+            *values = vec![TomlValue::from_word(word)];
         }
         Ok(self)
     }
@@ -140,19 +140,19 @@ impl Grid {
     }
 }
 
-fn values(item: &Item, path: &str) -> Result<Vec<Value>, Fault> {
+fn values(item: &LocatedValue, path: &str) -> Result<Vec<TomlValue>, ScenarioFault> {
     const WANT: &str = "a list of numbers or texts, at least one";
     let wrong = || value_fault(path, item.line, &item.value, WANT);
     let list = match &item.value {
-        Value::List(list) if !list.is_empty() => list.iter().map(|item| item.value.clone()).collect(),
-        Value::List(_) => return Err(wrong()),
+        TomlValue::List(list) if !list.is_empty() => list.iter().map(|item| item.value.clone()).collect(),
+        TomlValue::List(_) => return Err(wrong()),
         single => vec![single.clone()],
     };
-    if list.iter().all(Value::is_plain) { Ok(list) } else { Err(wrong()) }
+    if list.iter().all(TomlValue::is_plain) { Ok(list) } else { Err(wrong()) }
 }
 
 /// All combinations of values. The first parameter changes slowest.
-fn span(parameters: &[(String, Vec<Value>)]) -> Vec<Point> {
+fn span(parameters: &[(String, Vec<TomlValue>)]) -> Vec<Point> {
     let mut points = vec![Point::default()];
     for (name, values) in parameters {
         points = points

@@ -1,9 +1,9 @@
 //! Reads `[[lines]]`: the lines between clusters. Clusters with a line are linked with each other.
 
-use super::error::{Fault, one_of};
+use super::error::{ScenarioFault, one_of};
 use super::nodes::Nodes;
-use super::reader::{Reader, value_fault};
-use super::tree::Value;
+use super::reader::{TableReader, value_fault};
+use super::tree::TomlValue;
 use crate::{HostId, Line};
 
 /// Through how many hosts of another cluster a host joins a link.
@@ -11,7 +11,7 @@ const JOIN_MAX: usize = 3;
 const CLUSTERS_WANT: &str = r#"two different clusters, such as ["us", "eu"]"#;
 
 /// Reads every `[[lines]]`, and links the nodes of the clusters at their ends.
-pub(super) fn lines(readers: Vec<Reader<'_>>, nodes: &mut Nodes) -> Result<Vec<Line>, Fault> {
+pub(super) fn lines(readers: Vec<TableReader<'_>>, nodes: &mut Nodes) -> Result<Vec<Line>, ScenarioFault> {
     let mut lines: Vec<Line> = Vec::new();
     for mut reader in readers {
         let clusters = ends(&mut reader, nodes)?;
@@ -33,11 +33,11 @@ pub(super) fn lines(readers: Vec<Reader<'_>>, nodes: &mut Nodes) -> Result<Vec<L
 }
 
 /// The clusters at the ends of a line.
-fn ends(reader: &mut Reader<'_>, nodes: &Nodes) -> Result<[String; 2], Fault> {
+fn ends(reader: &mut TableReader<'_>, nodes: &Nodes) -> Result<[String; 2], ScenarioFault> {
     let path = reader.path_of("clusters");
     let item = reader.need("clusters", CLUSTERS_WANT)?;
     let wrong = |want: &str| value_fault(&path, item.line, &item.value, want);
-    let Value::List(list) = &item.value else { return Err(wrong(CLUSTERS_WANT)) };
+    let TomlValue::List(list) = &item.value else { return Err(wrong(CLUSTERS_WANT)) };
     let mut found = Vec::new();
     for item in list {
         let name = item.as_text().ok_or_else(|| wrong(CLUSTERS_WANT))?;

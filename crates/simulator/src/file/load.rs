@@ -1,8 +1,8 @@
 //! Reads `[[load]]`: streams and bursts of commands.
 
-use super::error::Fault;
+use super::error::ScenarioFault;
 use super::nodes::Nodes;
-use super::reader::Reader;
+use super::reader::TableReader;
 use super::target::Draw;
 use crate::{HostId, Load, LoadKind};
 use std::time::Duration;
@@ -23,11 +23,11 @@ const RATE_MAX: u64 = 1_000_000;
 
 /// Reads every `[[load]]`. Returns each load with its start time.
 pub(super) fn loads(
-    readers: Vec<Reader<'_>>,
+    readers: Vec<TableReader<'_>>,
     nodes: &Nodes,
     lasts: Duration,
     seed: u64,
-) -> Result<Vec<(Duration, Load)>, Fault> {
+) -> Result<Vec<(Duration, Load)>, ScenarioFault> {
     let mut loads = Vec::new();
     for (number, mut reader) in (0..).zip(readers) {
         let draw = Draw { seed, part: "file loads", index: number };
@@ -38,11 +38,11 @@ pub(super) fn loads(
 }
 
 fn load(
-    reader: &mut Reader<'_>,
+    reader: &mut TableReader<'_>,
     nodes: &Nodes,
     run_lasts: Duration,
     draw: Draw,
-) -> Result<(Duration, Load), Fault> {
+) -> Result<(Duration, Load), ScenarioFault> {
     let words = KINDS.map(|(word, _)| word);
     let word = reader.word("do", &words)?;
     let Some((_, kind)) = KINDS.iter().find(|(w, _)| Some(*w) == word) else {

@@ -41,11 +41,11 @@ pub use grid::{Grid, Point};
 
 use super::scenario::{FIGURES, FigureKind};
 use super::{Action, Conditions, HostId, Mode, Scenario, swarm};
-use error::{Fault, one_of};
+use error::{ScenarioFault, one_of};
 use nodes::{Nodes, Start};
-use reader::Reader;
+use reader::TableReader;
 use std::time::Duration;
-use tree::Table;
+use tree::TomlTable;
 
 /// Shortest interval between two samples of a run.
 const SAMPLE_EVERY_MIN: Duration = Duration::from_millis(10);
@@ -94,12 +94,12 @@ pub struct ScenarioFile {
     pub is_swarm: bool,
     /// The file's name in errors.
     file: String,
-    table: Table,
+    table: TomlTable,
 }
 
 /// Parses and checks the text of a scenario file. `file` is its name in errors.
 pub fn parse(file: &str, text: &str) -> Result<ScenarioFile, FileError> {
-    let parsed = Table::parse(text).and_then(|table| ScenarioFile::read(file, table));
+    let parsed = TomlTable::parse(text).and_then(|table| ScenarioFile::read(file, table));
     let parsed = parsed.map_err(|fault| fault.in_file(file))?;
     for point in parsed.grid.cover() {
         for mode in &parsed.modes {
@@ -110,8 +110,8 @@ pub fn parse(file: &str, text: &str) -> Result<ScenarioFile, FileError> {
 }
 
 impl ScenarioFile {
-    fn read(file: &str, table: Table) -> Result<Self, Fault> {
-        let mut reader = Reader::new(&table, "");
+    fn read(file: &str, table: TomlTable) -> Result<Self, ScenarioFault> {
+        let mut reader = TableReader::new(&table, "");
         let known = match reader.table("known")? {
             None => Vec::new(),
             Some(mut known) => known
@@ -133,7 +133,7 @@ impl ScenarioFile {
             grid: Grid::read(&mut reader)?,
             is_swarm: reader.flag("swarm")?.unwrap_or(false),
             file: file.to_owned(),
-            table: Table::default(),
+            table: TomlTable::default(),
         };
         Ok(Self { table, ..parsed })
     }
@@ -153,8 +153,8 @@ impl ScenarioFile {
 
     /// The figures that the file mentions, and a few that are always shown, in the order of [`FIGURES`].
     pub fn figures_of_interest(&self) -> Vec<&'static FigureKind> {
-        let table = |item: &'_ tree::Item| match &item.value {
-            tree::Value::Table(table) => table.keys.clone(),
+        let table = |item: &'_ tree::LocatedValue| match &item.value {
+            tree::TomlValue::Table(table) => table.keys.clone(),
             _ => Vec::new(),
         };
         let expected = self.table.get("expect").map(table).unwrap_or_default();
@@ -167,8 +167,14 @@ impl ScenarioFile {
         FIGURES.iter().filter(|kind| ALWAYS_SHOWN.contains(&kind.name) || spoken_of(kind.name)).collect()
     }
 
-    fn build(&self, table: &Table, point: &Point, mode: Mode, seed: u64) -> Result<Scenario, Fault> {
-        let mut reader = Reader::new(table, "");
+    fn build(
+        &self,
+        table: &TomlTable,
+        point: &Point,
+        mode: Mode,
+        seed: u64,
+    ) -> Result<Scenario, ScenarioFault> {
+        let mut reader = TableReader::new(table, "");
         for key in
             ["about", "reproduces", "known", "seeds", "sample_seeds", "modes", "grid", "grid_sample", "swarm"]
         {
@@ -260,19 +266,19 @@ impl ScenarioFile {
     /// that mode, and `[expect."loss=0.5"]` to Shoal at those points of the grid.
     fn expectations(
         &self,
-        reader: &mut Reader<'_>,
+        reader: &mut TableReader<'_>,
         point: &Point,
         mode: Mode,
-    ) -> Result<Vec<super::Expectation>, Fault> {
+    ) -> Result<Vec<super::Expectation>, ScenarioFault> {
         let Some(table) = reader.item("expect") else { return Ok(Vec::new()) };
-        let tree::Value::Table(all) = &table.value else {
+        let tree::TomlValue::Table(all) = &table.value else {
             return Err(reader.fault("expect", "a table of figures"));
         };
         let is_mode = |key: &str| Mode::ALL.iter().any(|mode| mode.word() == key);
         let mut found = Vec::new();
         for (key, item) in all.keys.iter().filter(|(key, _)| is_mode(key)) {
             // Read the tables of all modes, so that a mistake is found whichever mode runs.
-            let wanted = expect::expectations(Reader::of_item(item, format!("expect.{key}"))?)?;
+            let wanted = expect::expectations(TableReader::of_item(item, format!("expect.{key}"))?)?;
             if key == mode.word() {
                 found.extend(wanted);
             }
@@ -281,16 +287,16 @@ impl ScenarioFile {
             let path = format!("expect.{key:?}");
             let applies = self.grid.covers(point, key);
             let applies = applies.map_err(|want| reader::value_fault(&path, item.line, &item.value, want))?;
-            let wanted = expect::expectations(Reader::of_item(item, path)?)?;
+            let wanted = expect::expectations(TableReader::of_item(item, path)?)?;
             if applies && mode == Mode::Shoal {
                 found.extend(wanted);
             }
         }
-        let common = Table {
+        let common = TomlTable {
             line: all.line,
             keys: all.keys.iter().filter(|(key, _)| !is_mode(key) && !key.contains('=')).cloned().collect(),
         };
-        let wanted = expect::expectations(Reader::new(&common, "expect"))?;
+        let wanted = expect::expectations(TableReader::new(&common, "expect"))?;
         if mode == Mode::Shoal {
             found.extend(wanted);
         }
@@ -298,10 +304,10 @@ impl ScenarioFile {
     }
 }
 
-fn modes(reader: &mut Reader<'_>) -> Result<Vec<Mode>, Fault> {
+fn modes(reader: &mut TableReader<'_>) -> Result<Vec<Mode>, ScenarioFault> {
     let words: Vec<&str> = Mode::ALL.iter().map(|mode| mode.word()).collect();
     let Some(item) = reader.item("modes") else { return Ok(vec![Mode::Shoal]) };
-    let tree::Value::List(list) = &item.value else {
+    let tree::TomlValue::List(list) = &item.value else {
         return Err(reader.fault("modes", format!("a list of {}", words.join(", "))));
     };
     let mut modes = Vec::new();

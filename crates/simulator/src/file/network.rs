@@ -1,8 +1,8 @@
 //! Reads `[network]`, and the same keys in faults that change the network conditions.
 
-use super::error::Fault;
-use super::reader::{Reader, as_duration};
-use super::tree::{Item, Value};
+use super::error::ScenarioFault;
+use super::reader::{TableReader, as_duration};
+use super::tree::{LocatedValue, TomlValue};
 use crate::{Conditions, Latency};
 use std::time::Duration;
 
@@ -13,7 +13,10 @@ const JITTER_WANT: &str = "a latency that is a single duration, because { min, m
 const MTU_MAX: u64 = 65_507;
 
 /// Reads the keys in `reader`. Keys that are not set keep their values from `base`.
-pub(super) fn conditions<'a>(reader: &mut Reader<'a>, base: &Conditions) -> Result<Conditions, Fault> {
+pub(super) fn conditions<'a>(
+    reader: &mut TableReader<'a>,
+    base: &Conditions,
+) -> Result<Conditions, ScenarioFault> {
     let mut conditions = base.clone();
     let jitter = reader.duration("jitter")?;
     match reader.item("latency") {
@@ -54,13 +57,13 @@ pub(super) fn conditions<'a>(reader: &mut Reader<'a>, base: &Conditions) -> Resu
     Ok(conditions)
 }
 
-fn latency(reader: &Reader<'_>, item: &Item) -> Result<Latency, Fault> {
+fn latency(reader: &TableReader<'_>, item: &LocatedValue) -> Result<Latency, ScenarioFault> {
     let wrong = || reader.fault("latency", LATENCY_WANT);
     match &item.value {
-        Value::Text(word) if word == "lan" => Ok(Latency::LAN),
-        Value::Text(word) if word == "wan" => Ok(Latency::WAN),
-        Value::Table(table) => {
-            let mut bounds = Reader::new(table, reader.path_of("latency"));
+        TomlValue::Text(word) if word == "lan" => Ok(Latency::LAN),
+        TomlValue::Text(word) if word == "wan" => Ok(Latency::WAN),
+        TomlValue::Table(table) => {
+            let mut bounds = TableReader::new(table, reader.path_of("latency"));
             let (min, max) = (bounds.need_duration("min")?, bounds.need_duration("max")?);
             let median: Option<Duration> = bounds.duration("median")?;
             bounds.finish()?;
@@ -73,11 +76,11 @@ fn latency(reader: &Reader<'_>, item: &Item) -> Result<Latency, Fault> {
                 None => Latency::Uniform { min, max },
             })
         }
-        Value::Text(_)
-        | Value::Integer(_)
-        | Value::Float(_)
-        | Value::Flag(_)
-        | Value::List(_)
-        | Value::Other(_) => Err(wrong()),
+        TomlValue::Text(_)
+        | TomlValue::Integer(_)
+        | TomlValue::Float(_)
+        | TomlValue::Flag(_)
+        | TomlValue::List(_)
+        | TomlValue::Other(_) => Err(wrong()),
     }
 }

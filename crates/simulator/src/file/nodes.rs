@@ -1,9 +1,9 @@
 //! Reads `[[nodes]]`: the names, clusters, configuration, tags, services and start times of nodes.
 
-use super::error::{Fault, one_of};
-use super::reader::{Reader, as_duration, value_fault};
-use super::target::{Directory, Draw};
-use super::tree::{Item, Value};
+use super::error::{ScenarioFault, one_of};
+use super::reader::{TableReader, as_duration, value_fault};
+use super::target::{Draw, NodeGroups};
+use super::tree::{LocatedValue, TomlValue};
 use crate::core::{Config, SettingValue, Settings};
 use crate::model::{DURATION_WANT, NodeName, OnAgentFailure, ServiceDefinition, ServiceName};
 use crate::node::CLUSTER;
@@ -38,16 +38,16 @@ pub(super) enum Start {
 pub(super) struct Nodes {
     pub(super) specs: Vec<NodeSpec>,
     pub(super) starts: Vec<Start>,
-    pub(super) directory: Directory,
+    pub(super) directory: NodeGroups,
 }
 
 impl Nodes {
     /// Reads the name of a service that some node has; `None` if `key` is not set.
     pub(super) fn service<'r>(
         &self,
-        reader: &mut Reader<'r>,
+        reader: &mut TableReader<'r>,
         key: &'r str,
-    ) -> Result<Option<&'r str>, Fault> {
+    ) -> Result<Option<&'r str>, ScenarioFault> {
         let Some(name) = reader.text(key)? else { return Ok(None) };
         let known: BTreeSet<&str> = self.instances().map(|instance| instance.service.name.as_str()).collect();
         if known.contains(name) {
@@ -63,7 +63,7 @@ impl Nodes {
 }
 
 /// Reads every `[[nodes]]`. Join addresses are read last, because they can refer to any node of the file.
-pub(super) fn nodes(readers: Vec<Reader<'_>>, seed: u64) -> Result<Nodes, Fault> {
+pub(super) fn nodes(readers: Vec<TableReader<'_>>, seed: u64) -> Result<Nodes, ScenarioFault> {
     let mut nodes = Nodes::default();
     let mut joins = Vec::new();
     for mut reader in readers {
@@ -82,7 +82,7 @@ pub(super) fn nodes(readers: Vec<Reader<'_>>, seed: u64) -> Result<Nodes, Fault>
     Ok(nodes)
 }
 
-fn group(reader: &mut Reader<'_>, nodes: &mut Nodes) -> Result<(), Fault> {
+fn group(reader: &mut TableReader<'_>, nodes: &mut Nodes) -> Result<(), ScenarioFault> {
     let (config, withdraw_max) = config(reader)?;
     let tags = tags(reader)?;
     let services = services(reader)?;
@@ -119,27 +119,27 @@ fn group(reader: &mut Reader<'_>, nodes: &mut Nodes) -> Result<(), Fault> {
 }
 
 /// The cluster that these nodes belong to.
-fn cluster<'r>(reader: &mut Reader<'r>) -> Result<&'r str, Fault> {
+fn cluster<'r>(reader: &mut TableReader<'r>) -> Result<&'r str, ScenarioFault> {
     let Some(name) = reader.text("cluster")? else { return Ok(CLUSTER) };
     NodeName::new(name).map(|_| name).map_err(|_| reader.fault("cluster", NAME_WANT))
 }
 
 /// The services of linked clusters that programs on these nodes read.
-fn reads(reader: &mut Reader<'_>) -> Result<Vec<String>, Fault> {
+fn reads(reader: &mut TableReader<'_>) -> Result<Vec<String>, ScenarioFault> {
     const WANT: &str = r#"a list of services, such as ["web"]"#;
     let Some(item) = reader.item("reads") else { return Ok(Vec::new()) };
-    let Value::List(list) = &item.value else { return Err(reader.fault("reads", WANT)) };
+    let TomlValue::List(list) = &item.value else { return Err(reader.fault("reads", WANT)) };
     let names = list.iter().map(|item| item.as_text().filter(|name| ServiceName::new(name).is_ok()));
     let names: Option<Vec<String>> = names.map(|name| name.map(str::to_owned)).collect();
     names.ok_or_else(|| reader.fault("reads", WANT))
 }
 
-fn names(reader: &mut Reader<'_>, taken: &Directory) -> Result<Vec<NodeName>, Fault> {
+fn names(reader: &mut TableReader<'_>, taken: &NodeGroups) -> Result<Vec<NodeName>, ScenarioFault> {
     let count = reader.whole("count", 0, NODES_MAX)?;
     let name = reader.text("name")?;
     let node_name = |text: &str| NodeName::new(text).ok();
     if let Some(item) = reader.item("names") {
-        let Value::List(list) = &item.value else { return Err(reader.fault("names", "a list of names")) };
+        let TomlValue::List(list) = &item.value else { return Err(reader.fault("names", "a list of names")) };
         if count.is_some() || name.is_some() {
             return Err(reader.fault("names", "either names, or count with name"));
         }
@@ -168,13 +168,13 @@ fn names(reader: &mut Reader<'_>, taken: &Directory) -> Result<Vec<NodeName>, Fa
 const OTHER_SETTINGS: [&str; 2] = ["on_agent_failure", "withdraw_max"];
 
 /// Reads `profile` and `settings`: the configuration of the protocol, and `withdraw_max`.
-fn config(reader: &mut Reader<'_>) -> Result<(Config, u8), Fault> {
+fn config(reader: &mut TableReader<'_>) -> Result<(Config, u8), ScenarioFault> {
     let (mut on_agent_failure, mut withdraw_max) = (OnAgentFailure::default(), WITHDRAW_MAX);
     let profile = reader.word("profile", Settings::PROFILES)?;
     let mut settings = profile.and_then(Settings::profile).unwrap_or_default();
     let path = reader.path_of("settings");
     let item = reader.item("settings");
-    if let Some(mut keys) = item.map(|item| Reader::of_item(item, path.clone())).transpose()? {
+    if let Some(mut keys) = item.map(|item| TableReader::of_item(item, path.clone())).transpose()? {
         for (key, item) in keys.free() {
             let path = format!("{path}.{key}");
             let wrong = |want: &str| value_fault(&path, item.line, &item.value, want);
@@ -184,7 +184,7 @@ fn config(reader: &mut Reader<'_>) -> Result<(Config, u8), Fault> {
                     on_agent_failure = parsed.ok_or_else(|| wrong("verify or critical"))?;
                 }
                 "withdraw_max" => {
-                    let Value::Integer(percent @ 0..=100) = item.value else {
+                    let TomlValue::Integer(percent @ 0..=100) = item.value else {
                         return Err(wrong("0 to 100 (percent)"));
                     };
                     withdraw_max = u8::try_from(percent).expect("it is at most 100");
@@ -198,23 +198,28 @@ fn config(reader: &mut Reader<'_>) -> Result<(Config, u8), Fault> {
     }
     let config = Config::new(settings).map_err(|e| {
         let line = item.map_or(1, |item| match &item.value {
-            Value::Table(table) => table.get(e.key).map_or(item.line, |item| item.line),
+            TomlValue::Table(table) => table.get(e.key).map_or(item.line, |item| item.line),
             _ => item.line,
         });
         // Show the value that is in effect. It can come from a profile and contradict another key.
-        let value = Value::Other(e.value);
+        let value = TomlValue::Other(e.value);
         value_fault(&format!("{path}.{}", e.key), line, &value, e.want)
     })?;
     Ok((config.with_on_agent_failure(on_agent_failure), withdraw_max))
 }
 
-fn setting(settings: &Settings, key: &str, item: &Item, path: &str) -> Result<SettingValue, Fault> {
+fn setting(
+    settings: &Settings,
+    key: &str,
+    item: &LocatedValue,
+    path: &str,
+) -> Result<SettingValue, ScenarioFault> {
     let wrong = |want: &str| value_fault(path, item.line, &item.value, want);
     match (settings.get(key), &item.value) {
         (Some(SettingValue::Duration(_)), value) => {
             as_duration(value).map(SettingValue::Duration).ok_or_else(|| wrong(DURATION_WANT))
         }
-        (Some(SettingValue::Number(_)), Value::Integer(n)) if *n >= 0 => {
+        (Some(SettingValue::Number(_)), TomlValue::Integer(n)) if *n >= 0 => {
             Ok(SettingValue::Number(n.unsigned_abs()))
         }
         (Some(SettingValue::Number(_)), _) => Err(wrong("a whole number")),
@@ -225,13 +230,13 @@ fn setting(settings: &Settings, key: &str, item: &Item, path: &str) -> Result<Se
     }
 }
 
-fn tags(reader: &mut Reader<'_>) -> Result<BTreeMap<String, String>, Fault> {
+fn tags(reader: &mut TableReader<'_>) -> Result<BTreeMap<String, String>, ScenarioFault> {
     let Some(mut table) = reader.table("tags")? else { return Ok(BTreeMap::new()) };
     text_table(&mut table)
 }
 
 /// Reads a table of texts, such as node tags.
-pub(super) fn text_table(table: &mut Reader<'_>) -> Result<BTreeMap<String, String>, Fault> {
+pub(super) fn text_table(table: &mut TableReader<'_>) -> Result<BTreeMap<String, String>, ScenarioFault> {
     let pairs = table.free().map(|(key, item)| match item.as_text() {
         Some(text) => Ok((key.to_owned(), text.to_owned())),
         None => Err(table.fault(key, "a text")),
@@ -240,15 +245,15 @@ pub(super) fn text_table(table: &mut Reader<'_>) -> Result<BTreeMap<String, Stri
 }
 
 /// Reads `services`: a number of instances without a check, or `{ count, name, ttl, address }`.
-fn services(reader: &mut Reader<'_>) -> Result<Vec<ServiceDefinition>, Fault> {
+fn services(reader: &mut TableReader<'_>) -> Result<Vec<ServiceDefinition>, ScenarioFault> {
     let path = reader.path_of("services");
     let Some(item) = reader.item("services") else { return Ok(Vec::new()) };
     let (count, name, ttl, address) = match &item.value {
-        Value::Integer(n) if (0..=i64::try_from(SERVICES_MAX).unwrap_or(0)).contains(n) => {
+        TomlValue::Integer(n) if (0..=i64::try_from(SERVICES_MAX).unwrap_or(0)).contains(n) => {
             (n.unsigned_abs(), "web".to_owned(), None, "")
         }
-        Value::Table(table) => {
-            let mut keys = Reader::new(table, path);
+        TomlValue::Table(table) => {
+            let mut keys = TableReader::new(table, path);
             let count = keys.whole("count", 0, SERVICES_MAX)?.unwrap_or(1);
             let name = keys.text("name")?.unwrap_or("web").to_owned();
             if ServiceName::new(&name).is_err() || name.contains(char::is_whitespace) {
@@ -281,7 +286,7 @@ fn services(reader: &mut Reader<'_>) -> Result<Vec<ServiceDefinition>, Fault> {
     Ok((0..count).map(one).collect())
 }
 
-fn starts(reader: &mut Reader<'_>, count: usize) -> Result<Vec<Start>, Fault> {
+fn starts(reader: &mut TableReader<'_>, count: usize) -> Result<Vec<Start>, ScenarioFault> {
     let first = match reader.item("start") {
         None => Start::At(Duration::ZERO),
         Some(item) => match (item.as_text(), as_duration(&item.value)) {
@@ -314,13 +319,13 @@ fn starts(reader: &mut Reader<'_>, count: usize) -> Result<Vec<Start>, Fault> {
 }
 
 fn contacts(
-    directory: &Directory,
+    directory: &NodeGroups,
     cluster: &[HostId],
     host: HostId,
-    item: Option<&Item>,
+    item: Option<&LocatedValue>,
     path: &str,
     draw: Draw,
-) -> Result<Vec<Contact>, Fault> {
+) -> Result<Vec<Contact>, ScenarioFault> {
     let others = |hosts: Vec<HostId>| {
         hosts.into_iter().filter(|other| *other != host).map(Contact::Host).collect::<Vec<_>>()
     };
@@ -338,7 +343,7 @@ fn contacts(
         return Ok(others(hosts));
     }
     let list = match &item.value {
-        Value::List(list) => list.as_slice(),
+        TomlValue::List(list) => list.as_slice(),
         _ => std::slice::from_ref(item),
     };
     let mut contacts = Vec::new();

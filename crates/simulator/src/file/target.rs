@@ -11,9 +11,9 @@
 //! nodes = { of = "all", except = "victims" }     # all except the nodes of a group
 //! ```
 
-use super::error::{Fault, one_of};
-use super::reader::{Reader, value_fault};
-use super::tree::{Item, Value};
+use super::error::{ScenarioFault, one_of};
+use super::reader::{TableReader, value_fault};
+use super::tree::{LocatedValue, TomlValue};
 use crate::{HostId, seed};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
@@ -23,7 +23,7 @@ const TARGET_WANT: &str = "a node, a range such as n3..n7, a group, a list of th
 
 /// The nodes of a file by name, and its groups.
 #[derive(Debug, Default)]
-pub(super) struct Directory {
+pub(super) struct NodeGroups {
     /// In the order of the file. Several hosts may have the same name.
     names: Vec<(String, HostId)>,
     by_name: BTreeMap<String, Vec<HostId>>,
@@ -40,7 +40,7 @@ pub(super) struct Draw {
     pub(super) index: u64,
 }
 
-impl Directory {
+impl NodeGroups {
     pub(super) fn add(&mut self, name: &str, host: HostId) {
         self.names.push((name.to_owned(), host));
         self.by_name.entry(name.to_owned()).or_default().push(host);
@@ -73,7 +73,11 @@ impl Directory {
     }
 
     /// Reads `[groups]`. A group can refer to earlier groups.
-    pub(super) fn read_groups(&mut self, reader: &mut Reader<'_>, seed: u64) -> Result<(), Fault> {
+    pub(super) fn read_groups(
+        &mut self,
+        reader: &mut TableReader<'_>,
+        seed: u64,
+    ) -> Result<(), ScenarioFault> {
         for (number, (name, item)) in (0_u64..).zip(reader.free()) {
             if self.by_name.contains_key(name) || self.has_cluster(name) || name == "all" {
                 return Err(reader.fault(name, "a group whose name is not that of a node or cluster"));
@@ -86,18 +90,23 @@ impl Directory {
     }
 
     /// The hosts that `item` selects, in ascending order and without duplicates.
-    pub(super) fn hosts(&self, item: &Item, path: &str, draw: Draw) -> Result<Vec<HostId>, Fault> {
+    pub(super) fn hosts(
+        &self,
+        item: &LocatedValue,
+        path: &str,
+        draw: Draw,
+    ) -> Result<Vec<HostId>, ScenarioFault> {
         let mut hosts = match &item.value {
-            Value::Text(word) => self.word(word, item, path)?,
-            Value::List(list) => {
+            TomlValue::Text(word) => self.word(word, item, path)?,
+            TomlValue::List(list) => {
                 let mut all = Vec::new();
                 for item in list {
                     all.extend(self.hosts(item, path, draw)?);
                 }
                 all
             }
-            Value::Table(table) => self.drawn(&mut Reader::new(table, path), item, path, draw)?,
-            Value::Integer(_) | Value::Float(_) | Value::Flag(_) | Value::Other(_) => {
+            TomlValue::Table(table) => self.drawn(&mut TableReader::new(table, path), item, path, draw)?,
+            TomlValue::Integer(_) | TomlValue::Float(_) | TomlValue::Flag(_) | TomlValue::Other(_) => {
                 return Err(value_fault(path, item.line, &item.value, TARGET_WANT));
             }
         };
@@ -105,8 +114,10 @@ impl Directory {
         hosts.dedup();
         // `[]` and `{ pick = 0 }` select no node on purpose. Any other empty selection is a mistake.
         let meant = match &item.value {
-            Value::List(list) => list.is_empty(),
-            Value::Table(table) => table.get("pick").is_some_and(|pick| pick.value == Value::Integer(0)),
+            TomlValue::List(list) => list.is_empty(),
+            TomlValue::Table(table) => {
+                table.get("pick").is_some_and(|pick| pick.value == TomlValue::Integer(0))
+            }
             _ => false,
         };
         if hosts.is_empty() && !meant {
@@ -116,7 +127,7 @@ impl Directory {
     }
 
     /// The single host that `item` selects.
-    pub(super) fn host(&self, item: &Item, path: &str, draw: Draw) -> Result<HostId, Fault> {
+    pub(super) fn host(&self, item: &LocatedValue, path: &str, draw: Draw) -> Result<HostId, ScenarioFault> {
         match self.hosts(item, path, draw)?.as_slice() {
             [host] => Ok(*host),
             hosts => {
@@ -126,7 +137,7 @@ impl Directory {
         }
     }
 
-    fn word(&self, word: &str, item: &Item, path: &str) -> Result<Vec<HostId>, Fault> {
+    fn word(&self, word: &str, item: &LocatedValue, path: &str) -> Result<Vec<HostId>, ScenarioFault> {
         if word == "all" {
             return Ok(self.names.iter().map(|(_, host)| *host).collect());
         }
@@ -170,11 +181,11 @@ impl Directory {
 
     fn drawn(
         &self,
-        reader: &mut Reader<'_>,
-        item: &Item,
+        reader: &mut TableReader<'_>,
+        item: &LocatedValue,
         path: &str,
         draw: Draw,
-    ) -> Result<Vec<HostId>, Fault> {
+    ) -> Result<Vec<HostId>, ScenarioFault> {
         let mut pool: Vec<HostId> = match reader.item("of") {
             Some(of) => self.hosts(of, &format!("{path}.of"), draw)?,
             None => self.names.iter().map(|(_, host)| *host).collect(),

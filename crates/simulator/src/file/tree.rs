@@ -1,7 +1,7 @@
 //! A TOML document as plain values, each with its line number. This module parses the text and replaces
 //! `$parameters` by their values. It does not know which keys are valid.
 
-use super::error::{Fault, FileFault, one_of};
+use super::error::{FileFault, ScenarioFault, one_of};
 use std::collections::BTreeMap;
 use std::fmt;
 use toml::Spanned;
@@ -12,61 +12,65 @@ const SHOWN_MAX: usize = 60;
 
 /// A value and its line number.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct Item {
+pub(super) struct LocatedValue {
     pub(super) line: usize,
-    pub(super) value: Value,
+    pub(super) value: TomlValue,
 }
 
 /// A TOML value.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Value {
+pub(super) enum TomlValue {
     Text(String),
     Integer(i64),
     Float(f64),
     Flag(bool),
-    List(Vec<Item>),
-    Table(Table),
+    List(Vec<LocatedValue>),
+    Table(TomlTable),
     /// A date, or a number that is out of range. No key accepts these.
     Other(String),
 }
 
 /// Keys with their values, in the order of the file.
 #[derive(Debug, Clone, PartialEq, Default)]
-pub(super) struct Table {
+pub(super) struct TomlTable {
     pub(super) line: usize,
-    pub(super) keys: Vec<(String, Item)>,
+    pub(super) keys: Vec<(String, LocatedValue)>,
 }
 
-impl Table {
+impl TomlTable {
     /// Parses a document.
-    pub(super) fn parse(text: &str) -> Result<Self, Fault> {
-        let parsed = DeTable::parse(text).map_err(|e| Fault {
+    pub(super) fn parse(text: &str) -> Result<Self, ScenarioFault> {
+        let parsed = DeTable::parse(text).map_err(|e| ScenarioFault {
             line: None,
             fault: FileFault::Syntax(e.to_string().trim_end().to_owned()),
         })?;
-        let lines = Lines(text.match_indices('\n').map(|(at, _)| at).collect());
+        let lines = LineBreaks(text.match_indices('\n').map(|(at, _)| at).collect());
         Ok(lines.table(parsed.get_ref(), 1))
     }
 
-    pub(super) fn get(&self, key: &str) -> Option<&Item> {
+    pub(super) fn get(&self, key: &str) -> Option<&LocatedValue> {
         self.keys.iter().find(|(k, _)| k == key).map(|(_, item)| item)
     }
 
     /// Replaces each text `"$name"` by the value of that parameter.
-    pub(super) fn filled(&self, parameters: &BTreeMap<String, Value>, path: &str) -> Result<Self, Fault> {
+    pub(super) fn filled(
+        &self,
+        parameters: &BTreeMap<String, TomlValue>,
+        path: &str,
+    ) -> Result<Self, ScenarioFault> {
         let keys = self.keys.iter().map(|(key, item)| {
             let path = if path.is_empty() { key.clone() } else { format!("{path}.{key}") };
             Ok((key.clone(), item.filled(parameters, &path)?))
         });
-        Ok(Self { line: self.line, keys: keys.collect::<Result<_, Fault>>()? })
+        Ok(Self { line: self.line, keys: keys.collect::<Result<_, ScenarioFault>>()? })
     }
 }
 
-impl Item {
-    fn filled(&self, parameters: &BTreeMap<String, Value>, path: &str) -> Result<Self, Fault> {
+impl LocatedValue {
+    fn filled(&self, parameters: &BTreeMap<String, TomlValue>, path: &str) -> Result<Self, ScenarioFault> {
         let value = match &self.value {
-            Value::Text(text) => match text.strip_prefix('$') {
-                Some(name) => parameters.get(name).cloned().ok_or_else(|| Fault {
+            TomlValue::Text(text) => match text.strip_prefix('$') {
+                Some(name) => parameters.get(name).cloned().ok_or_else(|| ScenarioFault {
                     line: Some(self.line),
                     fault: FileFault::Value {
                         key: path.to_owned(),
@@ -80,11 +84,13 @@ impl Item {
                 })?,
                 None => self.value.clone(),
             },
-            Value::List(list) => {
-                Value::List(list.iter().map(|item| item.filled(parameters, path)).collect::<Result<_, _>>()?)
+            TomlValue::List(list) => TomlValue::List(
+                list.iter().map(|item| item.filled(parameters, path)).collect::<Result<_, _>>()?,
+            ),
+            TomlValue::Table(table) => TomlValue::Table(table.filled(parameters, path)?),
+            TomlValue::Integer(_) | TomlValue::Float(_) | TomlValue::Flag(_) | TomlValue::Other(_) => {
+                self.value.clone()
             }
-            Value::Table(table) => Value::Table(table.filled(parameters, path)?),
-            Value::Integer(_) | Value::Float(_) | Value::Flag(_) | Value::Other(_) => self.value.clone(),
         };
         Ok(Self { line: self.line, value })
     }
@@ -92,18 +98,18 @@ impl Item {
     /// The text, if the value is one.
     pub(super) fn as_text(&self) -> Option<&str> {
         match &self.value {
-            Value::Text(text) => Some(text),
-            Value::Integer(_)
-            | Value::Float(_)
-            | Value::Flag(_)
-            | Value::List(_)
-            | Value::Table(_)
-            | Value::Other(_) => None,
+            TomlValue::Text(text) => Some(text),
+            TomlValue::Integer(_)
+            | TomlValue::Float(_)
+            | TomlValue::Flag(_)
+            | TomlValue::List(_)
+            | TomlValue::Table(_)
+            | TomlValue::Other(_) => None,
         }
     }
 }
 
-impl Value {
+impl TomlValue {
     /// Parses a value from a command line: a number or a flag if possible, otherwise a text.
     pub(super) fn from_word(word: &str) -> Self {
         if let Ok(number) = word.parse() {
@@ -131,7 +137,7 @@ impl Value {
     }
 }
 
-impl fmt::Display for Value {
+impl fmt::Display for TomlValue {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let text = match self {
             Self::Text(text) => format!("{text:?}"),
@@ -156,39 +162,39 @@ impl fmt::Display for Value {
 }
 
 /// The positions of the line breaks.
-struct Lines(Vec<usize>);
+struct LineBreaks(Vec<usize>);
 
-impl Lines {
+impl LineBreaks {
     fn of(&self, at: usize) -> usize {
         1 + self.0.partition_point(|end| *end < at)
     }
 
-    fn table(&self, table: &DeTable<'_>, line: usize) -> Table {
+    fn table(&self, table: &DeTable<'_>, line: usize) -> TomlTable {
         let mut keys: Vec<_> = table.iter().collect();
         keys.sort_by_key(|(key, _)| key.span().start);
         let keys = keys.into_iter().map(|(key, value)| {
             let line = self.of(key.span().start);
             (key.get_ref().to_string(), self.item(value, line))
         });
-        Table { line, keys: keys.collect() }
+        TomlTable { line, keys: keys.collect() }
     }
 
-    fn item(&self, value: &Spanned<DeValue<'_>>, line: usize) -> Item {
+    fn item(&self, value: &Spanned<DeValue<'_>>, line: usize) -> LocatedValue {
         let value = match value.get_ref() {
-            DeValue::String(text) => Value::Text(text.to_string()),
+            DeValue::String(text) => TomlValue::Text(text.to_string()),
             DeValue::Integer(n) => i64::from_str_radix(n.as_str(), n.radix())
-                .map_or_else(|_| Value::Other(n.to_string()), Value::Integer),
+                .map_or_else(|_| TomlValue::Other(n.to_string()), TomlValue::Integer),
             DeValue::Float(n) => {
-                n.as_str().parse().map_or_else(|_| Value::Other(n.to_string()), Value::Float)
+                n.as_str().parse().map_or_else(|_| TomlValue::Other(n.to_string()), TomlValue::Float)
             }
-            DeValue::Boolean(flag) => Value::Flag(*flag),
-            DeValue::Datetime(date) => Value::Other(date.to_string()),
+            DeValue::Boolean(flag) => TomlValue::Flag(*flag),
+            DeValue::Datetime(date) => TomlValue::Other(date.to_string()),
             DeValue::Array(list) => {
                 let items = list.iter().map(|item| self.item(item, self.of(item.span().start)));
-                Value::List(items.collect())
+                TomlValue::List(items.collect())
             }
-            DeValue::Table(table) => Value::Table(self.table(table, line)),
+            DeValue::Table(table) => TomlValue::Table(self.table(table, line)),
         };
-        Item { line, value }
+        LocatedValue { line, value }
     }
 }

@@ -4,13 +4,13 @@ fn hosts(range: std::ops::Range<usize>) -> Vec<HostId> {
     range.map(HostId).collect()
 }
 
-fn arrived(net: &mut Network, from: usize, to: usize) -> usize {
+fn arrived(net: &mut SimNetwork, from: usize, to: usize) -> usize {
     (0..1_000).filter(|_| net.send(HostId(from), HostId(to), 100).first.is_some()).count()
 }
 
 #[test]
 fn default_network_delivers_each_datagram_once_within_the_latency_bounds() {
-    let mut net = Network::new(1, Conditions::default());
+    let mut net = SimNetwork::new(1, Conditions::default());
     for _ in 0..1_000 {
         let p = net.send(HostId(0), HostId(1), 1_400);
         let after = p.first.expect("nothing is lost");
@@ -22,7 +22,7 @@ fn default_network_delivers_each_datagram_once_within_the_latency_bounds() {
 #[test]
 fn loss_and_duplication_match_their_shares() {
     let conditions = Conditions { loss: 0.2, duplicate: 0.5, ..Conditions::default() };
-    let mut net = Network::new(1, conditions);
+    let mut net = SimNetwork::new(1, conditions);
     let sent: Vec<Passage> = (0..10_000).map(|_| net.send(HostId(0), HostId(1), 10)).collect();
     let lost = sent.iter().filter(|p| p.first.is_none()).count();
     let doubled = sent.iter().filter(|p| p.second.is_some()).count();
@@ -32,7 +32,7 @@ fn loss_and_duplication_match_their_shares() {
 
 #[test]
 fn partition_separates_groups_and_keeps_other_hosts_together() {
-    let mut net = Network::new(1, Conditions::default());
+    let mut net = SimNetwork::new(1, Conditions::default());
     let id = net.impair(&Links::Between(vec![hosts(0..2), hosts(2..4)]), Impairment::CUT);
     assert_eq!(arrived(&mut net, 0, 1), 1_000);
     assert_eq!(arrived(&mut net, 0, 2), 0);
@@ -46,7 +46,7 @@ fn partition_separates_groups_and_keeps_other_hosts_together() {
 
 #[test]
 fn one_way_and_partial_impairments_affect_only_their_links() {
-    let mut net = Network::new(1, Conditions::default());
+    let mut net = SimNetwork::new(1, Conditions::default());
     net.impair(&Links::OneWay(hosts(0..1), hosts(1..2)), Impairment::CUT);
     net.impair(&Links::Into(hosts(5..6)), Impairment::loss(0.8));
     assert_eq!(arrived(&mut net, 0, 1), 0);
@@ -58,7 +58,7 @@ fn one_way_and_partial_impairments_affect_only_their_links() {
 #[test]
 fn datagrams_over_the_mtu_are_lost_and_reordered_ones_are_delayed() {
     let conditions = Conditions { mtu: 500, reorder: 0.5, ..Conditions::default() };
-    let mut net = Network::new(1, conditions);
+    let mut net = SimNetwork::new(1, conditions);
     assert_eq!(net.send(HostId(0), HostId(1), 501).first, None);
     let late = (0..1_000)
         .filter_map(|_| net.send(HostId(0), HostId(1), 500).first)
@@ -70,7 +70,7 @@ fn datagrams_over_the_mtu_are_lost_and_reordered_ones_are_delayed() {
 #[test]
 fn skewed_latency_matches_its_median_and_bounds() {
     let conditions = Conditions { latency: Latency::WAN, ..Conditions::default() };
-    let mut net = Network::new(1, conditions);
+    let mut net = SimNetwork::new(1, conditions);
     let mut all: Vec<Duration> =
         (0..2_001).filter_map(|_| net.send(HostId(0), HostId(1), 10).first).collect();
     all.sort();
@@ -80,8 +80,8 @@ fn skewed_latency_matches_its_median_and_bounds() {
 
 #[test]
 fn loss_does_not_change_the_delays() {
-    let mut calm = Network::new(7, Conditions::default());
-    let mut rough = Network::new(7, Conditions { loss: 0.3, ..Conditions::default() });
+    let mut calm = SimNetwork::new(7, Conditions::default());
+    let mut rough = SimNetwork::new(7, Conditions { loss: 0.3, ..Conditions::default() });
     for _ in 0..200 {
         let a = calm.send(HostId(0), HostId(1), 10).first;
         let b = rough.send(HostId(0), HostId(1), 10).first;
@@ -92,7 +92,7 @@ fn loss_does_not_change_the_delays() {
 #[test]
 fn limited_bandwidth_delays_datagrams_in_a_bounded_queue() {
     let at = |ms| Instant::START + Duration::from_millis(ms);
-    let mut net = Network::new(1, Conditions::default());
+    let mut net = SimNetwork::new(1, Conditions::default());
     assert_eq!(net.queue(HostId(0), at(0), 1_000_000), Some(Duration::ZERO), "no limit");
     net.set_conditions(Conditions { bandwidth: Some(1_000_000), ..Conditions::default() });
     assert_eq!(net.queue(HostId(0), at(0), 1_000), Some(Duration::from_millis(1)));

@@ -5,7 +5,7 @@
 //! write, in that order. Other agents may show only versions that were written. They may never show an older
 //! version after a newer one, and never restore an entry after they have accepted its deletion.
 
-use super::grid::{Expected, Grid};
+use super::grid::{ExpectedRow, ObserverGrid};
 use super::{NodeState, OwnerIx};
 use crate::model::{EntryKey, Generation, Instant, Version};
 use std::collections::BTreeMap;
@@ -46,7 +46,7 @@ enum ExpectedEntry {
     OneOf(Vec<u32>),
 }
 
-impl Expected<Cell> for ExpectedEntry {
+impl ExpectedRow<Cell> for ExpectedEntry {
     fn accepts(&self, cell: &Cell) -> bool {
         match self {
             Self::Anything => true,
@@ -56,7 +56,7 @@ impl Expected<Cell> for ExpectedEntry {
     }
 }
 
-struct Slot {
+struct OracleSlot {
     owner: OwnerIx,
     key: EntryKey,
     ops: Vec<Op>,
@@ -70,15 +70,15 @@ pub(crate) struct Arrival {
 }
 
 /// The entries of all owners.
-pub(crate) struct Catalog {
-    grid: Grid<ExpectedEntry, Cell>,
-    slots: Vec<Slot>,
+pub(crate) struct CatalogOracle {
+    grid: ObserverGrid<ExpectedEntry, Cell>,
+    slots: Vec<OracleSlot>,
     by_owner: Vec<BTreeMap<EntryKey, usize>>,
 }
 
-impl Catalog {
+impl CatalogOracle {
     pub(crate) const fn new() -> Self {
-        Self { grid: Grid::new(), slots: Vec::new(), by_owner: Vec::new() }
+        Self { grid: ObserverGrid::new(), slots: Vec::new(), by_owner: Vec::new() }
     }
 
     pub(crate) fn add_owner(&mut self) {
@@ -155,7 +155,7 @@ impl Catalog {
             return row;
         }
         let row = self.grid.add_row(ExpectedEntry::Nothing);
-        self.slots.push(Slot { owner, key: key.clone(), ops: Vec::new() });
+        self.slots.push(OracleSlot { owner, key: key.clone(), ops: Vec::new() });
         self.by_owner[owner.0].insert(key.clone(), row);
         row
     }

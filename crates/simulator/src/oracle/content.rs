@@ -2,14 +2,18 @@
 
 use crate::core::Agent;
 use crate::model::{CheckRecord, Entry, EntryKey, Generation, NodeKey, NodeRecord, ServiceRecord, Version};
-use crate::process::Program;
+use crate::process::HostProgram;
 use std::collections::BTreeMap;
 use std::hash::{Hash as _, Hasher as _};
 use xxhash_rust::xxh3::{Xxh3Default, xxh3_64};
 
 /// The entry that an agent shows: its generation, its version and the hash of its content. `None` if there is
 /// none, or if agents do not show entries of this kind.
-pub(crate) fn shown(agent: &Program, owner: NodeKey, key: &EntryKey) -> Option<(Generation, Version, u64)> {
+pub(crate) fn shown(
+    agent: &HostProgram,
+    owner: NodeKey,
+    key: &EntryKey,
+) -> Option<(Generation, Version, u64)> {
     shown_by(agent.agent()?, owner, key)
 }
 
@@ -22,20 +26,20 @@ fn shown_by(agent: &Agent, owner: NodeKey, key: &EntryKey) -> Option<(Generation
 }
 
 /// What an agent shows of one owner, ordered by key, like [`shown`].
-type Shown = Vec<(EntryKey, (Generation, Version, u64))>;
+type ShownEntries = Vec<(EntryKey, (Generation, Version, u64))>;
 
 /// Reads the tables of many agents at one moment. Agents share most of them, or at least the bytes of their entries, so
 /// each is decoded once. It must not be used after an agent has run, because it knows tables by their addresses.
 #[derive(Default)]
 pub(crate) struct EntryReader {
     /// The last table read of each owner.
-    tables: BTreeMap<NodeKey, (Option<usize>, Shown)>,
+    tables: BTreeMap<NodeKey, (Option<usize>, ShownEntries)>,
     /// The hash of the content, if it is shown, for each hash of packed bytes.
     contents: BTreeMap<u64, Option<u64>>,
 }
 
 impl EntryReader {
-    pub(crate) fn all_shown(&mut self, agent: &Agent, owner: NodeKey) -> &Shown {
+    pub(crate) fn all_shown(&mut self, agent: &Agent, owner: NodeKey) -> &ShownEntries {
         let address = agent.table_address(owner);
         let (known, table) = self.tables.entry(owner).or_default();
         if *known != address {

@@ -9,7 +9,7 @@ const KEPT_MAX: usize = 1 << 20;
 /// Samples of one quantity. Quantiles are exact for up to a million samples. For more they are computed from
 /// an even selection. Count, mean and maximum are always exact.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "Written", from = "Written")]
+#[serde(into = "StoredDistribution", from = "StoredDistribution")]
 pub struct Distribution {
     samples: Vec<Duration>,
     /// Every `2^stride_log2`-th sample is stored.
@@ -128,14 +128,14 @@ const WRITTEN_MAX: usize = 2_000;
 
 /// A distribution in a file: an even selection of its samples, in ascending order.
 #[derive(Serialize, Deserialize)]
-struct Written {
+struct StoredDistribution {
     samples_ns: Vec<u64>,
     count: usize,
     mean_ns: u64,
     max_ns: u64,
 }
 
-impl From<Distribution> for Written {
+impl From<Distribution> for StoredDistribution {
     fn from(d: Distribution) -> Self {
         let sorted = d.sorted();
         let ns = |time: Duration| u64::try_from(time.as_nanos()).unwrap_or(u64::MAX);
@@ -147,8 +147,8 @@ impl From<Distribution> for Written {
     }
 }
 
-impl From<Written> for Distribution {
-    fn from(written: Written) -> Self {
+impl From<StoredDistribution> for Distribution {
+    fn from(written: StoredDistribution) -> Self {
         Self {
             samples: written.samples_ns.into_iter().map(Duration::from_nanos).collect(),
             stride_log2: 0,

@@ -9,7 +9,7 @@
 //! thousand observers would not fit in memory.
 
 /// The expected state of a row, for all included observers.
-pub(crate) trait Expected<C> {
+pub(crate) trait ExpectedRow<C> {
     fn accepts(&self, cell: &C) -> bool;
 }
 
@@ -64,21 +64,21 @@ impl<C: Copy + PartialEq> Cells<C> {
     }
 }
 
-struct Row<W, C> {
+struct ObserverRow<W, C> {
     expected: W,
     cells: Cells<C>,
     wrong: usize,
 }
 
 /// The table.
-pub(crate) struct Grid<W, C> {
-    rows: Vec<Row<W, C>>,
+pub(crate) struct ObserverGrid<W, C> {
+    rows: Vec<ObserverRow<W, C>>,
     counted: Vec<bool>,
     counted_in_all: usize,
     wrong: usize,
 }
 
-impl<W: Expected<C>, C: Copy + Default + PartialEq> Grid<W, C> {
+impl<W: ExpectedRow<C>, C: Copy + Default + PartialEq> ObserverGrid<W, C> {
     pub(crate) const fn new() -> Self {
         Self { rows: Vec::new(), counted: Vec::new(), counted_in_all: 0, wrong: 0 }
     }
@@ -97,7 +97,7 @@ impl<W: Expected<C>, C: Copy + Default + PartialEq> Grid<W, C> {
 
     /// Adds a row that no observer sees. Returns its number.
     pub(crate) fn add_row(&mut self, expected: W) -> usize {
-        self.rows.push(Row { expected, cells: Cells::Alike(C::default(), Vec::new()), wrong: 0 });
+        self.rows.push(ObserverRow { expected, cells: Cells::Alike(C::default(), Vec::new()), wrong: 0 });
         let row = self.rows.len() - 1;
         self.recount(row);
         row
@@ -218,7 +218,7 @@ mod tests {
     use super::*;
 
     struct AtLeast(u32);
-    impl Expected<u32> for AtLeast {
+    impl ExpectedRow<u32> for AtLeast {
         fn accepts(&self, cell: &u32) -> bool {
             *cell >= self.0
         }
@@ -226,7 +226,7 @@ mod tests {
 
     #[test]
     fn wrong_count_is_correct_after_every_change() {
-        let mut g = Grid::new();
+        let mut g = ObserverGrid::new();
         g.add_column();
         g.add_column();
         let row = g.add_row(AtLeast(1));
@@ -252,7 +252,7 @@ mod tests {
     #[test]
     fn rows_with_exceptions_count_like_full_rows() {
         let columns = 2 * EXCEPTIONS_MAX + 10;
-        let mut g = Grid::new();
+        let mut g = ObserverGrid::new();
         for column in 0..columns {
             g.add_column();
             g.count(column, column % 3 != 0);

@@ -1,13 +1,13 @@
 //! The oracle's record of membership: the status that each agent shows for each member, compared with what
 //! really runs.
 
-use super::grid::{Expected, Grid};
+use super::grid::{ExpectedRow, ObserverGrid};
 use super::{NodeState, OwnerIx};
 use crate::model::{Generation, Member, MemberStatus};
 
 /// An agent's view of a member.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Seen {
+pub(crate) struct ObservedMember {
     /// `None` if the member is unknown or forgotten.
     pub(crate) status: Option<MemberStatus>,
     pub(crate) generation: Generation,
@@ -15,7 +15,7 @@ pub(crate) struct Seen {
     pub(crate) held: bool,
 }
 
-impl From<Option<&Member>> for Seen {
+impl From<Option<&Member>> for ObservedMember {
     fn from(member: Option<&Member>) -> Self {
         member.map_or_else(Self::default, |m| Self {
             status: Some(m.status),
@@ -36,8 +36,8 @@ enum ExpectedMember {
     NotLive,
 }
 
-impl Expected<Seen> for ExpectedMember {
-    fn accepts(&self, cell: &Seen) -> bool {
+impl ExpectedRow<ObservedMember> for ExpectedMember {
+    fn accepts(&self, cell: &ObservedMember) -> bool {
         let live = cell.status.is_some_and(MemberStatus::is_live);
         match self {
             Self::Anything => true,
@@ -50,13 +50,13 @@ impl Expected<Seen> for ExpectedMember {
 }
 
 /// The views of all members at all agents. Each row belongs to one node name.
-pub(crate) struct Members {
-    grid: Grid<ExpectedMember, Seen>,
+pub(crate) struct MemberOracle {
+    grid: ObserverGrid<ExpectedMember, ObservedMember>,
 }
 
-impl Members {
+impl MemberOracle {
     pub(crate) const fn new() -> Self {
-        Self { grid: Grid::new() }
+        Self { grid: ObserverGrid::new() }
     }
 
     pub(crate) fn add_owner(&mut self) {
@@ -83,21 +83,21 @@ impl Members {
         self.grid.clear_column(observer);
     }
 
-    pub(crate) fn seen(&self, owner: OwnerIx, observer: usize) -> Seen {
+    pub(crate) fn seen(&self, owner: OwnerIx, observer: usize) -> ObservedMember {
         self.grid.cell(owner.0, observer)
     }
 
-    pub(crate) fn set_seen(&mut self, owner: OwnerIx, observer: usize, seen: Seen) {
+    pub(crate) fn set_seen(&mut self, owner: OwnerIx, observer: usize, seen: ObservedMember) {
         self.grid.set_cell(owner.0, observer, seen);
     }
 
     /// Sets the same view of `owner` for every observer.
-    pub(crate) fn set_for_all(&mut self, owner: OwnerIx, seen: Seen) {
+    pub(crate) fn set_for_all(&mut self, owner: OwnerIx, seen: ObservedMember) {
         self.grid.set_row(owner.0, seen);
     }
 
     /// The views of `owner` at the included observers.
-    pub(crate) fn observers(&self, owner: OwnerIx) -> impl Iterator<Item = (usize, Seen)> + '_ {
+    pub(crate) fn observers(&self, owner: OwnerIx) -> impl Iterator<Item = (usize, ObservedMember)> + '_ {
         self.grid.counted_cells(owner.0)
     }
 
@@ -125,7 +125,7 @@ impl Members {
     /// The first wrong view: owner, observer, and a description.
     pub(crate) fn first_wrong(&self) -> Option<(OwnerIx, usize, String)> {
         let (row, observer) = self.grid.first_wrong()?;
-        let Seen { status, generation, .. } = self.grid.cell(row, observer);
+        let ObservedMember { status, generation, .. } = self.grid.cell(row, observer);
         let status = status.map_or("unknown", MemberStatus::as_str);
         let what = format!(
             "shows it as {status} in generation {}: expected {:?}",

@@ -21,14 +21,14 @@ pub use metrics::{Departure, DepartureKind, FalseFailure, Metrics, Verdict};
 pub use watch::Tally;
 
 use crate::model::{EntryKey, Generation, Instant, MemberStatus, NodeKey, NodeName};
-use crate::process::Program;
+use crate::process::HostProgram;
 use crate::{HostId, Journal};
-use catalog::Catalog;
+use catalog::CatalogOracle;
 use hosts::HostSet;
-use members::{Members, Seen};
+use members::{MemberOracle, ObservedMember};
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
-use watch::Watch;
+use watch::ObserverCounters;
 
 /// The index of a node name, in order of first use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -85,7 +85,7 @@ pub struct Difference {
     pub wrong: usize,
 }
 
-struct Owner {
+struct OracleOwner {
     key: NodeKey,
     name: NodeName,
     state: NodeState,
@@ -107,13 +107,13 @@ struct Owner {
 
 /// The oracle of one world.
 pub(crate) struct Oracle {
-    owners: Vec<Owner>,
+    owners: Vec<OracleOwner>,
     by_key: BTreeMap<NodeKey, OwnerIx>,
     /// For each host, the name of its node and the start time of its current process.
     observers: Vec<(OwnerIx, Instant)>,
-    members: Members,
-    catalog: Catalog,
-    watch: Watch,
+    members: MemberOracle,
+    catalog: CatalogOracle,
+    watch: ObserverCounters,
     pub(crate) metrics: Metrics,
     /// The log of the run, if one was requested.
     pub(crate) journal: Option<Journal>,
@@ -125,9 +125,9 @@ impl Oracle {
             owners: Vec::new(),
             by_key: BTreeMap::new(),
             observers: Vec::new(),
-            members: Members::new(),
-            catalog: Catalog::new(),
-            watch: Watch::new(),
+            members: MemberOracle::new(),
+            catalog: CatalogOracle::new(),
+            watch: ObserverCounters::new(),
             metrics: Metrics::EMPTY,
             journal: None,
         }
@@ -143,7 +143,7 @@ impl Oracle {
                 self.by_key.insert(key, owner);
                 self.members.add_owner();
                 self.catalog.add_owner();
-                self.owners.push(Owner {
+                self.owners.push(OracleOwner {
                     key,
                     name: name.clone(),
                     state: NodeState::Uncertain,
@@ -186,7 +186,7 @@ impl Oracle {
     // ---- actions of the world
 
     /// A process has started.
-    pub(crate) fn started(&mut self, host: HostId, agent: &Program, now: Instant) -> Result<(), String> {
+    pub(crate) fn started(&mut self, host: HostId, agent: &HostProgram, now: Instant) -> Result<(), String> {
         let column = host.index();
         let owner = self.observers[column].0;
         self.observers[column].1 = now;
@@ -236,8 +236,10 @@ impl Oracle {
         for host in hosts {
             let owner = self.observers[host.index()].0;
             let generation = self.owners[owner.0].generation;
-            self.members
-                .set_for_all(owner, Seen { status: Some(MemberStatus::Alive), generation, held: false });
+            self.members.set_for_all(
+                owner,
+                ObservedMember { status: Some(MemberStatus::Alive), generation, held: false },
+            );
             self.catalog.set_for_all(owner);
             self.watch.settled(*host, hosts.len());
         }
@@ -280,7 +282,7 @@ impl Oracle {
     }
 
     /// A process that had lost its name holds it again, in a new generation.
-    pub(crate) fn regained_name(&mut self, host: HostId, agent: &Program) {
+    pub(crate) fn regained_name(&mut self, host: HostId, agent: &HostProgram) {
         let owner = self.observers[host.index()].0;
         let o = &mut self.owners[owner.0];
         o.claimants.insert(host, agent.generation());
@@ -400,11 +402,12 @@ impl Oracle {
     pub(crate) fn verify(
         &self,
         host: HostId,
-        agent: &Program,
+        agent: &HostProgram,
         reader: &mut EntryReader,
     ) -> Result<(), String> {
         let column = host.index();
-        let members: Vec<(NodeKey, Seen)> = agent.members().map(|m| (m.key, Seen::from(Some(&m)))).collect();
+        let members: Vec<(NodeKey, ObservedMember)> =
+            agent.members().map(|m| (m.key, ObservedMember::from(Some(&m)))).collect();
         let mut known_members = 0;
         for (number, owner) in self.owners.iter().enumerate() {
             let reported = self.members.seen(OwnerIx(number), column);
@@ -449,7 +452,7 @@ impl Oracle {
         Ok(())
     }
 
-    fn entry_keys(&self, agent: &Program, key: NodeKey) -> Vec<EntryKey> {
+    fn entry_keys(&self, agent: &HostProgram, key: NodeKey) -> Vec<EntryKey> {
         agent.entry_keys(key).collect()
     }
 
@@ -488,8 +491,9 @@ impl Oracle {
     fn record_departure(&mut self, owner: OwnerIx, kind: DepartureKind, now: Instant) {
         let o = &self.owners[owner.0];
         let generation = o.generation;
-        let live =
-            |seen: &Seen| seen.generation == generation && seen.status.is_some_and(MemberStatus::is_live);
+        let live = |seen: &ObservedMember| {
+            seen.generation == generation && seen.status.is_some_and(MemberStatus::is_live)
+        };
         let can_notice =
             |column: usize| self.owners[self.observers[column].0.0].state != NodeState::Suspended;
         let watching =

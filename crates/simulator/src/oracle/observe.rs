@@ -2,19 +2,19 @@
 //! invariants and measured.
 
 use super::catalog::Arrival;
-use super::members::Seen;
+use super::members::ObservedMember;
 use super::{FalseFailure, NodeState, Oracle, OwnerIx, Standing, Verdict, content};
 use crate::HostId;
 use crate::core::Event;
 use crate::model::{Entry, EntryKey, Instant, Member, MemberStatus, NodeKey};
-use crate::process::Program;
+use crate::process::HostProgram;
 
 impl Oracle {
     /// Handles an event of an agent. `standing` describes the faults that affect an observer and a subject.
     pub(crate) fn observe(
         &mut self,
         host: HostId,
-        agent: &Program,
+        agent: &HostProgram,
         event: &Event,
         now: Instant,
         standing: &dyn Fn(HostId, HostId) -> Standing,
@@ -43,7 +43,7 @@ impl Oracle {
     }
 
     /// Checks whether the agent has raised its own generation. If so, it has written all its entries again.
-    fn follow_generation(&mut self, host: HostId, agent: &Program, now: Instant) -> Result<(), String> {
+    fn follow_generation(&mut self, host: HostId, agent: &HostProgram, now: Instant) -> Result<(), String> {
         let owner = self.observers[host.index()].0;
         let o = &mut self.owners[owner.0];
         let generation = agent.generation();
@@ -67,7 +67,7 @@ impl Oracle {
     pub(super) fn member_seen(
         &mut self,
         host: HostId,
-        agent: &Program,
+        agent: &HostProgram,
         key: NodeKey,
         member: Option<&Member>,
         now: Instant,
@@ -77,7 +77,7 @@ impl Oracle {
             return Err(format!("shows a member {key:?} that never existed"));
         };
         let column = host.index();
-        let (before, seen) = (self.members.seen(owner, column), Seen::from(member));
+        let (before, seen) = (self.members.seen(owner, column), ObservedMember::from(member));
         let o = &self.owners[owner.0];
         if seen.status.is_some() && !o.generations.contains(&seen.generation) {
             return Err(format!("shows generation {} of {}, which never existed", seen.generation.0, o.name));
@@ -139,14 +139,14 @@ impl Oracle {
         &mut self,
         observer: HostId,
         owner: OwnerIx,
-        before: Seen,
-        seen: Seen,
+        before: ObservedMember,
+        seen: ObservedMember,
         now: Instant,
         standing: &dyn Fn(HostId, HostId) -> Standing,
     ) {
         let o = &self.owners[owner.0];
         let (NodeState::Live(_) | NodeState::Suspended, Some(subject)) = (o.state, o.holder) else { return };
-        let failed = |seen: Seen| seen.status == Some(MemberStatus::Failed);
+        let failed = |seen: ObservedMember| seen.status == Some(MemberStatus::Failed);
         if failed(seen) {
             let Standing { healthy, observer_faulty, subject_faulty } = standing(observer, subject);
             if healthy && o.state != NodeState::Suspended {
@@ -195,7 +195,7 @@ impl Oracle {
     pub(super) fn entry_seen(
         &mut self,
         host: HostId,
-        agent: &Program,
+        agent: &HostProgram,
         owner_key: NodeKey,
         key: &EntryKey,
         now: Instant,

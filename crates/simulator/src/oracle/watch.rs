@@ -37,7 +37,7 @@ impl Tally {
 
 /// The numbers of one observer.
 #[derive(Debug, Clone, Copy, Default)]
-struct Watched {
+struct ObserverCounts {
     tally: Tally,
     /// The set of live members has changed since the last finished input.
     changed: bool,
@@ -45,14 +45,14 @@ struct Watched {
 }
 
 /// The numbers of all observers.
-pub(super) struct Watch {
-    watched: Vec<Watched>,
+pub(super) struct ObserverCounters {
+    watched: Vec<ObserverCounts>,
     touched: Option<HostId>,
 }
 
 /// The change that readers of an agent see after an input.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Shown {
+pub(super) struct VisibleChange {
     pub(super) host: HostId,
     /// The set of live members has changed.
     pub(super) changed: bool,
@@ -60,24 +60,24 @@ pub(super) struct Shown {
     pub(super) live: Option<usize>,
 }
 
-impl Watch {
+impl ObserverCounters {
     pub(super) const fn new() -> Self {
         Self { watched: Vec::new(), touched: None }
     }
 
     pub(super) fn add_observer(&mut self) {
-        self.watched.push(Watched::default());
+        self.watched.push(ObserverCounts::default());
     }
 
     /// Clears the observer's numbers, because its agent starts without memory.
     pub(super) fn forget(&mut self, host: HostId) {
-        self.watched[host.index()] = Watched::default();
+        self.watched[host.index()] = ObserverCounts::default();
     }
 
     /// The observer starts in a settled cluster and shows this many members, all alive.
     pub(super) fn settled(&mut self, host: HostId, members: usize) {
         let tally = Tally { alive: members, ..Tally::default() };
-        self.watched[host.index()] = Watched { tally, changed: false, live_shown: members };
+        self.watched[host.index()] = ObserverCounts { tally, changed: false, live_shown: members };
         self.touched = None;
     }
 
@@ -100,11 +100,11 @@ impl Watch {
     }
 
     /// Called after all changes from one input. Returns what readers now see; `None` if nothing changed.
-    pub(super) fn input_over(&mut self) -> Option<Shown> {
+    pub(super) fn input_over(&mut self) -> Option<VisibleChange> {
         let host = self.touched.take()?;
         let w = &mut self.watched[host.index()];
         let live = w.tally.live();
-        let shown = Shown { host, changed: w.changed, live: (live != w.live_shown).then_some(live) };
+        let shown = VisibleChange { host, changed: w.changed, live: (live != w.live_shown).then_some(live) };
         w.changed = false;
         w.live_shown = live;
         Some(shown)
@@ -119,18 +119,18 @@ mod tests {
     fn changes_from_one_input_are_one_batch() {
         use MemberStatus::{Alive, Failed, Suspect};
         let host = HostId(0);
-        let mut w = Watch::new();
+        let mut w = ObserverCounters::new();
         w.add_observer();
         assert_eq!(w.input_over(), None);
         for _ in 0..3 {
             w.moved(host, None, Some(Alive));
         }
-        assert_eq!(w.input_over(), Some(Shown { host, changed: true, live: Some(3) }));
+        assert_eq!(w.input_over(), Some(VisibleChange { host, changed: true, live: Some(3) }));
         w.moved(host, Some(Alive), Some(Suspect));
-        assert_eq!(w.input_over(), Some(Shown { host, changed: false, live: None }));
+        assert_eq!(w.input_over(), Some(VisibleChange { host, changed: false, live: None }));
         w.moved(host, Some(Suspect), Some(Failed));
         w.moved(host, None, Some(Alive));
-        assert_eq!(w.input_over(), Some(Shown { host, changed: true, live: None }));
+        assert_eq!(w.input_over(), Some(VisibleChange { host, changed: true, live: None }));
         assert_eq!(w.tally(host), Tally { alive: 3, suspect: 0, failed: 1, left: 0 });
         w.forget(host);
         assert_eq!(w.tally(host), Tally::default());

@@ -31,7 +31,7 @@ const RIGHT: u32 = 18;
 const MARKS_MAX: usize = 24;
 
 /// A curve.
-pub(super) struct Line {
+pub(super) struct ChartLine {
     pub(super) name: String,
     pub(super) colour: Colour,
     pub(super) dashed: bool,
@@ -44,7 +44,7 @@ pub(super) struct Line {
 pub(super) struct Chart {
     pub(super) x: Axis,
     pub(super) y: Axis,
-    pub(super) lines: Vec<Line>,
+    pub(super) lines: Vec<ChartLine>,
     /// Times on the x axis that are marked.
     pub(super) marks: Vec<f64>,
 }
@@ -202,8 +202,8 @@ fn tidy(svg: &str) -> String {
 mod tests {
     use super::*;
 
-    fn line(points: Vec<(f64, f64)>) -> Line {
-        Line { name: "x".to_owned(), colour: Colour::Series(0), dashed: false, width: 2, points }
+    fn line(points: Vec<(f64, f64)>) -> ChartLine {
+        ChartLine { name: "x".to_owned(), colour: Colour::Series(0), dashed: false, width: 2, points }
     }
 
     #[test]

@@ -11,7 +11,7 @@ use super::{Outcome, Run, palette};
 use charts::Section;
 use minijinja::value::Serde;
 use minijinja::{Environment, Value, context};
-use parts::{Bars, Failure, Grid, Known, Tile};
+use parts::{Bars, FailedRun, PublishedResult, TextGrid, Tile};
 use serde::Serialize;
 
 const PAGE: &str = include_str!("html/page.html");
@@ -23,7 +23,7 @@ const DRAWN_MAX: usize = 4;
 
 /// The data for the page's template.
 #[derive(Serialize)]
-struct Page<'a> {
+struct ReportPage<'a> {
     name: &'a str,
     about: &'a str,
     reproduces: &'a str,
@@ -31,14 +31,14 @@ struct Page<'a> {
     verdict: String,
     facts: Vec<String>,
     tiles: Vec<Tile>,
-    failures: Vec<Failure>,
+    failures: Vec<FailedRun>,
     more_failures: usize,
-    known: Vec<Known>,
-    comparison: Option<Grid>,
-    points: Option<Grid>,
+    known: Vec<PublishedResult>,
+    comparison: Option<TextGrid>,
+    points: Option<TextGrid>,
     sections: Vec<Section>,
     bars: Vec<Bars>,
-    figures: Grid,
+    figures: TextGrid,
     replay: &'a str,
 }
 
@@ -52,7 +52,7 @@ pub fn html(outcome: &Outcome) -> String {
     }
     sections.retain(|section| !section.charts.is_empty());
     let several = summary.groups.len() > 1;
-    let page = Page {
+    let page = ReportPage {
         name: &outcome.name,
         about: &outcome.about,
         reproduces: &outcome.reproduces,

@@ -4,7 +4,7 @@
 //! its views. After the fault ends, failure verdicts that may result from it are excused for a while.
 
 use super::{EXCUSED_AFTER_FAULT, World};
-use crate::node::Stage;
+use crate::node::ProcessStage;
 use crate::{HostId, Links, seed};
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -42,7 +42,7 @@ impl World {
 
     /// Pauses the process: it sends and handles nothing, and its socket buffer fills.
     pub fn pause(&mut self, host: HostId) {
-        if self.node(host).stage == Stage::Running && !self.is_paused(host) {
+        if self.node(host).stage == ProcessStage::Running && !self.is_paused(host) {
             let before = self.is_silenced(host);
             self.engine.pause(host);
             self.silenced(host, before, true);
@@ -60,7 +60,7 @@ impl World {
     /// Blocks the agent immediately before it sends and immediately after it receives. It stops at its next
     /// send.
     pub fn block(&mut self, host: HostId) {
-        if self.node(host).stage == Stage::Running && !self.is_blocked(host) {
+        if self.node(host).stage == ProcessStage::Running && !self.is_blocked(host) {
             let before = self.is_silenced(host);
             self.engine.block(host);
             self.silenced(host, before, true);
@@ -78,7 +78,7 @@ impl World {
     /// Blocks the agent's socket in both directions; the socket buffers hold the datagrams as long as there
     /// is room. The agent keeps running, its timers fire, and it does not notice.
     pub fn clog(&mut self, host: HostId) {
-        if self.node(host).stage == Stage::Running && !self.is_clogged(host) {
+        if self.node(host).stage == ProcessStage::Running && !self.is_clogged(host) {
             let before = self.is_silenced(host);
             self.engine.clog(host);
             self.silenced(host, before, true);

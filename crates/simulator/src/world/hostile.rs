@@ -10,7 +10,7 @@
 //! a valid one with false contents, such as a member under a slightly different key. A receiver cannot detect
 //! that.
 
-use super::{Plan, World};
+use super::{PlannedEvent, World};
 use crate::core::{Agent, Config, Identity};
 use crate::model::{Generation, Instant, LocalState, NodeId, NodeName};
 use crate::{HostId, seed};
@@ -68,7 +68,7 @@ impl World {
             foreign_agent,
             started: now,
         });
-        self.plan(now, Plan::Hostile(number));
+        self.plan(now, PlannedEvent::Hostile(number));
     }
 
     /// Starts recording sent datagrams if senders of this kind need them.
@@ -119,7 +119,7 @@ impl World {
         for (from, to, bytes) in sent {
             self.engine.inject(from, to, bytes);
         }
-        self.plan(now + gap, Plan::Hostile(number));
+        self.plan(now + gap, PlannedEvent::Hostile(number));
     }
 }
 

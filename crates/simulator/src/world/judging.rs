@@ -1,10 +1,10 @@
 //! Tells the judge what is true in the world.
 
-use super::{Plan, World};
+use super::{PlannedEvent, World};
 use crate::HostId;
 use crate::calls::Agents as _;
 use crate::judge::{JudgedHost, LOOK_EVERY};
-use crate::node::Stage;
+use crate::node::ProcessStage;
 use crate::truth::{DefinedInstance, GoneReason, InstanceState, ServedAddress};
 use std::net::SocketAddr;
 
@@ -15,7 +15,7 @@ impl World {
     /// Call it before anything is registered: the judge takes what it finds for new.
     pub fn judge_answers(&mut self) {
         self.judge = Some(Box::default());
-        self.plan(self.now(), Plan::Judge);
+        self.plan(self.now(), PlannedEvent::Judge);
     }
 
     /// Adds a line to the story that a verdict of the judge prints.
@@ -29,7 +29,7 @@ impl World {
     /// Reads all answers, and schedules the next time.
     pub(super) fn judge_all(&mut self) {
         self.judge(true);
-        self.plan(self.now() + LOOK_EVERY, Plan::Judge);
+        self.plan(self.now() + LOOK_EVERY, PlannedEvent::Judge);
     }
 
     /// Reads the answers that may have changed.
@@ -76,7 +76,8 @@ impl World {
     /// How the instances stand that are defined on a host.
     fn defined(&self, host: HostId) -> Vec<DefinedInstance> {
         let (node, addr) = (self.node(host), self.addr(host));
-        let has_left = node.stage == Stage::Leaving || node.stage == Stage::Down && node.left_in == node.runs;
+        let has_left = node.stage == ProcessStage::Leaving
+            || node.stage == ProcessStage::Down && node.left_in == node.runs;
         let of_host = if self.engine.host_at(addr) != Some(host) || node.changes_cluster {
             Some(GoneReason::Replaced)
         } else if !node.programs.has_power() {

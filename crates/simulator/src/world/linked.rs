@@ -6,19 +6,19 @@ use crate::linked::{Arrived, Linked};
 use crate::links::{Bounds, Exports, LinkSpec, Links};
 use crate::model::{Health, Instant, KeyMaterial, LocalCommand};
 use crate::node::NodeSpec;
-use crate::process::Program;
+use crate::process::HostProgram;
 use crate::{HostId, Line, seed};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// When instances were registered, and how long other clusters took to see them.
 #[derive(Default)]
-pub(super) struct Arrivals {
+pub(super) struct LinkDelays {
     registered: BTreeMap<Arrived, Instant>,
     took: Distribution,
 }
 
-impl Arrivals {
+impl LinkDelays {
     /// An operator gave this command on a host.
     pub(super) fn note(&mut self, spec: &NodeSpec, command: &LocalCommand, now: Instant) {
         if let (LocalCommand::RegisterService { definition, .. }, false) = (command, spec.links.is_empty()) {
@@ -69,7 +69,7 @@ impl World {
 
     /// Does this host speak with another cluster on behalf of its own?
     pub fn speaks(&mut self, host: HostId) -> bool {
-        self.engine.process_mut(host).and_then(Program::linked_mut).is_some_and(|linked| linked.speaks())
+        self.engine.process_mut(host).and_then(HostProgram::linked_mut).is_some_and(|linked| linked.speaks())
     }
 
     /// The instances of a service that programs on `host` see in a linked cluster, with their health. `None` if the
@@ -97,7 +97,7 @@ impl World {
 
     /// Takes over what the process of `host` has measured.
     pub(super) fn note_arrivals(&mut self, host: HostId) {
-        let Some(linked) = self.engine.process_mut(host).and_then(Program::linked_mut) else { return };
+        let Some(linked) = self.engine.process_mut(host).and_then(HostProgram::linked_mut) else { return };
         for (arrived, seen_at) in std::mem::take(&mut linked.arrived) {
             // Instances that existed at the start of a settled cluster were never registered.
             if let Some(at) = self.arrivals.registered.get(&arrived) {

@@ -2,7 +2,7 @@
 //!
 //! Each load draws from its own random stream.
 
-use super::{Plan, World};
+use super::{PlannedEvent, World};
 use crate::model::{
     CheckDefinition, CheckId, CheckKind, CheckStatus, InstanceId, Instant, LocalCommand, ServiceDefinition,
     ServiceName, ServiceRecord,
@@ -42,7 +42,7 @@ impl World {
         }
         let gap = running.load.every.mul_f64(0.5 + running.rng.random::<f64>());
         let at_once = running.load.at_once;
-        self.plan(now + gap.max(Duration::from_micros(1)), Plan::Load(number));
+        self.plan(now + gap.max(Duration::from_micros(1)), PlannedEvent::Load(number));
         for _ in 0..at_once {
             self.fire_once(number);
         }

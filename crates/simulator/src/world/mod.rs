@@ -36,10 +36,10 @@ use super::errors::Errors;
 use super::judge::Judge;
 use super::mode::Mode;
 use super::network::{Conditions, Impairment, Links};
-use super::node::{Contact, Disk, Node, NodeSpec, Stage};
+use super::node::{Contact, Disk, NodeSpec, ProcessStage, SimNode};
 use super::oracle::{Distribution, End, Metrics};
 use super::oracles::Oracles;
-use super::process::Program;
+use super::process::HostProgram;
 use super::programs::Programs;
 use super::reference::Reference;
 use super::{HostId, ImpairmentId, Journal, Traffic, seed};
@@ -50,7 +50,7 @@ use crate::model::{
 };
 use hostile::RunningHostile;
 use load::RunningLoad;
-use port_checks::Found;
+use port_checks::SimPortsFound;
 use programs::Heartbeats;
 use sample::Sampler;
 use std::collections::{BTreeMap, BTreeSet};
@@ -65,12 +65,12 @@ const WALL_START_MS: i64 = 1_800_000_000_000;
 /// Failure verdicts up to this long after a fault are excused, because they may result from it.
 const EXCUSED_AFTER_FAULT: Duration = Duration::from_secs(20);
 
-enum Plan {
+enum PlannedEvent {
     Act(Action),
     Load(usize),
     Hostile(usize),
     Heartbeat(usize),
-    PortsFound(Found),
+    PortsFound(SimPortsFound),
     Judge,
     CountBatches,
     Reap(HostId, Generation),
@@ -83,10 +83,10 @@ pub struct World {
     replay: String,
     seed: u64,
     mode: Mode,
-    engine: Engine<Program>,
-    nodes: Vec<Node>,
+    engine: Engine<HostProgram>,
+    nodes: Vec<SimNode>,
     oracle: Oracles,
-    plans: BTreeMap<u64, Plan>,
+    plans: BTreeMap<u64, PlannedEvent>,
     planned: u64,
     loads: Vec<RunningLoad>,
     hostile: Vec<RunningHostile>,
@@ -106,7 +106,7 @@ pub struct World {
     excused_until: Instant,
     refused_commands: u64,
     queue_max: usize,
-    arrivals: linked::Arrivals,
+    arrivals: linked::LinkDelays,
 }
 
 impl World {
@@ -136,7 +136,7 @@ impl World {
             excused_until: Instant::START,
             refused_commands: 0,
             queue_max: 0,
-            arrivals: linked::Arrivals::default(),
+            arrivals: linked::LinkDelays::default(),
         }
     }
 
@@ -202,23 +202,23 @@ impl World {
         self.program(host)?.agent()
     }
 
-    fn program(&self, host: HostId) -> Option<&Program> {
+    fn program(&self, host: HostId) -> Option<&HostProgram> {
         self.engine.host(host).process.as_ref()
     }
 
     /// Does an agent run here that is not paused, blocked, clogged, starved, displaced or leaving?
     pub fn is_live(&self, host: HostId) -> bool {
-        self.node(host).stage == Stage::Running && !self.is_silenced(host)
+        self.node(host).stage == ProcessStage::Running && !self.is_silenced(host)
     }
 
     /// Does an agent run here that is leaving?
     pub fn is_leaving(&self, host: HostId) -> bool {
-        self.node(host).stage == Stage::Leaving
+        self.node(host).stage == ProcessStage::Leaving
     }
 
     /// Does an agent run here that has lost its name to another live node?
     pub fn is_displaced(&self, host: HostId) -> bool {
-        self.node(host).stage == Stage::Displaced
+        self.node(host).stage == ProcessStage::Displaced
     }
 
     /// Did the last agent on this host stop because its name was taken?
@@ -255,7 +255,7 @@ impl World {
     /// processes.
     pub fn rejoins(&self) -> u64 {
         let ended: u64 = self.nodes.iter().map(|n| n.rejoins_before).sum();
-        let running: u64 = self.hosts().filter_map(|h| self.program(h)).map(Program::renewals).sum();
+        let running: u64 = self.hosts().filter_map(|h| self.program(h)).map(HostProgram::renewals).sum();
         ended + running
     }
 
@@ -286,7 +286,7 @@ impl World {
 
     /// Counts batches of membership changes from `at` on. Earlier ones are discarded.
     pub fn count_batches_from(&mut self, at: Instant) {
-        self.plan(at, Plan::CountBatches);
+        self.plan(at, PlannedEvent::CountBatches);
     }
 
     /// Probes sent and probes unanswered, over all hosts and processes.
@@ -332,11 +332,11 @@ impl World {
         self.engine.trace.steps()
     }
 
-    fn node(&self, host: HostId) -> &Node {
+    fn node(&self, host: HostId) -> &SimNode {
         &self.nodes[host.index()]
     }
 
-    fn node_mut(&mut self, host: HostId) -> &mut Node {
+    fn node_mut(&mut self, host: HostId) -> &mut SimNode {
         &mut self.nodes[host.index()]
     }
 
@@ -348,11 +348,11 @@ impl World {
         debug_assert_eq!(host.index(), self.nodes.len());
         self.oracle.add_host(&spec.cluster, &spec.name);
         self.engine.lines.add_host(&spec.cluster);
-        self.nodes.push(Node {
+        self.nodes.push(SimNode {
             disk: Disk::blank(self.fresh_id(host, 0), LocalState::default()),
             spec,
             programs: Programs::default(),
-            stage: Stage::Down,
+            stage: ProcessStage::Down,
             start_next: false,
             clock_ahead_ms: 0,
             runs: 0,
@@ -392,8 +392,8 @@ impl World {
     /// Starts an agent from the host's disk. Does nothing if one runs already.
     pub fn start(&mut self, host: HostId) {
         let node = self.node_mut(host);
-        if node.stage != Stage::Down {
-            node.start_next = node.stage == Stage::Restarting;
+        if node.stage != ProcessStage::Down {
+            node.start_next = node.stage == ProcessStage::Restarting;
             return;
         }
         if self.engine.host_at(self.addr(host)) != Some(host) {
@@ -432,7 +432,7 @@ impl World {
 
     /// Creates the agent that the disk and the specification describe. Also returns the services that still
     /// have to be registered.
-    fn boot(&mut self, host: HostId) -> (Program, Vec<ServiceDefinition>) {
+    fn boot(&mut self, host: HostId) -> (HostProgram, Vec<ServiceDefinition>) {
         let now = self.now();
         let addr = self.addr(host);
         let seed = seed::derive(self.seed, "agent", host.index() as u64 ^ (self.node(host).runs << 32));
@@ -464,15 +464,15 @@ impl World {
             } else {
                 Agent::new(identity, config, local, book, seed, Instant::START)
             };
-            Program::Shoal(Box::new(agent), linked)
+            HostProgram::Shoal(Box::new(agent), linked)
         } else {
             let (key, interval) = (node.spec.name.key(), config.probe_interval);
             let stock = StockFoca::new(key, addr, generation, interval, size, seed, Instant::START);
-            Program::Foca(Box::new(stock))
+            HostProgram::Foca(Box::new(stock))
         };
         node.programs.power_on(now);
         node.runs += 1;
-        node.stage = Stage::Running;
+        node.stage = ProcessStage::Running;
         node.name_taken = false;
         node.replaced_by = None;
         node.joined_after = None;
@@ -516,16 +516,16 @@ impl World {
         let stats = program.agent().map(Agent::stats).unwrap_or_default();
         let node = self.node_mut(host);
         let reap_after = node.spec.config.reap_after;
-        node.stage = Stage::Down;
+        node.stage = ProcessStage::Down;
         node.faulty |= end == End::Crash;
         node.rejoins_before += program.renewals();
         node.probes_before.0 += stats.probes_sent;
         node.probes_before.1 += stats.probes_failed;
         let start_next = std::mem::take(&mut node.start_next);
         self.oracle.stopped(host, end, now);
-        self.plan(now + reap_after, Plan::Reap(host, generation));
+        self.plan(now + reap_after, PlannedEvent::Reap(host, generation));
         if start_next {
-            self.plan(now, Plan::Act(Action::Start(host)));
+            self.plan(now, PlannedEvent::Act(Action::Start(host)));
         }
     }
 
@@ -553,7 +553,7 @@ impl World {
     fn apply_command(&mut self, host: HostId, command: &LocalCommand) -> Result<(), LocalError> {
         let now = self.now();
         let durable = self.call(host, |agent, now| {
-            let state = agent.check(agent.local(), command, now)?;
+            let state = agent.dry_run(agent.local(), command, now)?;
             agent.apply(command, now)?;
             Ok(state)
         });
@@ -592,16 +592,18 @@ impl World {
     /// Makes the node leave. Its process ends by itself afterwards.
     pub fn leave(&mut self, host: HostId) {
         let stage = self.node(host).stage;
-        if !matches!(stage, Stage::Running | Stage::Displaced) || self.engine.host(host).is_frozen() {
+        if !matches!(stage, ProcessStage::Running | ProcessStage::Displaced)
+            || self.engine.host(host).is_frozen()
+        {
             return;
         }
         let now = self.now();
-        self.node_mut(host).stage = Stage::Leaving;
+        self.node_mut(host).stage = ProcessStage::Leaving;
         // To other members, the name of a displaced node belongs to another node.
-        if stage == Stage::Running {
+        if stage == ProcessStage::Running {
             self.oracle.leaving(host, now);
         }
-        self.engine.call(host, Program::leave);
+        self.engine.call(host, HostProgram::leave);
         self.handle_events();
     }
 

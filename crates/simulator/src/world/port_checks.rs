@@ -2,7 +2,7 @@
 //!
 //! [`Event::PortCheckDue`]: crate::core::Event::PortCheckDue
 
-use super::{GOSSIP_PORT, Plan, World};
+use super::{GOSSIP_PORT, PlannedEvent, World};
 use crate::calls::{Reach, Surroundings};
 use crate::core::PortCheck;
 use crate::model::{Instant, NodeKey, Port};
@@ -18,7 +18,7 @@ const TOGETHER: Duration = Duration::from_millis(10);
 const PAUSED_RETRY: Duration = Duration::from_secs(1);
 
 /// What an agent's port check found since its last report.
-pub(super) struct Found {
+pub(super) struct SimPortsFound {
     host: HostId,
     /// When the agent started that asked.
     started: Instant,
@@ -56,22 +56,28 @@ impl World {
             }
         }
         let last = reports.pop_if(|(at, _)| *at >= ends).map_or_else(Vec::new, |(_, ports)| ports);
-        let found =
-            |open, is_last| Found { host, started, node: check.node, number: check.number, open, is_last };
+        let found = |open, is_last| SimPortsFound {
+            host,
+            started,
+            node: check.node,
+            number: check.number,
+            open,
+            is_last,
+        };
         for (after, ports) in reports {
-            self.plan(now + after, Plan::PortsFound(found(ports, false)));
+            self.plan(now + after, PlannedEvent::PortsFound(found(ports, false)));
         }
-        self.plan(now + ends, Plan::PortsFound(found(last, true)));
+        self.plan(now + ends, PlannedEvent::PortsFound(found(last, true)));
     }
 
     /// Reports what a port check found to the agent that asked, if it still runs.
-    pub(super) fn ports_found(&mut self, found: Found) {
-        let Found { host, started, node, number, ref open, is_last } = found;
+    pub(super) fn ports_found(&mut self, found: SimPortsFound) {
+        let SimPortsFound { host, started, node, number, ref open, is_last } = found;
         if self.engine.host(host).started != started {
             return;
         }
         if self.engine.host(host).is_frozen() {
-            return self.plan(self.now() + PAUSED_RETRY, Plan::PortsFound(found));
+            return self.plan(self.now() + PAUSED_RETRY, PlannedEvent::PortsFound(found));
         }
         self.call(host, |agent, now| agent.handle_port_check(node, number, open, is_last, now));
         self.handle_events();

@@ -1,13 +1,13 @@
 //! Programs on simulated hosts: they end and start without the agent, report their state to it, and call each
 //! other.
 
-use super::{GOSSIP_PORT, Plan, World};
+use super::{GOSSIP_PORT, PlannedEvent, World};
 use crate::HostId;
 use crate::calls::{Agents, Caller, Calls, Reach, Requests, Service, Surroundings, Withdrawals, usable};
 use crate::core::Agent;
 use crate::model::{CheckId, CheckStatus, Instant, LocalCommand};
-use crate::trace::Mark;
-use crate::window::Window;
+use crate::trace::TraceTag;
+use crate::window::AgentView;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -39,7 +39,7 @@ impl World {
             {
                 let apart = (every / count).max(Duration::from_micros(1));
                 self.heartbeats.push(Heartbeats { programs, apart, next: 0 });
-                self.plan(self.now() + apart, Plan::Heartbeat(self.heartbeats.len() - 1));
+                self.plan(self.now() + apart, PlannedEvent::Heartbeat(self.heartbeats.len() - 1));
             }
         }
     }
@@ -62,7 +62,7 @@ impl World {
         let (host, port, id) = beats.programs[beats.next].clone();
         beats.next = (beats.next + 1) % beats.programs.len();
         let apart = beats.apart;
-        self.plan(self.now() + apart, Plan::Heartbeat(number));
+        self.plan(self.now() + apart, PlannedEvent::Heartbeat(number));
         let programs = &self.node(host).programs;
         if programs.listening_since(port).is_none() || !self.is_live(host) {
             return;
@@ -117,7 +117,7 @@ impl World {
     /// The addresses that the agent on `host` gives out to its callers at this moment, by service. Instances that are kept
     /// because the agents of too many others failed are missing. `None` if no agent answers.
     pub fn given_out(&self, host: HostId) -> Option<BTreeMap<String, Vec<SocketAddr>>> {
-        let mut window = Window::of(self.answering(host)?, 100, self.now());
+        let mut window = AgentView::of(self.answering(host)?, 100, self.now());
         let view = window.view();
         let names = view.services().map(|service| service.name.as_str().to_owned());
         let found = names.map(|name| (usable(&view, &name), name));
@@ -135,7 +135,12 @@ impl World {
         let now = self.now();
         calls.run(now, self);
         for (host, cause) in calls.ended.drain(..) {
-            self.engine.trace.record(now, Mark::Called, host.index(), &[cause.map_or(0, |c| c as u8 + 1)]);
+            self.engine.trace.record(
+                now,
+                TraceTag::Called,
+                host.index(),
+                &[cause.map_or(0, |c| c as u8 + 1)],
+            );
         }
         self.calls = Some(calls);
     }

@@ -2,7 +2,7 @@
 
 use super::World;
 use crate::HostId;
-use crate::node::{Contact, Stage};
+use crate::node::{Contact, ProcessStage};
 use std::net::SocketAddr;
 
 impl World {
@@ -19,7 +19,7 @@ impl World {
     /// The agent resolves its join names again, as the shipped agent's shell does when it is alone or when no
     /// live member has one of their addresses. Here it does so as soon as a name stands for another address.
     pub(super) fn resolve_again(&mut self, host: HostId) {
-        if self.node(host).stage != Stage::Running || self.is_silenced(host) {
+        if self.node(host).stage != ProcessStage::Running || self.is_silenced(host) {
             return;
         }
         let Some(agent) = self.agent(host) else { return };

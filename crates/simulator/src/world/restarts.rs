@@ -1,7 +1,7 @@
 //! Planned restarts of agents, as an upgrade makes them.
 
 use super::World;
-use crate::node::Stage;
+use crate::node::ProcessStage;
 use crate::{HostId, Mode};
 
 impl World {
@@ -9,14 +9,16 @@ impl World {
     /// agent with [`World::start`]; it waits until the last one has ended.
     pub fn end_for_restart(&mut self, host: HostId) {
         let stage = self.node(host).stage;
-        if !matches!(stage, Stage::Running | Stage::Displaced) || self.engine.host(host).is_frozen() {
+        if !matches!(stage, ProcessStage::Running | ProcessStage::Displaced)
+            || self.engine.host(host).is_frozen()
+        {
             return;
         }
         // The protocols that Shoal is compared with know no such announcement.
         if self.mode != Mode::Shoal {
             return self.crash(host);
         }
-        self.node_mut(host).stage = Stage::Restarting;
+        self.node_mut(host).stage = ProcessStage::Restarting;
         self.engine.call(host, |program, now| program.announce_restart(now));
         self.handle_events();
     }

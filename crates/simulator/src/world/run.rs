@@ -1,13 +1,13 @@
 //! Advances virtual time, and checks the world after every step.
 
-use super::{EXCUSED_AFTER_FAULT, Plan, World};
+use super::{EXCUSED_AFTER_FAULT, PlannedEvent, World};
 use crate::core::{Agent, Event};
-use crate::engine::{Engine, Step};
+use crate::engine::{Engine, EngineStep};
 use crate::errors::Errors;
 use crate::model::{Instant, LocalCommand};
-use crate::node::{BOOK_INTERVAL, Node, Stage};
+use crate::node::{BOOK_INTERVAL, ProcessStage, SimNode};
 use crate::oracle::{Difference, End, EntryReader, Standing};
-use crate::process::Program;
+use crate::process::HostProgram;
 use crate::{Action, HostId, Load};
 use std::time::Duration;
 
@@ -84,7 +84,7 @@ impl World {
         if let Action::PutValue(..) = &action {
             self.value_views.watch();
         }
-        self.plan(at, Plan::Act(action));
+        self.plan(at, PlannedEvent::Act(action));
     }
 
     /// Starts a load now.
@@ -92,10 +92,10 @@ impl World {
         let number = self.loads.len();
         let running = super::load::RunningLoad::new(self.seed, number, load);
         self.loads.push(running);
-        self.plan(self.now(), Plan::Load(number));
+        self.plan(self.now(), PlannedEvent::Load(number));
     }
 
-    pub(super) fn plan(&mut self, at: Instant, plan: Plan) {
+    pub(super) fn plan(&mut self, at: Instant, plan: PlannedEvent) {
         self.planned += 1;
         self.plans.insert(self.planned, plan);
         self.engine.plan(at, self.planned);
@@ -120,23 +120,23 @@ impl World {
             self.violated(host, &what);
         }
         match step {
-            Step::Input(_) => self.handle_events(),
-            Step::Woken(host) => {
+            EngineStep::Input(_) => self.handle_events(),
+            EngineStep::Woken(host) => {
                 self.handle_events();
                 self.after_wake(host);
             }
-            Step::Plan(number) => match self.plans.remove(&number) {
-                Some(Plan::Act(action)) => self.act(&action),
-                Some(Plan::Load(load)) => self.fire(load),
-                Some(Plan::Hostile(number)) => self.attack(number),
-                Some(Plan::Heartbeat(number)) => self.beat(number),
-                Some(Plan::PortsFound(found)) => self.ports_found(found),
-                Some(Plan::Judge) => self.judge_all(),
-                Some(Plan::CountBatches) => self.oracle.forget_batches(),
-                Some(Plan::Reap(host, generation)) => self.oracle.reaped(host, generation),
+            EngineStep::Plan(number) => match self.plans.remove(&number) {
+                Some(PlannedEvent::Act(action)) => self.act(&action),
+                Some(PlannedEvent::Load(load)) => self.fire(load),
+                Some(PlannedEvent::Hostile(number)) => self.attack(number),
+                Some(PlannedEvent::Heartbeat(number)) => self.beat(number),
+                Some(PlannedEvent::PortsFound(found)) => self.ports_found(found),
+                Some(PlannedEvent::Judge) => self.judge_all(),
+                Some(PlannedEvent::CountBatches) => self.oracle.forget_batches(),
+                Some(PlannedEvent::Reap(host, generation)) => self.oracle.reaped(host, generation),
                 None => {}
             },
-            Step::Nothing => {}
+            EngineStep::Nothing => {}
         }
         if self.errors.as_ref().is_some_and(Errors::any) {
             self.check_logged_errors(step);
@@ -145,7 +145,7 @@ impl World {
     }
 
     /// Handles errors that the core logged. Only an agent whose name is taken may log one.
-    fn check_logged_errors(&mut self, step: Step) {
+    fn check_logged_errors(&mut self, step: EngineStep) {
         let texts = self.errors.as_ref().map(Errors::take).unwrap_or_default();
         for text in texts {
             if text.starts_with(NAME_TAKEN) && self.names_refused > 0 {
@@ -153,8 +153,8 @@ impl World {
                 continue;
             }
             let host = match step {
-                Step::Input(host) | Step::Woken(host) => host,
-                Step::Plan(_) | Step::Nothing => HostId(0),
+                EngineStep::Input(host) | EngineStep::Woken(host) => host,
+                EngineStep::Plan(_) | EngineStep::Nothing => HostId(0),
             };
             self.violated(host, &format!("logged an error: {text}"));
         }
@@ -203,7 +203,7 @@ impl World {
         let node = &mut self.nodes[host.index()];
         if let Event::Left { acknowledged_by } = event {
             node.left_acknowledged_by = Some(*acknowledged_by);
-            let restarts = node.stage == Stage::Restarting;
+            let restarts = node.stage == ProcessStage::Restarting;
             if !restarts {
                 node.left_in = node.runs;
             }
@@ -258,21 +258,25 @@ impl World {
         let leaves = program.agent().is_some_and(Agent::is_leaving);
         let node = &mut self.nodes[host.index()];
         match node.stage {
-            Stage::Running if leaves => {
-                node.stage = Stage::Leaving;
+            ProcessStage::Running if leaves => {
+                node.stage = ProcessStage::Leaving;
                 self.oracle.leaving(host, now);
             }
-            Stage::Running if displaced => {
-                node.stage = Stage::Displaced;
+            ProcessStage::Running if displaced => {
+                node.stage = ProcessStage::Displaced;
                 self.names_refused += 1;
                 self.oracle.stopped(host, End::NameTaken, now);
             }
-            Stage::Displaced if !displaced => {
-                node.stage = Stage::Running;
+            ProcessStage::Displaced if !displaced => {
+                node.stage = ProcessStage::Running;
                 node.excused_until = now + EXCUSED_AFTER_FAULT;
                 self.oracle.regained_name(host, program);
             }
-            Stage::Running | Stage::Displaced | Stage::Leaving | Stage::Restarting | Stage::Down => {}
+            ProcessStage::Running
+            | ProcessStage::Displaced
+            | ProcessStage::Leaving
+            | ProcessStage::Restarting
+            | ProcessStage::Down => {}
         }
     }
 
@@ -340,8 +344,8 @@ impl World {
 
 /// Have these two been able to reach each other for long enough that a failure verdict would be wrong?
 fn is_healthy(
-    engine: &Engine<Program>,
-    nodes: &[Node],
+    engine: &Engine<HostProgram>,
+    nodes: &[SimNode],
     excused_until: Instant,
     observer: HostId,
     subject: HostId,
@@ -349,7 +353,7 @@ fn is_healthy(
     let now = engine.now();
     let fit = |h: HostId| {
         let node = &nodes[h.index()];
-        node.stage == Stage::Running && !engine.host(h).is_hindered() && node.excused_until <= now
+        node.stage == ProcessStage::Running && !engine.host(h).is_hindered() && node.excused_until <= now
     };
     excused_until <= now
         && fit(observer)

@@ -7,8 +7,8 @@
 use super::World;
 use crate::core::{Knowledge, StockId};
 use crate::model::{Instant, LocalCommand};
-use crate::node::Stage;
-use crate::process::Program;
+use crate::node::ProcessStage;
+use crate::process::HostProgram;
 use crate::{HostId, seed};
 use rand::RngExt as _;
 use std::collections::{BTreeMap, BTreeSet};
@@ -23,7 +23,7 @@ impl World {
     /// agent would not know them.
     pub fn settle(&mut self, hosts: &[HostId]) {
         assert!(
-            self.hosts().all(|h| self.node(h).stage == Stage::Down),
+            self.hosts().all(|h| self.node(h).stage == ProcessStage::Down),
             "a settled start needs a world without agents"
         );
         let mut clusters: BTreeMap<usize, Vec<HostId>> = BTreeMap::new();
@@ -36,7 +36,7 @@ impl World {
 
     fn settle_cluster(&mut self, hosts: &[HostId]) {
         let mut knowledge = Knowledge::default();
-        let mut programs: Vec<Program> = Vec::with_capacity(hosts.len());
+        let mut programs: Vec<HostProgram> = Vec::with_capacity(hosts.len());
         for &host in hosts {
             assert_eq!(self.node(host).runs, 0, "host {} ran before the settled start", host.index());
             let program = self.prepare(host);
@@ -45,18 +45,18 @@ impl World {
             }
             programs.push(program);
         }
-        let names: BTreeSet<_> = programs.iter().map(Program::key).collect();
+        let names: BTreeSet<_> = programs.iter().map(HostProgram::key).collect();
         assert_eq!(names.len(), hosts.len(), "a settled cluster needs different node names");
         self.oracle.settled(hosts);
-        let stock: Vec<StockId> = programs.iter().filter_map(Program::stock_id).collect();
+        let stock: Vec<StockId> = programs.iter().filter_map(HostProgram::stock_id).collect();
         let mut phases = seed::stream(self.seed, "phases of stock nodes", 0);
         for (&host, mut program) in hosts.iter().zip(programs) {
             match &mut program {
-                Program::Shoal(agent, _) => {
+                HostProgram::Shoal(agent, _) => {
                     agent.adopt(&knowledge, Instant::START);
                     self.node_mut(host).disk.book = agent.address_book();
                 }
-                Program::Foca(node) => node.adopt(&stock, phases.random(), Instant::START),
+                HostProgram::Foca(node) => node.adopt(&stock, phases.random(), Instant::START),
             }
             self.node_mut(host).joined_after = Some(Duration::ZERO);
             self.engine.start(host, program);
@@ -65,7 +65,7 @@ impl World {
     }
 
     /// Creates a program with its services that knows no other member yet.
-    fn prepare(&mut self, host: HostId) -> Program {
+    fn prepare(&mut self, host: HostId) -> HostProgram {
         let now = self.now();
         let (mut program, services) = self.boot(host);
         for definition in services {

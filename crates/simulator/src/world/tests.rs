@@ -56,7 +56,7 @@ fn values_of_a_node_are_seen_until_its_process_ends() {
     let key = ValueKey::new("shard/7").expect("valid");
     let seen = |world: &mut World, by: HostId| {
         let now = world.now();
-        let agent = world.engine.host(by).process.as_ref().and_then(Program::agent).expect("it runs");
+        let agent = world.engine.host(by).process.as_ref().and_then(HostProgram::agent).expect("it runs");
         let view = world.value_views.window(by, agent, now).view();
         view.value("n1", key.as_str()).map(|value| value.bytes().to_vec())
     };
@@ -87,7 +87,7 @@ fn missing_value_is_a_violation() {
 fn unreported(change: impl FnOnce(&mut Agent, Instant)) {
     let mut world = settled(3);
     let now = world.now();
-    let agent = world.engine.process_mut(HostId(1)).and_then(Program::agent_mut);
+    let agent = world.engine.process_mut(HostId(1)).and_then(HostProgram::agent_mut);
     change(agent.expect("it runs"), now);
     world.verify();
 }

@@ -5,7 +5,7 @@ use crate::HostId;
 use crate::core::{Agent, Event};
 use crate::model::{Instant, LocalError, NodeKey, ValueKey};
 use crate::view::WITHDRAW_MAX;
-use crate::window::Window;
+use crate::window::AgentView;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
@@ -13,7 +13,7 @@ use std::collections::BTreeMap;
 #[derive(Default)]
 pub(super) struct ValueViews {
     are_watched: bool,
-    windows: BTreeMap<HostId, Window>,
+    windows: BTreeMap<HostId, AgentView>,
 }
 
 impl ValueViews {
@@ -28,8 +28,8 @@ impl ValueViews {
         }
     }
 
-    pub(super) fn window(&mut self, host: HostId, agent: &Agent, now: Instant) -> &mut Window {
-        self.windows.entry(host).or_insert_with(|| Window::of(agent, WITHDRAW_MAX, now))
+    pub(super) fn window(&mut self, host: HostId, agent: &Agent, now: Instant) -> &mut AgentView {
+        self.windows.entry(host).or_insert_with(|| AgentView::of(agent, WITHDRAW_MAX, now))
     }
 
     /// Forgets the view of an agent that has ended.
@@ -39,9 +39,9 @@ impl ValueViews {
 }
 
 /// Values by key and node.
-type Values = BTreeMap<(String, NodeKey), Vec<u8>>;
+type ExpectedValues = BTreeMap<(String, NodeKey), Vec<u8>>;
 
-fn sizes(values: &Values) -> BTreeMap<&(String, NodeKey), usize> {
+fn sizes(values: &ExpectedValues) -> BTreeMap<&(String, NodeKey), usize> {
     values.iter().map(|(place, value)| (place, value.len())).collect()
 }
 
@@ -80,8 +80,8 @@ impl World {
             let place = (value.key().to_owned(), member.record.name.key());
             (place, value.bytes().to_vec())
         });
-        let shown: Values = shown.collect();
-        let mut expected = Values::new();
+        let shown: ExpectedValues = shown.collect();
+        let mut expected = ExpectedValues::new();
         for subject in self.hosts().filter(|subject| self.is_live(*subject)) {
             let node = self.name_of(subject).key();
             // A node that keeps failing is shown as failed for a while after it has returned.

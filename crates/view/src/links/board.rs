@@ -16,13 +16,13 @@ use std::sync::Arc;
 
 /// The entry of one owner.
 #[derive(Debug, Clone)]
-struct Held {
+struct OwnedLinkEntry {
     stamp: u64,
     owner: NodeKey,
     entry: PackedEntry,
 }
 
-impl Held {
+impl OwnedLinkEntry {
     /// The body; `None` if the entry says that there is nothing under its key any more.
     fn body(&self) -> Option<&[u8]> {
         let (_, body) = split_stamp(self.entry.raw_body()?)?;
@@ -40,18 +40,18 @@ const GONE: u8 = 0;
 
 /// All entries of the members of one cluster about linked clusters, by key.
 #[derive(Debug, Default)]
-pub(super) struct Board {
+pub(super) struct LinkEntries {
     /// The entries under one key, the one that counts last.
-    held: BTreeMap<LinkedKey, Vec<Held>>,
+    held: BTreeMap<LinkedKey, Vec<OwnedLinkEntry>>,
 }
 
-impl Board {
+impl LinkEntries {
     /// Copies the entry of `owner` under `key` from the agent's tables.
     pub(super) fn update(&mut self, agent: &Agent, owner: NodeKey, key: &LinkedKey, entry: &EntryKey) {
         let found = agent.packed_entry(owner, entry).map(|(_, _, entry)| entry);
         let new = found.and_then(|entry| {
             let (stamp, _) = split_stamp(entry.raw_body()?)?;
-            Some(Held { stamp, owner, entry: entry.clone() })
+            Some(OwnedLinkEntry { stamp, owner, entry: entry.clone() })
         });
         let held = self.held.entry(key.clone()).or_default();
         held.retain(|held| held.owner != owner);
@@ -129,7 +129,7 @@ impl Board {
         let has_own = held.iter().any(|held| held.owner == own);
         let has_others = held.iter().any(|held| held.owner != own);
         let last = held.last();
-        if last.and_then(Held::body) == body {
+        if last.and_then(OwnedLinkEntry::body) == body {
             let is_superfluous = match last {
                 // A marker that hides entries of others is needed as long as there are some.
                 Some(last) if last.owner == own => body.is_none() && !has_others,
@@ -164,7 +164,7 @@ mod tests {
     use std::net::SocketAddr;
 
     /// Agents that know each other's tables completely.
-    struct Cluster(Vec<(Agent, Board)>, Instant);
+    struct Cluster(Vec<(Agent, LinkEntries)>, Instant);
 
     const KEY: fn() -> LinkedKey = || LinkedKey::Service("eu".into(), "web".into());
 
@@ -186,7 +186,7 @@ mod tests {
             let mut agents = vec![agent("a", 1), agent("b", 2)];
             let addr = agents[0].identity().addr;
             agents[1].join(&[addr], Instant::START);
-            let agents = agents.into_iter().map(|agent| (agent, Board::default())).collect();
+            let agents = agents.into_iter().map(|agent| (agent, LinkEntries::default())).collect();
             let mut cluster = Self(agents, Instant::START);
             cluster.settle();
             cluster

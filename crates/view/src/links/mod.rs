@@ -45,8 +45,8 @@ use crate::model::{ClusterPart, Instant, KeyMaterial, LinkCounts, MemberStatus, 
 use crate::view::{LinkedCluster, View, ViewReader};
 use crate::wire::datagram;
 use crate::wire::linked::{LinkState, LinkedKey, Speaker, decode, encode};
-use board::{Board, own_body};
-use pool::{Host, Pool};
+use board::{LinkEntries, own_body};
+use pool::{LinkSpeaker, Pool};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use remote::Remote;
@@ -108,7 +108,7 @@ impl Default for Bounds {
     }
 }
 
-struct Link {
+struct RunningLink {
     pool: Pool,
     /// Entries to take over from the other cluster.
     imports: BTreeSet<LinkedKey>,
@@ -125,8 +125,8 @@ pub struct Links {
     identity: Identity,
     /// Whether this host may be a speaker.
     speaks: bool,
-    links: BTreeMap<Arc<str>, Link>,
-    board: Board,
+    links: BTreeMap<Arc<str>, RunningLink>,
+    board: LinkEntries,
     /// Parts of other clusters that programs on this host read.
     reads: BTreeMap<(Arc<str>, ClusterPart), Instant>,
     remotes: BTreeMap<Arc<str>, Remote>,
@@ -156,7 +156,7 @@ impl Links {
         let mut rng = StdRng::from_seed(secret);
         let links = specs.into_iter().filter(|spec| *spec.cluster != *own).map(|spec| {
             let cluster = Arc::from(spec.cluster.as_str());
-            let link = Link {
+            let link = RunningLink {
                 pool: Pool::new(&own, spec, rng.random(), now),
                 imports: BTreeSet::new(),
                 is_importer: false,
@@ -171,7 +171,7 @@ impl Links {
             identity,
             speaks,
             links,
-            board: Board::default(),
+            board: LinkEntries::default(),
             reads: BTreeMap::new(),
             remotes: BTreeMap::new(),
             heard: BTreeMap::new(),
@@ -385,9 +385,9 @@ impl Links {
         self.links.values().any(|link| link.pool.agent().is_some())
     }
 
-    fn host(&self, agent: &Agent) -> Host {
+    fn host(&self, agent: &Agent) -> LinkSpeaker {
         let generation = agent.identity().generation;
-        Host {
+        LinkSpeaker {
             identity: Identity { generation, ..self.identity.clone() },
             live: u32::try_from(agent.live_count()).unwrap_or(u32::MAX),
             // The first host of a cluster never joins. It is alone, or the others have joined it.
@@ -577,10 +577,7 @@ impl Links {
                 Some((owner, is_alive(agent, owner), state))
             });
             let mut states: Vec<(NodeKey, bool, LinkState)> = states.collect();
-            // The best source first: one that is there, hears the cluster, and is near it.
-            states.sort_by_key(|(owner, alive, state)| {
-                (!alive, !state.is_heard, state.silent_ms, state.rtt_us == 0, state.rtt_us, *owner)
-            });
+            states.sort_by_key(|(owner, alive, state)| (!alive, source_order(state), *owner));
             let Some((_, is_there, best)) = states.first() else { continue };
             let is_heard = *is_there && best.is_heard;
             let silent = Duration::from_millis(if is_heard { 0 } else { best.silent_ms });
@@ -618,6 +615,12 @@ impl Links {
             self.clusters_changed = true;
         }
     }
+}
+
+/// Orders the speakers' reports about a cluster, the best first: one that hears it, or did so last, and is near it. A speaker
+/// that never had contact reports no time of silence.
+fn source_order(state: &LinkState) -> impl Ord + use<> {
+    (!state.is_heard, state.speakers.is_empty(), state.silent_ms, state.rtt_us == 0, state.rtt_us)
 }
 
 fn is_alive(agent: &Agent, key: NodeKey) -> bool {

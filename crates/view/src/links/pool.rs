@@ -5,7 +5,7 @@
 //! by the same protocol core, and write what they have to say into its table. Only this module knows that.
 
 use super::LinkSpec;
-use super::board::{Board, own_body};
+use super::board::{LinkEntries, own_body};
 use super::export;
 use super::speakers::rank;
 use crate::core::referral::Referrer;
@@ -51,7 +51,7 @@ fn settings() -> Settings {
 
 /// Who runs the agent of a link.
 #[derive(Debug, Clone)]
-pub(super) struct Host {
+pub(super) struct LinkSpeaker {
     /// The node in its own cluster. Its address is the one that other clusters reach.
     pub(super) identity: Identity,
     /// Number of live members that it sees in its own cluster.
@@ -73,7 +73,7 @@ pub(super) struct Pool {
     starts: u64,
     /// When to stop, if this host is no longer to speak.
     until: Option<Instant>,
-    board: Board,
+    board: LinkEntries,
     /// Members of the link, each with its cluster and its name there.
     members: BTreeMap<NodeKey, (Arc<str>, String)>,
     joins: BTreeSet<SocketAddr>,
@@ -116,7 +116,7 @@ impl Pool {
             agent: None,
             starts: 0,
             until: None,
-            board: Board::default(),
+            board: LinkEntries::default(),
             members: BTreeMap::new(),
             joins: BTreeSet::new(),
             speakers: Vec::new(),
@@ -239,7 +239,7 @@ impl Pool {
     }
 
     /// This host is, or is not, one of those that speak with the other cluster.
-    pub(super) fn speak(&mut self, is_speaker: bool, host: &Host, now: Instant) {
+    pub(super) fn speak(&mut self, is_speaker: bool, host: &LinkSpeaker, now: Instant) {
         match (is_speaker, &mut self.agent) {
             (true, None) => self.start(host, now),
             (true, Some(_)) => self.until = None,
@@ -267,7 +267,7 @@ impl Pool {
         }
     }
 
-    fn start(&mut self, host: &Host, now: Instant) {
+    fn start(&mut self, host: &LinkSpeaker, now: Instant) {
         let Identity { name, id, addr, generation, .. } = &host.identity;
         self.starts += 1;
         let tags = [(CLUSTER_TAG, &*self.own), (NODE_TAG, name.as_str())];
@@ -294,7 +294,7 @@ impl Pool {
             target: "shoal::links",
             cluster = %self.remote, %addr, "this host speaks with another cluster"
         );
-        (self.board, self.members) = (Board::default(), BTreeMap::new());
+        (self.board, self.members) = (LinkEntries::default(), BTreeMap::new());
         (self.changed, self.was_up_to_date, self.until) = (None, false, None);
         self.agent = Some(Box::new(agent));
         self.follow();
@@ -303,7 +303,7 @@ impl Pool {
     fn stop(&mut self) {
         self.agent = None;
         (self.until, self.is_writer, self.heard_at) = (None, false, None);
-        self.board = Board::default();
+        self.board = LinkEntries::default();
         self.members.clear();
     }
 
@@ -412,7 +412,13 @@ impl Pool {
 
     /// Describes what has changed in this cluster to the other one, and asks for the parts of it that this cluster
     /// reads.
-    pub(super) fn write(&mut self, view: &View, wants: &BTreeSet<ClusterPart>, host: &Host, now: Instant) {
+    pub(super) fn write(
+        &mut self,
+        view: &View,
+        wants: &BTreeSet<ClusterPart>,
+        host: &LinkSpeaker,
+        now: Instant,
+    ) {
         let Some(mut agent) = self.agent.take() else { return };
         if agent.is_leaving() {
             self.is_writer = false;
@@ -433,7 +439,7 @@ impl Pool {
     }
 
     /// Says how much of its own cluster this host sees.
-    fn introduce(&mut self, agent: &mut Agent, view: &View, host: &Host, now: Instant) {
+    fn introduce(&mut self, agent: &mut Agent, view: &View, host: &LinkSpeaker, now: Instant) {
         let own = agent.identity().name.key();
         let key = LinkedKey::State(Arc::clone(&self.own));
         let known = self.board.get_of(own, &key).and_then(|body| decode::<LinkState>(body).ok());

@@ -17,11 +17,11 @@ use std::sync::Arc;
 const GENERATION: Generation = Generation(1);
 
 /// The node of an instance, and the instance's id.
-type Place = (NodeKey, InstanceId);
+type InstanceKey = (NodeKey, InstanceId);
 
 /// A node or an instance in the view.
 #[derive(Default)]
-struct Shown {
+struct RemoteEntry {
     /// The entries that describe it. It goes with the last one.
     by: BTreeSet<LinkedKey>,
     checks: BTreeSet<CheckId>,
@@ -31,9 +31,9 @@ pub(super) struct Remote {
     builder: ViewBuilder,
     reader: ViewReader,
     /// What each entry describes.
-    entries: BTreeMap<LinkedKey, (BTreeSet<NodeKey>, BTreeSet<Place>)>,
-    nodes: BTreeMap<NodeKey, (Shown, Member)>,
-    instances: BTreeMap<Place, Shown>,
+    entries: BTreeMap<LinkedKey, (BTreeSet<NodeKey>, BTreeSet<InstanceKey>)>,
+    nodes: BTreeMap<NodeKey, (RemoteEntry, Member)>,
+    instances: BTreeMap<InstanceKey, RemoteEntry>,
     /// Number of instances that the cluster has of each service, by lower-case name.
     totals: BTreeMap<Arc<str>, usize>,
     /// Whether nothing counts as passing, because the cluster has been silent for too long.
@@ -149,7 +149,7 @@ impl Remote {
         let status = if node.is_alive { MemberStatus::Alive } else { MemberStatus::Failed };
         let member = Member::new(key, GENERATION, status, record.addr);
         let is_stale = self.is_stale;
-        let (known, last) = self.nodes.entry(key).or_insert_with(|| (Shown::default(), member.clone()));
+        let (known, last) = self.nodes.entry(key).or_insert_with(|| (RemoteEntry::default(), member.clone()));
         known.by.insert(by.clone());
         *last = member.clone();
         self.builder.set_member(shown(&member, is_stale));
@@ -160,7 +160,12 @@ impl Remote {
         Some(key)
     }
 
-    fn put_instance(&mut self, by: &LinkedKey, node: NodeKey, instance: &LinkedInstance) -> Option<Place> {
+    fn put_instance(
+        &mut self,
+        by: &LinkedKey,
+        node: NodeKey,
+        instance: &LinkedInstance,
+    ) -> Option<InstanceKey> {
         let record = instance.service().ok()?;
         self.builder.put_service(node, record);
         let place = (node, instance.id.clone());
@@ -171,7 +176,7 @@ impl Remote {
         Some(place)
     }
 
-    fn release_instance(&mut self, by: &LinkedKey, place: &Place) {
+    fn release_instance(&mut self, by: &LinkedKey, place: &InstanceKey) {
         let Some(known) = self.instances.get_mut(place) else { return };
         known.by.remove(by);
         if known.by.is_empty()
@@ -206,7 +211,7 @@ fn put_checks(
     builder: &mut ViewBuilder,
     node: NodeKey,
     instance: Option<&InstanceId>,
-    known: &mut Shown,
+    known: &mut RemoteEntry,
     checks: &[&LinkedCheck],
 ) {
     let mut ids = BTreeSet::new();

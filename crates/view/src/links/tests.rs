@@ -331,3 +331,20 @@ fn a_host_keeps_at_most_1000_parts_of_other_clusters_up_to_date() {
     }
     assert_eq!(world.hosts[&addr(1, 1)].links.reads.len(), READS_MAX);
 }
+
+#[test]
+fn speaker_that_lost_contact_is_a_better_source_than_one_that_never_had_any() {
+    let report = |silent_ms, speakers| {
+        let state = crate::wire::linked::LinkState {
+            is_heard: false,
+            silent_ms,
+            rtt_us: 0,
+            live: 0,
+            services: 0,
+            speakers,
+            stale_after_ms: 0,
+        };
+        super::source_order(&state)
+    };
+    assert!(report(6_000, vec![("eu1".to_owned(), ([10, 2, 0, 1], 7946).into())]) < report(0, Vec::new()));
+}

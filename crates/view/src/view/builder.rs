@@ -5,13 +5,13 @@
 //! size. [`ViewBuilder::publish`] takes the same time for tables of any size.
 
 mod agents;
-mod brake;
 mod checks;
 mod instances;
 mod known;
 mod nodes;
 mod unhealthy;
 mod values;
+mod withdrawal_limit;
 
 use super::log::{Change, ChangeKind};
 use super::table::{Folded, Node, fold};
@@ -23,21 +23,21 @@ use crate::model::{
 };
 pub(super) use agents::AgentState;
 use arc_swap::ArcSwap;
-use brake::Brake;
-pub use brake::WITHDRAW_MAX;
-use known::Owner;
+use known::OwnerState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::sync::watch;
 use values::OwnerValues;
+pub use withdrawal_limit::WITHDRAW_MAX;
+use withdrawal_limit::WithdrawalLimit;
 
 /// Builds views on behalf of the agent's loop. Readers see changes only after [`ViewBuilder::publish`].
 #[derive(Debug)]
 pub struct ViewBuilder {
     next: View,
-    owners: BTreeMap<NodeKey, Owner>,
+    owners: BTreeMap<NodeKey, OwnerState>,
     values: BTreeMap<NodeKey, OwnerValues>,
-    brake: Brake,
+    limit: WithdrawalLimit,
     shared: Arc<ArcSwap<View>>,
     wake: watch::Sender<u64>,
     behind: watch::Sender<bool>,
@@ -69,7 +69,7 @@ impl ViewBuilder {
             next,
             owners: BTreeMap::new(),
             values: BTreeMap::new(),
-            brake: Brake::default(),
+            limit: WithdrawalLimit::default(),
             shared,
             wake,
             behind,
@@ -286,7 +286,7 @@ impl ViewBuilder {
     }
 
     fn forget_if_empty(&mut self, key: NodeKey) {
-        if self.owners.get(&key).is_some_and(Owner::is_empty) {
+        if self.owners.get(&key).is_some_and(OwnerState::is_empty) {
             self.owners.remove(&key);
         }
     }

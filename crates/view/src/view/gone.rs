@@ -12,7 +12,7 @@ use imbl::{OrdMap, Vector};
 pub(super) const GONE_MAX: usize = 4096;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Mark {
+pub(super) struct RemovalMark {
     /// Index of the removal.
     pub(super) index: u64,
     /// Number of changes logged under the name until then.
@@ -21,30 +21,30 @@ pub(super) struct Mark {
 
 #[derive(Debug, Clone)]
 pub(super) struct Gone {
-    marks: OrdMap<Folded, Mark>,
+    marks: OrdMap<Folded, RemovalMark>,
     /// Removals, oldest first. If a name returns, its entry here stays until it is evicted.
     order: Vector<(u64, Folded)>,
-    floor: Mark,
+    floor: RemovalMark,
 }
 
 impl Gone {
     pub(super) fn new(seed: u64) -> Self {
-        let floor = Mark { index: seed, sequence: seed };
+        let floor = RemovalMark { index: seed, sequence: seed };
         Self { marks: OrdMap::new(), order: Vector::new(), floor }
     }
 
     /// The index and the sequence number of an absent `name`.
-    pub(super) fn get(&self, name: &str) -> Mark {
+    pub(super) fn get(&self, name: &str) -> RemovalMark {
         self.marks.get(name).copied().unwrap_or(self.floor)
     }
 
     /// Removes the mark of a name that exists again, and returns it.
-    pub(super) fn take(&mut self, name: &str) -> Mark {
+    pub(super) fn take(&mut self, name: &str) -> RemovalMark {
         self.marks.remove(name).unwrap_or(self.floor)
     }
 
     /// Stores the mark of a removed name. Returns whether the index of unknown names may have risen.
-    pub(super) fn put(&mut self, name: Folded, mark: Mark) -> bool {
+    pub(super) fn put(&mut self, name: Folded, mark: RemovalMark) -> bool {
         let before = self.floor;
         self.marks.insert(name.clone(), mark);
         self.order.push_back((mark.index, name));
@@ -70,26 +70,26 @@ mod tests {
     fn removed_names_keep_their_own_index_until_eviction() {
         let mut gone = Gone::new(10);
         assert_eq!(gone.get("a").index, 10);
-        gone.put(fold("a"), Mark { index: 20, sequence: 3 });
-        gone.put(fold("b"), Mark { index: 30, sequence: 40 });
+        gone.put(fold("a"), RemovalMark { index: 20, sequence: 3 });
+        gone.put(fold("b"), RemovalMark { index: 30, sequence: 40 });
         assert_eq!(gone.get("a").index, 20);
         assert_eq!(gone.get("never").index, 10);
         for i in 0..GONE_MAX {
-            gone.put(fold(&format!("x{i}")), Mark { index: 100 + i as u64, sequence: 1 });
+            gone.put(fold(&format!("x{i}")), RemovalMark { index: 100 + i as u64, sequence: 1 });
         }
         assert_eq!(gone.get("a").index, 30, "forgotten names share the newest forgotten removal");
-        assert_eq!(gone.get("never"), Mark { index: 30, sequence: 40 });
+        assert_eq!(gone.get("never"), RemovalMark { index: 30, sequence: 40 });
     }
 
     #[test]
     fn returning_names_are_not_evicted_by_their_old_entry() {
         let mut gone = Gone::new(0);
-        gone.put(fold("a"), Mark { index: 1, sequence: 0 });
+        gone.put(fold("a"), RemovalMark { index: 1, sequence: 0 });
         assert_eq!(gone.take("a").index, 1);
         for i in 0..GONE_MAX - 1 {
-            gone.put(fold(&format!("x{i}")), Mark { index: 2, sequence: 0 });
+            gone.put(fold(&format!("x{i}")), RemovalMark { index: 2, sequence: 0 });
         }
-        gone.put(fold("a"), Mark { index: 3, sequence: 0 });
+        gone.put(fold("a"), RemovalMark { index: 3, sequence: 0 });
         assert_eq!(gone.get("a").index, 3);
         assert_eq!(gone.get("never").index, 0);
     }

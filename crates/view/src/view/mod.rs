@@ -203,7 +203,7 @@ pub struct View {
     status: Arc<AgentStatus>,
     clusters: Arc<[LinkedCluster]>,
     /// Prepared queries by their lower-case names.
-    queries: OrdMap<Folded, queries::Defined>,
+    queries: OrdMap<Folded, queries::QueryDefinitions>,
 }
 
 /// The lower-case form of a name, for lookups. Names in lower-case ASCII, the usual case, need no allocation.

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// The queries that nodes have defined under one name, ordered by node. All agents use the first.
-pub(super) type Defined = Arc<[(NodeKey, Arc<PreparedQuery>)]>;
+pub(super) type QueryDefinitions = Arc<[(NodeKey, Arc<PreparedQuery>)]>;
 
 impl View {
     /// All prepared queries, ordered by their lower-case names.

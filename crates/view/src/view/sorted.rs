@@ -34,14 +34,14 @@ const NODE_MAX: usize = 24;
 const NODE_MIN: usize = 6;
 
 #[derive(Clone)]
-enum Tree<T> {
+enum SortedTree<T> {
     Leaf(Arc<[T]>),
     Branch(Arc<[Self]>),
 }
 
 /// A sorted set. Clones are cheap, because they share all nodes.
 pub struct Sorted<T, O> {
-    root: Tree<T>,
+    root: SortedTree<T>,
     len: usize,
     order: PhantomData<O>,
 }
@@ -49,8 +49,8 @@ pub struct Sorted<T, O> {
 impl<T, O> Clone for Sorted<T, O> {
     fn clone(&self) -> Self {
         let root = match &self.root {
-            Tree::Leaf(elements) => Tree::Leaf(Arc::clone(elements)),
-            Tree::Branch(children) => Tree::Branch(Arc::clone(children)),
+            SortedTree::Leaf(elements) => SortedTree::Leaf(Arc::clone(elements)),
+            SortedTree::Branch(children) => SortedTree::Branch(Arc::clone(children)),
         };
         Self { root, len: self.len, order: PhantomData }
     }
@@ -58,7 +58,7 @@ impl<T, O> Clone for Sorted<T, O> {
 
 impl<T: Clone, O: Order<T>> Sorted<T, O> {
     pub(super) fn new() -> Self {
-        Self { root: Tree::Leaf(Arc::from([])), len: 0, order: PhantomData }
+        Self { root: SortedTree::Leaf(Arc::from([])), len: 0, order: PhantomData }
     }
 
     /// Finds an element by its key.
@@ -66,10 +66,10 @@ impl<T: Clone, O: Order<T>> Sorted<T, O> {
         let mut tree = &self.root;
         loop {
             match tree {
-                Tree::Leaf(elements) => {
+                SortedTree::Leaf(elements) => {
                     return find::<T, O>(elements, key).ok().map(|at| &elements[at]);
                 }
-                Tree::Branch(children) => tree = &children[child_of::<T, O>(children, key)],
+                SortedTree::Branch(children) => tree = &children[child_of::<T, O>(children, key)],
             }
         }
     }
@@ -87,11 +87,11 @@ impl<T: Clone, O: Order<T>> Sorted<T, O> {
         let mut tree = &self.root;
         loop {
             match tree {
-                Tree::Leaf(elements) => {
+                SortedTree::Leaf(elements) => {
                     let start = elements.partition_point(|element| O::compare(element, key).is_lt());
                     return Values { branches, leaf: elements[start..].iter() };
                 }
-                Tree::Branch(children) => {
+                SortedTree::Branch(children) => {
                     let at = child_of::<T, O>(children, key);
                     branches.push(children[at + 1..].iter());
                     tree = &children[at];
@@ -116,13 +116,13 @@ impl<T: Clone, O: Order<T>> Sorted<T, O> {
         self.len += usize::from(new);
         if let Some(right) = right {
             let left = self.root.clone();
-            self.root = Tree::Branch(Arc::from([left, right]));
+            self.root = SortedTree::Branch(Arc::from([left, right]));
         }
     }
 
     pub(super) fn remove(&mut self, key: O::Key<'_>) {
         self.len -= usize::from(remove::<T, O>(&mut self.root, key));
-        while let Tree::Branch(children) = &self.root
+        while let SortedTree::Branch(children) = &self.root
             && children.len() == 1
         {
             let only = children[0].clone();
@@ -136,11 +136,11 @@ fn find<T, O: Order<T>>(elements: &[T], key: O::Key<'_>) -> Result<usize, usize>
 }
 
 /// The position of the only child that can contain the key.
-fn child_of<T, O: Order<T>>(children: &[Tree<T>], key: O::Key<'_>) -> usize {
+fn child_of<T, O: Order<T>>(children: &[SortedTree<T>], key: O::Key<'_>) -> usize {
     children.partition_point(|child| O::compare(child.first(), key).is_le()).saturating_sub(1)
 }
 
-impl<T> Tree<T> {
+impl<T> SortedTree<T> {
     fn first(&self) -> &T {
         let mut tree = self;
         loop {
@@ -162,24 +162,28 @@ impl<T> Tree<T> {
 /// Adds an element to `tree`, or replaces the one with the same key. If the node is full, it is divided, and
 /// its right part is returned. `last` means that there is nothing to the right of `tree`. Also returns
 /// whether the element is new.
-fn insert<T: Clone, O: Order<T>>(tree: &mut Tree<T>, element: T, last: bool) -> (Option<Tree<T>>, bool) {
+fn insert<T: Clone, O: Order<T>>(
+    tree: &mut SortedTree<T>,
+    element: T,
+    last: bool,
+) -> (Option<SortedTree<T>>, bool) {
     match tree {
-        Tree::Leaf(elements) => {
+        SortedTree::Leaf(elements) => {
             let found = find::<T, O>(elements, O::key(&element));
             match found {
                 Ok(at) => {
                     Arc::make_mut(elements)[at] = element;
                     (None, false)
                 }
-                Err(at) => (put(elements, at, element, last).map(Tree::Leaf), true),
+                Err(at) => (put(elements, at, element, last).map(SortedTree::Leaf), true),
             }
         }
-        Tree::Branch(children) => {
+        SortedTree::Branch(children) => {
             let at = child_of::<T, O>(children, O::key(&element));
             let last_child = last && at + 1 == children.len();
             let (right, new) = insert::<T, O>(&mut Arc::make_mut(children)[at], element, last_child);
             let right = right.and_then(|right| put(children, at + 1, right, last));
-            (right.map(Tree::Branch), new)
+            (right.map(SortedTree::Branch), new)
         }
     }
 }
@@ -212,16 +216,16 @@ fn without<X: Clone>(items: &[X], at: usize) -> Arc<[X]> {
     items[..at].iter().chain(&items[at + 1..]).cloned().collect()
 }
 
-fn remove<T: Clone, O: Order<T>>(tree: &mut Tree<T>, key: O::Key<'_>) -> bool {
+fn remove<T: Clone, O: Order<T>>(tree: &mut SortedTree<T>, key: O::Key<'_>) -> bool {
     match tree {
-        Tree::Leaf(elements) => match find::<T, O>(elements, key) {
+        SortedTree::Leaf(elements) => match find::<T, O>(elements, key) {
             Ok(at) => {
                 *elements = without(elements, at);
                 true
             }
             Err(_) => false,
         },
-        Tree::Branch(children) => {
+        SortedTree::Branch(children) => {
             let at = child_of::<T, O>(children, key);
             if !remove::<T, O>(&mut Arc::make_mut(children)[at], key) {
                 return false;
@@ -237,39 +241,43 @@ fn remove<T: Clone, O: Order<T>>(tree: &mut Tree<T>, key: O::Key<'_>) -> bool {
 }
 
 /// Merges a small child with a neighbour, if both fit into one node.
-fn merge<T: Clone>(children: &mut Arc<[Tree<T>]>, at: usize) {
+fn merge<T: Clone>(children: &mut Arc<[SortedTree<T>]>, at: usize) {
     let neighbour = |left: usize| left + 1 < children.len() && fits(&children[left], &children[left + 1]);
     let Some(left) = [at.checked_sub(1), Some(at)].into_iter().flatten().find(|left| neighbour(*left)) else {
         return;
     };
     let merged = match (&children[left], &children[left + 1]) {
-        (Tree::Leaf(a), Tree::Leaf(b)) => Tree::Leaf(a.iter().chain(b.iter()).cloned().collect()),
-        (Tree::Branch(a), Tree::Branch(b)) => Tree::Branch(a.iter().chain(b.iter()).cloned().collect()),
+        (SortedTree::Leaf(a), SortedTree::Leaf(b)) => {
+            SortedTree::Leaf(a.iter().chain(b.iter()).cloned().collect())
+        }
+        (SortedTree::Branch(a), SortedTree::Branch(b)) => {
+            SortedTree::Branch(a.iter().chain(b.iter()).cloned().collect())
+        }
         _ => return,
     };
     *children = without(children, left + 1);
     Arc::make_mut(children)[left] = merged;
 }
 
-fn fits<T>(a: &Tree<T>, b: &Tree<T>) -> bool {
+fn fits<T>(a: &SortedTree<T>, b: &SortedTree<T>) -> bool {
     a.len() + b.len() <= NODE_MAX
 }
 
 /// The iterator of [`Sorted::values`].
 pub struct Values<'a, T> {
-    branches: Vec<std::slice::Iter<'a, Tree<T>>>,
+    branches: Vec<std::slice::Iter<'a, SortedTree<T>>>,
     leaf: std::slice::Iter<'a, T>,
 }
 
 impl<'a, T> Values<'a, T> {
-    fn descend(&mut self, mut tree: &'a Tree<T>) {
+    fn descend(&mut self, mut tree: &'a SortedTree<T>) {
         loop {
             match tree {
-                Tree::Leaf(elements) => {
+                SortedTree::Leaf(elements) => {
                     self.leaf = elements.iter();
                     return;
                 }
-                Tree::Branch(children) => {
+                SortedTree::Branch(children) => {
                     let mut children = children.iter();
                     let Some(first) = children.next() else { return };
                     self.branches.push(children);
@@ -330,10 +338,10 @@ mod tests {
 
     type Set = Sorted<(u32, u32), Number>;
 
-    fn nodes(tree: &Tree<(u32, u32)>) -> (usize, usize) {
+    fn nodes(tree: &SortedTree<(u32, u32)>) -> (usize, usize) {
         match tree {
-            Tree::Leaf(_) => (1, 1),
-            Tree::Branch(children) => {
+            SortedTree::Leaf(_) => (1, 1),
+            SortedTree::Branch(children) => {
                 let parts: Vec<_> = children.iter().map(nodes).collect();
                 assert!(parts.iter().all(|p| p.0 == parts[0].0), "all leaves are equally deep");
                 assert!(children.len() <= NODE_MAX);

@@ -1,17 +1,17 @@
 //! Whether other members can reach the address that this agent advertises.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::Facts;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let e = &facts.examination;
     for lost in &e.lost_addresses {
         let flag = lost.key.as_str();
         report.add(
-            Finding::new("address_gone", Severity::Critical, &lost.address)
+            DoctorFinding::new("address_gone", Severity::Critical, &lost.address)
                 .seen(format!("{flag} = {:?}: this host no longer has the address {}", lost.configured, lost.address))
                 .means(match flag {
                     "http" | "xds" | "dns" => "clients cannot reach the service at this address",
@@ -31,7 +31,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         repeated.into_iter().map(|at| (at, facts.running_at(at))).filter(|(_, names)| names.len() > 1)
     {
         report.add(
-            Finding::new("address_shared", Severity::Critical, address)
+            DoctorFinding::new("address_shared", Severity::Critical, address)
                 .seen(format!("{} have one address, {address}", names.join(" and ")))
                 .means("datagrams and requests reach either host by chance; if one has just replaced the other, this ends in seconds")
                 .remedy("compare `ip addr` and the setting advertise on these hosts, and give one of them another address"),
@@ -53,7 +53,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     if advertised.ip().is_unspecified() || (advertised.ip().is_loopback() && !on_other_hosts.is_empty()) {
         let example = on_other_hosts.first().map(|addr| format!(" (another member is at {addr})"));
         report.add(
-            Finding::new("advertise_unreachable", Severity::Critical, &e.node)
+            DoctorFinding::new("advertise_unreachable", Severity::Critical, &e.node)
                 .seen(format!("this agent advertises {advertised}, and {} members are on other hosts", on_other_hosts.len()))
                 .means("datagrams to that address do not leave the sender's host, so other hosts cannot reach this agent")
                 .remedy(remedy(&example.unwrap_or_default())),
@@ -66,7 +66,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     if !advertised.ip().is_loopback() && !on_loopback.is_empty() {
         let names = on_loopback.join(", ");
         report.add(
-            Finding::new("member_on_loopback", Severity::Critical, &names)
+            DoctorFinding::new("member_on_loopback", Severity::Critical, &names)
                 .seen(format!("{names} advertise a loopback address, and this host is at {advertised}"))
                 .means("other hosts cannot reach them")
                 .remedy(format!(
@@ -89,7 +89,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
             ""
         };
         report.add(
-            Finding::new("seen_elsewhere", Severity::Warning, &e.node)
+            DoctorFinding::new("seen_elsewhere", Severity::Warning, &e.node)
                 .seen(format!("other members receive this agent's datagrams from {list}, but it advertises {advertised}"))
                 .means(format!(
                     "there is address translation or a second interface: answers to this agent arrive, but whether \

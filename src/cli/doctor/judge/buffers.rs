@@ -1,12 +1,12 @@
 //! The buffers of the gossip socket, and the datagrams that the kernel dropped because a buffer was full.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, show_bytes};
 
 /// Number of other members from which on bursts exceed the default buffers of the kernel.
 const LARGE_CLUSTER: usize = 200;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let e = &facts.examination;
     let socket = &e.socket;
@@ -21,7 +21,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     if drops > 0 {
         let room = granted.map_or("unknown".to_owned(), show_bytes);
         report.add(
-            Finding::new("receive_buffer_overflow", Severity::Warning, &e.node)
+            DoctorFinding::new("receive_buffer_overflow", Severity::Warning, &e.node)
                 .seen(format!("the kernel dropped {drops} datagrams because the receive buffer was full ({room})"))
                 .means(
                     "the agent read too slowly (it was suspended, or the host is overloaded), or a burst was larger \
@@ -34,7 +34,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         let matters = drops > 0 || e.others >= LARGE_CLUSTER;
         let max = socket.receive_buffer_max.map_or("unknown".to_owned(), |max| max.to_string());
         report.add(
-            Finding::new(
+            DoctorFinding::new(
                 "receive_buffer_small",
                 if matters { Severity::Warning } else { Severity::Note },
                 &e.node,

@@ -1,6 +1,6 @@
 //! The wall clocks of the members. The protocol does not depend on them, but people compare times in logs.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count, show_span, times};
 
 /// Difference from which on a clock counts as wrong. Synchronized clocks differ by much less.
@@ -12,7 +12,7 @@ const MEANS: &str = "membership and services do not depend on the clock, but tim
     compared, and certificates may be rejected";
 const REMEDY: &str = "synchronize the clock: `timedatectl set-ntp true`, then `timedatectl timesync-status` or `chronyc tracking`";
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let e = &facts.examination;
     let skews: Vec<(&str, i64)> =
@@ -23,7 +23,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     if wrong.len() >= 2 && wrong.len() * 2 > skews.len() {
         let typical = median(wrong.iter().map(|(_, skew)| *skew).collect());
         report.add(
-            Finding::new("clock_skew", Severity::Warning, &e.node)
+            DoctorFinding::new("clock_skew", Severity::Warning, &e.node)
                 .seen(format!(
                     "{} of {} members: {}",
                     wrong.len(),
@@ -36,7 +36,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     } else {
         for (node, skew) in wrong {
             report.add(
-                Finding::new("clock_skew", Severity::Warning, *node)
+                DoctorFinding::new("clock_skew", Severity::Warning, *node)
                     .seen(ahead(*skew, "its clock"))
                     .means(MEANS)
                     .remedy(format!("on {node}, {REMEDY}")),
@@ -48,7 +48,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         let severity = if ago < RECENT_MS { Severity::Warning } else { Severity::Note };
         let way = if process.clock_jump_ms < 0 { "back" } else { "ahead" };
         report.add(
-            Finding::new("clock_jumped", severity, &e.node)
+            DoctorFinding::new("clock_jumped", severity, &e.node)
                 .seen(format!(
                     "the clock was set {} while the agent ran, the last time {} {way}, {} ago",
                     times(process.clock_jumps),

@@ -1,6 +1,6 @@
 //! Whether the agent can save registrations.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, show_bytes, show_span};
 
 /// Less free space than this, in bytes, is a warning.
@@ -10,7 +10,7 @@ const FREE_CRITICAL: u64 = 4 << 20;
 /// Fewer free files (inodes) than this are a warning.
 const FREE_FILES_LOW: u64 = 100;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let e = &facts.examination;
     let Some(disk) = &e.disk else {
@@ -22,7 +22,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     };
     if let Some(ms) = disk.hangs_ms {
         report.add(
-            Finding::new("disk_hangs", Severity::Critical, &disk.path)
+            DoctorFinding::new("disk_hangs", Severity::Critical, &disk.path)
                 .seen(format!("the disk of {} has not answered for {}", disk.path, show_span(ms)))
                 .means("registrations are refused; deregistrations and maintenance take effect, but are not saved")
                 .remedy("look for the volume in `dmesg`; `shoal maintenance on` takes this host out of use. Do not restart the agent"),
@@ -30,7 +30,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     }
     if let Some(error) = &disk.error {
         report.add(
-            Finding::new("data_dir_unwritable", Severity::Critical, &disk.path)
+            DoctorFinding::new("data_dir_unwritable", Severity::Critical, &disk.path)
                 .seen(format!("{}: {error}", disk.path))
                 .means("the agent refuses changes of registrations, and a restart returns to the last saved state")
                 .remedy(format!(
@@ -45,7 +45,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         let files = disk.free_files.map_or(String::new(), |files| format!(" and {files} files"));
         let severity = if free < FREE_CRITICAL { Severity::Critical } else { Severity::Warning };
         report.add(
-            Finding::new("disk_full", severity, &disk.path)
+            DoctorFinding::new("disk_full", severity, &disk.path)
                 .seen(format!("{}{files} free at {}", show_bytes(free), disk.path))
                 .means("when the disk is full, the agent refuses registrations")
                 .remedy(format!("free some space: `df -h {path}`, `df -i {path}`", path = disk.path)),
@@ -53,7 +53,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     }
     if disk.writes_failed > 0 {
         report.add(
-            Finding::new("state_not_saved", Severity::Warning, &disk.path)
+            DoctorFinding::new("state_not_saved", Severity::Warning, &disk.path)
                 .seen(format!("{} writes of the state failed since the agent started", disk.writes_failed))
                 .means("the agent refused the registrations of these writes; the log has the reasons")
                 .remedy(

@@ -1,6 +1,6 @@
 //! Whether the configured and remembered join addresses work.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::Facts;
 use crate::model::{JoinFacts, MemberStatus};
 use std::collections::BTreeMap;
@@ -9,7 +9,7 @@ use std::net::SocketAddr;
 /// Maximum number of addresses that one finding names.
 const NAMED_MAX: usize = 8;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let e = &facts.examination;
     let is_alone = facts.is_alone();
@@ -29,7 +29,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     };
     if !unresolved.is_empty() {
         report.add(
-            Finding::new("join_unresolved", severity, names(&unresolved, |join| join.name.clone()))
+            DoctorFinding::new("join_unresolved", severity, names(&unresolved, |join| join.name.clone()))
                 .seen(names(&unresolved, |join| format!("{}: {}", join.name, join.seen)))
                 .means(format!("the agent cannot contact this address; {means}"))
                 .remedy(format!(
@@ -41,7 +41,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     }
     if let Some(former) = e.moved_from.as_ref().filter(|_| !silent.is_empty()) {
         report.add(
-            Finding::new("cluster_changed", severity, &e.node)
+            DoctorFinding::new("cluster_changed", severity, &e.node)
                 .seen(format!("this host's cluster was {former:?} before the last start and is {:?} now; {}", e.cluster, by_reason(&silent)))
                 .means("the agent probably goes on calling members of its former cluster, which ignore it")
                 .remedy(format!(
@@ -51,7 +51,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         );
     } else if !silent.is_empty() {
         report.add(
-            Finding::new("join_unanswered", severity, names(&silent, |join| join.name.clone()))
+            DoctorFinding::new("join_unanswered", severity, names(&silent, |join| join.name.clone()))
                 .seen(by_reason(&silent))
                 .means(if is_out_of_reach(silent[0], &e.bound) {
                     means.to_owned()
@@ -113,7 +113,7 @@ fn is_loopback(address: &str) -> bool {
 
 /// The finding for an agent without other members and without join addresses. This is correct only for the
 /// first agent of a cluster.
-fn alone(bound: &str) -> Finding {
+fn alone(bound: &str) -> DoctorFinding {
     let (means, remedy) = if is_loopback(bound) {
         (
             "agents on other hosts cannot reach this agent",
@@ -125,7 +125,7 @@ fn alone(bound: &str) -> Finding {
             "run `shoal join ADDRESS` with the address of another agent, or run it on the other host with this address",
         )
     };
-    Finding::new("not_joined", Severity::Note, bound)
+    DoctorFinding::new("not_joined", Severity::Note, bound)
         .seen("no other member is in the cluster, and there is no address to join through")
         .means(means)
         .remedy(remedy)
@@ -251,7 +251,7 @@ mod tests {
         assert!(found.iter().all(|f| f.severity == Severity::Note) && found.len() == 2, "{found:?}");
         let mut facts = super::super::testing::healthy();
         joins(&mut facts);
-        let mut report = Report::default();
+        let mut report = DoctorReport::default();
         judge(&facts, &mut report);
         assert!(!report.passed[0].seen.contains("all join addresses"), "{:?}", report.passed);
     }
@@ -263,7 +263,7 @@ mod tests {
         facts.examination.joins.truncate(1);
         facts.examination.joins[0].address = Some(facts.members[1].address.clone());
         facts.members[1].status = MemberStatus::Failed;
-        let mut report = Report::default();
+        let mut report = DoctorReport::default();
         judge(&facts, &mut report);
         assert!(report.findings.is_empty(), "{:?}", report.findings);
         assert_eq!(report.passed[0].seen, "all join addresses belong to members");

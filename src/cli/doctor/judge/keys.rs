@@ -1,16 +1,16 @@
 //! Whether gossip is encrypted, and whether all members have the same keys.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count};
 use std::net::SocketAddr;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let e = &facts.examination;
     let routable = e.bound.parse::<SocketAddr>().is_ok_and(|addr| !addr.ip().is_loopback());
     if !e.sealed && routable {
         report.add(
-            Finding::new("gossip_in_plain", Severity::Warning, &e.node)
+            DoctorFinding::new("gossip_in_plain", Severity::Warning, &e.node)
                 .seen(format!("gossip at {} is not encrypted", e.bound))
                 .means("anyone on the network can read the table and forge members and services")
                 .remedy(
@@ -24,7 +24,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         let lacking = lacking
             .map_or(String::new(), |key| format!("; the new key is missing on {}", key.missing.join(", ")));
         report.add(
-            Finding::new("transition_open", Severity::Warning, &e.node)
+            DoctorFinding::new("transition_open", Severity::Warning, &e.node)
                 .seen(format!("this agent also accepts datagrams {former}{lacking}"))
                 .means("until then everybody who can send such datagrams can be a member; afterwards hosts that have not changed are cut off")
                 .remedy("restart all agents with the new configuration before that time (docs/transitions.md)"),
@@ -33,7 +33,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     if let Some(disk) = e.disk.as_ref().filter(|disk| !disk.keys_unsaved.is_empty()) {
         let keys = disk.keys_unsaved.join(", ");
         report.add(
-            Finding::new("key_not_saved", Severity::Critical, &e.node)
+            DoctorFinding::new("key_not_saved", Severity::Critical, &e.node)
                 .seen(format!("this agent has key {keys} only in memory: it could not write the key to {}", disk.path))
                 .means("after a restart, this agent cannot communicate with a cluster that encrypts with this key")
                 .remedy(format!(
@@ -50,7 +50,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
             false => (Severity::Warning, "do not make it the primary key yet"),
         };
         report.add(
-            Finding::new("key_missing", severity, missing.clone())
+            DoctorFinding::new("key_missing", severity, missing.clone())
                 .seen(format!("key {} is on {} of {} live members", key.id, key.have, key.alive))
                 .means(format!("a rotation has just started, or did not reach {missing}: {then}"))
                 .remedy(format!(
@@ -64,7 +64,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         facts.keys.iter().filter(|k| !k.primary && k.used > 0).map(|k| k.id.as_str()).collect();
     if !mixed.is_empty() && e.accepts_former.is_none() {
         report.add(
-            Finding::new("keys_mixed", Severity::Note, mixed.join(", "))
+            DoctorFinding::new("keys_mixed", Severity::Note, mixed.join(", "))
                 .seen(format!("some members still encrypt with {}", mixed.join(", ")))
                 .means("a rotation is in progress; all members accept all keys of the keyring")
                 .remedy("`shoal keyring list` shows how many; remove an old key when no member uses it"),

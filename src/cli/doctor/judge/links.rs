@@ -1,10 +1,10 @@
 //! Links with other clusters.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count, show_span};
 use crate::model::{ClusterLink, LinkCounts};
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     for link in &facts.links {
         if link.is_heard {
@@ -14,7 +14,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
             Some(here) if here.speaks => report.add(explain(facts, link, here)),
             // The speakers know more.
             _ => report.add(
-                Finding::new("cluster_silent", Severity::Warning, &link.cluster)
+                DoctorFinding::new("cluster_silent", Severity::Warning, &link.cluster)
                     .seen(silence(facts, link))
                     .means("reads of this cluster are answered with its last known state")
                     .remedy(match link.through.as_slice() {
@@ -44,13 +44,13 @@ fn silence(facts: &Facts, link: &ClusterLink) -> String {
 }
 
 /// Says why a link that this host speaks on does not work.
-fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> Finding {
+fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFinding {
     let (cluster, own) = (&link.cluster, &facts.examination.cluster);
     let dropped = |why: &str| here.dropped.get(why).is_some_and(|count| *count > 0);
     let strangers = &facts.examination.strangers;
     let has_other_name =
         strangers.iter().find(|it| it.why == "other_cluster" && here.unanswered.contains(&it.address));
-    let finding = Finding::new("link_down", Severity::Warning, cluster).seen(silence(facts, link));
+    let finding = DoctorFinding::new("link_down", Severity::Warning, cluster).seen(silence(facts, link));
     if dropped("unknown_key") || dropped("forged") || dropped("unsealed") {
         return finding
             .means("its datagrams arrive, but this host cannot decrypt them: the two clusters have different keys for this link")

@@ -1,6 +1,6 @@
 //! Whether the agent gets enough processor time and file descriptors.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, show_span, times};
 
 /// Stalls are a warning from this total number on, if there are also at least [`STALLS_AN_HOUR`] per hour.
@@ -9,7 +9,7 @@ const STALLS_AN_HOUR: u64 = 6;
 /// A single stall of this length is also a warning.
 const STALL_LONG_MS: u64 = 5_000;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let e = &facts.examination;
     let p = &e.process;
@@ -23,7 +23,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         let severity =
             if often || p.stall_longest_ms >= STALL_LONG_MS { Severity::Warning } else { Severity::Note };
         report.add(
-            Finding::new("stalls", severity, &e.node)
+            DoctorFinding::new("stalls", severity, &e.node)
                 .seen(format!(
                     "{} in {}, the agent ran later than planned, at most {} late; {load}",
                     times(p.stalls),
@@ -42,7 +42,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     }
     if p.local_health > 0 {
         report.add(
-            Finding::new("local_health", Severity::Warning, &e.node)
+            DoctorFinding::new("local_health", Severity::Warning, &e.node)
                 .seen(format!("the agent distrusts its own probes (local health {} of 2); {load}", p.local_health))
                 .means(
                     "its probes were not answered recently, or other members suspected it: it now waits longer before \
@@ -55,7 +55,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         && files.saturating_mul(10) >= max.saturating_mul(8)
     {
         report.add(
-            Finding::new("file_descriptors", Severity::Warning, &e.node)
+            DoctorFinding::new("file_descriptors", Severity::Warning, &e.node)
                 .seen(format!("{files} of {max} file descriptors are in use"))
                 .means("at the limit, the agent cannot accept connections from clients")
                 .remedy("set LimitNOFILE=65536 in the unit (`systemctl edit shoal`), or reduce the number of waiting clients"),

@@ -1,18 +1,18 @@
 //! Node names and identifiers that two nodes use.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, show_span, times};
 use std::collections::BTreeMap;
 
 /// Older conflicts are ignored, because the other node has stopped trying.
 const RECENT_MS: u64 = 600_000;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     if let Some(holder) = &facts.examination.name_held_by {
         let node = &facts.examination.node;
         report.add(
-            Finding::new("name_lost", Severity::Critical, node)
+            DoctorFinding::new("name_lost", Severity::Critical, node)
                 .seen(format!("another live node, at {holder}, has the name {node:?}"))
                 .means("this agent serves only its own host: other hosts do not see the services of this host")
                 .remedy(format!(
@@ -33,7 +33,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
             continue;
         };
         report.add(
-            Finding::new("name_taken", Severity::Warning, &name)
+            DoctorFinding::new("name_taken", Severity::Warning, &name)
                 .seen(format!(
                     "a node at {} requested the name {name:?}, which the node at {} has; requested {}, the last time {} ago",
                     rival.address,
@@ -51,7 +51,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     }
     for (id, names) in by_id.into_iter().filter(|(_, names)| names.len() > 1) {
         report.add(
-            Finding::new("identifier_clash", Severity::Warning, names.join(", "))
+            DoctorFinding::new("identifier_clash", Severity::Warning, names.join(", "))
                 .seen(format!("{} have the node identifier {id}", names.join(" and ")))
                 .means("a data directory was copied from one host to another: tools that use the identifiers confuse the nodes")
                 .remedy(

@@ -1,6 +1,6 @@
 //! Whether this host and other members can reach each other.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count, show_ms, show_span};
 use crate::model::{LinkFacts, MemberStatus};
 
@@ -8,7 +8,7 @@ use crate::model::{LinkFacts, MemberStatus};
 /// second.
 const SILENCE_MS: u64 = 15_000;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let e = &facts.examination;
     let last = e.since_heard_ms.map_or("none yet".to_owned(), |ms| format!("the last {} ago", show_span(ms)));
@@ -16,7 +16,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         e.others.saturating_sub(facts.members.iter().filter(|m| m.status == MemberStatus::Left).count());
     if expected > 0 && e.since_heard_ms.is_none_or(|ms| ms > SILENCE_MS) {
         report.add(
-            Finding::new("isolated", Severity::Critical, &e.node)
+            DoctorFinding::new("isolated", Severity::Critical, &e.node)
                 .seen(format!("no datagrams from {}: {last}", count(expected, "other member")))
                 .means("this host is isolated: its answers are outdated, and other members mark it as failed")
                 .remedy(format!(
@@ -37,7 +37,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
     let flapping: Vec<&str> = facts.members.iter().filter(|m| m.flapping).map(|m| m.name.as_str()).collect();
     if !flapping.is_empty() {
         report.add(
-            Finding::new("member_flapping", Severity::Warning, flapping.join(", "))
+            DoctorFinding::new("member_flapping", Severity::Warning, flapping.join(", "))
                 .seen(format!("{} failed and returned several times", count(flapping.len(), "member")))
                 .means("their instances are ranked last in answers; if most members are affected, the cause is this host's own link")
                 .remedy("check the cables, switch ports and load of those hosts: `ip -s link`, `shoal info`"),
@@ -70,7 +70,7 @@ fn split(address: &str) -> (String, String) {
     (ip.trim_matches(['[', ']']).to_owned(), port.to_owned())
 }
 
-fn unanswered(facts: &Facts, link: &LinkFacts) -> Finding {
+fn unanswered(facts: &Facts, link: &LinkFacts) -> DoctorFinding {
     let own = &facts.examination.node;
     let (ip, port) = split(&link.address);
     let (own_ip, own_port) = split(&facts.examination.advertised);
@@ -83,28 +83,28 @@ fn unanswered(facts: &Facts, link: &LinkFacts) -> Finding {
         )
     };
     match (link.small.arrived, link.status.as_str()) {
-        (Some(false), _) => Finding::new("link_broken_there", Severity::Critical, format!("{own} -> {}", link.node))
+        (Some(false), _) => DoctorFinding::new("link_broken_there", Severity::Critical, format!("{own} -> {}", link.node))
             .seen(format!("{silence}; it reports through other members that none arrived"))
             .means(format!("datagrams from this host to {} are lost: the link works in one direction at most", link.node))
             .remedy(format!("on {}, allow incoming UDP: {}", link.node, allow(&own_ip, &port))),
-        (Some(true), _) => Finding::new("link_broken_back", Severity::Critical, format!("{} -> {own}", link.node))
+        (Some(true), _) => DoctorFinding::new("link_broken_back", Severity::Critical, format!("{} -> {own}", link.node))
             .seen(format!("{silence}; it reports through other members that they arrived"))
             .means(format!("datagrams from {} to this host are lost: the link works in one direction only", link.node))
             .remedy(format!("on this host, allow incoming UDP: {}", allow(&ip, &own_port))),
         (None, "failed") if facts.running_at(&link.address).iter().any(|name| *name != link.node) => {
-            Finding::new("member_failed", Severity::Warning, &link.node)
+            DoctorFinding::new("member_failed", Severity::Warning, &link.node)
                 .seen(format!("{silence}; {} has that address now", facts.running_at(&link.address).join(", ")))
                 .means("its host was replaced or renamed, or two hosts have one address")
                 .remedy(format!("if it still runs, give it another address; otherwise run `shoal force-leave {}`", link.node))
         }
-        (None, "failed") => Finding::new("member_failed", Severity::Warning, &link.node)
+        (None, "failed") => DoctorFinding::new("member_failed", Severity::Warning, &link.node)
             .seen(if has_other_live_members { format!("{silence}, and other members cannot reach it either") } else { silence })
             .means("its agent or its host is down, or a firewall or the network separates it from all members")
             .remedy(format!(
                 "run `systemctl status shoal` on that host; if it will not return, run `shoal force-leave {}`",
                 link.node
             )),
-        (None, status) => Finding::new("member_silent", Severity::Warning, &link.node)
+        (None, status) => DoctorFinding::new("member_silent", Severity::Warning, &link.node)
             .seen(format!("{silence}; its status is {status}, and other members do not know whether the datagrams arrived"))
             .means("it may have just failed, or be suspended, or run a version that does not support this examination")
             .remedy(format!("try again in ten seconds: `shoal doctor --node {}`", link.node)),

@@ -1,15 +1,15 @@
 //! Records of other members that are missing from this agent's answers.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count};
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     for record in &facts.examination.records {
         let node = &record.node;
         if record.hidden > 0 {
             report.add(
-                Finding::new("records_hidden", Severity::Warning, node)
+                DoctorFinding::new("records_hidden", Severity::Warning, node)
                     .seen(format!("{} of {node} cannot be shown by this agent", count(record.hidden, "record")))
                     .means(
                         "a newer version wrote them, or they contain invalid text, such as an invalid address: this \
@@ -28,7 +28,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
                 _ => "invalid",
             };
             report.add(
-                Finding::new("records_refused", Severity::Warning, node)
+                DoctorFinding::new("records_refused", Severity::Warning, node)
                     .seen(format!("this agent refused records of {node}: {limit}"))
                     .means("services or checks of that node are missing on this host only")
                     .remedy(

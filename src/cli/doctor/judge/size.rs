@@ -1,9 +1,9 @@
 //! Whether datagrams of the maximum size arrive.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count};
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let e = &facts.examination;
     let max = e.socket.datagram_max;
@@ -18,7 +18,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
         };
         let ip = link.address.rsplit_once(':').map_or(link.address.as_str(), |(ip, _)| ip);
         report.add(
-            Finding::new(name, Severity::Critical, about)
+            DoctorFinding::new(name, Severity::Critical, about)
                 .seen(format!(
                     "small datagrams were answered, but three of {max} bytes were lost {way} ({})",
                     link.address

@@ -1,13 +1,13 @@
 //! Senders whose datagrams are dropped, because of another key, cluster or version.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, show_span};
 use crate::model::{MemberStatus, StrangerFacts};
 
 /// If the last datagram is older than this, the finding is only a note.
 const RECENT_MS: u64 = 120_000;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     for stranger in &facts.examination.strangers {
         if let Some((name, means, remedy)) = explain(facts, stranger) {
@@ -23,7 +23,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
                 None => stranger.address.clone(),
             };
             report.add(
-                Finding::new(name, severity, about)
+                DoctorFinding::new(name, severity, about)
                     .seen(format!(
                         "{} datagrams dropped ({}), the last {} ago",
                         stranger.count,

@@ -1,6 +1,6 @@
 //! Facts about a healthy cluster, for tests to change.
 
-use super::super::finding::{Finding, Report};
+use super::super::finding::{DoctorFinding, DoctorReport};
 use super::Facts;
 use crate::client::Member;
 use crate::model::{
@@ -72,15 +72,18 @@ pub(super) fn healthy() -> Facts {
         links: Vec::new(),
         xds: super::XdsFacts::default(),
         unix_ms: 1_800_000_000_000,
-        socket: Some(super::SocketFile { path: "/run/shoal/agent.sock".to_owned(), mode: 0o600 }),
+        socket: Some(super::SocketPermissions { path: "/run/shoal/agent.sock".to_owned(), mode: 0o600 }),
     }
 }
 
 /// Returns the findings of one examination after `change` was applied to the healthy facts.
-pub(super) fn found(examine: fn(&Facts, &mut Report), change: impl FnOnce(&mut Facts)) -> Vec<Finding> {
+pub(super) fn found(
+    examine: fn(&Facts, &mut DoctorReport),
+    change: impl FnOnce(&mut Facts),
+) -> Vec<DoctorFinding> {
     let mut facts = healthy();
     change(&mut facts);
-    let mut report = Report::default();
+    let mut report = DoctorReport::default();
     examine(&facts, &mut report);
     for finding in &report.findings {
         assert!(
@@ -92,7 +95,10 @@ pub(super) fn found(examine: fn(&Facts, &mut Report), change: impl FnOnce(&mut F
 }
 
 /// Like [`found`], but returns only the names of the findings.
-pub(super) fn names(examine: fn(&Facts, &mut Report), change: impl FnOnce(&mut Facts)) -> Vec<&'static str> {
+pub(super) fn names(
+    examine: fn(&Facts, &mut DoctorReport),
+    change: impl FnOnce(&mut Facts),
+) -> Vec<&'static str> {
     found(examine, change).into_iter().map(|finding| finding.name).collect()
 }
 
@@ -136,7 +142,7 @@ fn each_cause_has_one_finding() {
         let (status, none) = (status.to_owned(), TripFacts::default());
         facts.examination.links[1] = LinkFacts { status, small: none, large: none, ..link(3) };
     }
-    let all = |facts: &Facts, report: &mut Report| *report = super::judge(facts);
+    let all = |facts: &Facts, report: &mut DoctorReport| *report = super::judge(facts);
     let shared = names(all, |f| {
         silent(f, "suspect");
         f.members[1].address = f.members[2].address.clone();

@@ -1,13 +1,13 @@
 //! The versions of the agents in the cluster.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::Facts;
 use std::collections::BTreeMap;
 
 /// Maximum number of names that are listed for one version.
 const NAMES_MAX: usize = 5;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let mut versions: BTreeMap<&str, Vec<&str>> = BTreeMap::new();
     for member in facts.members.iter().filter(|m| m.status.is_live() && !m.version.is_empty()) {
@@ -23,7 +23,7 @@ pub(super) fn judge(facts: &Facts, report: &mut Report) {
             format!("{version}: {} ({shown}{more})", names.len())
         });
         report.add(
-            Finding::new("versions_mixed", Severity::Note, &facts.examination.cluster)
+            DoctorFinding::new("versions_mixed", Severity::Note, &facts.examination.cluster)
                 .seen(each.collect::<Vec<_>>().join("; "))
                 .means("this is normal during an upgrade; new features work when all members have the new version")
                 .remedy("finish the upgrade"),

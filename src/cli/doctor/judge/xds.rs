@@ -1,6 +1,6 @@
 //! Clients that get their endpoints over xDS: gRPC clients and Envoy.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count, times};
 
 /// The metrics of xDS.
@@ -21,11 +21,11 @@ impl XdsFacts {
     }
 }
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let XdsFacts { streams, rejected } = facts.xds;
     if rejected > 0 {
         report.add(
-            Finding::new("xds_rejected", Severity::Warning, "xDS")
+            DoctorFinding::new("xds_rejected", Severity::Warning, "xDS")
                 .seen(format!("gRPC clients or Envoy rejected a response {}", times(rejected)))
                 .means("they keep the endpoints that they had, and miss changes")
                 .remedy("look for \"rejected\" in the agent's log: it has the client's name and its reason"),

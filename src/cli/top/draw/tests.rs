@@ -1,6 +1,6 @@
 use super::super::testing::busy;
 use super::*;
-use crate::cli::top::model::Key;
+use crate::cli::top::model::TopAction;
 
 fn as_text(model: &Model, width: u16, height: u16) -> Vec<String> {
     crate::screen::as_text(width, height, |frame| {
@@ -35,13 +35,13 @@ fn shows_everything_at_80_by_24() {
         picture[23],
         "q quit  \u{2191}\u{2193} select  Enter details  / search  1-4 view  s sort (status)"
     );
-    model.press(Key::Show(Tab::Services));
+    model.press(TopAction::Show(Tab::Services));
     let picture = as_text(&model, 80, 24);
     assert_eq!(words(&picture[5]), ["web", "3", "1", "0", "2"]);
-    model.press(Key::Show(Tab::Checks));
+    model.press(TopAction::Show(Tab::Checks));
     let picture = as_text(&model, 80, 24);
     assert_eq!(words(&picture[5])[..3], ["serfHealth", "critical", "n3"]);
-    model.press(Key::Show(Tab::Events));
+    model.press(TopAction::Show(Tab::Events));
     let picture = as_text(&model, 80, 24);
     assert_eq!(words(&picture[4]), ["AGE", "EVENT"]);
 }
@@ -57,7 +57,7 @@ fn shows_table_and_keys_at_40_by_10() {
     assert!(picture[3].starts_with("n3"), "{}", picture[3]);
     assert!(picture[9].starts_with("q quit"), "{}", picture[9]);
     for tab in Tab::ALL {
-        model.press(Key::Show(tab));
+        model.press(TopAction::Show(tab));
         assert!(!text(&model, 40, 10).is_empty());
     }
 }
@@ -67,8 +67,8 @@ fn draws_any_size() {
     let mut model = busy();
     let mut empty = Model::new();
     for tab in Tab::ALL {
-        model.press(Key::Show(tab));
-        empty.press(Key::Show(tab));
+        model.press(TopAction::Show(tab));
+        empty.press(TopAction::Show(tab));
         for (width, height) in (0..24).flat_map(|h| [0, 1, 2, 3, 7, 19, 40, 200].map(|w| (w, h))) {
             for offset in [0, usize::MAX] {
                 model.offset = offset;
@@ -92,9 +92,9 @@ fn shows_an_error_above_the_last_known_state() {
 fn scrolling_stops_at_the_last_row() {
     let mut model = busy();
     model.page = 2;
-    model.press(Key::Bottom);
+    model.press(TopAction::Bottom);
     assert_eq!(model.offset, 2);
-    model.press(Key::Move(5));
+    model.press(TopAction::Move(5));
     assert_eq!(model.offset, 2);
     let picture = as_text(&model, 40, 6);
     assert!(picture[4].starts_with("n4"), "{picture:?}");
@@ -103,12 +103,12 @@ fn scrolling_stops_at_the_last_row() {
 #[test]
 fn details_replace_the_table() {
     let mut model = busy();
-    model.press(Key::Show(Tab::Checks));
-    model.press(Key::Enter);
+    model.press(TopAction::Show(Tab::Checks));
+    model.press(TopAction::Enter);
     let picture = as_text(&model, 40, 24);
     assert_eq!(picture[4], "serfHealth on n3: critical for 1m");
     assert!(picture.iter().any(|line| line == "  | of this"), "{picture:?}");
-    model.press(Key::Back);
+    model.press(TopAction::Back);
     assert!(as_text(&model, 40, 24)[4].starts_with("CHECK"));
 }
 

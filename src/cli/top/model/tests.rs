@@ -16,7 +16,7 @@ fn computes_rates_between_answers_but_not_after_a_restart() {
 #[test]
 fn instance_has_the_worst_status_of_its_checks_and_its_node() {
     let mut model = busy();
-    let web = ServiceRow { name: "web".to_owned(), passing: 1, warning: 0, critical: 2 };
+    let web = ServiceSummary { name: "web".to_owned(), passing: 1, warning: 0, critical: 2 };
     assert_eq!(model.services, [web]);
     model.apply_event(&change(json!({"index": 6, "kind": "instance-removed", "node": "n2",
         "instance": {"node": "n2", "service": {"ID": "web", "Service": "web"}}})));
@@ -33,25 +33,25 @@ fn instance_has_the_worst_status_of_its_checks_and_its_node() {
 fn sort_cycles_through_orders_and_reverse_inverts_them() {
     let mut model = busy();
     let names = |model: &Model| model.members.iter().map(|m| m.name.as_str()).collect::<Vec<_>>().join(" ");
-    assert_eq!((model.order(), names(&model).as_str()), (Order::Status, "n3 n2 n1 n4"));
-    model.press(Key::Sort);
-    assert_eq!((model.order(), names(&model).as_str()), (Order::Name, "n1 n2 n3 n4"));
-    model.press(Key::Reverse);
+    assert_eq!((model.order(), names(&model).as_str()), (RowOrder::Status, "n3 n2 n1 n4"));
+    model.press(TopAction::Sort);
+    assert_eq!((model.order(), names(&model).as_str()), (RowOrder::Name, "n1 n2 n3 n4"));
+    model.press(TopAction::Reverse);
     assert_eq!(names(&model), "n4 n3 n2 n1");
-    model.press(Key::Reverse);
-    model.press(Key::Sort);
-    assert_eq!((model.order(), names(&model).as_str()), (Order::Rtt, "n4 n2 n1 n3"));
-    model.press(Key::Sort);
-    assert_eq!(model.order(), Order::Status);
-    model.press(Key::PreviousTab);
+    model.press(TopAction::Reverse);
+    model.press(TopAction::Sort);
+    assert_eq!((model.order(), names(&model).as_str()), (RowOrder::Rtt, "n4 n2 n1 n3"));
+    model.press(TopAction::Sort);
+    assert_eq!(model.order(), RowOrder::Status);
+    model.press(TopAction::PreviousTab);
     assert_eq!(model.tab, Tab::Events);
-    assert!(!model.press(Key::Quit));
+    assert!(!model.press(TopAction::Quit));
 }
 
 #[test]
 fn keeps_500_events_and_the_scroll_position() {
     let mut model = busy();
-    model.press(Key::Show(Tab::Events));
+    model.press(TopAction::Show(Tab::Events));
     for n in 0..EVENTS_MAX + 10 {
         model.apply_event(&change(
             json!({"index": n, "kind": "member-changed", "node": "n9", "member": {"status": "failed"}}),

@@ -6,7 +6,7 @@ use super::in_comment;
 use std::fmt::Write as _;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum HaproxyPosition {
     #[default]
     Word,
     Double,
@@ -16,26 +16,27 @@ enum Place {
 
 /// Tracks the quotes of a line. No quotes extend beyond its end.
 #[derive(Debug, Default)]
-pub(super) struct Writer {
-    place: Place,
+pub(super) struct HaproxyEscaper {
+    place: HaproxyPosition,
     /// The previous character was a backslash of the template that escapes the next one.
     escaping: bool,
 }
 
-impl super::Writer for Writer {
+impl super::Escaper for HaproxyEscaper {
     fn author(&mut self, c: char, out: &mut String) {
         out.push(c);
         if c == '\n' {
             *self = Self::default();
         } else if !std::mem::take(&mut self.escaping) {
             self.place = match (self.place, c) {
-                (Place::Word, '#') => Place::Comment,
-                (Place::Word, '"') => Place::Double,
-                (Place::Word, '\'') => Place::Single,
-                (Place::Double, '"') | (Place::Single, '\'') => Place::Word,
+                (HaproxyPosition::Word, '#') => HaproxyPosition::Comment,
+                (HaproxyPosition::Word, '"') => HaproxyPosition::Double,
+                (HaproxyPosition::Word, '\'') => HaproxyPosition::Single,
+                (HaproxyPosition::Double, '"') | (HaproxyPosition::Single, '\'') => HaproxyPosition::Word,
                 (place, _) => place,
             };
-            self.escaping = c == '\\' && matches!(self.place, Place::Word | Place::Double);
+            self.escaping =
+                c == '\\' && matches!(self.place, HaproxyPosition::Word | HaproxyPosition::Double);
         }
     }
 
@@ -45,13 +46,16 @@ impl super::Writer for Writer {
             out.push('\\');
         }
         match (self.place, c) {
-            (Place::Comment, c) => out.push(in_comment(c)),
+            (HaproxyPosition::Comment, c) => out.push(in_comment(c)),
             // NUL would end the word.
             (_, '\0') => return None,
-            (Place::Single, '\'') => out.push_str(r"'\''"),
-            (Place::Single, c) if c.is_ascii_control() => write!(out, r"'\x{:02x}'", u32::from(c)).ok()?,
+            (HaproxyPosition::Single, '\'') => out.push_str(r"'\''"),
+            (HaproxyPosition::Single, c) if c.is_ascii_control() => {
+                write!(out, r"'\x{:02x}'", u32::from(c)).ok()?
+            }
             (_, c) if c.is_ascii_control() => write!(out, r"\x{:02x}", u32::from(c)).ok()?,
-            (Place::Double, '"' | '\\' | '$') | (Place::Word, ' ' | '"' | '\'' | '\\' | '#') => {
+            (HaproxyPosition::Double, '"' | '\\' | '$')
+            | (HaproxyPosition::Word, ' ' | '"' | '\'' | '\\' | '#') => {
                 out.extend(['\\', c]);
             }
             (_, c) => out.push(c),

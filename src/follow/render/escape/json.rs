@@ -5,12 +5,12 @@ use std::fmt::Write as _;
 
 /// Tracks strings.
 #[derive(Debug, Default)]
-pub(super) struct Writer {
+pub(super) struct JsonEscaper {
     in_string: bool,
     escaping: bool,
 }
 
-impl super::Writer for Writer {
+impl super::Escaper for JsonEscaper {
     fn author(&mut self, c: char, out: &mut String) {
         out.push(c);
         if !std::mem::take(&mut self.escaping) {

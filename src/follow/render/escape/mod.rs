@@ -4,9 +4,9 @@
 //! than outside of them, and nginx quotes a word as a whole or not at all. When a template inserts a value,
 //! its final position is not known yet. So escaping takes two steps:
 //!
-//! 1. [`Format::mark`] replaces each special character of registered text by a private-use character, its
+//! 1. [`EscapeFormat::mark`] replaces each special character of registered text by a private-use character, its
 //!    *mark*. The marks pass with the text through filters, macros and variables of the template.
-//! 2. [`Format::resolve`] reads the finished file like the program that will load it. So it knows the quotes
+//! 2. [`EscapeFormat::resolve`] reads the finished file like the program that will load it. So it knows the quotes
 //!    around each mark, and writes the character in a form that stands for itself.
 //!
 //! The template's own text has no marks and is never changed. A file without marks, which is the usual case,
@@ -34,7 +34,7 @@ const TEMPLATE_ENDINGS: [&str; 7] = ["j2", "jinja", "jinja2", "tmpl", "tpl", "te
 /// The language of a rendered file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(rename_all = "lowercase")]
-pub(crate) enum Format {
+pub(crate) enum EscapeFormat {
     Haproxy,
     Nginx,
     Json,
@@ -43,7 +43,7 @@ pub(crate) enum Format {
     Plain,
 }
 
-impl Format {
+impl EscapeFormat {
     const NAMES: [(&str, Self); 5] = [
         ("haproxy", Self::Haproxy),
         ("nginx", Self::Nginx),
@@ -132,10 +132,10 @@ impl Format {
             return Ok(text);
         }
         match self {
-            Self::Haproxy => write(&text, haproxy::Writer::default()),
-            Self::Nginx => write(&text, nginx::Writer::default()),
-            Self::Json => write(&text, json::Writer::default()),
-            Self::Shell => write(&text, shell::Writer::default()),
+            Self::Haproxy => write(&text, haproxy::HaproxyEscaper::default()),
+            Self::Nginx => write(&text, nginx::NginxEscaper::default()),
+            Self::Json => write(&text, json::JsonEscaper::default()),
+            Self::Shell => write(&text, shell::ShellEscaper::default()),
             Self::Plain => Ok(text.chars().map(|c| if unmarked(c).is_some() { '_' } else { c }).collect()),
         }
     }
@@ -159,14 +159,14 @@ impl Unwritable {
 }
 
 /// Rewrites a file while it tracks how the format is parsed.
-trait Writer {
+trait Escaper {
     /// Handles a character of the template's own text.
     fn author(&mut self, c: char, out: &mut String);
     /// Handles a special character of registered text. Returns `None` if it cannot be written here.
     fn registered(&mut self, c: char, out: &mut String) -> Option<()>;
 }
 
-fn write(text: &str, mut writer: impl Writer) -> Result<String, Vec<Unwritable>> {
+fn write(text: &str, mut writer: impl Escaper) -> Result<String, Vec<Unwritable>> {
     let mut out = String::with_capacity(text.len());
     let mut refused = Vec::new();
     for (at, c) in text.char_indices() {

@@ -7,7 +7,7 @@
 use super::in_comment;
 
 #[derive(Debug, Default, Clone, Copy, PartialEq, Eq)]
-enum Place {
+enum NginxPosition {
     #[default]
     Between,
     /// An unquoted word that begins at this offset of the output.
@@ -21,54 +21,59 @@ enum Place {
 
 /// Tracks words and quotes.
 #[derive(Debug, Default)]
-pub(super) struct Writer {
-    place: Place,
+pub(super) struct NginxEscaper {
+    place: NginxPosition,
     /// The previous character was a backslash of the template.
     escaping: bool,
     /// The previous character was a `$` of the template, so a `{` belongs to the name of a variable.
     in_variable: bool,
 }
 
-impl Writer {
+impl NginxEscaper {
     fn ends_word(&self, c: char) -> bool {
         c.is_ascii_whitespace() || c == ';' || (c == '{' && !self.in_variable)
     }
 }
 
-impl super::Writer for Writer {
+impl super::Escaper for NginxEscaper {
     fn author(&mut self, c: char, out: &mut String) {
         let was_escaped = std::mem::take(&mut self.escaping);
         match self.place {
-            Place::Between => {
+            NginxPosition::Between => {
                 self.place = match c {
-                    '#' => Place::Comment,
-                    '"' => Place::Double,
-                    '\'' => Place::Single,
-                    ';' | '{' | '}' => Place::Between,
-                    c if c.is_ascii_whitespace() => Place::Between,
-                    _ => Place::Word(out.len()),
+                    '#' => NginxPosition::Comment,
+                    '"' => NginxPosition::Double,
+                    '\'' => NginxPosition::Single,
+                    ';' | '{' | '}' => NginxPosition::Between,
+                    c if c.is_ascii_whitespace() => NginxPosition::Between,
+                    _ => NginxPosition::Word(out.len()),
                 };
             }
-            Place::Comment if c == '\n' => self.place = Place::Between,
-            Place::Comment => {}
-            Place::Word(_) if !was_escaped && self.ends_word(c) => self.place = Place::Between,
-            Place::Quoted if !was_escaped && self.ends_word(c) => {
-                out.push('"');
-                self.place = Place::Between;
+            NginxPosition::Comment if c == '\n' => self.place = NginxPosition::Between,
+            NginxPosition::Comment => {}
+            NginxPosition::Word(_) if !was_escaped && self.ends_word(c) => {
+                self.place = NginxPosition::Between
             }
-            Place::Quoted if !was_escaped && c == '"' => out.push('\\'),
-            Place::Double if !was_escaped && c == '"' => self.place = Place::Between,
-            Place::Single if !was_escaped && c == '\'' => self.place = Place::Between,
-            Place::Word(_) | Place::Quoted | Place::Double | Place::Single => {}
+            NginxPosition::Quoted if !was_escaped && self.ends_word(c) => {
+                out.push('"');
+                self.place = NginxPosition::Between;
+            }
+            NginxPosition::Quoted if !was_escaped && c == '"' => out.push('\\'),
+            NginxPosition::Double if !was_escaped && c == '"' => self.place = NginxPosition::Between,
+            NginxPosition::Single if !was_escaped && c == '\'' => self.place = NginxPosition::Between,
+            NginxPosition::Word(_)
+            | NginxPosition::Quoted
+            | NginxPosition::Double
+            | NginxPosition::Single => {}
         }
         out.push(c);
-        let in_word = !matches!(self.place, Place::Between | Place::Comment);
+        let in_word = !matches!(self.place, NginxPosition::Between | NginxPosition::Comment);
         self.escaping = in_word && !was_escaped && c == '\\';
         self.in_variable = in_word && !was_escaped && c == '$';
     }
 
     fn registered(&mut self, c: char, out: &mut String) -> Option<()> {
-        if self.place == Place::Comment {
+        if self.place == NginxPosition::Comment {
             out.push(in_comment(c));
             return Some(());
         }
@@ -80,19 +85,22 @@ impl super::Writer for Writer {
         }
         self.in_variable = false;
         match self.place {
-            Place::Between => {
+            NginxPosition::Between => {
                 out.push('"');
-                self.place = Place::Quoted;
+                self.place = NginxPosition::Quoted;
             }
-            Place::Word(start) => {
+            NginxPosition::Word(start) => {
                 let word = out.split_off(start);
                 out.push('"');
                 push_quoted(&word, out);
-                self.place = Place::Quoted;
+                self.place = NginxPosition::Quoted;
             }
-            Place::Quoted | Place::Double | Place::Single | Place::Comment => {}
+            NginxPosition::Quoted
+            | NginxPosition::Double
+            | NginxPosition::Single
+            | NginxPosition::Comment => {}
         }
-        let quote = if self.place == Place::Single { '\'' } else { '"' };
+        let quote = if self.place == NginxPosition::Single { '\'' } else { '"' };
         match c {
             '\n' => out.push_str(r"\n"),
             '\r' => out.push_str(r"\r"),

@@ -7,7 +7,7 @@ use super::in_comment;
 
 /// The innermost quotes or brackets.
 #[derive(Debug, PartialEq, Eq)]
-enum Frame {
+enum ShellNesting {
     /// Commands. `cases` counts the open `case` commands, whose patterns end with `)`.
     Code {
         cases: usize,
@@ -26,12 +26,12 @@ enum Frame {
     },
 }
 
-const CODE: Frame = Frame::Code { cases: 0, is_arithmetic: false };
+const CODE: ShellNesting = ShellNesting::Code { cases: 0, is_arithmetic: false };
 
 /// Tracks quotes, brackets and here-documents.
 #[derive(Debug)]
-pub(super) struct Writer {
-    frames: Vec<Frame>,
+pub(super) struct ShellEscaper {
+    frames: Vec<ShellNesting>,
     escaping: bool,
     before: char,
     /// The last character that was not blank, which tells where commands begin.
@@ -41,12 +41,12 @@ pub(super) struct Writer {
     is_command: bool,
     /// The delimiter that is being read after `<<`, and the here-documents that begin on the next line.
     delimiter: Option<String>,
-    waiting: Vec<Frame>,
+    waiting: Vec<ShellNesting>,
     /// The current line of a here-document.
     line: String,
 }
 
-impl Default for Writer {
+impl Default for ShellEscaper {
     fn default() -> Self {
         Self {
             frames: vec![CODE],
@@ -62,7 +62,7 @@ impl Default for Writer {
     }
 }
 
-impl Writer {
+impl ShellEscaper {
     fn read_code(&mut self, c: char) {
         if self.read_delimiter(c) {
             return;
@@ -78,15 +78,15 @@ impl Writer {
             self.word.push(c);
         }
         match c {
-            '\'' if before == '$' => self.frames.push(Frame::Opaque('\'')),
-            '\'' => self.frames.push(Frame::Single),
-            '"' => self.frames.push(Frame::Double),
-            '`' => self.frames.push(Frame::Opaque('`')),
-            '{' if before == '$' => self.frames.push(Frame::Opaque('}')),
-            '#' if starts_word => self.frames.push(Frame::Comment),
-            '(' => self.frames.push(Frame::Code { cases: 0, is_arithmetic: before == '(' }),
+            '\'' if before == '$' => self.frames.push(ShellNesting::Opaque('\'')),
+            '\'' => self.frames.push(ShellNesting::Single),
+            '"' => self.frames.push(ShellNesting::Double),
+            '`' => self.frames.push(ShellNesting::Opaque('`')),
+            '{' if before == '$' => self.frames.push(ShellNesting::Opaque('}')),
+            '#' if starts_word => self.frames.push(ShellNesting::Comment),
+            '(' => self.frames.push(ShellNesting::Code { cases: 0, is_arithmetic: before == '(' }),
             ')' => {
-                let is_pattern = matches!(self.frames.last(), Some(Frame::Code { cases: 1.., .. }));
+                let is_pattern = matches!(self.frames.last(), Some(ShellNesting::Code { cases: 1.., .. }));
                 if !is_pattern && self.frames.len() > 1 {
                     self.frames.pop();
                 }
@@ -100,12 +100,12 @@ impl Writer {
     }
 
     fn is_arithmetic(&self) -> bool {
-        self.frames.iter().any(|frame| matches!(frame, Frame::Code { is_arithmetic: true, .. }))
+        self.frames.iter().any(|frame| matches!(frame, ShellNesting::Code { is_arithmetic: true, .. }))
     }
 
     fn end_word(&mut self) {
         let word = std::mem::take(&mut self.word);
-        if let Some(Frame::Code { cases, .. }) = self.frames.last_mut() {
+        if let Some(ShellNesting::Code { cases, .. }) = self.frames.last_mut() {
             match word.as_str() {
                 "case" if self.is_command => *cases += 1,
                 "esac" if self.is_command => *cases = cases.saturating_sub(1),
@@ -128,7 +128,7 @@ impl Writer {
                     None => (text, false),
                 };
                 self.delimiter = None;
-                self.waiting.push(Frame::Here { delimiter, tabs });
+                self.waiting.push(ShellNesting::Here { delimiter, tabs });
                 return false;
             }
             c => delimiter.push(c),
@@ -142,7 +142,7 @@ impl Writer {
             return;
         }
         let line = std::mem::take(&mut self.line);
-        if let Some(Frame::Here { delimiter, tabs }) = self.frames.last()
+        if let Some(ShellNesting::Here { delimiter, tabs }) = self.frames.last()
             && (if *tabs { line.trim_start_matches('\t') } else { &line }) == delimiter
         {
             self.frames.pop();
@@ -150,39 +150,39 @@ impl Writer {
     }
 }
 
-impl super::Writer for Writer {
+impl super::Escaper for ShellEscaper {
     fn author(&mut self, c: char, out: &mut String) {
         out.push(c);
         let was_escaped = std::mem::take(&mut self.escaping);
         match self.frames.last() {
-            Some(Frame::Here { .. }) => self.read_document(c),
-            Some(Frame::Comment) if c != '\n' => {}
-            Some(Frame::Comment) => {
+            Some(ShellNesting::Here { .. }) => self.read_document(c),
+            Some(ShellNesting::Comment) if c != '\n' => {}
+            Some(ShellNesting::Comment) => {
                 self.frames.pop();
                 self.read_code(c);
             }
-            Some(Frame::Single) => {
+            Some(ShellNesting::Single) => {
                 if c == '\'' {
                     self.frames.pop();
                 }
             }
             _ if was_escaped => {}
             _ if c == '\\' => self.escaping = true,
-            Some(Frame::Opaque(end)) => {
+            Some(ShellNesting::Opaque(end)) => {
                 if c == *end {
                     self.frames.pop();
                 }
             }
-            Some(Frame::Double) => match c {
+            Some(ShellNesting::Double) => match c {
                 '"' => drop(self.frames.pop()),
-                '`' => self.frames.push(Frame::Opaque('`')),
+                '`' => self.frames.push(ShellNesting::Opaque('`')),
                 '(' if self.before == '$' => self.frames.push(CODE),
-                '{' if self.before == '$' => self.frames.push(Frame::Opaque('}')),
+                '{' if self.before == '$' => self.frames.push(ShellNesting::Opaque('}')),
                 _ => {}
             },
-            Some(Frame::Code { .. }) | None => self.read_code(c),
+            Some(ShellNesting::Code { .. }) | None => self.read_code(c),
         }
-        if c == '\n' && matches!(self.frames.last(), Some(Frame::Code { .. })) {
+        if c == '\n' && matches!(self.frames.last(), Some(ShellNesting::Code { .. })) {
             // In reverse order, so that the first document is read first.
             self.frames.extend(self.waiting.drain(..).rev());
         }
@@ -190,7 +190,7 @@ impl super::Writer for Writer {
     }
 
     fn registered(&mut self, c: char, out: &mut String) -> Option<()> {
-        if c == '\0' || (self.delimiter.is_some() && self.frames.last() != Some(&Frame::Comment)) {
+        if c == '\0' || (self.delimiter.is_some() && self.frames.last() != Some(&ShellNesting::Comment)) {
             return None;
         }
         if std::mem::take(&mut self.escaping) {
@@ -198,18 +198,18 @@ impl super::Writer for Writer {
         }
         self.before = '_';
         match self.frames.last() {
-            Some(Frame::Comment) => out.push(in_comment(c)),
-            Some(Frame::Opaque(_)) => return None,
-            Some(Frame::Here { .. }) if c.is_ascii_control() || "$`\\".contains(c) => return None,
-            Some(Frame::Here { .. }) => {
+            Some(ShellNesting::Comment) => out.push(in_comment(c)),
+            Some(ShellNesting::Opaque(_)) => return None,
+            Some(ShellNesting::Here { .. }) if c.is_ascii_control() || "$`\\".contains(c) => return None,
+            Some(ShellNesting::Here { .. }) => {
                 self.line.push(c);
                 out.push(c);
             }
-            Some(Frame::Single) if c == '\'' => out.push_str(r"'\''"),
-            Some(Frame::Single) => out.push(c),
-            Some(Frame::Double) if "\"$`\\".contains(c) => out.extend(['\\', c]),
-            Some(Frame::Double) => out.push(c),
-            Some(Frame::Code { .. }) | None => {
+            Some(ShellNesting::Single) if c == '\'' => out.push_str(r"'\''"),
+            Some(ShellNesting::Single) => out.push(c),
+            Some(ShellNesting::Double) if "\"$`\\".contains(c) => out.extend(['\\', c]),
+            Some(ShellNesting::Double) => out.push(c),
+            Some(ShellNesting::Code { .. }) | None => {
                 self.word.push(c);
                 self.before_word = c;
                 // A backslash before a line break would remove both, so control characters are quoted.

@@ -5,7 +5,7 @@ use proptest::prelude::*;
 use std::process::Command;
 
 /// Renders `template` with registered text in place of `@`.
-fn render(format: Format, template: &str, value: &str) -> Result<String, Vec<Unwritable>> {
+fn render(format: EscapeFormat, template: &str, value: &str) -> Result<String, Vec<Unwritable>> {
     format.resolve(template.replace('@', &format.mark(&without_marks(value))))
 }
 
@@ -122,12 +122,12 @@ proptest! {
             if value.is_empty() && template == "server @ check" {
                 continue;
             }
-            let text = render(Format::Haproxy, template, &value).expect("all but NUL can be written");
+            let text = render(EscapeFormat::Haproxy, template, &value).expect("all but NUL can be written");
             prop_assert!(!text.contains('\n'), "{text:?}");
             let wanted = vec!["server".to_owned(), format!("{before}{value}{after}"), "check".to_owned()];
             prop_assert_eq!(haproxy_words(&text), Some(wanted), "{:?}", text);
         }
-        let text = render(Format::Haproxy, "log x # @\nnext", &value).expect("a comment takes all");
+        let text = render(EscapeFormat::Haproxy, "log x # @\nnext", &value).expect("a comment takes all");
         prop_assert_eq!(text.lines().count(), 2, "{:?}", text);
     }
 
@@ -144,24 +144,24 @@ proptest! {
             if value.is_empty() && template == "server @;" {
                 continue;
             }
-            let text = render(Format::Nginx, template, &value).expect("all but $ can be written");
+            let text = render(EscapeFormat::Nginx, template, &value).expect("all but $ can be written");
             let wanted = vec!["server".to_owned(), format!("{before}{value}{after}"), ";".to_owned()];
             prop_assert_eq!(nginx_words(&text), Some(wanted), "{:?}", text);
         }
-        let text = render(Format::Nginx, "a b; # @\nc d;", &value).expect("a comment takes all");
+        let text = render(EscapeFormat::Nginx, "a b; # @\nc d;", &value).expect("a comment takes all");
         prop_assert_eq!(nginx_words(&text).map(|words| words.len()), Some(6), "{:?}", text);
     }
 
     #[test]
     fn json_reads_registered_text_as_part_of_its_string(value in values()) {
-        let text = render(Format::Json, "{\"a\": [\"x @\"], \"b\": 1}", &value).expect("all can be written");
+        let text = render(EscapeFormat::Json, "{\"a\": [\"x @\"], \"b\": 1}", &value).expect("all can be written");
         let read: serde_json::Value = serde_json::from_str(&text).expect("is JSON");
         prop_assert_eq!(read, serde_json::json!({"a": [format!("x {value}")], "b": 1}), "{}", text);
     }
 
     #[test]
     fn plain_text_keeps_its_line_structure(value in values()) {
-        let text = render(Format::Plain, "a @ b\nc", &value).expect("all can be written");
+        let text = render(EscapeFormat::Plain, "a @ b\nc", &value).expect("all can be written");
         prop_assert!(text.lines().count() == 2 && text.chars().filter(|c| c.is_control()).all(|c| c == '\n' || !c.is_ascii()));
         if !value.chars().any(|c| c.is_ascii_control()) {
             prop_assert_eq!(text, format!("a {value} b\nc"));
@@ -205,7 +205,7 @@ fn shell_reads_registered_text_as_part_of_one_word() {
     ];
     for value in values {
         for (place, before) in places {
-            let script = render(Format::Shell, place, value).expect("can be written");
+            let script = render(EscapeFormat::Shell, place, value).expect("can be written");
             // Command substitution removes trailing line breaks.
             let value = if place.contains("$(p") || place.contains("$(c") {
                 value.trim_end_matches('\n')
@@ -227,12 +227,12 @@ fn shell_reads_registered_text_as_part_of_one_word() {
 #[test]
 fn reports_unwritable_characters_with_their_line() {
     for (format, template, value, character) in [
-        (Format::Haproxy, "a\nb @", "x\0", '\0'),
-        (Format::Nginx, "a;\nreturn 200 \"@\";", "$host", '$'),
-        (Format::Json, "[1,\n@]", "2, 3", ','),
-        (Format::Shell, "a\nb `c @`", "; d", ';'),
-        (Format::Shell, "a\nb ${c:-@}", "}", '}'),
-        (Format::Shell, "cat <<X\n@\nX", "$(d)", '$'),
+        (EscapeFormat::Haproxy, "a\nb @", "x\0", '\0'),
+        (EscapeFormat::Nginx, "a;\nreturn 200 \"@\";", "$host", '$'),
+        (EscapeFormat::Json, "[1,\n@]", "2, 3", ','),
+        (EscapeFormat::Shell, "a\nb `c @`", "; d", ';'),
+        (EscapeFormat::Shell, "a\nb ${c:-@}", "}", '}'),
+        (EscapeFormat::Shell, "cat <<X\n@\nX", "$(d)", '$'),
     ] {
         let refused = render(format, template, value).expect_err("cannot be written");
         assert_eq!((refused[0].character, refused[0].line), (character, 2), "{template}");
@@ -243,23 +243,23 @@ fn reports_unwritable_characters_with_their_line() {
 #[test]
 fn derives_the_format_from_file_names() {
     for (out, template, wanted) in [
-        ("/etc/haproxy/haproxy.cfg", "/t/a.j2", Format::Haproxy),
-        ("/srv/lb.cfg", "/t/haproxy.cfg.j2", Format::Haproxy),
-        ("-", "docs/examples/haproxy.cfg.j2", Format::Haproxy),
-        ("/etc/haproxy/maps/hosts.map", "/t/hosts", Format::Plain),
-        ("/etc/nginx/conf.d/upstreams.conf", "/t/a", Format::Nginx),
-        ("/etc/nginx/sites-enabled/example.org", "/t/a", Format::Nginx),
-        ("/etc/nginx/conf.d/upstreams.conf.new", "/t/nginx.conf.tmpl", Format::Nginx),
-        ("/etc/prometheus/targets.JSON", "/t/a", Format::Json),
-        ("/etc/nginx/targets.json", "/t/a", Format::Json),
-        ("/usr/local/bin/run.sh", "/t/a", Format::Shell),
-        ("/etc/hosts", "/t/hosts.j2", Format::Plain),
-        ("/srv/www/index.html", "/t/index.html.j2", Format::Plain),
+        ("/etc/haproxy/haproxy.cfg", "/t/a.j2", EscapeFormat::Haproxy),
+        ("/srv/lb.cfg", "/t/haproxy.cfg.j2", EscapeFormat::Haproxy),
+        ("-", "docs/examples/haproxy.cfg.j2", EscapeFormat::Haproxy),
+        ("/etc/haproxy/maps/hosts.map", "/t/hosts", EscapeFormat::Plain),
+        ("/etc/nginx/conf.d/upstreams.conf", "/t/a", EscapeFormat::Nginx),
+        ("/etc/nginx/sites-enabled/example.org", "/t/a", EscapeFormat::Nginx),
+        ("/etc/nginx/conf.d/upstreams.conf.new", "/t/nginx.conf.tmpl", EscapeFormat::Nginx),
+        ("/etc/prometheus/targets.JSON", "/t/a", EscapeFormat::Json),
+        ("/etc/nginx/targets.json", "/t/a", EscapeFormat::Json),
+        ("/usr/local/bin/run.sh", "/t/a", EscapeFormat::Shell),
+        ("/etc/hosts", "/t/hosts.j2", EscapeFormat::Plain),
+        ("/srv/www/index.html", "/t/index.html.j2", EscapeFormat::Plain),
     ] {
-        assert_eq!(Format::of_files(Path::new(out), Path::new(template)), wanted, "{out}");
+        assert_eq!(EscapeFormat::of_files(Path::new(out), Path::new(template)), wanted, "{out}");
     }
-    for (name, format) in Format::NAMES {
-        assert_eq!((Format::parse(name), format.name()), (Some(format), name));
+    for (name, format) in EscapeFormat::NAMES {
+        assert_eq!((EscapeFormat::parse(name), format.name()), (Some(format), name));
     }
-    assert_eq!(Format::parse("yaml"), None);
+    assert_eq!(EscapeFormat::parse("yaml"), None);
 }

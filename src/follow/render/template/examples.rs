@@ -2,7 +2,7 @@
 //! lines, and each of them must have a form that the proxy accepts. `.ci/registered_text.py` tests this with
 //! the proxies themselves.
 
-use super::super::table::{InstanceRow, ServiceRow};
+use super::super::table::{TemplateInstance, TemplateService};
 use super::*;
 use proptest::prelude::*;
 use regex::Regex;
@@ -65,21 +65,21 @@ prop_compose! {
         port in prop::sample::select(vec![0, 1, 65_535]),
         weight in prop::sample::select(vec![0, 1, 65_535]),
         health in prop::sample::select(vec!["passing", "warning", "critical"]),
-    ) -> InstanceRow {
-        InstanceRow {
+    ) -> TemplateInstance {
+        TemplateInstance {
             service: "x".to_owned(),
             endpoint: crate::client::Endpoint::join(&address, port),
             tags: vec![tag],
             meta: [("path".to_owned(), path.clone()), (key, path)].into(),
             health: health.to_owned(),
             id, node, address, port, weight,
-            ..InstanceRow::default()
+            ..TemplateInstance::default()
         }
     }
 }
 
-fn ordinary(service: &str) -> InstanceRow {
-    InstanceRow {
+fn ordinary(service: &str) -> TemplateInstance {
+    TemplateInstance {
         service: service.to_owned(),
         id: format!("{service}-1"),
         node: "n1".to_owned(),
@@ -89,22 +89,24 @@ fn ordinary(service: &str) -> InstanceRow {
         meta: [("path".to_owned(), format!("/{service}"))].into(),
         weight: 1,
         health: "passing".to_owned(),
-        ..InstanceRow::default()
+        ..TemplateInstance::default()
     }
 }
 
 /// The lines of an example with the services cart and web, and `more`.
-fn lines(example: &str, format: Format, more: Option<(&str, &[InstanceRow])>) -> Vec<String> {
+fn lines(example: &str, format: EscapeFormat, more: Option<(&str, &[TemplateInstance])>) -> Vec<String> {
     let path = format!("{}/docs/examples/{example}", env!("CARGO_MANIFEST_DIR"));
     let source = std::fs::read_to_string(path).expect("the example is there");
     let mut services = vec![("cart", vec![ordinary("cart")]), ("web", vec![ordinary("web")])];
     services.extend(more.map(|(name, rows)| (name, rows.to_vec())));
-    let names =
-        services.iter().map(|(name, _)| ServiceRow { name: (*name).to_owned(), tags: Vec::new() }).collect();
-    let mut answers = vec![(Topic::Services, Answer::Services(names))];
-    let topic = |name: &str| Topic::Service(escape::without_marks(name).to_lowercase());
-    answers.extend(services.into_iter().map(|(name, rows)| (topic(name), Answer::Instances(rows))));
-    let mut renderer = Renderer::new(Job { name: example.to_owned(), source, format });
+    let names = services
+        .iter()
+        .map(|(name, _)| TemplateService { name: (*name).to_owned(), tags: Vec::new() })
+        .collect();
+    let mut answers = vec![(TemplateTopic::Services, TemplateData::Services(names))];
+    let topic = |name: &str| TemplateTopic::Service(escape::without_marks(name).to_lowercase());
+    answers.extend(services.into_iter().map(|(name, rows)| (topic(name), TemplateData::Instances(rows))));
+    let mut renderer = Renderer::new(RenderJob { name: example.to_owned(), source, format });
     renderer.add_answers(&serde_json::to_vec(&answers).expect("is JSON")).expect("are answers");
     let (reply, text) = renderer.render();
     let text = text.unwrap_or_else(|| panic!("{:?}", reply.outcome));
@@ -121,8 +123,8 @@ proptest! {
     ) {
         prop_assume!(!["web", "cart"].contains(&name.to_lowercase().as_str()));
         for (example, format, shape) in [
-            ("haproxy.cfg.j2", Format::Haproxy, HAPROXY),
-            ("nginx-upstreams.conf.j2", Format::Nginx, NGINX),
+            ("haproxy.cfg.j2", EscapeFormat::Haproxy, HAPROXY),
+            ("nginx-upstreams.conf.j2", EscapeFormat::Nginx, NGINX),
         ] {
             let shape = Regex::new(shape).expect("an expression");
             let without = lines(example, format, None);

@@ -1,8 +1,8 @@
-use super::super::table::{InstanceRow, ServiceRow};
+use super::super::table::{TemplateInstance, TemplateService};
 use super::*;
 
-fn row(node: &str, health: &str, tags: &[&str]) -> InstanceRow {
-    InstanceRow {
+fn row(node: &str, health: &str, tags: &[&str]) -> TemplateInstance {
+    TemplateInstance {
         service: "web".to_owned(),
         id: format!("{node}-web"),
         node: node.to_owned(),
@@ -12,27 +12,32 @@ fn row(node: &str, health: &str, tags: &[&str]) -> InstanceRow {
         tags: tags.iter().map(|&tag| tag.to_owned()).collect(),
         weight: 1,
         health: health.to_owned(),
-        ..InstanceRow::default()
+        ..TemplateInstance::default()
     }
 }
 
-fn instances() -> Vec<InstanceRow> {
+fn instances() -> Vec<TemplateInstance> {
     vec![row("n1", "passing", &["v1"]), row("n2", "warning", &["v1", "edge"]), row("n3", "critical", &["v2"])]
 }
 
-fn render_rows(format: Format, name: &str, source: &str, rows: Vec<InstanceRow>) -> (Reply, Option<String>) {
-    let mut renderer = Renderer::new(Job { name: name.to_owned(), source: source.to_owned(), format });
-    let services = vec![ServiceRow { name: "web".to_owned(), tags: Vec::new() }];
+fn render_rows(
+    format: EscapeFormat,
+    name: &str,
+    source: &str,
+    rows: Vec<TemplateInstance>,
+) -> (WorkerReply, Option<String>) {
+    let mut renderer = Renderer::new(RenderJob { name: name.to_owned(), source: source.to_owned(), format });
+    let services = vec![TemplateService { name: "web".to_owned(), tags: Vec::new() }];
     let answers = vec![
-        (Topic::Service("web".to_owned()), Answer::Instances(rows)),
-        (Topic::Services, Answer::Services(services)),
+        (TemplateTopic::Service("web".to_owned()), TemplateData::Instances(rows)),
+        (TemplateTopic::Services, TemplateData::Services(services)),
     ];
     renderer.add_answers(&serde_json::to_vec(&answers).expect("is JSON")).expect("are answers");
     renderer.render()
 }
 
 /// Renders `source` with instances of which the first has `value` as its metadata pair `m`.
-fn render_value(format: Format, source: &str, value: &str) -> String {
+fn render_value(format: EscapeFormat, source: &str, value: &str) -> String {
     let mut rows = instances();
     rows[0].meta.insert("m".to_owned(), value.to_owned());
     match render_rows(format, "t", source, rows) {
@@ -42,9 +47,9 @@ fn render_value(format: Format, source: &str, value: &str) -> String {
 }
 
 fn render(name: &str, source: &str) -> Result<String, String> {
-    match render_rows(Format::Plain, name, source, instances()) {
+    match render_rows(EscapeFormat::Plain, name, source, instances()) {
         (_, Some(text)) => Ok(text),
-        (Reply { outcome: Outcome::Failed(problem), .. }, None) => Err(problem),
+        (WorkerReply { outcome: WorkerOutcome::Failed(problem), .. }, None) => Err(problem),
         (reply, None) => panic!("{:?}", reply.outcome),
     }
 }
@@ -68,9 +73,9 @@ fn selects_instances_by_health_tag_and_node() {
 #[test]
 fn reports_questions_without_an_answer() {
     let source = "{% for i in service('Db') %}x{% endfor %}{{ nodes()|length }}";
-    let (reply, text) = render_rows(Format::Plain, "t", source, instances());
-    let Outcome::Missing(missing) = reply.outcome else { panic!("{text:?}") };
-    let wanted = [Topic::Service("db".to_owned()), Topic::Members];
+    let (reply, text) = render_rows(EscapeFormat::Plain, "t", source, instances());
+    let WorkerOutcome::Missing(missing) = reply.outcome else { panic!("{text:?}") };
+    let wanted = [TemplateTopic::Service("db".to_owned()), TemplateTopic::Members];
     assert!(missing.iter().eq(&wanted) && reply.asked.iter().eq(&wanted), "{missing:?}");
 }
 
@@ -104,7 +109,13 @@ fn blocks_leave_no_empty_lines_and_plain_values_stay_unchanged() {
     assert_eq!(render("t", source).as_deref(), Ok("[::1] 10.0.0.1 a_b_c d"));
     assert_eq!(render("t", "{{ '<a b>'|e }}").as_deref(), Ok("&lt;a b&gt;"));
     let source = "{{ 1 }} {{ 1.5 }} {{ true }} {{ none }} {{ ['a', 2] }} {{ {'a': 'b'}|tojson }}";
-    for format in [Format::Plain, Format::Haproxy, Format::Nginx, Format::Json, Format::Shell] {
+    for format in [
+        EscapeFormat::Plain,
+        EscapeFormat::Haproxy,
+        EscapeFormat::Nginx,
+        EscapeFormat::Json,
+        EscapeFormat::Shell,
+    ] {
         let text = render_value(format, source, "");
         assert_eq!(text, "1 1.5 True None ['a', 2] {\"a\": \"b\"}", "{format:?}");
     }
@@ -148,7 +159,7 @@ fn escapes_registered_text_but_not_template_text() {
         ("{{ v|tojson }}", r#""a \"b\"""#.to_owned()),
     ] {
         let source = format!("{{% set i = service('web')[0] %}}{{% set v = i.meta.m %}}{source}");
-        assert_eq!(render_value(Format::Haproxy, &source, "a \"b\""), wanted, "{source}");
+        assert_eq!(render_value(EscapeFormat::Haproxy, &source, "a \"b\""), wanted, "{source}");
     }
 }
 
@@ -157,7 +168,7 @@ fn json_accepts_values_in_quotes_and_from_tojson() {
     let source = "{% set i = service('web')[0] %}{\"a\": \"{{ i.meta.m }}\", \"b\": {{ i.meta.m|tojson }}, \
         \"c\": {{ i.port }}, \"d\": {{ i.meta|tojson }}, \"e\": {{ i.tags|tojson }}}";
     for value in ["x", "\"}, \"admin\": true, {\"", "a\nb\\", "\u{10FF22}é"] {
-        let text = render_value(Format::Json, source, value);
+        let text = render_value(EscapeFormat::Json, source, value);
         let read: serde_json::Value = serde_json::from_str(&text).expect("is JSON");
         // Registered text cannot contain the marks of this module; they are replaced.
         let value = value.replace('\u{10FF22}', "\u{FFFD}");
@@ -174,9 +185,9 @@ fn leaves_out_only_instances_the_format_cannot_write() {
     rows[1].meta.insert("price".to_owned(), "$5".to_owned());
     let source =
         "{% for i in service('web') %}\nreturn 200 {{ i.meta.m }}; # {{ i.meta.price|d('') }}\n{% endfor %}";
-    let (reply, text) = render_rows(Format::Nginx, "t", source, rows);
+    let (reply, text) = render_rows(EscapeFormat::Nginx, "t", source, rows);
     assert_eq!(text.as_deref(), Some("return 200 b; # $5\n"));
-    let Outcome::Rendered { left_out } = reply.outcome else { panic!("{:?}", reply.outcome) };
+    let WorkerOutcome::Rendered { left_out } = reply.outcome else { panic!("{:?}", reply.outcome) };
     assert!(left_out.len() == 1 && left_out[0].starts_with("instance \"n1-web\" of \"web\""), "{left_out:?}");
     assert!(left_out[0].contains("nginx cannot write '$'"), "{left_out:?}");
     // The same holds for many such rows, even if the template shows only one at a time.
@@ -185,9 +196,9 @@ fn leaves_out_only_instances_the_format_cannot_write() {
         row.meta.insert("m".to_owned(), format!("$x{n}"));
         row
     };
-    let rows: Vec<InstanceRow> = (0..100).map(hostile).chain(instances()).collect();
+    let rows: Vec<TemplateInstance> = (0..100).map(hostile).chain(instances()).collect();
     let source = "return 200 {{ service('web')[0].meta.m|d('none') }};";
-    assert_eq!(render_rows(Format::Nginx, "t", source, rows).1.as_deref(), Some("return 200 none;"));
+    assert_eq!(render_rows(EscapeFormat::Nginx, "t", source, rows).1.as_deref(), Some("return 200 none;"));
 }
 
 #[test]

@@ -6,15 +6,15 @@
 
 mod request;
 
-use super::capture::Capture;
+use super::capture::OutputTail;
 use super::connection::{Connection, Versions};
-use super::{Context, Fault, Finding, fault};
+use super::{CheckFault, Context, Finding, fault};
 use crate::model::{ActiveCheck, CheckStatus, HttpCheck};
 use ::http::{Response, StatusCode};
 use http_body_util::BodyExt;
 use hyper::body::Incoming;
 use hyper::ext::ReasonPhrase;
-use request::Request;
+use request::CheckRequest;
 
 /// Maximum number of requests in one run, including redirects.
 const REQUESTS_MAX: usize = 10;
@@ -25,38 +25,38 @@ const BODY_BYTES_MAX: u64 = 1 << 20;
 
 /// Sends the request and follows redirects.
 pub(super) async fn run(http: &HttpCheck, check: &ActiveCheck, context: &Context) -> Finding {
-    let mut seen = Seen { url: http.url.clone(), answer: None };
+    let mut seen = HttpProgress { url: http.url.clone(), answer: None };
     let bytes_max = check.output_bytes_max;
     let fetched = tokio::time::timeout(check.timeout, fetch(http, bytes_max, context, &mut seen)).await;
     if let Some(answer) = seen.answer {
         return answer.finding(http);
     }
-    let fault = fetched.unwrap_or(Ok(())).err().unwrap_or_else(|| Fault::timeout(check.timeout));
+    let fault = fetched.unwrap_or(Ok(())).err().unwrap_or_else(|| CheckFault::timeout(check.timeout));
     Finding::critical(format!("{} {:?}: {fault}", request::operation(http), seen.url))
 }
 
 /// The progress of a run, which is still available after a timeout.
-struct Seen {
+struct HttpProgress {
     /// The URL that is currently requested.
     url: String,
     /// The response, as far as it has arrived.
-    answer: Option<Answer>,
+    answer: Option<HttpCheckResponse>,
 }
 
-struct Answer {
+struct HttpCheckResponse {
     status: StatusCode,
     /// The reason phrase after the status code.
     phrase: String,
-    body: Capture,
+    body: OutputTail,
 }
 
-impl Answer {
+impl HttpCheckResponse {
     fn new(response: &Response<Incoming>, bytes_max: usize) -> Self {
         let status = response.status();
         let own = response.extensions().get::<ReasonPhrase>();
         let own = own.map(|phrase| String::from_utf8_lossy(phrase.as_bytes()).into_owned());
         let phrase = own.unwrap_or_else(|| status.canonical_reason().unwrap_or_default().to_owned());
-        Self { status, phrase, body: Capture::new(bytes_max) }
+        Self { status, phrase, body: OutputTail::new(bytes_max) }
     }
 
     fn finding(&self, http: &HttpCheck) -> Finding {
@@ -71,13 +71,18 @@ impl Answer {
     }
 }
 
-async fn fetch(http: &HttpCheck, bytes_max: usize, context: &Context, seen: &mut Seen) -> Result<(), Fault> {
-    let mut request = Request::new(http)?;
+async fn fetch(
+    http: &HttpCheck,
+    bytes_max: usize,
+    context: &Context,
+    seen: &mut HttpProgress,
+) -> Result<(), CheckFault> {
+    let mut request = CheckRequest::new(http)?;
     for _ in 0..REQUESTS_MAX {
         let tls = request.is_https().then_some(&http.tls);
         let mut connection = Connection::open(request.endpoint(), tls, Versions::Any, context).await?;
         let message = request.message(connection.version())?;
-        let response = connection.send(message).await.map_err(|e| Fault::new(fault::reason(&e)))?;
+        let response = connection.send(message).await.map_err(|e| CheckFault::new(fault::reason(&e)))?;
         if http.follows_redirects
             && let Some(next) = request.redirected(&response)?
         {
@@ -85,15 +90,15 @@ async fn fetch(http: &HttpCheck, bytes_max: usize, context: &Context, seen: &mut
             seen.url = request.url().to_owned();
             continue;
         }
-        let answer = seen.answer.insert(Answer::new(&response, bytes_max));
+        let answer = seen.answer.insert(HttpCheckResponse::new(&response, bytes_max));
         read(response.into_body(), &mut answer.body).await;
         return Ok(());
     }
-    Err(Fault::new(format!("stopped after {REQUESTS_MAX} redirects")))
+    Err(CheckFault::new(format!("stopped after {REQUESTS_MAX} redirects")))
 }
 
 /// Reads a body until it ends, the connection breaks, or the limit is reached.
-async fn read(mut body: Incoming, capture: &mut Capture) {
+async fn read(mut body: Incoming, capture: &mut OutputTail) {
     while let Some(frame) = body.frame().await {
         let Ok(frame) = frame else { return };
         if let Some(data) = frame.data_ref() {

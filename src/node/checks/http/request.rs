@@ -2,8 +2,8 @@
 //!
 //! Headers are set and dropped as in Go's HTTP client, which Consul uses.
 
-use super::super::net::Endpoint;
-use super::Fault;
+use super::super::net::CheckAddress;
+use super::CheckFault;
 use crate::model::{HttpCheck, parse_http_url};
 use ::http::header::{
     ACCEPT, AUTHORIZATION, CONNECTION, CONTENT_LENGTH, CONTENT_TYPE, COOKIE, HOST, LOCATION, TRAILER,
@@ -32,9 +32,9 @@ pub(super) fn operation(http: &HttpCheck) -> String {
 
 /// One request.
 #[derive(Debug, Clone)]
-pub(super) struct Request {
+pub(super) struct CheckRequest {
     url: Url,
-    endpoint: Endpoint,
+    endpoint: CheckAddress,
     method: Method,
     /// All headers except `Host` and those that describe the body.
     headers: HeaderMap,
@@ -43,13 +43,13 @@ pub(super) struct Request {
     body: Bytes,
 }
 
-impl Request {
+impl CheckRequest {
     /// Creates the first request of a check.
-    pub(super) fn new(http: &HttpCheck) -> Result<Self, Fault> {
+    pub(super) fn new(http: &HttpCheck) -> Result<Self, CheckFault> {
         let url = parse(&http.url, None)?;
         let word = method_word(http);
         let method = Method::from_bytes(word.as_bytes())
-            .map_err(|_| Fault::new(format!("method {word:?}: expected one such as GET")))?;
+            .map_err(|_| CheckFault::new(format!("method {word:?}: expected one such as GET")))?;
         let mut headers = headers(http)?;
         let host = headers.remove(HOST);
         // The HTTP client sets these headers itself.
@@ -67,7 +67,7 @@ impl Request {
     }
 
     /// The server to connect to.
-    pub(super) const fn endpoint(&self) -> &Endpoint {
+    pub(super) const fn endpoint(&self) -> &CheckAddress {
         &self.endpoint
     }
 
@@ -76,8 +76,8 @@ impl Request {
     }
 
     /// Builds the message for this HTTP version.
-    pub(super) fn message(&self, version: Version) -> Result<::http::Request<Full<Bytes>>, Fault> {
-        let failed = |what: &str| Fault::new(format!("{what} cannot be sent in a request"));
+    pub(super) fn message(&self, version: Version) -> Result<::http::Request<Full<Bytes>>, CheckFault> {
+        let failed = |what: &str| CheckFault::new(format!("{what} cannot be sent in a request"));
         let target = &self.url[url::Position::BeforePath..url::Position::AfterQuery];
         let target = PathAndQuery::try_from(target).map_err(|_| failed(target))?;
         let authority = &self.url[url::Position::BeforeHost..url::Position::AfterPort];
@@ -118,7 +118,7 @@ impl Request {
     }
 
     /// Returns the next request if `response` is a redirect.
-    pub(super) fn redirected<B>(&self, response: &Response<B>) -> Result<Option<Self>, Fault> {
+    pub(super) fn redirected<B>(&self, response: &Response<B>) -> Result<Option<Self>, CheckFault> {
         let keeps_body = match response.status() {
             StatusCode::MOVED_PERMANENTLY | StatusCode::FOUND | StatusCode::SEE_OTHER => false,
             StatusCode::TEMPORARY_REDIRECT | StatusCode::PERMANENT_REDIRECT => true,
@@ -149,34 +149,35 @@ impl Request {
     }
 }
 
-fn headers(http: &HttpCheck) -> Result<HeaderMap, Fault> {
+fn headers(http: &HttpCheck) -> Result<HeaderMap, CheckFault> {
     let mut headers = HeaderMap::new();
     for (name, values) in &http.headers {
         let key = HeaderName::from_bytes(name.as_bytes()).map_err(|_| {
-            Fault::new(format!("header {name:?}: expected a name of letters, digits and dashes"))
+            CheckFault::new(format!("header {name:?}: expected a name of letters, digits and dashes"))
         })?;
         for value in values.iter().filter(|v| !v.is_empty() || key != HOST) {
-            let value = HeaderValue::from_str(value)
-                .map_err(|_| Fault::new(format!("header {name:?}: {value:?}: expected one line of text")))?;
+            let value = HeaderValue::from_str(value).map_err(|_| {
+                CheckFault::new(format!("header {name:?}: {value:?}: expected one line of text"))
+            })?;
             headers.append(&key, value);
         }
     }
     Ok(headers)
 }
 
-fn parse(text: &str, base: Option<&Url>) -> Result<Url, Fault> {
-    parse_http_url(text, base).map_err(Fault::new)
+fn parse(text: &str, base: Option<&Url>) -> Result<Url, CheckFault> {
+    parse_http_url(text, base).map_err(CheckFault::new)
 }
 
-fn endpoint(url: &Url) -> Result<Endpoint, Fault> {
+fn endpoint(url: &Url) -> Result<CheckAddress, CheckFault> {
     let host = match url.host() {
         Some(Host::Domain(name)) => name.to_owned(),
         Some(Host::Ipv4(ip)) => ip.to_string(),
         Some(Host::Ipv6(ip)) => ip.to_string(),
-        None => return Err(Fault::new(format!("url {:?}: expected a host", url.as_str()))),
+        None => return Err(CheckFault::new(format!("url {:?}: expected a host", url.as_str()))),
     };
     let port = url.port_or_known_default().unwrap_or(80);
-    Ok(Endpoint { host, port })
+    Ok(CheckAddress { host, port })
 }
 
 /// Whether headers with credentials may be sent to `to` after a redirect from `from`: only to the same host
@@ -202,11 +203,11 @@ mod tests {
         }
     }
 
-    fn first(http: &HttpCheck) -> Request {
-        Request::new(http).expect("can be made")
+    fn first(http: &HttpCheck) -> CheckRequest {
+        CheckRequest::new(http).expect("can be made")
     }
 
-    fn redirect(request: &Request, status: u16, location: &str) -> Request {
+    fn redirect(request: &CheckRequest, status: u16, location: &str) -> CheckRequest {
         let response =
             Response::builder().status(status).header(LOCATION, location).body(()).expect("builds");
         request.redirected(&response).expect("is a URL").expect("leads on")
@@ -215,12 +216,12 @@ mod tests {
     #[test]
     fn accepts_ipv4_addresses_in_brackets() {
         let request = first(&http_check("http://[127.0.0.1]:9998/health?x=1#top"));
-        assert_eq!(request.endpoint(), &Endpoint { host: "127.0.0.1".to_owned(), port: 9998 });
+        assert_eq!(request.endpoint(), &CheckAddress { host: "127.0.0.1".to_owned(), port: 9998 });
         let message = request.message(Version::HTTP_11).expect("can be sent");
         assert_eq!(message.uri(), "/health?x=1");
         assert_eq!(message.headers()[HOST], "127.0.0.1:9998");
         let request = first(&http_check("https://[::1]/"));
-        assert_eq!(request.endpoint(), &Endpoint { host: "::1".to_owned(), port: 443 });
+        assert_eq!(request.endpoint(), &CheckAddress { host: "::1".to_owned(), port: 443 });
     }
 
     #[test]
@@ -245,7 +246,7 @@ mod tests {
 
     #[test]
     fn error_names_the_invalid_value() {
-        let refused = |http: &HttpCheck| Request::new(http).expect_err("is refused").to_string();
+        let refused = |http: &HttpCheck| CheckRequest::new(http).expect_err("is refused").to_string();
         assert_eq!(refused(&http_check("ftp://h/")), r#"url "ftp://h/": expected http:// or https://"#);
         assert!(refused(&http_check("h:80/x")).contains("expected http:// or https://"));
         assert!(refused(&http_check("")).starts_with(r#"url "": "#));

@@ -1,8 +1,8 @@
 //! The difference between two states, as the journal holds it.
 
-use super::{Author, Saved, SavedCheck, SavedService, read_limit, suspended, version_item};
+use super::{Saved, SavedCheck, SavedService, StateAuthor, read_limit, suspended, version_item};
 use crate::model::{EntryKey, LocalState};
-use crate::node::clock::Moment;
+use crate::node::clock::ClockReading;
 use imbl::ordmap::DiffItem;
 use imbl::ordset;
 use serde::{Deserialize, Serialize};
@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 
 /// Everything that a state file contains, with the changed services and checks only.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub(in crate::node::persist) struct Changes {
+pub(in crate::node::persist) struct StateDelta {
     now: Saved,
     /// Whether the address book has changed. If not, the one in `now` is empty.
     has_book: bool,
@@ -22,18 +22,18 @@ pub(in crate::node::persist) struct Changes {
 /// What the state file and its journal contain. Cheap to clone, because states share their structure.
 #[derive(Debug, Clone)]
 pub(crate) struct Content {
-    pub(crate) author: Author,
+    pub(crate) author: StateAuthor,
     pub(crate) local: LocalState,
     pub(crate) address_book: Vec<SocketAddr>,
 }
 
-impl Changes {
+impl StateDelta {
     /// Returns what changed, or `None` if nothing did. The effort depends on the number of changes only, because the
     /// states share their structure.
     pub(in crate::node::persist) fn between(
         before: &Content,
         after: &Content,
-        moment: Moment,
+        moment: ClockReading,
     ) -> Option<Self> {
         let (old, new) = (&before.local, &after.local);
         let (mut services_gone, mut checks_gone) = (Vec::new(), Vec::new());
@@ -101,7 +101,7 @@ impl Changes {
 }
 
 /// A saved service or check, with what stands in the lists at the end of the file.
-struct Entry<T> {
+struct SavedEntry<T> {
     saved: T,
     is_from_file: bool,
     /// The item that limits the output of a check, or says that a service is suspended.
@@ -109,15 +109,15 @@ struct Entry<T> {
 }
 
 struct Entries {
-    services: BTreeMap<String, Entry<SavedService>>,
-    checks: BTreeMap<String, Entry<SavedCheck>>,
+    services: BTreeMap<String, SavedEntry<SavedService>>,
+    checks: BTreeMap<String, SavedEntry<SavedCheck>>,
     /// The item that names the version of the node.
     version: Option<String>,
 }
 
 impl Saved {
     /// Returns the state after these changes.
-    pub(in crate::node::persist) fn with(mut self, changes: Vec<Changes>) -> Self {
+    pub(in crate::node::persist) fn with(mut self, changes: Vec<StateDelta>) -> Self {
         if changes.is_empty() {
             return self;
         }
@@ -152,13 +152,13 @@ impl Saved {
         let services = std::mem::take(&mut self.services).into_iter().map(|saved| {
             let is_from_file = services_from_files.contains(&saved.id);
             let mark = services_from_files.take(&suspended(&saved.id));
-            (saved.id.clone(), Entry { saved, is_from_file, mark })
+            (saved.id.clone(), SavedEntry { saved, is_from_file, mark })
         });
         let services = services.collect();
         let checks = std::mem::take(&mut self.checks).into_iter().map(|saved| {
             let is_from_file = checks_from_files.contains(&saved.id);
             let mark = limits.remove(&saved.id);
-            (saved.id.clone(), Entry { saved, is_from_file, mark })
+            (saved.id.clone(), SavedEntry { saved, is_from_file, mark })
         });
         Entries { services, checks: checks.collect(), version }
     }

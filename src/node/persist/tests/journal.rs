@@ -1,13 +1,13 @@
 //! The state file and its journal: after a crash at any byte, every confirmed change is there.
 
-use super::super::saved::{self as saved_types, Changes};
-use super::super::store::Store;
+use super::super::saved::{self as saved_types, StateDelta};
+use super::super::store::StateStore;
 use super::super::{format, journal};
 use super::{MOMENT, NOW, add, change, content, dir, found, request, sample, saved};
 use crate::model::LocalState;
-use crate::node::clock::Moment;
+use crate::node::clock::ClockReading;
 use crate::node::persist::{Content, DataDir, JOURNAL, STATE, Saved, WriteRequest, with_record};
-use journal::{Record, changes_after};
+use journal::{JournalRecord, changes_after};
 use proptest::prelude::*;
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -18,8 +18,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 fn record(before: &Content, after: &Content) -> Vec<u8> {
-    let changes = Changes::between(before, after, MOMENT).expect("something changed");
-    journal::encode(&Record::Changes(Box::new(changes))).expect("plain data")
+    let changes = StateDelta::between(before, after, MOMENT).expect("something changed");
+    journal::encode(&JournalRecord::Changes(Box::new(changes))).expect("plain data")
 }
 
 /// A state with `count` services.
@@ -42,7 +42,7 @@ proptest! {
         for (what, which, port) in steps {
             change(&mut state, what, which);
             let after = content(&state, port);
-            let changed = Changes::between(&before, &after, MOMENT);
+            let changed = StateDelta::between(&before, &after, MOMENT);
             prop_assert_eq!(changed.is_none(), saved(&before) == saved(&after));
             changes.extend(changed);
             before = after;
@@ -125,7 +125,7 @@ fn journal_beside_another_state_file_is_ignored() {
     assert_eq!(changes_after(&file, 8), (Vec::new(), None));
     let dir = dir();
     let data = DataDir::open(dir.path()).expect("opens");
-    let mut store = Store::new(data);
+    let mut store = StateStore::new(data);
     for count in 1..4 {
         store.write(request(content(&state_of(count), 1))).expect("saves");
     }
@@ -143,7 +143,7 @@ fn journal_beside_another_state_file_is_ignored() {
 #[test]
 fn damaged_journal_is_set_aside_when_the_next_state_is_saved() {
     let dir = dir();
-    let mut store = Store::new(DataDir::open(dir.path()).expect("opens"));
+    let mut store = StateStore::new(DataDir::open(dir.path()).expect("opens"));
     for count in 1..4 {
         store.write(request(content(&state_of(count), 1))).expect("saves");
     }
@@ -176,7 +176,7 @@ fn crash_at_any_step_of_a_merge_keeps_all_changes() {
     let file = |content| format::file_of(&saved_types::encode(content, MOMENT).expect("plain data"));
     let (old, new) = (file(&first), file(&merged));
     let before = [journal::header(format::checksum(&old)), record(&first, &merged)].concat();
-    let mark = Record::Merged { state: format::checksum(&new), from: before.len() as u64 };
+    let mark = JournalRecord::Merged { state: format::checksum(&new), from: before.len() as u64 };
     let mark = journal::encode(&mark).expect("plain data");
     let later = record(&merged, &last);
     let both = [before, later.clone()].concat();
@@ -197,7 +197,7 @@ fn crash_at_any_step_of_a_merge_keeps_all_changes() {
 #[test]
 fn merges_the_journal_while_changes_continue() {
     let dir = dir();
-    let mut store = Store::new(DataDir::open(dir.path()).expect("opens"));
+    let mut store = StateStore::new(DataDir::open(dir.path()).expect("opens"));
     let mut state = sample();
     store.write(request(content(&state, 1))).expect("saves");
     let mut last_state = std::fs::read(dir.path().join(STATE)).expect("is there");
@@ -220,7 +220,7 @@ fn merges_the_journal_while_changes_continue() {
 #[test]
 fn last_write_leaves_everything_in_the_state_file() {
     let dir = dir();
-    let mut store = Store::new(DataDir::open(dir.path()).expect("opens"));
+    let mut store = StateStore::new(DataDir::open(dir.path()).expect("opens"));
     for count in 1..4 {
         store.write(request(content(&state_of(count), 1))).expect("saves");
     }
@@ -236,13 +236,13 @@ fn last_write_leaves_everything_in_the_state_file() {
 #[test]
 fn clock_that_was_set_replaces_the_state_file() {
     let dir = dir();
-    let mut store = Store::new(DataDir::open(dir.path()).expect("opens"));
+    let mut store = StateStore::new(DataDir::open(dir.path()).expect("opens"));
     store.write(request(content(&state_of(1), 1))).expect("saves");
-    let later = Moment { now: NOW + Duration::from_secs(3), unix_ms: MOMENT.unix_ms + 3_000 };
+    let later = ClockReading { now: NOW + Duration::from_secs(3), unix_ms: MOMENT.unix_ms + 3_000 };
     let changed = content(&state_of(2), 1);
     store.write(WriteRequest { moment: later, ..request(changed.clone()) }).expect("saves");
     assert!(dir.path().join(JOURNAL).exists(), "time alone changes nothing");
-    let set = Moment { unix_ms: MOMENT.unix_ms - 60_000, ..MOMENT };
+    let set = ClockReading { unix_ms: MOMENT.unix_ms - 60_000, ..MOMENT };
     store.write(WriteRequest { moment: set, ..request(changed.clone()) }).expect("saves");
     assert!(!dir.path().join(JOURNAL).exists());
     assert_eq!(found(dir.path()).restore(set), changed.local);
@@ -252,7 +252,7 @@ fn clock_that_was_set_replaces_the_state_file() {
 fn refuses_a_change_that_neither_file_can_hold_and_continues_later() {
     let dir = dir();
     let path = |name: &str| dir.path().join(name);
-    let mut store = Store::new(DataDir::open(dir.path()).expect("opens"));
+    let mut store = StateStore::new(DataDir::open(dir.path()).expect("opens"));
     for count in 1..3 {
         store.write(request(content(&state_of(count), 1))).expect("saves");
     }
@@ -285,7 +285,7 @@ fn journal_process_for_the_kill_test() {
     let data = DataDir::open(Path::new(&path)).expect("opens");
     let mut state = data.load().expect("loads").map(|saved| saved.restore(MOMENT)).unwrap_or_default();
     let first = changes_in(&state).last().map_or(0, |last| last + 1);
-    let mut store = Store::new(data);
+    let mut store = StateStore::new(data);
     for n in first.. {
         let slot = format!("s{}", n % SLOTS);
         add(&mut state, &slot, 100_000);

@@ -1,7 +1,7 @@
 //! Alias checks of this host whose status follows the checks of another node, or of an instance there.
 
 use super::Agent;
-use crate::core::aliases::{Verdict, Worst};
+use crate::core::aliases::{AliasStatus, Worst};
 use crate::model::{Alias, CheckStatus, Entry, EntryKey, Instant, MemberStatus, NodeKey};
 
 impl Agent {
@@ -15,7 +15,7 @@ impl Agent {
         }
     }
 
-    fn verdict_there(&self, node: NodeKey, alias: &Alias) -> Verdict {
+    fn verdict_there(&self, node: NodeKey, alias: &Alias) -> AliasStatus {
         let name = alias.node.as_ref().map_or("", |name| name.as_str());
         let critical = |why: String| (CheckStatus::Critical, why);
         match self.member(node).map(|member| member.status) {

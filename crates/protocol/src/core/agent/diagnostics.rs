@@ -1,7 +1,7 @@
 //! Diagnostics of the paths to other members, and answers to the diagnostics of others.
 
 use super::Agent;
-use crate::core::diagnostics::{LinkTests, Step};
+use crate::core::diagnostics::{DiagnosticStep, LinkTests};
 use crate::core::event::Event;
 use crate::core::unknown_senders::{UnknownSender, UnknownSenders};
 use crate::model::{Instant, NodeKey};
@@ -16,12 +16,12 @@ use std::net::SocketAddr;
 const SMALL_PADDING: u16 = 40;
 
 /// Diagnostics of links, and senders that this agent has no link with.
-pub(super) struct Diagnostics {
+pub(super) struct PathDiagnostics {
     link_tests: LinkTests,
     pub(super) unknown_senders: UnknownSenders,
 }
 
-impl Diagnostics {
+impl PathDiagnostics {
     pub(super) fn new(now: Instant) -> Self {
         Self { link_tests: LinkTests::new(now), unknown_senders: UnknownSenders::default() }
     }
@@ -77,15 +77,15 @@ impl Agent {
     pub(super) fn run_link_tests(&mut self, now: Instant) {
         while let Some(step) = self.diagnostics.link_tests.due(now) {
             match step {
-                Step::Ask(round) => {
+                DiagnosticStep::Ask(round) => {
                     for (to, addr, number, full) in self.diagnostics.link_tests.questions(round, now) {
                         let exam = Exam::Question { number, from: self.own, to };
                         let size = if full { self.config.plain_bytes_max() } else { 0 };
                         self.send_padded(addr, exam, size, SMALL_PADDING);
                     }
                 }
-                Step::Inquire => self.inquire(),
-                Step::End => {
+                DiagnosticStep::Inquire => self.inquire(),
+                DiagnosticStep::End => {
                     let found = self.diagnostics.link_tests.end().unwrap_or_default();
                     self.events.push_back(Event::Examined(found));
                 }
@@ -118,7 +118,7 @@ impl Agent {
     }
 
     /// Handles a diagnostic frame that came in a datagram of `bytes` bytes.
-    pub(super) fn handle_exam(&mut self, from: SocketAddr, exam: &Exam, bytes: usize, now: Instant) {
+    pub(super) fn handle_diagnostic(&mut self, from: SocketAddr, exam: &Exam, bytes: usize, now: Instant) {
         if !self.serves_host() {
             return;
         }

@@ -2,7 +2,7 @@
 
 use super::{Agent, Phase};
 use crate::core::event::Event;
-use crate::core::leave::{Leave, LeaveOutput};
+use crate::core::leave::{LeaveAnnouncement, LeaveOutput};
 use crate::model::Instant;
 use crate::wire::Frame;
 use crate::wire::frame::Restarting;
@@ -68,7 +68,7 @@ impl Agent {
     fn announce_end(&mut self, message: Frame, timeout: Duration, now: Instant) {
         let mut targets = self.swim.peers().live().to_vec();
         rand::seq::SliceRandom::shuffle(targets.as_mut_slice(), &mut self.rng);
-        self.leave = Some(Leave::new(message, targets, &self.config, timeout, now));
+        self.leave = Some(LeaveAnnouncement::new(message, targets, &self.config, timeout, now));
         self.run_leave(now);
         self.process_outputs(None, now);
     }

@@ -2,7 +2,7 @@
 
 use super::{Agent, Phase};
 use crate::core::event::Event;
-use crate::core::pending_leaves::Due;
+use crate::core::pending_leaves::PendingLeaveStep;
 use crate::model::{Instant, MemberStatus, NodeKey, NodeName};
 use crate::wire::frame::{Liveness, SwimFrame, SwimMessage};
 
@@ -52,8 +52,10 @@ impl Agent {
     pub(super) fn run_pending_leaves(&mut self, now: Instant) {
         while let Some(due) = self.pending_leaves.run(now) {
             match due {
-                Due::Ping(key, number) => self.ping(key, number, now),
-                Due::Silent(key) => self.events.push_back(Event::FailureAwaited { key, is_silent: true }),
+                PendingLeaveStep::Ping(key, number) => self.ping(key, number, now),
+                PendingLeaveStep::Silent(key) => {
+                    self.events.push_back(Event::FailureAwaited { key, is_silent: true })
+                }
             }
         }
     }

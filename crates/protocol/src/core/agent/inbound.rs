@@ -1,7 +1,7 @@
 //! Received datagrams: opens them and passes each frame to the part that it concerns.
 
 use super::{Agent, Phase};
-use crate::core::catalog::{Outcome, Refused};
+use crate::core::catalog::{MergeOutcome, MergeRefusal};
 use crate::core::config::DATAGRAM_BYTES_MIN;
 use crate::core::event::Event;
 use crate::core::gossip::rumours::Age;
@@ -21,12 +21,12 @@ use std::time::Duration;
 #[derive(Default)]
 pub(super) struct Received {
     opened: Vec<u8>,
-    sorted: Sorted,
+    sorted: SortedFrames,
 }
 
 /// The frames of one datagram, sorted. A SWIM frame is processed together with the member updates beside it.
 #[derive(Default)]
-struct Sorted {
+struct SortedFrames {
     swim: Option<SwimFrame>,
     updates: Vec<MemberUpdate>,
     location: Option<CoordinateMessage>,
@@ -47,7 +47,7 @@ struct Sorted {
     others: Vec<Frame>,
 }
 
-impl Sorted {
+impl SortedFrames {
     fn clear(&mut self) {
         (self.swim, self.location, self.meant_for) = (None, None, None);
         (self.join_token, self.size_limit, self.held) = (None, None, None);
@@ -92,7 +92,7 @@ impl Agent {
         &mut self,
         from: SocketAddr,
         (frames, bytes): (Frames<'_>, usize),
-        sorted: &mut Sorted,
+        sorted: &mut SortedFrames,
         now: Instant,
     ) {
         self.stats.frames_received.add(frames.sizes().take(FRAMES_MAX));
@@ -241,13 +241,13 @@ impl Agent {
         &mut self,
         from: SocketAddr,
         frame: Frame,
-        beside: &Sorted,
+        beside: &SortedFrames,
         (source, bytes): (SocketAddr, usize),
         now: Instant,
     ) {
         let (sender, token) = (beside.swim.map(|swim| swim.from), beside.join_token);
         match frame {
-            Frame::Exam(exam) => self.handle_exam(source, &exam, bytes, now),
+            Frame::Exam(exam) => self.handle_diagnostic(source, &exam, bytes, now),
             Frame::Ask(id, ask) if self.phase != Phase::Displaced => {
                 let may_be_replayed = self.keys.sealing.is_some() && beside.meant_for != Some(self.own);
                 match self.proofs.handle_ask(from, may_be_replayed, self.swim.peers(), now) {
@@ -449,8 +449,8 @@ impl Agent {
     pub(super) fn take_outcome(
         &mut self,
         owner: NodeKey,
-        outcome: Result<Outcome, Refused>,
-    ) -> Option<Outcome> {
+        outcome: Result<MergeOutcome, MergeRefusal>,
+    ) -> Option<MergeOutcome> {
         match outcome {
             Ok(outcome) => {
                 for key in &outcome.changed {
@@ -473,7 +473,7 @@ impl Agent {
         &mut self,
         owner: NodeKey,
         from: SocketAddr,
-        outcome: &Outcome,
+        outcome: &MergeOutcome,
         at_once: bool,
         now: Instant,
     ) {
@@ -511,7 +511,7 @@ impl Agent {
 
 /// Sorts the frames inside a packed one. Those of kinds that are never packed are ignored, because a later
 /// version may pack them. Frames before an invalid one count, as in a plain datagram.
-fn unpack(packed: &Packed, sorted: &mut Sorted) -> Result<(), Malformed> {
+fn unpack(packed: &Packed, sorted: &mut SortedFrames) -> Result<(), Malformed> {
     let mut room = Vec::new();
     for frame in packed.unpack(&mut room)?.take(FRAMES_MAX) {
         match frame? {

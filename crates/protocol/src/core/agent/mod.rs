@@ -19,9 +19,9 @@ mod moving;
 mod naming;
 mod other_entries;
 mod outputs;
+mod own_entries;
 mod pulls;
 mod records;
-mod registrations;
 mod sending;
 mod settled;
 mod sole_instances;
@@ -34,16 +34,16 @@ use super::catalog::Catalog;
 use super::config::Config;
 use super::coordinates::Coordinates;
 use super::detours::Detours;
-use super::digest::{Tree, row_digest};
-use super::event::{Event, Events};
+use super::digest::{DigestTree, row_digest};
+use super::event::{Event, EventQueue};
 use super::gossip::Gossip;
-use super::gossip::answer::{AnswerBudget, Known};
+use super::gossip::answer::{AnswerBudget, RepairTables};
 use super::gossip::packing::{PackedReaders, Packing};
 use super::gossip::repair::Repair;
 use super::gossip::rumours::{Need, Rumours};
-use super::join::Join;
+use super::join::JoinState;
 use super::keyring::Keyring;
-use super::leave::Leave;
+use super::leave::LeaveAnnouncement;
 use super::pending_leaves::PendingLeaves;
 use super::proof::Proofs;
 use super::registrations::Registrations;
@@ -55,7 +55,7 @@ use crate::model::{Generation, Instant, LocalState, NodeId, NodeKey, NodeName, P
 use crate::wire::ClusterHash;
 use crate::wire::frame::Epoch;
 use datagrams::Datagrams;
-use diagnostics::Diagnostics;
+use diagnostics::PathDiagnostics;
 use keyring_gossip::Keys;
 use members::MemberDetails;
 use naming::Naming;
@@ -122,16 +122,16 @@ pub struct Agent {
     catalog: Catalog,
     pub(super) registrations: Registrations,
     gossip: Gossip,
-    join: Join,
+    join: JoinState,
     naming: Naming,
-    leave: Option<Leave>,
+    leave: Option<LeaveAnnouncement>,
     pending_leaves: PendingLeaves,
     keys: Keys,
     proofs: Proofs,
     detours: Detours,
-    diagnostics: Diagnostics,
+    diagnostics: PathDiagnostics,
     datagrams: Datagrams,
-    events: Events,
+    events: EventQueue,
     stats: Stats,
 }
 
@@ -190,7 +190,7 @@ impl Agent {
         let swim = Swim::new(own, epoch, identity.addr, config.clone(), rng.random(), now);
         let rumours = Rumours::new(own, config.clone(), cluster, rng.random(), now);
         let repair = Repair::new(rng.random());
-        let join = Join::new(rng.random(), now);
+        let join = JoinState::new(rng.random(), now);
         // The parts below draw from copies, so that the agent's other random choices do not depend on them.
         let mut agent = Self {
             own,
@@ -205,7 +205,7 @@ impl Agent {
                 answers: AnswerBudget::new(&config, now),
                 packed_readers: PackedReaders::default(),
                 packing: Packing::default(),
-                tree: Tree::default(),
+                tree: DigestTree::default(),
                 user_events: SeenEvents::new(rng.clone().random::<u64>() ^ own.0),
             },
             join,
@@ -215,9 +215,9 @@ impl Agent {
             keys: Keys::new(sealing),
             proofs: Proofs::new(&secret),
             detours: Detours::default(),
-            diagnostics: Diagnostics::new(now),
+            diagnostics: PathDiagnostics::new(now),
             datagrams: Datagrams::new(cluster, config.clone()),
-            events: Events::default(),
+            events: EventQueue::default(),
             stats: Stats::default(),
             rng,
             identity,
@@ -340,8 +340,8 @@ impl Agent {
         self.gossip.tree.set(key, digest);
     }
 
-    fn known(&self) -> Known<'_> {
-        Known {
+    fn known(&self) -> RepairTables<'_> {
+        RepairTables {
             tree: &self.gossip.tree,
             peers: self.swim.peers(),
             own: self.swim.own_update(),

@@ -2,10 +2,10 @@
 
 use super::{Agent, Phase};
 use crate::core::event::Event;
-use crate::core::join::Step;
+use crate::core::join::JoinStep;
 use crate::core::port_checks::{PortCheckContext, PortCheckOutput, PortChecks};
 use crate::core::proof::ProofRefusal;
-use crate::core::swim::Output;
+use crate::core::swim::SwimOutput;
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::{Charge, Digest};
 use crate::wire::port_report::report_key;
@@ -32,46 +32,48 @@ impl Agent {
         while let Some(output) = self.swim.poll() {
             match output {
                 // A displaced agent speaks for no member, so it drops these.
-                Output::Send(..)
-                | Output::SendAgain(..)
-                | Output::Tell(..)
-                | Output::Notice(..)
-                | Output::Accused(_)
-                | Output::TellAccusation(..)
-                | Output::Nack(..)
-                | Output::Remembered(_)
-                | Output::Rival(..)
+                SwimOutput::Send(..)
+                | SwimOutput::SendAgain(..)
+                | SwimOutput::Tell(..)
+                | SwimOutput::Notice(..)
+                | SwimOutput::Accused(_)
+                | SwimOutput::TellAccusation(..)
+                | SwimOutput::Nack(..)
+                | SwimOutput::Remembered(_)
+                | SwimOutput::Rival(..)
                     if self.phase == Phase::Displaced => {}
-                Output::Send(addr, frame) => self.send_swim(addr, frame, false, now),
-                Output::SendAgain(addr, frame) => self.send_swim(addr, frame, true, now),
-                Output::Tell(addr, update) => self.send_frames(addr, &[Frame::Members(vec![update])]),
-                Output::Notice(addr, key, epoch) => self.send_frames(addr, &[Frame::DownNotice(key, epoch)]),
-                Output::News(update) => self.gossip.rumours.member(update, from, now),
-                Output::Accused(accusation) => {
+                SwimOutput::Send(addr, frame) => self.send_swim(addr, frame, false, now),
+                SwimOutput::SendAgain(addr, frame) => self.send_swim(addr, frame, true, now),
+                SwimOutput::Tell(addr, update) => self.send_frames(addr, &[Frame::Members(vec![update])]),
+                SwimOutput::Notice(addr, key, epoch) => {
+                    self.send_frames(addr, &[Frame::DownNotice(key, epoch)])
+                }
+                SwimOutput::News(update) => self.gossip.rumours.member(update, from, now),
+                SwimOutput::Accused(accusation) => {
                     self.gossip.rumours.accusation(accusation, from, now);
                     self.with_port_checks(now, |checks, cx| checks.handle_accusation(&accusation, cx));
                 }
-                Output::Absolved(subject, accusers) => self.gossip.rumours.absolve(subject, &accusers),
-                Output::TellAccusation(addr, own) => {
+                SwimOutput::Absolved(subject, accusers) => self.gossip.rumours.absolve(subject, &accusers),
+                SwimOutput::TellAccusation(addr, own) => {
                     self.send_frames(addr, &[Frame::Accusations(Charge::group(&[own]))])
                 }
-                Output::Nack(addr, nack) => self.send_frames(addr, &[Frame::Nack(nack)]),
-                Output::Measured(key, rtt) => self.measured(key, rtt),
-                Output::Changed(key) => {
+                SwimOutput::Nack(addr, nack) => self.send_frames(addr, &[Frame::Nack(nack)]),
+                SwimOutput::Measured(key, rtt) => self.measured(key, rtt),
+                SwimOutput::Changed(key) => {
                     self.member_changed(key, now);
                     self.end_pending_leave(key, now);
                 }
-                Output::Neighbour(key) => {
+                SwimOutput::Neighbour(key) => {
                     self.with_port_checks(now, |checks, cx| checks.handle_neighbour(key, cx));
                     self.events.push_back(Event::MemberChanged(key));
                 }
-                Output::Removed(key, addr) => {
+                SwimOutput::Removed(key, addr) => {
                     self.member_removed(key);
                     if let Some(addr) = addr {
                         self.join.remember(addr);
                     }
                 }
-                Output::Renewed(epoch) => {
+                SwimOutput::Renewed(epoch) => {
                     tracing::info!(
                         target: "shoal::core::agent",
                         epoch = epoch.0,
@@ -80,17 +82,17 @@ impl Agent {
                     self.touch(self.own);
                     self.events.push_back(Event::MemberChanged(self.own));
                 }
-                Output::Remembered(epoch) => self.renew_after(epoch, now),
-                Output::Rival(addr, epoch) => self.handle_rival(addr, epoch, now),
-                Output::Asked(addr) => self.send_join_request(addr),
+                SwimOutput::Remembered(epoch) => self.renew_after(epoch, now),
+                SwimOutput::Rival(addr, epoch) => self.handle_rival(addr, epoch, now),
+                SwimOutput::Asked(addr) => self.send_join_request(addr),
             }
         }
     }
 
-    pub(super) fn take_join_step(&mut self, step: Step, now: Instant) {
+    pub(super) fn take_join_step(&mut self, step: JoinStep, now: Instant) {
         match step {
-            Step::Announce | Step::Leave if self.phase != Phase::Running => {}
-            Step::Request { to, attempts } => {
+            JoinStep::Announce | JoinStep::Leave if self.phase != Phase::Running => {}
+            JoinStep::Request { to, attempts } => {
                 self.vary_key(to, attempts);
                 self.send_join_request(to);
                 if attempts > 1 && !self.join.is_joined() {
@@ -98,10 +100,10 @@ impl Agent {
                     self.events.push_back(Event::JoinRetried { addr: to, attempts });
                 }
             }
-            Step::AskHolder(holder) => self.send_name_claim(holder, now),
-            Step::NameIsFree(epoch) => self.renew_after(epoch, now),
-            Step::NameHeld(epoch) => self.begin_contest(epoch > self.swim.epoch(), now),
-            Step::Admitted(by) => {
+            JoinStep::AskHolder(holder) => self.send_name_claim(holder, now),
+            JoinStep::NameIsFree(epoch) => self.renew_after(epoch, now),
+            JoinStep::NameHeld(epoch) => self.begin_contest(epoch > self.swim.epoch(), now),
+            JoinStep::Admitted(by) => {
                 let joining = !self.join.is_joined();
                 if self.gossip.repair.begin(by, joining, self.gossip.tree.has_only(self.own)) {
                     self.join.settled(by);
@@ -110,7 +112,7 @@ impl Agent {
                     }
                 }
             }
-            Step::Remembered(by, epoch) => {
+            JoinStep::Remembered(by, epoch) => {
                 self.renew_after(epoch, now);
                 // Without a later epoch the answer would be the same again.
                 if self.swim.epoch() > epoch {
@@ -119,12 +121,12 @@ impl Agent {
                     self.send_join_request(by);
                 }
             }
-            Step::Announce => {
+            JoinStep::Announce => {
                 self.gossip.rumours.member(self.swim.own_update(), None, now);
                 self.announce_own_table(now);
             }
-            Step::Leave => self.leave(now),
-            Step::End => self.end_silently(),
+            JoinStep::Leave => self.leave(now),
+            JoinStep::End => self.end_silently(),
         }
     }
 

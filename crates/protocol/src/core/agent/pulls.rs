@@ -3,8 +3,8 @@
 use super::Agent;
 use crate::core::catalog::Owner;
 use crate::core::event::Event;
-use crate::core::gossip::answer::Known;
-use crate::core::gossip::session::{Progress, Wanted};
+use crate::core::gossip::answer::RepairTables;
+use crate::core::gossip::session::{MissingEntries, RepairProgress};
 use crate::core::swim::Peers;
 use crate::model::{Generation, Instant, NodeKey, Version};
 use crate::wire::frame::{Answer, Ask, FRAME_OVERHEAD_BYTES, Held, MemberUpdate, Restarting, Row, Want};
@@ -28,7 +28,7 @@ impl Agent {
             let known = catalog.owner(owner).filter(|known| owner != own && known.is_behind())?;
             let (generation, have) = (known.generation(), known.complete_to());
             let want = Want { owner, generation, have, cursor: None };
-            Some(Wanted { want, upto: (generation, known.newest()) })
+            Some(MissingEntries { want, upto: (generation, known.newest()) })
         };
         let mut other = || random_peer(peers, rng);
         self.gossip.repair.share(&mut other);
@@ -37,7 +37,7 @@ impl Agent {
         let mut questions: Vec<(SocketAddr, bool, u32, Ask)> = Vec::new();
         // Rumours may have brought the table already. When many nodes join at once, rumours are faster than a
         // single peer that has to send everything.
-        let has_come = |wanted: &Wanted| {
+        let has_come = |wanted: &MissingEntries| {
             let known = catalog.owner(wanted.want.owner);
             known.is_some_and(|known| (known.generation(), known.complete_to()) >= wanted.upto)
         };
@@ -101,7 +101,7 @@ impl Agent {
             return self.drop_counted("ask_over_rate");
         }
         let room = self.frame_room(from);
-        let mut answer = Known { held: held.unwrap_or_default(), ..self.known() }.answer(ask, room);
+        let mut answer = RepairTables { held: held.unwrap_or_default(), ..self.known() }.answer(ask, room);
         if let Some(held) = held
             && answer.is_part_of(ask)
             && let Some(packed) = self.pack_answer(id, ask, held, room)
@@ -125,7 +125,7 @@ impl Agent {
     /// A packed frame with more records than fit into a plain one.
     fn pack_answer(&mut self, id: u32, ask: &Ask, held: &[Held], room: usize) -> Option<Frame> {
         let mut packing = self.gossip.packing;
-        let known = Known { held, ..self.known() };
+        let known = RepairTables { held, ..self.known() };
         let packed = packing.fill(room, |plain| {
             let answer = known.answer(ask, plain.saturating_sub(FRAME_OVERHEAD_BYTES));
             Some((vec![Frame::Answer(id, answer)], ()))
@@ -219,16 +219,17 @@ impl Agent {
             known.map_or((Generation(0), Version(0)), |o| (o.generation(), o.complete_to()));
         if let Some(session) = self.gossip.repair.sessions().find(|x| x.peer == from) {
             let want = Want { owner: row.key, generation, have, cursor: None };
-            session.want(Wanted { want, upto: (table.generation, table.complete_to.max(table.newest)) });
+            session
+                .want(MissingEntries { want, upto: (table.generation, table.complete_to.max(table.newest)) });
         }
     }
 
-    fn handle_progress(&mut self, from: SocketAddr, progress: Vec<Progress>, now: Instant) {
+    fn handle_progress(&mut self, from: SocketAddr, progress: Vec<RepairProgress>, now: Instant) {
         for step in progress {
             let owner = match &step {
-                Progress::Page(page) => page.owner,
-                Progress::Item(owner, ..) => *owner,
-                Progress::Complete(pulled) => pulled.owner,
+                RepairProgress::Page(page) => page.owner,
+                RepairProgress::Item(owner, ..) => *owner,
+                RepairProgress::Complete(pulled) => pulled.owner,
             };
             if owner != self.own {
                 self.handle_step(from, owner, step, now);
@@ -236,20 +237,20 @@ impl Agent {
         }
     }
 
-    fn handle_step(&mut self, from: SocketAddr, owner: NodeKey, step: Progress, now: Instant) {
+    fn handle_step(&mut self, from: SocketAddr, owner: NodeKey, step: RepairProgress, now: Instant) {
         let outcome = match step {
-            Progress::Page(mut page) => {
+            RepairProgress::Page(mut page) => {
                 page.items.retain(|i| self.admits(owner, page.generation, i.key().ok().as_ref()));
                 self.catalog.apply_page(&page)
             }
-            Progress::Item(_, generation, item) => {
+            RepairProgress::Item(_, generation, item) => {
                 if self.admits(owner, generation, item.key().ok().as_ref()) {
                     self.catalog.apply_item(owner, generation, &item)
                 } else {
                     return;
                 }
             }
-            Progress::Complete(pulled) => Ok(self.catalog.complete(&pulled)),
+            RepairProgress::Complete(pulled) => Ok(self.catalog.complete(&pulled)),
         };
         let Some(outcome) = self.take_outcome(owner, outcome) else { return };
         if outcome.news {

@@ -1,7 +1,7 @@
 //! Read access to the catalog entries of all nodes.
 
 use super::Agent;
-use crate::core::catalog::{Refused, ServiceState};
+use crate::core::catalog::{MergeRefusal, ServiceState};
 use crate::model::{Entry, EntryKey, Generation, InstanceId, NodeKey, PackedEntry, Version};
 
 impl Agent {
@@ -27,8 +27,10 @@ impl Agent {
     /// Nodes with records that are not shown here: the number of hidden records, and the reason if others
     /// were refused.
     pub fn unshown_records(&self) -> impl Iterator<Item = (NodeKey, usize, Option<&'static str>)> + '_ {
-        let all =
-            self.catalog.owners().map(|(key, o)| (key, o.hidden_count(), o.refused().map(Refused::as_str)));
+        let all = self
+            .catalog
+            .owners()
+            .map(|(key, o)| (key, o.hidden_count(), o.refused().map(MergeRefusal::as_str)));
         all.filter(|(_, hidden, refused)| *hidden > 0 || refused.is_some())
     }
 

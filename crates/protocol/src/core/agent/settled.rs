@@ -6,7 +6,7 @@
 
 use super::Agent;
 use crate::core::catalog::{Owner, Totals};
-use crate::core::digest::Tree;
+use crate::core::digest::DigestTree;
 use crate::core::swim::Peers;
 use crate::model::{Instant, NodeKey};
 use imbl::OrdMap;
@@ -18,7 +18,7 @@ pub struct Knowledge {
     peers: Peers,
     owners: OrdMap<NodeKey, Arc<Owner>>,
     totals: Totals,
-    tree: Tree,
+    tree: DigestTree,
 }
 
 impl Knowledge {

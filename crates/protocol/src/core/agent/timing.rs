@@ -1,7 +1,7 @@
 //! The agent's timer: when it is due, and what the agent does then.
 
 use super::{Agent, Event, Phase};
-use crate::core::leave::Leave;
+use crate::core::leave::LeaveAnnouncement;
 use crate::model::Instant;
 use std::time::Duration;
 
@@ -60,7 +60,7 @@ impl Agent {
             return None;
         }
         let gossip = self.gossip.rumours.next_deadline().map(|at| (at, "gossip"));
-        let leave = self.leave.as_ref().and_then(Leave::next_deadline).map(|at| (at, "leave"));
+        let leave = self.leave.as_ref().and_then(LeaveAnnouncement::next_deadline).map(|at| (at, "leave"));
         let mut next = [gossip, leave].into_iter().flatten().min();
         if self.serves_host() {
             let parts = [

@@ -3,7 +3,7 @@
 use super::Agent;
 use crate::core::event::Event;
 use crate::core::gossip::rumours::Age;
-use crate::core::user_events::{KNOWN_MAX, Refused};
+use crate::core::user_events::{EventRefusal, KNOWN_MAX};
 use crate::model::{Instant, UserEvent, UserEventContent, UserEventError};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -48,9 +48,9 @@ impl Agent {
                 self.gossip.rumours.user_event(Arc::clone(&event), Age::new(age, now), sender, now);
                 self.events.push_back(Event::UserEventHeard(event));
             }
-            Err(Refused::Known) => {}
-            Err(Refused::Old) => self.drop_counted("user_event_old"),
-            Err(Refused::Flood) => self.drop_counted("user_event_flood"),
+            Err(EventRefusal::Known) => {}
+            Err(EventRefusal::Old) => self.drop_counted("user_event_old"),
+            Err(EventRefusal::Flood) => self.drop_counted("user_event_flood"),
         }
     }
 }

@@ -35,14 +35,14 @@ impl Agent {
             return Ok(());
         }
         if let Some(value) = &value {
-            self.check_value(key, value, known.is_none())?;
+            self.validate_value(key, value, known.is_none())?;
         }
         self.tell_own(entry, value, now);
         self.process_outputs(None, now);
         Ok(())
     }
 
-    fn check_value(&self, key: &ValueKey, value: &Bytes, is_new: bool) -> Result<(), LocalError> {
+    fn validate_value(&self, key: &ValueKey, value: &Bytes, is_new: bool) -> Result<(), LocalError> {
         let (bytes, max) = (value.len(), self.config.max_record_bytes);
         if bytes > max {
             return Err(LocalError::RecordTooLarge { what: format!("value {key:?}"), bytes, max });

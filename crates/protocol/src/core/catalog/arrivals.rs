@@ -5,12 +5,12 @@
 //! are among that. Owners write the checks of an instance first. Releases 3611a43 and 0663c49 write them right after it,
 //! and a table that is pulled has all instances before all checks.
 
-use super::table::Table;
+use super::table::EntryTable;
 use crate::model::{EntryKey, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Arrivals {
+pub(super) struct ArrivedVersions {
     /// Every write up to this version has arrived or is accounted for.
     complete_to: Version,
     /// The versions of waiting instances, each with the version up to which all writes must have arrived.
@@ -21,10 +21,10 @@ pub(super) struct Arrivals {
     unseen_check: Version,
 }
 
-impl Arrivals {
+impl ArrivedVersions {
     /// The write `version` is in the table. If it is a new instance, `newest` is the last write of its owner that is
     /// known.
-    pub(super) fn arrived(&mut self, version: Version, new_instance: Option<Version>, table: &Table) {
+    pub(super) fn arrived(&mut self, version: Version, new_instance: Option<Version>, table: &EntryTable) {
         if version.0 == self.complete_to.0 + 1 {
             self.accounted_to(version, table);
         }
@@ -36,7 +36,7 @@ impl Arrivals {
     }
 
     /// All writes up to `version` are accounted for.
-    pub(super) fn accounted_to(&mut self, version: Version, table: &Table) {
+    pub(super) fn accounted_to(&mut self, version: Version, table: &EntryTable) {
         if version > self.complete_to {
             let next =
                 (version.0 + 1..).zip(table.after(version)).take_while(|(next, (at, _))| at.0 == *next);
@@ -61,7 +61,7 @@ impl Arrivals {
     }
 
     /// Removes and returns the instances that readers see from now on: those whose checks have arrived, or `all`.
-    pub(super) fn release(&mut self, all: bool, table: &Table) -> Vec<EntryKey> {
+    pub(super) fn release(&mut self, all: bool, table: &EntryTable) -> Vec<EntryKey> {
         let mut released: Vec<Version> = Vec::new();
         while let Some((upto, version)) = self.by_upto.first().copied() {
             if !all && upto.max(self.unseen_check) > self.complete_to {

@@ -39,7 +39,7 @@ mod table;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use owner::{Outcome, Owner};
+pub(crate) use owner::{MergeOutcome, Owner};
 pub(crate) use pulled::Pulled;
 
 use crate::core::config::Config;
@@ -53,7 +53,7 @@ use std::sync::Arc;
 
 /// Why something about an owner's table was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum MergeRefusal {
     /// It contradicts itself, or its id is too long.
     Malformed,
     /// It exceeds the size limit of a record.
@@ -62,7 +62,7 @@ pub(crate) enum Refused {
     Full,
 }
 
-impl Refused {
+impl MergeRefusal {
     /// The name under which refusals are counted.
     pub(crate) const fn as_str(self) -> &'static str {
         match self {
@@ -199,9 +199,9 @@ impl Catalog {
     }
 
     /// The outcome for a record or head that repeats what is known here; `None` if it may hold something new.
-    pub(crate) fn repeated(&self, head: &Head) -> Option<Outcome> {
+    pub(crate) fn repeated(&self, head: &Head) -> Option<MergeOutcome> {
         let owner = self.owners.get(&head.owner).filter(|o| o.covers(head.generation, head.version))?;
-        Some(Outcome { behind: owner.is_behind(), ..Outcome::default() })
+        Some(MergeOutcome { behind: owner.is_behind(), ..MergeOutcome::default() })
     }
 
     /// The number of live entries that this version cannot show.
@@ -320,16 +320,16 @@ impl Catalog {
     // ---- data from other nodes
 
     /// Merges one write. If its entry is refused, the owner's statement about its table still counts.
-    pub(crate) fn apply_record(&mut self, r: &Record) -> Result<Outcome, Refused> {
+    pub(crate) fn apply_record(&mut self, r: &Record) -> Result<MergeOutcome, MergeRefusal> {
         let head = &r.head;
         if r.item.version > head.version {
-            return self.refuse(Refused::Malformed);
+            return self.refuse(MergeRefusal::Malformed);
         }
         if let Some(changed) = self.adopt_same(head) {
-            return Ok(Outcome { news: true, changed, ..Outcome::default() });
+            return Ok(MergeOutcome { news: true, changed, ..MergeOutcome::default() });
         }
         let Some(uncovered) = self.prepare(head.owner, head.generation)? else {
-            return Ok(Outcome::default());
+            return Ok(MergeOutcome::default());
         };
         let entry = match self.check_item(head.owner, &r.item) {
             Ok(Some(entry)) => entry,
@@ -337,7 +337,7 @@ impl Catalog {
             Err(why) => {
                 let refused = self.note_refused(head.owner, &r.item, why);
                 let claimed = self.claim(head);
-                let outcome = Outcome { news: false, behind: claimed.behind, ..refused };
+                let outcome = MergeOutcome { news: false, behind: claimed.behind, ..refused };
                 return Ok(outcome.with_changed(uncovered));
             }
         };
@@ -359,12 +359,12 @@ impl Catalog {
     }
 
     /// Merges the state of an owner's table.
-    pub(crate) fn apply_head(&mut self, head: &Head) -> Result<Outcome, Refused> {
+    pub(crate) fn apply_head(&mut self, head: &Head) -> Result<MergeOutcome, MergeRefusal> {
         if let Some(changed) = self.adopt_same(head) {
-            return Ok(Outcome { news: true, changed, ..Outcome::default() });
+            return Ok(MergeOutcome { news: true, changed, ..MergeOutcome::default() });
         }
         let Some(uncovered) = self.prepare(head.owner, head.generation)? else {
-            return Ok(Outcome::default());
+            return Ok(MergeOutcome::default());
         };
         Ok(self.claim(head).with_changed(uncovered))
     }
@@ -380,23 +380,23 @@ impl Catalog {
         same.then(|| self.with_owner(head.owner, |o| o.adopt(head.owner, head.generation)))?
     }
 
-    fn claim(&mut self, head: &Head) -> Outcome {
+    fn claim(&mut self, head: &Head) -> MergeOutcome {
         self.with_owner(head.owner, |o| {
             let news = o.claim(head.version, head.digest);
             let mut changed = o.settle();
             changed.extend(o.release());
-            Outcome { news, behind: o.is_behind(), changed, refused: None }
+            MergeOutcome { news, behind: o.is_behind(), changed, refused: None }
         })
         .unwrap_or_default()
     }
 
     /// Merges a page that was requested. A refused entry is skipped and noted in the outcome; the others are
     /// merged. Large bodies are skipped as well: the caller fetches them and then calls [`Self::apply_item`].
-    pub(crate) fn apply_page(&mut self, page: &Page) -> Result<Outcome, Refused> {
+    pub(crate) fn apply_page(&mut self, page: &Page) -> Result<MergeOutcome, MergeRefusal> {
         let Some(uncovered) = self.prepare(page.owner, page.generation)? else {
-            return Ok(Outcome::default());
+            return Ok(MergeOutcome::default());
         };
-        let mut outcome = Outcome::default().with_changed(uncovered);
+        let mut outcome = MergeOutcome::default().with_changed(uncovered);
         for item in &page.items {
             let one = self.apply_item(page.owner, page.generation, item)?;
             outcome.news |= one.news;
@@ -412,13 +412,13 @@ impl Catalog {
         owner: NodeKey,
         generation: Generation,
         item: &Item,
-    ) -> Result<Outcome, Refused> {
+    ) -> Result<MergeOutcome, MergeRefusal> {
         let Some(uncovered) = self.prepare(owner, generation)? else {
-            return Ok(Outcome::default());
+            return Ok(MergeOutcome::default());
         };
         let entry = match self.check_item(owner, item) {
             Ok(Some(entry)) => entry,
-            Ok(None) => return Ok(Outcome::default().with_changed(uncovered)),
+            Ok(None) => return Ok(MergeOutcome::default().with_changed(uncovered)),
             Err(why) => return Ok(self.note_refused(owner, item, why).with_changed(uncovered)),
         };
         let left = is_left_record(&entry);
@@ -436,10 +436,10 @@ impl Catalog {
 
     /// Finishes a pull whose pages were merged. Entries that the peer accounts for but does not list were
     /// deleted.
-    pub(crate) fn complete(&mut self, pulled: &Pulled) -> Outcome {
+    pub(crate) fn complete(&mut self, pulled: &Pulled) -> MergeOutcome {
         let owner = pulled.owner;
         if self.owners.get(&owner).is_none_or(|o| o.generation() != pulled.generation) {
-            return Outcome::default();
+            return MergeOutcome::default();
         }
         self.with_owner(owner, |o| {
             if !pulled.whole {
@@ -449,14 +449,18 @@ impl Catalog {
                 if joins && o.has_only(pulled.from, pulled.complete_to, &pulled.standing) {
                     o.complete_partly(pulled.complete_to);
                 }
-                return Outcome { behind: o.is_behind(), changed: o.release(), ..Outcome::default() };
+                return MergeOutcome {
+                    behind: o.is_behind(),
+                    changed: o.release(),
+                    ..MergeOutcome::default()
+                };
             }
             let mut changed = o.keep_only(owner, pulled.from, pulled.complete_to, &pulled.standing);
             let news = !changed.is_empty();
             changed.extend(o.complete_as_peer(pulled.complete_to));
             changed.extend(o.settle());
             changed.extend(o.release());
-            Outcome { news, behind: o.is_behind(), changed, refused: None }
+            MergeOutcome { news, behind: o.is_behind(), changed, refused: None }
         })
         .unwrap_or_default()
     }
@@ -502,15 +506,19 @@ impl Catalog {
 
     /// Ensures that the owner's table is of `generation`. Returns the entries that readers see differently for
     /// that, or `None` if that generation is over.
-    fn prepare(&mut self, key: NodeKey, generation: Generation) -> Result<Option<Vec<EntryKey>>, Refused> {
+    fn prepare(
+        &mut self,
+        key: NodeKey,
+        generation: Generation,
+    ) -> Result<Option<Vec<EntryKey>>, MergeRefusal> {
         if generation > Generation::MAX || generation.0 == 0 {
-            return self.refuse(Refused::Malformed);
+            return self.refuse(MergeRefusal::Malformed);
         }
         if self.was_dropped(key, generation) {
             return Ok(None);
         }
         if !self.owners.contains_key(&key) && self.owners.len() >= self.config.max_members {
-            return self.refuse(Refused::Full);
+            return self.refuse(MergeRefusal::Full);
         }
         let known = self.owners.get(&key).map(|o| o.generation());
         if known.is_none_or(|g| generation > g) {
@@ -523,14 +531,14 @@ impl Catalog {
 
     /// Checks an entry against the limits and packs it. An entry that this version cannot read is kept,
     /// hidden, to be relayed. Returns `None` if the body has to be fetched separately.
-    fn check_item(&self, owner: NodeKey, item: &Item) -> Result<Option<PackedEntry>, Refused> {
-        let key = item.key().map_err(|_| Refused::Malformed)?;
+    fn check_item(&self, owner: NodeKey, item: &Item) -> Result<Option<PackedEntry>, MergeRefusal> {
+        let key = item.key().map_err(|_| MergeRefusal::Malformed)?;
         let max = self.config.max_record_bytes;
         let bytes = match &item.body {
-            Body::Large(total) if *total as usize > max => return Err(Refused::Oversize),
+            Body::Large(total) if *total as usize > max => return Err(MergeRefusal::Oversize),
             Body::Large(_) => return Ok(None),
             Body::Deleted => return Ok(Some(PackedEntry::deleted(item.kind, &item.id))),
-            Body::Bytes(bytes) if bytes.len() > max => return Err(Refused::Oversize),
+            Body::Bytes(bytes) if bytes.len() > max => return Err(MergeRefusal::Oversize),
             Body::Bytes(bytes) => bytes,
         };
         let entry = record::pack_or_hide(owner, &key, bytes);
@@ -538,12 +546,12 @@ impl Catalog {
         // Remembered deletions and the node's own record need room beyond the limit for registrations.
         let room = self.config.max_entries_per_node + 128;
         if slots >= room || self.totals.bytes + entry.size() > self.bytes_max {
-            return Err(Refused::Full);
+            return Err(MergeRefusal::Full);
         }
         Ok(Some(entry))
     }
 
-    fn note_refused(&mut self, owner: NodeKey, item: &Item, why: Refused) -> Outcome {
+    fn note_refused(&mut self, owner: NodeKey, item: &Item, why: MergeRefusal) -> MergeOutcome {
         self.refused += 1;
         let released = self.with_owner(owner, |o| {
             o.note_refused(why);
@@ -552,10 +560,10 @@ impl Catalog {
         // A service with a refused part is shown without that part.
         let part = item.key().ok().filter(|key| large::service_of(key).is_some());
         let changed = part.into_iter().chain(released.into_iter().flatten()).collect();
-        Outcome { refused: Some(why), changed, ..Outcome::default() }
+        MergeOutcome { refused: Some(why), changed, ..MergeOutcome::default() }
     }
 
-    fn refuse<T>(&mut self, why: Refused) -> Result<T, Refused> {
+    fn refuse<T>(&mut self, why: MergeRefusal) -> Result<T, MergeRefusal> {
         self.refused += 1;
         Err(why)
     }

@@ -5,9 +5,9 @@
 //! and a write that arrives late cannot undo a deletion. This is the causal context of a delta-state CRDT
 //! (Almeida, Shoker, Baquero 2016) for a single writer.
 
-use super::Refused;
-use super::arrivals::Arrivals;
-use super::table::Table;
+use super::MergeRefusal;
+use super::arrivals::ArrivedVersions;
+use super::table::EntryTable;
 use crate::model::{CheckStatus, EntryKey, Generation, InstanceId, NodeKey, PackedEntry, Version};
 use crate::wire::frame::Held;
 use crate::wire::record::{self, CHECK_KIND, SERVICE_KIND};
@@ -42,7 +42,7 @@ fn differs_visibly(known: &PackedEntry, new: &PackedEntry) -> bool {
 
 /// The effect of a merge on an owner's table.
 #[derive(Debug, Default, PartialEq, Eq)]
-pub(crate) struct Outcome {
+pub(crate) struct MergeOutcome {
     /// The merge brought something new.
     pub(crate) news: bool,
     /// The owner is known to have written more than this agent has.
@@ -50,10 +50,10 @@ pub(crate) struct Outcome {
     /// Entries whose content changed.
     pub(crate) changed: Vec<EntryKey>,
     /// Why an entry was refused, if one was.
-    pub(crate) refused: Option<Refused>,
+    pub(crate) refused: Option<MergeRefusal>,
 }
 
-impl Outcome {
+impl MergeOutcome {
     /// Adds entries that changed before the merge itself.
     pub(super) fn with_changed(mut self, mut keys: Vec<EntryKey>) -> Self {
         keys.append(&mut self.changed);
@@ -77,7 +77,7 @@ impl NodeFacts {
 pub(crate) struct Owner {
     generation: Generation,
     complete_to: Version,
-    table: Table,
+    table: EntryTable,
     /// The versions of remembered deletions.
     deletions: BTreeSet<Version>,
     digest: u64,
@@ -90,9 +90,9 @@ pub(crate) struct Owner {
     /// Why entries of this generation were refused, as long as some may be missing here. The table is still
     /// shown and kept up to date, but not passed on: an agent that pulled it would delete the missing
     /// entries.
-    refused: Option<Refused>,
+    refused: Option<MergeRefusal>,
     node: NodeFacts,
-    arrivals: Arrivals,
+    arrivals: ArrivedVersions,
     /// Deleted checks that readers still see, because they failed and an earlier write is missing. It may have deleted
     /// their instance, which would pass without them.
     late_deletions: BTreeSet<EntryKey>,
@@ -147,7 +147,7 @@ impl Owner {
     }
 
     /// Why entries of this generation were refused, as long as some may be missing here.
-    pub(crate) fn refused(&self) -> Option<Refused> {
+    pub(crate) fn refused(&self) -> Option<MergeRefusal> {
         self.refused
     }
 
@@ -347,10 +347,10 @@ impl Owner {
         version: Version,
         entry: PackedEntry,
         body: u64,
-    ) -> Outcome {
+    ) -> MergeOutcome {
         let (kind, id) = (entry.kind(), entry.id());
         if version <= self.complete_to || self.table.get(kind, id).is_some_and(|(v, _)| v >= version) {
-            return Outcome { behind: self.is_behind(), ..Outcome::default() };
+            return MergeOutcome { behind: self.is_behind(), ..MergeOutcome::default() };
         }
         let shown = self.shown(kind, id).map(|(_, _, e)| e);
         let is_new_instance =
@@ -387,7 +387,7 @@ impl Owner {
         self.table.insert(version, entry);
         let newest = is_new_instance.then(|| self.newest());
         self.arrivals.arrived(version, newest, &self.table);
-        Outcome { news: true, changed, ..Outcome::default() }
+        MergeOutcome { news: true, changed, ..MergeOutcome::default() }
     }
 
     fn drop_entry(&mut self, owner: NodeKey, kind: u8, id: &str) -> Option<Version> {
@@ -407,7 +407,7 @@ impl Owner {
     }
 
     /// Notes that an entry of this generation was refused.
-    pub(super) fn note_refused(&mut self, why: Refused) {
+    pub(super) fn note_refused(&mut self, why: MergeRefusal) {
         self.refused = Some(why);
     }
 
@@ -559,7 +559,7 @@ impl Owner {
     pub(super) fn untrim(&mut self) {
         if std::mem::take(&mut self.is_trimmed) {
             self.complete_to = Version(0);
-            self.arrivals = Arrivals::default();
+            self.arrivals = ArrivedVersions::default();
         }
     }
 }

@@ -8,7 +8,7 @@ const BLOCK_MAX: usize = 1_024;
 
 /// Sorted places. The caller knows the order, because it depends on what is at the places.
 #[derive(Debug, Clone, Default)]
-pub(super) struct Places {
+pub(super) struct SlotOrder {
     /// No block is empty.
     blocks: Vec<Vec<u32>>,
     len: usize,
@@ -16,12 +16,12 @@ pub(super) struct Places {
 
 /// A position in the list.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Rank {
+pub(super) struct SlotPosition {
     block: usize,
     at: usize,
 }
 
-impl Places {
+impl SlotOrder {
     pub(super) const fn len(&self) -> usize {
         self.len
     }
@@ -30,7 +30,7 @@ impl Places {
         self.blocks.last()?.last().copied()
     }
 
-    pub(super) fn get(&self, rank: Rank) -> u32 {
+    pub(super) fn get(&self, rank: SlotPosition) -> u32 {
         self.blocks[rank.block][rank.at]
     }
 
@@ -39,7 +39,7 @@ impl Places {
     }
 
     /// The places from `rank` on.
-    pub(super) fn iter_from(&self, rank: Rank) -> impl Iterator<Item = u32> {
+    pub(super) fn iter_from(&self, rank: SlotPosition) -> impl Iterator<Item = u32> {
         let (first, rest) = self.blocks.get(rank.block..).and_then(<[_]>::split_first).unzip();
         let first = first.map_or(&[][..], |block| &block[rank.at..]);
         first.iter().chain(rest.unwrap_or_default().iter().flatten()).copied()
@@ -47,15 +47,15 @@ impl Places {
 
     /// Finds the place for which `order` returns `Equal`. It must ascend with the list. Otherwise returns where that
     /// place would be.
-    pub(super) fn find(&self, order: impl Fn(u32) -> Ordering) -> Result<Rank, Rank> {
+    pub(super) fn find(&self, order: impl Fn(u32) -> Ordering) -> Result<SlotPosition, SlotPosition> {
         let block = self.blocks.partition_point(|block| order(block[0]).is_le()).saturating_sub(1);
         let places = self.blocks.get(block).map_or(&[][..], Vec::as_slice);
         let at = places.binary_search_by(|place| order(*place));
-        at.map(|at| Rank { block, at }).map_err(|at| Rank { block, at })
+        at.map(|at| SlotPosition { block, at }).map_err(|at| SlotPosition { block, at })
     }
 
     /// Adds a place where [`Self::find`] did not find it.
-    pub(super) fn insert(&mut self, mut rank: Rank, place: u32) {
+    pub(super) fn insert(&mut self, mut rank: SlotPosition, place: u32) {
         self.len += 1;
         let is_last = rank.block + 1 == self.blocks.len();
         let Some(block) = self.blocks.get_mut(rank.block) else {
@@ -68,7 +68,7 @@ impl Places {
             let right = block.split_off(middle);
             self.blocks.insert(rank.block + 1, right);
             if rank.at > middle || is_end {
-                rank = Rank { block: rank.block + 1, at: rank.at - middle };
+                rank = SlotPosition { block: rank.block + 1, at: rank.at - middle };
             }
         }
         let block = &mut self.blocks[rank.block];
@@ -76,7 +76,7 @@ impl Places {
         block.insert(rank.at, place);
     }
 
-    pub(super) fn remove(&mut self, rank: Rank) -> u32 {
+    pub(super) fn remove(&mut self, rank: SlotPosition) -> u32 {
         self.len -= 1;
         let removed = self.blocks[rank.block].remove(rank.at);
         if self.blocks[rank.block].is_empty() {
@@ -110,7 +110,7 @@ mod tests {
     use proptest::prelude::*;
     use std::collections::BTreeSet;
 
-    fn assert_same(places: &Places, plain: &BTreeSet<u32>, from: u32) {
+    fn assert_same(places: &SlotOrder, plain: &BTreeSet<u32>, from: u32) {
         assert_eq!((places.len(), places.last()), (plain.len(), plain.last().copied()));
         assert!(places.iter().eq(plain.iter().copied()));
         let (Ok(rank) | Err(rank)) = places.find(|place| place.cmp(&from));
@@ -125,7 +125,7 @@ mod tests {
             steps in prop::collection::vec((any::<bool>(), 0..40u32, 0..400u32), 1..40),
             from in 0..20_000u32,
         ) {
-            let (mut places, mut plain) = (Places::default(), BTreeSet::new());
+            let (mut places, mut plain) = (SlotOrder::default(), BTreeSet::new());
             for (adds, start, count) in steps {
                 for place in (0..count).map(|n| start * 500 + n * 7 % 500) {
                     match places.find(|known| known.cmp(&place)) {
@@ -148,7 +148,7 @@ mod tests {
 
     #[test]
     fn ascending_insertions_leave_full_blocks_and_removals_few_small_ones() {
-        let (mut places, count) = (Places::default(), u32::try_from(100 * BLOCK_MAX).expect("is small"));
+        let (mut places, count) = (SlotOrder::default(), u32::try_from(100 * BLOCK_MAX).expect("is small"));
         for place in 0..count {
             places.insert(places.find(|known| known.cmp(&place)).expect_err("is new"), place);
         }

@@ -3,32 +3,32 @@
 //! Plain lists need a third of the memory of trees, and an agent in a large cluster keeps two million entries. An
 //! entry has a place in the first list for as long as it exists. Two more lists hold the places in the order of
 //! keys, and in the order in which the entries were written, which is also the order in which they are relayed.
-//! [`Places`] keeps these lists in blocks, so that a new key or a late write costs the same in tables of any size.
+//! [`SlotOrder`] keeps these lists in blocks, so that a new key or a late write costs the same in tables of any size.
 
-use super::places::Places;
+use super::places::SlotOrder;
 use crate::model::{PackedEntry, Version};
 use std::cmp::Ordering;
 
 #[derive(Debug, Clone)]
-struct Slot {
+struct EntrySlot {
     version: Version,
     /// `None` if the place is free.
     entry: Option<PackedEntry>,
 }
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Table {
-    slots: Vec<Slot>,
+pub(super) struct EntryTable {
+    slots: Vec<EntrySlot>,
     /// The places without an entry.
     free: Vec<u32>,
-    by_key: Places,
+    by_key: SlotOrder,
     /// Entries with the same version are ordered by place.
-    by_version: Places,
+    by_version: SlotOrder,
 }
 
 const UNUSED: &str = "only places of entries are listed";
 
-impl Table {
+impl EntryTable {
     pub(super) fn len(&self) -> usize {
         self.by_key.len()
     }
@@ -70,7 +70,7 @@ impl Table {
             debug_assert!(false, "a replaced entry is removed first");
             return;
         };
-        let slot = Slot { version, entry: Some(entry) };
+        let slot = EntrySlot { version, entry: Some(entry) };
         let place = match self.free.pop() {
             Some(place) => {
                 self.slots[place as usize] = slot;
@@ -128,7 +128,7 @@ impl Table {
         for (new, old) in (0..).zip(self.by_version.iter()) {
             places[old as usize] = new;
             let slot = &mut self.slots[old as usize];
-            slots.push(Slot { version: slot.version, entry: slot.entry.take() });
+            slots.push(EntrySlot { version: slot.version, entry: slot.entry.take() });
         }
         self.slots = slots;
         self.free = Vec::new();
@@ -168,7 +168,7 @@ mod tests {
     proptest! {
         #[test]
         fn table_matches_a_map_in_key_and_version_order(ops in ops(), cursor in 0..400u64) {
-            let mut table = Table::default();
+            let mut table = EntryTable::default();
             let mut plain: BTreeMap<String, Version> = BTreeMap::new();
             for op in ops {
                 let (Op::Put(k, _) | Op::Remove(k)) = op;
@@ -197,7 +197,7 @@ mod tests {
 
     #[test]
     fn repeatedly_replaced_entries_leave_few_holes() {
-        let mut table = Table::default();
+        let mut table = EntryTable::default();
         for version in 1..10_000u64 {
             let id = format!("k{}", version % 100);
             table.remove(9, &id);

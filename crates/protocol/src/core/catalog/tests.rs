@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::core::Settings;
-use crate::core::digest::Tree;
-use crate::core::gossip::answer::Known;
-use crate::core::gossip::session::{Progress, RepairSession, Wanted};
+use crate::core::digest::DigestTree;
+use crate::core::gossip::answer::RepairTables;
+use crate::core::gossip::session::{MissingEntries, RepairProgress, RepairSession};
 use crate::core::swim::Peers;
 use crate::model::{Incarnation, InstanceId, Instant, ServiceName, ServiceRecord};
 use crate::wire::frame::{Answer, Ask, Epoch, Liveness, MemberUpdate};
@@ -88,19 +88,20 @@ fn pull(from: &Catalog, to: &mut Catalog, room: usize) {
 
 /// The same, but ends after `rounds` rounds. Returns whether the session was finished.
 fn pull_rounds(from: &Catalog, to: &mut Catalog, room: usize, rounds: usize) -> bool {
-    let (tree, peers) = (Tree::default(), Peers::default());
+    let (tree, peers) = (DigestTree::default(), Peers::default());
     let table = to.table(OWNER);
     let (generation, have) = table.map_or((Generation(0), Version(0)), |t| (t.generation, t.complete_to));
     let mut exchange = RepairSession::targeted(own_update().addr, 7);
     let want = Want { owner: OWNER, generation, have, cursor: None };
-    exchange.want(Wanted { want, upto: (GENERATION, Version(u64::MAX)) });
+    exchange.want(MissingEntries { want, upto: (GENERATION, Version(u64::MAX)) });
     for _ in 0..rounds {
         for (id, ask) in exchange.questions(Instant::START, |_| false) {
             let held = match &ask {
                 Ask::Records(wants) => to.held(wants, HELD_BYTES),
                 _ => Vec::new(),
             };
-            let known = Known { tree: &tree, peers: &peers, own: own_update(), catalog: from, held: &held };
+            let known =
+                RepairTables { tree: &tree, peers: &peers, own: own_update(), catalog: from, held: &held };
             let progress = match received(known.answer(&ask, room)) {
                 Answer::Records(pages) => exchange.on_records(id, pages, 16_384),
                 Answer::Chunk { total, bytes } => exchange.on_chunk(id, total, &bytes),
@@ -108,11 +109,11 @@ fn pull_rounds(from: &Catalog, to: &mut Catalog, room: usize, rounds: usize) -> 
             };
             for step in progress {
                 match step {
-                    Progress::Page(page) => to.apply_page(&page).map(drop),
-                    Progress::Item(owner, generation, item) => {
+                    RepairProgress::Page(page) => to.apply_page(&page).map(drop),
+                    RepairProgress::Item(owner, generation, item) => {
                         to.apply_item(owner, generation, &item).map(drop)
                     }
-                    Progress::Complete(pulled) => {
+                    RepairProgress::Complete(pulled) => {
                         to.complete(&pulled);
                         Ok(())
                     }
@@ -158,8 +159,8 @@ fn pull_transfers_only_what_is_missing() {
     let want = Want { owner: OWNER, generation: GENERATION, have: Version(0), cursor: None };
     let held = other.held(&[want], 900);
     assert_eq!(held[0].runs[..4], [0, 3, 7, 3]);
-    let (tree, peers) = (Tree::default(), Peers::default());
-    let known = Known { tree: &tree, peers: &peers, own: own_update(), catalog: &own, held: &held };
+    let (tree, peers) = (DigestTree::default(), Peers::default());
+    let known = RepairTables { tree: &tree, peers: &peers, own: own_update(), catalog: &own, held: &held };
     let Answer::Records(pages) = known.answer(&Ask::Records(vec![want]), 10_000) else { panic!("records") };
     assert_eq!((pages[0].items.len(), pages[0].survivors.len(), pages[0].next), (30, 70, None));
     pull(&own, &mut other, 300);
@@ -396,15 +397,15 @@ fn refuses_oversized_records_and_invalid_generations() {
         item: Item { version: Version(1), kind, id: id.to_owned(), body: Body::Bytes(Bytes::from(body)) },
     };
     let mut refused = |record| c.apply_record(&record).expect("its head counts").refused;
-    assert_eq!(refused(record(1, 9, "x", vec![0; 17_000])), Some(Refused::Oversize));
-    assert_eq!(refused(record(1, 9, &"x".repeat(513), vec![1])), Some(Refused::Malformed));
+    assert_eq!(refused(record(1, 9, "x", vec![0; 17_000])), Some(MergeRefusal::Oversize));
+    assert_eq!(refused(record(1, 9, &"x".repeat(513), vec![1])), Some(MergeRefusal::Malformed));
     for owner in 1..=3 {
         c.apply_record(&record(owner, 9, "x", vec![1])).expect("room for three");
     }
-    assert_eq!(c.apply_record(&record(4, 9, "x", vec![1])), Err(Refused::Full));
+    assert_eq!(c.apply_record(&record(4, 9, "x", vec![1])), Err(MergeRefusal::Full));
     let mut future = record(1, 9, "x", vec![1]);
     future.head.generation = Generation(u64::MAX);
-    assert_eq!(c.apply_record(&future), Err(Refused::Malformed));
+    assert_eq!(c.apply_record(&future), Err(MergeRefusal::Malformed));
     assert_eq!(c.refused, 4);
 }
 
@@ -502,7 +503,7 @@ fn adopts_an_unchanged_table_after_a_restart() {
             assert!(other.apply_head(&head).expect("good").news);
         }
         let outcome = other.apply_record(&told).expect("good");
-        assert_eq!(outcome, Outcome { news: !head_first, ..Outcome::default() });
+        assert_eq!(outcome, MergeOutcome { news: !head_first, ..MergeOutcome::default() });
         assert!(!other.apply_head(&head).expect("good").news);
         assert!(other.owner(OWNER).expect("known").same_state(own.owner(OWNER).expect("known")));
     }

@@ -8,12 +8,12 @@ use std::time::Duration;
 const SAMPLES: usize = 3;
 
 #[derive(Debug, Clone, Default)]
-pub(super) struct Latency {
+pub(super) struct LatencyFilter {
     /// Newest first; `None` for samples that are still missing.
     last: [Option<Duration>; SAMPLES],
 }
 
-impl Latency {
+impl LatencyFilter {
     /// Adds a sample and returns the median of the last three; of two samples, the greater one.
     pub(super) fn add(&mut self, rtt: Duration) -> Duration {
         self.last.rotate_right(1);
@@ -33,7 +33,7 @@ mod tests {
     #[test]
     fn ignores_one_late_answer_of_three() {
         let ms = Duration::from_millis;
-        let mut latency = Latency::default();
+        let mut latency = LatencyFilter::default();
         let medians = [5, 7, 900, 6, 5, 5].map(|sample| latency.add(ms(sample)).as_millis());
         assert_eq!(medians, [5, 7, 7, 7, 6, 5]);
     }

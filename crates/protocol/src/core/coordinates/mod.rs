@@ -26,7 +26,7 @@ mod vivaldi;
 
 use crate::model::{Coordinate, Instant, NodeKey};
 use crate::wire::coordinate::PackedCoordinate;
-use latency::Latency;
+use latency::LatencyFilter;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -46,16 +46,16 @@ const UNSURE: f64 = 0.3;
 const _: () = assert!(ASKS_SAVED_MAX >= 3, "what is old is asked for when three are saved");
 
 /// What is known about one member.
-struct Peer {
+struct PeerCoordinate {
     /// The member's address. At another address, the node may also be elsewhere in the network.
     addr: SocketAddr,
     told: Option<(Coordinate, Instant)>,
-    latency: Latency,
+    latency: LatencyFilter,
 }
 
 pub(crate) struct Coordinates {
     own: Vivaldi,
-    peers: BTreeMap<NodeKey, Peer>,
+    peers: BTreeMap<NodeKey, PeerCoordinate>,
     /// Probes that were sent and not yet spent on requests.
     probes: u32,
     /// The member that asked for the coordinate in the current datagram.
@@ -189,8 +189,12 @@ impl Coordinates {
         (self.asked_by == Some(key)).then(|| PackedCoordinate::pack(self.own.coordinate()))
     }
 
-    fn peer(&mut self, key: NodeKey, addr: SocketAddr) -> &mut Peer {
+    fn peer(&mut self, key: NodeKey, addr: SocketAddr) -> &mut PeerCoordinate {
         self.handle_member(key, addr);
-        self.peers.entry(key).or_insert_with(|| Peer { addr, told: None, latency: Latency::default() })
+        self.peers.entry(key).or_insert_with(|| PeerCoordinate {
+            addr,
+            told: None,
+            latency: LatencyFilter::default(),
+        })
     }
 }

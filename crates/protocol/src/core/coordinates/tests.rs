@@ -1,6 +1,6 @@
 //! Nodes on a simulated map that measure each other in turn, and invalid reports of other nodes.
 
-use super::vivaldi::Refused;
+use super::vivaldi::InvalidRtt;
 use super::*;
 use crate::model::COORDINATE_DIMENSIONS;
 use proptest::prelude::*;
@@ -81,8 +81,8 @@ fn same_seed_gives_the_same_coordinate() {
 #[test]
 fn refuses_invalid_round_trip_times() {
     let mut node = Vivaldi::new(1);
-    assert_eq!(node.observe(&Coordinate::ORIGIN, Duration::from_secs(11)), Err(Refused));
-    assert_eq!(node.observe(&Coordinate::ORIGIN, Duration::MAX), Err(Refused));
+    assert_eq!(node.observe(&Coordinate::ORIGIN, Duration::from_secs(11)), Err(InvalidRtt));
+    assert_eq!(node.observe(&Coordinate::ORIGIN, Duration::MAX), Err(InvalidRtt));
     assert_eq!((*node.coordinate(), node.updates), (Coordinate::ORIGIN, 0));
     assert_eq!(node.observe(&Coordinate::ORIGIN, Duration::ZERO), Ok(()));
 }

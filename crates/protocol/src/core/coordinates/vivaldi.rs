@@ -28,7 +28,7 @@ type Vector = [f64; COORDINATE_DIMENSIONS];
 
 /// The round-trip time is invalid.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Refused;
+pub(super) struct InvalidRtt;
 
 pub(super) struct Vivaldi {
     at: Coordinate,
@@ -58,9 +58,9 @@ impl Vivaldi {
     }
 
     /// Updates the coordinate: a round trip to a node at `other` took `rtt`.
-    pub(super) fn observe(&mut self, other: &Coordinate, rtt: Duration) -> Result<(), Refused> {
+    pub(super) fn observe(&mut self, other: &Coordinate, rtt: Duration) -> Result<(), InvalidRtt> {
         if rtt > RTT_MAX {
-            return Err(Refused);
+            return Err(InvalidRtt);
         }
         let rtt_s = rtt.as_secs_f64().max(ZERO_S);
         let moved = self.moved(other, rtt_s).and_then(|at| self.adjusted(&at, other, rtt_s));

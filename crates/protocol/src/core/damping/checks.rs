@@ -23,15 +23,15 @@ const RETURNS_FREE: u32 = 3;
 
 /// A check that has become worse before.
 #[derive(Debug, Clone, Copy)]
-struct Past {
+struct CheckHistory {
     falls: u32,
     fell_at: Instant,
-    held: Option<Held>,
+    held: Option<DelayedImprovement>,
 }
 
 /// An improvement that is not reported yet.
 #[derive(Debug, Clone, Copy)]
-struct Held {
+struct DelayedImprovement {
     /// The status that is reported instead.
     as_status: CheckStatus,
     hold: Duration,
@@ -41,7 +41,7 @@ struct Held {
 /// All checks of this host that have become worse before.
 #[derive(Debug, Default)]
 pub(crate) struct CheckDamping {
-    past: BTreeMap<CheckId, Past>,
+    past: BTreeMap<CheckId, CheckHistory>,
     by_due: BTreeSet<(Instant, CheckId)>,
     /// When to look next whether other instances pass. It only counts while checks are held.
     look_at: Instant,
@@ -107,7 +107,7 @@ impl CheckDamping {
     }
 
     fn fell(&mut self, id: &CheckId, to: CheckStatus, config: &Config, now: Instant) {
-        let past = self.past.entry(id.clone()).or_insert(Past { falls: 0, fell_at: now, held: None });
+        let past = self.past.entry(id.clone()).or_insert(CheckHistory { falls: 0, fell_at: now, held: None });
         if now.since(past.fell_at) > config.check_hold_max * FORGIVEN_AFTER_HOLDS {
             past.falls = 0;
         }
@@ -122,7 +122,7 @@ impl CheckDamping {
         let Some(past) = self.past.get(id) else { return };
         if past.held.is_none() {
             let held = Self::hold(from, past.falls, config, now);
-            if let Some(Held { hold, .. }) = held {
+            if let Some(DelayedImprovement { hold, .. }) = held {
                 tracing::warn!(
                     target: "shoal::core::damping",
                     check = id.as_str(),
@@ -135,17 +135,17 @@ impl CheckDamping {
         }
     }
 
-    fn hold(as_status: CheckStatus, falls: u32, config: &Config, now: Instant) -> Option<Held> {
+    fn hold(as_status: CheckStatus, falls: u32, config: &Config, now: Instant) -> Option<DelayedImprovement> {
         let hold = hold(falls, RETURNS_FREE, config.check_hold_min, config.check_hold_max)?;
-        Some(Held { as_status, hold, due: now + hold })
+        Some(DelayedImprovement { as_status, hold, due: now + hold })
     }
 
-    fn set_held(&mut self, id: &CheckId, held: Option<Held>) {
+    fn set_held(&mut self, id: &CheckId, held: Option<DelayedImprovement>) {
         let Some(past) = self.past.get_mut(id) else { return };
         if let Some(before) = std::mem::replace(&mut past.held, held) {
             self.by_due.remove(&(before.due, id.clone()));
         }
-        if let Some(Held { due, .. }) = held {
+        if let Some(DelayedImprovement { due, .. }) = held {
             self.by_due.insert((due, id.clone()));
         }
     }

@@ -25,7 +25,7 @@ const RESTARTS_FREE: u32 = 3;
 
 /// A member that has failed before.
 #[derive(Debug, Clone, Copy)]
-struct Past {
+struct FailureHistory {
     falls: u32,
     fell_at: Instant,
     /// The generation in which it is failed now.
@@ -40,7 +40,7 @@ struct Past {
 
 #[derive(Debug, Default)]
 pub(crate) struct Damping {
-    past: BTreeMap<NodeKey, Past>,
+    past: BTreeMap<NodeKey, FailureHistory>,
     by_due: BTreeSet<(Instant, NodeKey)>,
     /// Flapping members are only ranked last.
     pub(crate) never_holds: bool,
@@ -96,7 +96,8 @@ impl Damping {
     }
 
     fn fell(&mut self, key: NodeKey, run: Generation, config: &Config, now: Instant) {
-        let none = Past { falls: 0, fell_at: now, down_in: None, hold: None, hidden: false, due: None };
+        let none =
+            FailureHistory { falls: 0, fell_at: now, down_in: None, hold: None, hidden: false, due: None };
         let past = self.past.entry(key).or_insert(none);
         if past.down_in.replace(run).is_some() {
             return;

@@ -6,7 +6,7 @@
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::catalog::{Catalog, Owner};
 use crate::core::config::Config;
-use crate::core::digest::Tree;
+use crate::core::digest::DigestTree;
 use crate::core::swim::Peers;
 use crate::model::{Generation, Instant, NodeKey, PackedEntry, Version};
 use crate::wire::frame::{Answer, Ask, Body, Held, Item, MemberUpdate, Page, Row, RowMember, Want};
@@ -49,8 +49,8 @@ impl AnswerBudget {
 }
 
 /// The tables from which answers are made.
-pub(crate) struct Known<'a> {
-    pub(crate) tree: &'a Tree,
+pub(crate) struct RepairTables<'a> {
+    pub(crate) tree: &'a DigestTree,
     pub(crate) peers: &'a Peers,
     pub(crate) own: MemberUpdate,
     pub(crate) catalog: &'a Catalog,
@@ -58,7 +58,7 @@ pub(crate) struct Known<'a> {
     pub(crate) held: &'a [Held],
 }
 
-impl Known<'_> {
+impl RepairTables<'_> {
     /// The row of a node, according to this agent's tables.
     pub(crate) fn row(&self, key: NodeKey) -> Row {
         let update = if key == self.own.key { Some(self.own) } else { self.peers.as_update(key) };
@@ -174,7 +174,7 @@ impl Answer {
 fn page(owner: &Owner, want: &Want, held: Option<&Held>, mut room: usize) -> Page {
     let same = want.generation == owner.generation();
     let have = if same { want.have } else { Version(0) };
-    let mut runs = Runs::new(held.filter(|_| same), have.max(want.cursor.unwrap_or_default()));
+    let mut runs = HeldRuns::new(held.filter(|_| same), have.max(want.cursor.unwrap_or_default()));
     let start = match want.cursor {
         Some(cursor) => cursor,
         None if owner.forgotten_to() > have && have > Version(0) => Version(0),
@@ -227,14 +227,14 @@ fn page(owner: &Owner, want: &Want, held: Option<&Held>, mut room: usize) -> Pag
 }
 
 /// Walks through the runs of a [`Held`] in the order of versions.
-struct Runs<'a> {
+struct HeldRuns<'a> {
     rest: std::slice::Iter<'a, u64>,
     /// The first version after the current run.
     end: u64,
     held: bool,
 }
 
-impl<'a> Runs<'a> {
+impl<'a> HeldRuns<'a> {
     fn new(held: Option<&'a Held>, from: Version) -> Self {
         let rest = held.map_or(&[][..], |held| &held.runs).iter();
         Self { rest, end: from.0.saturating_add(1), held: false }

@@ -53,7 +53,7 @@ pub(crate) mod rumours;
 pub(crate) mod session;
 mod window;
 
-use crate::core::digest::Tree;
+use crate::core::digest::DigestTree;
 use crate::core::user_events::SeenEvents;
 use answer::AnswerBudget;
 use packing::{PackedReaders, Packing};
@@ -69,7 +69,7 @@ pub(crate) struct Gossip {
     /// How much fits into packed answers.
     pub(crate) packing: Packing,
     /// Digests of everything that agents must agree on.
-    pub(crate) tree: Tree,
+    pub(crate) tree: DigestTree,
     /// The user events that were delivered.
     pub(crate) user_events: SeenEvents,
 }

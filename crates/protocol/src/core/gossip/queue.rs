@@ -30,7 +30,7 @@ struct Rumour<V> {
 
 /// A queue of rumours with values `V`. A key `K` says what a rumour is about.
 #[derive(Debug)]
-pub(crate) struct Queue<K, V> {
+pub(crate) struct RumourQueue<K, V> {
     rumours: BTreeMap<K, Rumour<V>>,
     /// Least sent first, and of those the newest first.
     by_sends: BTreeSet<(u32, u64, K)>,
@@ -44,7 +44,7 @@ pub(crate) struct Queue<K, V> {
     pub(crate) sent: u64,
 }
 
-impl<K: Ord + Clone, V: Clone> Queue<K, V> {
+impl<K: Ord + Clone, V: Clone> RumourQueue<K, V> {
     pub(crate) fn new(max: usize) -> Self {
         Self {
             rumours: BTreeMap::new(),
@@ -177,7 +177,7 @@ mod tests {
 
     #[test]
     fn least_sent_rumours_go_first_and_the_newest_of_those() {
-        let mut q: Queue<u32, ()> = Queue::new(10);
+        let mut q: RumourQueue<u32, ()> = RumourQueue::new(10);
         for k in 0..4 {
             q.push(k, (), 10, None, Instant::START);
         }
@@ -191,7 +191,7 @@ mod tests {
 
     #[test]
     fn a_newer_rumour_replaces_the_older_one() {
-        let mut q: Queue<u32, &str> = Queue::new(10);
+        let mut q: RumourQueue<u32, &str> = RumourQueue::new(10);
         q.push(1, "old", 10, None, Instant::START);
         q.sent(&1, 5, 12);
         q.push(1, "new", 10, None, Instant::START);
@@ -206,7 +206,7 @@ mod tests {
 
     #[test]
     fn full_queue_drops_the_most_sent_rumour() {
-        let mut q: Queue<u32, ()> = Queue::new(3);
+        let mut q: RumourQueue<u32, ()> = RumourQueue::new(3);
         for k in 0..3 {
             q.push(k, (), 10, None, Instant::START);
         }
@@ -218,7 +218,7 @@ mod tests {
 
     #[test]
     fn eager_rounds_come_after_0_5_20_80_and_320_ms() {
-        let mut q: Queue<u32, ()> = Queue::new(3);
+        let mut q: RumourQueue<u32, ()> = RumourQueue::new(3);
         q.push(1, (), 10, None, Instant::START);
         let mut at = Vec::new();
         for _ in 0..5 {
@@ -232,7 +232,7 @@ mod tests {
 
     #[test]
     fn rumour_is_not_sent_back_to_its_sender() {
-        let mut q: Queue<u32, ()> = Queue::new(3);
+        let mut q: RumourQueue<u32, ()> = RumourQueue::new(3);
         q.push(1, (), 10, Some(TO), Instant::START);
         assert!(q.fitting(100, TO).is_empty());
         assert_eq!(q.fitting(100, NodeKey(2)), [1]);

@@ -5,7 +5,7 @@
 //! nothing else. A difference must last for a while before this agent asks any questions, because most
 //! differences are updates that are still on their way.
 
-use super::session::{RepairSession, Wanted};
+use super::session::{MissingEntries, RepairSession};
 use crate::core::config::Config;
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::Digest;
@@ -222,7 +222,7 @@ impl Repair {
     pub(crate) fn pull_behind(
         &mut self,
         now: Instant,
-        want: impl Fn(NodeKey) -> Option<Wanted>,
+        want: impl Fn(NodeKey) -> Option<MissingEntries>,
         mut other: impl FnMut() -> Option<SocketAddr>,
     ) {
         let due: Vec<NodeKey> = self.behind.iter().filter(|(_, b)| b.due <= now).map(|(k, _)| *k).collect();
@@ -274,7 +274,7 @@ impl Repair {
         }
     }
 
-    fn help(&mut self, helper: SocketAddr, list: Vec<Wanted>) {
+    fn help(&mut self, helper: SocketAddr, list: Vec<MissingEntries>) {
         self.start(|id| {
             let mut x = RepairSession::targeted(helper, id);
             x.helps = true;
@@ -361,10 +361,10 @@ mod tests {
     use crate::model::{Generation, Version};
     use crate::wire::frame::Want;
 
-    fn wanted(owner: u64) -> Wanted {
+    fn wanted(owner: u64) -> MissingEntries {
         let (generation, have) = (Generation(1), Version(0));
         let want = Want { owner: NodeKey(owner), generation, have, cursor: None };
-        Wanted { want, upto: (generation, Version(1)) }
+        MissingEntries { want, upto: (generation, Version(1)) }
     }
 
     fn addr(n: u16) -> SocketAddr {
@@ -393,7 +393,8 @@ mod tests {
     #[test]
     fn new_member_compares_until_there_is_no_difference_and_at_most_5_times() {
         let config = Config::default();
-        let (empty, mut other) = (crate::core::digest::Tree::default(), crate::core::digest::Tree::default());
+        let (empty, mut other) =
+            (crate::core::digest::DigestTree::default(), crate::core::digest::DigestTree::default());
         other.set(NodeKey(7), Some(7));
         for (theirs, looks) in [(&empty, 1), (&other, LOOKS_MAX)] {
             let mut repair = Repair::new(1);

@@ -12,7 +12,7 @@
 //! events get what is left.
 
 use super::packing::Packing;
-use super::queue::Queue;
+use super::queue::RumourQueue;
 use crate::core::Outgoing;
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::Config;
@@ -76,7 +76,7 @@ const QUEUES: usize = 4;
 
 /// What a rumour is about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum Topic {
+enum RumourTopic {
     /// The suspicion of a member by an accuser.
     Accusation(NodeKey, NodeKey),
     Member(NodeKey),
@@ -139,7 +139,7 @@ pub(crate) struct Need {
 }
 
 pub(crate) struct Rumours {
-    queues: [Queue<Topic, Payload>; QUEUES],
+    queues: [RumourQueue<RumourTopic, Payload>; QUEUES],
     own: NodeKey,
     config: Config,
     cluster: ClusterHash,
@@ -164,7 +164,7 @@ impl Rumours {
         let (most, members) = (config.max_rumours, config.max_rumours.min(config.max_members));
         let limits = [members, members, most, most.min(USER_EVENTS_MAX)];
         Self {
-            queues: limits.map(Queue::new),
+            queues: limits.map(RumourQueue::new),
             own,
             byte_rate,
             bytes: Bucket::new(byte_rate, now),
@@ -182,7 +182,7 @@ impl Rumours {
     // ---- getters
 
     pub(crate) fn waiting(&self) -> usize {
-        self.queues.iter().map(Queue::len).sum()
+        self.queues.iter().map(RumourQueue::len).sum()
     }
 
     pub(crate) fn queued(&self) -> u64 {
@@ -198,7 +198,7 @@ impl Rumours {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        let [accusations, members, catalog, user_events] = self.queues.each_ref().map(Queue::next_due);
+        let [accusations, members, catalog, user_events] = self.queues.each_ref().map(RumourQueue::next_due);
         let members = accusations.into_iter().chain(members).min();
         let members = members.map(|due| due.max(self.members_may_at().unwrap_or(due)));
         let due = [members, catalog, user_events].into_iter().flatten().min()?;
@@ -231,19 +231,19 @@ impl Rumours {
             return;
         }
         let bytes = codec::encode(&u).len();
-        self.queues[MEMBERS].push(Topic::Member(u.key), Payload::Member(u), bytes, from, now);
+        self.queues[MEMBERS].push(RumourTopic::Member(u.key), Payload::Member(u), bytes, from, now);
     }
 
     pub(crate) fn accusation(&mut self, a: Accusation, from: Option<NodeKey>, now: Instant) {
         let bytes = codec::encode(&Charge::group(&[a])).len();
-        let topic = Topic::Accusation(a.subject, a.accuser);
+        let topic = RumourTopic::Accusation(a.subject, a.accuser);
         self.queues[ACCUSATIONS].push(topic, Payload::Accusation(a), bytes, from, now);
     }
 
     /// Drops the accusations of `subject`, because the suspicion is over.
     pub(crate) fn absolve(&mut self, subject: NodeKey, accusers: &[NodeKey]) {
         for accuser in accusers {
-            self.queues[ACCUSATIONS].remove(&Topic::Accusation(subject, *accuser));
+            self.queues[ACCUSATIONS].remove(&RumourTopic::Accusation(subject, *accuser));
         }
     }
 
@@ -252,7 +252,7 @@ impl Rumours {
             return;
         }
         let bytes = codec::encode(&head).len();
-        self.queues[CATALOG].push(Topic::Head(head.owner), Payload::Head(head), bytes, from, now);
+        self.queues[CATALOG].push(RumourTopic::Head(head.owner), Payload::Head(head), bytes, from, now);
     }
 
     pub(crate) fn record(
@@ -276,13 +276,19 @@ impl Rumours {
             self.head(record.head, from, now);
             return;
         }
-        let topic = Topic::Entry(record.head.owner, key);
+        let topic = RumourTopic::Entry(record.head.owner, key);
         self.queues[CATALOG].push(topic, Payload::Record(Box::new(record), age), bytes, from, now);
     }
 
     pub(crate) fn restart(&mut self, notice: Restarting, from: Option<NodeKey>, now: Instant) {
         let bytes = codec::encode(&notice).len() + FRAME_OVERHEAD_BYTES;
-        self.queues[CATALOG].push(Topic::Restart(notice.key), Payload::Restart(notice), bytes, from, now);
+        self.queues[CATALOG].push(
+            RumourTopic::Restart(notice.key),
+            Payload::Restart(notice),
+            bytes,
+            from,
+            now,
+        );
     }
 
     pub(crate) fn user_event(
@@ -293,12 +299,12 @@ impl Rumours {
         now: Instant,
     ) {
         let bytes = codec::encode(&*event).len() + AGE_BYTES + FRAME_OVERHEAD_BYTES;
-        let topic = Topic::UserEvent(event.id);
+        let topic = RumourTopic::UserEvent(event.id);
         self.queues[USER_EVENTS].push(topic, Payload::UserEvent(event, age), bytes, from, now);
     }
 
     pub(crate) fn forget_all(&mut self) {
-        self.queues.iter_mut().for_each(Queue::clear);
+        self.queues.iter_mut().for_each(RumourQueue::clear);
     }
 
     // ---- sending
@@ -319,13 +325,13 @@ impl Rumours {
     }
 
     /// Adds rumours of one queue to a datagram.
-    fn push(&self, datagram: &mut DatagramBuilder, queue: usize, topics: &[Topic], now: Instant) {
+    fn push(&self, datagram: &mut DatagramBuilder, queue: usize, topics: &[RumourTopic], now: Instant) {
         let fit = self.frames(queue, topics, now).iter().all(|frame| datagram.push(frame));
         debug_assert!(fit, "rumours are chosen by their encoded size");
     }
 
     /// The frames with these rumours of one queue.
-    fn frames(&self, queue: usize, topics: &[Topic], now: Instant) -> Vec<Frame> {
+    fn frames(&self, queue: usize, topics: &[RumourTopic], now: Instant) -> Vec<Frame> {
         let (mut accusations, mut members, mut heads) = (Vec::new(), Vec::new(), Vec::new());
         let (mut records, mut ages, mut frames) = (Vec::new(), Vec::new(), Vec::new());
         for payload in topics.iter().filter_map(|topic| self.queues[queue].value(topic)) {
@@ -360,7 +366,12 @@ impl Rumours {
     }
 
     /// A datagram of at most `max` bytes with packed catalog rumours, which it removes from `due`.
-    fn packed(&mut self, due: &mut &[Topic], max: usize, now: Instant) -> Option<(Vec<u8>, Vec<Topic>)> {
+    fn packed(
+        &mut self,
+        due: &mut &[RumourTopic],
+        max: usize,
+        now: Instant,
+    ) -> Option<(Vec<u8>, Vec<RumourTopic>)> {
         let mut datagram = DatagramBuilder::new(self.cluster, max);
         let mut packing = self.packing;
         let filled = packing.fill(datagram.room(), |plain| {
@@ -412,7 +423,7 @@ impl Rumours {
         let max =
             targets.iter().map(|(_, addr)| max_to(*addr)).min().unwrap_or(self.config.plain_bytes_max());
         let (storm, budgets) = (self.is_storm(), self.budgets(need));
-        let due: [Vec<Topic>; QUEUES] = std::array::from_fn(|at| {
+        let due: [Vec<RumourTopic>; QUEUES] = std::array::from_fn(|at| {
             let queue = &self.queues[at];
             if storm && at == CATALOG { queue.due_least_sent(now, DUE_MAX) } else { queue.due(now, DUE_MAX) }
         });
@@ -440,7 +451,7 @@ impl Rumours {
             // Membership goes first, but if catalog rumours wait as well, each gets half.
             let all = sample.room();
             let share = if due[CATALOG].is_empty() { all } else { all / 2 };
-            let mut taken: [Vec<Topic>; QUEUES] = Default::default();
+            let mut taken: [Vec<RumourTopic>; QUEUES] = Default::default();
             for (queue, topics) in taken.iter_mut().enumerate() {
                 *topics = take(&self.queues[queue], &mut due[queue], room_of(queue, &sample, all, share));
                 self.push(&mut sample, queue, topics, now);
@@ -469,7 +480,7 @@ impl Rumours {
     }
 
     /// Records that rumours of a queue were sent in an eager round: how often, of how many times in all.
-    fn note_sent(&mut self, queue: usize, topics: &[Topic], (times, budget): (u32, u32), now: Instant) {
+    fn note_sent(&mut self, queue: usize, topics: &[RumourTopic], (times, budget): (u32, u32), now: Instant) {
         let tick = self.config.gossip_tick();
         for topic in topics {
             self.queues[queue].next_round(topic, now, tick);
@@ -523,7 +534,11 @@ fn room_of(queue: usize, datagram: &DatagramBuilder, all: usize, share: usize) -
 }
 
 /// Removes the first of `due` that fit into `room` bytes together, and returns them.
-fn take(queue: &Queue<Topic, Payload>, due: &mut &[Topic], mut room: usize) -> Vec<Topic> {
+fn take(
+    queue: &RumourQueue<RumourTopic, Payload>,
+    due: &mut &[RumourTopic],
+    mut room: usize,
+) -> Vec<RumourTopic> {
     let mut taken = Vec::new();
     while let Some((topic, rest)) = due.split_first() {
         let bytes = queue.bytes_of(topic).unwrap_or(0);

@@ -4,9 +4,9 @@
 //! missing. [`super::window`] holds its open questions, and [`super::pull`] what has arrived of a table.
 
 use super::pull::{Fetch, Pull};
-use super::window::{WINDOW, Window};
+use super::window::{QuestionWindow, WINDOW};
 use crate::core::catalog::Pulled;
-use crate::core::digest::Tree;
+use crate::core::digest::DigestTree;
 use crate::model::{Generation, Instant, NodeKey, Version};
 use crate::wire::frame::{Ask, Digest, Item, Page, Want};
 use std::collections::btree_map::Entry;
@@ -38,19 +38,19 @@ enum Task {
     Parts { bucket: u8 },
     Rows { bucket: u8, part: Option<u8>, after: Option<NodeKey> },
     Range { after: Option<NodeKey>, until: NodeKey },
-    Records(Vec<Wanted>),
+    Records(Vec<MissingEntries>),
     Chunk(Fetch),
 }
 
 /// What is missing of an owner's table, and the version up to which it is missing. If rumours have brought
 /// the table up to that version, the session need not ask for it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Wanted {
+pub(crate) struct MissingEntries {
     pub(crate) want: Want,
     pub(crate) upto: (Generation, Version),
 }
 
-impl Wanted {
+impl MissingEntries {
     /// From the first page: what earlier pages listed is lost with the session that asked for them.
     const fn anew(self) -> Self {
         Self { want: Want { cursor: None, ..self.want }, ..self }
@@ -59,7 +59,7 @@ impl Wanted {
 
 /// A result that the caller has to process.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Progress {
+pub(crate) enum RepairProgress {
     /// Merge this page.
     Page(Page),
     /// Merge this entry, which was fetched in chunks.
@@ -84,8 +84,8 @@ pub(crate) struct RepairSession {
     /// The session's own list was shared out.
     shared: bool,
     tasks: VecDeque<Task>,
-    wants: VecDeque<Wanted>,
-    window: Window<Task>,
+    wants: VecDeque<MissingEntries>,
+    window: QuestionWindow<Task>,
     /// Owners on the list or in open questions. Each one is pulled only once at a time.
     pulling: BTreeMap<NodeKey, Pull>,
     failed: bool,
@@ -103,7 +103,7 @@ impl RepairSession {
             shared: false,
             tasks: VecDeque::new(),
             wants: VecDeque::new(),
-            window: Window::new(first_id),
+            window: QuestionWindow::new(first_id),
             pulling: BTreeMap::new(),
             failed: false,
         }
@@ -139,7 +139,7 @@ impl RepairSession {
     }
 
     /// Adds an owner's table to the list of the session.
-    pub(crate) fn want(&mut self, wanted: Wanted) {
+    pub(crate) fn want(&mut self, wanted: MissingEntries) {
         if self.wants.len() < WANTS_MAX
             && let Entry::Vacant(slot) = self.pulling.entry(wanted.want.owner)
         {
@@ -174,7 +174,7 @@ impl RepairSession {
 
     /// Splits the list into `among` parts, keeps one and returns the others. Owners whose first pages have
     /// arrived stay here, because no other session knows what those pages listed.
-    pub(crate) fn share_out(&mut self, among: usize) -> Vec<Vec<Wanted>> {
+    pub(crate) fn share_out(&mut self, among: usize) -> Vec<Vec<MissingEntries>> {
         self.shared = true;
         let mut lists = vec![Vec::new(); among.saturating_sub(1)];
         for (n, wanted) in std::mem::take(&mut self.wants).into_iter().enumerate() {
@@ -194,7 +194,7 @@ impl RepairSession {
     }
 
     /// Owners that are not pulled yet.
-    pub(crate) fn leftovers(&self) -> Vec<Wanted> {
+    pub(crate) fn leftovers(&self) -> Vec<MissingEntries> {
         let asked = self.window.tasks().filter_map(|task| match task {
             Task::Records(wants) => Some(wants),
             Task::Buckets | Task::Parts { .. } | Task::Rows { .. } | Task::Range { .. } | Task::Chunk(_) => {
@@ -224,7 +224,11 @@ impl RepairSession {
 
     /// Questions to send now: those whose timeout has expired, then new ones while the window is open. Tables
     /// that have arrived by other means (`has_come`) are not asked for, or not again.
-    pub(crate) fn questions(&mut self, now: Instant, has_come: impl Fn(&Wanted) -> bool) -> Vec<(u32, Ask)> {
+    pub(crate) fn questions(
+        &mut self,
+        now: Instant,
+        has_come: impl Fn(&MissingEntries) -> bool,
+    ) -> Vec<(u32, Ask)> {
         self.drop_needless(now, &has_come);
         let silence_max = if self.helps { HELPER_SILENCE_MAX } else { SILENCE_MAX };
         let Some(again) = self.window.repeat(now, silence_max) else {
@@ -248,7 +252,7 @@ impl RepairSession {
     }
 
     /// The next owners for one question.
-    fn next_wants(&mut self, has_come: &impl Fn(&Wanted) -> bool) -> Vec<Wanted> {
+    fn next_wants(&mut self, has_come: &impl Fn(&MissingEntries) -> bool) -> Vec<MissingEntries> {
         let mut next = Vec::new();
         while next.len() < WANTS_PER_ASK
             && let Some(wanted) = self.wants.pop_front()
@@ -263,7 +267,7 @@ impl RepairSession {
     }
 
     /// Drops questions that are due for repetition if everything that they ask for has arrived.
-    fn drop_needless(&mut self, now: Instant, has_come: &impl Fn(&Wanted) -> bool) {
+    fn drop_needless(&mut self, now: Instant, has_come: &impl Fn(&MissingEntries) -> bool) {
         let pulling = &mut self.pulling;
         self.window.drop_due(now, |task| match task {
             Task::Records(wants) if wants.iter().all(has_come) => {
@@ -274,7 +278,7 @@ impl RepairSession {
         });
     }
 
-    /// Repeats all open questions. See [`Window::repeat_all`].
+    /// Repeats all open questions. See [`QuestionWindow::repeat_all`].
     pub(crate) fn ask_again(&mut self, now: Instant) {
         self.window.repeat_all(now);
     }
@@ -300,7 +304,7 @@ impl RepairSession {
     }
 
     /// Handles the digests of the peer's buckets, or of the parts of one bucket.
-    pub(crate) fn on_digests(&mut self, id: u32, theirs: &[Digest], tree: &Tree) {
+    pub(crate) fn on_digests(&mut self, id: u32, theirs: &[Digest], tree: &DigestTree) {
         let bucket = match self.window.get(id) {
             Some(Task::Buckets) => None,
             Some(Task::Parts { bucket }) => Some(*bucket),
@@ -372,7 +376,7 @@ impl RepairSession {
     }
 
     /// Handles pages for the first wants of question `id`. `max` is the largest accepted body, in bytes.
-    pub(crate) fn on_records(&mut self, id: u32, pages: Vec<Page>, max: usize) -> Vec<Progress> {
+    pub(crate) fn on_records(&mut self, id: u32, pages: Vec<Page>, max: usize) -> Vec<RepairProgress> {
         let Some(Task::Records(wants)) = self.window.get(id) else { return Vec::new() };
         let wants = wants.clone();
         self.window.remove(id);
@@ -396,8 +400,14 @@ impl RepairSession {
         progress
     }
 
-    fn on_page(&mut self, wanted: Wanted, page: Page, max: usize, progress: &mut Vec<Progress>) {
-        let Wanted { want, upto } = wanted;
+    fn on_page(
+        &mut self,
+        wanted: MissingEntries,
+        page: Page,
+        max: usize,
+        progress: &mut Vec<RepairProgress>,
+    ) {
+        let MissingEntries { want, upto } = wanted;
         let owner = want.owner;
         if page.generation == Generation(0) {
             self.pulling.remove(&owner);
@@ -408,20 +418,20 @@ impl RepairSession {
             // The owner was restarted between two pages, so begin again with its new generation.
             *pull = Pull::default();
             let want = Want { generation: page.generation, have: Version(0), cursor: None, ..want };
-            self.wants.push_front(Wanted { want, upto });
+            self.wants.push_front(MissingEntries { want, upto });
             return;
         }
         let have = if page.generation == want.generation { want.have } else { Version(0) };
         let large = pull.add_page(&page, want.cursor.is_none(), max);
         self.tasks.extend(large.into_iter().map(Task::Chunk));
         let (generation, next) = (page.generation, page.next);
-        progress.push(Progress::Page(page));
+        progress.push(RepairProgress::Page(page));
         match next {
             // Each page must advance, or a faulty peer could keep the session busy for ever.
             Some(next) if want.cursor.is_none_or(|cursor| next > cursor) => {
-                progress.extend(pull.completed_before(next, owner, generation).map(Progress::Complete));
+                progress.extend(pull.completed_before(next, owner, generation).map(RepairProgress::Complete));
                 let want = Want { owner, generation, have, cursor: Some(next) };
-                self.wants.push_front(Wanted { want, upto });
+                self.wants.push_front(MissingEntries { want, upto });
             }
             Some(_) => {
                 self.pulling.remove(&owner);
@@ -433,16 +443,16 @@ impl RepairSession {
         }
     }
 
-    fn finish(&mut self, owner: NodeKey, generation: Generation, progress: &mut Vec<Progress>) {
+    fn finish(&mut self, owner: NodeKey, generation: Generation, progress: &mut Vec<RepairProgress>) {
         if let Entry::Occupied(pull) = self.pulling.entry(owner)
             && pull.get().is_complete()
         {
-            progress.push(Progress::Complete(pull.remove().into_pulled(owner, generation)));
+            progress.push(RepairProgress::Complete(pull.remove().into_pulled(owner, generation)));
         }
     }
 
     /// Handles a piece of a large body.
-    pub(crate) fn on_chunk(&mut self, id: u32, total: u32, bytes: &[u8]) -> Vec<Progress> {
+    pub(crate) fn on_chunk(&mut self, id: u32, total: u32, bytes: &[u8]) -> Vec<RepairProgress> {
         let Some(Task::Chunk(fetch)) = self.window.get(id) else { return Vec::new() };
         let mut fetch = fetch.clone();
         self.window.remove(id);
@@ -456,7 +466,7 @@ impl RepairSession {
             self.tasks.push_front(Task::Chunk(fetch));
             return Vec::new();
         }
-        let mut progress = vec![Progress::Item(owner, generation, fetch.into_item())];
+        let mut progress = vec![RepairProgress::Item(owner, generation, fetch.into_item())];
         if let Some(pull) = self.pulling.get_mut(&owner) {
             pull.fetched();
             self.finish(owner, generation, &mut progress);
@@ -483,10 +493,10 @@ mod tests {
     use super::super::window::FIRST_TIMEOUT;
     use super::*;
 
-    fn want(owner: u64, cursor: Option<u64>) -> Wanted {
+    fn want(owner: u64, cursor: Option<u64>) -> MissingEntries {
         let cursor = cursor.map(Version);
         let want = Want { owner: NodeKey(owner), generation: Generation(1), have: Version(3), cursor };
-        Wanted { want, upto: (Generation(1), Version(9)) }
+        MissingEntries { want, upto: (Generation(1), Version(9)) }
     }
 
     #[test]
@@ -500,7 +510,7 @@ mod tests {
             });
             wants.flatten().map(|w| w.owner.0).collect()
         };
-        let even = |w: &Wanted| w.want.owner.0.is_multiple_of(2);
+        let even = |w: &MissingEntries| w.want.owner.0.is_multiple_of(2);
         let asked = owners(x.questions(Instant::START, even));
         assert_eq!(asked, (0..96).map(|n| n + 1).step_by(2).collect::<Vec<_>>());
         assert!(!x.is_pulling(NodeKey(0)) && x.is_pulling(NodeKey(1)));

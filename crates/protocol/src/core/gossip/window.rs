@@ -16,7 +16,7 @@ const TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
 /// A question that was sent and not answered yet.
 #[derive(Debug)]
-struct Question<T> {
+struct OpenQuestion<T> {
     task: T,
     sent_at: Instant,
     due: Instant,
@@ -25,8 +25,8 @@ struct Question<T> {
 
 /// The open questions to one peer, by number. `T` is what a question is for.
 #[derive(Debug)]
-pub(super) struct Window<T> {
-    open: BTreeMap<u32, Question<T>>,
+pub(super) struct QuestionWindow<T> {
+    open: BTreeMap<u32, OpenQuestion<T>>,
     next_id: u32,
     /// Smoothed time from question to answer.
     round_trip: Option<Duration>,
@@ -36,7 +36,7 @@ pub(super) struct Window<T> {
     refused_at: Option<Instant>,
 }
 
-impl<T> Window<T> {
+impl<T> QuestionWindow<T> {
     pub(super) const fn new(first_id: u32) -> Self {
         Self { open: BTreeMap::new(), next_id: first_id, round_trip: None, heard_at: None, refused_at: None }
     }
@@ -72,7 +72,7 @@ impl<T> Window<T> {
         let id = self.next_id;
         self.next_id = self.next_id.wrapping_add(1);
         let due = now + self.timeout();
-        self.open.insert(id, Question { task, sent_at: now, due, tries: 1 });
+        self.open.insert(id, OpenQuestion { task, sent_at: now, due, tries: 1 });
         id
     }
 

@@ -32,7 +32,7 @@ use crate::wire::frame::{Accusation, Liveness};
 use crate::wire::port_report::{PortReport, subject_of};
 use crate::wire::record;
 use bytes::Bytes;
-use results::{Accused, Due, PORTS_MAX, PortResults};
+use results::{Accused, PORTS_MAX, PortCheckTimer, PortResults};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -267,13 +267,13 @@ impl PortChecks {
     pub(super) fn handle_timeout(&mut self, cx: &PortCheckContext<'_>) {
         while let Some(due) = self.results.due(cx.now) {
             match due {
-                Due::StandIn(key) => {
+                PortCheckTimer::StandIn(key) => {
                     self.report_ports(key, cx);
                     if self.results.reporters(key).count() < REPORTERS {
                         self.begin(key, cx);
                     }
                 }
-                Due::Repeat(key) => {
+                PortCheckTimer::Repeat(key) => {
                     let is_alone = cx.swim.peers().live().is_empty();
                     let check =
                         self.accused(key, cx).filter(|_| is_alone || !cx.swim.is_isolated(cx.now)).and_then(
@@ -284,7 +284,7 @@ impl PortChecks {
                         None => self.evaluate_reports(key, cx),
                     }
                 }
-                Due::End(key) => {
+                PortCheckTimer::End(key) => {
                     self.evaluate_reports(key, cx);
                     self.output.push_back(PortCheckOutput::Report(key, None));
                 }

@@ -52,7 +52,7 @@ pub(super) type Accused = (Epoch, Incarnation);
 
 /// A check by this agent.
 #[derive(Debug)]
-struct Run {
+struct PortCheckRun {
     accused: Accused,
     addr: IpAddr,
     number: u64,
@@ -81,16 +81,16 @@ struct Subject {
 /// The checks of this agent and the reports of all members.
 #[derive(Debug, Default)]
 pub(super) struct PortResults {
-    runs: BTreeMap<NodeKey, Run>,
+    runs: BTreeMap<NodeKey, PortCheckRun>,
     subjects: BTreeMap<NodeKey, Subject>,
-    /// When [`Due::StandIn`] is due for a node.
+    /// When [`PortCheckTimer::StandIn`] is due for a node.
     standing_in: BTreeMap<NodeKey, Instant>,
     number: u64,
 }
 
 /// Something that is due.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Due {
+pub(super) enum PortCheckTimer {
     /// This agent reports what it found on the node. If it has not checked the node, it does so now, unless
     /// enough members have reported.
     StandIn(NodeKey),
@@ -186,7 +186,7 @@ impl PortResults {
             self.runs.remove(&oldest);
         }
         self.number += 1;
-        let run = Run {
+        let run = PortCheckRun {
             accused,
             addr,
             number: self.number,
@@ -301,17 +301,17 @@ impl PortResults {
     }
 
     /// Returns what is due first.
-    pub(super) fn due(&mut self, now: Instant) -> Option<Due> {
+    pub(super) fn due(&mut self, now: Instant) -> Option<PortCheckTimer> {
         if let Some((&node, _)) = self.standing_in.iter().find(|(_, at)| **at <= now) {
             self.standing_in.remove(&node);
-            return Some(Due::StandIn(node));
+            return Some(PortCheckTimer::StandIn(node));
         }
         self.subjects.iter().find_map(|(node, subject)| {
             let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
             if is_due(subject.ends_at) {
-                return Some(Due::End(*node));
+                return Some(PortCheckTimer::End(*node));
             }
-            is_due(subject.repeat_at).then_some(Due::Repeat(*node))
+            is_due(subject.repeat_at).then_some(PortCheckTimer::Repeat(*node))
         })
     }
 }
@@ -381,9 +381,9 @@ mod tests {
         assert_eq!(first, report(1, &[80], &[]));
         checks.put_report(NODE, NodeKey(1), Some(first));
         assert!(checks.evaluate(NODE, Some((ACCUSED, now + REPEAT_AFTER * 9)), Some(0), now));
-        assert_eq!(checks.due(now + UNCONFIRMED_FOR), Some(Due::StandIn(NODE)));
+        assert_eq!(checks.due(now + UNCONFIRMED_FOR), Some(PortCheckTimer::StandIn(NODE)));
         assert_eq!(checks.next(), Some(now + REPEAT_AFTER));
-        assert_eq!(checks.due(now + REPEAT_AFTER), Some(Due::Repeat(NODE)));
+        assert_eq!(checks.due(now + REPEAT_AFTER), Some(PortCheckTimer::Repeat(NODE)));
 
         let again = checks.repeat(NODE, ACCUSED, addr, false, now + REPEAT_AFTER).expect("a port is open");
         assert_eq!(again.ports, [80]);
@@ -420,7 +420,7 @@ mod tests {
         assert!(!checks.evaluate(NODE, None, Some(0), Instant::START), "its agent is live");
         assert!(checks.evaluate(NODE, Some((ACCUSED, until)), None, Instant::START));
         assert_eq!((checks.open(NODE).map(|open| open.len()), checks.next()), (Some(1), Some(until)));
-        assert_eq!(checks.due(until), Some(Due::End(NODE)));
+        assert_eq!(checks.due(until), Some(PortCheckTimer::End(NODE)));
         assert!(checks.evaluate(NODE, Some((ACCUSED, until)), None, until));
         assert_eq!((checks.open(NODE), checks.next()), (None, None));
     }

@@ -4,7 +4,7 @@
 //! then on, while its address answers. So what is found at the address says nothing about it, and it need not be
 //! waited for.
 
-use super::{Output, Swim};
+use super::{Swim, SwimOutput};
 use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Liveness, MemberUpdate};
 use std::net::SocketAddr;
@@ -20,7 +20,7 @@ impl Swim {
     pub(super) fn store(&mut self, u: &MemberUpdate, now: Instant) {
         let before = self.peers.get(u.key).map(|peer| (peer.addr, peer.epoch));
         self.peers.put(u, now);
-        self.output.push_back(Output::Changed(u.key));
+        self.output.push_back(SwimOutput::Changed(u.key));
         self.note_neighbours(u.key, &[before.map_or(u.addr, |(addr, _)| addr), u.addr]);
         if u.state == Liveness::Alive && before != Some((u.addr, u.epoch)) {
             self.probe_predecessors(u, now);
@@ -32,7 +32,7 @@ impl Swim {
         let [former, current] = *addrs;
         let at = |addr: SocketAddr| self.peers.at(addr).filter(|(other, _)| *other != key);
         let others = at(current).chain(at(former).filter(|_| former != current));
-        self.output.extend(others.map(|(other, _)| Output::Neighbour(other)));
+        self.output.extend(others.map(|(other, _)| SwimOutput::Neighbour(other)));
     }
 
     /// A member appeared at its address. Others there are probably gone, so a few agents ping them at once.

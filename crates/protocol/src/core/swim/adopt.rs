@@ -4,7 +4,7 @@
 //! it to begin with a settled cluster.
 
 use super::identity::FocaId;
-use super::{Output, Peers, Swim, to_foca};
+use super::{Peers, Swim, SwimOutput, to_foca};
 use crate::model::Instant;
 use crate::wire::frame::{Epoch, Liveness, MemberUpdate};
 use foca::Member;
@@ -63,7 +63,7 @@ impl Swim {
                 Liveness::Alive => {}
             }
         }
-        self.output.push_back(Output::News(self.own_update()));
+        self.output.push_back(SwimOutput::News(self.own_update()));
     }
 
     /// Takes over the members of a settled cluster, without this node. The first probe starts at a random

@@ -46,7 +46,7 @@ pub(super) struct Adapter {
 /// Never returned: encoding into memory cannot fail, and only values that were encoded here are decoded.
 #[derive(Debug, thiserror::Error)]
 #[error("internal SWIM message does not decode")]
-pub(super) struct Broken;
+pub(super) struct FocaCodecError;
 
 const ID_BYTES: usize = 16;
 
@@ -55,38 +55,38 @@ fn put_id(id: FocaId, buf: &mut impl BufMut) {
     buf.put_u64_le(id.epoch.0);
 }
 
-fn get_id(buf: &mut impl Buf) -> Result<FocaId, Broken> {
+fn get_id(buf: &mut impl Buf) -> Result<FocaId, FocaCodecError> {
     if buf.remaining() < ID_BYTES {
-        return Err(Broken);
+        return Err(FocaCodecError);
     }
     Ok(FocaId { key: NodeKey(buf.get_u64_le()), epoch: Epoch(buf.get_u64_le()) })
 }
 
-fn get_u8(buf: &mut impl Buf) -> Result<u8, Broken> {
-    if buf.has_remaining() { Ok(buf.get_u8()) } else { Err(Broken) }
+fn get_u8(buf: &mut impl Buf) -> Result<u8, FocaCodecError> {
+    if buf.has_remaining() { Ok(buf.get_u8()) } else { Err(FocaCodecError) }
 }
 
 impl foca::Codec<FocaId> for Adapter {
-    type Error = Broken;
+    type Error = FocaCodecError;
 
-    fn encode_header(&mut self, header: &Header<FocaId>, mut buf: impl BufMut) -> Result<(), Broken> {
+    fn encode_header(&mut self, header: &Header<FocaId>, mut buf: impl BufMut) -> Result<(), FocaCodecError> {
         put_header(header, &mut buf);
         Ok(())
     }
 
-    fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<FocaId>, Broken> {
+    fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<FocaId>, FocaCodecError> {
         get_header(&mut buf)
     }
 
-    fn encode_member(&mut self, member: &Member<FocaId>, _buf: impl BufMut) -> Result<(), Broken> {
+    fn encode_member(&mut self, member: &Member<FocaId>, _buf: impl BufMut) -> Result<(), FocaCodecError> {
         // The receiver lives as long as this sender, so sending cannot fail.
         let _ = self.updates.send(member.clone());
         Ok(())
     }
 
     /// Never called: foca gets updates one by one, not inside messages.
-    fn decode_member(&mut self, _buf: impl Buf) -> Result<Member<FocaId>, Broken> {
-        Err(Broken)
+    fn decode_member(&mut self, _buf: impl Buf) -> Result<Member<FocaId>, FocaCodecError> {
+        Err(FocaCodecError)
     }
 }
 
@@ -114,10 +114,10 @@ pub(super) fn put_header(header: &Header<FocaId>, buf: &mut impl BufMut) {
     }
 }
 
-pub(super) fn get_header(buf: &mut impl Buf) -> Result<Header<FocaId>, Broken> {
+pub(super) fn get_header(buf: &mut impl Buf) -> Result<Header<FocaId>, FocaCodecError> {
     let src = get_id(buf)?;
     if buf.remaining() < 2 {
-        return Err(Broken);
+        return Err(FocaCodecError);
     }
     let src_incarnation: Incarnation = buf.get_u16_le();
     let dst = get_id(buf)?;
@@ -135,7 +135,7 @@ pub(super) fn get_header(buf: &mut impl Buf) -> Result<Header<FocaId>, Broken> {
         8 => Message::Gossip,
         9 => Message::Broadcast,
         10 => Message::TurnUndead,
-        _ => return Err(Broken),
+        _ => return Err(FocaCodecError),
     };
     Ok(Header { src, src_incarnation, dst, message })
 }

@@ -82,8 +82,8 @@ mod timeouts;
 mod timers;
 mod translate;
 
-pub(crate) use output::{Counters, Output};
-use peers::News;
+pub(crate) use output::{Counters, SwimOutput};
+use peers::UpdateOrder;
 pub(crate) use peers::{Peer, Peers};
 pub use stock::{StockFoca, StockId};
 
@@ -133,7 +133,7 @@ pub(crate) struct Swim {
     /// While set, this agent accepts other members' updates about who is alive, and sends no probes.
     following: bool,
     watchdog_at: Instant,
-    output: VecDeque<Output>,
+    output: VecDeque<SwimOutput>,
     counters: Counters,
 }
 
@@ -236,7 +236,7 @@ impl Swim {
         }
     }
 
-    pub(crate) fn poll(&mut self) -> Option<Output> {
+    pub(crate) fn poll(&mut self) -> Option<SwimOutput> {
         self.output.pop_front()
     }
 
@@ -276,7 +276,7 @@ impl Swim {
         }
         if frame.from == self.id.key {
             if frame.from_epoch != self.id.epoch && sender_addr != self.addr {
-                self.output.push_back(Output::Rival(sender_addr, frame.from_epoch));
+                self.output.push_back(SwimOutput::Rival(sender_addr, frame.from_epoch));
             }
             return;
         }
@@ -288,7 +288,7 @@ impl Swim {
         if frame.to != self.id.key || frame.to_epoch != self.id.epoch {
             // The frame is for an earlier epoch of this node, or for a node that had this address before.
             // Reply with this node's current entry.
-            self.output.push_back(Output::Tell(sender_addr, self.own_update()));
+            self.output.push_back(SwimOutput::Tell(sender_addr, self.own_update()));
             return;
         }
         if self.is_outdated(frame, sender_addr) || self.is_renewed_too_often(frame, sender_addr, now) {
@@ -349,12 +349,12 @@ impl Swim {
         match self.peers.compare(u) {
             // While this agent only follows the cluster, members' updates override what it decided when it
             // may have been cut off.
-            News::Known | News::Contradicts if self.is_overruled(u) => self.accepted(*u, now),
-            News::Known => {}
-            News::Contradicts => self.notice(u.key, u.addr, u.epoch, now),
-            News::Newer if self.is_refuted_down(u) => self.contradict(u.key, by),
-            News::Newer if self.is_second_hand_down(u) => self.handle_reported_down(u, by, now),
-            News::Newer => {
+            UpdateOrder::Known | UpdateOrder::Contradicts if self.is_overruled(u) => self.accepted(*u, now),
+            UpdateOrder::Known => {}
+            UpdateOrder::Contradicts => self.notice(u.key, u.addr, u.epoch, now),
+            UpdateOrder::Newer if self.is_refuted_down(u) => self.contradict(u.key, by),
+            UpdateOrder::Newer if self.is_second_hand_down(u) => self.handle_reported_down(u, by, now),
+            UpdateOrder::Newer => {
                 if self.has_room_for(u.key, now) {
                     self.apply(u, spread, now);
                 }
@@ -401,7 +401,7 @@ impl Swim {
         if !u.epoch.is_plausible() || !self.has_room_for(u.key, now) {
             return false;
         }
-        if self.peers.compare(u) == News::Newer {
+        if self.peers.compare(u) == UpdateOrder::Newer {
             self.apply(u, true, now);
         }
         self.peers.get(u.key).is_some_and(|p| p.state.is_live() && p.epoch == u.epoch)
@@ -474,9 +474,9 @@ impl Swim {
         }
         let elsewhere = u.addr != self.addr && u.state.is_live();
         if elsewhere {
-            self.output.push_back(Output::Rival(u.addr, u.epoch));
+            self.output.push_back(SwimOutput::Rival(u.addr, u.epoch));
         } else if u.epoch > self.id.epoch {
-            self.output.push_back(Output::Remembered(u.epoch));
+            self.output.push_back(SwimOutput::Remembered(u.epoch));
         }
     }
 
@@ -486,7 +486,7 @@ impl Swim {
             return;
         }
         self.peers.set_noticed(key, now);
-        self.output.push_back(Output::Notice(addr, key, epoch));
+        self.output.push_back(SwimOutput::Notice(addr, key, epoch));
     }
 
     /// Stores the new address of a known member that has moved within one epoch.
@@ -507,7 +507,7 @@ impl Swim {
         let _ = self.with_foca(now, |foca, runtime| foca.apply_many(std::iter::once(member), false, runtime));
         self.accepted(*u, now);
         if spread {
-            self.output.push_back(Output::News(*u));
+            self.output.push_back(SwimOutput::News(*u));
         }
     }
 
@@ -552,7 +552,7 @@ impl Swim {
                 // Foca suspects a member only after its own probe.
                 self.accuse_after_foca_probe(id, u.incarnation, now);
             } else {
-                self.output.push_back(Output::News(u));
+                self.output.push_back(SwimOutput::News(u));
             }
         }
         if let Some(target) = self.runtime.unanswered.take() {
@@ -592,8 +592,8 @@ impl Swim {
         self.incarnation = 0;
         self.probing.begin_epoch();
         self.counters.renewals += 1;
-        self.output.push_back(Output::Renewed(id.epoch));
-        self.output.push_back(Output::News(self.own_update()));
+        self.output.push_back(SwimOutput::Renewed(id.epoch));
+        self.output.push_back(SwimOutput::News(self.own_update()));
         let _ = self.with_foca(now, |foca, runtime| foca.apply_many(std::iter::empty(), false, runtime));
     }
 }

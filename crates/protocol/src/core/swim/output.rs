@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// An action that membership requests, in the order in which it is to be done.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum Output {
+pub(crate) enum SwimOutput {
     /// Send this frame, with whatever else fits into the datagram.
     Send(SocketAddr, SwimFrame),
     /// Send a frame again that went unanswered, in a datagram that is small enough for every path.

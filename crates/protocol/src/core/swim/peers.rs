@@ -27,7 +27,7 @@ pub(crate) struct Peer {
 
 /// Result of comparing an update with the table.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum News {
+pub(crate) enum UpdateOrder {
     /// The update is newer than the table.
     Newer,
     /// The table has the same or newer information.
@@ -144,21 +144,21 @@ impl Peers {
 
     /// Compares an update with the table: by epoch first, then by SWIM's order of claims (Das et al. 2002,
     /// section 4.2).
-    pub(crate) fn compare(&self, u: &MemberUpdate) -> News {
-        let Some(known) = self.table.get(&u.key) else { return News::Newer };
+    pub(crate) fn compare(&self, u: &MemberUpdate) -> UpdateOrder {
+        let Some(known) = self.table.get(&u.key) else { return UpdateOrder::Newer };
         if u.epoch != known.epoch {
-            return if u.epoch > known.epoch { News::Newer } else { News::Known };
+            return if u.epoch > known.epoch { UpdateOrder::Newer } else { UpdateOrder::Known };
         }
         let newer = match (known.state, u.state) {
             (Liveness::Left, _) => false,
             (_, Liveness::Left) => true,
-            (Liveness::Down, Liveness::Alive) => return News::Contradicts,
+            (Liveness::Down, Liveness::Alive) => return UpdateOrder::Contradicts,
             (Liveness::Down, _) => false,
             (_, Liveness::Down) => true,
             (Liveness::Alive, Liveness::Suspect) => u.incarnation >= known.incarnation,
             (Liveness::Alive | Liveness::Suspect, _) => u.incarnation > known.incarnation,
         };
-        if newer { News::Newer } else { News::Known }
+        if newer { UpdateOrder::Newer } else { UpdateOrder::Known }
     }
 
     /// Stores an update that was accepted.

@@ -4,7 +4,7 @@
 //! another node owns its name. They then reject every new epoch, and renewals would never end. So renewals
 //! have a rate limit, and this node asks a member that exceeds it for the reason.
 
-use super::{Output, Swim};
+use super::{Swim, SwimOutput};
 use crate::core::bucket::{Bucket, Rate};
 use crate::model::Instant;
 use crate::wire::frame::{SwimFrame, SwimMessage};
@@ -40,7 +40,7 @@ impl Swim {
     pub(super) fn is_outdated(&mut self, frame: &SwimFrame, sender_addr: SocketAddr) -> bool {
         let known = self.peers.as_update(frame.from).filter(|u| u.epoch > frame.from_epoch);
         let Some(known) = known.filter(|_| self.config.is_shoal()) else { return false };
-        self.output.push_back(Output::Tell(sender_addr, known));
+        self.output.push_back(SwimOutput::Tell(sender_addr, known));
         true
     }
 
@@ -56,7 +56,7 @@ impl Swim {
         }
         if self.renewals.asked_at.is_none_or(|at| now.since(at) >= ASK_INTERVAL) {
             self.renewals.asked_at = Some(now);
-            self.output.push_back(Output::Asked(sender_addr));
+            self.output.push_back(SwimOutput::Asked(sender_addr));
         }
         true
     }

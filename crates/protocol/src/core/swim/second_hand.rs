@@ -34,7 +34,7 @@ impl Swim {
     pub(super) fn contradict(&mut self, key: NodeKey, by: Option<NodeKey>) {
         let teller = by.filter(|_| self.config.is_shoal()).and_then(|by| self.peers.get(by));
         if let (Some(teller), Some(known)) = (teller, self.peers.as_update(key)) {
-            self.output.push_back(super::Output::Tell(teller.addr, known));
+            self.output.push_back(super::SwimOutput::Tell(teller.addr, known));
         }
     }
 

@@ -49,16 +49,16 @@ struct Wire;
 
 #[derive(Debug, thiserror::Error)]
 #[error("a datagram that no such node sent")]
-struct Malformed;
+struct StockCodecError;
 
 /// Size of an encoded identity: address, port, key, epoch.
 const ID_BYTES: usize = 4 + 2 + 8 + 8;
 
-fn put_id(id: &StockId, buf: &mut impl BufMut) -> Result<(), Malformed> {
+fn put_id(id: &StockId, buf: &mut impl BufMut) -> Result<(), StockCodecError> {
     if buf.remaining_mut() < ID_BYTES {
-        return Err(Malformed);
+        return Err(StockCodecError);
     }
-    let IpAddr::V4(ip) = id.addr.ip() else { return Err(Malformed) };
+    let IpAddr::V4(ip) = id.addr.ip() else { return Err(StockCodecError) };
     buf.put_slice(&ip.octets());
     buf.put_u16(id.addr.port());
     buf.put_u64(id.key.0);
@@ -66,22 +66,30 @@ fn put_id(id: &StockId, buf: &mut impl BufMut) -> Result<(), Malformed> {
     Ok(())
 }
 
-fn get_id(buf: &mut impl Buf) -> Result<StockId, Malformed> {
+fn get_id(buf: &mut impl Buf) -> Result<StockId, StockCodecError> {
     if buf.remaining() < ID_BYTES {
-        return Err(Malformed);
+        return Err(StockCodecError);
     }
     let addr = (Ipv4Addr::from(buf.get_u32()), buf.get_u16()).into();
     Ok(StockId { addr, key: NodeKey(buf.get_u64()), epoch: Epoch(buf.get_u64()) })
 }
 
-fn get<T>(buf: &mut impl Buf, bytes: usize, read: impl FnOnce(&mut dyn Buf) -> T) -> Result<T, Malformed> {
-    if buf.remaining() < bytes { Err(Malformed) } else { Ok(read(buf)) }
+fn get<T>(
+    buf: &mut impl Buf,
+    bytes: usize,
+    read: impl FnOnce(&mut dyn Buf) -> T,
+) -> Result<T, StockCodecError> {
+    if buf.remaining() < bytes { Err(StockCodecError) } else { Ok(read(buf)) }
 }
 
 impl foca::Codec<StockId> for Wire {
-    type Error = Malformed;
+    type Error = StockCodecError;
 
-    fn encode_header(&mut self, header: &Header<StockId>, mut buf: impl BufMut) -> Result<(), Malformed> {
+    fn encode_header(
+        &mut self,
+        header: &Header<StockId>,
+        mut buf: impl BufMut,
+    ) -> Result<(), StockCodecError> {
         put_id(&header.src, &mut buf)?;
         put_id(&header.dst, &mut buf)?;
         let (tag, number, third) = match &header.message {
@@ -98,7 +106,7 @@ impl foca::Codec<StockId> for Wire {
             Message::TurnUndead => (10, 0, None),
         };
         if buf.remaining_mut() < 4 {
-            return Err(Malformed);
+            return Err(StockCodecError);
         }
         buf.put_u16(header.src_incarnation);
         buf.put_u8(tag);
@@ -106,7 +114,7 @@ impl foca::Codec<StockId> for Wire {
         third.map_or(Ok(()), |id| put_id(id, &mut buf))
     }
 
-    fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<StockId>, Malformed> {
+    fn decode_header(&mut self, mut buf: impl Buf) -> Result<Header<StockId>, StockCodecError> {
         let (src, dst) = (get_id(&mut buf)?, get_id(&mut buf)?);
         let src_incarnation = get(&mut buf, 2, |b| b.get_u16())?;
         let tag = get(&mut buf, 1, |b| b.get_u8())?;
@@ -123,7 +131,7 @@ impl foca::Codec<StockId> for Wire {
             8 => Message::Gossip,
             9 => Message::Broadcast,
             10 => Message::TurnUndead,
-            _ => return Err(Malformed),
+            _ => return Err(StockCodecError),
         };
         Ok(Header { src, src_incarnation, dst, message })
     }
@@ -132,10 +140,10 @@ impl foca::Codec<StockId> for Wire {
         &mut self,
         member: &foca::Member<StockId>,
         mut buf: impl BufMut,
-    ) -> Result<(), Malformed> {
+    ) -> Result<(), StockCodecError> {
         put_id(member.id(), &mut buf)?;
         if buf.remaining_mut() < 3 {
-            return Err(Malformed);
+            return Err(StockCodecError);
         }
         buf.put_u16(member.incarnation());
         buf.put_u8(match member.state() {
@@ -146,14 +154,14 @@ impl foca::Codec<StockId> for Wire {
         Ok(())
     }
 
-    fn decode_member(&mut self, mut buf: impl Buf) -> Result<foca::Member<StockId>, Malformed> {
+    fn decode_member(&mut self, mut buf: impl Buf) -> Result<foca::Member<StockId>, StockCodecError> {
         let id = get_id(&mut buf)?;
         let incarnation: Incarnation = get(&mut buf, 2, |b| b.get_u16())?;
         let state = match get(&mut buf, 1, |b| b.get_u8())? {
             0 => State::Alive,
             1 => State::Suspect,
             2 => State::Down,
-            _ => return Err(Malformed),
+            _ => return Err(StockCodecError),
         };
         Ok(foca::Member::new(id, incarnation, state))
     }

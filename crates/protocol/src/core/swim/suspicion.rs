@@ -305,7 +305,7 @@ impl Swim {
     pub(super) fn confirm(&mut self, a: Accusation, now: Instant) {
         if self.suspicions.confirm(&a, now) {
             self.restore_health(a.subject, a.accuser);
-            self.output.push_back(super::Output::Accused(a));
+            self.output.push_back(super::SwimOutput::Accused(a));
             if self.suspicions.get(a.subject).is_some_and(|s| s.is_accused_by(self.id.key)) {
                 let refused = a.refused && a.accuser == self.id.key;
                 self.tell_the_rest(Accusation { accuser: self.id.key, refused, ..a });
@@ -409,7 +409,7 @@ impl Swim {
             let Suspicion { epoch, incarnation, refused, .. } = *s;
             let refused = refused > 0;
             let again = Accusation { subject: key, epoch, incarnation, accuser: own, refused };
-            self.output.push_back(super::Output::Accused(again));
+            self.output.push_back(super::SwimOutput::Accused(again));
         }
         self.suspicions.set_due(key, again);
         self.begin_extra_probe(key, false, now);
@@ -447,7 +447,7 @@ impl Swim {
     fn end_suspicion(&mut self, key: NodeKey) {
         let accusers = self.suspicions.end(key);
         if !accusers.is_empty() {
-            self.output.push_back(super::Output::Absolved(key, accusers));
+            self.output.push_back(super::SwimOutput::Absolved(key, accusers));
         }
     }
 }

@@ -28,7 +28,7 @@ fn update(n: u16, state: Liveness, incarnation: Incarnation) -> MemberUpdate {
     MemberUpdate { key: NodeKey(u64::from(n)), epoch: epoch(100), incarnation, state, addr: addr(n) }
 }
 
-fn outputs(s: &mut Swim) -> Vec<Output> {
+fn outputs(s: &mut Swim) -> Vec<SwimOutput> {
     std::iter::from_fn(|| s.poll()).collect()
 }
 
@@ -37,7 +37,7 @@ fn state(s: &Swim, n: u16) -> Option<Liveness> {
 }
 
 /// Runs all timers up to `end`; everything sent is lost.
-fn run(s: &mut Swim, end: Instant) -> Vec<Output> {
+fn run(s: &mut Swim, end: Instant) -> Vec<SwimOutput> {
     let mut all = Vec::new();
     while let Some((at, _)) = s.next_deadline()
         && at <= end
@@ -59,7 +59,7 @@ fn isolated_agent_of_two_defers_its_verdict_for_two_suspicion_timeouts() {
     let out = run(&mut s, at(2_500));
     assert_eq!(state(&s, 2), Some(Liveness::Suspect));
     let pings =
-        out.iter().filter(|o| matches!(o, Output::Send(_, f) | Output::SendAgain(_, f) if matches!(f.message, SwimMessage::Ping(_))));
+        out.iter().filter(|o| matches!(o, SwimOutput::Send(_, f) | SwimOutput::SendAgain(_, f) if matches!(f.message, SwimMessage::Ping(_))));
     assert!(pings.count() >= 3, "an unanswered probe is repeated within its period");
     run(&mut s, at(5_500));
     assert_eq!(state(&s, 2), Some(Liveness::Suspect));
@@ -79,7 +79,7 @@ fn refuted_suspicion_never_fails_the_member() {
     // suspicion can expire.
     let out = run(&mut s, at(6_200));
     assert_ne!(state(&s, 2), Some(Liveness::Down));
-    assert!(!out.iter().any(|o| matches!(o, Output::Send(_, f) if f.message == SwimMessage::TurnUndead)));
+    assert!(!out.iter().any(|o| matches!(o, SwimOutput::Send(_, f) if f.message == SwimMessage::TurnUndead)));
 }
 
 #[test]
@@ -89,14 +89,14 @@ fn node_continues_probing_at_once_in_a_new_epoch() {
     outputs(&mut s);
     s.handle_notice(epoch(100), at(10));
     let out = outputs(&mut s);
-    assert!(out.contains(&Output::Renewed(epoch(100).next())), "{out:?}");
+    assert!(out.contains(&SwimOutput::Renewed(epoch(100).next())), "{out:?}");
     assert!(
         out.iter()
-            .any(|o| matches!(o, Output::News(u) if u.key == NodeKey(1) && u.epoch == epoch(100).next()))
+            .any(|o| matches!(o, SwimOutput::News(u) if u.key == NodeKey(1) && u.epoch == epoch(100).next()))
     );
     // The notice raised this node's health score, so its probe interval is twice as long now.
     let out = run(&mut s, at(10) + 2 * PROBE);
-    let probes = out.iter().any(|o| matches!(o, Output::Send(_, f) if f.from_epoch == epoch(100).next()));
+    let probes = out.iter().any(|o| matches!(o, SwimOutput::Send(_, f) if f.from_epoch == epoch(100).next()));
     assert!(probes, "without receiving from any member: {out:?}");
     assert_eq!(s.counters().watchdog, 0);
 }
@@ -127,7 +127,7 @@ fn answers_a_frame_for_an_earlier_epoch_with_its_own_entry() {
         message: SwimMessage::Ping(1),
     };
     s.handle_frame(addr(2), &ping, &[], at(0));
-    assert_eq!(outputs(&mut s), [Output::Tell(addr(2), s.own_update())]);
+    assert_eq!(outputs(&mut s), [SwimOutput::Tell(addr(2), s.own_update())]);
 }
 
 #[test]
@@ -161,7 +161,7 @@ fn a_suspicion_is_refuted_by_a_higher_incarnation() {
     outputs(&mut s);
     s.handle_update(&update(1, Liveness::Suspect, 4), true, None, at(10));
     let out = outputs(&mut s);
-    assert!(out.contains(&Output::News(MemberUpdate { incarnation: 5, ..s.own_update() })), "{out:?}");
+    assert!(out.contains(&SwimOutput::News(MemberUpdate { incarnation: 5, ..s.own_update() })), "{out:?}");
 }
 
 #[test]
@@ -203,7 +203,7 @@ fn removes_a_member_after_its_retention_time() {
     assert_eq!(state(&s, 2), Some(Liveness::Left));
     let out = run(&mut s, at(21_000));
     assert_eq!(state(&s, 2), None);
-    assert!(out.contains(&Output::Removed(NodeKey(2), None)));
+    assert!(out.contains(&SwimOutput::Removed(NodeKey(2), None)));
 }
 
 #[test]

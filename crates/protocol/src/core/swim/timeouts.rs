@@ -1,6 +1,6 @@
 //! Timers of foca that are due, and a watchdog for its probes.
 
-use super::{FocaId, Output, Swim, WATCHDOG_INTERVALS};
+use super::{FocaId, Swim, SwimOutput, WATCHDOG_INTERVALS};
 use crate::model::Instant;
 use crate::wire::frame::Liveness;
 use foca::Timer;
@@ -33,7 +33,7 @@ impl Swim {
                     self.note_neighbours(id.key, &[peer.addr, peer.addr]);
                 }
                 let failed = removed.filter(|p| p.state == Liveness::Down);
-                self.output.push_back(Output::Removed(id.key, failed.map(|p| p.addr)));
+                self.output.push_back(SwimOutput::Removed(id.key, failed.map(|p| p.addr)));
             }
             Timer::ProbeRandomMember(_) => self.end_foca_probe(now),
             Timer::SendIndirectProbe { .. }

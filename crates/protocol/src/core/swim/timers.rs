@@ -7,12 +7,12 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Due time, rank of the kind, order of submission: a total order.
-type Key = (Instant, u8, u64);
+type TimerKey = (Instant, u8, u64);
 
 #[derive(Debug)]
 pub(super) struct Timers<T = FocaId> {
     /// Each timer with the time of its submission.
-    queue: BTreeMap<Key, (Instant, Timer<T>)>,
+    queue: BTreeMap<TimerKey, (Instant, Timer<T>)>,
     sequence: u64,
 }
 
@@ -88,7 +88,7 @@ impl<T> Timers<T> {
 
     /// Starts the indirect stage of the current probe at `at`, if it would start later.
     pub(super) fn hasten_indirect(&mut self, at: Instant) {
-        let later = |key: &Key, (_, t): &(Instant, Timer<T>)| {
+        let later = |key: &TimerKey, (_, t): &(Instant, Timer<T>)| {
             key.0 > at && matches!(t, Timer::SendIndirectProbe { .. })
         };
         let Some(key) = self.queue.iter().find(|(key, t)| later(key, t)).map(|(key, _)| *key) else { return };

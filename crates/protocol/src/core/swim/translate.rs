@@ -1,7 +1,7 @@
 //! Converts between foca's messages and the frames of the wire format.
 
 use super::identity::FocaId;
-use super::{Output, Swim};
+use super::{Swim, SwimOutput};
 use crate::model::Instant;
 use crate::wire::frame::{SwimFrame, SwimMessage, Third};
 use foca::{Header, Message};
@@ -19,7 +19,7 @@ impl Swim {
             && header.src_incarnation > self.incarnation
         {
             self.incarnation = header.src_incarnation;
-            self.output.push_back(Output::News(self.own_update()));
+            self.output.push_back(SwimOutput::News(self.own_update()));
         }
         let addr = self.sender_addrs.get(header.dst.key);
         let Some(addr) = addr.or_else(|| self.peers.get(header.dst.key).map(|p| p.addr)) else { return };
@@ -34,7 +34,7 @@ impl Swim {
             message,
         };
         self.follow_foca(&frame, addr, now);
-        self.output.push_back(Output::Send(addr, frame));
+        self.output.push_back(SwimOutput::Send(addr, frame));
     }
 
     fn to_message(&self, message: &Message<FocaId>) -> Option<SwimMessage> {

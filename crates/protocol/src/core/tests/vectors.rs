@@ -3,7 +3,7 @@
 
 use crate::core::catalog::Catalog;
 use crate::core::config::Config;
-use crate::core::digest::{Tree, row_digest};
+use crate::core::digest::{DigestTree, row_digest};
 use crate::model::*;
 use crate::wire::frame::{Body, Epoch, Liveness, Record, Row, RowMember, RowTable};
 use bytes::Bytes;
@@ -60,7 +60,7 @@ fn row_vectors() -> Vec<Value> {
 }
 
 fn tree_vector() -> Value {
-    let mut tree = Tree::default();
+    let mut tree = DigestTree::default();
     let names: Vec<String> = (0..200).map(|n| format!("n{n}")).collect();
     let mut rows = Vec::new();
     for (n, name) in names.iter().enumerate() {

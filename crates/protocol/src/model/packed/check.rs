@@ -1,4 +1,4 @@
-use super::text::Writer;
+use super::text::PackedWriter;
 use super::{Form, KIND_CHECK, PackedEntry, header, read_extensions, write_extensions};
 use crate::model::{CheckId, CheckRecord, CheckStatus, Extensions, InstanceId};
 use std::fmt;
@@ -58,7 +58,7 @@ impl PackedCheck {
     pub fn new(record: &CheckRecord) -> Self {
         let r = record;
         let id = r.id.as_str();
-        let mut out = Writer::after(id, header(Form::Check, KIND_CHECK, id));
+        let mut out = PackedWriter::after(id, header(Form::Check, KIND_CHECK, id));
         let extended = !r.extensions.is_empty();
         out.number(
             status_bits(r.status)

@@ -16,7 +16,7 @@ pub use service::{PackedService, ServiceText};
 use super::{EntryKey, Extensions};
 use std::fmt;
 use std::sync::Arc;
-use text::{Reader, Writer};
+use text::{PackedReader, PackedWriter};
 
 const KIND_SERVICE: u8 = 1;
 const KIND_CHECK: u8 = 2;
@@ -130,8 +130,8 @@ impl PackedEntry {
         self.0[0]
     }
 
-    fn reader(&self) -> Reader<'_> {
-        Reader::new(self.id_bytes(), &self.0[self.id_end()..])
+    fn reader(&self) -> PackedReader<'_> {
+        PackedReader::new(self.id_bytes(), &self.0[self.id_end()..])
     }
 }
 
@@ -163,7 +163,7 @@ fn header(form: Form, kind: u8, id: &str) -> Vec<u8> {
     out
 }
 
-fn write_extensions(out: &mut Writer<'_>, extensions: &Extensions) {
+fn write_extensions(out: &mut PackedWriter<'_>, extensions: &Extensions) {
     out.number(extensions.len());
     for (field, bytes) in extensions {
         out.number(usize::from(*field));
@@ -171,7 +171,7 @@ fn write_extensions(out: &mut Writer<'_>, extensions: &Extensions) {
     }
 }
 
-fn read_extensions(from: &mut Reader<'_>) -> Extensions {
+fn read_extensions(from: &mut PackedReader<'_>) -> Extensions {
     (0..from.number()).map(|_| (from.short(), from.bytes().to_vec())).collect()
 }
 

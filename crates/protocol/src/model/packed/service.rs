@@ -1,4 +1,4 @@
-use super::text::{Reader, Writer};
+use super::text::{PackedReader, PackedWriter};
 use super::{Form, KIND_SERVICE, PackedEntry, header, read_extensions, write_extensions};
 use crate::model::{
     Extensions, InstanceId, Port, ServiceName, ServiceRecord, TaggedAddress, Weights, named_ports,
@@ -76,7 +76,7 @@ impl PackedService {
     pub fn new(record: &ServiceRecord) -> Self {
         let r = record;
         let id = r.id.as_str();
-        let mut out = Writer::after(id, header(Form::Service, KIND_SERVICE, id));
+        let mut out = PackedWriter::after(id, header(Form::Service, KIND_SERVICE, id));
         out.text(r.name.as_str());
         out.number(r.tags.len());
         r.tags.iter().for_each(|tag| out.text(tag));
@@ -195,7 +195,7 @@ impl PackedService {
     }
 }
 
-fn read_rare<'a>(text: &mut ServiceText<'a>, from: &mut Reader<'a>) {
+fn read_rare<'a>(text: &mut ServiceText<'a>, from: &mut PackedReader<'a>) {
     text.weights = Weights { passing: from.short(), warning: from.short() };
     text.socket_path = from.text();
     text.tagged_addresses = (0..from.number()).map(|_| (from.text(), (from.text(), from.short()))).collect();

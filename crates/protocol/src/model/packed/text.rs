@@ -7,12 +7,12 @@
 const REFERRED_BYTES_MIN: usize = 3;
 
 /// Appends to a packed record with the id `id`.
-pub(super) struct Writer<'a> {
+pub(super) struct PackedWriter<'a> {
     id: &'a str,
     out: Vec<u8>,
 }
 
-impl<'a> Writer<'a> {
+impl<'a> PackedWriter<'a> {
     pub(super) fn after(id: &'a str, out: Vec<u8>) -> Self {
         Self { id, out }
     }
@@ -49,14 +49,14 @@ impl<'a> Writer<'a> {
     }
 }
 
-/// Reads what [`Writer`] wrote.
+/// Reads what [`PackedWriter`] wrote.
 #[derive(Clone, Copy)]
-pub(super) struct Reader<'a> {
+pub(super) struct PackedReader<'a> {
     id: &'a [u8],
     rest: &'a [u8],
 }
 
-impl<'a> Reader<'a> {
+impl<'a> PackedReader<'a> {
     pub(super) fn new(id: &'a [u8], rest: &'a [u8]) -> Self {
         Self { id, rest }
     }

@@ -4,8 +4,8 @@ use crate::HostId;
 const OWNER: OwnerIx = OwnerIx(0);
 const NOW: Instant = Instant::START;
 
-fn catalog() -> Catalog {
-    let mut c = Catalog::new();
+fn catalog() -> CatalogOracle {
+    let mut c = CatalogOracle::new();
     c.add_owner();
     for observer in 0..3 {
         c.add_observer();
@@ -19,7 +19,7 @@ fn stamp(generation: u64, version: u64) -> (Generation, Version) {
 }
 
 fn show(
-    c: &mut Catalog,
+    c: &mut CatalogOracle,
     observer: usize,
     s: (Generation, Version),
     content: u64,
@@ -27,7 +27,7 @@ fn show(
     c.shown(OWNER, &EntryKey::Node, observer, s, content, true)
 }
 
-fn write(c: &mut Catalog, s: (Generation, Version), content: u64) {
+fn write(c: &mut CatalogOracle, s: (Generation, Version), content: u64) {
     c.written(OWNER, &EntryKey::Node, 0, s, content, NOW).expect("the first content of this version");
     show(c, 0, s, content).expect("shown by its owner");
     c.update_expected(OWNER, NodeState::Live(HostId(0)));

@@ -11,7 +11,7 @@ const DECADES_MAX: i32 = 7;
 
 /// The format of the text at the ticks.
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Text {
+enum TickFormat {
     /// A number in this unit.
     Scaled(f64),
     Seconds,
@@ -34,7 +34,7 @@ pub(in super::super) struct Axis {
     pub(super) from: f64,
     pub(super) to: f64,
     ticks: Vec<f64>,
-    text: Text,
+    text: TickFormat,
     /// Positions are the logarithms of values.
     logarithmic: bool,
 }
@@ -53,18 +53,32 @@ impl Axis {
         };
         let step = step(to / unit, word == "s" || word == "min") * unit;
         let label = format!("{label} ({word})");
-        Self { label, from: 0.0, to, ticks: ticks(step, to), text: Text::Scaled(unit), logarithmic: false }
+        Self {
+            label,
+            from: 0.0,
+            to,
+            ticks: ticks(step, to),
+            text: TickFormat::Scaled(unit),
+            logarithmic: false,
+        }
     }
 
     /// A logarithmic time axis.
     pub(in super::super) fn log_time(label: &str, values: impl Iterator<Item = f64>) -> Self {
-        Self::logarithmic(label, values, Text::Seconds)
+        Self::logarithmic(label, values, TickFormat::Seconds)
     }
 
     /// An axis for shares, from 0 to 1.
     pub(in super::super) fn share(label: &str) -> Self {
         let ticks = vec![0.0, 0.25, 0.5, 0.75, 1.0];
-        Self { label: label.to_owned(), from: 0.0, to: 1.0, ticks, text: Text::Share, logarithmic: false }
+        Self {
+            label: label.to_owned(),
+            from: 0.0,
+            to: 1.0,
+            ticks,
+            text: TickFormat::Share,
+            logarithmic: false,
+        }
     }
 
     /// A linear axis for amounts, from zero.
@@ -81,7 +95,7 @@ impl Axis {
         Self::logarithmic(label, values.filter(|v| *v > 0.0), counts.text())
     }
 
-    fn logarithmic(label: &str, values: impl Iterator<Item = f64>, text: Text) -> Self {
+    fn logarithmic(label: &str, values: impl Iterator<Item = f64>, text: TickFormat) -> Self {
         let logs: Vec<f64> = values.filter(|v| v.is_finite()).map(log).collect();
         let low = logs.iter().copied().fold(f64::INFINITY, f64::min);
         let high = logs.iter().copied().fold(f64::NEG_INFINITY, f64::max);
@@ -113,10 +127,10 @@ impl Axis {
     pub(super) fn text(&self, place: f64) -> String {
         let value = if self.logarithmic { 10_f64.powf(place) } else { place };
         match self.text {
-            Text::Scaled(unit) => format::number(value / unit),
-            Text::Seconds => format::seconds(value),
-            Text::Share => format!("{} %", format::number(value * 100.0)),
-            Text::Bytes => format::bytes(value),
+            TickFormat::Scaled(unit) => format::number(value / unit),
+            TickFormat::Seconds => format::seconds(value),
+            TickFormat::Share => format!("{} %", format::number(value * 100.0)),
+            TickFormat::Bytes => format::bytes(value),
         }
     }
 
@@ -127,10 +141,10 @@ impl Axis {
 }
 
 impl Counts {
-    const fn text(self) -> Text {
+    const fn text(self) -> TickFormat {
         match self {
-            Self::Things => Text::Scaled(1.0),
-            Self::Bytes => Text::Bytes,
+            Self::Things => TickFormat::Scaled(1.0),
+            Self::Bytes => TickFormat::Bytes,
         }
     }
 }

@@ -1,6 +1,6 @@
 //! The charts of the page, with their titles, legends and captions.
 
-use crate::report::chart::{Axis, Chart, Counts, Line, Strip, Strips};
+use crate::report::chart::{Axis, Chart, ChartLine, Counts, Strip, Strips};
 use crate::report::curves::{self, Curve};
 use crate::report::format;
 use crate::report::palette::{Colour, HEAT_MAX, SERIES_MAX};
@@ -23,20 +23,20 @@ const BURST_FROM: f64 = 40.0;
 pub(super) struct Section {
     heading: String,
     note: String,
-    pub(super) charts: Vec<Figure>,
+    pub(super) charts: Vec<CaptionedChart>,
 }
 
 /// A chart with its title, legend and caption.
 #[derive(Serialize)]
-pub(super) struct Figure {
+pub(super) struct CaptionedChart {
     title: String,
     svg: String,
-    legend: Vec<Key>,
+    legend: Vec<LegendEntry>,
     caption: String,
 }
 
 #[derive(Serialize)]
-struct Key {
+struct LegendEntry {
     name: String,
     variable: String,
     dashed: bool,
@@ -99,7 +99,7 @@ fn reports<'a>(group: &Group<'a>) -> impl Iterator<Item = &'a Report> + use<'a> 
 }
 
 /// Cumulative distributions in one chart; `None` if all are empty.
-fn times(title: &str, curves: &[(&str, Distribution)], caption: &str) -> Option<Figure> {
+fn times(title: &str, curves: &[(&str, Distribution)], caption: &str) -> Option<CaptionedChart> {
     let all = || curves.iter().map(|(_, d)| d).filter(|d| !d.is_empty());
     let shortest = all().map(|d| d.quantile(0.0).as_secs_f64()).min_by(f64::total_cmp)?;
     let longest = all().map(|d| d.max().as_secs_f64()).max_by(f64::total_cmp)?;
@@ -110,16 +110,16 @@ fn times(title: &str, curves: &[(&str, Distribution)], caption: &str) -> Option<
     let lines = staircases(curves, x.end());
     let legend = lines.iter().map(key).collect();
     let chart = Chart { x, y: Axis::share("share of samples that took no longer"), lines, marks: Vec::new() };
-    Some(Figure { title: title.to_owned(), svg: chart.draw(), legend, caption: caption.to_owned() })
+    Some(CaptionedChart { title: title.to_owned(), svg: chart.draw(), legend, caption: caption.to_owned() })
 }
 
 /// Draws cumulative distributions as steps up to the `end` of the axis. Later curves are thinner, so that
 /// overlapping curves can be distinguished.
-fn staircases(curves: &[(&str, Distribution)], end: f64) -> Vec<Line> {
+fn staircases(curves: &[(&str, Distribution)], end: f64) -> Vec<ChartLine> {
     let filled = curves.iter().enumerate().filter(|(_, (_, d))| !d.is_empty());
     let width = |number: usize| if curves.len() == 1 { 2 } else { [4, 3, 2, 2, 1, 1][number.min(5)] };
     filled
-        .map(|(number, (name, d))| Line {
+        .map(|(number, (name, d))| ChartLine {
             name: format!(
                 "{name}: median {} of {}",
                 format::seconds(d.quantile(0.5).as_secs_f64()),
@@ -146,7 +146,7 @@ fn steps(d: &Distribution, end: f64) -> Vec<(f64, f64)> {
 }
 
 /// Propagation of writes, compared with the logistic formula.
-fn propagation(groups: &[Group<'_>]) -> Option<Figure> {
+fn propagation(groups: &[Group<'_>]) -> Option<CaptionedChart> {
     let each: Vec<(String, Distribution)> =
         groups.iter().map(|g| (g.label(), Curve::Propagated.over(reports(g)))).collect();
     let lines: Vec<(&str, Distribution)> = each
@@ -164,15 +164,15 @@ fn propagation(groups: &[Group<'_>]) -> Option<Figure> {
     let mut drawn = staircases(&lines, x.end());
     let mut points = curves::epidemic(nodes, fanout, hop, (limit * 4.0).min(x.end()), POINTS_MAX);
     points.push((x.end(), points.last().map_or(0.0, |p| p.1)));
-    drawn.push(Line {
+    drawn.push(ChartLine {
         name: "logistic formula".to_owned(),
         colour: Colour::Ink,
         dashed: true,
         width: 2,
         points,
     });
-    let mut legend: Vec<Key> = drawn.iter().map(key).collect();
-    legend.push(Key {
+    let mut legend: Vec<LegendEntry> = drawn.iter().map(key).collect();
+    legend.push(LegendEntry {
         name: format!("log n limit: {hops} hops"),
         variable: Colour::Mark.variable(),
         dashed: true,
@@ -188,7 +188,7 @@ fn propagation(groups: &[Group<'_>]) -> Option<Figure> {
         format::seconds(hop.as_secs_f64()),
         subscript(fanout + 1),
     );
-    Some(Figure { title: "Propagation of writes".to_owned(), svg: chart.draw(), legend, caption })
+    Some(CaptionedChart { title: "Propagation of writes".to_owned(), svg: chart.draw(), legend, caption })
 }
 
 fn subscript(number: usize) -> String {
@@ -206,7 +206,7 @@ pub(super) fn over_time(group: &Group<'_>, several: bool) -> Option<Section> {
         report.metrics.departures.iter().map(|d| d.at.since_start().as_secs_f64()).collect();
     let marked = if marks.is_empty() { "" } else { " Dotted lines: crashes, leaves, pauses." };
     let draw = Drawing { samples, marks };
-    let mut charts: Vec<Figure> = draw.requests(marked).into_iter().collect();
+    let mut charts: Vec<CaptionedChart> = draw.requests(marked).into_iter().collect();
     charts.extend([
         draw.states(marked),
         strips(report),
@@ -253,20 +253,27 @@ impl Drawing<'_> {
         self.samples.iter().map(|s| s.at.since_start().as_secs_f64())
     }
 
-    fn line(&self, name: &str, colour: Colour, value: impl Fn(&Sample) -> f64) -> Line {
+    fn line(&self, name: &str, colour: Colour, value: impl Fn(&Sample) -> f64) -> ChartLine {
         let points = self.times().zip(self.samples.iter().map(value)).collect();
-        Line { name: name.to_owned(), colour, dashed: false, width: 2, points }
+        ChartLine { name: name.to_owned(), colour, dashed: false, width: 2, points }
     }
 
-    fn finish(&self, title: &str, y: Axis, lines: Vec<Line>, marks: bool, caption: &str) -> Figure {
+    fn finish(
+        &self,
+        title: &str,
+        y: Axis,
+        lines: Vec<ChartLine>,
+        marks: bool,
+        caption: &str,
+    ) -> CaptionedChart {
         let marks = if marks { self.marks.clone() } else { Vec::new() };
         let legend = if lines.len() > 1 { lines.iter().map(key).collect() } else { Vec::new() };
         let chart = Chart { x: Axis::time("virtual time", self.times()), y, lines, marks };
-        Figure { title: title.to_owned(), svg: chart.draw(), legend, caption: caption.to_owned() }
+        CaptionedChart { title: title.to_owned(), svg: chart.draw(), legend, caption: caption.to_owned() }
     }
 
     /// The number of members in each state other than alive.
-    fn states(&self, marked: &str) -> Figure {
+    fn states(&self, marked: &str) -> CaptionedChart {
         let mean = |count: fn(&Tally) -> usize| {
             move |s: &Sample| if s.agents == 0 { 0.0 } else { count(&s.total) as f64 / s.agents as f64 }
         };
@@ -283,7 +290,7 @@ impl Drawing<'_> {
     }
 
     /// The share of requests that failed, by cause; `None` without callers.
-    fn requests(&self, marked: &str) -> Option<Figure> {
+    fn requests(&self, marked: &str) -> Option<CaptionedChart> {
         self.samples.iter().find(|sample| sample.requests.is_some())?;
         let share = |cause: Cause| {
             move |sample: &Sample| {
@@ -309,12 +316,12 @@ impl Drawing<'_> {
         (label, counts): (&str, Counts),
         spread: fn(&Sample) -> Spread,
         caption: &str,
-    ) -> Figure {
+    ) -> CaptionedChart {
         // The busiest node is often also the one at 99 %. Its curve is wider, so that it stays visible behind
         // the other.
         let most = self.line("maximum", Colour::Series(1), |s| spread(s).max);
         let lines = vec![
-            Line { width: 4, ..most },
+            ChartLine { width: 4, ..most },
             self.line("99 %", Colour::Series(3), |s| spread(s).p99),
             self.line("mean", Colour::Series(0), |s| spread(s).mean),
         ];
@@ -338,7 +345,7 @@ impl Drawing<'_> {
         value: fn(&Sample) -> f64,
         colour: Colour,
         caption: &str,
-    ) -> Figure {
+    ) -> CaptionedChart {
         let line = self.line(title, colour, value);
         let values: Vec<f64> = line.points.iter().map(|p| p.1).collect();
         let y = Axis::linear(label, Counts::Things, values.into_iter());
@@ -364,7 +371,7 @@ fn heat(view: Option<&Tally>) -> Colour {
 }
 
 /// One strip per observer, coloured by the share of members that it shows as suspect or failed.
-fn strips(report: &Report) -> Figure {
+fn strips(report: &Report) -> CaptionedChart {
     let count = report.observers.len();
     let shown = count.min(STRIPS_MAX);
     let rows = (0..shown).map(|row| {
@@ -386,14 +393,14 @@ fn strips(report: &Report) -> Figure {
         label: "observer".to_owned(),
         rows: rows.collect(),
     };
-    let block = |(number, (_, name)): (usize, &(f64, &str))| Key {
+    let block = |(number, (_, name)): (usize, &(f64, &str))| LegendEntry {
         name: (*name).to_owned(),
         variable: Colour::Heat(number).variable(),
         dashed: false,
         block: true,
     };
-    let mut legend: Vec<Key> = HEAT.iter().enumerate().map(block).collect();
-    legend.push(Key {
+    let mut legend: Vec<LegendEntry> = HEAT.iter().enumerate().map(block).collect();
+    legend.push(LegendEntry {
         name: "no agent runs".to_owned(),
         variable: Colour::Absent.variable(),
         dashed: false,
@@ -401,7 +408,7 @@ fn strips(report: &Report) -> Figure {
     });
     let which =
         if shown < count { format!(" {shown} of {count} observers, evenly chosen.") } else { String::new() };
-    Figure {
+    CaptionedChart {
         title: "What each observer shows".to_owned(),
         svg: strips.draw(),
         legend,
@@ -412,6 +419,11 @@ fn strips(report: &Report) -> Figure {
     }
 }
 
-fn key(line: &Line) -> Key {
-    Key { name: line.name.clone(), variable: line.colour.variable(), dashed: line.dashed, block: false }
+fn key(line: &ChartLine) -> LegendEntry {
+    LegendEntry {
+        name: line.name.clone(),
+        variable: line.colour.variable(),
+        dashed: line.dashed,
+        block: false,
+    }
 }

@@ -56,7 +56,7 @@ pub(super) struct Tile {
 
 /// A failed run.
 #[derive(Serialize)]
-pub(super) struct Failure {
+pub(super) struct FailedRun {
     label: String,
     what: Vec<String>,
     replay: String,
@@ -64,7 +64,7 @@ pub(super) struct Failure {
 
 /// A published result next to our own.
 #[derive(Serialize)]
-pub(super) struct Known {
+pub(super) struct PublishedResult {
     name: String,
     about: &'static str,
     known: String,
@@ -73,7 +73,7 @@ pub(super) struct Known {
 
 /// A table of texts.
 #[derive(Serialize)]
-pub(super) struct Grid {
+pub(super) struct TextGrid {
     headers: Vec<String>,
     rows: Vec<GridRow>,
     note: String,
@@ -151,16 +151,16 @@ pub(super) fn tiles(summary: &Summary<'_>) -> Vec<Tile> {
         .collect()
 }
 
-pub(super) fn failure(run: &Run, several: bool) -> Failure {
+pub(super) fn failure(run: &Run, several: bool) -> FailedRun {
     let mut label = format!("seed {}", run.seed);
     if several {
         let group = Group { mode: &run.mode, parameters: &run.parameters, runs: vec![], figures: vec![] };
         label = format!("{label} · {}", group.label());
     }
-    Failure { label, what: run.failures(), replay: run.replay.clone() }
+    FailedRun { label, what: run.failures(), replay: run.replay.clone() }
 }
 
-pub(super) fn known(outcome: &Outcome, summary: &Summary<'_>) -> Vec<Known> {
+pub(super) fn known(outcome: &Outcome, summary: &Summary<'_>) -> Vec<PublishedResult> {
     let ours = |name: &str| {
         let of = |group: &Group<'_>| {
             let (range, unit) = (group.figure(name)?, FigureKind::named(name)?.unit);
@@ -174,7 +174,7 @@ pub(super) fn known(outcome: &Outcome, summary: &Summary<'_>) -> Vec<Known> {
         let all: Vec<String> = summary.groups.iter().take(COLUMNS_MAX).filter_map(of).collect();
         all.join("; ")
     };
-    let known = outcome.known.iter().map(|(name, known)| Known {
+    let known = outcome.known.iter().map(|(name, known)| PublishedResult {
         name: name.clone(),
         about: FigureKind::named(name).map_or("", |kind| kind.about),
         known: known.clone(),
@@ -184,13 +184,13 @@ pub(super) fn known(outcome: &Outcome, summary: &Summary<'_>) -> Vec<Known> {
 }
 
 /// A table that compares the modes, with ratios to the baseline.
-pub(super) fn side_by_side(modes: &Summary<'_>) -> Grid {
+pub(super) fn side_by_side(modes: &Summary<'_>) -> TextGrid {
     let row = |kind: &'static FigureKind| GridRow {
         name: kind.name.to_owned(),
         about: kind.about,
         cells: modes.groups.iter().map(|g| compared(modes, g, kind)).collect(),
     };
-    Grid {
+    TextGrid {
         headers: modes.groups.iter().map(Group::label).collect(),
         rows: compared_kinds(modes).map(row).collect(),
         note: compared_note(modes),
@@ -198,13 +198,13 @@ pub(super) fn side_by_side(modes: &Summary<'_>) -> Grid {
 }
 
 /// A table with one row for every point of the grid.
-pub(super) fn points(summary: &Summary<'_>) -> Grid {
+pub(super) fn points(summary: &Summary<'_>) -> TextGrid {
     let row = |group: &Group<'_>| GridRow {
         name: group.label(),
         about: "",
         cells: compared_kinds(summary).map(|kind| compared(summary, group, kind)).collect(),
     };
-    Grid {
+    TextGrid {
         headers: compared_kinds(summary).map(|kind| kind.name.to_owned()).collect(),
         rows: summary.groups.iter().map(row).collect(),
         note: compared_note(summary),
@@ -231,7 +231,7 @@ fn compared_note(summary: &Summary<'_>) -> String {
 }
 
 /// A table of all figures. One group is shown in full; of several groups only the medians.
-pub(super) fn figures(summary: &Summary<'_>) -> Grid {
+pub(super) fn figures(summary: &Summary<'_>) -> TextGrid {
     let applies = |kind: &&FigureKind| summary.groups.iter().any(|g| g.figure(kind.name).is_some());
     let kinds = || FIGURES.iter().filter(applies);
     let grid_row =
@@ -244,7 +244,7 @@ pub(super) fn figures(summary: &Summary<'_>) -> Grid {
             grid_row(kind, shown.iter().map(|v| format::value(*v, kind.unit)).collect())
         };
         let headers = if single { &["value"][..] } else { &["min", "median", "p99", "max"][..] };
-        return Grid {
+        return TextGrid {
             headers: headers.iter().map(|h| (*h).to_owned()).collect(),
             rows: group.figures.iter().map(row).collect(),
             note: if single { String::new() } else { "Over the runs.".to_owned() },
@@ -258,7 +258,7 @@ pub(super) fn figures(summary: &Summary<'_>) -> Grid {
     };
     let more = summary.groups.len() - shown.len();
     let rest = if more > 0 { format!(" {more} more are in report.json.") } else { String::new() };
-    Grid {
+    TextGrid {
         headers: shown.iter().map(Group::label).collect(),
         rows: kinds().map(row).collect(),
         note: format!("Medians over the runs. In brackets: minimum and maximum.{rest}"),

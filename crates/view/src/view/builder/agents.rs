@@ -1,7 +1,7 @@
 //! Shows what follows for instances when the agent of their node fails, restarts or returns.
 
 use super::ViewBuilder;
-use super::brake::Brake;
+use super::withdrawal_limit::WithdrawalLimit;
 use crate::model::{CheckStatus, Member, MemberStatus, OnAgentFailure, OpenPorts, PortToCheck};
 use crate::view::log::ChangeKind;
 use crate::view::table::{Check, Folded, Instance, Node, Substitute, fold};
@@ -54,13 +54,13 @@ impl ViewBuilder {
     /// Sets how many percent of a service's instances the failures of agents may withdraw within five
     /// minutes. Beyond that, instances that nobody can check are kept as a last resort.
     pub fn set_withdraw_max(&mut self, percent: u8) {
-        self.brake.set_percent(percent);
+        self.limit.set_percent(percent);
     }
 
     /// Withdraws instances whose time as a last resort is over. `now_ms` is a time in milliseconds that never
     /// goes back; failures that follow begin at that time.
     pub fn expire_held(&mut self, now_ms: u64) {
-        for name in self.brake.expire(now_ms) {
+        for name in self.limit.expire(now_ms) {
             if self.next.nodes.contains_key(&*name) {
                 self.refresh_substitutes(&name);
             }
@@ -73,7 +73,7 @@ impl ViewBuilder {
         let previous = node.serf.record.status();
         let serf = state.as_check(node.serf.create_index, 0);
         if state.status.is_live() || state.is_replaced() {
-            self.brake.returned(name);
+            self.limit.returned(name);
         } else if previous == CheckStatus::Passing {
             self.hold_instances(&node);
         }
@@ -109,7 +109,7 @@ impl ViewBuilder {
             let in_use =
                 self.next.instances_of(&service).filter(|(node, _)| node.agent.status.is_live()).count();
             for instance in instances {
-                self.brake.withdraw(&service, &node.folded, instance.record.id(), in_use);
+                self.limit.withdraw(&service, &node.folded, instance.record.id(), in_use);
             }
         }
     }
@@ -117,7 +117,7 @@ impl ViewBuilder {
     /// Updates the checks that replace `serfHealth` for single instances of a node.
     pub(super) fn refresh_substitutes(&mut self, name: &Folded) {
         let node = Arc::clone(self.next.nodes.get(&**name).expect("only shown nodes are refreshed"));
-        let substitutes = substitutes(&node, &self.brake);
+        let substitutes = substitutes(&node, &self.limit);
         if substitutes != node.substitutes {
             self.edit_agent(name, |node| node.substitutes = substitutes);
         }
@@ -148,7 +148,10 @@ fn last_resorts(node: &Node, output: &str) -> Option<Arc<BTreeMap<Box<str>, Subs
 }
 
 /// What replaces `serfHealth` for the instances of a node. `None` if nothing does.
-pub(super) fn substitutes(node: &Node, brake: &Brake) -> Option<Arc<BTreeMap<Box<str>, Substitute>>> {
+pub(super) fn substitutes(
+    node: &Node,
+    limit: &WithdrawalLimit,
+) -> Option<Arc<BTreeMap<Box<str>, Substitute>>> {
     if node.agent.status.is_live() {
         return None;
     }
@@ -175,7 +178,7 @@ pub(super) fn substitutes(node: &Node, brake: &Brake) -> Option<Arc<BTreeMap<Box
                 });
                 Some((id.into(), Substitute { check: check.clone(), is_held: false }))
             }
-            PortToCheck::None if brake.is_held(&node.folded, id) => {
+            PortToCheck::None if limit.is_held(&node.folded, id) => {
                 let check = held.get_or_insert_with(|| {
                     let output = "Agent not reachable; kept as a last resort, because the agents of too many instances \
                                   failed";

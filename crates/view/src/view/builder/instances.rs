@@ -3,7 +3,7 @@
 
 use super::ViewBuilder;
 use crate::model::{Health, NodeKey, PackedService, ServiceName};
-use crate::view::gone::Mark;
+use crate::view::gone::RemovalMark;
 use crate::view::keyed::Checks;
 use crate::view::log::ChangeKind;
 use crate::view::table::{Check, Folded, Instance, Service, fold};
@@ -127,7 +127,7 @@ impl ViewBuilder {
         });
         if empty {
             self.next.services.remove(&*folded);
-            if self.next.services_gone.put(folded, Mark { index: stamp, sequence }) {
+            if self.next.services_gone.put(folded, RemovalMark { index: stamp, sequence }) {
                 self.touched.insert(Touched::Absent);
             }
         }

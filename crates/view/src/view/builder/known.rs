@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// The state of one owner. Entries that the view shows are not stored again here, except for checks: the
 /// deletion of a check does not name the instance that it belongs to.
 #[derive(Debug, Default)]
-pub(super) struct Owner {
+pub(super) struct OwnerState {
     pub(super) member: Option<Member>,
     pub(super) node: Option<(Generation, Arc<NodeRecord>)>,
     /// The node's lower-case name, from its first record. A key stands for one name only, so it never changes.
@@ -20,7 +20,7 @@ pub(super) struct Owner {
     pub(super) checks: KnownChecks,
 }
 
-impl Owner {
+impl OwnerState {
     pub(super) fn is_empty(&self) -> bool {
         self.member.is_none() && self.node.is_none() && self.services.is_empty() && self.checks.is_empty()
     }

@@ -3,7 +3,7 @@
 use super::ViewBuilder;
 use super::agents::{AgentState, substitutes};
 use crate::model::{Health, InstanceId, MemberStatus, NodeKey, NodeRecord};
-use crate::view::gone::Mark;
+use crate::view::gone::RemovalMark;
 use crate::view::keyed::IdSet;
 use crate::view::log::ChangeKind;
 use crate::view::table::{Folded, Instance, MemberView, Node, fold};
@@ -117,9 +117,9 @@ impl ViewBuilder {
         node.node_checks().for_each(|check| self.untrack_status(name, &check.record));
         self.next.checks -= node.checks.len();
         self.next.nodes.remove(&**name);
-        self.brake.returned(name);
+        self.limit.returned(name);
         self.touched.insert(Touched::Node(name.clone()));
-        if self.next.nodes_gone.put(name.clone(), Mark { index: stamp, sequence: 0 }) {
+        if self.next.nodes_gone.put(name.clone(), RemovalMark { index: stamp, sequence: 0 }) {
             self.touched.insert(Touched::Absent);
         }
         self.next.nodes_index = stamp;
@@ -173,12 +173,12 @@ impl ViewBuilder {
     ) {
         let stamp = self.stamp();
         let before = Arc::clone(self.next.nodes.get(&**name).expect("only shown nodes are edited"));
-        let brake = &self.brake;
+        let limit = &self.limit;
         let node = self.next.nodes.get_mut(name).map(Arc::make_mut).expect("only shown nodes are edited");
         edit(node);
         node.index = stamp;
         self.touched.insert(Touched::Node(name.clone()));
-        node.substitutes = substitutes(node, brake);
+        node.substitutes = substitutes(node, limit);
         let (spelling, after) = (node.record.name.clone(), node.health());
         let substitutes_after = node.substitutes.clone();
         self.next.checks_index = stamp;

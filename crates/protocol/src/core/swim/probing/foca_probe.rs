@@ -3,9 +3,9 @@
 //! Foca sends the first ping and the requests to helpers. It judges a probe only when it starts the next one.
 //! Until then late nacks still count, but answers do not: foca's timer has ended the probe.
 
-use super::{Answer, Probe};
+use super::{ProbeAck, SwimProbe};
 use crate::core::swim::identity::FocaId;
-use crate::core::swim::{Output, Swim};
+use crate::core::swim::{Swim, SwimOutput};
 use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::{SwimFrame, SwimMessage};
 use std::net::SocketAddr;
@@ -13,7 +13,7 @@ use std::time::Duration;
 
 #[derive(Debug, Clone)]
 pub(super) struct FocaProbe {
-    pub(super) probe: Probe,
+    pub(super) probe: SwimProbe,
     ping: SwimFrame,
     addr: SocketAddr,
     /// Incarnation of the member when it was pinged.
@@ -65,7 +65,7 @@ impl Swim {
         }
         let step = self.ping_step(ping.to);
         self.probing.foca = Some(FocaProbe {
-            probe: Probe { pings: 1, ..Probe::new(ping.to, ping.to_epoch, number, now) },
+            probe: SwimProbe { pings: 1, ..SwimProbe::new(ping.to, ping.to_epoch, number, now) },
             ping: *ping,
             addr,
             incarnation: self.peers.get(ping.to).map_or(0, |p| p.incarnation),
@@ -85,7 +85,7 @@ impl Swim {
         (usual / self.probing.loss.of_pings(1).max(1)).max(answer.min(usual))
     }
 
-    pub(super) fn answer_foca_probe(&mut self, answer: &Answer, now: Instant) {
+    pub(super) fn answer_foca_probe(&mut self, answer: &ProbeAck, now: Instant) {
         let Some(FocaProbe { probe, ended: false, .. }) = &mut self.probing.foca else { return };
         if !probe.accept(answer) {
             return;
@@ -108,7 +108,7 @@ impl Swim {
         foca.next_ping = (next + foca.step / 2 < foca.ends).then_some(next);
         foca.probe.pings += 1;
         foca.ping.from_incarnation = self.incarnation;
-        self.output.push_back(Output::SendAgain(foca.addr, foca.ping));
+        self.output.push_back(SwimOutput::SendAgain(foca.addr, foca.ping));
     }
 
     /// Handles a refusal: the node at `addr` ignored the ping, because it first asked for proof that this
@@ -120,7 +120,7 @@ impl Swim {
         if waits && foca.addr == addr && !foca.challenged {
             foca.challenged = true;
             foca.probe.began = now;
-            self.output.push_back(Output::Send(addr, foca.ping));
+            self.output.push_back(SwimOutput::Send(addr, foca.ping));
         }
     }
 

@@ -17,7 +17,7 @@
 //! Foca runs the random probes, because it needs a probe cycle of its own. It chooses the member and the
 //! helpers, and judges a probe when it starts the next one. [`foca_probe`] adds what foca lacks: repeated
 //! pings, round-trip times and nacks. Shoal runs all other probes ([`shoal_probes`]). Both kinds contain a
-//! [`Probe`], and their answers and failures have the same effects.
+//! [`SwimProbe`], and their answers and failures have the same effects.
 //!
 //! Only the times of their pings differ. Foca's probe repeats its ping after a fixed time, during one
 //! interval. Any other probe divides its window among its pings, and a closed port can shorten that window.
@@ -46,7 +46,7 @@ mod roll_call;
 mod shoal_probes;
 mod witnesses;
 
-use super::{Counters, Output, Peers, Swim};
+use super::{Counters, Peers, Swim, SwimOutput};
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, Nack, SwimFrame, SwimMessage};
 use foca_probe::FocaProbe;
@@ -54,7 +54,7 @@ pub(super) use health::LocalHealth;
 use loss::Loss;
 use nacks::OwedNacks;
 use predecessor::ExpectedPing;
-use ring::Ring;
+use ring::ProbeRing;
 use shoal_probes::ShoalProbes;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -66,7 +66,7 @@ pub(super) use witnesses::mixed;
 pub(super) struct Probing {
     foca: Option<FocaProbe>,
     shoal: ShoalProbes,
-    ring: Ring,
+    ring: ProbeRing,
     expected: ExpectedPing,
     owed: OwedNacks,
     loss: Loss,
@@ -118,7 +118,7 @@ impl Probing {
 
 /// One probe: a member was pinged and has to answer.
 #[derive(Debug, Clone)]
-struct Probe {
+struct SwimProbe {
     target: NodeKey,
     epoch: Epoch,
     number: u8,
@@ -129,14 +129,14 @@ struct Probe {
     silent_helpers: BTreeSet<NodeKey>,
 }
 
-impl Probe {
+impl SwimProbe {
     const fn new(target: NodeKey, epoch: Epoch, number: u8, now: Instant) -> Self {
         let silent_helpers = BTreeSet::new();
         Self { target, epoch, number, began: now, pings: 0, answered: false, silent_helpers }
     }
 
     /// Records an answer. Returns whether it is the first answer to this probe.
-    fn accept(&mut self, answer: &Answer) -> bool {
+    fn accept(&mut self, answer: &ProbeAck) -> bool {
         let first = !self.answered
             && (answer.by, answer.epoch, answer.number) == (self.target, self.epoch, self.number);
         self.answered |= first;
@@ -145,7 +145,7 @@ impl Probe {
 
     /// The round-trip time, if the answer reveals it. After a second ping it may belong to either ping (Karn,
     /// Partridge 1987).
-    fn rtt(&self, answer: &Answer, now: Instant) -> Option<Duration> {
+    fn rtt(&self, answer: &ProbeAck, now: Instant) -> Option<Duration> {
         (answer.direct && self.pings == 1).then(|| now.since(self.began))
     }
 
@@ -162,7 +162,7 @@ impl Probe {
 }
 
 /// A member's answer to a ping.
-struct Answer {
+struct ProbeAck {
     by: NodeKey,
     epoch: Epoch,
     number: u8,
@@ -170,7 +170,7 @@ struct Answer {
     direct: bool,
 }
 
-impl Answer {
+impl ProbeAck {
     const fn of(frame: &SwimFrame) -> Option<Self> {
         match &frame.message {
             SwimMessage::Ack(number) => {
@@ -204,7 +204,7 @@ impl Swim {
 
     /// Handles `frame` if it answers a probe.
     pub(super) fn handle_answer(&mut self, frame: &SwimFrame, now: Instant) {
-        if let Some(answer) = Answer::of(frame) {
+        if let Some(answer) = ProbeAck::of(frame) {
             self.answer_foca_probe(&answer, now);
             self.answer_shoal_probe(&answer, now);
         }
@@ -226,8 +226,8 @@ impl Swim {
             None => sample,
         };
         self.peers.set_rtt(key, smoothed);
-        self.output.push_back(Output::Measured(key, sample));
-        self.output.push_back(Output::Changed(key));
+        self.output.push_back(SwimOutput::Measured(key, sample));
+        self.output.push_back(SwimOutput::Changed(key));
     }
 
     /// Handles the nack of a helper.

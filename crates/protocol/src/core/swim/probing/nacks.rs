@@ -4,7 +4,7 @@
 //! nothing about the member, but shows that the helper and the path to it are well. A helper that sends
 //! nothing at all counts against the local health of the asking agent (Dadgar et al. 2018, "LHA Probe").
 
-use crate::core::swim::{Output, Swim};
+use crate::core::swim::{Swim, SwimOutput};
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::{Epoch, Nack, SwimFrame, SwimMessage, Third};
 use std::collections::BTreeSet;
@@ -97,7 +97,7 @@ impl Swim {
                 target: owed.target,
                 number: owed.number,
             };
-            self.output.push_back(Output::Nack(owed.asker_addr, nack));
+            self.output.push_back(SwimOutput::Nack(owed.asker_addr, nack));
         }
     }
 }

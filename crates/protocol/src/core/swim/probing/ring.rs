@@ -22,14 +22,14 @@ const OTHERS_MIN: usize = 2;
 
 /// When to probe the successor.
 #[derive(Debug, Default)]
-pub(super) struct Ring {
+pub(super) struct ProbeRing {
     /// When the wait for the next probe of the successor began, and when it ends.
     turn: Option<(Instant, Instant)>,
     /// Turns in which this agent also probed a random member.
     random_probes: u32,
 }
 
-impl Ring {
+impl ProbeRing {
     pub(super) fn next(&self) -> Option<Instant> {
         self.turn.map(|(_, due)| due)
     }

@@ -6,8 +6,8 @@
 //!
 //! With packet loss there is no roll call: silent helpers are normal then.
 
-use super::Probe;
-use crate::core::swim::{Output, SMALL_CLUSTER_OTHERS, Swim};
+use super::SwimProbe;
+use crate::core::swim::{SMALL_CLUSTER_OTHERS, Swim, SwimOutput};
 use crate::model::Instant;
 use crate::wire::frame::Accusation;
 
@@ -16,7 +16,7 @@ const PAUSE: u32 = 5;
 
 impl Swim {
     /// Probes all members if the regular `probe`, which has ended, suggests that several are gone.
-    pub(super) fn call_roll_after(&mut self, probe: &Probe, now: Instant) {
+    pub(super) fn call_roll_after(&mut self, probe: &SwimProbe, now: Instant) {
         if !probe.answered && probe.missing_nacks(&self.peers) > 0 {
             self.call_roll(now);
         }
@@ -34,7 +34,7 @@ impl Swim {
     pub(in crate::core::swim) fn tell_the_rest(&mut self, own: Accusation) {
         if self.are_most_suspect() {
             let alive = self.peers.successors(self.id.key).filter_map(|key| self.peers.get(key));
-            self.output.extend(alive.map(|peer| Output::TellAccusation(peer.addr, own)));
+            self.output.extend(alive.map(|peer| SwimOutput::TellAccusation(peer.addr, own)));
         }
     }
 

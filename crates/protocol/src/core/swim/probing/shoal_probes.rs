@@ -11,8 +11,8 @@
 //! If the member answers, nothing follows. If it does not, this agent accuses it.
 
 use super::witnesses::mixed;
-use super::{Answer, Probe};
-use crate::core::swim::{Output, Swim};
+use super::{ProbeAck, SwimProbe};
+use crate::core::swim::{Swim, SwimOutput};
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, MemberUpdate, SwimFrame, SwimMessage, Third};
 use std::collections::BTreeMap;
@@ -29,7 +29,7 @@ const WINDOW_MIN: Duration = Duration::from_millis(50);
 
 #[derive(Debug, Clone)]
 struct ShoalProbe {
-    probe: Probe,
+    probe: SwimProbe,
     window: Duration,
     pings_max: u32,
     /// Whether this probe belongs to the regular cycle.
@@ -53,7 +53,7 @@ impl ShoalProbe {
     }
 
     fn ping_at(&self) -> Option<Instant> {
-        let Probe { began, pings, .. } = self.probe;
+        let SwimProbe { began, pings, .. } = self.probe;
         (pings < self.pings_max).then(|| began + self.window / (self.pings_max + 1) * pings)
     }
 }
@@ -89,20 +89,20 @@ impl ShoalProbes {
         }
     }
 
-    pub(super) fn get_mut(&mut self, key: NodeKey) -> Option<&mut Probe> {
+    pub(super) fn get_mut(&mut self, key: NodeKey) -> Option<&mut SwimProbe> {
         self.table.get_mut(&key).map(|running| &mut running.probe)
     }
 
     /// Finds the probe that `answer` is the first one to. A forwarded answer does not count for an extra
     /// probe, which has no helpers.
-    fn accept(&mut self, answer: &Answer) -> Option<&ShoalProbe> {
+    fn accept(&mut self, answer: &ProbeAck) -> Option<&ShoalProbe> {
         let running = self.table.get_mut(&answer.by).filter(|running| answer.direct || running.regular)?;
         running.probe.accept(answer).then_some(running)
     }
 
     /// Whether a probe with this number waits for an answer of this member.
-    pub(super) fn awaits(&self, answer: &Answer) -> bool {
-        let waits = |probe: &Probe| probe.number == answer.number && !probe.answered;
+    pub(super) fn awaits(&self, answer: &ProbeAck) -> bool {
+        let waits = |probe: &SwimProbe| probe.number == answer.number && !probe.answered;
         self.table.get(&answer.by).is_some_and(|running| waits(&running.probe))
     }
 }
@@ -157,7 +157,7 @@ impl Swim {
         }
         shoal.number = shoal.number.wrapping_add(1);
         let probe = ShoalProbe {
-            probe: Probe::new(key, peer.epoch, shoal.number, now),
+            probe: SwimProbe::new(key, peer.epoch, shoal.number, now),
             window,
             pings_max: self.probing.loss.of_pings(PINGS),
             regular: help_at.is_some(),
@@ -187,7 +187,7 @@ impl Swim {
         }
     }
 
-    pub(super) fn answer_shoal_probe(&mut self, answer: &Answer, now: Instant) {
+    pub(super) fn answer_shoal_probe(&mut self, answer: &ProbeAck, now: Instant) {
         let Some(running) = self.probing.shoal.accept(answer) else { return };
         let (regular, rtt) = (running.regular, running.probe.rtt(answer, now));
         if regular {
@@ -235,7 +235,7 @@ impl Swim {
             return;
         };
         running.help_at = None;
-        let Probe { epoch, number, .. } = running.probe;
+        let SwimProbe { epoch, number, .. } = running.probe;
         let request = SwimMessage::PingRequest(Third { key: subject, epoch, addr: peer.addr }, number);
         let live = self.peers.live();
         let wanted = self.config.indirect_probes;
@@ -247,7 +247,7 @@ impl Swim {
             let helpers = &mut probe.silent_helpers;
             if key != subject && helpers.len() < wanted && helpers.insert(key) {
                 let frame = self.frame_to(key, helper.epoch, request);
-                self.output.push_back(Output::Send(helper.addr, frame));
+                self.output.push_back(SwimOutput::Send(helper.addr, frame));
             }
         }
     }
@@ -259,7 +259,7 @@ impl Swim {
         probe.pings += 1;
         let (epoch, ping) = (probe.epoch, SwimMessage::Ping(probe.number));
         let frame = self.frame_to(key, epoch, ping);
-        self.output.push_back(Output::Send(peer.addr, frame));
+        self.output.push_back(SwimOutput::Send(peer.addr, frame));
     }
 
     /// A frame from this node to a member.
@@ -311,7 +311,7 @@ mod tests {
 
     fn running(regular: bool) -> ShoalProbe {
         ShoalProbe {
-            probe: Probe::new(NodeKey(7), Epoch(1), 4, Instant::START),
+            probe: SwimProbe::new(NodeKey(7), Epoch(1), 4, Instant::START),
             window: Duration::from_millis(400),
             pings_max: PINGS,
             regular,
@@ -325,7 +325,7 @@ mod tests {
         let is_accepted = |epoch: u64, regular: bool| {
             let mut probes = ShoalProbes::default();
             probes.table.insert(NodeKey(7), running(regular));
-            let answer = Answer { by: NodeKey(7), epoch: Epoch(epoch), number: 4, direct: false };
+            let answer = ProbeAck { by: NodeKey(7), epoch: Epoch(epoch), number: 4, direct: false };
             probes.accept(&answer).is_some()
         };
         assert!(is_accepted(1, true));

@@ -10,16 +10,16 @@ fn shoal() -> Swim {
     node(1, Membership::Shoal)
 }
 
-fn pings_to(out: &[Output], n: u16) -> usize {
-    let to = |o: &&Output| {
-        matches!(o, Output::Send(_, f)
+fn pings_to(out: &[SwimOutput], n: u16) -> usize {
+    let to = |o: &&SwimOutput| {
+        matches!(o, SwimOutput::Send(_, f)
             if matches!(f.message, SwimMessage::Ping(_)) && f.to == NodeKey(u64::from(n)))
     };
     out.iter().filter(to).count()
 }
 
 /// Runs as [`run_answered`], and receives a datagram every half second.
-fn run_hearing(s: &mut Swim, silent: &[u16], from_ms: u64, until_ms: u64) -> Vec<Output> {
+fn run_hearing(s: &mut Swim, silent: &[u16], from_ms: u64, until_ms: u64) -> Vec<SwimOutput> {
     let mut all = Vec::new();
     let mut ms = from_ms;
     while ms < until_ms {
@@ -49,7 +49,7 @@ fn witness_that_gets_an_answer_accuses_nobody() {
     hear(&mut s, &[accusation(2, 0, 3)], at(10));
     let out = outputs(&mut s);
     let number = out.iter().find_map(|o| match o {
-        Output::Send(_, SwimFrame { message: SwimMessage::Ping(n), to: NodeKey(2), .. }) => Some(*n),
+        SwimOutput::Send(_, SwimFrame { message: SwimMessage::Ping(n), to: NodeKey(2), .. }) => Some(*n),
         _ => None,
     });
     let ack = SwimMessage::Ack(number.expect("it was pinged"));
@@ -131,7 +131,7 @@ fn sends_the_known_entry_to_the_reporter_of_a_refuted_down() {
     outputs(&mut s);
     s.handle_update(&update(2, Liveness::Down, 2), true, Some(NodeKey(5)), at(10));
     assert_eq!(state(&s, 2), Some(Liveness::Alive));
-    assert!(outputs(&mut s).contains(&Output::Tell(addr(5), update(2, Liveness::Alive, 3))));
+    assert!(outputs(&mut s).contains(&SwimOutput::Tell(addr(5), update(2, Liveness::Alive, 3))));
 }
 
 #[test]
@@ -158,7 +158,7 @@ fn forged_report_of_a_closed_port_costs_one_extra_probe() {
         s.handle_unreachable(addr(2), at(1_000 + ms));
         let out = outputs(&mut s);
         for o in &out {
-            if let Output::Send(_, SwimFrame { message: SwimMessage::Ping(n), .. }) = o {
+            if let SwimOutput::Send(_, SwimFrame { message: SwimMessage::Ping(n), .. }) = o {
                 let ack = frame(2, 1, SwimMessage::Ack(*n));
                 s.handle_frame(addr(2), &ack, &[], at(1_000 + ms));
             }

@@ -45,21 +45,21 @@ fn third(n: u16) -> crate::wire::frame::Third {
     crate::wire::frame::Third { key: NodeKey(u64::from(n)), epoch: epoch(100), addr: addr(n) }
 }
 
-pub(super) fn accused(out: &[Output]) -> Vec<Accusation> {
-    out.iter().filter_map(|o| if let Output::Accused(a) = o { Some(*a) } else { None }).collect()
+pub(super) fn accused(out: &[SwimOutput]) -> Vec<Accusation> {
+    out.iter().filter_map(|o| if let SwimOutput::Accused(a) = o { Some(*a) } else { None }).collect()
 }
 
-pub(super) fn news_of(out: &[Output], n: u16) -> Vec<Liveness> {
+pub(super) fn news_of(out: &[SwimOutput], n: u16) -> Vec<Liveness> {
     let key = NodeKey(u64::from(n));
     out.iter()
-        .filter_map(|o| if let Output::News(u) = o { Some(u) } else { None })
+        .filter_map(|o| if let SwimOutput::News(u) = o { Some(u) } else { None })
         .filter(|u| u.key == key)
         .map(|u| u.state)
         .collect()
 }
 
 /// Runs all timers up to `end`. Every probe is answered at once, except those of `silent` members.
-pub(super) fn run_answered(s: &mut Swim, silent: &[u16], end: Instant) -> Vec<Output> {
+pub(super) fn run_answered(s: &mut Swim, silent: &[u16], end: Instant) -> Vec<SwimOutput> {
     let mut all = Vec::new();
     while let Some((now, _)) = s.next_deadline()
         && now <= end
@@ -67,7 +67,7 @@ pub(super) fn run_answered(s: &mut Swim, silent: &[u16], end: Instant) -> Vec<Ou
         s.handle_timeout(now);
         let mut fresh = outputs(s);
         while let Some(out) = (!fresh.is_empty()).then(|| fresh.remove(0)) {
-            if let Output::Send(_, SwimFrame { to, message: SwimMessage::Ping(number), .. }) = out
+            if let SwimOutput::Send(_, SwimFrame { to, message: SwimMessage::Ping(number), .. }) = out
                 && !silent.iter().any(|n| u64::from(*n) == to.0)
             {
                 let ack = SwimFrame { from: to, ..frame(0, 1, SwimMessage::Ack(number)) };
@@ -90,7 +90,7 @@ fn receiver_of_a_suspicion_runs_its_own_timeout() {
     let out = run_answered(&mut s, &[2], at(4_600));
     assert_eq!(state(&s, 2), Some(Liveness::Down), "four seconds after it heard of it");
     assert_eq!(news_of(&out, 2), [Liveness::Down], "and that is passed on");
-    assert!(out.contains(&Output::Notice(addr(2), NodeKey(2), epoch(100))), "the member is told");
+    assert!(out.contains(&SwimOutput::Notice(addr(2), NodeKey(2), epoch(100))), "the member is told");
 }
 
 #[test]
@@ -123,13 +123,14 @@ fn ignores_a_down_of_a_refuted_incarnation() {
 fn plain_swim_has_neither_local_health_nor_nacks() {
     let mut s = node(1, Membership::Swim);
     let out = run(&mut s, at(30_000));
-    let pings =
-        out.iter().filter(|o| matches!(o, Output::Send(_, f) if matches!(f.message, SwimMessage::Ping(_))));
+    let pings = out
+        .iter()
+        .filter(|o| matches!(o, SwimOutput::Send(_, f) if matches!(f.message, SwimMessage::Ping(_))));
     assert_eq!(s.counters().health_score, 0);
     assert!(pings.count() >= 10, "once a second while anybody is left");
     let mut s = node(1, Membership::Swim);
     s.handle_frame(addr(3), &frame(3, 1, SwimMessage::PingRequest(third(2), 7)), &[], at(10));
-    assert!(!run_answered(&mut s, &[], at(900)).iter().any(|o| matches!(o, Output::Nack(..))));
+    assert!(!run_answered(&mut s, &[], at(900)).iter().any(|o| matches!(o, SwimOutput::Nack(..))));
 }
 
 #[test]
@@ -205,7 +206,7 @@ fn end_of_a_suspicion_stops_its_rumours() {
     outputs(&mut s);
     s.handle_update(&update(2, Liveness::Alive, 1), true, None, at(20));
     let accusers = vec![NodeKey(3), NodeKey(4)];
-    assert!(outputs(&mut s).contains(&Output::Absolved(NodeKey(2), accusers)));
+    assert!(outputs(&mut s).contains(&SwimOutput::Absolved(NodeKey(2), accusers)));
 }
 
 #[test]
@@ -219,8 +220,8 @@ fn accused_node_refutes_once_and_raises_its_health_score() {
 #[test]
 fn health_score_stretches_the_probe_interval_and_timeout() {
     let mut s = node(1, Membership::Lifeguard);
-    let pings = |out: &[Output]| {
-        let ping = |o: &&Output| matches!(o, Output::Send(_, f) if matches!(f.message, SwimMessage::Ping(_)));
+    let pings = |out: &[SwimOutput]| {
+        let ping = |o: &&SwimOutput| matches!(o, SwimOutput::Send(_, f) if matches!(f.message, SwimMessage::Ping(_)));
         out.iter().filter(ping).count()
     };
     // Two suspicions of this node arrive before its first probe, which starts after one second. The second
@@ -230,8 +231,8 @@ fn health_score_stretches_the_probe_interval_and_timeout() {
     assert_eq!(s.counters().health_score, 2);
     outputs(&mut s);
     let out = run(&mut s, at(2_400));
-    let requests = |out: &[Output]| {
-        let ask = |o: &&Output| matches!(o, Output::Send(_, f) if matches!(f.message, SwimMessage::PingRequest(..)));
+    let requests = |out: &[SwimOutput]| {
+        let ask = |o: &&SwimOutput| matches!(o, SwimOutput::Send(_, f) if matches!(f.message, SwimMessage::PingRequest(..)));
         out.iter().filter(ask).count()
     };
     assert_eq!((pings(&out), requests(&out)), (1, 0), "the wait is 1.5 s, from one second on");
@@ -268,12 +269,12 @@ fn helper_sends_a_nack_only_if_the_target_is_silent() {
     s.handle_frame(addr(2), &answer, &[], at(20));
     let early = run_answered(&mut s, &[], at(409));
     let out = run_answered(&mut s, &[], at(900));
-    let nacks = |out: &[Output]| -> Vec<Output> {
-        out.iter().filter(|o| matches!(o, Output::Nack(..))).cloned().collect()
+    let nacks = |out: &[SwimOutput]| -> Vec<SwimOutput> {
+        out.iter().filter(|o| matches!(o, SwimOutput::Nack(..))).cloned().collect()
     };
     assert!(nacks(&early).is_empty());
     let nack = Nack { from: NodeKey(1), to_epoch: epoch(100), target: NodeKey(2), number: 7 };
-    assert_eq!(nacks(&out), [Output::Nack(addr(3), nack)], "at 80 % of the probe timeout");
+    assert_eq!(nacks(&out), [SwimOutput::Nack(addr(3), nack)], "at 80 % of the probe timeout");
 }
 
 #[test]
@@ -282,7 +283,7 @@ fn nacks_keep_the_health_score_of_the_asking_node_low() {
     let out = run(&mut s, at(1_600));
     let asked: Vec<SwimFrame> = out
         .iter()
-        .filter_map(|o| if let Output::Send(_, f) = o { Some(*f) } else { None })
+        .filter_map(|o| if let SwimOutput::Send(_, f) = o { Some(*f) } else { None })
         .filter(|f| matches!(f.message, SwimMessage::PingRequest(..)))
         .collect();
     assert_eq!(asked.len(), 3);

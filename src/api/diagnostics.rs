@@ -1,13 +1,13 @@
 //! `shoal/doctor`: collects a diagnostic of this agent, its host and the network paths to other members on
 //! request.
 
-use super::local::refused;
-use super::reply::{Failure, Outcome, json};
+use super::local_writes::refused;
+use super::reply::{Failure, HandlerResult, json};
 use super::route::Call;
 use crate::request::Request;
 
 /// Tests the path to the member in the parameter `node`, or to a sample of members.
-pub(super) async fn examination(call: Call) -> Outcome {
+pub(super) async fn collect(call: Call) -> HandlerResult {
     let name = call.query.get("node");
     let nodes = if name.is_empty() {
         Vec::new()

@@ -6,7 +6,7 @@
 use super::App;
 use super::access::{self, Permission};
 use super::query::{check_tenancy, parse_bool};
-use super::reply::{Failure, Outcome, done, with_warning};
+use super::reply::{Failure, HandlerResult, done, with_warning};
 use super::route::Call;
 use crate::definition::file::is_script;
 use crate::definition::{Invalid, check_registration, check_update, make_ids_unique, service_registration};
@@ -86,7 +86,7 @@ impl App {
 }
 
 impl Call {
-    async fn command(&self, command: LocalCommand) -> Outcome {
+    async fn command(&self, command: LocalCommand) -> HandlerResult {
         match self.app.ask(|reply| Request::Local(command, reply)).await? {
             Ok(()) => Ok(done()),
             Err(RequestError::NotKept(reason)) => Ok(with_warning(done(), Some(not_saved(&reason)))),
@@ -95,7 +95,7 @@ impl Call {
     }
 
     /// Like [`Self::command`], and logs who made the change.
-    async fn change(&self, what: &str, id: &str, command: LocalCommand) -> Outcome {
+    async fn change(&self, what: &str, id: &str, command: LocalCommand) -> HandlerResult {
         let outcome = self.command(command).await?;
         access::changed(self.caller, what, id);
         Ok(outcome)
@@ -241,7 +241,7 @@ fn held_by_others(id: &str) -> Failure {
     Failure::new(StatusCode::CONFLICT, text)
 }
 
-pub(super) async fn register_service(mut call: Call) -> Outcome {
+pub(super) async fn register_service(mut call: Call) -> HandlerResult {
     call.tenancy()?;
     let body = call.body().await?;
     let mut definition = Box::new(service_registration(&body)?);
@@ -262,7 +262,7 @@ pub(super) async fn register_service(mut call: Call) -> Outcome {
     call.change("register service", id.as_str(), command).await
 }
 
-pub(super) async fn deregister_service(call: Call) -> Outcome {
+pub(super) async fn deregister_service(call: Call) -> HandlerResult {
     call.tenancy()?;
     let id = call.service_id()?;
     if let Some(holder) = call.holder()?
@@ -273,7 +273,7 @@ pub(super) async fn deregister_service(call: Call) -> Outcome {
     call.change("deregister service", &call.id, LocalCommand::DeregisterService(id)).await
 }
 
-pub(super) async fn register_check(mut call: Call) -> Outcome {
+pub(super) async fn register_check(mut call: Call) -> HandlerResult {
     call.tenancy()?;
     let body = call.body().await?;
     let definition = Box::new(check_registration(&body)?);
@@ -293,21 +293,21 @@ pub(super) async fn register_check(mut call: Call) -> Outcome {
     }
 }
 
-pub(super) async fn deregister_check(call: Call) -> Outcome {
+pub(super) async fn deregister_check(call: Call) -> HandlerResult {
     call.tenancy()?;
     let id = call.check_id()?;
     call.change("deregister check", &call.id, LocalCommand::DeregisterCheck(id)).await
 }
 
 /// Handles `pass`, `warn` and `fail`. The parameter `note` becomes the output.
-pub(super) async fn heartbeat(call: Call, status: CheckStatus) -> Outcome {
+pub(super) async fn heartbeat(call: Call, status: CheckStatus) -> HandlerResult {
     call.tenancy()?;
     let id = call.check_id()?;
     let output = call.query.get("note").to_owned();
     call.command(LocalCommand::UpdateCheck { id, status, output }).await
 }
 
-pub(super) async fn update_check(mut call: Call) -> Outcome {
+pub(super) async fn update_check(mut call: Call) -> HandlerResult {
     call.tenancy()?;
     let body = call.body().await?;
     let command = check_update(&call.id, &body)?;
@@ -320,7 +320,7 @@ pub(super) async fn update_check(mut call: Call) -> Outcome {
     call.command(command).await
 }
 
-pub(super) async fn service_maintenance(call: Call) -> Outcome {
+pub(super) async fn service_maintenance(call: Call) -> HandlerResult {
     call.tenancy()?;
     if call.id.is_empty() {
         return Err(Failure::bad("Missing service ID"));
@@ -338,7 +338,7 @@ pub(super) async fn service_maintenance(call: Call) -> Outcome {
     call.change(what, &call.id, LocalCommand::ServiceMaintenance { id, enable, reason }).await
 }
 
-pub(super) async fn node_maintenance(call: Call) -> Outcome {
+pub(super) async fn node_maintenance(call: Call) -> HandlerResult {
     call.tenancy()?;
     let enable = call.enable()?;
     let reason = call.query.get("reason").to_owned();

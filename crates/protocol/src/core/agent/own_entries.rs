@@ -4,7 +4,7 @@ use super::Agent;
 use crate::core::aliases::Changed;
 use crate::core::catalog::Owner;
 use crate::core::check_outputs::RUMOURS_MAX;
-use crate::core::checks::Run;
+use crate::core::checks::DueCheck;
 use crate::core::event::Event;
 use crate::core::gossip::rumours::Age;
 use crate::core::local;
@@ -31,7 +31,7 @@ impl Agent {
     // ---- commands
 
     /// Applies `command` to a copy of `state`. Returns the resulting state, or why the command is refused.
-    pub fn check(
+    pub fn dry_run(
         &self,
         state: &LocalState,
         command: &LocalCommand,
@@ -42,12 +42,23 @@ impl Agent {
         }
         let mut after = state.clone();
         local::apply(&mut after, command, now)?;
-        let more_parts = self.check_sizes(state, &after)?;
+        let more_parts = self.validate_sizes(state, &after)?;
         let (have, max) = (self.entries_with(state), self.config.max_entries_per_node);
         if self.entries_with(&after) + more_parts > max.max(have) {
             return Err(LocalError::TooManyEntries { have, max });
         }
         Ok(after)
+    }
+
+    /// The former name of [`Self::dry_run`].
+    #[deprecated(note = "renamed to `dry_run`")]
+    pub fn check(
+        &self,
+        state: &LocalState,
+        command: &LocalCommand,
+        now: Instant,
+    ) -> Result<LocalState, LocalError> {
+        self.dry_run(state, command, now)
     }
 
     /// The number of this node's entries with these registrations, except its own record. Values and parts of
@@ -59,12 +70,12 @@ impl Agent {
 
     /// Applies a command to this host's registrations.
     pub fn apply(&mut self, command: &LocalCommand, now: Instant) -> Result<(), LocalError> {
-        let after = self.check(self.registrations.state(), command, now)?;
+        let after = self.dry_run(self.registrations.state(), command, now)?;
         self.set_local(after, now);
         Ok(())
     }
 
-    /// Replaces this host's registrations by `after`, which [`Self::check`] returned for the state `before`. Returns
+    /// Replaces this host's registrations by `after`, which [`Self::dry_run`] returned for the state `before`. Returns
     /// false, and changes nothing, if the registrations are no longer those in `before` or if the agent leaves.
     pub fn apply_checked(&mut self, before: &LocalState, after: LocalState, now: Instant) -> bool {
         let is_current = self.serves_host() && self.registrations.state().is_clone_of(before);
@@ -81,7 +92,7 @@ impl Agent {
         }
         let mut node = self.own_node(false);
         node.tags.clone_from(tags);
-        self.check_size("node tags", &Entry::Node(node))
+        self.validate_size("node tags", &Entry::Node(node))
     }
 
     /// Replaces the node's tags.
@@ -127,7 +138,7 @@ impl Agent {
         if told {
             self.process_outputs(None, now);
         }
-        while let Some(Run { id, number, probe }) = self.registrations.schedule.begin(now) {
+        while let Some(DueCheck { id, number, probe }) = self.registrations.schedule.begin(now) {
             self.events.push_back(Event::ProbeDue { id, number, probe });
         }
         if let Some(after) = self.registrations.expired(now) {
@@ -376,7 +387,7 @@ impl Agent {
     // ---- limits
 
     /// Checks the sizes of new and changed records. Returns how many parts of large services they add.
-    fn check_sizes(&self, before: &LocalState, after: &LocalState) -> Result<usize, LocalError> {
+    fn validate_sizes(&self, before: &LocalState, after: &LocalState) -> Result<usize, LocalError> {
         let (mut new_parts, mut old_parts) = (0, 0);
         for item in before.services.diff(&after.services) {
             if let DiffItem::Add(id, s) | DiffItem::Update { new: (id, s), .. } = item {
@@ -392,13 +403,13 @@ impl Agent {
         }
         for item in before.checks.diff(&after.checks) {
             if let DiffItem::Add(id, c) | DiffItem::Update { new: (id, c), .. } = item {
-                self.check_size(&format!("check {id:?}"), &Entry::Check(check_record(id, c)))?;
+                self.validate_size(&format!("check {id:?}"), &Entry::Check(check_record(id, c)))?;
             }
         }
         Ok(new_parts.saturating_sub(old_parts))
     }
 
-    fn check_size(&self, what: &str, entry: &Entry) -> Result<(), LocalError> {
+    fn validate_size(&self, what: &str, entry: &Entry) -> Result<(), LocalError> {
         let bytes = record::encode(entry).len();
         let max = self.config.max_record_bytes;
         if bytes <= max {

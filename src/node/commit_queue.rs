@@ -47,7 +47,7 @@ pub(super) const fn is_withdrawal(command: &LocalCommand) -> bool {
 }
 
 /// A change and the caller to answer.
-pub(super) type Change = (LocalCommand, Reply<()>);
+pub(super) type PendingCommand = (LocalCommand, Reply<()>);
 
 /// The result of all changes of a write, tried on a copy of the agent's state.
 #[derive(Debug)]
@@ -67,11 +67,11 @@ impl Tried {
 
 /// The changes that wait for the disk.
 #[derive(Debug)]
-pub(super) struct Registrations {
+pub(super) struct CommitQueue {
     /// `None` if the agent keeps its state in memory only.
     writer: Option<StateWriter>,
-    waiting: VecDeque<Change>,
-    in_flight: Vec<Change>,
+    waiting: VecDeque<PendingCommand>,
+    in_flight: Vec<PendingCommand>,
     /// The result of the changes in flight.
     tried: Option<Box<Tried>>,
     /// Callers that wait until changes which are already applied are written: by the next write, and by the
@@ -93,14 +93,14 @@ pub(super) struct Registrations {
 
 /// The result of a write.
 #[derive(Debug)]
-pub(super) enum Written {
+pub(super) enum CommitResult {
     /// Apply these changes, together or one by one, then answer them.
-    Durable(Vec<Change>, Option<Box<Tried>>),
+    Durable(Vec<PendingCommand>, Option<Box<Tried>>),
     /// Reject these changes, except withdrawals.
-    Failed(Vec<Change>, String),
+    Failed(Vec<PendingCommand>, String),
 }
 
-impl Registrations {
+impl CommitQueue {
     /// `book` and `former_names` must already be on disk.
     pub(super) fn new(
         writer: Option<StateWriter>,
@@ -143,7 +143,7 @@ impl Registrations {
     /// Accepts a change. A change that does not wait for the disk is returned, to be applied and answered at
     /// once.
     #[must_use]
-    pub(super) fn take(&mut self, change: Change, now: Instant) -> Option<Change> {
+    pub(super) fn take(&mut self, change: PendingCommand, now: Instant) -> Option<PendingCommand> {
         if self.writer.is_none() {
             return Some(change);
         }
@@ -217,7 +217,7 @@ impl Registrations {
     /// Returns all changes that wait for a hanging write, in their order, and the reason, once one of them has waited
     /// long enough. If only a withdrawal went ahead, an earlier registration could undo it later. Callers with a
     /// promise are in [`Self::promised`] then.
-    pub(super) fn overdue(&mut self, now: Instant) -> Option<(Vec<Change>, String)> {
+    pub(super) fn overdue(&mut self, now: Instant) -> Option<(Vec<PendingCommand>, String)> {
         let time = self.hangs_for(now)?;
         let path = self.writer.as_ref()?.path.display();
         if !std::mem::replace(&mut self.is_hanging, true) {
@@ -261,7 +261,7 @@ impl Registrations {
         while self.in_flight.len() < BATCH_MAX
             && let Some((command, reply)) = self.waiting.pop_front()
         {
-            match agent.check(&state, &command, moment.now) {
+            match agent.dry_run(&state, &command, moment.now) {
                 Ok(changed) => {
                     state = changed;
                     self.in_flight.push((command, reply));
@@ -299,7 +299,7 @@ impl Registrations {
     }
 
     /// Handles the end of a write.
-    pub(super) fn settle(&mut self, result: Result<(), String>, now: Instant) -> Written {
+    pub(super) fn settle(&mut self, result: Result<(), String>, now: Instant) -> CommitResult {
         let (changes, tried) = (std::mem::take(&mut self.in_flight), self.tried.take());
         if std::mem::take(&mut self.is_hanging) {
             tracing::info!("the disk answers again");
@@ -310,7 +310,7 @@ impl Registrations {
                 if std::mem::take(&mut self.failing) {
                     tracing::info!("the state file is written again");
                 }
-                Written::Durable(changes, tried)
+                CommitResult::Durable(changes, tried)
             }
             Err(error) => {
                 if !std::mem::replace(&mut self.failing, true) {
@@ -320,7 +320,7 @@ impl Registrations {
                 // replaced, because it contains changes that are now rejected.
                 self.write_by(now);
                 self.not_before = now + RETRY;
-                Written::Failed(changes, error)
+                CommitResult::Failed(changes, error)
             }
         }
     }
@@ -390,21 +390,21 @@ mod tests {
 
     const NOW: Instant = Instant::from_nanos(5_000_000_000);
 
-    fn change() -> Change {
+    fn change() -> PendingCommand {
         (LocalCommand::DeregisterService(InstanceId::new("web").expect("valid")), oneshot::channel().0)
     }
 
-    fn heartbeat() -> Change {
+    fn heartbeat() -> PendingCommand {
         let id = CheckId::new("web").expect("valid");
         let command = LocalCommand::UpdateCheck { id, status: CheckStatus::Passing, output: String::new() };
         (command, oneshot::channel().0)
     }
 
-    fn on_disk() -> (tempfile::TempDir, Registrations) {
+    fn on_disk() -> (tempfile::TempDir, CommitQueue) {
         let dir = tempfile::tempdir().expect("a directory");
         let writer =
             StateWriter::start(DataDir::open(dir.path()).expect("opens"), None, Vec::new()).expect("starts");
-        (dir, Registrations::new(Some(writer), &[], Vec::new()))
+        (dir, CommitQueue::new(Some(writer), &[], Vec::new()))
     }
 
     fn addr(n: u8) -> SocketAddr {
@@ -429,7 +429,7 @@ mod tests {
 
     #[test]
     fn changes_without_a_data_directory_are_applied_at_once() {
-        let mut r = Registrations::new(None, &[], Vec::new());
+        let mut r = CommitQueue::new(None, &[], Vec::new());
         assert!(r.take(change(), NOW).is_some());
         assert!(r.take(heartbeat(), NOW).is_some());
         r.changed(NOW);
@@ -453,13 +453,13 @@ mod tests {
     fn failed_write_rejects_its_changes_and_is_retried() {
         let (_dir, mut r) = on_disk();
         r.in_flight = vec![change()];
-        let Written::Failed(refused, error) = r.settle(Err("disk full".to_owned()), NOW) else {
+        let CommitResult::Failed(refused, error) = r.settle(Err("disk full".to_owned()), NOW) else {
             panic!("expected a refusal");
         };
         assert_eq!((refused.len(), error.as_str()), (1, "disk full"));
         assert_eq!(r.next_wake(), Some(NOW + RETRY));
         r.in_flight = vec![change()];
-        assert!(matches!(r.settle(Ok(()), NOW), Written::Durable(c, _) if c.len() == 1));
+        assert!(matches!(r.settle(Ok(()), NOW), CommitResult::Durable(c, _) if c.len() == 1));
     }
 
     #[test]
@@ -502,7 +502,7 @@ mod tests {
             let ttl = CheckKind::Ttl { ttl: Duration::from_secs(9) };
             let check = CheckDefinition::new(CheckId::new(id).expect("valid"), None, ttl);
             let before = agent.local().clone();
-            let after = agent.check(&before, &LocalCommand::RegisterCheck(Box::new(check)), NOW);
+            let after = agent.dry_run(&before, &LocalCommand::RegisterCheck(Box::new(check)), NOW);
             Tried { before, after: after.expect("is accepted"), at: NOW }
         };
         let (first, second) = (register(&agent, "a"), register(&agent, "b"));
@@ -532,7 +532,7 @@ mod tests {
         assert!(r.take(other(), hangs).is_none());
         let late = r.next_wake().expect("a caller waits");
         assert!(r.overdue(hangs).is_none() && r.overdue(late).is_some());
-        assert!(matches!(r.settle(Ok(()), late), Written::Durable(changes, None) if changes.is_empty()));
+        assert!(matches!(r.settle(Ok(()), late), CommitResult::Durable(changes, None) if changes.is_empty()));
         assert!(r.write_at.is_some(), "what was refused is replaced on disk");
     }
 }

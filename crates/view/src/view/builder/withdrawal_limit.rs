@@ -1,7 +1,7 @@
-//! The brake: the failures of agents alone withdraw only a share of a service's instances.
+//! The withdrawal limit: the failures of agents alone withdraw only a share of a service's instances.
 //!
 //! When many agents fail together, the cause is often something that all of them have, such as a bad update,
-//! and the programs beside them are well. Without a brake a directory then withdraws good capacity until
+//! and the programs beside them are well. Without a limit a directory then withdraws good capacity until
 //! nothing is left. Beyond a share of a service's instances within [`WINDOW_MS`], further ones are held: they
 //! are given out only while the service has no passing instance, and for [`WINDOW_MS`] at most.
 //!
@@ -25,7 +25,7 @@ struct Withdrawal {
 
 /// Withdrawn and held instances.
 #[derive(Debug)]
-pub(super) struct Brake {
+pub(super) struct WithdrawalLimit {
     percent: u8,
     now_ms: u64,
     /// By service, oldest first.
@@ -34,13 +34,13 @@ pub(super) struct Brake {
     held: BTreeMap<(Folded, Box<str>), u64>,
 }
 
-impl Default for Brake {
+impl Default for WithdrawalLimit {
     fn default() -> Self {
         Self { percent: WITHDRAW_MAX, now_ms: 0, withdrawn: BTreeMap::new(), held: BTreeMap::new() }
     }
 }
 
-impl Brake {
+impl WithdrawalLimit {
     pub(super) fn set_percent(&mut self, percent: u8) {
         self.percent = percent;
     }
@@ -102,32 +102,32 @@ impl Brake {
 mod tests {
     use super::*;
 
-    fn held_of(brake: &mut Brake, nodes: usize) -> usize {
+    fn held_of(limit: &mut WithdrawalLimit, nodes: usize) -> usize {
         let service = Folded::from("web");
         for n in 0..nodes {
-            brake.withdraw(&service, &format!("n{n}").into(), "web", nodes - n);
+            limit.withdraw(&service, &format!("n{n}").into(), "web", nodes - n);
         }
-        (0..nodes).filter(|n| brake.is_held(&format!("n{n}").into(), "web")).count()
+        (0..nodes).filter(|n| limit.is_held(&format!("n{n}").into(), "web")).count()
     }
 
     #[test]
     fn half_of_a_service_is_withdrawn_and_the_rest_held() {
         for (nodes, held) in [(1, 1), (2, 1), (3, 2), (10, 5), (11, 6)] {
-            assert_eq!(held_of(&mut Brake::default(), nodes), held, "{nodes} instances");
+            assert_eq!(held_of(&mut WithdrawalLimit::default(), nodes), held, "{nodes} instances");
         }
-        let mut off = Brake::default();
+        let mut off = WithdrawalLimit::default();
         off.set_percent(100);
         assert_eq!(held_of(&mut off, 10), 0);
     }
 
     #[test]
     fn instances_are_held_for_a_limited_time_or_until_their_agent_returns() {
-        let mut brake = Brake::default();
-        assert_eq!(held_of(&mut brake, 4), 2);
-        brake.returned(&"n3".into());
-        assert!(!brake.is_held(&"n3".into(), "web"));
-        assert_eq!(brake.expire(WINDOW_MS - 1), Vec::<Folded>::new());
-        assert_eq!(brake.expire(WINDOW_MS), ["n2".into()]);
-        assert!(brake.withdrawn.is_empty() && brake.held.is_empty());
+        let mut limit = WithdrawalLimit::default();
+        assert_eq!(held_of(&mut limit, 4), 2);
+        limit.returned(&"n3".into());
+        assert!(!limit.is_held(&"n3".into(), "web"));
+        assert_eq!(limit.expire(WINDOW_MS - 1), Vec::<Folded>::new());
+        assert_eq!(limit.expire(WINDOW_MS), ["n2".into()]);
+        assert!(limit.withdrawn.is_empty() && limit.held.is_empty());
     }
 }

@@ -1,17 +1,17 @@
 //! The permissions of the agent's socket.
 
-use super::super::finding::{Finding, Report, Severity};
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::Facts;
 
 /// Write permission for all users, which permits them to connect (unix(7)).
 const WRITABLE_BY_ALL: u32 = 0o002;
 
-pub(super) fn judge(facts: &Facts, report: &mut Report) {
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let Some(socket) = &facts.socket else { return };
     if socket.mode & WRITABLE_BY_ALL != 0 {
         report.add(
-            Finding::new("socket_open_to_all", Severity::Warning, &socket.path)
+            DoctorFinding::new("socket_open_to_all", Severity::Warning, &socket.path)
                 .seen(format!("mode {:04o}: every user of this host can connect to {}", socket.mode, socket.path))
                 .means("without rules under [access], every user can register and deregister services and make the agent leave")
                 .remedy("set socket_mode = \"0660\" and socket_group in the configuration, or rules under [access] (docs/configuration.md)"),

@@ -1,7 +1,7 @@
 //! Collects data about the agent's process, socket and disk for diagnostics. It is read on request, outside
 //! the driver loop.
 
-use super::clock::Moment;
+use super::clock::ClockReading;
 use super::udp;
 use crate::model::{DiskFacts, Examination, Instant, ProcessFacts, SocketFacts};
 use crate::os;
@@ -28,7 +28,7 @@ pub(super) struct ClockWatch {
 }
 
 impl ClockWatch {
-    pub(super) fn observe(&mut self, moment: Moment) {
+    pub(super) fn observe(&mut self, moment: ClockReading) {
         let ms = |n: u128| i64::try_from(n).unwrap_or(i64::MAX);
         let running = ms(moment.now.since(Instant::START).as_millis());
         let offset = ms(u128::from(moment.unix_ms)).saturating_sub(running);
@@ -62,7 +62,7 @@ pub(super) struct SystemQuery {
 }
 
 /// Returns the data about the process that the driver loop knows.
-pub(super) fn process(watch: ClockWatch, moment: Moment) -> ProcessFacts {
+pub(super) fn process(watch: ClockWatch, moment: ClockReading) -> ProcessFacts {
     let mut process = ProcessFacts {
         pid: std::process::id(),
         uptime_ms: millis(moment.now.since(Instant::START)),
@@ -142,7 +142,8 @@ mod tests {
     #[test]
     fn detects_clock_jumps_but_not_drift() {
         let mut watch = ClockWatch::default();
-        let moment = |s: u64, unix_ms: u64| Moment { now: Instant::START + Duration::from_secs(s), unix_ms };
+        let moment =
+            |s: u64, unix_ms: u64| ClockReading { now: Instant::START + Duration::from_secs(s), unix_ms };
         for (s, unix_ms) in [(0, 10_000), (1, 11_020), (2, 12_040), (3, 43_060), (4, 44_060), (5, 15_060)] {
             watch.observe(moment(s, unix_ms));
         }
