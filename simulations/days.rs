@@ -50,6 +50,11 @@ impl Day {
 
     fn with_hosts(count: usize, rng: SmallRng, name: &str, seed: u64) -> Self {
         let (mut world, hosts) = settled(name, seed, count, 0, Conditions::default());
+        // A third of the clusters has no zones.
+        for (n, host) in (0..).zip(&hosts).filter(|_| !seed.is_multiple_of(3)) {
+            let zone = ("zone".to_owned(), (n % (seed % 3 + 1)).to_string());
+            world.set_tags(*host, [zone].into()).expect("the agent runs");
+        }
         world.judge_answers();
         let mut day = Self { world, rng, hosts, instances: Vec::new(), named: 0 };
         for host in day.hosts.clone() {
@@ -93,6 +98,9 @@ impl Day {
         self.named += 1;
         let mut definition = service(&format!("{name}-{}", self.named), name);
         definition.service.port = if name == WORKER { 0 } else { 8_000 + self.named };
+        if self.named.is_multiple_of(5) {
+            definition.service.meta.insert(shoal::model::PRIORITY_KEY.to_owned(), "1".to_owned());
+        }
         let instance = Instance { host, definition, in_file };
         self.instances.push(instance.clone());
         self.define(&instance);

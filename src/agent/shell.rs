@@ -169,6 +169,7 @@ fn setup(config: &AgentConfig, addresses: &AgentAddresses) -> NodeSetup {
         tags: config.tags().clone(),
         data_dir: config.data_dir().map(Path::to_owned),
         withdraw_max: config.withdraw_max(),
+        preference: config.preference(),
         check_rules: config.check_rules(),
         core: config.core().clone(),
         links: config.links().setup(config.tags()),

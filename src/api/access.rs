@@ -45,6 +45,14 @@ pub enum Caller {
 }
 
 impl Caller {
+    /// The address of a client over TCP.
+    pub(super) const fn ip(self) -> Option<std::net::IpAddr> {
+        match self {
+            Self::Tcp(addr) => Some(addr.ip()),
+            Self::Unix { .. } | Self::Unknown => None,
+        }
+    }
+
     /// The caller that the listener stored in the request.
     pub(super) fn of(extensions: &Extensions) -> Self {
         extensions.get::<Self>().copied().unwrap_or(Self::Unknown)

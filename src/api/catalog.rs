@@ -2,7 +2,7 @@
 
 use super::filter::{self, Filter};
 use super::query::{ReadOptions, WaitLimits};
-use super::rendered::CachedResponse;
+use super::rendered::{CachedResponse, key_for};
 use super::reply::{Failure, Freshness, HandlerResult, HttpReply, done, json, to_json};
 use super::route::Call;
 use super::shapes::{NodeJson, NodeService, ServiceNode};
@@ -20,6 +20,7 @@ pub(super) struct CatalogRead {
     pub(super) view: Arc<View>,
     pub(super) options: ReadOptions,
     revision: Revision,
+    is_ranked: bool,
     pretty: bool,
 }
 
@@ -46,7 +47,13 @@ impl Call {
     ) -> Result<CatalogRead, Failure> {
         let view = self.app.view_after(options.index, options.wait, question).await?;
         let revision = question.revision(&view);
-        Ok(CatalogRead { view, options, revision, pretty: self.pretty() })
+        Ok(CatalogRead {
+            view,
+            options,
+            revision,
+            is_ranked: matches!(question, IndexScope::Ranks(_)),
+            pretty: self.pretty(),
+        })
     }
 
     /// Returns the id in the path. If it is empty, fails with the error text `missing`.
@@ -94,11 +101,15 @@ impl CatalogRead {
     ) -> HandlerResult {
         let render = || {
             let (value, headers) = value();
-            Ok(CachedResponse::new(service, self.revision, headers, to_json(&value, self.pretty)?))
+            let mut answer =
+                CachedResponse::new(service, self.revision, headers, to_json(&value, self.pretty)?);
+            answer.is_ranked = self.is_ranked;
+            Ok(answer)
         };
         // Distances change without a new index.
         let answer = if self.options.near.is_empty() {
-            call.app.rendered.share(&call.question, self.revision, self.is_woken(), render).await?
+            let key = key_for(&call.question, call.caller, &self.view);
+            call.app.rendered.share(&key, self.revision, self.is_woken(), render).await?
         } else {
             Arc::new(render()?)
         };

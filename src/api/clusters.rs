@@ -86,7 +86,11 @@ impl App {
             && !is_linked
             && let Some(ClusterPart::Service(service)) = &part
         {
-            let app = self.nearest(service, &query).await?;
+            let scope = match endpoint {
+                ApiEndpoint::HealthService => super::health::index_scope(service, &query),
+                _ => IndexScope::Service(service),
+            };
+            let app = self.nearest(service, scope, &query).await?;
             // The wait is over, and the index that it was for may be that of another cluster.
             let query = query.with("datacenter", &app.info.datacenter).with("index", "0");
             return Ok(AskedCluster { app, query, is_anywhere: true });
@@ -100,11 +104,16 @@ impl App {
 
     /// What answers for the nearest cluster with usable instances of a service. A blocking query waits until its index
     /// is no longer that of the answer: the service changed in that cluster, or another cluster is chosen.
-    async fn nearest(self: &Arc<Self>, service: &str, query: &QueryString) -> Result<Arc<Self>, Failure> {
+    async fn nearest(
+        self: &Arc<Self>,
+        service: &str,
+        question: IndexScope<'_>,
+        query: &QueryString,
+    ) -> Result<Arc<Self>, Failure> {
         let limits = &self.info.limits;
         let limits = WaitLimits { default: limits.wait_default, max: limits.wait_max };
         let (known, wait) = parse_blocking(query, limits)?;
-        let (question, part) = (IndexScope::Service(service), Some(ClusterPart::service(service)));
+        let part = Some(ClusterPart::service(service));
         let deadline = Instant::now() + self.shorten(wait);
         let mut permit = None;
         loop {

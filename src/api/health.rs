@@ -2,45 +2,70 @@
 
 use super::catalog::CatalogRead;
 use super::filter::{self, Filter};
-use super::query::parse_passing;
+use super::query::{QueryString, parse_passing};
 use super::reply::HandlerResult;
 use super::route::Call;
 use super::shapes::{HealthCheck, ServiceEntry};
 use super::topics::IndexScope;
 use crate::model::CheckStatus;
-use crate::view;
+use crate::view::{self, Candidate, PreferenceScope};
 use http::HeaderMap;
 
 /// Number of instances in an answer that are kept as a last resort.
 const LAST_RESORT_HEADER: &str = "x-shoal-last-resort";
+
+/// What the index of `health/service` covers for a request with these parameters.
+pub(super) fn index_scope<'a>(name: &'a str, query: &QueryString) -> IndexScope<'a> {
+    let is_ranked = query.has("ranked") || parse_passing(query).unwrap_or(false);
+    if is_ranked { IndexScope::Ranks(name) } else { IndexScope::Service(name) }
+}
 
 pub(super) async fn service(call: &Call) -> HandlerResult {
     let options = call.read_options()?;
     let name = call.id_or("Missing service name")?;
     let passing = parse_passing(&call.query)?;
     let filter = Filter::of_read(&options, filter::SERVICE_ENTRY)?;
-    let read = call.read_with(options, IndexScope::Service(name)).await?;
-    let last_resort = read.view.is_last_resort(name);
+    let read = call.read_with(options, index_scope(name, &call.query)).await?;
+    let view = &*read.view;
+    let last_resort = view.is_last_resort(name);
     let shapes = || {
-        let mut held = 0;
-        let shapes: Vec<ServiceEntry<'_>> = read
+        let mut found: Vec<(Candidate<'_>, ServiceEntry<'_>)> = read
             .instances(name)
             .into_iter()
             .filter(|(node, instance)| !passing || node.is_usable(instance, last_resort))
-            .map(|found| (found, ServiceEntry::new(found.0, found.1, last_resort, read.view.datacenter())))
-            .filter(|(_, shape)| filter.keeps(shape))
-            .map(|((node, instance), shape)| {
-                held += usize::from(last_resort && node.is_held(instance));
-                shape
-            })
+            .map(|(node, it)| (node, it, ServiceEntry::new(node, it, last_resort, view.datacenter())))
+            .filter(|(.., shape)| filter.keeps(shape))
+            .map(|(node, it, shape)| ((node, it, node.health_of(it, last_resort)), shape))
             .collect();
+        let scope = view.scope_for(call.caller.ip());
+        if call.query.has("ranked") {
+            let fitting = found.iter_mut().filter(|(candidate, _)| competes(*candidate, &call.query));
+            let (candidates, shapes): (Vec<_>, Vec<_>) =
+                fitting.map(|(candidate, shape)| (*candidate, shape)).unzip();
+            shapes
+                .into_iter()
+                .zip(view.rank(&candidates, scope))
+                .for_each(|(shape, rank)| shape.set_rank(rank));
+        } else if passing {
+            let scope = if view.preference().in_passing { scope } else { PreferenceScope::Silence };
+            view.keep_preferred(&mut found, scope, |(candidate, _)| *candidate);
+        }
+        let held = found.iter().filter(|((node, it, _), _)| last_resort && node.is_held(it)).count();
         let mut headers = HeaderMap::new();
         if held > 0 {
             headers.insert(LAST_RESORT_HEADER, held.into());
         }
-        (shapes, headers)
+        (found.into_iter().map(|(_, shape)| shape).collect::<Vec<_>>(), headers)
     };
     read.share_service(call, shapes).await
+}
+
+/// Whether an instance gets a rank: it is usable, and has the node and the named port that the caller asks for.
+fn competes((node, instance, health): Candidate<'_>, query: &QueryString) -> bool {
+    let (on, port) = (query.get("node"), query.get("port"));
+    health.is_usable()
+        && (on.is_empty() || node.record.name.as_str().eq_ignore_ascii_case(on))
+        && (port.is_empty() || instance.record.read().named_port(port).is_some())
 }
 
 pub(super) async fn checks(call: &Call) -> HandlerResult {

@@ -109,6 +109,9 @@ async fn execute(call: &Call, query: &PreparedQuery) -> HandlerResult {
     let Chosen { view, failovers, .. } = call.app.reader().choose(&query, unix_ms).await;
     let last_resort = view.is_last_resort(&query.service);
     let mut found = view.matching(&query);
+    view.keep_preferred(&mut found, view.scope_for(call.caller.ip()), |&(node, it)| {
+        (node, it, node.health_of(it, last_resort))
+    });
     if query.near.is_empty() {
         // Another order for each request.
         let count = call.app.jitter.fetch_add(1, std::sync::atomic::Ordering::Relaxed);

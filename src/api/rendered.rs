@@ -13,11 +13,12 @@
 //!   before it is parsed.
 
 use super::App;
+use super::access::Caller;
 use super::catalog::last_contact_ms;
 use super::reply::{Failure, Freshness, HttpReply, with_json};
 use super::route::position;
 use super::topics::{IndexScope, Revision};
-use crate::view::View;
+use crate::view::{PreferenceScope, View};
 use axum::body::Body;
 use bytes::Bytes;
 use http::header::{HeaderMap, HeaderValue};
@@ -44,6 +45,8 @@ const WAITING: [&str; 2] = ["index", "wait"];
 pub(super) struct CachedResponse {
     /// The requested service, decoded; `None` if requests have to be parsed to get this answer.
     service: Option<Box<str>>,
+    /// Whether it depends on the ranks of the instances.
+    pub(super) is_ranked: bool,
     revision: Revision,
     headers: HeaderMap,
     body: Bytes,
@@ -59,7 +62,7 @@ impl CachedResponse {
         all.extend(headers);
         // Without its spare capacity, the body takes as much memory as is counted.
         let body = Bytes::from(body.into_boxed_slice());
-        Self { service: service.map(Box::from), revision, headers: all, body }
+        Self { service: service.map(Box::from), is_ranked: false, revision, headers: all, body }
     }
 
     /// The answer to one more request. The body is not copied.
@@ -192,6 +195,15 @@ fn question<B>(request: &Request<B>) -> Option<&str> {
     PREFIXES.iter().any(|prefix| text.starts_with(prefix)).then_some(text)
 }
 
+/// The key of a question in the cache. Callers for whom zones do not count get other answers to the same text.
+pub(super) fn key_for<'a>(question: &'a str, caller: Caller, view: &View) -> Cow<'a, str> {
+    if view.scope_for(caller.ip()) == PreferenceScope::Zone {
+        Cow::Borrowed(question)
+    } else {
+        Cow::Owned(format!("#{question}"))
+    }
+}
+
 fn has_tenancy(headers: &HeaderMap) -> bool {
     ["x-consul-namespace", "x-consul-partition"].iter().any(|name| headers.contains_key(*name))
 }
@@ -200,12 +212,14 @@ impl App {
     /// The cached answer to this request, if it is still valid.
     pub(super) fn rendered<B>(&self, request: &Request<B>) -> Option<HttpReply> {
         let question = question(request)?;
-        let answer = Arc::clone(self.rendered.lock().find(question)?);
+        let view: Arc<View> = self.view.load();
+        let key = key_for(question, Caller::of(request.extensions()), &view);
+        let answer = Arc::clone(self.rendered.lock().find(&key)?);
         if has_tenancy(request.headers()) {
             return None;
         }
-        let view: Arc<View> = self.view.load();
-        if IndexScope::Service(answer.service.as_deref()?).revision(&view) != answer.revision {
+        let scope = if answer.is_ranked { IndexScope::Ranks } else { IndexScope::Service };
+        if scope(answer.service.as_deref()?).revision(&view) != answer.revision {
             return None;
         }
         let reply = answer.reply(&view);

@@ -401,9 +401,17 @@ pub(super) struct ServiceEntry<'a> {
     node: NodeJson<'a>,
     service: NodeService<'a>,
     checks: Vec<HealthCheck<'a>>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rank: Option<usize>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    left_out: Option<&'static str>,
 }
 
 impl<'a> ServiceEntry<'a> {
+    pub(super) const fn set_rank(&mut self, rank: view::InstanceRank) {
+        (self.rank, self.left_out) = (Some(rank.group), rank.reason);
+    }
+
     /// `last_resort` is the result of [`view::View::is_last_resort`] for the service.
     pub(super) fn new(
         node: &'a view::Node,
@@ -417,6 +425,8 @@ impl<'a> ServiceEntry<'a> {
             node: NodeJson::new(node, datacenter),
             service: NodeService::new(instance),
             checks: of_node.chain(own).collect(),
+            rank: None,
+            left_out: None,
         }
     }
 }

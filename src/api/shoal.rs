@@ -87,6 +87,7 @@ pub(super) fn member(view: &View, member: &MemberView) -> Value {
         "held": member.member.held,
         "flapping": member.member.flapping,
         "restarting": member.member.restarting,
+        "silent": member.member.silence.is_some(),
         "in_use": in_use,
         "since_unix_ms": member.since_unix_ms,
     })

@@ -11,6 +11,7 @@ mod dialect;
 mod errors;
 mod events;
 mod openapi;
+mod preference;
 mod shapes;
 mod ui;
 mod watch;

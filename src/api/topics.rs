@@ -27,6 +27,8 @@ use tokio::time::Instant;
 pub(super) enum IndexScope<'a> {
     /// A service name: its instances, their checks and their nodes.
     Service(&'a str),
+    /// The same, with the ranks of the instances.
+    Ranks(&'a str),
     /// A node and everything on it, by name.
     Node(&'a str),
     /// A node by name, or by the first characters of its identifier.
@@ -58,6 +60,7 @@ impl<'a> IndexScope<'a> {
     pub(super) fn index(self, view: &View) -> u64 {
         match self {
             Self::Service(name) => view.service_index(name),
+            Self::Ranks(name) => view.ranks_index(name),
             Self::Node(name) => view.node_index(name),
             Self::NodeOrId(name) => {
                 let node = view.node(name).or_else(|| view.node_by_id_prefix(name));
@@ -82,7 +85,7 @@ impl<'a> IndexScope<'a> {
     /// The state of the answer in a view.
     pub(super) fn revision(self, view: &View) -> Revision {
         let outputs = match self {
-            Self::Service(name) => view.outputs_revision_of(name),
+            Self::Service(name) | Self::Ranks(name) => view.outputs_revision_of(name),
             _ => view.outputs_revision(),
         };
         Revision { index: self.index(view), outputs }
@@ -92,6 +95,7 @@ impl<'a> IndexScope<'a> {
     fn topic(self, view: &View) -> WaitTopic {
         let (kind, name) = match self {
             Self::Service(name) => (TopicKind::Service, name),
+            Self::Ranks(name) => (TopicKind::Ranks, name),
             Self::NodeOrId(name) if view.node(name).is_none() => (TopicKind::NodeOrId, name),
             Self::Node(name) | Self::NodeOrId(name) => (TopicKind::Node, name),
             Self::Nodes => (TopicKind::Nodes, ""),
@@ -123,6 +127,7 @@ pub(super) const EMPTY_INDEX: u64 = 1;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum TopicKind {
     Service,
+    Ranks,
     Node,
     NodeOrId,
     Nodes,
@@ -154,6 +159,7 @@ fn question(topic: &WaitTopic) -> IndexScope<'_> {
     let (kind, name) = topic;
     match kind {
         TopicKind::Service => IndexScope::Service(name),
+        TopicKind::Ranks => IndexScope::Ranks(name),
         TopicKind::Node => IndexScope::Node(name),
         TopicKind::NodeOrId => IndexScope::NodeOrId(name),
         TopicKind::Nodes => IndexScope::Nodes,
@@ -227,7 +233,8 @@ impl TopicTable {
             match name {
                 Touched::Service(name) => {
                     topics.extend(
-                        [TopicKind::Service, TopicKind::ChangesOf].map(|kind| (kind, Arc::clone(name))),
+                        [TopicKind::Service, TopicKind::Ranks, TopicKind::ChangesOf]
+                            .map(|kind| (kind, Arc::clone(name))),
                     );
                 }
                 Touched::Node(name) => {

@@ -104,6 +104,14 @@ pub(super) struct Definition {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) weight: Option<u16>,
 
+    /// Make it a standby: it is given out only if no instance with a lower number passes [default: 0]
+    #[arg(long)]
+    pub(super) priority: Option<u16>,
+
+    /// Give callers every instance of this service, whatever its zone and priority
+    #[arg(long)]
+    pub(super) all_instances: bool,
+
     /// Deregister the instance after a check was critical for this long, at least 1m [default: never]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(super) deregister_after: Option<Duration>,
@@ -120,6 +128,8 @@ impl Definition {
         self.address.is_some()
             || self.port.is_some()
             || self.weight.is_some()
+            || self.priority.is_some()
+            || self.all_instances
             || self.deregister_after.is_some()
             || self.on_agent_failure.is_some()
             || !self.tags.is_empty()
@@ -137,6 +147,12 @@ impl Definition {
         }
         if let Some(port) = self.port {
             service = service.port(port);
+        }
+        if let Some(priority) = self.priority {
+            service = service.priority(priority);
+        }
+        if self.all_instances {
+            service = service.all_instances();
         }
         if let Some(weight) = self.weight {
             service = service.weight(weight);

@@ -6,7 +6,7 @@ use super::link::ClusterFlag;
 use super::output::Output;
 use super::reason;
 use super::services::{SelectionFlags, explain_no_match};
-use crate::client::{Check, Endpoint, Health, Instance};
+use crate::client::{Check, Endpoint, Health, Instance, RankedInstance};
 use crate::model::{CheckStatus, visible_line};
 use serde::Serialize;
 use std::collections::BTreeMap;
@@ -24,6 +24,7 @@ const FIRST_RUN_WITHIN: &str = "1s";
 #[command(
     after_help = "Prints address:port, one per line. Passing instances come before those with a warning, and near ones\n\
     before distant ones. Instances that are critical, in maintenance or on failed nodes are left out.\n\
+    So are standbys, and instances in other zones or on silent hosts, while something better passes.\n\
     JSON fields: address, port, node, id, tags, meta, weight, status.\n\
     Exit code 1: the service is unknown, or has no healthy instance; standard error says which."
 )]
@@ -37,6 +38,10 @@ pub struct Resolve {
     /// Print only the first instance
     #[arg(long)]
     one: bool,
+
+    /// Say on standard error which instances are left out, and why
+    #[arg(long)]
+    explain: bool,
 
     /// Sort by distance from this node [default: the node of the agent that answers]
     #[arg(long, value_name = "NODE", default_value = "_agent", hide_default_value = true)]
@@ -68,11 +73,11 @@ struct EndpointRow<'a> {
 pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.elsewhere.client(&args.common, Some(&args.name), output).await?;
     let query = args.selection.query(Some(args.near));
-    let mut found = client.health(&args.name, &query).await?;
+    let mut found = client.ranked(&args.name, &query, args.port.as_deref()).await?;
     if let Some(name) = &args.port {
         choose_port(&args.name, &mut found, name)?;
     }
-    let mut endpoints = Endpoint::usable(&found);
+    let mut endpoints = Endpoint::groups(&found).into_iter().next().unwrap_or_default();
     if args.one {
         endpoints.truncate(1);
     }
@@ -98,19 +103,31 @@ pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Ex
         }
     }
     if !endpoints.is_empty() {
+        for (it, why) in
+            found.iter().filter(|_| args.explain).filter_map(|it| Some((&it.instance, why_left_out(it)?)))
+        {
+            output.note(format_args!(
+                "left out: {} ({} on {}): {why}",
+                Endpoint::from(it),
+                it.service.id,
+                it.node.name
+            ));
+        }
         return Ok(Exit::Done);
     }
     if found.is_empty() {
         return Err(explain_no_match(&client, &args.name, &query).await?);
     }
+    let found: Vec<Instance> = found.into_iter().map(|it| it.instance).collect();
     let room = output.width().map(|width| width.max(REASON_CHARS_MAX));
     Err(CliFailure::no(why_none_is_healthy(&args.name, &found, room)))
 }
 
 /// Keeps the instances that have a port with this name, and sets that port.
-fn choose_port(service: &str, instances: &mut Vec<Instance>, name: &str) -> Result<(), CliFailure> {
+fn choose_port(service: &str, instances: &mut Vec<RankedInstance>, name: &str) -> Result<(), CliFailure> {
     let all = std::mem::take(instances);
-    let mut known: Vec<&str> = all.iter().flat_map(|i| &i.service.ports).map(|p| p.name.as_str()).collect();
+    let mut known: Vec<&str> =
+        all.iter().flat_map(|i| &i.instance.service.ports).map(|p| p.name.as_str()).collect();
     known.sort_unstable();
     known.dedup();
     let known = match known.as_slice() {
@@ -119,14 +136,36 @@ fn choose_port(service: &str, instances: &mut Vec<Instance>, name: &str) -> Resu
     };
     let refusal = CliFailure::no(format!("no instance of {service} has a port {name:?}: {known}"));
     let is_empty = all.is_empty();
-    for mut instance in all {
+    for mut ranked in all {
+        let instance = &mut ranked.instance;
         let port = instance.service.ports.iter().find(|p| p.name.eq_ignore_ascii_case(name)).map(|p| p.port);
         if let Some(port) = port {
             instance.service.port = port;
-            instances.push(instance);
+            instances.push(ranked);
         }
     }
     if instances.is_empty() && !is_empty { Err(refusal) } else { Ok(()) }
+}
+
+/// `None` if the instance is given out.
+fn why_left_out(ranked: &RankedInstance) -> Option<String> {
+    if !ranked.instance.health().is_usable() {
+        return Some(why_unhealthy(&ranked.instance, Some(REASON_CHARS_MAX)));
+    }
+    let why = match ranked.left_out.as_deref()? {
+        "standby" => "it is a standby, and an instance with a lower priority number passes",
+        "silent" => "its host does not answer",
+        "flapping" => "its host keeps failing and returning",
+        "zone" => "it is in another zone",
+        "overflow" => "this zone has too few instances for all its hosts, so this host is sent elsewhere",
+        other => other,
+    };
+    Some(why.to_owned())
+}
+
+fn why_unhealthy(instance: &Instance, room: Option<usize>) -> String {
+    let critical = instance.checks.iter().filter(|check| check.status == CheckStatus::Critical);
+    critical.map(|check| reason(check, room)).collect::<Vec<_>>().join(", ")
 }
 
 fn why_none_is_healthy(name: &str, instances: &[Instance], room: Option<usize>) -> String {
@@ -135,9 +174,12 @@ fn why_none_is_healthy(name: &str, instances: &[Instance], room: Option<usize>) 
         _ => format!("none of the {} instances of {name} is healthy:", instances.len()),
     }];
     for instance in instances.iter().take(EXPLAINED_MAX) {
-        let critical = instance.checks.iter().filter(|check| check.status == CheckStatus::Critical);
-        let reasons: Vec<String> = critical.map(|check| reason(check, room)).collect();
-        lines.push(format!("  {} on {}: {}", instance.service.id, instance.node.name, reasons.join(", ")));
+        lines.push(format!(
+            "  {} on {}: {}",
+            instance.service.id,
+            instance.node.name,
+            why_unhealthy(instance, room)
+        ));
     }
     if instances.len() > EXPLAINED_MAX {
         lines.push(format!("  and {} more", instances.len() - EXPLAINED_MAX));

@@ -28,7 +28,8 @@ pub(crate) use shoal_client::internal::{
 #[doc(inline)]
 pub use shoal_client::{
     Address, Balancer, Change, ChangeKind, Check, CheckSpec, Client, Endpoint, Error, Health, Instance,
-    IntoTtl, KeepAlive, Key, Log, Member, NamedPort, Node, OnAgentFailure, Query, Registration, Rtt, Service,
-    ServiceInstance, Snapshot, Status, Trouble, Watch, WatchEvent, WatchedCheck, WatchedInstance,
-    WatchedMember, Weights, default_socket_path, default_socket_path_for, format_duration, parse_duration,
+    IntoTtl, KeepAlive, Key, Log, Member, NamedPort, Node, OnAgentFailure, Query, RankedInstance,
+    Registration, Rtt, Service, ServiceInstance, Snapshot, Status, Trouble, Watch, WatchEvent, WatchedCheck,
+    WatchedInstance, WatchedMember, Weights, default_socket_path, default_socket_path_for, format_duration,
+    parse_duration,
 };

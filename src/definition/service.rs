@@ -5,9 +5,9 @@ use super::check::{RawCheck, check_address};
 use super::json::{DecodeError, Field, Json, Object, Path};
 use super::{decode_failed, parse};
 use crate::model::{
-    CheckDefinition, CheckId, CheckKind, Extensions, InstanceId, LocalState, NamedPort, OnAgentFailure,
-    PORT_NAME_BYTES_MAX, ServiceDefinition, ServiceLocality, ServiceName, ServiceRecord, TaggedAddress,
-    Weights,
+    ALL_INSTANCES_KEY, CheckDefinition, CheckId, CheckKind, Extensions, InstanceId, LocalState, NamedPort,
+    OnAgentFailure, PORT_NAME_BYTES_MAX, PRIORITY_KEY, ServiceDefinition, ServiceLocality, ServiceName,
+    ServiceRecord, TaggedAddress, Weights,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -38,6 +38,8 @@ pub(super) const SERVICE: &[Field] = &[
     &["Weights"],
     &["EnableTagOverride", "enable_tag_override"],
     &["OnAgentFailure", "on_agent_failure"],
+    &["Priority"],
+    &["AllInstances", "all_instances"],
     &["Token"],
     &["Kind"],
     &["Proxy"],
@@ -114,6 +116,10 @@ impl RawService {
             let port = Object::read(value, &object.path("Ports"), NAMED_PORT)?;
             ports.push((port.text("Name")?, port.int("Port")?, port.flag("Default")?));
         }
+        let mut meta = object.pairs("Meta")?;
+        let priority = object.int("Priority")?;
+        meta.extend((priority != 0).then(|| (PRIORITY_KEY.to_owned(), priority.to_string())));
+        meta.extend(object.flag("AllInstances")?.then(|| (ALL_INSTANCES_KEY.to_owned(), "true".to_owned())));
         object.text("Token")?;
         let blank = |field: &str| object.get(field).is_none_or(Json::is_blank);
         Ok(Self {
@@ -122,7 +128,7 @@ impl RawService {
             tags: object.texts("Tags")?,
             address: object.text("Address")?,
             tagged_addresses,
-            meta: object.pairs("Meta")?,
+            meta,
             port: object.int("Port")?,
             ports,
             socket_path: object.text("SocketPath")?,
@@ -166,6 +172,12 @@ pub(super) fn define(raw: RawService) -> Result<ServiceDefinition, Invalid> {
     }
     let weights = weights(raw.weights)?;
     meta(&raw.meta)?;
+    if let Some(text) = raw.meta.get(PRIORITY_KEY).filter(|text| text.parse::<u16>().is_err()) {
+        return Err(Invalid::new(format!("Invalid Priority: {text:?}: expected a number from 0 to 65535")));
+    }
+    if let Some(text) = raw.meta.get(ALL_INSTANCES_KEY).filter(|text| text.parse::<bool>().is_err()) {
+        return Err(Invalid::new(format!("Invalid AllInstances: {text:?}: expected true or false")));
+    }
     let checks: Vec<RawCheck> = raw.check.into_iter().chain(raw.checks).collect();
     if checks.len() > CHECKS_MAX {
         return Err(Invalid::new(format!(

@@ -74,7 +74,10 @@ fn in_zone(context: &DnsContext<'_>, host: &[u8], wanted: WantedRecords) -> Opti
     let mut found = ServiceRecords::default();
     found.ttl = options.node_ttl;
     if let Lookup::Service { service, tag } = &name {
-        return Some(ServiceRecords::new(context.view, service, tag, wanted, options).unwrap_or(found));
+        return Some(
+            ServiceRecords::new(context.view, service, tag, (wanted, context.scope), options)
+                .unwrap_or(found),
+        );
     }
     found.ips.extend(address_of(context, &name).filter(|ip| wanted.accepts(*ip)));
     Some(found)

@@ -11,7 +11,7 @@ use super::options::{Options, Zone};
 use super::packet::NameRef;
 use super::query::rtype;
 use crate::model::ServiceText;
-use crate::view::{Health, Instance, Node, View};
+use crate::view::{Health, Instance, Node, PreferenceScope, View};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -136,13 +136,13 @@ impl ServiceRecords {
         view: &View,
         service: &str,
         tag: &str,
-        wanted: WantedRecords,
+        (wanted, scope): (WantedRecords, PreferenceScope),
         options: &Options,
     ) -> Option<Self> {
-        let known = view.service(service)?;
+        view.service(service)?;
         let mut new = Self {
             view_index: view.index(),
-            service_index: known.index,
+            service_index: view.ranks_index(service),
             ttl: options.service_ttl.of(&service.to_lowercase()),
             ..Self::default()
         };
@@ -155,6 +155,7 @@ impl ServiceRecords {
         instances.sort_by_key(|(node, _)| node.flapping);
         // `http.port.api` selects the port named `http`, unless it is a tag.
         let port_name = tag.strip_suffix(PORT_SUFFIX);
+        let mut fitting = Vec::new();
         for (node, instance) in instances {
             let tagged = || instance.record.tags().any(|t| t.eq_ignore_ascii_case(tag));
             let port = port_name.and_then(|name| instance.record.read().named_port(name));
@@ -171,6 +172,12 @@ impl ServiceRecords {
             if names_itself(&record, view, options) {
                 record.address = "";
             }
+            if InstanceAddress::of(&record, wanted).fits(node, wanted) {
+                fitting.push((node, instance, health, record));
+            }
+        }
+        view.keep_preferred(&mut fitting, scope, |&(node, instance, health, _)| (node, instance, health));
+        for (node, instance, health, record) in fitting {
             if wanted == WantedRecords::Srv {
                 new.add_endpoint(&mut seen, node, instance, &record, health, options);
             } else {
@@ -193,8 +200,8 @@ impl ServiceRecords {
         wanted: WantedRecords,
     ) {
         match InstanceAddress::of(record, wanted) {
-            InstanceAddress::Node => self.add_ip(seen, node.record.addr.ip(), wanted),
-            InstanceAddress::Ip(ip) => self.add_ip(seen, ip, wanted),
+            InstanceAddress::Node => self.add_ip(seen, node.record.addr.ip()),
+            InstanceAddress::Ip(ip) => self.add_ip(seen, ip),
             InstanceAddress::Host(host) => {
                 if seen.hosts.insert(host.clone()) {
                     self.hosts.push(host);
@@ -204,8 +211,8 @@ impl ServiceRecords {
         }
     }
 
-    fn add_ip(&mut self, seen: &mut UniqueValues, ip: IpAddr, wanted: WantedRecords) {
-        if wanted.accepts(ip) && seen.ips.insert(ip) {
+    fn add_ip(&mut self, seen: &mut UniqueValues, ip: IpAddr) {
+        if seen.ips.insert(ip) {
             self.ips.push(ip);
         }
     }
@@ -305,6 +312,15 @@ impl InstanceAddress {
         Self::parse(tagged.unwrap_or(record.address))
     }
 
+    fn fits(&self, node: &Node, wanted: WantedRecords) -> bool {
+        match self {
+            Self::Node => wanted.accepts(node.record.addr.ip()),
+            Self::Ip(ip) => wanted.accepts(*ip),
+            Self::Host(_) => true,
+            Self::Invalid => false,
+        }
+    }
+
     fn parse(address: &str) -> Self {
         if address.is_empty() {
             return Self::Node;
@@ -385,7 +401,7 @@ fn text(key: &str, value: &str) -> Box<[u8]> {
 /// The cached data of services.
 #[derive(Debug, Default)]
 pub(super) struct DnsCache {
-    known: BTreeMap<(WantedRecords, String), ServiceRecords>,
+    known: BTreeMap<(WantedRecords, PreferenceScope, String), ServiceRecords>,
     endpoints: usize,
 }
 
@@ -396,14 +412,14 @@ impl DnsCache {
         view: &View,
         service: &str,
         tag: &str,
-        wanted: WantedRecords,
+        (wanted, scope): (WantedRecords, PreferenceScope),
         options: &Options,
     ) -> Option<&mut ServiceRecords> {
         // Neither part can contain a control character.
-        let key = (wanted, format!("{service}\n{tag}"));
+        let key = (wanted, scope, format!("{service}\n{tag}"));
         let fresh = self.known.get_mut(&key).is_some_and(|known| {
             if known.view_index != view.index() {
-                if view.service(service).is_none_or(|s| s.index != known.service_index) {
+                if view.ranks_index(service) != known.service_index {
                     return false;
                 }
                 known.view_index = view.index();
@@ -412,7 +428,7 @@ impl DnsCache {
         });
         if !fresh {
             self.remove(&key);
-            let prepared = ServiceRecords::new(view, service, tag, wanted, options)?;
+            let prepared = ServiceRecords::new(view, service, tag, (wanted, scope), options)?;
             if self.known.len() >= CACHED_MAX || self.endpoints >= CACHED_ENDPOINTS_MAX {
                 self.known.clear();
                 self.endpoints = 0;
@@ -423,7 +439,7 @@ impl DnsCache {
         self.known.get_mut(&key)
     }
 
-    fn remove(&mut self, key: &(WantedRecords, String)) {
+    fn remove(&mut self, key: &(WantedRecords, PreferenceScope, String)) {
         if let Some(known) = self.known.remove(key) {
             self.endpoints -= known.order.len();
         }
@@ -497,13 +513,19 @@ mod tests {
         for n in 0..CACHED_MAX + 100 {
             let name = format!("s{n}");
             assert!(
-                cache.get(&view, &name, "", WantedRecords::Ipv4, &Options::default()).is_some(),
+                cache
+                    .get(&view, &name, "", (WantedRecords::Ipv4, PreferenceScope::Zone), &Options::default())
+                    .is_some(),
                 "{name}"
             );
             assert!(cache.known.len() <= CACHED_MAX);
         }
         assert_eq!(cache.endpoints, cache.known.values().map(|known| known.order.len()).sum::<usize>());
-        assert!(cache.get(&view, "absent", "", WantedRecords::Ipv4, &Options::default()).is_none());
+        assert!(
+            cache
+                .get(&view, "absent", "", (WantedRecords::Ipv4, PreferenceScope::Zone), &Options::default())
+                .is_none()
+        );
         assert_eq!(cache.known.len(), 100, "absent services are not cached");
     }
 }

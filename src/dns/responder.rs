@@ -12,11 +12,12 @@ use super::query::{self, DnsQuery, InvalidQuery, Rcode, rtype};
 use super::reverse::Reverse;
 use super::zone;
 use crate::model::{ClusterPart, PreparedQuery};
-use crate::view::View;
+use crate::view::{PreferenceScope, View};
 use domain::base::Message;
 use domain::base::iana;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The maximum size of a UDP response to a client without EDNS, in bytes.
@@ -114,6 +115,7 @@ pub struct Responder {
 pub(super) struct DnsContext<'a> {
     pub(super) options: &'a Options,
     pub(super) view: &'a View,
+    pub(super) scope: PreferenceScope,
     pub(super) query: &'a DnsQuery,
     pub(super) zone: &'a Zone,
     pub(super) datacenter: &'a DatacenterLabel,
@@ -156,8 +158,13 @@ impl Responder {
         Self { service: Some(service.to_owned()), ..self }
     }
 
-    /// Answers a message. Writes the response to `out`, or returns what else must be done.
+    /// Answers a message from this host. Writes the response to `out`, or returns what else must be done.
     pub fn answer(&mut self, asked: &Asked<'_>, out: &mut Vec<u8>) -> Reply {
+        self.answer_to(None, asked, out)
+    }
+
+    /// Like [`Self::answer`], for a client at this address. It decides whether zones count.
+    pub fn answer_to(&mut self, from: Option<IpAddr>, asked: &Asked<'_>, out: &mut Vec<u8>) -> Reply {
         out.clear();
         let query = match query::read(asked.message) {
             Ok((query, None)) => query,
@@ -179,6 +186,7 @@ impl Responder {
         let mut context = DnsContext {
             options: &options,
             view: asked.view,
+            scope: asked.view.scope_for(from),
             query: &query,
             zone: &options.zone,
             datacenter: self.asked_as.as_ref().unwrap_or(&self.datacenter),

@@ -15,7 +15,8 @@ const RECORD_BYTES_MIN: usize = 16;
 
 /// Whether a service has healthy instances.
 pub(super) fn exists(context: &DnsContext<'_>, service: &str, tag: &str, cache: &mut DnsCache) -> bool {
-    let prepared = cache.get(context.view, service, tag, WantedRecords::Srv, context.options);
+    let prepared =
+        cache.get(context.view, service, tag, (WantedRecords::Srv, context.scope), context.options);
     prepared.is_some_and(|prepared| prepared.has_healthy)
 }
 
@@ -50,8 +51,9 @@ pub(super) fn answer<'a>(
     let dotted = with_dots(context, service, tag, cache);
     let (service, tag) = dotted.as_ref().map_or((service, tag), |(service, tag)| (service, tag));
     let wanted = WantedRecords::of(context.query.rtype);
-    let found =
-        cache.get(context.view, service, tag, wanted, context.options).filter(|found| found.has_healthy);
+    let found = cache
+        .get(context.view, service, tag, (wanted, context.scope), context.options)
+        .filter(|found| found.has_healthy);
     let Some(found) = found else {
         let rcode =
             if is_empty_non_terminal(context, service, tag) { Rcode::NoError } else { Rcode::NxDomain };

@@ -1,11 +1,11 @@
 //! A list of instances that follows a service, for programs that choose one for each request.
 
-use super::{Client, Endpoint, Error, Watch, random};
+use super::{Client, Endpoint, Error, random};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, sleep};
 
 /// Changes within this time share one request for the list.
 const COALESCE: Duration = Duration::from_millis(5);
@@ -20,58 +20,59 @@ type Avoided = BTreeMap<(String, u16), (Instant, Duration)>;
 /// ends the background task.
 #[derive(Debug, Clone)]
 pub struct Balancer {
-    endpoints: watch::Receiver<Vec<Endpoint>>,
+    groups: watch::Receiver<Vec<Vec<Endpoint>>>,
     avoided: Arc<Mutex<Avoided>>,
 }
 
 impl Client {
     /// Returns the usable instances of a service as a list that follows all changes.
     pub async fn follow(&self, name: &str) -> Result<Balancer, Error> {
-        let changes = self.watch(name).await?;
-        let (sender, endpoints) = watch::channel(self.resolve(name).await?);
+        let (groups, index) = self.groups_after(0, name).await?;
+        let (sender, groups) = watch::channel(groups);
         let (client, name) = (self.clone(), name.to_owned());
         tokio::spawn(async move {
             tokio::select! {
                 () = sender.closed() => {}
-                () = client.keep_current(&name, changes, &sender) => {}
+                () = client.keep_current(&name, index, &sender) => {}
             }
         });
-        Ok(Balancer { endpoints, avoided: Arc::default() })
+        Ok(Balancer { groups, avoided: Arc::default() })
     }
 
-    async fn keep_current(&self, name: &str, mut changes: Watch, list: &watch::Sender<Vec<Endpoint>>) {
+    async fn keep_current(&self, name: &str, mut known: u64, list: &watch::Sender<Vec<Vec<Endpoint>>>) {
         loop {
-            let is_open = matches!(changes.next().await, Some(Ok(_)));
-            // The list that is read next contains these changes too.
-            let _ = timeout(COALESCE, async { while changes.next().await.is_some() {} }).await;
-            if is_open && let Ok(endpoints) = self.resolve(name).await {
-                list.send_replace(endpoints);
-                continue;
-            }
-            tracing::warn!(service = name, "cannot follow the service; keeping the last list");
-            changes = loop {
-                sleep(RETRY_PAUSE).await;
-                if let Ok(changes) = self.watch(name).await {
-                    break changes;
+            sleep(if known == 0 { RETRY_PAUSE } else { COALESCE }).await;
+            match self.groups_after(known, name).await {
+                Ok((groups, index)) => {
+                    list.send_replace(groups);
+                    known = index;
                 }
-            };
+                Err(error) if known != 0 => {
+                    tracing::warn!(service = name, %error, "cannot follow the service; keeping the last list");
+                    known = 0;
+                }
+                Err(_) => {}
+            }
         }
     }
 }
 
 impl Balancer {
-    /// All usable instances, in the order of [`Client::resolve`].
+    /// The instances that [`Client::resolve`] would return.
     pub fn endpoints(&self) -> Vec<Endpoint> {
-        self.endpoints.borrow().clone()
+        self.groups.borrow().first().cloned().unwrap_or_default()
     }
 
-    /// Chooses an instance as [`Client::choose`] does. An avoided one is chosen only if there is no other.
+    /// Chooses an instance as [`Client::choose`] does. An avoided one is chosen only if there is no other, not even a standby
+    /// or one in another zone.
     pub fn choose(&self) -> Option<Endpoint> {
-        let (all, avoided) = (self.endpoints.borrow(), self.avoided());
-        let others = all
+        let (groups, avoided) = (self.groups.borrow(), self.avoided());
+        let is_other =
+            |it: &&Endpoint| avoided.is_empty() || !avoided.contains_key(&(it.address.clone(), it.port));
+        let other = groups
             .iter()
-            .filter(|it| avoided.is_empty() || !avoided.contains_key(&(it.address.clone(), it.port)));
-        Endpoint::choose_by(others.collect(), random::bits()).or_else(|| Endpoint::choose(&all)).cloned()
+            .find_map(|group| Endpoint::choose_by(group.iter().filter(is_other).collect(), random::bits()));
+        other.or_else(|| Endpoint::choose(groups.first()?)).cloned()
     }
 
     /// Leaves out an instance for some time, because a request to it has failed. Its checks may need seconds to notice.

@@ -1,4 +1,5 @@
 use super::answers::{Instance, Key, KeyringAnswer, Member, Rtt, ServiceInstance, Status, Trouble};
+use super::resolve::RankedInstance;
 use super::start_check::is_start_check;
 use super::transport::{AgentConnection, ClientRequest};
 use super::trust::Trust;
@@ -271,6 +272,37 @@ impl Client {
         Ok(instances)
     }
 
+    /// Like [`Self::health`], with the agent's preference among the usable instances. With the name of a `port`, only those
+    /// that have it are compared.
+    pub async fn ranked(
+        &self,
+        name: &str,
+        query: &Query,
+        port: Option<&str>,
+    ) -> Result<Vec<RankedInstance>, Error> {
+        Ok(self.ranked_after(0, name, query, port).await?.0)
+    }
+
+    /// Waits while the index of the answer is `known`, but not for ever. Returns the answer with its index.
+    pub(super) async fn ranked_after(
+        &self,
+        known: u64,
+        name: &str,
+        query: &Query,
+        port: Option<&str>,
+    ) -> Result<(Vec<RankedInstance>, u64), Error> {
+        let mut path =
+            format!("/v1/health/service/{}?ranked{}", encode(name), query.encoded().replacen('?', "&", 1));
+        path.extend(query.node.iter().map(|node| format!("&node={}", encode(node))));
+        path.extend(port.map(|port| format!("&port={}", encode(port))));
+        path.extend((known != 0).then(|| format!("&index={known}&wait={}s", CALL_TIMEOUT.as_secs() / 2)));
+        let (mut found, index): (Vec<RankedInstance>, _) = self.get_with_index(&path).await?;
+        found.retain(|it| {
+            query.node.as_ref().is_none_or(|node| it.instance.node.name.eq_ignore_ascii_case(node))
+        });
+        Ok((found, index))
+    }
+
     /// Every check of the cluster.
     pub async fn checks(&self) -> Result<Vec<Check>, Error> {
         self.get("/v1/health/state/any").await
@@ -377,10 +409,25 @@ impl Client {
     }
 
     pub(super) async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, Error> {
-        let path = &self.located(path);
-        let body = self.send(Method::GET, path, Bytes::new(), true, CALL_TIMEOUT).await?;
-        serde_json::from_slice(&body)
-            .map_err(|e| Error::Protocol { request: format!("GET {path}"), problem: e.to_string() })
+        Ok(self.get_with_index(path).await?.0)
+    }
+
+    async fn get_with_index<T: DeserializeOwned>(&self, path: &str) -> Result<(T, u64), Error> {
+        let call = ClientRequest {
+            method: Method::GET,
+            path: self.located(path).to_string(),
+            body: Bytes::new(),
+            repeatable: true,
+        };
+        let (body, index) = self.transport.call_with_index(&call, CALL_TIMEOUT).await?;
+        let read = serde_json::from_slice(&body);
+        Ok((
+            read.map_err(|e| Error::Protocol {
+                request: format!("GET {}", call.path),
+                problem: e.to_string(),
+            })?,
+            index,
+        ))
     }
 
     pub(super) async fn put(&self, path: &str, body: Option<&serde_json::Value>) -> Result<(), Error> {

@@ -62,7 +62,7 @@ pub use error::Error;
 pub use keep_alive::KeepAlive;
 pub use log::Log;
 pub use registration::Registration;
-pub use resolve::Endpoint;
+pub use resolve::{Endpoint, RankedInstance};
 pub use service::{CheckSpec, IntoTtl, Service};
 #[doc(inline)]
 pub use shoal_types as model;

@@ -3,6 +3,21 @@ use super::{Client, Error, Health, Instance, Query, random};
 use std::collections::BTreeMap;
 use std::fmt;
 
+/// An instance with the agent's preference for it; see [`Client::ranked`].
+#[derive(Debug, Clone, PartialEq, Eq, serde::Deserialize)]
+#[non_exhaustive]
+pub struct RankedInstance {
+    /// The instance.
+    #[serde(flatten)]
+    pub instance: Instance,
+    /// 0 if nothing better passes, or if it was not compared. Instances with higher numbers are fallbacks, in this order.
+    #[serde(rename = "Rank", default)]
+    pub rank: u32,
+    /// Why it is a fallback: `standby`, `silent`, `flapping`, `zone` or `overflow`.
+    #[serde(rename = "LeftOut", default)]
+    pub left_out: Option<String>,
+}
+
 /// The address of one usable instance of a service. Displays as [`join`](Self::join) writes it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Endpoint {
@@ -62,6 +77,16 @@ impl Endpoint {
         endpoints
     }
 
+    /// Like [`Self::usable`], in one group for each rank, the preferred group first.
+    pub fn groups(instances: &[RankedInstance]) -> Vec<Vec<Self>> {
+        let mut usable: Vec<_> = instances.iter().filter(|it| it.instance.health().is_usable()).collect();
+        usable.sort_by_key(|it| (it.rank, it.instance.health()));
+        usable
+            .chunk_by(|a, b| a.rank == b.rank)
+            .map(|group| group.iter().map(|it| Self::from(&it.instance)).collect())
+            .collect()
+    }
+
     /// Chooses one of `endpoints` as [`Client::choose`] does. Returns `None` only for an empty slice.
     pub fn choose(endpoints: &[Self]) -> Option<&Self> {
         Self::choose_by(endpoints.iter().collect(), random::bits())
@@ -86,9 +111,20 @@ impl Client {
     /// Returns the usable instances of a service, passing before warning and nearest first. The result is
     /// empty if the service is unknown, and also if all its instances are down; [`Client::health`]
     /// distinguishes the two.
+    ///
+    /// Standbys, and instances in other zones or on silent hosts, are left out while something better passes.
     pub async fn resolve(&self, name: &str) -> Result<Vec<Endpoint>, Error> {
+        Ok(self.groups_after(0, name).await?.0.into_iter().next().unwrap_or_default())
+    }
+
+    pub(super) async fn groups_after(
+        &self,
+        known: u64,
+        name: &str,
+    ) -> Result<(Vec<Vec<Endpoint>>, u64), Error> {
         let query = Query { near: Some("_agent".to_owned()), ..Query::default() };
-        Ok(Endpoint::usable(&self.health(name, &query).await?))
+        let (found, index) = self.ranked_after(known, name, &query, None).await?;
+        Ok((Endpoint::groups(&found), index))
     }
 
     /// Chooses one usable instance of a service at random by weight, or `None` if there is none.

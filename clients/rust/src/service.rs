@@ -110,6 +110,18 @@ impl Service {
         self
     }
 
+    /// Makes the instance a standby: it is given out only if none with a lower number passes. The default is 0.
+    #[must_use]
+    pub fn priority(self, priority: u16) -> Self {
+        self.meta(shoal_types::PRIORITY_KEY, priority.to_string())
+    }
+
+    /// Gives callers every instance of this service, whatever its zone and priority.
+    #[must_use]
+    pub fn all_instances(self) -> Self {
+        self.meta(shoal_types::ALL_INSTANCES_KEY, "true")
+    }
+
     /// Adds a TTL check: it turns critical if no heartbeat arrives for this long.
     #[must_use]
     pub fn ttl(mut self, ttl: impl IntoTtl) -> Self {

@@ -100,22 +100,33 @@ impl AgentConnection {
 
     /// Sends `call` and reads the whole answer. A status other than 2xx becomes an [`Error::Api`].
     pub(super) async fn call(&self, call: &ClientRequest, within: Duration) -> Result<Bytes, Error> {
+        Ok(self.call_with_index(call, within).await?.0)
+    }
+
+    /// Like [`Self::call`], with the index for a blocking query. It is 0 if the answer has none.
+    pub(super) async fn call_with_index(
+        &self,
+        call: &ClientRequest,
+        within: Duration,
+    ) -> Result<(Bytes, u64), Error> {
         let answer = tokio::time::timeout(within, async {
             let (response, sender) = self.send(call).await?;
             let status = response.status();
             if let Some(warning) = response.headers().get("x-shoal-warning").and_then(|it| it.to_str().ok()) {
                 *self.warning.lock().unwrap_or_else(PoisonError::into_inner) = Some(warning.to_owned());
             }
+            let index =
+                response.headers().get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
             let body = read(call, response).await?;
             self.keep(sender);
-            Ok((status, body))
+            Ok((status, body, index.unwrap_or(0)))
         });
-        let (status, body) = answer.await.map_err(|_| Error::Timeout {
+        let (status, body, index) = answer.await.map_err(|_| Error::Timeout {
             request: call.name(),
             path: self.address.to_string(),
             after: within,
         })??;
-        if status.is_success() { Ok(body) } else { Err(refused(call, status, &body)) }
+        if status.is_success() { Ok((body, index)) } else { Err(refused(call, status, &body)) }
     }
 
     /// Opens a separate connection for a streaming answer. `within` limits the wait for the response head.

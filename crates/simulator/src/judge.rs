@@ -5,7 +5,9 @@
 //!
 //! - an agent gives out an instance for longer than [`GoneReason`](crate::truth::GoneReason) allows,
 //! - an agent gives out an instance without its checks, or although it knows that one is critical,
-//! - [`COMPLETE_AFTER`] the last change an agent does not give out each serving instance exactly once.
+//! - [`COMPLETE_AFTER`] the last change an agent does not give out each serving instance exactly once,
+//! - an agent prefers nothing, or a standby while a primary passes, or, after that time, another zone although its own has
+//!   enough instances.
 //!
 //! It suspends judgement while links are cut or processes are held, because agents cannot know better then.
 
@@ -32,6 +34,12 @@ pub(crate) struct GivenOut {
     pub(crate) addr: SocketAddr,
     pub(crate) owner: NodeKey,
     pub(crate) id: String,
+    pub(crate) priority: u16,
+    pub(crate) is_flapping: bool,
+    /// Whether it is in the agent's zone.
+    pub(crate) is_in_zone: bool,
+    /// Whether programs on the agent's host get it by the preference rule.
+    pub(crate) is_preferred: bool,
 }
 
 impl GivenOut {
@@ -51,8 +59,8 @@ struct AgentAnswers {
     /// The number of the process that answers.
     run: u64,
     window: AgentView,
-    /// The indexes of the view when it was read last. They are the same while no answer changes.
-    read_at: (u64, u64),
+    /// The index of the view when it was read last. It is the same while no answer changes.
+    read_at: u64,
     /// The answers before the last change, until they have been compared.
     before: Vec<GivenOut>,
     answers: Vec<GivenOut>,
@@ -132,12 +140,12 @@ impl Judge {
             if self.readers.get(&asked.host).is_none_or(|reader| reader.run != asked.run) {
                 let window = AgentView::of(agent, asked.withdraw_max, now);
                 let reader =
-                    AgentAnswers { run: asked.run, window, read_at: (0, 0), before: vec![], answers: vec![] };
+                    AgentAnswers { run: asked.run, window, read_at: 0, before: vec![], answers: vec![] };
                 self.readers.insert(asked.host, reader);
             }
             let reader = self.readers.get_mut(&asked.host).expect("it was inserted");
             let view = reader.window.view();
-            let index = (view.catalog_index(), view.checks_index());
+            let index = view.index();
             if index != reader.read_at {
                 reader.read_at = index;
                 reader.before = std::mem::replace(&mut reader.answers, given_out(&view));
@@ -173,6 +181,14 @@ impl Judge {
             verdict
                 .and_then(|()| self.compare_gone(asked.cluster, before.iter().chain(&reader.answers), now))
                 .and_then(|()| self.compare_serving(asked.cluster, &reader.answers, now))
+                .and_then(|()| {
+                    let is_calm = now > self.changed + COMPLETE_AFTER;
+                    let share = is_calm.then(|| zone_share(agent, hosts));
+                    reader
+                        .answers
+                        .chunk_by(|a, b| a.service == b.service)
+                        .try_for_each(|all| follows_preference(all, share))
+                })
                 .map_err(|what| (asked.host, self.report(asked.host, &what)))?;
         }
         Ok(())
@@ -230,4 +246,37 @@ fn knows_its_checks(agent: &Agent, given: &GivenOut, is_checked: bool) -> Result
         return Err(format!("gives out {given}, but does not know its checks yet"));
     }
     Ok(())
+}
+
+/// The share of the hosts in the agent's zone, among those that run and have a zone. `None` if the agent has none.
+fn zone_share(agent: &Agent, hosts: &[JudgedHost<'_>]) -> Option<f64> {
+    let own = agent.identity().tags.get("zone")?;
+    let running = hosts.iter().filter_map(|host| host.agent).map(Agent::identity);
+    let zones: Vec<_> = running
+        .filter(|it| it.cluster == agent.identity().cluster)
+        .filter_map(|it| it.tags.get("zone"))
+        .collect();
+    Some(zones.iter().filter(|zone| **zone == own).count() as f64 / zones.len() as f64)
+}
+
+/// Fails if an agent prefers the wrong ones among `all` instances of a service. `calm` is the result of [`zone_share`], once
+/// nothing has changed for a while.
+fn follows_preference(all: &[GivenOut], calm: Option<Option<f64>>) -> Result<(), String> {
+    let best = all.iter().map(|it| it.priority).min();
+    let (primaries, standbys): (Vec<_>, Vec<_>) = all.iter().partition(|it| Some(it.priority) == best);
+    if let Some(standby) = standbys.iter().find(|it| it.is_preferred) {
+        return Err(format!("prefers the standby {standby}, although {} passes", primaries[0]));
+    }
+    if !primaries.iter().any(|it| it.is_preferred) {
+        return Err(format!("prefers no instance, although {} passes", primaries[0]));
+    }
+    let Some(hosts) = calm.filter(|_| !primaries.iter().any(|it| it.is_flapping)) else { return Ok(()) };
+    let instances = primaries.iter().filter(|it| it.is_in_zone).count() as f64 / primaries.len() as f64;
+    let is_wrong = |it: &&GivenOut| match hosts {
+        None => !it.is_preferred,
+        Some(hosts) => hosts <= instances && it.is_preferred != it.is_in_zone,
+    };
+    primaries.into_iter().find(is_wrong).map_or(Ok(()), |it| {
+        Err(format!("ranks {it} wrongly for a zone with {hosts:?} of the hosts: {it:?}"))
+    })
 }

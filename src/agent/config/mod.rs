@@ -13,6 +13,7 @@ mod hcl;
 mod join_command;
 mod key_lines;
 mod links;
+mod preference;
 mod queries;
 mod raw;
 mod remark;
@@ -47,7 +48,7 @@ use crate::node::persist::DataDir;
 use crate::node::rules::{CLUSTER, CLUSTER_WANT, check_advertise, check_tag, is_cluster};
 use crate::node::transition::TransitionPlan;
 use crate::node::{address, files};
-use crate::view::WITHDRAW_MAX;
+use crate::view::{PreferenceSettings, WITHDRAW_MAX};
 use access::AccessConfig;
 pub(super) use definitions::{Definitions, definitions_in};
 use raw::RawConfig;
@@ -161,6 +162,7 @@ pub struct AgentConfig {
     log_level: String,
     log_format: LogFormat,
     withdraw_max: u8,
+    preference: PreferenceSettings,
     udp_checks_need_answer: bool,
     core: Config,
 }
@@ -271,6 +273,7 @@ impl AgentConfig {
                 .unwrap_or_else(|| "info".to_owned()),
             log_format: raw.parsed("log_format", "text or json", log_format)?.unwrap_or(LogFormat::Text),
             withdraw_max: withdraw_max(raw)?,
+            preference: preference::from_raw(raw)?,
             udp_checks_need_answer: raw.flag("udp_checks_need_answer")?,
             core,
         };
@@ -372,6 +375,11 @@ impl AgentConfig {
     /// How many percent of a service's instances the failures of agents may withdraw.
     pub const fn withdraw_max(&self) -> u8 {
         self.withdraw_max
+    }
+
+    /// For which answers the preference rule holds.
+    pub const fn preference(&self) -> PreferenceSettings {
+        self.preference
     }
     /// The configuration of the protocol.
     pub const fn core(&self) -> &Config {

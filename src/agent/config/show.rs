@@ -32,6 +32,9 @@ impl AgentConfig {
         put("allow_plaintext", self.allow_plaintext.into());
         put("on_agent_failure", self.core.on_agent_failure().as_str().into());
         put("withdraw_max", i64::from(self.withdraw_max).into());
+        for (key, value) in super::preference::show(self.preference) {
+            put(key, value);
+        }
         put("udp_checks_need_answer", self.udp_checks_need_answer.into());
         let tags: toml::Table = self.tags.iter().map(|(k, v)| (k.clone(), v.as_str().into())).collect();
         put("tag", tags.into());

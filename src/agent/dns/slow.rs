@@ -7,6 +7,7 @@ use crate::dns::{Asked, Options, Outcome, Reply, Responder, ServiceTtl, Transpor
 use crate::model::ClusterPart;
 use crate::node::clock;
 use crate::view::View;
+use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
 
@@ -23,6 +24,7 @@ struct RemoteLookup {
 /// A query that occupies one of [`super::SLOW_MAX`] slots.
 pub(super) struct SlowQuery {
     shared: Arc<DnsServerState>,
+    from: IpAddr,
     message: Vec<u8>,
     transport: Transport,
     _place: OwnedSemaphorePermit,
@@ -37,9 +39,14 @@ pub(super) fn refuse(shared: &DnsServerState, message: &[u8], transport: Transpo
 
 impl SlowQuery {
     /// Returns `None` if all slots are in use.
-    pub(super) fn new(shared: &Arc<DnsServerState>, message: &[u8], transport: Transport) -> Option<Self> {
+    pub(super) fn new(
+        shared: &Arc<DnsServerState>,
+        from: IpAddr,
+        message: &[u8],
+        transport: Transport,
+    ) -> Option<Self> {
         let place = Arc::clone(&shared.slow).try_acquire_owned().ok()?;
-        Some(Self { shared: Arc::clone(shared), message: message.to_vec(), transport, _place: place })
+        Some(Self { shared: Arc::clone(shared), from, message: message.to_vec(), transport, _place: place })
     }
 
     /// Returns the answer, or `None` if the agent ends or the query gets no answer.
@@ -110,8 +117,8 @@ impl SlowQuery {
                     seed,
                 };
                 match &mut elsewhere {
-                    Some(it) => it.responder.answer(&asked, &mut out),
-                    None => shared.responder().answer(&asked, &mut out),
+                    Some(it) => it.responder.answer_to(Some(self.from), &asked, &mut out),
+                    None => shared.responder().answer_to(Some(self.from), &asked, &mut out),
                 }
             };
             match reply {

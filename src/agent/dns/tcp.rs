@@ -66,11 +66,12 @@ async fn connection(shared: &Arc<DnsServerState>, stream: TcpStream) {
     if let Err(error) = stream.set_nodelay(true) {
         tracing::trace!(%error, "cannot disable Nagle's algorithm for a DNS connection");
     }
+    let Ok(from) = stream.peer_addr() else { return };
     let (reader, writer) = stream.into_split();
     let (answers, to_send) = mpsc::channel(IN_FLIGHT_MAX);
     // When reading or writing ends, the connection ends. Answers that are ready are still sent.
     let write = write(writer, to_send);
-    let read = read(shared, BufReader::new(reader), answers);
+    let read = read(shared, from.ip(), BufReader::new(reader), answers);
     tokio::pin!(write);
     let result = tokio::select! {
         result = &mut write => result,
@@ -90,6 +91,7 @@ async fn connection(shared: &Arc<DnsServerState>, stream: TcpStream) {
 /// Reads queries until the client closes its side.
 async fn read(
     shared: &Arc<DnsServerState>,
+    from: std::net::IpAddr,
     mut reader: impl AsyncReadExt + Unpin,
     answers: mpsc::Sender<Vec<u8>>,
 ) -> io::Result<()> {
@@ -116,7 +118,7 @@ async fn read(
                 unix_seconds: (clock::unix_millis() / 1_000) as u32,
                 seed: rand::random(),
             };
-            shared.responder().answer(&asked, &mut out)
+            shared.responder().answer_to(Some(from), &asked, &mut out)
         };
         match reply {
             Reply::Answer { rtype, outcome, cut } => shared.metrics.answered(rtype, outcome, cut),
@@ -131,7 +133,7 @@ async fn read(
             | Reply::Cluster { .. }
             | Reply::Query(_) => {
                 let Ok(place) = Arc::clone(&waiting).acquire_owned().await else { return Ok(()) };
-                if let Some(job) = slow::SlowQuery::new(shared, &message, Transport::Tcp) {
+                if let Some(job) = slow::SlowQuery::new(shared, from, &message, Transport::Tcp) {
                     let answers = answers.clone();
                     shared.tasks.spawn(async move {
                         let _place = place;

@@ -57,7 +57,7 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
                 unix_seconds,
                 seed: rng.random(),
             };
-            match responder.answer(&asked, &mut out) {
+            match responder.answer_to(Some(from.ip()), &asked, &mut out) {
                 Reply::Answer { rtype, outcome, cut } => {
                     send(&shared, &socket, from, &out);
                     shared.metrics.answered(rtype, outcome, cut);
@@ -78,7 +78,7 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
 
 /// Answers a query in a separate task.
 fn later(shared: &Arc<DnsServerState>, socket: &Arc<UdpSocket>, message: &[u8], from: SocketAddr) {
-    let Some(job) = slow::SlowQuery::new(shared, message, Transport::Udp) else {
+    let Some(job) = slow::SlowQuery::new(shared, from.ip(), message, Transport::Udp) else {
         let mut out = Vec::new();
         slow::refuse(shared, message, Transport::Udp, &mut out);
         send(shared, socket, from, &out);

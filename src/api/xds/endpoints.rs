@@ -1,7 +1,7 @@
 //! The endpoints of a service: its instances, ordered by where they are.
 //!
-//! Clients use the lowest priority that has reachable endpoints: first the agent's own zone (the node tag `zone`), then
-//! the rest of its cluster, then the nearest linked cluster. Within a priority they choose among localities by weight,
+//! Clients use the lowest priority that has reachable endpoints: the groups of [`View::rank`] in the agent's cluster,
+//! then those in the nearest linked cluster. Within a priority they choose among localities by weight,
 //! and then among the endpoints of one. Envoy respects the weights of endpoints, but gRPC clients ignore them. So
 //! instances with different weights are in localities of their own, which gives each its share in both.
 //!
@@ -14,13 +14,11 @@ use super::messages::{
     XdsEndpoint, health,
 };
 use super::resource::Resource;
-use crate::model::ServiceText;
-use crate::view::{Health, Node, View};
+use crate::model::{ServiceLocality, ServiceText};
+use crate::view::{Health, Node, PreferenceScope, View};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, SocketAddr};
 
-/// The node tag that names the zone of a host.
-const ZONE: &str = "zone";
 /// Tags that contain an IP address where the instance itself has a host name.
 const IP_TAGS: [&str; 2] = ["lan_ipv4", "lan_ipv6"];
 /// Maximum number of dots in a name at which a tag can end.
@@ -63,12 +61,11 @@ impl XdsSelection {
     }
 }
 
-/// Where endpoints are: the order of these values is that of preference.
+/// Endpoints with a lower rank are used first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum LocalityRank {
-    OwnZone,
-    OwnCluster,
-    Elsewhere,
+struct LocalityRank {
+    is_linked: bool,
+    group: usize,
 }
 
 /// A group of endpoints with the same place and weight.
@@ -102,16 +99,9 @@ impl Assignment {
     /// next.
     pub(super) fn new(name: &str, selection: &XdsSelection, own: &View, next: Option<&View>) -> Self {
         let mut collected = Collected::default();
-        let own_zone = own.own_member().map_or("", |member| zone(&member.record.tags));
-        collected.add(selection, own, |zone| {
-            if own_zone.is_empty() || zone == own_zone {
-                LocalityRank::OwnZone
-            } else {
-                LocalityRank::OwnCluster
-            }
-        });
+        collected.add(selection, own, false);
         if let Some(next) = next {
-            collected.add(selection, next, |_| LocalityRank::Elsewhere);
+            collected.add(selection, next, true);
         }
         let unusable = collected.unusable;
         let assignment =
@@ -122,40 +112,48 @@ impl Assignment {
     /// Whether a cluster has a usable endpoint.
     pub(super) fn has_usable(selection: &XdsSelection, view: &View) -> bool {
         let mut collected = Collected::default();
-        collected.add(selection, view, |_| LocalityRank::Elsewhere);
+        collected.add(selection, view, true);
         !collected.finish().is_empty()
     }
 }
 
 impl Collected {
-    fn add(&mut self, selection: &XdsSelection, view: &View, rank: impl Fn(&str) -> LocalityRank) {
+    fn add(&mut self, selection: &XdsSelection, view: &View, is_linked: bool) {
+        let (mut candidates, mut endpoints) = (Vec::new(), Vec::new());
         let last_resort = view.is_last_resort(&selection.service);
         for (node, instance) in view.instances_of(&selection.service) {
             let record = instance.record.read();
             let Some(port) = selection.port_of(&record) else { continue };
-            let (weight, is_draining) = match node.health_of(instance, last_resort) {
-                Health::Passing => (record.weights.passing, false),
-                Health::Warning => (record.weights.warning, false),
-                Health::Maintenance => (record.weights.passing, true),
+            let health = node.health_of(instance, last_resort);
+            let weight = match health {
+                Health::Passing | Health::Maintenance => record.weights.passing,
+                Health::Warning => record.weights.warning,
                 Health::Critical => continue,
             };
             let Some(ip) = ip_of(node, &record).filter(|_| port != 0) else {
                 self.unusable += 1;
                 continue;
             };
-            let addr = SocketAddr::new(ip, port);
             // A weight of 0 means no requests.
-            if weight == 0 || !self.seen.insert(addr) {
-                continue;
+            if weight > 0 {
+                candidates.push((&**node, &**instance, health));
+                endpoints.push((SocketAddr::new(ip, port), weight));
             }
-            let zone = zone(&node.record.tags);
+        }
+        let ranks = view.rank(&candidates, PreferenceScope::Zone);
+        let mut ranked: Vec<_> = ranks.into_iter().zip(candidates).zip(endpoints).collect();
+        // Of two instances with one address, the better one counts.
+        ranked.sort_by_key(|((rank, (.., health)), _)| (!health.is_usable(), rank.group));
+        for ((rank, (node, instance, health)), (addr, weight)) in ranked {
             let place = LocalityGroup {
-                rank: rank(zone),
+                rank: LocalityRank { is_linked, group: rank.group },
                 cluster: view.datacenter().to_owned(),
-                zone: zone.to_owned(),
+                zone: ServiceLocality::of_instance(&instance.record, &node.record).zone,
                 weight: weight.into(),
             };
-            self.places.entry(place).or_default().push((addr, is_draining));
+            if self.seen.insert(addr) {
+                self.places.entry(place).or_default().push((addr, health == Health::Maintenance));
+            }
         }
     }
 
@@ -197,10 +195,6 @@ fn endpoint((addr, is_draining): (SocketAddr, bool), weight: u32) -> LbEndpoint 
         health_status: if is_draining { health::DRAINING } else { health::HEALTHY },
         load_balancing_weight: Some(UInt32Value { value: weight }),
     }
-}
-
-fn zone(tags: &BTreeMap<String, String>) -> &str {
-    tags.get(ZONE).map_or("", String::as_str)
 }
 
 /// The IP address of an instance. Clients of xDS do not resolve host names.

@@ -23,8 +23,7 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Maximum number of names that all streams together can subscribe to.
 pub(super) const NAMES_MAX: usize = 16_384;
-/// Time between two searches for the next linked cluster. It also bounds how long a change of this node's zone has no
-/// effect.
+/// Time between two searches for the next linked cluster.
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
 /// How long the first endpoints wait for those of a linked cluster.
 const FIRST_SEARCH_MAX: Duration = Duration::from_secs(2);
@@ -152,7 +151,7 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
     let mut is_provisional = true;
     app.view.caught_up().await;
     let readings = XdsSelection::readings(&name);
-    let seat = |reading: &XdsSelection| app.topics.register(IndexScope::Service(&reading.service), &app.view);
+    let seat = |reading: &XdsSelection| app.topics.register(IndexScope::Ranks(&reading.service), &app.view);
     let seats: Vec<TopicSubscription> = readings.iter().map(seat).collect();
     let search = || Box::pin(find_next(Arc::clone(&app), readings.clone()));
     let mut next = tokio::time::timeout(FIRST_SEARCH_MAX, search()).await.unwrap_or_default();
@@ -247,7 +246,7 @@ async fn find_next(app: Arc<App>, readings: Vec<XdsSelection>) -> Option<Failove
         let part = ClusterPart::service(&selection.service);
         let Ok(cluster) = app.of_cluster(&name, Some(part)).await else { continue };
         if Assignment::has_usable(selection, &cluster.view.load()) {
-            let seat = cluster.topics.register(IndexScope::Service(&selection.service), &cluster.view);
+            let seat = cluster.topics.register(IndexScope::Ranks(&selection.service), &cluster.view);
             return Some(FailoverCluster { cluster, seat });
         }
     }

@@ -70,9 +70,10 @@ fn shown<'a>(rows: &Rows, all: impl Iterator<Item = &'a TemplateRow>) -> Vec<Val
     all.filter(|row| rows.shows(row)).map(TemplateRow::value).collect()
 }
 
-/// `service(NAME, all=false, passing=false, tag=..., node=...)`.
+/// `service(NAME, all=false, backups=false, passing=false, tag=..., node=...)`.
 fn service(rows: &SharedRows, name: &str, args: &Kwargs) -> Result<Value, Error> {
     let all = args.get::<Option<bool>>("all")?.unwrap_or(false);
+    let backups = args.get::<Option<bool>>("backups")?.unwrap_or(all);
     let passing = args.get::<Option<bool>>("passing")?.unwrap_or(false);
     let (tag, node): (Option<Value>, Option<String>) = (args.get("tag")?, args.get("node")?);
     args.assert_all_used()?;
@@ -87,8 +88,22 @@ fn service(rows: &SharedRows, name: &str, args: &Kwargs) -> Result<Value, Error>
             && tags.iter().all(|tag| instance.tags.contains(tag))
             && node.as_ref().is_none_or(|node| instance.node.eq_ignore_ascii_case(&unmark(node)))
     };
-    ask(rows, TemplateTopic::Service(name.to_lowercase()), |rows, known| match known {
-        KnownRows::Instances(all) => shown(rows, all.iter().filter(wanted).map(|instance| &instance.row)),
+    let mut topic = TemplateTopic::Service(name.to_lowercase());
+    let has_ranks = matches!(rows.lock().known(&topic), Some(KnownRows::Instances(all)) if all.iter().any(|it| it.rank > 0));
+    if has_ranks && (node.is_some() || !tags.is_empty()) {
+        ask(rows, topic, |_, _| Vec::new())?;
+        topic = TemplateTopic::Selection(
+            name.to_lowercase(),
+            tags.clone(),
+            node.as_ref().map(|node| unmark(node).into_owned()),
+        );
+    }
+    ask(rows, topic, |rows, known| match known {
+        KnownRows::Instances(all) => {
+            let fitting = || all.iter().filter(wanted).filter(|it| rows.shows(&it.row));
+            let best = fitting().map(|it| it.rank).min();
+            fitting().filter(|it| backups || Some(it.rank) == best).map(|it| it.row.value()).collect()
+        }
         KnownRows::Services(_) | KnownRows::Nodes(_) => Vec::new(),
     })
 }

@@ -18,6 +18,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 #[derive(Debug)]
 pub(super) struct InstanceValue {
     pub(super) health: String,
+    pub(super) rank: u32,
     pub(super) node: String,
     pub(super) tags: Vec<String>,
     pub(super) row: TemplateRow,
@@ -155,7 +156,7 @@ impl Rows {
     fn instance(&mut self, row: TemplateInstance) -> InstanceValue {
         let name = format!("instance {:?} of {:?} on {:?}", row.id, row.service, row.node);
         let value = self.row(name, &row);
-        InstanceValue { health: row.health, node: row.node, tags: row.tags, row: value }
+        InstanceValue { health: row.health, rank: row.rank, node: row.node, tags: row.tags, row: value }
     }
 
     fn service(&mut self, row: &TemplateService) -> TemplateRow {

@@ -1,6 +1,6 @@
 //! Caches the agent's answers to the questions of templates, and discards them when the catalog changes.
 
-use crate::client::{Client, Endpoint, Error, Health, Instance, Member, Query, WatchEvent};
+use crate::client::{Client, Endpoint, Error, Health, Member, Query, RankedInstance, WatchEvent};
 use crate::model::MemberStatus;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -13,6 +13,8 @@ pub(super) const TOPICS_MAX: usize = 10_000;
 pub(super) enum TemplateTopic {
     /// The instances of a service, by its name in lower case.
     Service(String),
+    /// Those of them with these tags and on this node, ranked among themselves.
+    Selection(String, Vec<String>, Option<String>),
     /// The names of all services.
     Services,
     /// The nodes of the cluster.
@@ -33,6 +35,7 @@ pub(super) struct TemplateInstance {
     pub(super) node_meta: BTreeMap<String, String>,
     pub(super) weight: u32,
     pub(super) health: String,
+    pub(super) rank: u32,
 }
 
 /// A service by name.
@@ -124,6 +127,16 @@ impl TemplateTable {
             self.forget_all();
             return !self.used.is_empty();
         };
+        // A template that uses a selection also uses its service.
+        let later = self
+            .known
+            .range(TemplateTopic::Selection(service.clone(), Vec::new(), None)..)
+            .map(|(topic, _)| topic);
+        let of_service =
+            later.take_while(|topic| matches!(topic, TemplateTopic::Selection(name, ..) if *name == service));
+        for topic in of_service.cloned().collect::<Vec<_>>() {
+            self.known.remove(&topic);
+        }
         let topics = [TemplateTopic::Service(service), TemplateTopic::Services];
         for topic in &topics {
             self.known.remove(topic);
@@ -140,11 +153,10 @@ pub(super) fn too_many() -> String {
 /// Asks the agent.
 pub(super) async fn fetch(client: &Client, topic: &TemplateTopic) -> Result<TemplateData, Error> {
     Ok(match topic {
-        TemplateTopic::Service(name) => {
-            let mut instances = client.health(name, &Query::default()).await?;
-            // Sort the rows, so that the same catalog always gives the same text.
-            instances.sort_by(|a, b| (&a.node.name, &a.service.id).cmp(&(&b.node.name, &b.service.id)));
-            TemplateData::Instances(instances.into_iter().map(instance_row).collect())
+        TemplateTopic::Service(name) => instances(client, name, &Query::default()).await?,
+        TemplateTopic::Selection(name, tags, node) => {
+            instances(client, name, &Query { tags: tags.clone(), node: node.clone(), ..Query::default() })
+                .await?
         }
         TemplateTopic::Services => {
             let services = client.services().await?;
@@ -162,7 +174,14 @@ pub(super) async fn fetch(client: &Client, topic: &TemplateTopic) -> Result<Temp
     })
 }
 
-fn instance_row(instance: Instance) -> TemplateInstance {
+async fn instances(client: &Client, name: &str, query: &Query) -> Result<TemplateData, Error> {
+    let mut rows: Vec<_> = client.ranked(name, query, None).await?.into_iter().map(instance_row).collect();
+    // Sort the rows, so that the same catalog always gives the same text.
+    rows.sort_by(|a, b| (&a.node, &a.id).cmp(&(&b.node, &b.id)));
+    Ok(TemplateData::Instances(rows))
+}
+
+fn instance_row(RankedInstance { instance, rank, .. }: RankedInstance) -> TemplateInstance {
     let (health, address) = (instance.health(), instance.address().to_owned());
     let (service, node) = (instance.service, instance.node);
     let weights = service.weights;
@@ -178,6 +197,7 @@ fn instance_row(instance: Instance) -> TemplateInstance {
         node_meta: node.meta,
         weight: if health == Health::Warning { weights.warning } else { weights.passing },
         health: health.as_str().to_owned(),
+        rank,
     }
 }
 

@@ -33,7 +33,7 @@ use crate::node::publish::Publisher;
 use crate::node::transition::TransitionPlan;
 use crate::node::udp::{self, GossipSocket, without_zone};
 use crate::request::Request;
-use crate::view::{ViewBuilder, ViewReader};
+use crate::view::{PreferenceSettings, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
@@ -62,6 +62,7 @@ pub(crate) struct NodeSetup {
     pub(crate) data_dir: Option<PathBuf>,
     /// How many percent of a service's instances the failures of agents may withdraw.
     pub(crate) withdraw_max: u8,
+    pub(crate) preference: PreferenceSettings,
     pub(crate) check_rules: CheckRules,
     pub(crate) core: Config,
     pub(crate) links: LinkSetup,
@@ -198,7 +199,8 @@ impl BoundNode {
         };
         // Microseconds, so that the view's index keeps rising across restarts.
         let index_seed = clock::unix_micros();
-        let (builder, view) = ViewBuilder::new(identity.cluster.clone(), identity.name.key(), index_seed);
+        let (mut builder, view) = ViewBuilder::new(identity.cluster.clone(), identity.name.key(), index_seed);
+        builder.set_preference(setup.preference);
         let (local, book) = (run.local, run.address_book);
         let has_peers = !setup.join.is_empty() || !book.is_empty();
         let on_disk = book.clone();
@@ -223,6 +225,8 @@ impl BoundNode {
         let (runner, outcomes) = Runner::new(runtime.clone(), context, Runner::RUNS_MAX);
         let start_writer = |dir| StateWriter::start(dir, keyring_on_disk, run.former.clone());
         let writer = data_dir.map(start_writer).transpose()?;
+        let mut links = NodeLinks::new(setup.links, &identity, view.clone(), now);
+        links.links.set_preference(setup.preference);
         let protocol = LoopRuntime::new()?;
         let driver = Driver {
             agent,
@@ -255,7 +259,7 @@ impl BoundNode {
             clock_watch: Default::default(),
             host: AddressWatch::default(),
             former_names: FormerNames::new(run.former),
-            links: NodeLinks::new(setup.links, &identity, view.clone(), now),
+            links,
             farewell,
             shutdown: Shutdown::default(),
             answers: Vec::new(),

@@ -11,7 +11,7 @@ use crate::node::place::Place;
 use crate::node::rules::{CLUSTER, CLUSTER_WANT, TAGS_MAX, check_advertise, check_tag, is_cluster};
 use crate::node::start::{BoundNode, NodeSetup};
 use crate::node::{CheckRules, Ended, GOSSIP_PORT, Interference, StartError};
-use crate::view::WITHDRAW_MAX;
+use crate::view::{PreferenceSettings, WITHDRAW_MAX};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
@@ -35,6 +35,7 @@ pub struct Builder {
     tags: BTreeMap<String, String>,
     data_dir: Option<PathBuf>,
     settings: Settings,
+    preference: PreferenceSettings,
     interference: Option<Arc<dyn Interference>>,
 }
 
@@ -52,6 +53,7 @@ impl Builder {
             tags: BTreeMap::new(),
             data_dir: None,
             settings: Settings::lan(),
+            preference: PreferenceSettings::default(),
             interference: None,
         }
     }
@@ -122,6 +124,12 @@ impl Builder {
     /// members of a cluster should use the same.
     pub fn settings(mut self, settings: Settings) -> Self {
         self.settings = settings;
+        self
+    }
+
+    /// With `false`, [`Node::resolve`] also returns standbys, and instances in other zones and on silent hosts.
+    pub fn prefer(mut self, is_on: bool) -> Self {
+        self.preference.is_off = !is_on;
         self
     }
 
@@ -206,6 +214,7 @@ impl Builder {
             tags: self.tags,
             data_dir: self.data_dir,
             withdraw_max: WITHDRAW_MAX,
+            preference: self.preference,
             // Only this program can register checks.
             check_rules: CheckRules {
                 scripts_from_callers: true,

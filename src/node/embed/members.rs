@@ -161,6 +161,9 @@ pub(super) fn endpoints(view: &View, service: &str) -> Vec<Endpoint> {
         ((health, rank(node)), node, instance)
     });
     let mut usable: Vec<_> = all.filter(|((health, _), ..)| health.is_usable()).collect();
+    view.keep_preferred(&mut usable, view.scope_for(None), |&((health, _), node, instance)| {
+        (node, instance, health)
+    });
     usable.sort_by_key(|(rank, ..)| *rank);
     usable.into_iter().map(|((health, _), node, instance)| endpoint(node, instance, health)).collect()
 }

@@ -2,25 +2,34 @@
 
 from __future__ import annotations
 
+import json
 import logging
 import random
 import threading
 import time
 from collections.abc import Sequence
 
-from shoal.catalog import Address, Instance
+from shoal.catalog import Address, Instance, parse_health, preferred
 from shoal.errors import Error, NoHealthyInstanceError, UnknownServiceError
-from shoal.transport import seconds
-from shoal.watching import Watch
+from shoal.transport import Agent, Interrupter, quoted, seconds
 
 _log = logging.getLogger("shoal")
+
+# Seconds between two requests for the list: after an answer, and after a failure.
+_PAUSE, _RETRY_PAUSE = 0.005, 0.5
+
+
+def ranked_path(name: str, tag: str | None) -> str:
+    """Return the request for the instances of a service with their ranks, the nearest first."""
+    return f"/v1/health/service/{quoted(name)}?ranked&near=_agent" + (f"&tag={quoted(tag)}" if tag else "")
 
 
 def choose_among(found: Sequence[Instance], name: str, tag: str | None) -> Address:
     """Return the address of one healthy instance, at random by weight."""
     if not found:
         raise UnknownServiceError(f"no instance of {name!r} is registered" + (f" with tag {tag!r}" if tag else ""))
-    best = [i for i in found if i.status == "passing"] or [i for i in found if i.is_usable]
+    usable = preferred(found)
+    best = [i for i in usable if i.status == "passing"] or usable
     if not best:
         raise NoHealthyInstanceError(f"no instance of {name!r} is healthy: `shoal checks {name}` says why")
     weights = [instance.weight for instance in best]
@@ -34,25 +43,37 @@ class Balancer:
     process that was forked needs its own.
     """
 
-    def __init__(self, changes: Watch, name: str, tag: str | None) -> None:
+    def __init__(self, agent: Agent, name: str, tag: str | None) -> None:
         """Wait for the first list, and start the thread."""
-        self._changes, self._name, self._tag = changes, name, tag
-        self._instances = next(changes).instances
+        self._agent, self._name, self._tag = agent, name, tag
+        self._interrupter = Interrupter()
+        self._index = 0
+        self._read()
         self._avoided_until: dict[Address, float] = {}
         self._avoiding = threading.Lock()
         threading.Thread(target=self._follow, name="shoal-follow", daemon=True).start()
 
+    def _read(self) -> None:
+        """Wait until the list differs from the known one, or for half of the time that the agent may take."""
+        wait = f"&index={self._index}&wait={int(self._agent.timeout * 500) + 1}ms"
+        with self._agent.open("GET", ranked_path(self._name, self._tag) + wait, interrupter=self._interrupter) as answer:
+            self._instances = parse_health(json.load(answer))
+            self._index = int(answer.headers.get("X-Consul-Index", 0))
+
     def _follow(self) -> None:
-        try:
-            for change in self._changes:
-                self._instances = change.instances
-        except Error:
-            _log.exception("%s is no longer followed; the last list stays", self._name)
+        closed = self._interrupter.interrupted
+        while not closed.wait(_PAUSE if self._index else _RETRY_PAUSE):
+            try:
+                self._read()
+            except Error as error:
+                if self._index and not closed.is_set():
+                    _log.warning("cannot follow %s; the last list stays: %s", self._name, error)
+                self._index = 0
 
     @property
     def instances(self) -> list[Instance]:
         """All instances, healthy or not."""
-        return [instance for instance in self._instances if not self._tag or self._tag in instance.tags]
+        return list(self._instances)
 
     def choose(self) -> Address:
         """Return the address of one healthy instance. An avoided one is chosen only if there is no other."""
@@ -69,7 +90,7 @@ class Balancer:
 
     def close(self) -> None:
         """Stop following the service."""
-        self._changes.close()
+        self._interrupter.interrupt()
 
     def __enter__(self) -> Balancer:
         """Return this list."""

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Iterable, Mapping
 from dataclasses import dataclass, field
 from typing import Any, NamedTuple
 
@@ -53,11 +53,20 @@ class Instance:
     """`passing`, `warning`, `critical` or `maintenance`: the worst of its checks and those of its node."""
     checks: tuple[Check, ...] = ()
     """Its checks and those of its node. Empty in what `watch` returns."""
+    rank: int = 0
+    """Above 0 if something better passes: it is a standby, in another zone, or on a silent host. 0 in `watch`."""
 
     @property
     def is_usable(self) -> bool:
         """Whether callers may use it. A warning does not forbid that."""
         return self.status in ("passing", "warning")
+
+
+def preferred(found: Iterable[Instance]) -> list[Instance]:
+    """Return the healthy instances with the best rank."""
+    usable = [instance for instance in found if instance.is_usable]
+    best = min((instance.rank for instance in usable), default=0)
+    return [instance for instance in usable if instance.rank == best]
 
 
 def parse_health(entries: list[dict[str, Any]]) -> list[Instance]:
@@ -68,6 +77,7 @@ def parse_health(entries: list[dict[str, Any]]) -> list[Instance]:
             node=entry["Node"]["Node"],
             host=entry["Service"]["Address"] or entry["Node"]["Address"],
             status=_worst(entry["Checks"]),
+            rank=entry.get("Rank", 0),
             checks=tuple(
                 Check(check["CheckID"], check["Status"], check["Output"] or check["Notes"]) for check in entry["Checks"]
             ),
@@ -83,7 +93,7 @@ def parse_watched(entry: dict[str, Any]) -> Instance:
 
 
 def _instance(
-    service: dict[str, Any], *, node: str, host: str, status: str, checks: tuple[Check, ...] = ()
+    service: dict[str, Any], *, node: str, host: str, status: str, checks: tuple[Check, ...] = (), rank: int = 0
 ) -> Instance:
     return Instance(
         node=node,
@@ -94,6 +104,7 @@ def _instance(
         weight=service["Weights"]["Passing"],
         status=status,
         checks=checks,
+        rank=rank,
     )
 
 

@@ -6,8 +6,8 @@ import os
 from collections.abc import Iterable, Mapping
 
 from shoal.address import AgentAddress, host_and_port
-from shoal.balancer import Balancer, choose_among
-from shoal.catalog import Address, Instance, parse_health
+from shoal.balancer import Balancer, choose_among, ranked_path
+from shoal.catalog import Address, Instance, parse_health, preferred
 from shoal.errors import InvalidArgumentError, UnknownServiceError
 from shoal.registration import REMOVED_AFTER, Registration, put_heartbeat, put_service, ttl_check
 from shoal.transport import Agent, quoted, seconds
@@ -50,6 +50,8 @@ class Client:
         tags: Iterable[str] = (),
         meta: Mapping[str, str] | None = None,
         weight: int = 1,
+        priority: int = 0,
+        all_instances: bool = False,
         ttl: float = 10.0,
         checks: Iterable[Mapping[str, object]] = (),
     ) -> Registration:
@@ -58,6 +60,8 @@ class Client:
         - `address`: IP address or host name. By default that of this host.
         - `id`: unique on this host. By default the name, so a second instance on this host needs one.
         - `weight`: share of traffic, relative to other instances.
+        - `priority`: above 0 for a standby, which is given out only if no instance with a lower number passes.
+        - `all_instances`: callers get every instance of the service, whatever its zone and priority.
         - `ttl`: the instance is critical after this time without a heartbeat, in seconds.
         - `checks`: further checks, which the agent runs, with the fields of `RegisterCheck` in docs/api.md:
           `{"HTTP": "http://127.0.0.1:8080/health", "Interval": "5s"}`.
@@ -66,13 +70,18 @@ class Client:
             raise InvalidArgumentError(f"port {port!r}: expected a number, such as int({port!r})")
         if isinstance(tags, str):
             raise InvalidArgumentError(f"tags {tags!r}: expected a list, such as [{tags!r}]")
+        meta = dict(meta or {})
+        if priority:
+            meta["shoal-priority"] = str(priority)
+        if all_instances:
+            meta["shoal-all-instances"] = "true"
         definition = {
             "ID": id or name,
             "Name": name,
             "Address": address,
             "Port": port,
             "Tags": list(tags),
-            "Meta": dict(meta or {}),
+            "Meta": meta,
             "Weights": {"Passing": weight, "Warning": weight},
             "Checks": [{**ttl_check(id or name, ttl), "DeregisterCriticalServiceAfter": REMOVED_AFTER}, *checks],
         }
@@ -100,11 +109,12 @@ class Client:
         self._agent.put(f"/v1/agent/service/deregister/{quoted(name)}")
 
     def resolve(self, name: str, *, tag: str | None = None) -> list[Address]:
-        """Return the addresses of all healthy instances, the nearest first.
+        """Return the addresses of the healthy instances, the nearest first.
 
+        Standbys, and instances in other zones or on silent hosts, are left out while something better passes.
         Instances with a warning come last. The list is empty if no instance is healthy or registered.
         """
-        usable = [instance for instance in self.instances(name, tag=tag) if instance.is_usable]
+        usable = preferred(self.instances(name, tag=tag))
         return [instance.address for instance in sorted(usable, key=lambda instance: instance.status != "passing")]
 
     def choose(self, name: str, *, tag: str | None = None) -> Address:
@@ -113,12 +123,11 @@ class Client:
 
     def follow(self, name: str, *, tag: str | None = None) -> Balancer:
         """Return a list of instances that follows all changes, to choose one for each request."""
-        return Balancer(self._watch(name), name, tag)
+        return Balancer(self._agent, name, tag)
 
     def instances(self, name: str, *, tag: str | None = None) -> list[Instance]:
         """Return all instances with their tags, metadata and checks, healthy or not, the nearest first."""
-        with_tag = f"&tag={quoted(tag)}" if tag else ""
-        return self._agent.get(f"/v1/health/service/{quoted(name)}?near=_agent{with_tag}", parse_health)
+        return self._agent.get(ranked_path(name, tag), parse_health)
 
     def watch(self, name: str) -> Watch:
         """Yield the instances of a service at once, and again after each change.
@@ -126,7 +135,4 @@ class Client:
         It works with `for` and `async for`, and waits until it is closed, or until the asyncio task that called this is
         cancelled. When the agent restarts, it continues with what has changed in the meantime.
         """
-        return self._watch(name).end_with_task()
-
-    def _watch(self, name: str) -> Watch:
-        return Watch(self._agent, f"/v1/shoal/watch?service={quoted(name)}")
+        return Watch(self._agent, f"/v1/shoal/watch?service={quoted(name)}").end_with_task()

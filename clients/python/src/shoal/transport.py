@@ -83,7 +83,7 @@ class Agent:
             raise InvalidArgumentError("token: expected visible ASCII characters")
         self._address = address
         self._headers = {"Authorization": f"Bearer {token}"} if token else {}
-        self._timeout = timeout
+        self.timeout = timeout
 
     def get(self, path: str, parse: Callable[[Any], T]) -> T:
         """Read something, and return what `parse` makes of the answer."""
@@ -118,7 +118,7 @@ class Agent:
         `silence_max` is for an answer that goes on: how many seconds can pass without a byte.
         """
         address = self._address.text
-        connection = self._address.connection(self._timeout)
+        connection = self._address.connection(self.timeout)
         try:
             connection.request(method, path, body, {**self._headers, **(headers or {})})
             if interrupter:

@@ -1,12 +1,12 @@
 //! The region and zone that a registration names. An extension field holds them, which older agents relay unread.
 
-use super::{Extensions, ServiceRecord};
+use super::{Extensions, NodeRecord, PackedService, ServiceRecord};
 
 /// The extension field of a service: its region, a line feed, and its zone.
 const LOCALITY_FIELD: u16 = 4;
 
 /// Where an instance runs. Each text is one line, and can be empty.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ServiceLocality {
     /// Such as `eu-west-1`.
     pub region: String,
@@ -15,9 +15,34 @@ pub struct ServiceLocality {
 }
 
 impl ServiceLocality {
+    /// Where a host is: its tags `region` and `zone`.
+    pub fn of_node(node: &NodeRecord) -> Self {
+        let tag = |key: &str| node.tags.get(key).cloned().unwrap_or_default();
+        Self { region: tag("region"), zone: tag("zone") }
+    }
+
+    /// Where an instance is: what its registration names, and else where its host is.
+    pub fn of_instance(instance: &PackedService, node: &NodeRecord) -> Self {
+        let host = Self::of_node(node);
+        let Some(own) = instance.extension(LOCALITY_FIELD).and_then(|bytes| Self::decode(&bytes)) else {
+            return host;
+        };
+        let either = |own: String, of_host| if own.is_empty() { of_host } else { own };
+        Self { region: either(own.region, host.region), zone: either(own.zone, host.zone) }
+    }
+
+    /// Whether it names a region or a zone.
+    pub fn is_known(&self) -> bool {
+        !self.region.is_empty() || !self.zone.is_empty()
+    }
+
     /// Reads it from the extension fields of a service. `None` if it is missing or damaged.
     pub fn of(extensions: &Extensions) -> Option<Self> {
-        let (region, zone) = std::str::from_utf8(extensions.get(&LOCALITY_FIELD)?).ok()?.split_once('\n')?;
+        Self::decode(extensions.get(&LOCALITY_FIELD)?)
+    }
+
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let (region, zone) = std::str::from_utf8(bytes).ok()?.split_once('\n')?;
         Some(Self { region: region.to_owned(), zone: zone.to_owned() })
     }
 }

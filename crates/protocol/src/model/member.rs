@@ -9,6 +9,15 @@ use std::time::Duration;
 /// et al. 2002, section 4.2).
 pub type Incarnation = u16;
 
+/// What does not answer, of a member that is not marked failed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Silence {
+    /// The agent alone: its host refuses datagrams, or a port of a service accepts connections.
+    Agent,
+    /// The whole host.
+    Host,
+}
+
 /// One member as this agent sees it. Its name, tags and version are in its [`NodeRecord`](super::NodeRecord),
 /// which is part of the catalog.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -35,6 +44,8 @@ pub struct Member {
     /// The member announced that it restarts. Until it returns or its time is over, `status` is suspect, so
     /// its instances stay in use.
     pub restarting: bool,
+    /// The member does not answer, so answers prefer the instances of other members.
+    pub silence: Option<Silence>,
     /// The member failed, but these ports of its services accept connections. `None` if none is known to. An empty table
     /// means that none can: another member has taken the address.
     pub open_ports: Option<Arc<OpenPorts>>,
@@ -54,6 +65,7 @@ impl Member {
             held: false,
             flapping: false,
             restarting: false,
+            silence: None,
             open_ports: None,
         }
     }

@@ -1,6 +1,6 @@
 //! What programs learn from the agent of their host: the addresses of the usable instances of a service.
 //!
-//! The answers come from the view that the shipped agent publishes, by the rule of its API for `?passing`. The
+//! The answers come from the view that the shipped agent publishes, by its preference rule. The
 //! view of a host with callers follows the events of its agent. Each change of an answer is compared with what
 //! the programs really do; see [`Withdrawals`].
 
@@ -9,12 +9,11 @@ use super::withdrawals::{WithdrawalLog, Withdrawals};
 use crate::HostId;
 use crate::core::{Agent, Event};
 use crate::judge::GivenOut;
-use crate::model::Instant;
-use crate::view::{Instance, Node, View};
+use crate::model::{Instant, ServiceLocality};
+use crate::view::{Candidate, Instance, Node, PreferenceScope, View};
 use crate::window::AgentView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 
 /// The agents that programs can ask.
@@ -32,7 +31,14 @@ struct CallerAnswer {
     /// Index of the service in the view that it was read from; `None` if that agent has ended.
     index: Option<u64>,
     at: Instant,
+    /// What `?passing` lists.
+    passing: Vec<SocketAddr>,
+    /// What callers use.
     usable: Vec<SocketAddr>,
+    /// Those of them in other zones.
+    remote: Vec<SocketAddr>,
+    /// Whether they are standbys.
+    is_standby: bool,
     changes: WithdrawalLog,
 }
 
@@ -96,11 +102,19 @@ impl CallerViews {
             let view = window.view();
             for (number, name) in self.services.iter().enumerate() {
                 let last = self.last.entry((host, number)).or_default();
-                let index = Some(view.service(name).map_or(0, |service| service.index));
+                let index = Some(view.ranks_index(name));
                 if last.index != index {
-                    let usable = usable(&view, name);
-                    self.withdrawals.note(host, &mut last.changes, (&last.usable, &usable), now, world);
-                    (last.index, last.usable) = (index, usable);
+                    let passing = usable(&view, name);
+                    self.withdrawals.note(host, &mut last.changes, (&last.passing, &passing), now, world);
+                    (last.index, last.passing) = (index, passing);
+                    let chosen = preferred(&view, name, PreferenceScope::Zone);
+                    let own = own_zone(&view);
+                    let remote = chosen.iter().filter(|(node, it, _)| {
+                        own.is_known() && ServiceLocality::of_instance(&it.record, &node.record) != own
+                    });
+                    last.remote = remote.map(|(node, it, _)| addr_of(node, it)).collect();
+                    last.usable = chosen.iter().map(|(node, it, _)| addr_of(node, it)).collect();
+                    last.is_standby = chosen.iter().all(|(_, it, _)| it.record.priority() > 0);
                 }
             }
         }
@@ -141,27 +155,47 @@ impl CallerViews {
         Some(&last.usable)
     }
 
+    /// Whether a request from `host` to `addr` leaves its zone, and whether it goes to a standby.
+    pub(super) fn route(&self, host: HostId, service: usize, addr: SocketAddr) -> (bool, bool) {
+        self.last
+            .get(&(host, service))
+            .map_or((false, false), |last| (last.remote.contains(&addr), last.is_standby))
+    }
+
+    /// The passing instances of a service, as the first agent with callers knows them.
+    pub(super) fn passing(&self, service: usize) -> &[SocketAddr] {
+        let known = self.last.iter().find(|((_, of), last)| *of == service && last.index.is_some());
+        known.map_or(&[], |(_, last)| &last.passing)
+    }
+
     /// What happened to instances in all answers so far.
     pub(crate) fn withdrawals(&self, world: &impl Surroundings) -> Withdrawals {
         let mut all = self.withdrawals.clone();
         let given_out = self.last.iter().filter(|((host, _), _)| world.answering(*host).is_some());
-        all.note_remaining(given_out.flat_map(|(_, last)| &last.usable), world);
+        all.note_remaining(given_out.flat_map(|(_, last)| &last.passing), world);
         all
     }
 }
 
-/// The addresses that an agent with this view gives out for a service.
+/// The addresses that an agent with this view lists as passing for a service.
 pub(crate) fn usable(view: &View, service: &str) -> Vec<SocketAddr> {
-    usable_instances(view, service).map(|(node, instance)| addr_of(node, instance)).collect()
+    preferred(view, service, PreferenceScope::Silence).iter().map(|(node, it, _)| addr_of(node, it)).collect()
 }
 
-/// The instances that an agent with this view gives out for a service.
-fn usable_instances<'a>(
-    view: &'a View,
-    service: &'a str,
-) -> impl Iterator<Item = (&'a Arc<Node>, &'a Arc<Instance>)> {
+fn preferred<'a>(view: &'a View, service: &'a str, scope: PreferenceScope) -> Vec<Candidate<'a>> {
+    let mut found = candidates(view, service);
+    view.keep_preferred(&mut found, scope, |it| *it);
+    found
+}
+
+fn candidates<'a>(view: &'a View, service: &'a str) -> Vec<Candidate<'a>> {
     let last_resort = view.is_last_resort(service);
-    view.instances_of(service).filter(move |(node, instance)| node.is_usable(instance, last_resort))
+    let usable = view.instances_of(service).filter(|(node, instance)| node.is_usable(instance, last_resort));
+    usable.map(|(node, it)| (&**node, &**it, node.health_of(it, last_resort))).collect()
+}
+
+fn own_zone(view: &View) -> ServiceLocality {
+    view.own_member().map(|own| ServiceLocality::of_node(&own.record)).unwrap_or_default()
 }
 
 fn addr_of(node: &Node, instance: &Instance) -> SocketAddr {
@@ -171,16 +205,22 @@ fn addr_of(node: &Node, instance: &Instance) -> SocketAddr {
     SocketAddr::new(ip, record.port)
 }
 
-/// Everything that an agent with this view gives out.
+/// Everything that an agent with this view gives out to some caller.
 pub(crate) fn given_out(view: &View) -> Vec<GivenOut> {
-    let of_service = |service: &str| {
-        let given = |(node, instance): (&Arc<Node>, &Arc<Instance>)| GivenOut {
+    let (mut all, own) = (Vec::new(), own_zone(view));
+    for service in view.services().map(|service| service.name.as_str()) {
+        let found = candidates(view, service);
+        let ranks = view.rank(&found, PreferenceScope::Zone);
+        all.extend(found.into_iter().zip(ranks).map(|((node, instance, _), rank)| GivenOut {
             service: service.to_owned(),
             addr: addr_of(node, instance),
             owner: node.key,
             id: instance.record.id().to_owned(),
-        };
-        usable_instances(view, service).map(given).collect::<Vec<_>>()
-    };
-    view.services().flat_map(|service| of_service(service.name.as_str())).collect()
+            priority: instance.record.priority(),
+            is_flapping: node.flapping,
+            is_in_zone: ServiceLocality::of_instance(&instance.record, &node.record) == own,
+            is_preferred: rank.group == 0,
+        }));
+    }
+    all
 }

@@ -108,6 +108,9 @@ struct CalledService {
     behind: usize,
 }
 
+/// The tries that went to each instance, by the number of its service and its address.
+pub(crate) type InstanceLoads = BTreeMap<(usize, SocketAddr), u64>;
+
 /// All callers of a world, with the state of the programs that they call.
 pub(crate) struct Calls {
     targets: Vec<CalledService>,
@@ -120,6 +123,9 @@ pub(crate) struct Calls {
     sequence: u64,
     rng: SmallRng,
     pub(crate) total: Requests,
+    sent: InstanceLoads,
+    /// When a try last failed.
+    pub(crate) failed_at: Instant,
     /// Requests that have ended since this list was last emptied: the caller's host, and why it failed.
     pub(crate) ended: Vec<(HostId, Option<Cause>)>,
 }
@@ -136,6 +142,8 @@ impl Calls {
             sequence: 0,
             rng: seed::stream(seed, "calls", 0),
             total: Requests::default(),
+            sent: InstanceLoads::new(),
+            failed_at: Instant::START,
             ended: Vec::new(),
         };
         for (number, caller) in callers.iter().enumerate() {
@@ -189,6 +197,23 @@ impl Calls {
     /// Reads the answers of agents that have reported changes.
     pub(crate) fn update_answers(&mut self, now: Instant, world: &impl Surroundings) {
         self.answers.update(now, world);
+    }
+
+    /// The tries so far, also of passing instances that got none.
+    pub(crate) fn loads(&self) -> InstanceLoads {
+        let passing = (0..self.targets.len())
+            .flat_map(|n| self.answers.passing(n).iter().map(move |addr| ((n, *addr), 0)));
+        passing.chain(self.sent.clone()).collect()
+    }
+
+    /// The tries of the most loaded instance over the mean of its service.
+    pub(crate) fn load_max(&self) -> f64 {
+        let loads: Vec<_> =
+            self.loads().into_iter().map(|((service, _), tries)| (service, tries as f64)).collect();
+        let services = loads
+            .chunk_by(|a, b| a.0 == b.0)
+            .map(|all| crate::Spread::of(all.iter().map(|it| it.1).collect()));
+        services.map(|load| load.max / load.mean).fold(0.0, f64::max)
     }
 
     fn put(&mut self, at: Instant, due: CallTimer) {
@@ -271,6 +296,7 @@ impl Calls {
 
     /// Schedules the next try, or gives up.
     fn fail(&mut self, mut request: SimRequest, failure: &FailedAttempt, now: Instant) {
+        self.failed_at = now;
         if request.retries_left == 0 || self.queue.len() >= WAITING_MAX {
             return self.end(&request, Some(failure.cause));
         }
@@ -296,6 +322,10 @@ impl Calls {
         world: &impl Surroundings,
     ) -> Result<Instant, FailedAttempt> {
         let timeout = self.callers[request.caller].0.timeout;
+        let (leaves_zone, is_standby) = self.answers.route(request.from, target, addr);
+        self.total.left_zone += u64::from(leaves_zone);
+        self.total.to_standbys += u64::from(is_standby);
+        *self.sent.entry((target, addr)).or_default() += 1;
         let (cause, after) = match world.reach(request.from, addr) {
             Reach::Refused => (Cause::Dead, Duration::ZERO),
             Reach::Dead => (Cause::Dead, timeout),

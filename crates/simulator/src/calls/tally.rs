@@ -47,6 +47,12 @@ pub struct Requests {
     pub retried: u64,
     /// Requests that a cache passed on to the database behind it, with their retries.
     pub behind: u64,
+    /// Tries that went to another zone.
+    #[serde(default)]
+    pub left_zone: u64,
+    /// Tries that went to a standby.
+    #[serde(default)]
+    pub to_standbys: u64,
 }
 
 impl Requests {
@@ -85,6 +91,11 @@ impl Requests {
         self.failed() as f64 / self.all().max(1) as f64
     }
 
+    /// The share of all tries that this number is.
+    pub(crate) fn share_of_tries(&self, tries: u64) -> f64 {
+        tries as f64 / (self.all() + self.retried).max(1) as f64
+    }
+
     /// What was added since `earlier`.
     #[must_use]
     pub const fn since(&self, earlier: &Self) -> Self {
@@ -96,6 +107,8 @@ impl Requests {
             timed_out: self.timed_out - earlier.timed_out,
             retried: self.retried - earlier.retried,
             behind: self.behind - earlier.behind,
+            left_zone: self.left_zone - earlier.left_zone,
+            to_standbys: self.to_standbys - earlier.to_standbys,
         }
     }
 
@@ -110,6 +123,8 @@ impl Requests {
             timed_out: self.timed_out + other.timed_out,
             retried: self.retried + other.retried,
             behind: self.behind + other.behind,
+            left_zone: self.left_zone + other.left_zone,
+            to_standbys: self.to_standbys + other.to_standbys,
         }
     }
 }

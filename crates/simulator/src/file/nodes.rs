@@ -5,7 +5,9 @@ use super::reader::{TableReader, as_duration, value_fault};
 use super::target::{Draw, NodeGroups};
 use super::tree::{LocatedValue, TomlValue};
 use crate::core::{Config, SettingValue, Settings};
-use crate::model::{DURATION_WANT, NodeName, OnAgentFailure, ServiceDefinition, ServiceName};
+use crate::model::{
+    ALL_INSTANCES_KEY, DURATION_WANT, NodeName, OnAgentFailure, PRIORITY_KEY, ServiceDefinition, ServiceName,
+};
 use crate::node::CLUSTER;
 use crate::scenario::service_without_check;
 use crate::view::WITHDRAW_MAX;
@@ -244,10 +246,11 @@ pub(super) fn text_table(table: &mut TableReader<'_>) -> Result<BTreeMap<String,
     pairs.collect()
 }
 
-/// Reads `services`: a number of instances without a check, or `{ count, name, ttl, address }`.
+/// Reads `services`: a number of instances without a check, or `{ count, name, ttl, address, priority, all_instances }`.
 fn services(reader: &mut TableReader<'_>) -> Result<Vec<ServiceDefinition>, ScenarioFault> {
     let path = reader.path_of("services");
     let Some(item) = reader.item("services") else { return Ok(Vec::new()) };
+    let mut meta = BTreeMap::new();
     let (count, name, ttl, address) = match &item.value {
         TomlValue::Integer(n) if (0..=i64::try_from(SERVICES_MAX).unwrap_or(0)).contains(n) => {
             (n.unsigned_abs(), "web".to_owned(), None, "")
@@ -265,11 +268,18 @@ fn services(reader: &mut TableReader<'_>) -> Result<Vec<ServiceDefinition>, Scen
             if address.parse::<IpAddr>().is_ok() || address.contains(char::is_whitespace) {
                 return Err(keys.fault("address", "a host name, which leads to the node"));
             }
+            let priority = keys.whole("priority", 0, u16::MAX.into())?;
+            meta.extend(priority.map(|priority| (PRIORITY_KEY.to_owned(), priority.to_string())));
+            meta.extend(
+                keys.flag("all_instances")?.map(|all| (ALL_INSTANCES_KEY.to_owned(), all.to_string())),
+            );
             keys.finish()?;
             (count, name, ttl, address)
         }
         _ => {
-            let want = format!("a number from 0 to {SERVICES_MAX}, or {{ count, name, ttl, address }}");
+            let want = format!(
+                "a number from 0 to {SERVICES_MAX}, or {{ count, name, ttl, address, priority, all_instances }}"
+            );
             return Err(reader.fault("services", want));
         }
     };
@@ -279,6 +289,7 @@ fn services(reader: &mut TableReader<'_>) -> Result<Vec<ServiceDefinition>, Scen
             ttl.map_or_else(|| service_without_check(&id, &name), |ttl| instance(&id, &name, Some(ttl)));
         // Each program on a host has a port of its own.
         definition.service.port += number;
+        definition.service.meta.extend(meta.clone());
         address.clone_into(&mut definition.service.address);
         definition
     };

@@ -177,6 +177,14 @@ pub const FIGURES: &[FigureKind] = &[
     kind("requests_overloaded", Unit::Count, "failed requests: the instance refused them, too many waited"),
     kind("requests_timed_out", Unit::Count, "failed requests: no answer came in time"),
     kind("requests_retried", Unit::Count, "tries after the first, of all requests"),
+    kind("requests_failed_until", Unit::Seconds, "from the start until the last try that failed"),
+    kind("requests_left_zone", Unit::Share, "share of tries that went to another zone"),
+    kind("requests_to_standbys", Unit::Share, "share of tries that went to a standby"),
+    kind(
+        "instance_load_max",
+        Unit::Count,
+        "requests of the most loaded instance, over the mean of its service",
+    ),
     kind("requests_behind_caches", Unit::Count, "requests that went to the database behind a cache"),
     kind(
         "instances_withdrawn",
@@ -310,6 +318,10 @@ impl Report {
             list.add(&format!("requests_{}", cause.as_str()), all.of(cause) as f64);
         }
         list.add("requests_retried", all.retried as f64);
+        list.add("requests_failed_until", self.requests_failed_until.as_secs_f64());
+        list.add("requests_left_zone", all.share_of_tries(all.left_zone));
+        list.add("requests_to_standbys", all.share_of_tries(all.to_standbys));
+        list.add("instance_load_max", self.instance_load_max);
         list.add("requests_behind_caches", all.behind as f64);
         let Some(withdrawals) = &self.withdrawals else { return };
         list.add("instances_withdrawn", withdrawals.serving as f64);

@@ -86,6 +86,12 @@ pub struct Report {
     /// What happened to instances in the answers of agents with callers; `None` without callers.
     #[serde(default)]
     pub withdrawals: Option<Withdrawals>,
+    /// The requests of the most loaded instance, over the mean of its service.
+    #[serde(default)]
+    pub instance_load_max: f64,
+    /// When a try of a request last failed, since the start.
+    #[serde(default)]
+    pub requests_failed_until: Duration,
     /// The log of the run; empty unless the scenario asked for it.
     #[serde(skip)]
     pub journal: Journal,
@@ -134,6 +140,10 @@ impl Report {
             refused_commands: world.refused_commands(),
             requests: world.requests(),
             withdrawals: world.withdrawals(),
+            instance_load_max: world.calls().map_or(0.0, |calls| calls.load_max()),
+            requests_failed_until: world
+                .calls()
+                .map_or(Duration::ZERO, |calls| calls.failed_at.since_start()),
             journal: world.take_log(),
             trace_hash: world.trace_hash(),
             steps: world.steps(),

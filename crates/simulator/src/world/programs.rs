@@ -152,6 +152,10 @@ impl World {
         self.calls = Some(calls);
     }
 
+    pub(crate) fn calls(&self) -> Option<&Calls> {
+        self.calls.as_ref().map(|calls| -> &Calls { calls })
+    }
+
     /// What happened to instances in the answers of agents so far; `None` without callers.
     pub fn withdrawals(&self) -> Option<Withdrawals> {
         self.calls.as_ref().map(|calls| calls.answers.withdrawals(self))

@@ -2,6 +2,7 @@
 //! with and without samples.
 
 use super::World;
+use crate::calls::{Calls, InstanceLoads};
 use crate::model::Instant;
 use crate::oracle::{Tally, quantile_of};
 use crate::{HostId, Requests, Traffic};
@@ -57,6 +58,9 @@ pub struct Sample {
     /// Requests that have ended since the last sample; `None` without callers.
     #[serde(default)]
     pub requests: Option<Requests>,
+    /// Requests per second that each instance got since the last sample.
+    #[serde(default)]
+    pub instance_load: Spread,
 }
 
 /// Collects the samples of one world.
@@ -67,6 +71,7 @@ pub(crate) struct Sampler {
     observers: Vec<HostId>,
     traffic: Vec<Traffic>,
     requests: Requests,
+    loads: InstanceLoads,
     samples: Vec<Sample>,
 }
 
@@ -82,6 +87,7 @@ impl World {
             observers: (0..chosen).map(|i| HostId(i * count / chosen.max(1))).collect(),
             traffic: self.hosts().map(|h| self.traffic(h)).collect(),
             requests: self.requests().unwrap_or_default(),
+            loads: InstanceLoads::new(),
             samples: Vec::new(),
         });
     }
@@ -119,7 +125,15 @@ impl World {
                 datagrams.push((traffic.datagrams_sent - former.datagrams_sent) as f64 / seconds);
             }
         }
+        let before =
+            std::mem::replace(&mut sampler.loads, self.calls().map(Calls::loads).unwrap_or_default());
+        let loads = sampler
+            .loads
+            .iter()
+            .filter(|_| seconds > 0.0)
+            .map(|(at, tries)| (tries - before.get(at).unwrap_or(&0)) as f64 / seconds);
         sampler.samples.push(Sample {
+            instance_load: Spread::of(loads.collect()),
             at: now,
             views: sampler.observers.iter().map(|h| self.agent(*h).map(|_| self.oracle.tally(*h))).collect(),
             total,

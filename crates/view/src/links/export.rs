@@ -4,7 +4,7 @@
 //! used first. That is enough to choose a cluster and to send it the first requests. It gets all instances of a
 //! service only if somebody there reads it.
 
-use crate::model::{CheckStatus, Health, NodeKey, PackedService};
+use crate::model::{ALL_INSTANCES_KEY, CheckStatus, Health, NodeKey, PRIORITY_KEY, PackedService};
 use crate::view::{Check, Instance, Node, View};
 use crate::wire::linked::{LinkedCheck, LinkedInstance, LinkedNode, LinkedService, encode};
 use std::sync::Arc;
@@ -77,7 +77,8 @@ pub(super) fn service(view: &View, name: &str) -> Option<LinkedService> {
             Health::Warning => described.warning += 1,
             Health::Critical | Health::Maintenance => described.critical += 1,
         }
-        let rank = (health, node.flapping, u16::MAX - weight, place(node, instance));
+        let rank =
+            (health, instance.record.priority(), node.flapping, u16::MAX - weight, place(node, instance));
         let at = first.partition_point(|(other, _, _)| *other < rank);
         if at < SAMPLE_MAX {
             first.insert(at, (rank, node, instance));
@@ -134,7 +135,9 @@ fn describe(node: &Node, instance: &Instance, last_resort: bool) -> LinkedInstan
     let build = |record: &PackedService, with_meta: bool, checks| {
         let mut service = record.unpack();
         if !with_meta {
-            service.meta.clear();
+            service.meta.retain(|key, value| {
+                [PRIORITY_KEY, ALL_INSTANCES_KEY].contains(&key.as_str()) && value.len() <= 5
+            });
             service.tagged_addresses.clear();
         }
         LinkedInstance::new(LinkedNode::new(&node.record, answers), service, checks)

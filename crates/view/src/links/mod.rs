@@ -42,7 +42,7 @@ pub use export::Exports;
 
 use crate::core::{Agent, Event, Identity, Outgoing};
 use crate::model::{ClusterPart, Instant, KeyMaterial, LinkCounts, MemberStatus, NodeKey};
-use crate::view::{LinkedCluster, View, ViewReader};
+use crate::view::{LinkedCluster, PreferenceSettings, View, ViewReader};
 use crate::wire::datagram;
 use crate::wire::linked::{LinkState, LinkedKey, Speaker, decode, encode};
 use board::{LinkEntries, own_body};
@@ -133,6 +133,7 @@ pub struct Links {
     /// When each cluster was last heard by one of the speakers here.
     heard: BTreeMap<Arc<str>, Instant>,
     clusters: Vec<LinkedCluster>,
+    preference: PreferenceSettings,
     clusters_changed: bool,
     members_changed: bool,
     outgoing: Vec<Outgoing>,
@@ -174,6 +175,7 @@ impl Links {
             board: LinkEntries::default(),
             reads: BTreeMap::new(),
             remotes: BTreeMap::new(),
+            preference: PreferenceSettings::default(),
             heard: BTreeMap::new(),
             clusters: Vec::new(),
             clusters_changed: false,
@@ -244,6 +246,11 @@ impl Links {
         if let Some(link) = self.links.get_mut(cluster) {
             link.pool.join(addrs, now);
         }
+    }
+
+    /// Sets for which answers about linked clusters the preference rule holds. Call this before the first read.
+    pub const fn set_preference(&mut self, settings: PreferenceSettings) {
+        self.preference = settings;
     }
 
     /// Leaves all links, because the agent ends. The next speakers take over.
@@ -323,7 +330,7 @@ impl Links {
         let cluster: Arc<str> = Arc::from(cluster);
         if !self.remotes.contains_key(&cluster) {
             // A view that is built again continues with higher indexes, so that waiting callers notice.
-            let mut remote = Remote::new(&cluster, unix_ms.max(1) * 1_000, now);
+            let mut remote = Remote::new(&cluster, self.preference, unix_ms.max(1) * 1_000, now);
             // The first answer already says how old it is, and shows nothing as passing that no longer counts.
             if let Some(known) = self.clusters.iter().find(|known| *known.name == *cluster) {
                 remote.set_stale(known.is_stale);

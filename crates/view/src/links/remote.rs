@@ -8,7 +8,7 @@ use crate::model::{
     CheckId, CheckRecord, ClusterPart, Generation, InstanceId, Instant, Member, MemberStatus, NodeKey,
     NodeRecord, PackedCheck, Version,
 };
-use crate::view::{AgentStatus, View, ViewBuilder, ViewReader};
+use crate::view::{AgentStatus, PreferenceSettings, View, ViewBuilder, ViewReader};
 use crate::wire::linked::{LinkedCheck, LinkedInstance, LinkedKey, LinkedNode, LinkedService, decode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -43,9 +43,10 @@ pub(super) struct Remote {
 
 impl Remote {
     /// An empty view. `seed` is its first index, as for [`ViewBuilder::new`].
-    pub(super) fn new(cluster: &str, seed: u64, now: Instant) -> Self {
+    pub(super) fn new(cluster: &str, preference: PreferenceSettings, seed: u64, now: Instant) -> Self {
         // No node has this key, so readers are on none of the nodes.
-        let (builder, reader) = ViewBuilder::new(cluster.to_owned(), NodeKey(0), seed);
+        let (mut builder, reader) = ViewBuilder::new(cluster.to_owned(), NodeKey(0), seed);
+        builder.set_preference(preference);
         Self {
             builder,
             reader,
@@ -262,7 +263,7 @@ mod tests {
 
     #[test]
     fn instances_stay_as_long_as_an_entry_describes_them() {
-        let mut remote = Remote::new("eu", 1, Instant::START);
+        let mut remote = Remote::new("eu", PreferenceSettings::default(), 1, Instant::START);
         let summary = LinkedKey::Service("eu".into(), "web".into());
         let single = |at| LinkedKey::Instance("eu".into(), "web".into(), at);
         let web = ClusterPart::Service("web".into());
@@ -293,7 +294,7 @@ mod tests {
 
     #[test]
     fn nothing_passes_in_a_cluster_that_was_silent_for_too_long() {
-        let mut remote = Remote::new("eu", 1, Instant::START);
+        let mut remote = Remote::new("eu", PreferenceSettings::default(), 1, Instant::START);
         let key = LinkedKey::Service("eu".into(), "web".into());
         remote.apply(&key, Some(&service(1, vec![instance("n1", "a", CheckStatus::Passing)])));
         remote.set_stale(true);

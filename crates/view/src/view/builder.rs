@@ -5,6 +5,7 @@
 //! size. [`ViewBuilder::publish`] takes the same time for tables of any size.
 
 mod agents;
+mod census;
 mod checks;
 mod instances;
 mod known;
@@ -16,7 +17,7 @@ mod withdrawal_limit;
 use super::log::{Change, ChangeKind};
 use super::table::{Folded, Node, fold};
 use super::touched::Touched;
-use super::{AgentStatus, LinkedCluster, USER_EVENTS_MAX, View, ViewReader};
+use super::{AgentStatus, LinkedCluster, PreferenceSettings, USER_EVENTS_MAX, View, ViewReader};
 use crate::model::{
     CheckId, CheckRecord, Generation, InstanceId, LocalState, Member, NodeKey, NodeName, NodeRecord,
     PackedCheck, PackedService, PreparedQuery, ServiceRecord, UserEvent, Version,
@@ -38,6 +39,7 @@ pub struct ViewBuilder {
     owners: BTreeMap<NodeKey, OwnerState>,
     values: BTreeMap<NodeKey, OwnerValues>,
     limit: WithdrawalLimit,
+    hosts: census::HostCounts,
     shared: Arc<ArcSwap<View>>,
     wake: watch::Sender<u64>,
     behind: watch::Sender<bool>,
@@ -70,6 +72,7 @@ impl ViewBuilder {
             owners: BTreeMap::new(),
             values: BTreeMap::new(),
             limit: WithdrawalLimit::default(),
+            hosts: census::HostCounts::default(),
             shared,
             wake,
             behind,
@@ -85,6 +88,12 @@ impl ViewBuilder {
     /// Sets the time for the following changes, in milliseconds since 1970.
     pub fn set_clock(&mut self, unix_ms: u64) {
         self.unix_ms = unix_ms;
+    }
+
+    /// Sets for which answers the preference rule holds. Call this before the first publication.
+    pub fn set_preference(&mut self, settings: PreferenceSettings) {
+        self.next.preference = settings;
+        self.dirty = true;
     }
 
     /// Adds or updates a member.
@@ -262,6 +271,7 @@ impl ViewBuilder {
         if !(self.dirty || self.visible || self.wakes) {
             return;
         }
+        self.update_census();
         if self.visible {
             self.next.index += 1;
             self.next.touched.push(self.next.index, std::mem::take(&mut self.touched));

@@ -34,6 +34,7 @@ mod last_resort;
 mod linked;
 mod log;
 pub mod metrics;
+mod preference;
 mod queries;
 mod reader;
 mod sorted;
@@ -42,12 +43,14 @@ mod table;
 mod tests;
 mod touched;
 mod values;
+mod zones;
 
 pub use builder::{ViewBuilder, WITHDRAW_MAX};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
 pub use linked::LinkedCluster;
 pub use log::{CHANGES_MAX, Change, ChangeKind, ChangeLog};
 pub use metrics::Exposition;
+pub use preference::{Candidate, InstanceRank, PreferenceScope, PreferenceSettings, ZoneCallers};
 pub use reader::{Closed, FIRST_ANSWERS_WITHIN, ViewReader, ViewWaiter};
 pub use sorted::{Order, Sorted, Values};
 pub use table::{Check, Folded, Instance, MemberView, Node, SERF_HEALTH, Service, Substitute, fold};
@@ -194,6 +197,13 @@ pub struct View {
     /// The revision when the output of a check of a node last changed. All services of the node contain it, which can be
     /// thousands, so it counts for every service.
     node_outputs_revision: u64,
+    preference: PreferenceSettings,
+    /// `None` if this host has neither zone nor region.
+    zones: Option<Arc<zones::ZoneCensus>>,
+    /// The share of the live hosts that are not silent, in [`preference::SHARE_STEPS`].
+    answering_share: usize,
+    /// Index of the last change of these two.
+    census_index: u64,
     log: ChangeLog,
     touched: TouchLog,
     local: LocalState,
@@ -234,6 +244,10 @@ impl View {
             queries_index: seed,
             outputs_revision: 0,
             node_outputs_revision: 0,
+            preference: PreferenceSettings::default(),
+            zones: None,
+            answering_share: preference::SHARE_STEPS,
+            census_index: 0,
             log: ChangeLog::new(seed),
             touched: TouchLog::new(seed),
             local: LocalState::default(),

@@ -45,6 +45,7 @@ impl MemberView {
             || self.member.flapping != other.member.flapping
             || self.member.restarting != other.member.restarting
             || self.member.open_ports != other.member.open_ports
+            || self.member.silence != other.member.silence
             || self.record != other.record
     }
 }
@@ -110,7 +111,7 @@ pub struct Node {
     pub record: Arc<NodeRecord>,
     /// The `serfHealth` check, derived from membership. It is not in `checks`.
     pub serf: Check,
-    /// The node keeps failing and coming back. Answers list its instances last.
+    /// The node keeps failing and coming back. Answers prefer the instances of other nodes.
     pub flapping: bool,
     /// The state of its agent, as far as it matters for the instances.
     pub(super) agent: AgentState,
@@ -162,6 +163,8 @@ pub struct Service {
     pub sequence: u64,
     /// [`super::View::outputs_revision`] when the output of a check of an instance last changed.
     pub(super) outputs_revision: u64,
+    /// Index at which the node of an instance last fell silent or answered again.
+    pub(super) silence_index: u64,
 }
 
 impl Service {
@@ -173,6 +176,7 @@ impl Service {
             index: 0,
             sequence,
             outputs_revision: 0,
+            silence_index: 0,
         }
     }
 

@@ -16,7 +16,7 @@ pub enum Touched {
     Service(Folded),
     /// A node, by its lower-case name.
     Node(Folded),
-    /// Any name of a service or node that does not exist.
+    /// Any name: one that does not exist, or a service whose ranks may have changed.
     Absent,
 }
 

@@ -69,6 +69,7 @@ impl MemberDetails {
             held,
             flapping: self.damping.is_flapping(key),
             restarting,
+            silence: None,
             open_ports: if replaced { Some(Arc::default()) } else { self.port_checks.open(key).cloned() },
         }
     }

@@ -1,7 +1,8 @@
 use super::text::{PackedReader, PackedWriter};
 use super::{Form, KIND_SERVICE, PackedEntry, header, read_extensions, write_extensions};
 use crate::model::{
-    Extensions, InstanceId, Port, ServiceName, ServiceRecord, TaggedAddress, Weights, named_ports,
+    Extensions, InstanceId, PRIORITY_KEY, Port, ServiceName, ServiceRecord, TaggedAddress, Weights,
+    named_ports,
 };
 use std::fmt;
 use std::sync::Arc;
@@ -128,6 +129,25 @@ impl PackedService {
         reader.text();
         let count = reader.number();
         (0..count).map(move |_| reader.text())
+    }
+
+    /// The value of one key of the metadata.
+    pub fn meta(&self, key: &str) -> Option<&str> {
+        let mut from = self.0.reader();
+        from.text();
+        for _ in 0..from.number() {
+            from.text();
+        }
+        let (_flags, _port, _address) = (from.number(), from.short(), from.text());
+        (0..from.number())
+            .map(|_| (from.text(), from.text()))
+            .find(|(own, _)| *own == key)
+            .map(|(_, value)| value)
+    }
+
+    /// 0, or a higher number for a standby.
+    pub fn priority(&self) -> u16 {
+        self.meta(PRIORITY_KEY).and_then(|number| number.parse().ok()).unwrap_or(0)
     }
 
     /// The bytes of one extension field.

@@ -206,7 +206,8 @@ pub(super) fn over_time(group: &Group<'_>, several: bool) -> Option<Section> {
         report.metrics.departures.iter().map(|d| d.at.since_start().as_secs_f64()).collect();
     let marked = if marks.is_empty() { "" } else { " Dotted lines: crashes, leaves, pauses." };
     let draw = Drawing { samples, marks };
-    let mut charts: Vec<CaptionedChart> = draw.requests(marked).into_iter().collect();
+    let mut charts: Vec<CaptionedChart> =
+        draw.requests(marked).into_iter().chain(draw.routes(marked).into_iter().flatten()).collect();
     charts.extend([
         draw.states(marked),
         strips(report),
@@ -308,6 +309,31 @@ impl Drawing<'_> {
             "Requests that failed for good between two samples, by the cause of the last try.{marked}"
         );
         Some(self.finish("Failed requests", Axis::share("share of requests"), lines, true, &caption))
+    }
+
+    /// Where requests went, and the load of the instances; `None` without callers.
+    fn routes(&self, marked: &str) -> Option<[CaptionedChart; 2]> {
+        self.samples.iter().find(|sample| sample.requests.is_some())?;
+        let share = |tries: fn(&Requests) -> u64| {
+            move |sample: &Sample| sample.requests.map_or(0.0, |all| all.share_of_tries(tries(&all)))
+        };
+        let lines = vec![
+            self.line("to another zone", Colour::Series(0), share(|all| all.left_zone)),
+            self.line("to a standby", Colour::Series(1), share(|all| all.to_standbys)),
+        ];
+        let routes =
+            format!("Requests between two samples that left their zone, or went to a standby.{marked}");
+        let load =
+            format!("Requests that each instance got. The mean includes idle and failed instances.{marked}");
+        Some([
+            self.finish("Zones and standbys", Axis::share("share of requests"), lines, true, &routes),
+            self.spread(
+                "Load of instances",
+                ("requests per second", Counts::Things),
+                |sample| sample.instance_load,
+                &load,
+            ),
+        ])
     }
 
     fn spread(

@@ -2,7 +2,7 @@
 
 use super::ViewBuilder;
 use super::withdrawal_limit::WithdrawalLimit;
-use crate::model::{CheckStatus, Member, MemberStatus, OnAgentFailure, OpenPorts, PortToCheck};
+use crate::model::{CheckStatus, Member, MemberStatus, OnAgentFailure, OpenPorts, PortToCheck, Silence};
 use crate::view::log::ChangeKind;
 use crate::view::table::{Check, Folded, Instance, Node, Substitute, fold};
 use std::collections::BTreeMap;
@@ -13,6 +13,7 @@ use std::sync::Arc;
 pub(in crate::view) struct AgentState {
     pub(super) status: MemberStatus,
     pub(super) flapping: bool,
+    pub(in crate::view) silence: Option<Silence>,
     restarting: bool,
     /// The agent is alive again, but keeps failing.
     held: bool,
@@ -25,6 +26,7 @@ impl AgentState {
             status: member.status,
             flapping: member.flapping,
             restarting: member.restarting,
+            silence: member.silence,
             held: member.held,
             open_ports: member.open_ports.clone(),
         }
@@ -70,6 +72,9 @@ impl ViewBuilder {
     /// The agent of a shown node changed its state.
     pub(super) fn change_agent(&mut self, name: &Folded, state: &AgentState) {
         let node = Arc::clone(self.next.nodes.get(&**name).expect("the caller saw that it is shown"));
+        if state.silence != node.agent.silence {
+            self.touch_ranks_of(name);
+        }
         let previous = node.serf.record.status();
         let serf = state.as_check(node.serf.create_index, 0);
         if state.status.is_live() || state.is_replaced() {

@@ -41,6 +41,7 @@ impl ViewBuilder {
 
     fn refresh_member(&mut self, name: &Folded, member: Option<MemberView>) {
         let known = self.next.members.get(&**name).cloned();
+        self.hosts.replace(known.as_deref(), member.as_ref());
         let Some(mut member) = member else {
             if let Some(known) = known {
                 self.next.members.remove(&**name);

@@ -1,0 +1,59 @@
+//! Counts the live hosts for the preference rule: where they are, and how many of them answer.
+
+use super::ViewBuilder;
+use crate::model::Silence;
+use crate::view::preference::SHARE_STEPS;
+use crate::view::table::{Folded, MemberView, fold};
+use crate::view::touched::Touched;
+use crate::view::zones::ZoneCensus;
+use std::sync::Arc;
+
+/// The live members.
+#[derive(Debug, Default)]
+pub(super) struct HostCounts {
+    live: usize,
+    silent: usize,
+    /// Which members are live, or their tags, changed since the zones were counted.
+    zones_changed: bool,
+}
+
+impl HostCounts {
+    pub(super) fn replace(&mut self, before: Option<&MemberView>, after: Option<&MemberView>) {
+        let [before, after] = [before, after].map(|it| it.filter(|it| it.member.status.is_live()));
+        let silent = |it: Option<&MemberView>| {
+            usize::from(it.is_some_and(|it| it.member.silence == Some(Silence::Host)))
+        };
+        self.live = self.live + usize::from(after.is_some()) - usize::from(before.is_some());
+        self.silent = self.silent + silent(after) - silent(before);
+        self.zones_changed |= before.map(|it| &it.record.tags) != after.map(|it| &it.record.tags);
+    }
+}
+
+impl ViewBuilder {
+    /// Copies the counts into the next view. New ones can change the ranks in every service.
+    pub(super) fn update_census(&mut self) {
+        let HostCounts { live, silent, .. } = self.hosts;
+        let share = if silent == 0 { SHARE_STEPS } else { ((live - silent) * SHARE_STEPS).div_ceil(live) };
+        let mut is_new = std::mem::replace(&mut self.next.answering_share, share) != share;
+        if std::mem::take(&mut self.hosts.zones_changed) {
+            let live = self.next.nodes().map(|node| &**node).filter(|node| node.agent.status.is_live());
+            let own = self.next.own_name.as_ref().and_then(|name| self.next.nodes.get(name));
+            let zones = own.and_then(|own| ZoneCensus::of(own, live)).map(Arc::new);
+            is_new |= zones != self.next.zones;
+            self.next.zones = zones;
+        }
+        if is_new {
+            self.next.census_index = self.stamp();
+            self.touched.insert(Touched::Absent);
+        }
+    }
+
+    /// A node fell silent or answers again. This changes only the ranks of its instances.
+    pub(super) fn touch_ranks_of(&mut self, name: &Folded) {
+        let Some(node) = self.next.nodes.get(name).cloned() else { return };
+        let stamp = self.stamp();
+        for instance in node.instances.values() {
+            self.edit_service(&fold(instance.record.name()), |service| service.silence_index = stamp);
+        }
+    }
+}
