@@ -24,6 +24,7 @@ mod names;
 mod repair;
 mod scale;
 mod sealed;
+mod silence;
 mod swarm;
 mod textbook;
 

@@ -126,7 +126,8 @@ fn instances_that_nobody_can_check_are_a_last_resort() {
     register(&agents[2], "web-2", 0, "");
     agents[0].get_until(HEALTHY, |found| ids(found) == ["web-1", "web-2"]);
     agents.remove(1).kill();
-    agents[0].get_until(HEALTHY, |found| ids(found) == ["web-2"]);
+    agents[0].get_until("/v1/health/state/critical", |found| found[0]["Node"] == "n1");
+    assert_eq!(ids(&agents[0].get(HEALTHY).json()), ["web-2"]);
     agents.remove(1).kill();
     // The first failure withdrew half of the instances.
     let found = agents[0]

@@ -9,14 +9,25 @@ use super::shapes::{HealthCheck, ServiceEntry};
 use super::topics::IndexScope;
 use crate::model::CheckStatus;
 use crate::view::{self, Candidate, PreferenceScope};
-use http::HeaderMap;
+use http::{HeaderMap, Uri};
 
 /// Number of instances in an answer that are kept as a last resort.
 const LAST_RESORT_HEADER: &str = "x-shoal-last-resort";
 
+/// What a request below `/preferred` stands for. That base path is for clients such as Traefik, which cannot be told to send a
+/// parameter.
+pub(super) fn below_preferred(uri: &Uri) -> Option<Uri> {
+    let rest =
+        uri.path_and_query()?.as_str().strip_prefix("/preferred").filter(|rest| rest.starts_with("/v1/"))?;
+    if !rest.starts_with("/v1/health/service/") {
+        return rest.parse().ok();
+    }
+    format!("{rest}{}preferred", if uri.query().is_some() { '&' } else { '?' }).parse().ok()
+}
+
 /// What the index of `health/service` covers for a request with these parameters.
 pub(super) fn index_scope<'a>(name: &'a str, query: &QueryString) -> IndexScope<'a> {
-    let is_ranked = query.has("ranked") || parse_passing(query).unwrap_or(false);
+    let is_ranked = query.has("ranked") || query.has("preferred") || parse_passing(query).unwrap_or(false);
     if is_ranked { IndexScope::Ranks(name) } else { IndexScope::Service(name) }
 }
 
@@ -46,6 +57,9 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
                 .into_iter()
                 .zip(view.rank(&candidates, scope))
                 .for_each(|(shape, rank)| shape.set_rank(rank));
+        } else if call.query.has("preferred") {
+            found.retain(|((.., health), _)| health.is_usable());
+            view.keep_preferred(&mut found, scope, |(candidate, _)| *candidate);
         } else if passing {
             let scope = if view.preference().in_passing { scope } else { PreferenceScope::Silence };
             view.keep_preferred(&mut found, scope, |(candidate, _)| *candidate);

@@ -257,7 +257,7 @@ impl Api {
     }
 
     /// Answers a request.
-    pub fn answer<B>(&self, request: http::Request<B>) -> Answering
+    pub fn answer<B>(&self, mut request: http::Request<B>) -> Answering
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
@@ -267,6 +267,9 @@ impl Api {
             return Either::Right(Box::pin(
                 async move { Ok(xds::answer(app, request.map(Body::new)).await) },
             ));
+        }
+        if let Some(uri) = health::below_preferred(request.uri()) {
+            *request.uri_mut() = uri;
         }
         // A caller without read permission takes the normal path, which rejects and counts the request.
         let caller = Caller::of(request.extensions());

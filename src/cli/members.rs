@@ -15,7 +15,7 @@ use std::time::Duration;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "The table names the versions of the members if they differ.\n\n\
     JSON fields: name, address, status, tags, rtt_ms (null until measured), flapping (true if the member fails\n\
-    and returns again and again; it is ranked last in answers), restarting (true if its agent announced a\n\
+    and returns again and again; answers prefer other members), restarting (true if its agent announced a\n\
     restart; the status is then suspect), since_unix_ms (when the agent learned the status), version.")]
 pub struct Members {
     /// Only members with this status
@@ -89,7 +89,10 @@ pub(super) async fn members(args: Members, output: &mut Output<'_>) -> Result<Ex
     )?;
     let flapping: Vec<&str> = rows.iter().filter(|row| row.flapping).map(|row| row.name.as_str()).collect();
     if !flapping.is_empty() {
-        output.note(format_args!("flapping, and therefore ranked last in answers: {}", flapping.join(", ")));
+        output.note(format_args!(
+            "flapping, and therefore used only if nothing better passes: {}",
+            flapping.join(", ")
+        ));
     }
     Ok(Exit::Done)
 }

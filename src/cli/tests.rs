@@ -364,11 +364,11 @@ fn lists_passing_instances_first_and_puts_brackets_around_ipv6() {
         agent.world().checked_service("n2", record, status);
     }
     assert_eq!(answer(&agent, &["resolve", "web"]), "[2001:db8::7]:80\n10.0.0.5:80\n");
-    assert_eq!(agent.asked("GET /v1/health/service/web?near=_agent"), 1);
+    assert_eq!(agent.asked("GET /v1/health/service/web?ranked&near=_agent"), 1);
     assert_eq!(answer(&agent, &["resolve", "web", "--one"]), "[2001:db8::7]:80\n");
     let rows = answer_json(&agent, &["resolve", "web", "--passing", "--tag", "v2"]);
     assert_eq!((&rows[0]["id"], &rows[0]["status"]), (&json!("c"), &json!("passing")));
-    assert_eq!(agent.asked("GET /v1/health/service/web?passing=true&tag=v2&near=_agent"), 1);
+    assert_eq!(agent.asked("GET /v1/health/service/web?ranked&passing=true&tag=v2&near=_agent"), 1);
 }
 
 #[test]

@@ -282,6 +282,8 @@ FRAMES = {
     31: ("restarting", struct(key=key, epoch=epoch, grace_ms=u32)),
     32: ("packed", lambda r: frames(unpack(bytes.fromhex(raw(r))))),
     33: ("held", listing(struct(runs=listing(u64)))),
+    34: ("silent", struct(key=key, epoch=epoch, incarnation=u16)),
+    35: ("absent", listing(lambda r: r.take(4).hex())),
 }
 
 

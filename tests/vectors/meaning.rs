@@ -260,6 +260,8 @@ pub(crate) fn frame(frame: &Frame) -> Value {
             let frames: Vec<Frame> = frames.map(|frame| frame.expect("is valid")).collect();
             list(&frames, self::frame)
         }
+        Frame::Silent(s) => json!({"key": key(s.key), "epoch": epoch(s.epoch), "incarnation": s.incarnation}),
+        Frame::Absent(members) => list(members, |prefix| json!(hex(prefix))),
         Frame::Restarting(r) => {
             json!({"key": key(r.key), "epoch": epoch(r.epoch), "grace_ms": r.grace_ms})
         }

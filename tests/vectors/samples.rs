@@ -272,6 +272,15 @@ pub(crate) fn frames() -> Vec<(&'static str, Frame)> {
         ("padding", Frame::Padding(5)),
         ("join_token", Frame::JoinToken(cookie)),
         ("join_elsewhere", Frame::JoinElsewhere(vec![addr("10.0.0.1:7946"), addr("[2001:db8::2]:7946")])),
+        (
+            "silent",
+            Frame::Silent(shoal::wire::frame::SilenceNotice {
+                key: NodeKey(0x0123_4567_89ab_cdef),
+                epoch: Epoch(65_537),
+                incarnation: 300,
+            }),
+        ),
+        ("absent", Frame::Absent(vec![[0x01, 0x23, 0x45, 0x67], [0xfe, 0, 0, 1]])),
         ("size_limit", Frame::SizeLimit(1_200)),
         ("join_unreached", Frame::JoinUnreached(addr("10.0.0.1:7946"))),
         (

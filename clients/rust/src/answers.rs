@@ -177,7 +177,7 @@ pub struct Member {
     pub id: String,
     /// Version of its agent; empty if unknown.
     pub version: String,
-    /// Whether it fails and returns again and again. Answers list such a member last.
+    /// Whether it fails and returns again and again. Answers prefer other members.
     pub flapping: bool,
     /// Whether its agent announced that it restarts. Its services stay in use meanwhile.
     pub restarting: bool,

@@ -309,15 +309,17 @@ fn configuration_page_lists_every_key_with_its_default() {
     }
     let (dns_rows, rows): (Vec<&str>, Vec<&str>) =
         rows.into_iter().partition(|row| row.starts_with("| `dns"));
-    let of_access = ["| `http", "| `xds", "| `access"];
+    let of_access = ["| `http", "| `xds", "| `access", "| `prefer"];
     let (access_rows, rows): (Vec<&str>, Vec<&str>) =
         rows.into_iter().partition(|row| of_access.iter().any(|start| row.starts_with(start)));
     assert_eq!(dns_rows.len(), dns::KEYS.len(), "one row a key");
-    assert_eq!(access_rows.len(), access::KEYS.len(), "one row a key");
+    let other_keys = [access::KEYS, preference::KEYS].concat();
+    assert_eq!(access_rows.len(), other_keys.len(), "one row a key");
     let dns_rows = [dns_rows, access_rows].concat();
     let mut defaults = dns::defaults();
     defaults.extend(access::defaults());
-    for key in dns::KEYS.iter().chain(access::KEYS) {
+    defaults.extend(preference::show(Default::default()).map(|(key, value)| (key.to_owned(), value)));
+    for key in dns::KEYS.iter().chain(&other_keys) {
         let shown = match defaults.get(*key) {
             None => "none".to_owned(),
             Some(toml::Value::String(text)) => text.clone(),

@@ -71,8 +71,10 @@ async fn own_zone_comes_first_and_standbys_last() {
     assert_eq!(ask(&world, "ranked").await, "near spare:2:standby far:1:zone");
     assert_eq!(ask(&world, "").await, "near spare far");
     assert_eq!(ask(&world, "passing").await, "near spare far");
+    assert_eq!(ask(&world, "preferred").await, "near");
     world.checked_service("n1", web("near"), CheckStatus::Critical);
     assert_eq!(ask(&world, "ranked&passing").await, "spare:1:standby far");
+    assert_eq!(shown(&world.get("/preferred/v1/health/service/web").await), "far");
     world.no_service("n2", "far");
     assert_eq!(ask(&world, "ranked&passing").await, "spare");
 }
@@ -125,6 +127,7 @@ async fn zones_count_for_the_configured_callers_also_in_cached_answers() {
             [("127.0.0.1:1", here), ("10.0.0.9:1", elsewhere), ("10.0.0.1:1", here)].repeat(2)
         {
             let mut request = World::request("GET", "/v1/health/service/web?passing", "");
+            request.headers_mut().insert("host", "localhost".parse().unwrap());
             request.extensions_mut().insert(Caller::Tcp(from.parse().unwrap()));
             assert_eq!(shown(&world.send(request).await), expected, "{from} with {zone_callers:?}");
         }

@@ -199,6 +199,15 @@ impl Author<'_> {
                 .map_err(|_| format!("weight = {weight:?}: expected a number from 1 to 65535"))?;
             definition["Weights"] = json!({"Passing": weight, "Warning": weight});
         }
+        if let Some(priority) = self.setting("priority") {
+            let number: u16 = priority
+                .parse()
+                .map_err(|_| format!("priority = {priority:?}: expected a number from 0 to 65535"))?;
+            definition["Priority"] = number.into();
+        }
+        if self.settings.is_on(self.port.number, "all_instances") {
+            definition["AllInstances"] = true.into();
+        }
         if let Some(action) = self.setting("on_agent_failure") {
             definition["OnAgentFailure"] = action.into();
         }
@@ -393,6 +402,21 @@ mod tests {
             (1..100).map(|port| (format!("{port}/udp"), json!([{"HostIp": "", "HostPort": "9"}]))).collect();
         let many = planned(json!({"NetworkSettings": {"Ports": ports}}), &Options::default());
         assert_eq!(many, ["it has 99 ports: name those of services with the label shoal.port"]);
+    }
+
+    #[test]
+    fn labels_make_a_standby() {
+        let container = |priority: &str| {
+            json!({
+                "Config": {"Labels": {"shoal.priority": priority, "shoal.all-instances": "true"}},
+                "NetworkSettings": {"Ports": {"80/tcp": [{"HostIp": "", "HostPort": "8080"}]}},
+            })
+        };
+        let standby = serde_json::from_value(container("2")).expect("a description");
+        let definition = plan(&standby, false, &Options::default(), &[]).remove(0).result.unwrap().definition;
+        assert_eq!((&definition["Priority"], &definition["AllInstances"]), (&json!(2), &json!(true)));
+        let wrong = planned(container("high"), &Options::default());
+        assert_eq!(wrong, [r#"priority = "high": expected a number from 0 to 65535"#]);
     }
 
     #[test]

@@ -17,6 +17,8 @@ const KEYS: &[&str] = &[
     "port",
     "network",
     "weight",
+    "priority",
+    "all_instances",
     "on_agent_failure",
     "check_http",
     "check_https",
@@ -35,7 +37,7 @@ const KEYS: &[&str] = &[
     "check_deregister_after",
 ];
 /// Settings without a name in registrator's notation. Programs have variables such as `SERVICE_PORT` for their own use.
-const OWN_KEYS: &[&str] = &["port", "network"];
+const OWN_KEYS: &[&str] = &["port", "network", "priority", "all_instances"];
 /// Marks metadata among the settings.
 const META: &str = "meta ";
 

@@ -56,7 +56,8 @@ class Balancer:
     def _read(self) -> None:
         """Wait until the list differs from the known one, or for half of the time that the agent may take."""
         wait = f"&index={self._index}&wait={int(self._agent.timeout * 500) + 1}ms"
-        with self._agent.open("GET", ranked_path(self._name, self._tag) + wait, interrupter=self._interrupter) as answer:
+        path = ranked_path(self._name, self._tag) + wait
+        with self._agent.open("GET", path, interrupter=self._interrupter) as answer:
             self._instances = parse_health(json.load(answer))
             self._index = int(answer.headers.get("X-Consul-Index", 0))
 

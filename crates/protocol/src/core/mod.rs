@@ -39,6 +39,7 @@ pub mod diagnostics;
 mod digest;
 pub mod event;
 mod gossip;
+mod headcount;
 mod join;
 mod keyring;
 mod leave;
@@ -53,6 +54,7 @@ mod registrations;
 mod restarts;
 mod sealing;
 mod seen;
+mod silence;
 pub mod stats;
 mod swim;
 #[cfg(test)]

@@ -44,10 +44,16 @@ impl Ages {
 }
 
 /// The number of frames and their bytes, by kind.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FrameCounts {
     known: [(u64, u64); KINDS.len()],
     unknown: (u64, u64),
+}
+
+impl Default for FrameCounts {
+    fn default() -> Self {
+        Self { known: [(0, 0); KINDS.len()], unknown: (0, 0) }
+    }
 }
 
 impl FrameCounts {

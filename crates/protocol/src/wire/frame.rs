@@ -16,8 +16,8 @@ use std::net::SocketAddr;
 pub use super::accusation::{Accusation, Charge};
 pub use super::messages::{
     Answer, Ask, Body, CoordinateMessage, Digest, Epoch, Head, Held, Item, JoinReply, JoinRequest, Liveness,
-    MemberUpdate, Nack, NameClaim, Page, Record, Restarting, Row, RowMember, RowTable, SwimFrame,
-    SwimMessage, Third, Want,
+    MemberUpdate, Nack, NameClaim, Page, Record, Restarting, Row, RowMember, RowTable, SilenceNotice,
+    SwimFrame, SwimMessage, Third, Want,
 };
 
 /// An age that is unknown or over an hour.
@@ -149,6 +149,11 @@ frames! {
     32 "packed" Packed(body: Packed);
     /// Sent beside an [`Ask::Records`]: one [`Held`] for each want.
     33 "held" Held(body: Vec<Held>);
+    /// A rumour that a member, in this epoch and incarnation, answers neither a probe nor its helpers. It is no accusation.
+    34 "silent" Silent(body: SilenceNotice);
+    /// Members that did not answer the sender's headcount, by the first four bytes of their keys. An empty list accompanies
+    /// the pings of a headcount.
+    35 "absent" Absent(body: Vec<[u8; 4]>);
 }
 
 impl Frame {

@@ -392,6 +392,17 @@ pub struct Restarting {
     pub grace_ms: u32,
 }
 
+/// Says that a member does not answer. The member ends this as it refutes a suspicion.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct SilenceNotice {
+    /// The member.
+    pub key: NodeKey,
+    /// Its epoch.
+    pub epoch: Epoch,
+    /// Its incarnation.
+    pub incarnation: Incarnation,
+}
+
 /// A digest with a fixed length on the wire.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Digest(#[serde(with = "fixed64")] pub u64);

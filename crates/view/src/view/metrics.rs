@@ -69,7 +69,7 @@ pub const METRICS: &[Metric] = &[
     gauge("shoal_agent_info", "1", "Cluster, node name and version of this agent, as labels. The value is always 1.").by(&["cluster", "node", "version"]),
     // Membership.
     gauge("shoal_members", "members", "Members by state, as this agent sees them.").by(&["state"]),
-    gauge("shoal_members_held", "members", "Members that are flapping: they fail and return again and again. Answers rank them last."),
+    gauge("shoal_members_held", "members", "Members that are flapping: they fail and return again and again. Answers prefer other members."),
     counter("shoal_probes_sent_total", "probes", "Probes started."),
     counter("shoal_probes_failed_total", "probes", "Probes that were not answered, neither directly nor through other members."),
     counter("shoal_suspicions_raised_total", "suspicions", "Times that a member became suspect on this agent."),

@@ -9,7 +9,7 @@
 //! of their keys, which are hashes of their names. So all agents compute the same plan without a message, and the answers
 //! of a host stay the same.
 
-use super::table::Node;
+use super::table::MemberView;
 use crate::model::{NodeKey, ServiceLocality};
 use std::collections::BTreeMap;
 
@@ -38,8 +38,8 @@ struct ZoneLoad<'a> {
 
 impl ZoneCensus {
     /// `None` if the host `own` has neither zone nor region.
-    pub(super) fn of<'a>(own: &Node, live: impl Iterator<Item = &'a Node>) -> Option<Self> {
-        let located = |node: &Node| (node.key, ServiceLocality::of_node(&node.record));
+    pub(super) fn of<'a>(own: &MemberView, live: impl Iterator<Item = &'a MemberView>) -> Option<Self> {
+        let located = |it: &MemberView| (it.member.key, ServiceLocality::of_node(&it.record));
         Self::count(located(own), live.map(located))
     }
 

@@ -10,15 +10,15 @@ use regex::Regex;
 const HAPROXY: &str = r#"(?x)^(?:
     |\x20{4}use_backend\ [\w.-]+\ if\ \{\ path_beg\ /(?:[^\x00-\x20"'\\\#\x7f]|\\[\x20"'\\\#]|\\x[0-9a-f]{2})*\ \}
     |backend\ [\w.-]+
-    |\x20{4}(?:balance\ roundrobin|http-request\ disable-l7-retry\ unless\ METH_GET)
-    |\x20{4}server\ [\w.-]+:[\w.-]+\ [\w.:\[\]-]+:\d+\ check\ weight\ \d+(?:\ resolvers\ system\ init-addr\ last,none)?
+    |\x20{4}(?:balance\ roundrobin|option\ allbackups|http-request\ disable-l7-retry\ unless\ METH_GET)
+    |\x20{4}server\ [\w.-]+:[\w.-]+\ [\w.:\[\]-]+:\d+\ check\ weight\ \d+(?:\ backup)?(?:\ resolvers\ system\ init-addr\ last,none)?
     |\x20{4}\#\ [^\x00-\x1f\x7f]*
 )$"#;
 const NGINX: &str = r"(?x)^(?:
     |upstream\ [\w.-]+\ \{
     |\x20{4}zone\ [\w.-]+\ \d+k;
-    |\x20{4}server\ [\d.]+:\d+\ (?:weight=\d+|down);
-    |\x20{4}server\ \[[\da-fA-F.:]+\]:\d+\ (?:weight=\d+|down);
+    |\x20{4}server\ [\d.]+:\d+\ (?:weight=\d+|down)(?:\ backup)?;
+    |\x20{4}server\ \[[\da-fA-F.:]+\]:\d+\ (?:weight=\d+|down)(?:\ backup)?;
     |\x20{4}\#\ [^\x00-\x1f\x7f]*
     |\}
 )$";
@@ -65,6 +65,7 @@ prop_compose! {
         port in prop::sample::select(vec![0, 1, 65_535]),
         weight in prop::sample::select(vec![0, 1, 65_535]),
         health in prop::sample::select(vec!["passing", "warning", "critical"]),
+        rank in 0..3_u32,
     ) -> TemplateInstance {
         TemplateInstance {
             service: "x".to_owned(),
@@ -72,7 +73,7 @@ prop_compose! {
             tags: vec![tag],
             meta: [("path".to_owned(), path.clone()), (key, path)].into(),
             health: health.to_owned(),
-            id, node, address, port, weight,
+            id, node, address, port, weight, rank,
             ..TemplateInstance::default()
         }
     }

@@ -177,7 +177,9 @@ impl Agent {
             match &sorted.swim {
                 Some(swim) => {
                     self.note_answer(swim);
+                    self.details.headcount.handle_heard(swim.from);
                     self.swim.handle_frame(from, swim, &sorted.updates, now);
+                    self.ask_to_refute_silence(swim.from);
                 }
                 None => self.swim.handle_updates(&sorted.updates, from, now),
             }
@@ -315,6 +317,18 @@ impl Agent {
             Frame::Accusations(charges) => {
                 for charge in &charges {
                     self.swim.handle_charge(charge, now);
+                }
+            }
+            Frame::Silent(notice) if (notice.key, notice.epoch) == (self.own, self.swim.epoch()) => {
+                self.swim.refute(notice.incarnation, now)
+            }
+            Frame::Silent(notice) => {
+                self.spread_silence(notice, sender, now);
+            }
+            Frame::Absent(list) => {
+                let peers = self.swim.peers();
+                if let Some(counter) = sender.or_else(|| peers.live_at(from)) {
+                    self.details.headcount.handle_list((counter, self.own), &list, peers, &self.config, now);
                 }
             }
             Frame::Nack(nack) => self.swim.handle_nack(&nack),

@@ -5,11 +5,13 @@ use crate::core::config::Config;
 use crate::core::coordinates::Coordinates;
 use crate::core::damping::Damping;
 use crate::core::event::Event;
+use crate::core::headcount::Headcount;
 use crate::core::join::ADDRESSES_MAX;
 use crate::core::port_checks::PortChecks;
 use crate::core::restarts::Restarts;
+use crate::core::silence::SilenceNotices;
 use crate::core::swim::Peer;
-use crate::model::{Incarnation, Instant, Member, MemberStatus, NodeKey, NodeRecord};
+use crate::model::{Incarnation, Instant, Member, MemberStatus, NodeKey, NodeRecord, Silence};
 use crate::wire::frame::{Epoch, Liveness};
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -22,15 +24,19 @@ pub(super) struct MemberDetails {
     pub(super) coordinates: Coordinates,
     pub(super) restarts: Restarts,
     pub(super) port_checks: PortChecks,
+    pub(super) notices: SilenceNotices,
+    pub(super) headcount: Headcount,
 }
 
 impl MemberDetails {
-    pub(super) fn new(coordinates: Coordinates) -> Self {
+    pub(super) fn new(coordinates: Coordinates, headcount: Headcount) -> Self {
         Self {
             damping: Damping::default(),
             coordinates,
             restarts: Restarts::default(),
             port_checks: PortChecks::default(),
+            notices: SilenceNotices::default(),
+            headcount,
         }
     }
 
@@ -98,7 +104,19 @@ impl Agent {
         }
         let peers = self.swim.peers();
         let replaced = self.swim.is_replaced(key);
-        peers.get(key).map(|peer| self.details.describe(key, peer, replaced, peers.rtt(key)))
+        let (peer, details) = (peers.get(key)?, &self.details);
+        let member = details.describe(key, peer, replaced, peers.rtt(key));
+        let is_silent = self.config.is_shoal()
+            && member.status.is_live()
+            && !member.restarting
+            && (peer.state == Liveness::Suspect
+                || details.notices.is_silent(key, peer)
+                || details.headcount.is_absent(key));
+        let host_runs = || self.swim.was_refused(key) || details.port_checks.is_reached(key, peer);
+        Some(Member {
+            silence: is_silent.then(|| if host_runs() { Silence::Agent } else { Silence::Host }),
+            ..member
+        })
     }
 
     fn own_member(&self) -> Member {
@@ -158,6 +176,10 @@ impl Agent {
             }
         }
         self.give_asked_time(key);
+        if self.details.notices.handle_member(key, self.swim.peers()) {
+            self.gossip.rumours.end_silence(key);
+        }
+        self.details.headcount.handle_member(key, self.swim.peers());
         if let Some(notice) = self.details.restarts.handle_member(key, self.swim.peers(), now)
             && self.config.is_shoal()
         {

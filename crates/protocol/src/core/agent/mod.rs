@@ -41,6 +41,7 @@ use super::gossip::answer::{AnswerBudget, RepairTables};
 use super::gossip::packing::{PackedReaders, Packing};
 use super::gossip::repair::Repair;
 use super::gossip::rumours::{Need, Rumours};
+use super::headcount::Headcount;
 use super::join::JoinState;
 use super::keyring::Keyring;
 use super::leave::LeaveAnnouncement;
@@ -196,7 +197,7 @@ impl Agent {
             own,
             phase: Phase::Running,
             swim,
-            details: MemberDetails::new(Coordinates::new(rng.clone().random())),
+            details: MemberDetails::new(Coordinates::new(rng.clone().random()), Headcount::new(rng.clone())),
             catalog: Catalog::new(config.clone()),
             registrations: Registrations::new(own, local, rng.clone()),
             gossip: Gossip {
@@ -285,6 +286,9 @@ impl Agent {
         tracing::debug!(target: "shoal::core::agent", %addr, "a datagram could not be delivered");
         *self.stats.dropped.entry("unreachable").or_default() += 1;
         if self.phase == Phase::Running {
+            if let Some(key) = self.swim.peers().live_at(addr) {
+                self.details.headcount.handle_heard(key);
+            }
             self.swim.handle_unreachable(addr, now);
             self.process_outputs(None, now);
         } else if let (Phase::Leaving, Some(leave), Some(key)) =

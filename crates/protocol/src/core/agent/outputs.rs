@@ -2,12 +2,13 @@
 
 use super::{Agent, Phase};
 use crate::core::event::Event;
+use crate::core::headcount::HeadcountOutput;
 use crate::core::join::JoinStep;
 use crate::core::port_checks::{PortCheckContext, PortCheckOutput, PortChecks};
 use crate::core::proof::ProofRefusal;
 use crate::core::swim::SwimOutput;
 use crate::model::{Instant, NodeKey};
-use crate::wire::frame::{Charge, Digest};
+use crate::wire::frame::{Charge, Digest, Liveness, MemberUpdate, SilenceNotice, SwimMessage};
 use crate::wire::port_report::report_key;
 use crate::wire::{Frame, record};
 
@@ -16,6 +17,7 @@ impl Agent {
     /// is the member that sent the input.
     pub(super) fn process_outputs(&mut self, from: Option<NodeKey>, now: Instant) {
         self.carry_out(from, now);
+        self.carry_out_headcount();
         self.follow_others(now);
         while let Some((by, entry)) = self.events.changed_report() {
             self.with_port_checks(now, |checks, cx| checks.handle_report(by, &entry, cx));
@@ -52,12 +54,22 @@ impl Agent {
                 SwimOutput::Accused(accusation) => {
                     self.gossip.rumours.accusation(accusation, from, now);
                     self.with_port_checks(now, |checks, cx| checks.handle_accusation(&accusation, cx));
+                    if accusation.refused {
+                        self.events.push_back(Event::MemberChanged(accusation.subject));
+                    }
                 }
                 SwimOutput::Absolved(subject, accusers) => self.gossip.rumours.absolve(subject, &accusers),
                 SwimOutput::TellAccusation(addr, own) => {
                     self.send_frames(addr, &[Frame::Accusations(Charge::group(&[own]))])
                 }
                 SwimOutput::Nack(addr, nack) => self.send_frames(addr, &[Frame::Nack(nack)]),
+                SwimOutput::Overdue(key) => {
+                    self.with_port_checks(now, |checks, cx| checks.handle_overdue(key, cx))
+                }
+                SwimOutput::Silent(key) => self.announce_silence(key, now),
+                SwimOutput::SilentHelpers(key) => {
+                    self.details.headcount.handle_failed_probe(key, self.swim.peers(), &self.config, now)
+                }
                 SwimOutput::Measured(key, rtt) => self.measured(key, rtt),
                 SwimOutput::Changed(key) => {
                     self.member_changed(key, now);
@@ -85,6 +97,63 @@ impl Agent {
                 SwimOutput::Remembered(epoch) => self.renew_after(epoch, now),
                 SwimOutput::Rival(addr, epoch) => self.handle_rival(addr, epoch, now),
                 SwimOutput::Asked(addr) => self.send_join_request(addr),
+            }
+        }
+    }
+
+    fn announce_silence(&mut self, key: NodeKey, now: Instant) {
+        let Some(known) = self.swim.peers().as_update(key) else { return };
+        let notice = SilenceNotice { key, epoch: known.epoch, incarnation: known.incarnation };
+        if !self.details.port_checks.was_reached_early(key, &self.config, now)
+            && self.spread_silence(notice, None, now)
+        {
+            self.ask_to_refute_silence(key);
+        }
+    }
+
+    /// Tells a member that a notice about it holds. It may have missed the notice, and agents of earlier releases skip it.
+    pub(super) fn ask_to_refute_silence(&mut self, key: NodeKey) {
+        let peers = self.swim.peers();
+        if peers.get(key).is_some_and(|peer| self.details.notices.is_silent(key, peer))
+            && let Some(known) = peers.as_update(key)
+        {
+            let claim = MemberUpdate { state: Liveness::Suspect, ..known };
+            self.send_frames(known.addr, &[Frame::Members(vec![claim])]);
+        }
+    }
+
+    /// Shows and spreads a notice. Returns whether it was new.
+    pub(super) fn spread_silence(
+        &mut self,
+        notice: SilenceNotice,
+        from: Option<NodeKey>,
+        now: Instant,
+    ) -> bool {
+        let is_new =
+            self.details.notices.handle_notice(notice, self.swim.peers(), self.config.probe_interval, now);
+        if is_new {
+            self.gossip.rumours.silence(notice, from, now);
+            self.events.push_back(Event::MemberChanged(notice.key));
+        }
+        is_new
+    }
+
+    fn carry_out_headcount(&mut self) {
+        while let Some(output) = self.details.headcount.poll() {
+            match output {
+                HeadcountOutput::Changed(key) => self.events.push_back(Event::MemberChanged(key)),
+                HeadcountOutput::Ping { to, is_of_all } => {
+                    let Some(peer) = self.swim.peers().get(to) else { continue };
+                    let frames = [
+                        Frame::Swim(self.swim.frame_to(to, peer.epoch, SwimMessage::Ping(0))),
+                        Frame::Absent(Vec::new()),
+                    ];
+                    self.datagrams.send(peer.addr, if is_of_all { &frames } else { &frames[..1] });
+                }
+                HeadcountOutput::List(to, part) => {
+                    let Some(peer) = self.swim.peers().get(to) else { continue };
+                    self.datagrams.send(peer.addr, &[Frame::Absent(part.to_vec())]);
+                }
             }
         }
     }

@@ -23,6 +23,12 @@ impl Agent {
                 );
                 self.swim.postpone(late, now);
                 self.gossip.repair.postpone(late, now);
+                self.details.headcount.stop(now);
+                // Callers may have left this host, and the datagrams that said so may be lost.
+                if self.phase == Phase::Running && self.config.is_shoal() && !self.swim.has_just_refuted(now)
+                {
+                    self.swim.refute(self.swim.own_update().incarnation, now);
+                }
             }
         }
         self.datagrams.path_sizes.expire(now);
@@ -31,6 +37,10 @@ impl Agent {
             self.swim.handle_timeout(now);
             for step in self.join.handle_timeout(&self.config, self.swim.peers(), now) {
                 self.take_join_step(step, now);
+            }
+            self.details.headcount.handle_timeout(self.swim.peers(), &self.config, now);
+            while let Some(key) = self.details.notices.expire(now) {
+                self.events.push_back(Event::MemberChanged(key));
             }
             self.greet_members(now);
             self.run_pending_leaves(now);
@@ -85,6 +95,8 @@ impl Agent {
                 restart,
                 port_check,
                 greeting,
+                self.details.notices.next().map(|at| (at, "silence notice")),
+                self.details.headcount.next().map(|at| (at, "headcount")),
             ];
             next = parts.into_iter().chain([next]).flatten().min();
         }

@@ -20,6 +20,7 @@ use crate::core::swim::Peers;
 use crate::model::{EntryKey, Instant, NodeKey, UserEvent, UserEventId};
 use crate::wire::frame::{
     AGE_UNKNOWN, Accusation, Body, Charge, FRAME_OVERHEAD_BYTES, Head, MemberUpdate, Record, Restarting,
+    SilenceNotice,
 };
 use crate::wire::packed::share_heads;
 use crate::wire::{ClusterHash, DatagramBuilder, Frame, codec};
@@ -80,6 +81,7 @@ enum RumourTopic {
     /// The suspicion of a member by an accuser.
     Accusation(NodeKey, NodeKey),
     Member(NodeKey),
+    Silence(NodeKey),
     /// The state of an owner's table.
     Head(NodeKey),
     /// One entry of an owner.
@@ -93,6 +95,7 @@ enum RumourTopic {
 enum Payload {
     Accusation(Accusation),
     Member(MemberUpdate),
+    Silence(SilenceNotice),
     Head(Head),
     Record(Box<Record>, Age),
     Restart(Restarting),
@@ -240,6 +243,21 @@ impl Rumours {
         self.queues[ACCUSATIONS].push(topic, Payload::Accusation(a), bytes, from, now);
     }
 
+    pub(crate) fn silence(&mut self, notice: SilenceNotice, from: Option<NodeKey>, now: Instant) {
+        let bytes = codec::encode(&notice).len() + FRAME_OVERHEAD_BYTES;
+        self.queues[ACCUSATIONS].push(
+            RumourTopic::Silence(notice.key),
+            Payload::Silence(notice),
+            bytes,
+            from,
+            now,
+        );
+    }
+
+    pub(crate) fn end_silence(&mut self, key: NodeKey) {
+        self.queues[ACCUSATIONS].remove(&RumourTopic::Silence(key));
+    }
+
     /// Drops the accusations of `subject`, because the suspicion is over.
     pub(crate) fn absolve(&mut self, subject: NodeKey, accusers: &[NodeKey]) {
         for accuser in accusers {
@@ -343,6 +361,7 @@ impl Rumours {
                     records.push(Record::clone(record));
                     ages.push(age.to_wire(now));
                 }
+                Payload::Silence(notice) => frames.push(Frame::Silent(*notice)),
                 Payload::Restart(notice) => frames.push(Frame::Restarting(*notice)),
                 // Each event has a frame of its own, so that a later version can add fields.
                 Payload::UserEvent(event, age) => {

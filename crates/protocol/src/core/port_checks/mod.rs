@@ -14,6 +14,8 @@
 //! large cluster most accusers have never probed the node before. So when it does not refute at once, about
 //! eight members that have probed it check it as well, one after the other, until a few have reported.
 //!
+//! A prober begins its check when it asks for help. So it knows in time whether the host is silent, or only its agent.
+//!
 //! A check ends when the agent is back, when another member appears at the address, or after `verify_max`.
 //!
 //! This module decides who checks and reports. The caller connects, and writes the reports.
@@ -26,7 +28,7 @@ use super::catalog::Catalog;
 use super::config::Config;
 use super::proof::Proofs;
 use super::restarts::Restarts;
-use super::swim::Swim;
+use super::swim::{Peer, Swim};
 use crate::model::{EntryKey, Instant, NodeKey, OnAgentFailure, OpenPorts, Port, PortToCheck};
 use crate::wire::frame::{Accusation, Liveness};
 use crate::wire::port_report::{PortReport, subject_of};
@@ -111,6 +113,29 @@ impl PortChecks {
         is_new
     }
 
+    /// Whether a member reaches a port of this one, which is not marked failed.
+    pub(super) fn is_reached(&self, key: NodeKey, peer: &Peer) -> bool {
+        self.results.is_reached(key, (peer.epoch, peer.incarnation))
+    }
+
+    /// Whether this agent has reached a port of the member during the probe that runs.
+    pub(super) fn was_reached_early(&self, key: NodeKey, config: &Config, now: Instant) -> bool {
+        self.results.was_reached_early(key, config.probe_interval, now)
+    }
+
+    /// A probe of the member asks for help.
+    pub(super) fn handle_overdue(&mut self, key: NodeKey, cx: &PortCheckContext<'_>) {
+        let peer =
+            cx.swim.peers().get(key).filter(|peer| peer.state == Liveness::Alive && !cx.is_restarting(key));
+        let Some((accused, addr)) = peer.and_then(|peer| self.checkable(key, peer, cx)) else { return };
+        let ports = Self::ports_to_check(key, addr, cx);
+        if !ports.is_empty() && cx.swim.loss_factor() <= 1.0 {
+            self.output.extend(
+                self.results.begin_early(key, accused, (addr, ports), cx.now).map(PortCheckOutput::Connect),
+            );
+        }
+    }
+
     /// A member is accused. The agents that accuse it themselves check its ports.
     pub(super) fn handle_accusation(&mut self, accusation: &Accusation, cx: &PortCheckContext<'_>) {
         if accusation.accuser == cx.own {
@@ -141,6 +166,9 @@ impl PortChecks {
         if cx.is_restarting(key) || !self.results.may_begin(key, accused, cx.now) {
             return;
         }
+        if self.was_reached_early(key, cx.config, cx.now) && self.results.adopt_early(key, accused) {
+            return;
+        }
         let ports = Self::ports_to_check(key, addr, cx);
         if !ports.is_empty() {
             let check = self.results.begin(key, accused, (addr, ports), cx.now);
@@ -153,9 +181,13 @@ impl PortChecks {
     fn accused(&self, key: NodeKey, cx: &PortCheckContext<'_>) -> Option<(Accused, IpAddr)> {
         let peers = cx.swim.peers();
         let peer = peers.get(key).filter(|peer| matches!(peer.state, Liveness::Suspect | Liveness::Down))?;
+        self.checkable(key, peer, cx)
+    }
+
+    fn checkable(&self, key: NodeKey, peer: &Peer, cx: &PortCheckContext<'_>) -> Option<(Accused, IpAddr)> {
         // A member proves its address to this agent when it answers a probe or a join request there, or returns a cookie to
         // join. The cookie expires, but not between two checks.
-        let is_proven = peers.rtt(key).is_some()
+        let is_proven = cx.swim.peers().rtt(key).is_some()
             || cx.proofs.is_proven(peer.addr, cx.now)
             || cx.proofs.was_admitted_by(peer.addr)
             || self.results.has_checked(key, peer.addr.ip());
@@ -214,6 +246,9 @@ impl PortChecks {
         let body = cx.catalog.packed(by, entry).and_then(|(_, _, entry)| record::body(entry));
         self.results.put_report(subject, by, body.and_then(|body| PortReport::decode(&body).ok()));
         self.evaluate_reports(subject, cx);
+        if cx.swim.peers().get(subject).is_some_and(|peer| peer.state.is_live()) {
+            self.output.push_back(PortCheckOutput::Changed(subject));
+        }
     }
 
     /// Another member took or gave up the address of this one.

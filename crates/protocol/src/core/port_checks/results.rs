@@ -17,6 +17,8 @@ const RANKS_MAX: usize = 8;
 /// Minimum time between the first checks of one node by this agent, for a node that is accused again and
 /// again.
 const AGAIN_AFTER: Duration = Duration::from_secs(5);
+/// The same for early checks, which a single lost datagram can cause.
+const EARLY_AGAIN_AFTER: Duration = Duration::from_secs(60);
 /// How long others wait while a node has a single accuser, and how long that one keeps to itself what it found.
 /// Most such suspicions are refuted by then.
 const UNCONFIRMED_FOR: Duration = Duration::from_millis(500);
@@ -82,6 +84,8 @@ struct Subject {
 #[derive(Debug, Default)]
 pub(super) struct PortResults {
     runs: BTreeMap<NodeKey, PortCheckRun>,
+    /// Checks that began during a probe, before any accusation.
+    early: BTreeMap<NodeKey, PortCheckRun>,
     subjects: BTreeMap<NodeKey, Subject>,
     /// When [`PortCheckTimer::StandIn`] is due for a node.
     standing_in: BTreeMap<NodeKey, Instant>,
@@ -185,6 +189,19 @@ impl PortResults {
         {
             self.runs.remove(&oldest);
         }
+        let (run, check) = self.new_run(node, accused, round, (addr, ports), now);
+        self.runs.insert(node, run);
+        check
+    }
+
+    fn new_run(
+        &mut self,
+        node: NodeKey,
+        accused: Accused,
+        round: u16,
+        (addr, ports): (IpAddr, Vec<Port>),
+        now: Instant,
+    ) -> (PortCheckRun, PortCheck) {
         self.number += 1;
         let run = PortCheckRun {
             accused,
@@ -197,8 +214,43 @@ impl PortResults {
             began: now,
             is_over: false,
         };
-        self.runs.insert(node, run);
-        PortCheck { node, number: self.number, addr, ports }
+        (run, PortCheck { node, number: self.number, addr, ports })
+    }
+
+    /// Begins a check while a probe of the node runs, unless there was a recent one.
+    pub(super) fn begin_early(
+        &mut self,
+        node: NodeKey,
+        accused: Accused,
+        target: (IpAddr, Vec<Port>),
+        now: Instant,
+    ) -> Option<PortCheck> {
+        self.early.retain(|_, run| now.since(run.began) < EARLY_AGAIN_AFTER);
+        if self.early.len() >= CHECKS_MAX || self.early.contains_key(&node) {
+            return None;
+        }
+        let (run, check) = self.new_run(node, accused, 1, target, now);
+        self.early.insert(node, run);
+        Some(check)
+    }
+
+    /// Whether an early check that is younger than `age` has found an open port.
+    pub(super) fn was_reached_early(&self, node: NodeKey, age: Duration, now: Instant) -> bool {
+        self.early.get(&node).is_some_and(|run| now.since(run.began) < age && !run.open.is_empty())
+    }
+
+    /// Makes the early check of the node this agent's first check.
+    pub(super) fn adopt_early(&mut self, node: NodeKey, accused: Accused) -> bool {
+        let run =
+            self.early.remove(&node).filter(|run| run.accused == accused && self.runs.len() < CHECKS_MAX);
+        run.map(|run| self.runs.insert(node, run)).is_some()
+    }
+
+    /// Whether a member reports an open port of a node that was accused in this epoch and incarnation.
+    pub(super) fn is_reached(&self, node: NodeKey, accused: Accused) -> bool {
+        self.subjects
+            .get(&node)
+            .is_some_and(|subject| !open_ports(subject.reports.values(), accused).is_empty())
     }
 
     /// Whether this agent began to check the node so long ago that it reports without a second accuser.
@@ -209,7 +261,8 @@ impl PortResults {
     /// Handles ports that accepted a connection. `is_last` ends the check. Returns whether this changed what
     /// the agent can report.
     pub(super) fn found(&mut self, node: NodeKey, number: u64, open: &[Port], is_last: bool) -> bool {
-        let Some(run) = self.runs.get_mut(&node).filter(|run| run.number == number && !run.is_over) else {
+        let mut runs = self.runs.get_mut(&node).into_iter().chain(self.early.get_mut(&node));
+        let Some(run) = runs.find(|run| run.number == number && !run.is_over) else {
             return false;
         };
         let before = run.open.len();

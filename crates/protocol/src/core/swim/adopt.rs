@@ -66,8 +66,8 @@ impl Swim {
         self.output.push_back(SwimOutput::News(self.own_update()));
     }
 
-    /// Takes over the members of a settled cluster, without this node. The first probe starts at a random
-    /// moment of the first interval, so that the agents of a cluster do not probe in step.
+    /// Takes over the members of a settled cluster, without this node. It starts at a random
+    /// moment of its cycle of probes, so that the agents of a cluster do not probe in step.
     pub(crate) fn adopt(&mut self, all: &Peers, rng: &mut SmallRng, now: Instant) {
         self.settle_in();
         self.peers = all.clone();
@@ -82,6 +82,6 @@ impl Swim {
         let _ = self.foca.apply_many(members, false, &mut self.runtime);
         self.runtime.sends.clear();
         while self.updates.try_recv().is_ok() {}
-        self.runtime.timers.hasten_probe(now, rng.random::<f64>());
+        self.begin_within_cycle(rng.random(), now);
     }
 }

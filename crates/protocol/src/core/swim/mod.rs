@@ -27,9 +27,9 @@
 //! all deadlines move by the length of the pause, each by its own age at most: what the agent started to wait
 //! for afterwards is not late.
 //!
-//! **Shoal probes beside foca** ([`probing`]): it repeats pings, and every second probe goes to the next
-//! member on a ring. The first probe that meets a crashed member then starts after 0.74 intervals on average
-//! instead of 1, and after 2 at most while the member's predecessor lives.
+//! **Shoal probes beside foca** ([`probing`]): it repeats pings, and two of three probes go to the next
+//! member on a ring. The first probe that meets a crashed member then starts after 1.5 intervals at most, while the
+//! member's predecessor lives.
 //!
 //! **Accusations name the accuser**, and each member times a suspicion itself. A single accuser may be slow
 //! or cut off, so the timeout is long at first and shrinks with each independent accuser, as in Lifeguard.
@@ -112,9 +112,9 @@ const INTERNAL_BYTES_MAX: usize = 256;
 /// Minimum time between two notices to one member that it is marked failed.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
 /// The watchdog acts after this many probe intervals without a scheduled probe.
-const WATCHDOG_INTERVALS: u32 = 3;
+const WATCHDOG_INTERVALS: u32 = probing::CYCLE_INTERVALS + 1;
 /// With up to this many other live members, an agent can afford to look at all of them at once.
-const SMALL_CLUSTER_OTHERS: usize = 16;
+pub(crate) const SMALL_CLUSTER_OTHERS: usize = 16;
 
 pub(crate) struct Swim {
     foca: Foca<FocaId, Adapter, SmallRng, NoCustomBroadcast>,
@@ -124,6 +124,8 @@ pub(crate) struct Swim {
     config: Config,
     id: FocaId,
     incarnation: Incarnation,
+    /// When that incarnation began with a refutation.
+    refuted_at: Option<Instant>,
     addr: SocketAddr,
     probing: Probing,
     suspicions: Suspicions,
@@ -192,6 +194,7 @@ impl Swim {
             config,
             id,
             incarnation: 0,
+            refuted_at: None,
             addr,
             probing: Probing::default(),
             suspicions: Suspicions::default(),
@@ -209,6 +212,10 @@ impl Swim {
 
     pub(crate) fn epoch(&self) -> Epoch {
         self.id.epoch
+    }
+
+    pub(crate) fn has_just_refuted(&self, now: Instant) -> bool {
+        self.refuted_at.is_some_and(|at| now.since(at) < self.config.probe_timeout)
     }
 
     pub(crate) fn peers(&self) -> &Peers {
@@ -405,6 +412,15 @@ impl Swim {
             self.apply(u, true, now);
         }
         self.peers.get(u.key).is_some_and(|p| p.state.is_live() && p.epoch == u.epoch)
+    }
+
+    /// Begins a new incarnation, so that others stop to take this node for silent or suspect in `incarnation`.
+    pub(crate) fn refute(&mut self, incarnation: Incarnation, now: Instant) {
+        if incarnation == self.incarnation && !self.peers.live().is_empty() {
+            let member = to_foca(&MemberUpdate { state: Liveness::Suspect, ..self.own_update() });
+            let _ =
+                self.with_foca(now, |foca, runtime| foca.apply_many(std::iter::once(member), true, runtime));
+        }
     }
 
     /// Marks a member as left if it is still in `generation`: it left, or was made to leave.

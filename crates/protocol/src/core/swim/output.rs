@@ -28,6 +28,12 @@ pub(crate) enum SwimOutput {
     Nack(SocketAddr, Nack),
     /// This member answered a probe after this round-trip time.
     Measured(NodeKey, Duration),
+    /// A probe of this member asks for help.
+    Overdue(NodeKey),
+    /// The helpers of a probe report that this member does not answer them either.
+    Silent(NodeKey),
+    /// A probe of this member has failed, and helpers were silent too.
+    SilentHelpers(NodeKey),
     /// The entry of this member changed.
     Changed(NodeKey),
     /// A member with the address of this one changed. This affects what readers see of a member that does not answer;

@@ -14,7 +14,7 @@ pub(super) struct FocaRuntime {
     pub(super) health: LocalHealth,
     /// While this agent is isolated, its health score does not slow down its probes.
     pub(super) isolated: bool,
-    /// Foca probes in every second interval only.
+    /// Foca probes only once in a cycle of the ring.
     pub(super) skips_intervals: bool,
     /// Helpers of the current probe that have sent no nack.
     pub(super) nacks_missing: u32,
@@ -72,7 +72,7 @@ impl Runtime<FocaId> for FocaRuntime {
     }
 
     fn submit_after(&mut self, timer: Timer<FocaId>, after: Duration) {
-        let intervals = if self.skips_intervals { 2 } else { 1 };
+        let intervals = if self.skips_intervals { super::probing::CYCLE_INTERVALS } else { 1 };
         let stretch = |after| if self.isolated { after } else { self.health.stretch(after) };
         let after = match timer {
             // `suspicion` runs the timeouts of suspicions.

@@ -296,6 +296,11 @@ impl Swim {
         self.suspicions.extend(key, asked.min(ASKED_MAX));
     }
 
+    /// Whether the host of a suspect told an accuser that no agent listens there.
+    pub(crate) fn was_refused(&self, key: NodeKey) -> bool {
+        self.suspicions.get(key).is_some_and(|suspicion| suspicion.refused > 0)
+    }
+
     /// How many members accuse a suspect themselves.
     pub(crate) fn accusers_of(&self, key: NodeKey) -> usize {
         self.suspicions.get(key).map_or(0, |suspicion| suspicion.accusers.len())

@@ -77,12 +77,17 @@ impl<T> Timers<T> {
 
     /// Shortens the time until the next probe to `share` of it.
     pub(super) fn hasten_probe(&mut self, now: Instant, share: f64) {
+        self.move_probe(now, |left| left.mul_f64(share));
+    }
+
+    /// Replaces the time that is left until the next probe.
+    pub(super) fn move_probe(&mut self, now: Instant, wait: impl FnOnce(Duration) -> Duration) {
         let probe = self.queue.iter().find(|(_, (_, t))| matches!(t, Timer::ProbeRandomMember(_)));
         let Some((&(at, rank, sequence), _)) = probe else { return };
         if let Some((_, timer)) = self.queue.remove(&(at, rank, sequence)) {
             // `now` is the new time of submission. With the old one, a stall that is noticed later would
             // move the timer once more.
-            self.queue.insert((now + at.since(now).mul_f64(share), rank, sequence), (now, timer));
+            self.queue.insert((now + wait(at.since(now)), rank, sequence), (now, timer));
         }
     }
 

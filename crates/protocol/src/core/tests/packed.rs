@@ -66,6 +66,12 @@ fn knows_all(net: &Net) -> bool {
 fn only_agents_that_say_so_get_packed_frames() {
     let mut net = Net::of(4);
     net.run(Duration::from_secs(3));
+    // An agent says so when it asks for records. These have missed one, which only its owner has.
+    net.lost = Box::new(|from, _, _| from == addr(1));
+    net.with(1, |a, now| a.apply(&service("first"), now).expect("there is room"));
+    net.run(Duration::from_millis(450));
+    net.lost = Box::new(|_, _, _| false);
+    net.run(Duration::from_secs(5));
     start_without(&mut net, 5);
     net.run(Duration::from_secs(3));
     assert!(net.see_each_other());

@@ -36,8 +36,8 @@ impl ViewBuilder {
         let share = if silent == 0 { SHARE_STEPS } else { ((live - silent) * SHARE_STEPS).div_ceil(live) };
         let mut is_new = std::mem::replace(&mut self.next.answering_share, share) != share;
         if std::mem::take(&mut self.hosts.zones_changed) {
-            let live = self.next.nodes().map(|node| &**node).filter(|node| node.agent.status.is_live());
-            let own = self.next.own_name.as_ref().and_then(|name| self.next.nodes.get(name));
+            let live = self.next.members().map(|it| &**it).filter(|it| it.member.status.is_live());
+            let own = self.next.own_member();
             let zones = own.and_then(|own| ZoneCensus::of(own, live)).map(Arc::new);
             is_new |= zones != self.next.zones;
             self.next.zones = zones;

@@ -16,8 +16,6 @@ pub(super) struct FocaProbe {
     pub(super) probe: SwimProbe,
     ping: SwimFrame,
     addr: SocketAddr,
-    /// Incarnation of the member when it was pinged.
-    incarnation: Incarnation,
     /// Time between two pings.
     step: Duration,
     next_ping: Option<Instant>,
@@ -50,6 +48,7 @@ impl Swim {
             SwimMessage::PingRequest(..) if self.config.sends_nacks() => {
                 if let Some(FocaProbe { probe, .. }) = &mut self.probing.foca {
                     probe.silent_helpers.insert(frame.to);
+                    self.output.push_back(SwimOutput::Overdue(probe.target));
                 }
             }
             _ => {}
@@ -63,12 +62,12 @@ impl Swim {
             let wait = self.config.direct_wait(self.peers.rtt(ping.to));
             self.runtime.timers.hasten_indirect(now + self.runtime.health.stretch(wait));
         }
+        let incarnation = self.peers.get(ping.to).map_or(0, |p| p.incarnation);
         let step = self.ping_step(ping.to);
         self.probing.foca = Some(FocaProbe {
-            probe: SwimProbe { pings: 1, ..SwimProbe::new(ping.to, ping.to_epoch, number, now) },
+            probe: SwimProbe { pings: 1, ..SwimProbe::new(ping.to, ping.to_epoch, incarnation, number, now) },
             ping: *ping,
             addr,
-            incarnation: self.peers.get(ping.to).map_or(0, |p| p.incarnation),
             step,
             next_ping: adapts.then_some(now + step),
             ends: now + self.config.probe_interval,
@@ -138,10 +137,10 @@ impl Swim {
     /// Accuses the target of a probe that foca found unanswered. If the member was suspect already, this
     /// confirms the suspicion.
     pub(in crate::core::swim) fn confirm_foca_probe(&mut self, target: FocaId, now: Instant) {
-        if let Some(FocaProbe { probe, incarnation, .. }) = &self.probing.foca
+        if let Some(FocaProbe { probe, .. }) = &self.probing.foca
             && (probe.target, probe.epoch) == (target.key, target.epoch)
         {
-            self.accuse_after_foca_probe(target, *incarnation, now);
+            self.accuse_after_foca_probe(target, probe.incarnation, now);
         }
     }
 

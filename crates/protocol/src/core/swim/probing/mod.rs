@@ -1,8 +1,8 @@
 //! Probing: pings members to find out which of them have failed.
 //!
-//! An agent probes one member in each probe interval, alternately a random one and its successor on the ring
-//! ([`ring`]). It also probes its predecessor if that member's own ping is late ([`predecessor`]). It repeats the ping while there is no answer. Then it asks a few other members, the *helpers*,
-//! to ping the member as well. If no answer arrives in time, it accuses the member, and
+//! An agent probes one member per probe interval: a random one, and then twice its successor on the ring ([`ring`]). It also
+//! probes its predecessor if that member's own ping is late ([`predecessor`]). It repeats the ping while there is no answer.
+//! Then it asks a few other members, the *helpers*, to ping the member as well. If no answer arrives in time, it accuses the member, and
 //! [`super::suspicion`] decides whether the member has failed.
 //!
 //! *Extra probes* run beside this cycle, when something suggests that a member has failed. They are short
@@ -47,13 +47,14 @@ mod shoal_probes;
 mod witnesses;
 
 use super::{Counters, Peers, Swim, SwimOutput};
-use crate::model::{Instant, NodeKey};
+use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, Nack, SwimFrame, SwimMessage};
 use foca_probe::FocaProbe;
 pub(super) use health::LocalHealth;
 use loss::Loss;
 use nacks::OwedNacks;
 use predecessor::ExpectedPing;
+pub(super) use ring::CYCLE_INTERVALS;
 use ring::ProbeRing;
 use shoal_probes::ShoalProbes;
 use std::collections::BTreeSet;
@@ -121,18 +122,31 @@ impl Probing {
 struct SwimProbe {
     target: NodeKey,
     epoch: Epoch,
+    /// Incarnation of the member when it was pinged.
+    incarnation: Incarnation,
     number: u8,
     began: Instant,
     pings: u32,
     answered: bool,
+    nacks: u32,
     /// Helpers that have sent no nack.
     silent_helpers: BTreeSet<NodeKey>,
 }
 
 impl SwimProbe {
-    const fn new(target: NodeKey, epoch: Epoch, number: u8, now: Instant) -> Self {
+    const fn new(target: NodeKey, epoch: Epoch, incarnation: Incarnation, number: u8, now: Instant) -> Self {
         let silent_helpers = BTreeSet::new();
-        Self { target, epoch, number, began: now, pings: 0, answered: false, silent_helpers }
+        Self {
+            target,
+            epoch,
+            incarnation,
+            number,
+            began: now,
+            pings: 0,
+            answered: false,
+            nacks: 0,
+            silent_helpers,
+        }
     }
 
     /// Records an answer. Returns whether it is the first answer to this probe.
@@ -184,6 +198,8 @@ impl ProbeAck {
     }
 }
 
+/// Nacks after which a member counts as silent, if its probe has as many helpers.
+const NACKS_FOR_NOTICE: u32 = 2;
 /// Weight of a new sample in the smoothed round-trip time (RFC 6298: one eighth).
 const RTT_GAIN: u32 = 8;
 
@@ -232,10 +248,25 @@ impl Swim {
 
     /// Handles the nack of a helper.
     pub(crate) fn handle_nack(&mut self, nack: &Nack) {
-        let foca = self.probing.foca.as_mut().map(|probe| &mut probe.probe);
-        let mut probes = foca.into_iter().chain(self.probing.shoal.get_mut(nack.target));
-        if nack.to_epoch != self.id.epoch || !probes.any(|probe| probe.accept_nack(nack)) {
+        let foca = self.probing.foca.as_mut().map(|foca| (&mut foca.probe, foca.ended));
+        let probes =
+            foca.into_iter().chain(self.probing.shoal.get_mut(nack.target).map(|probe| (probe, false)));
+        let mut probes = probes.filter(|_| nack.to_epoch == self.id.epoch);
+        let Some((probe, ended)) =
+            probes.find_map(|(probe, ended)| probe.accept_nack(nack).then_some((probe, ended)))
+        else {
             self.counters.nacks_refused += 1;
+            return;
+        };
+        probe.nacks += 1;
+        let are_enough = probe.nacks >= NACKS_FOR_NOTICE || probe.silent_helpers.is_empty();
+        // A member that has begun another incarnation meanwhile runs.
+        let is_same = self
+            .peers
+            .get(nack.target)
+            .is_some_and(|peer| (peer.epoch, peer.incarnation) == (probe.epoch, probe.incarnation));
+        if are_enough && is_same && !probe.answered && !ended && self.config.is_shoal() {
+            self.output.push_back(SwimOutput::Silent(nack.target));
         }
     }
 }

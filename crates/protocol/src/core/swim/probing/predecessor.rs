@@ -1,12 +1,11 @@
 //! The predecessor on the ring: if its regular ping is late, this agent probes it.
 //!
-//! Each member pings its successor every two intervals ([`super::ring`]). So the successor notices a crash, too:
+//! Each member pings its successor every 1.5 intervals ([`super::ring`]). So the successor notices a crash, too:
 //! the next ping does not arrive. It then starts a probe like any other, and the suspect has as much time as
-//! always. The first probe of a crashed member starts after 0.55 intervals on average instead of 0.74. While
-//! the pings arrive, this costs no datagram.
+//! always. While the pings arrive, this costs no datagram.
 //!
 //! A ping is only expected from a member that has pinged at this pace before. A member with a longer
-//! `probe_interval` does not.
+//! `probe_interval` does not. Agents of earlier releases ping every two intervals.
 
 use crate::core::config::Config;
 use crate::core::swim::Swim;
@@ -38,10 +37,10 @@ impl ExpectedPing {
 
     /// Records a ping of the predecessor.
     fn accept(&mut self, from: NodeKey, config: &Config, now: Instant) {
-        let pace = config.probe_interval * 2 + config.probe_timeout / LATE_SHARE;
-        let keeps_pace = self.last.is_some_and(|(key, at)| key == from && now.since(at) <= pace);
-        self.last = Some((from, now));
-        self.due = keeps_pace.then(|| now + pace);
+        let gap = self.last.replace((from, now)).filter(|(key, _)| *key == from).map(|(_, at)| now.since(at));
+        let paces = [config.probe_interval * super::CYCLE_INTERVALS / 2, config.probe_interval * 2];
+        let mut paces = paces.into_iter().map(|pace| pace + config.probe_timeout / LATE_SHARE);
+        self.due = gap.and_then(|gap| paces.find(|pace| gap <= *pace)).map(|pace| now + pace);
     }
 
     /// The member whose ping is late. Each late ping is returned once.
@@ -67,7 +66,9 @@ impl Swim {
         if let Some(key) = self.probing.expected.late(now)
             && self.peers.predecessor(self.id.key) == Some(key)
         {
-            self.begin_regular_probe(key, now);
+            // It is late already, so an unknown round-trip time is no reason to wait longer.
+            let rtt = self.peers.rtt(key).unwrap_or_default();
+            self.begin_probe_with_help(key, self.config.direct_wait(Some(rtt)), now);
         }
     }
 }

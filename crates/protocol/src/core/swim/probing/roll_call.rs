@@ -18,6 +18,9 @@ impl Swim {
     /// Probes all members if the regular `probe`, which has ended, suggests that several are gone.
     pub(super) fn call_roll_after(&mut self, probe: &SwimProbe, now: Instant) {
         if !probe.answered && probe.missing_nacks(&self.peers) > 0 {
+            if self.config.is_shoal() && self.loss_factor() <= 1.0 {
+                self.output.push_back(SwimOutput::SilentHelpers(probe.target));
+            }
             self.call_roll(now);
         }
     }

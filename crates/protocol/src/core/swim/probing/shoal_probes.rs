@@ -131,8 +131,13 @@ impl Swim {
 
     /// Probes a member as foca would: for a whole interval, and with helpers if it does not answer soon.
     pub(super) fn begin_regular_probe(&mut self, key: NodeKey, now: Instant) {
+        self.begin_probe_with_help(key, self.config.direct_wait(self.peers.rtt(key)), now);
+    }
+
+    /// The same, with helpers after `wait`.
+    pub(super) fn begin_probe_with_help(&mut self, key: NodeKey, wait: Duration, now: Instant) {
         let health = self.runtime.health;
-        let help_at = now + health.stretch(self.config.direct_wait(self.peers.rtt(key)));
+        let help_at = now + health.stretch(wait);
         let window = health.stretch(self.config.probe_interval);
         if self.begin_shoal_probe(key, window, Some(help_at), now) {
             self.counters.probes_sent += 1;
@@ -157,7 +162,7 @@ impl Swim {
         }
         shoal.number = shoal.number.wrapping_add(1);
         let probe = ShoalProbe {
-            probe: SwimProbe::new(key, peer.epoch, shoal.number, now),
+            probe: SwimProbe::new(key, peer.epoch, peer.incarnation, shoal.number, now),
             window,
             pings_max: self.probing.loss.of_pings(PINGS),
             regular: help_at.is_some(),
@@ -235,6 +240,7 @@ impl Swim {
             return;
         };
         running.help_at = None;
+        self.output.push_back(SwimOutput::Overdue(subject));
         let SwimProbe { epoch, number, .. } = running.probe;
         let request = SwimMessage::PingRequest(Third { key: subject, epoch, addr: peer.addr }, number);
         let live = self.peers.live();
@@ -291,12 +297,18 @@ impl Swim {
         }
         if proves_nothing {
             // Nobody is accused, but programs on this host must learn that it reaches no majority.
-            if self.probing.roll_call == Some(probe.began) && u.state == Liveness::Alive {
+            // A probe that was running already stands for that of the roll call.
+            let is_of_roll_call = self.probing.roll_call.is_some_and(|at| probe.began <= at && at < now);
+            if is_of_roll_call && u.state == Liveness::Alive {
                 self.apply(&MemberUpdate { state: Liveness::Suspect, ..u }, false, now);
             }
             return;
         }
         let missing_nacks = probe.missing_nacks(&self.peers);
+        // The member has refuted while the probe ran, so it is back.
+        if u.incarnation > probe.incarnation && u.state == Liveness::Alive && !refused {
+            return;
+        }
         let cost = if regular { self.runtime.health.probe_failed(missing_nacks) } else { 0 };
         if u.state == Liveness::Alive {
             self.apply(&MemberUpdate { state: Liveness::Suspect, ..u }, false, now);
@@ -311,7 +323,7 @@ mod tests {
 
     fn running(regular: bool) -> ShoalProbe {
         ShoalProbe {
-            probe: SwimProbe::new(NodeKey(7), Epoch(1), 4, Instant::START),
+            probe: SwimProbe::new(NodeKey(7), Epoch(1), 0, 4, Instant::START),
             window: Duration::from_millis(400),
             pings_max: PINGS,
             regular,
