@@ -114,6 +114,8 @@ pub mod fuzzing;
 pub mod node;
 #[cfg(feature = "node")]
 mod os;
+#[cfg(feature = "agent")]
+mod outbound;
 #[cfg(feature = "node")]
 pub mod request;
 #[cfg(feature = "agent")]

@@ -100,7 +100,9 @@ pub(super) fn apply(
         );
         live.access.set(terms);
     }
-    let waits = |key: &&str| !LIVE.contains(key) || kept.contains(key);
+    live.access.set_consul(current.access().consul_servers());
+    let waits =
+        |key: &&str| !(LIVE.contains(key) || super::config::consul::KEYS.contains(key)) || kept.contains(key);
     let waiting: Vec<&str> = differing.iter().map(String::as_str).filter(waits).collect();
     if !waiting.is_empty() {
         tracing::warn!(

@@ -13,10 +13,12 @@
 //! So if two callers register the same new id at the same moment, both are allowed.
 
 use super::App;
+use super::forward::ConsulServers;
+use super::query::QueryString;
 use super::reply::Failure;
 use super::route::ApiEndpoint;
 use crate::view::Exposition;
-use arc_swap::ArcSwap;
+use arc_swap::{ArcSwap, ArcSwapOption};
 use http::header::{AUTHORIZATION, HOST};
 use http::request::Parts;
 use http::{Extensions, HeaderMap, HeaderValue, Method, StatusCode, Uri};
@@ -286,6 +288,8 @@ impl Terms {
 #[derive(Debug, Default)]
 pub struct Access {
     terms: ArcSwap<Terms>,
+    /// They change together with the terms, and have a rule of their own.
+    consul: ArcSwapOption<ConsulServers>,
     /// The user id of the agent's process.
     owner: Option<u32>,
     by_rule: AtomicU64,
@@ -379,10 +383,56 @@ impl Access {
                 }
             }
         };
+        self.require(&rule, allowed, caller, permission)
+    }
+
+    fn require(
+        &self,
+        rule: &str,
+        allowed: Option<&Allowed>,
+        caller: Caller,
+        permission: impl fmt::Display,
+    ) -> Result<(), Failure> {
         let Some(allowed) = allowed.filter(|a| !a.allows(caller)) else { return Ok(()) };
         let words = if allowed.words.is_empty() { "nobody".to_owned() } else { allowed.words.join(", ") };
         let text = format!("Permission denied: {rule} allows {words}; {caller} wanted {permission}");
         Err(refuse(&self.by_rule, caller, text))
+    }
+
+    /// Replaces the servers that get requests for keys, sessions and ACLs.
+    pub(crate) fn set_consul(&self, servers: Option<ConsulServers>) {
+        self.consul.store(servers.map(Arc::new));
+    }
+
+    /// Those servers, if there are any and the caller may use them. Without their rule, it needs the `usual` permission.
+    pub(super) fn consul_for(
+        &self,
+        caller: Caller,
+        usual: Permission<'_>,
+    ) -> Result<Option<Arc<ConsulServers>>, Failure> {
+        let Some(servers) = self.consul.load_full() else { return Ok(None) };
+        match &servers.allowed {
+            Some(allowed) => {
+                self.require("access.consul", Some(allowed), caller, "to use Consul's servers")?
+            }
+            None => self.permits(caller, usual)?,
+        }
+        Ok(Some(servers))
+    }
+
+    /// The caller's own token. If it has sent only that of this agent, `replacement`.
+    pub(super) fn token_for_consul<'a>(
+        &self,
+        headers: &'a HeaderMap,
+        query: &'a QueryString,
+        replacement: Option<&'a Token>,
+    ) -> Option<&'a [u8]> {
+        let terms = self.terms.load();
+        let sent =
+            query.all("token").map(str::as_bytes).chain(tokens(headers)).filter(|token| !token.is_empty());
+        let (own, others): (Vec<_>, Vec<_>) =
+            sent.partition(|text| terms.token.as_ref().is_some_and(|own| own.is(text)));
+        others.first().copied().or(replacement.filter(|_| !own.is_empty()).map(|token| token.0.as_bytes()))
     }
 
     /// Whether there are rules for the names of services.

@@ -20,6 +20,7 @@ mod counts;
 mod diagnostics;
 mod event;
 mod filter;
+mod forward;
 pub(crate) mod fuzzing;
 mod health;
 mod holders;
@@ -50,6 +51,7 @@ mod watch;
 mod xds;
 
 pub use crate::request;
+pub(crate) use forward::ConsulServers;
 pub use monitor::{LogFeed, LogStyle};
 
 use crate::clusters::ClusterReader;

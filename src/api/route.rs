@@ -9,7 +9,7 @@ use super::query::{QueryString, decode};
 use super::reply::{Failure, HandlerResult, HttpReply, set_header, text};
 use super::unread::UnreadBody;
 use super::{
-    App, agent, catalog, catalog_writes, clusters, coordinate, diagnostics, event, health, keyring,
+    App, agent, catalog, catalog_writes, clusters, coordinate, diagnostics, event, forward, health, keyring,
     local_reads, local_writes, metrics, monitor, openapi, origin, queries, shoal, ui, unsupported, watch,
 };
 use axum::body::Body;
@@ -256,7 +256,7 @@ pub(super) async fn dispatch(app: Arc<App>, request: Request<Body>) -> HttpReply
     let mut reply = answer(app, parts, Arc::clone(&body)).await.unwrap_or_else(Failure::into_reply);
     body.read_rest().await;
     counting.counts.answered(position, reply.status());
-    if in_v1 {
+    if in_v1 && !reply.headers().contains_key("x-consul-default-acl-policy") {
         set_header(&mut reply, "x-consul-default-acl-policy", "allow");
     }
     if head {
@@ -370,18 +370,40 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
     }
     let is_list = method == Method::GET && unsupported::is_list(parts.uri.path());
     let endpoint = if is_list { ApiEndpoint::EmptyList } else { endpoint };
-    app.permits(caller, access::needed_permission(endpoint, &method))?;
+    let permission = access::needed_permission(endpoint, &method);
+    let consul = if forward::is_forwarded(parts.uri.path()) {
+        app.access.consul_for(caller, permission)?
+    } else {
+        None
+    };
+    if consul.is_none() {
+        app.permits(caller, permission)?;
+    }
     if lists_cluster(endpoint) {
         app.view.caught_up().await;
     }
     let undecodable = || Failure::bad("Invalid URL path: expected UTF-8 in percent-encoding");
     let id = decode(id, false).ok_or_else(undecodable)?;
     let query = QueryString::parse(parts.uri.query().unwrap_or(""))?;
-    let AskedCluster { app, query, is_anywhere } = App::where_asked(app, endpoint, &id, query).await?;
     let question = parts.uri.path_and_query().map_or_else(String::new, |text| text.as_str().to_owned());
+    if let Some(consul) = consul {
+        let call = Call {
+            app,
+            method,
+            id,
+            query,
+            is_anywhere: false,
+            headers: parts.headers,
+            caller,
+            question,
+            body,
+        };
+        // Boxed, so that the many requests that wait for the catalog stay small.
+        return Box::pin(async move { consul.forward(call).await }).await;
+    }
+    let AskedCluster { app, query, is_anywhere } = App::where_asked(app, endpoint, &id, query).await?;
     let headers = copied(&parts.headers);
-    let changes = method != Method::GET
-        && access::needed_permission(endpoint, &method) == access::Permission::Administer;
+    let changes = method != Method::GET && permission == access::Permission::Administer;
     let changed = changes.then(|| parts.uri.path().to_owned());
     drop((parts.uri, parts.headers));
     let call = Call { app, method, id, query, is_anywhere, headers, caller, question, body };

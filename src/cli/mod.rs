@@ -10,6 +10,7 @@
 mod args;
 mod changes;
 mod checks;
+mod consul;
 mod containers;
 mod doctor;
 mod failure;
@@ -25,8 +26,10 @@ mod names;
 mod node;
 mod output;
 mod place;
+mod pods;
 mod reason;
 mod register;
+mod registrar;
 mod render;
 mod resolve;
 mod rtt;
@@ -97,6 +100,10 @@ pub enum Command {
     Heartbeat(heartbeat::Heartbeat),
     /// Register the containers of this host
     Containers(containers::Containers),
+    /// Register the pods of this Kubernetes node
+    Pods(Box<pods::Pods>),
+    /// Copy services between this host's Consul agent and Shoal, or compare both
+    Consul(Box<consul::ConsulCommand>),
     /// List all services, or the instances of one service
     Services(services::Services),
     /// Print the addresses of a service, nearest first
@@ -232,6 +239,8 @@ async fn dispatch(
         Command::Deregister(args) => register::deregister(args, output).await,
         Command::Heartbeat(args) => heartbeat::heartbeat(args, output).await,
         Command::Containers(args) => containers::containers(args, output).await,
+        Command::Pods(args) => pods::pods(*args, output).await,
+        Command::Consul(args) => consul::consul(*args, output).await,
         Command::Services(args) => services::services(args, output).await,
         Command::Resolve(args) => resolve::resolve(args, output).await,
         Command::Members(args) => members::members(args, output).await,

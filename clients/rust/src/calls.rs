@@ -412,7 +412,9 @@ impl Client {
         Ok(self.get_with_index(path).await?.0)
     }
 
-    async fn get_with_index<T: DeserializeOwned>(&self, path: &str) -> Result<(T, u64), Error> {
+    /// The answer to any GET, with its index for a blocking query.
+    #[doc(hidden)]
+    pub async fn get_with_index<T: DeserializeOwned>(&self, path: &str) -> Result<(T, u64), Error> {
         let call = ClientRequest {
             method: Method::GET,
             path: self.located(path).to_string(),

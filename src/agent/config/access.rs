@@ -2,7 +2,9 @@
 //!
 //! The names of users and groups are resolved when the configuration is read. [`Access`] applies the rules.
 
+use super::consul::ConsulConfig;
 use super::{ConfigFault, Origin, Place, RawConfig};
+use crate::api::ConsulServers;
 use crate::api::access::{Access, Allowed, Principal, Rules, Terms, Token};
 use crate::model::NodeName;
 use crate::node::files;
@@ -22,7 +24,7 @@ const TOKEN_WANT: &str =
     "a file that others cannot read, with a token of 16 to 512 visible ASCII characters on one line";
 const HOSTS_WANT: &str = "a host name of this agent, or \".example.com\" for all names below a domain, without \
                           a port (or a list of them)";
-const ACCESS_WANT: &str = "a table with read, register and administer";
+const ACCESS_WANT: &str = "a table with read, register, administer and consul";
 const ALLOWED_WANT: &str = "a list of users of this host (names or numbers), \"@GROUP\", \"tcp\" or \"*\"";
 const PATTERN_WANT: &str = r#"a table of service names or prefixes such as "web-*", each with "#;
 
@@ -41,6 +43,8 @@ pub(in crate::agent) struct AccessConfig {
     /// Names of this agent that are always accepted as `Host`.
     own_names: Vec<String>,
     rules: Rules,
+    consul: ConsulConfig,
+    consul_rule: Option<Allowed>,
 }
 
 impl AccessConfig {
@@ -48,15 +52,27 @@ impl AccessConfig {
         let allow_remote = raw.flag("http_allow_remote")?;
         let token_file =
             raw.parsed("http_token_file", "a path", |s| (!s.is_empty()).then(|| PathBuf::from(s)))?;
-        let token = token_file.as_deref().map(|path| read_token(raw, path)).transpose()?;
+        let token = token_file.as_deref().map(|path| read_token(raw, "http_token_file", path)).transpose()?;
         let safe = |place: &Place| place.is_loopback() || (allow_remote && token.is_some());
         let http = raw.parsed("http", HTTP_WANT, |s| Place::parse(s, None).filter(safe))?;
         let xds = raw.parsed("xds", XDS_WANT, |s| Place::parse(s, None).filter(safe))?;
         let hosts = raw.texts("http_hosts", HOSTS_WANT)?;
         let hosts = hosts.iter().map(|h| host(h).ok_or_else(|| raw.fault("http_hosts", HOSTS_WANT)));
         let hosts = hosts.collect::<Result<_, _>>()?;
-        let rules = rules(raw)?;
-        Ok(Self { http, xds, allow_remote, token_file, token, hosts, own_names: Vec::new(), rules })
+        let (rules, consul_rule) = rules(raw)?;
+        let consul = ConsulConfig::from_raw(raw)?;
+        Ok(Self {
+            http,
+            xds,
+            allow_remote,
+            token_file,
+            token,
+            hosts,
+            own_names: Vec::new(),
+            rules,
+            consul,
+            consul_rule,
+        })
     }
 
     /// Accepts the names of the node and the host, `consul`, which Consul's clients use, and all names in the
@@ -78,14 +94,20 @@ impl AccessConfig {
         self.xds.as_ref()
     }
 
-    /// The path of the token file, if it is configured.
-    pub(super) fn token_file(&self) -> Option<&Path> {
-        self.token_file.as_deref()
+    /// The files with tokens and certificates.
+    pub(super) fn used_files(&self) -> impl Iterator<Item = &Path> {
+        self.token_file.as_deref().into_iter().chain(self.consul.used_files())
+    }
+
+    pub(in crate::agent) fn consul_servers(&self) -> Option<ConsulServers> {
+        self.consul.servers(self.consul_rule.clone())
     }
 
     /// Builds the object that applies the rules.
     pub(in crate::agent) fn build(&self) -> Access {
-        Access::by(self.terms()).owned_by(nix::unistd::geteuid().as_raw())
+        let access = Access::by(self.terms()).owned_by(nix::unistd::geteuid().as_raw());
+        access.set_consul(self.consul_servers());
+        access
     }
 
     /// The rules, the token and the accepted host names.
@@ -97,7 +119,19 @@ impl AccessConfig {
     /// Takes over everything except the TCP addresses, which need a restart. If other hosts can reach one of
     /// them, the token cannot be removed either. Returns the keys that need a restart.
     pub(in crate::agent) fn take_live_parts(&mut self, new: Self) -> &'static [&'static str] {
-        let Self { http: _, xds: _, allow_remote: _, token_file, token, hosts, own_names, rules } = new;
+        let Self {
+            http: _,
+            xds: _,
+            allow_remote: _,
+            token_file,
+            token,
+            hosts,
+            own_names,
+            rules,
+            consul,
+            consul_rule,
+        } = new;
+        (self.consul, self.consul_rule) = (consul, consul_rule);
         (self.hosts, self.own_names, self.rules) = (hosts, own_names, rules);
         let remote = self.http.iter().chain(&self.xds).any(|place| !place.is_loopback());
         if remote && token.is_none() {
@@ -125,7 +159,7 @@ impl AccessConfig {
         put("http_hosts", self.hosts.clone().into());
         let Rules { read, register, administer } = &self.rules;
         let mut rules = toml::Table::new();
-        for (key, allowed) in [("read", read), ("administer", administer)] {
+        for (key, allowed) in [("read", read), ("administer", administer), ("consul", &self.consul_rule)] {
             if let Some(allowed) = allowed {
                 rules.insert(key.to_owned(), allowed.words.clone().into());
             }
@@ -138,18 +172,19 @@ impl AccessConfig {
         if !rules.is_empty() {
             put("access", rules.into());
         }
+        self.consul.show(table);
     }
 }
 
 /// Reads the token. A file that every user of the host can read is rejected.
-fn read_token(raw: &RawConfig, path: &Path) -> Result<Token, ConfigFault> {
+pub(super) fn read_token(raw: &RawConfig, key: &str, path: &Path) -> Result<Token, ConfigFault> {
     let unreadable = |error: std::io::Error| ConfigFault::Unreadable {
         path: files::path_of_secret(path),
-        error: format!("{error} (http_token_file)"),
+        error: format!("{error} ({key})"),
     };
     let (about, text) = files::read_input(path, TOKEN_FILE_BYTES_MAX).map_err(unreadable)?;
     let token = Token::new(text.trim_end()).filter(|_| about.permissions().mode() & 0o007 == 0);
-    token.ok_or_else(|| raw.fault("http_token_file", TOKEN_WANT))
+    token.ok_or_else(|| raw.fault(key, TOKEN_WANT))
 }
 
 fn host(text: &str) -> Option<String> {
@@ -160,8 +195,9 @@ fn host(text: &str) -> Option<String> {
     fits.then(|| text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase())
 }
 
-fn rules(raw: &RawConfig) -> Result<Rules, ConfigFault> {
-    let mut rules = Rules::default();
+/// The rules, and that for Consul's servers.
+fn rules(raw: &RawConfig) -> Result<(Rules, Option<Allowed>), ConfigFault> {
+    let (mut rules, mut consul) = (Rules::default(), None);
     for (key, value) in raw.table("access", ACCESS_WANT)?.into_iter().flatten() {
         let origin = raw.origin_inside("access", 0, key);
         let key = format!("access.{key}");
@@ -170,10 +206,11 @@ fn rules(raw: &RawConfig) -> Result<Rules, ConfigFault> {
             "access.read" => rules.read = Some(at.allowed(value)?),
             "access.administer" => rules.administer = Some(at.allowed(value)?),
             "access.register" => rules.register = Some(at.patterns(value, raw)?),
+            "access.consul" => consul = Some(at.allowed(value)?),
             _ => return Err(at.fault(value, ACCESS_WANT.to_owned())),
         }
     }
-    Ok(rules)
+    Ok((rules, consul))
 }
 
 /// The position of a rule, for errors.

@@ -5,6 +5,7 @@
 //! here.
 
 mod access;
+pub(super) mod consul;
 mod definitions;
 mod dns;
 mod environment;
@@ -235,7 +236,7 @@ impl AgentConfig {
         let (definitions, of_definitions) = Definitions::collect(raw, scripts.allows(true))?;
         let pairs = templates.iter().flat_map(|plan| &plan.files);
         let mut used: Vec<&Path> = pairs.flat_map(|pair| [pair.template.as_path(), &pair.out]).collect();
-        used.extend(key_file.as_deref().into_iter().chain(access.token_file()));
+        used.extend(key_file.as_deref().into_iter().chain(access.used_files()));
         let cluster = cluster(raw)?;
         let transition = TransitionConfig::from_raw(raw, &cluster, &keys)?;
         used.extend(transition.as_ref().and_then(|transition| transition.key_file.as_deref()));

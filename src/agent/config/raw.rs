@@ -455,6 +455,7 @@ fn all_keys() -> impl Iterator<Item = &'static str> {
     let parts = [
         KEYS,
         access::KEYS,
+        super::consul::KEYS,
         super::preference::KEYS,
         scripts::KEYS,
         dns::KEYS,

@@ -3,6 +3,7 @@
 //! Engines leave out fields or send `null` for them, depending on their version and on how the container was
 //! made. All of these mean "nothing".
 
+use crate::cli::registrar::settings::LabelSettings;
 use serde::{Deserialize, Deserializer};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
@@ -145,6 +146,10 @@ impl Network {
 }
 
 impl Container {
+    pub(super) fn settings(&self) -> LabelSettings {
+        LabelSettings::new(&self.config.env, self.config.labels.iter())
+    }
+
     pub(super) fn name(&self) -> &str {
         self.name.trim_start_matches('/')
     }

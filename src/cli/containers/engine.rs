@@ -4,13 +4,12 @@
 //! of events. The paths name the API version of the engine itself, so neither an old nor a new engine refuses them.
 
 use super::container::{Container, ContainerImage};
-use bytes::{Buf, Bytes, BytesMut};
+use crate::outbound::{BodyLines, OutboundError, ServerUrl, TlsSettings, read_body, read_reason};
+use bytes::Bytes;
 use futures_util::future::{BoxFuture, FutureExt as _, TryMaybeDone, try_maybe_done};
-use http::header::{HOST, HeaderMap};
+use http::header::HeaderMap;
 use http::{Request, Response, StatusCode};
-use http_body_util::{BodyExt, Empty, Limited};
 use hyper::body::Incoming;
-use hyper_util::rt::TokioIo;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 use std::collections::{BTreeMap, BTreeSet};
@@ -19,7 +18,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::pin::Pin;
 use std::time::Duration;
-use tokio::net::UnixStream;
 
 /// Maximum time for an answer. An engine that stops many containers at once takes seconds.
 const CALL_TIMEOUT: Duration = Duration::from_secs(30);
@@ -27,10 +25,6 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(30);
 const INSPECT_TIMEOUT: Duration = Duration::from_secs(5);
 /// Maximum size of an answer in bytes. A list of 10,000 containers takes about 20 MB.
 const ANSWER_BYTES_MAX: usize = 64 << 20;
-/// Maximum size of an event in bytes. An event contains the labels of its container.
-const EVENT_BYTES_MAX: usize = 4 << 20;
-/// Maximum length of an error message in bytes.
-const MESSAGE_BYTES_MAX: usize = 1024;
 
 /// The first version of Podman that names the exposed ports of a container without a network of its own. Versions from
 /// 4.4 name those of its whole pod instead, and earlier ones none.
@@ -165,7 +159,7 @@ impl Engine {
         let answer = async move {
             let response = engine.send(path).await?;
             if response.status().is_success() {
-                Ok(response.into_body())
+                Ok(BodyLines::new(response.into_body()))
             } else {
                 Err(engine.refused(response).await)
             }
@@ -176,7 +170,7 @@ impl Engine {
         if self.podman.is_none() {
             tokio::time::timeout(CALL_TIMEOUT, &mut body).await.map_err(|_| self.late(path))??;
         }
-        Ok(Events { body, buffer: BytesMut::new(), socket: self.socket.clone() })
+        Ok(Events { body, socket: self.socket.clone() })
     }
 
     async fn get<T: DeserializeOwned>(&self, path: &str) -> Result<T, EngineError> {
@@ -192,40 +186,30 @@ impl Engine {
                 return Err(self.refused(response).await);
             }
             let (head, body) = response.into_parts();
-            let body = Limited::new(body, ANSWER_BYTES_MAX).collect().await;
-            let body = body.map_err(|e| self.broken(format!("its answer to {path} broke off: {e}")))?;
-            Ok((head.headers, body.to_bytes()))
+            let body =
+                read_body(body, ANSWER_BYTES_MAX).await.map_err(|e| self.broken(format!("{path}: {e}")))?;
+            Ok((head.headers, body))
         };
         tokio::time::timeout(CALL_TIMEOUT, answer).await.map_err(|_| self.late(path))?
     }
 
-    /// Sends a GET on a connection of its own, which costs little on a Unix socket.
     async fn send(&self, path: &str) -> Result<Response<Incoming>, EngineError> {
-        let absent = |error| EngineError { socket: self.socket.clone(), problem: Problem::Absent(error) };
-        let stream = UnixStream::connect(&self.socket).await.map_err(absent)?;
-        let broken = |e: hyper::Error| self.broken(format!("no answer to {path}: {e}"));
-        let (mut sender, connection) =
-            hyper::client::conn::http1::handshake(TokioIo::new(stream)).await.map_err(broken)?;
-        // The task ends with the answer. Errors reach the caller that reads it.
-        tokio::spawn(async move { connection.await.ok() });
         let request = Request::get(format!("{}{path}", self.version))
-            .header(HOST, "localhost")
-            .body(Empty::<Bytes>::new())
+            .body(Bytes::new())
             .map_err(|e| self.broken(format!("{path} is no valid path: {e}")))?;
-        sender.send_request(request).await.map_err(broken)
+        ServerUrl::Unix(self.socket.clone()).send(&TlsSettings::default(), request).await.map_err(|error| {
+            match error {
+                OutboundError::Connect(error) => {
+                    EngineError { socket: self.socket.clone(), problem: Problem::Absent(error) }
+                }
+                OutboundError::Broken(problem) => self.broken(format!("no answer to {path}: {problem}")),
+            }
+        })
     }
 
     async fn refused(&self, response: Response<Incoming>) -> EngineError {
-        #[derive(Deserialize)]
-        struct Refusal {
-            message: String,
-        }
-        let status = response.status();
-        let body = Limited::new(response.into_body(), MESSAGE_BYTES_MAX).collect().await;
-        let body = body.map(|body| body.to_bytes()).unwrap_or_default();
-        let message = serde_json::from_slice(&body)
-            .map_or_else(|_| String::from_utf8_lossy(&body).trim().to_owned(), |Refusal { message }| message);
-        EngineError { socket: self.socket.clone(), problem: Problem::Refused(status, message) }
+        let problem = Problem::Refused(response.status(), read_reason(response.into_body()).await);
+        EngineError { socket: self.socket.clone(), problem }
     }
 
     fn late(&self, path: &str) -> EngineError {
@@ -256,8 +240,7 @@ pub(super) enum EventKind {
 
 /// A stream of events.
 pub(super) struct Events {
-    body: TryMaybeDone<BoxFuture<'static, Result<Incoming, EngineError>>>,
-    buffer: BytesMut,
+    body: TryMaybeDone<BoxFuture<'static, Result<BodyLines, EngineError>>>,
     socket: PathBuf,
 }
 
@@ -265,24 +248,16 @@ impl Events {
     /// Waits for the next event. Cancel-safe. Must not be called again after an error.
     pub(super) async fn next(&mut self) -> Result<Event, EngineError> {
         loop {
-            while let Some(end) = self.buffer.iter().position(|byte| *byte == b'\n') {
-                let event = parse_event(&self.buffer[..end]);
-                self.buffer.advance(end + 1);
-                if let Some(event) = event {
-                    return Ok(event);
-                }
-            }
-            if self.buffer.len() > EVENT_BYTES_MAX {
-                return Err(self.broken(format!("an event is larger than {EVENT_BYTES_MAX} bytes")));
-            }
             (&mut self.body).await?;
-            let body = Pin::new(&mut self.body).output_mut().expect("the answer has begun");
-            match body.frame().await {
-                Some(Ok(frame)) => self.buffer.extend(frame.into_data().unwrap_or_default()),
-                Some(Err(error)) => {
-                    return Err(self.broken(format!("the stream of events broke off: {error}")));
-                }
-                None => return Err(self.broken("it ended the stream of events")),
+            let lines = Pin::new(&mut self.body).output_mut().expect("the answer has begun");
+            let line = lines
+                .next()
+                .await
+                .map_err(|e| self.broken(format!("the stream of events broke off: {e}")))?;
+            if let Some(event) =
+                parse_event(&line.ok_or_else(|| self.broken("it ended the stream of events"))?)
+            {
+                return Ok(event);
             }
         }
     }

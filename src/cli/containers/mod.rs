@@ -4,15 +4,13 @@
 //! root on the host, and the agent must not have it. This process in turn only reads from the engine, and sends
 //! the agent nothing but registrations.
 //!
-//! [`engine`] reads from the engine, [`settings`] and [`ports`] interpret a container, [`instance`] derives its
-//! instances, and [`registrations`] brings the agent up to date. [`sync`] connects them.
+//! [`engine`] reads from the engine, [`ports`] interprets a container, [`instance`] derives its instances, and [`sync`] gives
+//! them to the [registrar](super::registrar).
 
 mod container;
 mod engine;
 mod instance;
 mod ports;
-mod registrations;
-mod settings;
 mod sync;
 mod traefik;
 
@@ -20,13 +18,10 @@ use super::Exit;
 use super::args::Common;
 use super::failure::CliFailure;
 use super::output::Output;
-use super::wrap;
-use crate::client::Client;
+use super::registrar::Registrar;
 use engine::{Engine, EngineError};
 use instance::Planned;
-use registrations::Registrations;
 use serde::Serialize;
-use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
@@ -100,6 +95,11 @@ struct Options {
 }
 
 impl Options {
+    /// What the metadata of all its instances has.
+    fn mark(&self) -> (&str, &str) {
+        (instance::META_ENGINE, &self.engine_name)
+    }
+
     /// The address of an instance that can be reached at every address of the host.
     fn address(&self) -> String {
         self.address.clone().unwrap_or_default()
@@ -121,11 +121,11 @@ pub(super) async fn containers(args: Containers, output: &mut Output<'_>) -> Res
     if args.dry_run {
         return dry_run(&options, output).await;
     }
+    let mut registrar = Registrar::new(&client, options.mark()).also_marked_by(instance::META_ID);
     if args.deregister {
-        return deregister(&options, &client, output).await;
+        return registrar.clear(output).await.map(|()| Exit::Done);
     }
-    let signals = wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
-    sync::keep(&options, &client, signals, output).await
+    sync::keep(&options, registrar, output).await
 }
 
 /// Finds the engine's socket: the given one, that of the environment, or the first that exists.
@@ -177,17 +177,6 @@ impl From<EngineError> for CliFailure {
     }
 }
 
-async fn deregister(options: &Options, client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let mut registrations = Registrations::new(client, options);
-    registrations.apply(&BTreeMap::new()).await?;
-    for notice in registrations.take_notices() {
-        if let registrations::Notice::Deregistered(id) = notice {
-            output.done(format_args!("deregistered {id}"))?;
-        }
-    }
-    Ok(Exit::Done)
-}
-
 /// A row of `--dry-run`.
 #[derive(Debug, Serialize)]
 struct Row {
@@ -222,10 +211,8 @@ async fn dry_run(options: &Options, output: &mut Output<'_>) -> Result<Exit, Cli
             };
             match result {
                 Ok(instance) => {
-                    let definition = &instance.definition;
-                    let address = definition["Address"].as_str().filter(|address| !address.is_empty());
-                    row.address = Some(format!("{}:{}", address.unwrap_or("NODE"), definition["Port"]));
-                    row.service = Some(instance.service);
+                    row.address = Some(instance.endpoint());
+                    row.service = Some(instance.service().to_owned());
                     row.id = Some(instance.id);
                 }
                 Err(why) => row.left_out = Some(why),

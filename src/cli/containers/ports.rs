@@ -2,7 +2,8 @@
 
 use super::Options;
 use super::container::{Binding, Container};
-use super::settings::{Settings, split_list};
+use crate::cli::registrar::instance::ReachedAt;
+use crate::cli::registrar::settings::{LabelSettings, split_list};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::{IpAddr, Ipv4Addr};
@@ -47,18 +48,8 @@ impl Port {
     }
 }
 
-/// Where a port can be reached.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Place {
-    /// The address for callers; empty for the address of the node.
-    pub(super) address: String,
-    /// The address for checks of the agent on this host.
-    pub(super) from_here: IpAddr,
-    pub(super) port: u16,
-}
-
 /// The ports of a container. The error says why other hosts cannot reach a port.
-pub(super) type Places = BTreeMap<Port, Result<Place, String>>;
+pub(super) type Places = BTreeMap<Port, Result<ReachedAt, String>>;
 
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
@@ -67,7 +58,7 @@ const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 /// `network` has the running containers that use the same network.
 pub(super) fn places(
     container: &Container,
-    settings: &Settings,
+    settings: &LabelSettings,
     options: &Options,
     network: &[&Container],
 ) -> Result<Places, String> {
@@ -85,7 +76,7 @@ pub(super) fn places(
         published(&declared, owner, is_shared, options)?
     };
     for other in network.iter().filter(|other| other.id != container.id) {
-        let its_settings = Settings::of(other);
+        let its_settings = other.settings();
         for port in self::declared(other, &its_settings) {
             if let Some(place) = places.get_mut(&port)
                 && PortClaim::of(other, &its_settings, port) > PortClaim::of(container, settings, port)
@@ -108,7 +99,7 @@ enum PortClaim {
 }
 
 impl PortClaim {
-    fn of(container: &Container, settings: &Settings, port: Port) -> Self {
+    fn of(container: &Container, settings: &LabelSettings, port: Port) -> Self {
         let selected = split_list(settings.general("port").unwrap_or_default());
         if selected.iter().any(|text| Port::parse(text) == Some(port))
             || settings.of_port(port.number, "name").is_some()
@@ -125,7 +116,7 @@ impl PortClaim {
 }
 
 /// The ports that the container, its image or a setting names.
-fn declared(container: &Container, settings: &Settings) -> BTreeSet<Port> {
+fn declared(container: &Container, settings: &LabelSettings) -> BTreeSet<Port> {
     let exposed = container.config.exposed_ports.keys().chain(&container.image_ports);
     let mut ports: BTreeSet<Port> = exposed.filter_map(|text| Port::parse(text)).collect();
     ports.extend(
@@ -147,7 +138,8 @@ fn of_host(declared: &BTreeSet<Port>, options: &Options) -> Result<Places, Strin
     if declared.is_empty() {
         return Err("it uses the network of the host and names no port: add the label shoal.port".to_owned());
     }
-    let place = |port: &Port| Place { address: options.address(), from_here: LOOPBACK, port: port.number };
+    let place =
+        |port: &Port| ReachedAt { address: options.address(), from_here: LOOPBACK, port: port.number };
     Ok(declared.iter().map(|port| (*port, Ok(place(port)))).collect())
 }
 
@@ -155,7 +147,7 @@ fn internal(
     declared: &BTreeSet<Port>,
     owner: &Container,
     is_shared: bool,
-    settings: &Settings,
+    settings: &LabelSettings,
 ) -> Result<Places, String> {
     let networks = &owner.network_settings.networks;
     let address = match settings.general("network") {
@@ -174,7 +166,8 @@ fn internal(
     if ports.is_empty() {
         return Err("it names no port: add the label shoal.port".to_owned());
     }
-    let place = |port: &Port| Place { address: address.to_string(), from_here: address, port: port.number };
+    let place =
+        |port: &Port| ReachedAt { address: address.to_string(), from_here: address, port: port.number };
     Ok(ports.iter().map(|port| (*port, Ok(place(port)))).collect())
 }
 
@@ -209,7 +202,7 @@ fn published(
 }
 
 /// Chooses the binding that most hosts can use. Returns `None` without a valid one.
-fn place_of(bindings: &[Binding], options: &Options) -> Option<Result<Place, String>> {
+fn place_of(bindings: &[Binding], options: &Options) -> Option<Result<ReachedAt, String>> {
     let parsed = bindings.iter().filter_map(|binding| {
         let ip = if binding.host_ip.is_empty() {
             Ipv4Addr::UNSPECIFIED.into()
@@ -233,11 +226,11 @@ fn place_of(bindings: &[Binding], options: &Options) -> Option<Result<Place, Str
         None if ip.is_unspecified() => String::new(),
         None => ip.to_string(),
     };
-    Some(Ok(Place { address, from_here, port }))
+    Some(Ok(ReachedAt { address, from_here, port }))
 }
 
 /// Reduces the ports to those that the setting `port` names, if there is one.
-fn choose(mut places: Places, settings: &Settings) -> Result<Places, String> {
+fn choose(mut places: Places, settings: &LabelSettings) -> Result<Places, String> {
     let Some(list) = settings.general("port") else { return Ok(places) };
     for text in split_list(list) {
         let port = Port::parse(&text)

@@ -10,29 +10,22 @@ use super::Options;
 use super::container::Container;
 use super::engine::{Engine, EngineError, Event, EventKind, Events};
 use super::instance::{META_NAME, plan};
-use super::registrations::{Notice, Registrations, Wanted};
 use crate::cli::Exit;
 use crate::cli::failure::CliFailure;
 use crate::cli::output::Output;
-use crate::client::{Client, Error};
+use crate::cli::registrar::{Outage, RETRY_PAUSE, Registrar, RegistrarPlan, ticks, until_signal};
+use crate::client::Client;
 use futures_util::{FutureExt as _, StreamExt as _, stream};
-use nix::sys::signal::Signal;
 use std::collections::{BTreeMap, BTreeSet};
-use std::future::pending;
 use std::time::Duration;
-use tokio::sync::mpsc::UnboundedReceiver;
-use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep, sleep_until};
+use tokio::time::{Instant, sleep};
 
 /// Number of containers that the engine describes at once.
 const INSPECTED_AT_ONCE: usize = 16;
-/// Pause before asking an engine or an agent again that did not answer.
-const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often to read the whole list, although events report each change.
 const LIST_INTERVAL: Duration = Duration::from_secs(60);
 /// The same for an engine that does not report stop signals. A container that takes longer to stop is drained.
 const LIST_INTERVAL_WITHOUT_SIGNALS: Duration = Duration::from_secs(1);
-/// How often to check that the agent still has the registrations.
-const VERIFY_INTERVAL: Duration = Duration::from_secs(5);
 /// A container that still runs this long after its stop signal has ignored it.
 const STOP_MAX: Duration = Duration::from_secs(600);
 
@@ -145,72 +138,54 @@ impl From<CliFailure> for Ended {
 /// Keeps the registrations up to date until a signal ends it. SIGHUP reads everything again.
 pub(super) async fn keep(
     options: &Options,
-    client: &Client,
-    mut signals: UnboundedReceiver<Signal>,
+    registrar: Registrar<'_, Client>,
     output: &mut Output<'_>,
 ) -> Result<Exit, CliFailure> {
-    let mut sync = Sync {
-        options,
-        registrations: Registrations::new(client, options),
-        containers: Containers::default(),
-        output,
-        left_out: BTreeMap::new(),
-        is_engine_away: false,
-        is_agent_away: false,
-    };
-    loop {
-        let round = async {
-            let Err(ended) = sync.follow().await;
-            if let Ended::Engine(error) = &ended {
-                sync.report_engine(error);
-                sleep(RETRY_PAUSE).await;
+    let engine = Outage::new("the container engine");
+    let mut sync = Sync { options, registrar, containers: Containers::default(), output, engine };
+    until_signal(async || {
+        loop {
+            match sync.follow().await {
+                Err(Ended::Output(failure)) => return Err(failure),
+                Err(Ended::Engine(error)) => {
+                    let text = format!("{error}; the registrations remain, retrying{}", error.hint());
+                    sync.engine.begin(text, sync.output);
+                    sleep(RETRY_PAUSE).await;
+                }
             }
-            ended
-        };
-        tokio::select! {
-            ended = round => if let Ended::Output(failure) = ended { return Err(failure) },
-            signal = signals.recv() => if signal != Some(Signal::SIGHUP) { return Ok(Exit::Done) },
         }
-    }
+    })
+    .await
 }
 
-struct Sync<'a, 'b> {
+struct Sync<'a, 'b, 'c> {
     options: &'a Options,
-    registrations: Registrations<'a>,
+    registrar: Registrar<'c, Client>,
     containers: Containers,
     output: &'a mut Output<'b>,
-    /// The ports that are not registered, with the reason, to say each once.
-    left_out: BTreeMap<String, String>,
-    is_engine_away: bool,
-    is_agent_away: bool,
+    engine: Outage,
 }
 
-impl Sync<'_, '_> {
+impl Sync<'_, '_, '_> {
     /// Reads all containers, and then follows the engine's events.
     async fn follow(&mut self) -> Result<std::convert::Infallible, Ended> {
         let engine = Engine::connect(&self.options.engine).await?;
         // The events begin before the list, so that no change is lost between them.
         let mut events = engine.events().await?;
         self.containers.read_all(&engine).await?;
-        if std::mem::take(&mut self.is_engine_away) {
-            self.output.note("the container engine is back");
-        }
+        self.engine.end(self.output);
         let every = if engine.reports_stop_signals() { LIST_INTERVAL } else { LIST_INTERVAL_WITHOUT_SIGNALS };
-        let (mut lists, mut verifications) = (ticks(every), ticks(VERIFY_INTERVAL));
+        let mut lists = ticks(every);
         loop {
-            let retry_at = self.update().await?;
+            self.registrar.update(&self.wanted(), self.output).await?;
             let event = tokio::select! {
                 event = events.next() => Some(event?),
                 _ = lists.tick() => {
                     self.containers.read_all(&engine).await?;
-                    self.registrations.retry_refused();
+                    self.registrar.registrations.retry_refused();
                     None
                 }
-                _ = verifications.tick() => {
-                    self.registrations.distrust();
-                    None
-                }
-                () = until(retry_at) => None,
+                () = self.registrar.due() => None,
             };
             if let Some(event) = event {
                 self.handle_events(&engine, event, &mut events).await?;
@@ -246,37 +221,9 @@ impl Sync<'_, '_> {
         self.containers.read(engine, changed).await
     }
 
-    /// Brings the agent up to date. If it does not answer, returns when to try again.
-    async fn update(&mut self) -> Result<Option<Instant>, CliFailure> {
-        let wanted = self.wanted();
-        let result = self.registrations.apply(&wanted).await;
-        for notice in self.registrations.take_notices() {
-            match notice {
-                Notice::Registered(id) => self.output.done(format_args!("registered {id}"))?,
-                Notice::Deregistered(id) => self.output.done(format_args!("deregistered {id}"))?,
-                Notice::Problem(text) => self.output.error(text),
-            }
-        }
-        self.output.flush()?;
-        match result {
-            Ok(()) => {
-                if std::mem::take(&mut self.is_agent_away) {
-                    self.output.note("the agent is back");
-                }
-                Ok(None)
-            }
-            Err(error) => {
-                self.registrations.distrust();
-                self.report_agent(&error);
-                Ok(Some(Instant::now() + RETRY_PAUSE))
-            }
-        }
-    }
-
-    /// The instances of all containers, by id.
-    fn wanted(&mut self) -> BTreeMap<String, Wanted> {
-        let mut wanted = BTreeMap::<String, Wanted>::new();
-        let mut left_out = BTreeMap::new();
+    /// The instances of all containers.
+    fn wanted(&self) -> RegistrarPlan {
+        let RegistrarPlan { mut wanted, mut left_out } = RegistrarPlan::default();
         let mut leave_out = |what: String, why: String| left_out.insert(what, why);
         for (container, ports) in self.containers.plan(self.options) {
             let name = container.name();
@@ -292,48 +239,16 @@ impl Sync<'_, '_> {
                 };
                 let id = instance.id.clone();
                 // Of two containers that want one id, the later one gets it, as after a replacement.
-                let run = format!("{} {}", container.state.started_at, container.id);
-                if wanted.get(&id).is_some_and(|other| other.run > run) {
+                if wanted.get(&id).is_some_and(|other| other.run > instance.run) {
                     leave_out(what, format!("a later container has the id {id}"));
                     continue;
                 }
-                if let Some(earlier) = wanted.insert(id.clone(), Wanted { instance, run }) {
-                    let earlier = earlier.instance.definition["Meta"][META_NAME].as_str().unwrap_or_default();
+                if let Some(earlier) = wanted.insert(id.clone(), instance) {
+                    let earlier = earlier.definition["Meta"][META_NAME].as_str().unwrap_or_default();
                     leave_out(earlier.to_owned(), format!("the later container {name} has the same id {id}"));
                 }
             }
         }
-        for (what, why) in &left_out {
-            if self.left_out.get(what) != Some(why) {
-                self.output.note(format_args!("left out {what}: {why}"));
-            }
-        }
-        self.left_out = left_out;
-        wanted
-    }
-
-    fn report_engine(&mut self, error: &EngineError) {
-        if !std::mem::replace(&mut self.is_engine_away, true) {
-            self.output.error(format_args!("{error}; the registrations remain, retrying{}", error.hint()));
-        }
-    }
-
-    fn report_agent(&mut self, error: &Error) {
-        if !std::mem::replace(&mut self.is_agent_away, true) {
-            self.output.error(format_args!("{error}; retrying"));
-        }
-    }
-}
-
-fn ticks(every: Duration) -> Interval {
-    let mut ticks = interval_at(Instant::now() + every, every);
-    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
-    ticks
-}
-
-async fn until(moment: Option<Instant>) {
-    match moment {
-        Some(moment) => sleep_until(moment).await,
-        None => pending().await,
+        RegistrarPlan { wanted, left_out }
     }
 }

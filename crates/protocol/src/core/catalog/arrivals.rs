@@ -131,13 +131,11 @@ mod tests {
             let mut reported = Vec::new();
             for at in order {
                 let changed = reader.apply_record(&records[at]).expect("accepted").changed;
-                reported.extend(changed.into_iter().filter(|key| match key {
-                    EntryKey::Service(id) => matches!(reader.service(OWNER, id), ServiceState::Whole(_)),
-                    _ => false,
-                }));
+                reported.extend(changed);
+                let place = |key: EntryKey| reported.iter().position(|it| *it == key);
                 for n in (0..6).filter(|n| is_shown(&reader, *n)) {
                     prop_assert!(reader.packed(OWNER, &check(n).0).is_some(), "web{n} has no check yet");
-                    prop_assert!(reported.contains(&service(n).0), "web{n} was not reported");
+                    prop_assert!(place(service(n).0) > place(check(n).0), "web{n} is not reported after its check");
                 }
             }
             prop_assert!((0..6).all(|n| is_shown(&reader, n)));

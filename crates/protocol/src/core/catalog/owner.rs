@@ -355,14 +355,14 @@ impl Owner {
         let shown = self.shown(kind, id).map(|(_, _, e)| e);
         let is_new_instance =
             kind == SERVICE_KIND && !entry.is_deleted() && (shown.is_none() || self.is_waiting(kind, id));
-        let changed = match shown {
-            Some(known) => differs_visibly(known, &entry),
+        let differs = match shown {
+            Some(known) => is_new_instance || differs_visibly(known, &entry),
             None => !entry.is_deleted(),
         };
         let failed =
             |known| record::unpack_check(known).is_some_and(|it| it.status() != CheckStatus::Passing);
         let is_late = entry.is_deleted() && shown.is_some_and(failed);
-        let changed = if changed && !is_late { vec![entry.key()] } else { Vec::new() };
+        let key = (differs && !is_late).then(|| entry.key());
         if kind == CHECK_KIND && entry.is_deleted() && shown.is_none() {
             self.arrivals.deleted_unseen_check(version);
         }
@@ -387,6 +387,8 @@ impl Owner {
         self.table.insert(version, entry);
         let newest = is_new_instance.then(|| self.newest());
         self.arrivals.arrived(version, newest, &self.table);
+        // An instance that waits is reported when it is released, after its checks. Readers handle reports in order.
+        let changed = key.filter(|_| !self.arrivals.is_waiting(version)).into_iter().collect();
         MergeOutcome { news: true, changed, ..MergeOutcome::default() }
     }
 

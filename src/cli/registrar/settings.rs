@@ -1,11 +1,10 @@
-//! What a container says about its services, in labels and environment variables.
+//! What a container says about its services in labels and environment variables, and a pod in annotations.
 //!
 //! Two notations mean the same: `shoal.check.http` and registrator's `SERVICE_CHECK_HTTP`. With the number of a
 //! container port, as in `shoal.80.name` or `SERVICE_80_NAME`, a setting applies to that port only. A label
 //! overrides an environment variable, and Shoal's own notation overrides the other.
 
-use super::super::suggest::nearest;
-use super::container::Container;
+use crate::cli::suggest::nearest;
 use std::collections::BTreeMap;
 
 /// The settings that exist, by their names in this module.
@@ -42,17 +41,21 @@ const OWN_KEYS: &[&str] = &["port", "network", "priority", "all_instances"];
 const META: &str = "meta ";
 
 #[derive(Debug, Default)]
-pub(super) struct Settings {
+pub(in crate::cli) struct LabelSettings {
     general: BTreeMap<String, String>,
     of_ports: BTreeMap<u16, BTreeMap<String, String>>,
     /// Own labels that do not exist, without `shoal.`.
     unknown: Vec<String>,
 }
 
-impl Settings {
-    pub(super) fn of(container: &Container) -> Self {
+impl LabelSettings {
+    /// `env` has lines of `NAME=VALUE`. Of two labels with one name, the later one counts.
+    pub(in crate::cli) fn new<'a>(
+        env: &[String],
+        labels: impl Iterator<Item = (&'a String, &'a String)> + Clone,
+    ) -> Self {
         let mut settings = Self::default();
-        for (name, value) in container.config.env.iter().filter_map(|line| line.split_once('=')) {
+        for (name, value) in env.iter().filter_map(|line| line.split_once('=')) {
             if let Some((port, key)) = registrator_key(name)
                 // Other variables may hold secrets, so they do not become metadata.
                 && is_registrators(&key)
@@ -60,13 +63,13 @@ impl Settings {
                 settings.insert(port, key, value);
             }
         }
-        for (name, value) in &container.config.labels {
+        for (name, value) in labels.clone() {
             if let Some((port, key)) = registrator_key(name) {
                 let key = if is_registrators(&key) { key } else { format!("{META}{key}") };
                 settings.insert(port, key, value);
             }
         }
-        for (name, value) in &container.config.labels {
+        for (name, value) in labels {
             let Some(name) = name.strip_prefix("shoal.") else { continue };
             let (port, key) = own_key(name);
             if KEYS.contains(&key.as_str()) || key.starts_with(META) {
@@ -85,7 +88,7 @@ impl Settings {
 
     /// Names the labels that begin with `shoal.` and have no meaning, each with the most similar one that exists. If
     /// there is none, the text lists all that exist.
-    pub(super) fn unknown(&self) -> Option<String> {
+    pub(in crate::cli) fn unknown(&self) -> Option<String> {
         let existing: Vec<String> =
             KEYS.iter().filter(|key| **key != "check_cmd").map(|key| label(key)).collect();
         let mut names = Vec::new();
@@ -104,12 +107,12 @@ impl Settings {
     }
 
     /// The ports that have settings of their own.
-    pub(super) fn ports(&self) -> impl Iterator<Item = u16> {
+    pub(in crate::cli) fn ports(&self) -> impl Iterator<Item = u16> {
         self.of_ports.keys().copied()
     }
 
     /// A setting of the port itself. An empty one counts as missing.
-    pub(super) fn of_port(&self, port: u16, key: &str) -> Option<&str> {
+    pub(in crate::cli) fn of_port(&self, port: u16, key: &str) -> Option<&str> {
         self.of_ports
             .get(&port)
             .and_then(|of| of.get(key))
@@ -118,35 +121,58 @@ impl Settings {
     }
 
     /// A setting of the whole container.
-    pub(super) fn general(&self, key: &str) -> Option<&str> {
+    pub(in crate::cli) fn general(&self, key: &str) -> Option<&str> {
         self.general.get(key).map(String::as_str).filter(|value| !value.is_empty())
     }
 
     /// The setting that applies to a port.
-    pub(super) fn get(&self, port: u16, key: &str) -> Option<&str> {
+    pub(in crate::cli) fn get(&self, port: u16, key: &str) -> Option<&str> {
         self.of_port(port, key).or_else(|| self.general(key))
     }
 
     /// Whether a switch is on. registrator takes every text for "on"; here `false`, `no`, `off` and `0` are off.
-    pub(super) fn is_on(&self, port: u16, key: &str) -> bool {
+    pub(in crate::cli) fn is_on(&self, port: u16, key: &str) -> bool {
         self.get(port, key).is_some_and(is_on)
     }
 
     /// Whether a port is to be ignored. As in registrator, an empty setting of the port overrides that of the container.
-    pub(super) fn is_ignored(&self, port: u16) -> bool {
+    pub(in crate::cli) fn is_ignored(&self, port: u16) -> bool {
         let of_port = self.of_ports.get(&port).and_then(|of| of.get("ignore"));
         of_port.or_else(|| self.general.get("ignore")).is_some_and(|value| is_on(value))
     }
 
+    pub(in crate::cli) fn is_all_ignored(&self) -> bool {
+        self.general("ignore").is_some_and(is_on) && self.ports().all(|port| self.is_ignored(port))
+    }
+
+    /// Whether a setting exists, for all ports or for one.
+    pub(in crate::cli) fn has(&self, key: &str) -> bool {
+        self.general(key).is_some() || self.ports().any(|port| self.of_port(port, key).is_some())
+    }
+
+    /// The name of the service on a port, by registrator's rules: with other ports, it gets the port as a suffix.
+    pub(in crate::cli) fn service_name(
+        &self,
+        port: u16,
+        has_others: bool,
+        default: impl FnOnce() -> String,
+    ) -> String {
+        if let Some(name) = self.of_port(port, "name") {
+            return name.to_owned();
+        }
+        let name = self.general("name").map_or_else(default, str::to_owned);
+        if has_others { format!("{name}-{port}") } else { name }
+    }
+
     /// The metadata of a port.
-    pub(super) fn meta(&self, port: u16) -> BTreeMap<String, String> {
+    pub(in crate::cli) fn meta(&self, port: u16) -> BTreeMap<String, String> {
         let of_port = self.of_ports.get(&port).into_iter().flatten();
         let all = self.general.iter().chain(of_port);
         all.filter_map(|(key, value)| Some((key.strip_prefix(META)?.to_owned(), value.clone()))).collect()
     }
 }
 
-pub(super) fn is_on(value: &str) -> bool {
+pub(in crate::cli) fn is_on(value: &str) -> bool {
     !matches!(value.to_ascii_lowercase().as_str(), "" | "false" | "no" | "off" | "0")
 }
 
@@ -188,7 +214,7 @@ fn label(key: &str) -> String {
 }
 
 /// Splits a list at its commas. `\,` is a comma inside of an item.
-pub(super) fn split_list(text: &str) -> Vec<String> {
+pub(in crate::cli) fn split_list(text: &str) -> Vec<String> {
     let mut items = vec![String::new()];
     let mut rest = text.chars().peekable();
     while let Some(c) = rest.next() {
@@ -204,16 +230,13 @@ pub(super) fn split_list(text: &str) -> Vec<String> {
 
 #[cfg(test)]
 mod tests {
-    use super::super::container::Config;
     use super::*;
 
-    fn settings(env: &[&str], labels: &[(&str, &str)]) -> Settings {
-        let config = Config {
-            env: env.iter().map(|&line| line.to_owned()).collect(),
-            labels: labels.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect(),
-            ..Config::default()
-        };
-        Settings::of(&Container { config, ..Container::default() })
+    fn settings(env: &[&str], labels: &[(&str, &str)]) -> LabelSettings {
+        let env: Vec<_> = env.iter().map(|&line| line.to_owned()).collect();
+        let labels: BTreeMap<_, _> =
+            labels.iter().map(|&(name, value)| (name.to_owned(), value.to_owned())).collect();
+        LabelSettings::new(&env, labels.iter())
     }
 
     #[test]

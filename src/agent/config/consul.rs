@@ -1,0 +1,82 @@
+//! The settings for Consul's servers, which get requests for keys, sessions and ACLs; see `docs/consul.md`.
+
+use super::access::read_token;
+use super::{ConfigFault, RawConfig};
+use crate::api::ConsulServers;
+use crate::api::access::{Allowed, Token};
+use crate::outbound::{ServerUrl, TlsFiles, TlsSettings};
+use std::path::{Path, PathBuf};
+
+pub(in crate::agent) const KEYS: &[&str] = &[
+    "consul",
+    "consul_token_file",
+    "consul_ca_file",
+    "consul_cert_file",
+    "consul_key_file",
+    "consul_server_name",
+];
+/// A request may try each of them.
+const SERVERS_MAX: usize = 16;
+
+#[derive(Debug, Clone, Default)]
+pub(super) struct ConsulConfig {
+    urls: Vec<ServerUrl>,
+    token_file: Option<PathBuf>,
+    token: Option<Token>,
+    files: TlsFiles,
+    tls: TlsSettings,
+}
+
+impl ConsulConfig {
+    pub(super) fn from_raw(raw: &RawConfig) -> Result<Self, ConfigFault> {
+        let want = format!("at most {SERVERS_MAX} of {}", ServerUrl::WANT);
+        let urls: Option<Vec<_>> =
+            raw.texts("consul", &want)?.iter().map(|url| ServerUrl::parse(url)).collect();
+        let urls = urls.filter(|urls| urls.len() <= SERVERS_MAX).ok_or_else(|| raw.fault("consul", want))?;
+        let path = |key| raw.parsed(key, "a path", |text| Some(PathBuf::from(text)));
+        let files = TlsFiles {
+            ca: path("consul_ca_file")?,
+            cert: path("consul_cert_file")?,
+            key: path("consul_key_file")?,
+            server_name: raw.text("consul_server_name", "a host name")?.map(str::to_owned),
+        };
+        let token_file = path("consul_token_file")?;
+        Ok(Self {
+            urls,
+            token: token_file
+                .as_deref()
+                .map(|path| read_token(raw, "consul_token_file", path))
+                .transpose()?,
+            token_file,
+            tls: files
+                .load()
+                .map_err(|problem| raw.fault("consul", format!("usable files for TLS: {problem}")))?,
+            files,
+        })
+    }
+
+    /// `None` without servers. `allowed` is the rule `access.consul`.
+    pub(super) fn servers(&self, allowed: Option<Allowed>) -> Option<ConsulServers> {
+        let Self { urls, tls, token, .. } = self.clone();
+        (!urls.is_empty()).then(|| ConsulServers::new(urls, tls, token, allowed))
+    }
+
+    fn paths(&self) -> [Option<&Path>; 4] {
+        [&self.token_file, &self.files.ca, &self.files.cert, &self.files.key].map(Option::as_deref)
+    }
+
+    pub(super) fn used_files(&self) -> impl Iterator<Item = &Path> {
+        self.paths().into_iter().flatten()
+    }
+
+    pub(super) fn show(&self, table: &mut toml::Table) {
+        table.insert(
+            "consul".to_owned(),
+            self.urls.iter().map(ToString::to_string).collect::<Vec<_>>().into(),
+        );
+        let paths = self.paths().map(|path| path.map(|path| path.to_string_lossy().into_owned()));
+        for (key, text) in KEYS[1..].iter().zip(paths.into_iter().chain([self.files.server_name.clone()])) {
+            table.extend(text.map(|text| ((*key).to_owned(), text.into())));
+        }
+    }
+}

@@ -1,0 +1,140 @@
+//! `consul`: keeps the services of this host's Consul agent in Shoal, and those of Shoal in Consul.
+//!
+//! Each host copies only its own services, so no process writes for the whole cluster, and a copy fails with its host in
+//! both directories. [`agent`] speaks with Consul, [`original`] reads what an agent has, [`copies`] derives what the other one
+//! should have, and [`sync`] connects them. [`diff`] compares the results.
+
+mod agent;
+mod copies;
+mod diff;
+mod original;
+mod sync;
+
+use super::Exit;
+use super::args::Common;
+use super::failure::CliFailure;
+use super::output::Output;
+use super::registrar::{Registrar, server_url, until_signal};
+use crate::client::Client;
+use crate::outbound::{ServerUrl, TlsFiles};
+use agent::ConsulAgent;
+use copies::MARK_KEY;
+use original::Directory;
+use std::path::PathBuf;
+
+/// Flags of `shoal consul`.
+#[derive(Debug, clap::Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Copies have the id consul:ID or shoal:ID, and the checks of their original. An instance that is registered\n\
+    with both agents is not copied. When this command ends, copies stay in use for a minute, and are\n\
+    removed ten minutes later. docs/consul.md has the steps of a migration.\n\n\
+    Consul's own variables apply, also CONSUL_HTTP_TOKEN and CONSUL_HTTP_SSL.\n\n\
+    Examples:\n  shoal consul\n  shoal consul --from --consul 127.0.0.1:8510\n  shoal consul diff"
+)]
+pub struct ConsulCommand {
+    #[command(subcommand)]
+    comparison: Option<ConsulComparison>,
+
+    /// Only copy from Consul to Shoal
+    #[arg(long, conflicts_with = "to")]
+    from: bool,
+
+    /// Only copy from Shoal to Consul
+    #[arg(long)]
+    to: bool,
+
+    /// Deregister the copies of this host, and end
+    #[arg(long)]
+    deregister: bool,
+
+    #[command(flatten)]
+    agents: BothAgents,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum ConsulComparison {
+    /// List the instances that only one directory has, or whose health differs
+    #[command(after_help = "Compares the whole cluster, by service, address and port.\n\
+        JSON fields: service, address, node, consul, shoal (the health there, or null).\n\
+        Exit code 1: there is a difference.")]
+    Diff(BothAgents),
+}
+
+#[derive(Debug, clap::Args)]
+struct BothAgents {
+    /// This host's Consul agent: HOST:PORT, https://HOST:PORT or unix:///PATH
+    #[allow(rustdoc::bare_urls, reason = "a help text")]
+    #[arg(long, value_name = "URL", env = "CONSUL_HTTP_ADDR", hide_env_values = true, default_value = "127.0.0.1:8500", value_parser = server_url)]
+    consul: ServerUrl,
+
+    /// File with Consul's ACL token
+    #[arg(long, value_name = "FILE", env = "CONSUL_HTTP_TOKEN_FILE", hide_env_values = true)]
+    token_file: Option<PathBuf>,
+
+    /// Authority of Consul's certificate [default: those that the host trusts]
+    #[arg(long, value_name = "FILE", env = "CONSUL_CACERT", hide_env_values = true)]
+    ca_file: Option<PathBuf>,
+
+    /// Certificate to show to Consul
+    #[arg(long, value_name = "FILE", env = "CONSUL_CLIENT_CERT", hide_env_values = true)]
+    cert_file: Option<PathBuf>,
+
+    /// Key of that certificate
+    #[arg(long, value_name = "FILE", env = "CONSUL_CLIENT_KEY", hide_env_values = true)]
+    key_file: Option<PathBuf>,
+
+    /// Name in Consul's certificate [default: the host of its URL]
+    #[arg(long, value_name = "NAME", env = "CONSUL_TLS_SERVER_NAME", hide_env_values = true)]
+    tls_server_name: Option<String>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl BothAgents {
+    fn connect(&self, output: &mut Output<'_>) -> Result<(ConsulAgent, Client), CliFailure> {
+        let files = TlsFiles {
+            ca: self.ca_file.clone(),
+            cert: self.cert_file.clone(),
+            key: self.key_file.clone(),
+            server_name: self.tls_server_name.clone(),
+        };
+        let mut url = self.consul.clone();
+        if let ServerUrl::Tcp { is_tls, .. } = &mut url {
+            *is_tls |=
+                std::env::var("CONSUL_HTTP_SSL").is_ok_and(|on| super::registrar::settings::is_on(&on));
+        }
+        let consul = ConsulAgent {
+            url,
+            tls: files.load().map_err(CliFailure::usage)?,
+            token_file: self.token_file.clone(),
+            token: std::env::var("CONSUL_HTTP_TOKEN").ok().filter(|token| !token.is_empty()),
+        };
+        Ok((consul, self.common.client(output)?))
+    }
+}
+
+pub(super) async fn consul(args: ConsulCommand, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+    if let Some(ConsulComparison::Diff(agents)) = args.comparison {
+        let (consul, shoal) = agents.connect(output)?;
+        return diff::diff(&consul, &shoal, output).await;
+    }
+    let (from, to) = (!args.to, !args.from);
+    if args.deregister {
+        let (consul, shoal) = args.agents.connect(output)?;
+        if from {
+            Registrar::new(&shoal, (MARK_KEY, ConsulAgent::ORIGIN)).clear(output).await?;
+        }
+        if to {
+            consul.node().await?;
+            Registrar::new(&consul, (MARK_KEY, Client::ORIGIN)).clear(output).await?;
+        }
+        return Ok(Exit::Done);
+    }
+    until_signal(async || {
+        let (consul, shoal) = args.agents.connect(output)?;
+        sync::keep(&consul, &shoal, (from, to), output).await
+    })
+    .await
+}

@@ -1,0 +1,98 @@
+//! TLS for requests: which servers to trust, and the certificate to show them.
+
+use crate::os;
+use rustls::crypto::aws_lc_rs;
+use rustls::pki_types::pem::PemObject;
+use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
+use rustls::{ClientConfig, RootCertStore};
+use std::io::{self, Read as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, OnceLock};
+use tokio::net::TcpStream;
+use tokio_rustls::TlsConnector;
+use tokio_rustls::client::TlsStream;
+
+/// Maximum size of a file in bytes. All public authorities together take 0.3 MB.
+const FILE_BYTES_MAX: u64 = 4 << 20;
+
+/// What the user has set. All files are in PEM.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct TlsFiles {
+    /// The authorities to trust, in place of those that the host trusts.
+    pub(crate) ca: Option<PathBuf>,
+    pub(crate) cert: Option<PathBuf>,
+    pub(crate) key: Option<PathBuf>,
+    /// The name that the server's certificate must have, in place of that in its URL.
+    pub(crate) server_name: Option<String>,
+}
+
+/// The default trusts what the host trusts, and reads that at the first connection.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct TlsSettings {
+    config: OnceLock<Arc<ClientConfig>>,
+    server_name: Option<String>,
+}
+
+impl TlsFiles {
+    /// Reads the files. The error names the file and what was expected.
+    pub(crate) fn load(&self) -> Result<TlsSettings, String> {
+        let settings = TlsSettings { config: OnceLock::new(), server_name: self.server_name.clone() };
+        let config = match (&self.ca, &self.cert, &self.key) {
+            (None, None, None) => return Ok(settings),
+            (ca, None, None) => trusting(ca.as_deref().map(certificates).transpose()?).with_no_client_auth(),
+            (ca, Some(cert), Some(key)) => {
+                let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| {
+                    format!("{}: expected a private key in PEM, without a password", key.display())
+                })?;
+                trusting(ca.as_deref().map(certificates).transpose()?)
+                    .with_client_auth_cert(certificates(cert)?, private)
+                    .map_err(|e| format!("{}: expected the key of {}: {e}", key.display(), cert.display()))?
+            }
+            (_, Some(one), None) | (_, None, Some(one)) => {
+                return Err(format!("{}: expected both a certificate and its key", one.display()));
+            }
+        };
+        Ok(TlsSettings { config: Arc::new(config).into(), ..settings })
+    }
+}
+
+impl TlsSettings {
+    pub(super) async fn connect(&self, host: &str, stream: TcpStream) -> io::Result<TlsStream<TcpStream>> {
+        let name = self.server_name.as_deref().unwrap_or(host);
+        let name = ServerName::try_from(name.to_owned()).map_err(|_| {
+            io::Error::other(format!("server name {name:?}: expected a host name or an address"))
+        })?;
+        let config = self.config.get_or_init(|| Arc::new(trusting(None).with_no_client_auth()));
+        TlsConnector::from(Arc::clone(config)).connect(name, stream).await
+    }
+}
+
+fn trusting(
+    authorities: Option<Vec<CertificateDer<'static>>>,
+) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
+    let mut roots = RootCertStore::empty();
+    roots.add_parsable_certificates(authorities.unwrap_or_else(|| os::trusted_certificates().0));
+    ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
+        .with_safe_default_protocol_versions()
+        .expect("the provider has cipher suites for them")
+        .with_root_certificates(roots)
+}
+
+fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+    let all = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>();
+    all.ok()
+        .filter(|all| !all.is_empty())
+        .ok_or_else(|| format!("{}: expected certificates in PEM", path.display()))
+}
+
+fn read(path: &Path) -> Result<Vec<u8>, String> {
+    let read = || {
+        if !path.metadata()?.is_file() {
+            return Err(io::Error::other("expected a regular file"));
+        }
+        let mut bytes = Vec::new();
+        std::fs::File::open(path)?.take(FILE_BYTES_MAX).read_to_end(&mut bytes)?;
+        Ok(bytes.strip_prefix("\u{feff}".as_bytes()).unwrap_or(&bytes).to_vec())
+    };
+    read().map_err(|e: io::Error| format!("cannot read {}: {e}", path.display()))
+}
