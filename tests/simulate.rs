@@ -2,6 +2,9 @@
 
 #![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
 
+#[path = "support/agent_process.rs"]
+mod support;
+
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -259,4 +262,45 @@ repeat = { pause = "200ms", until = "50s" }
     }
     let first = |mode| figure(mode, "silenced_first_p50").expect("some node was marked failed");
     assert!(first("shoal") * 1.5 < first("swim"), "{} and {}", first("shoal"), first("swim"));
+}
+
+#[test]
+fn exported_cluster_answers_questions() {
+    let (places, dir) = ([(); 3].map(|()| support::Place::new()), Dir::new());
+    let first = places[0].start("h0", &["--tag", "zone=$a \"1\"", "--profile", "fast"]);
+    let others =
+        [1, 2].map(|n| places[n].start(&format!("h{n}"), &["--tag", "zone=b", "--join", &first.gossip()]));
+    for agent in [&first, &others[0], &others[1]] {
+        agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80, "Priority": 2}"#);
+    }
+    let socket = first.socket().to_string_lossy();
+    let exported = support::poll(PATIENCE, || {
+        let (_, text, notes) = run(&["--from-cluster", "--socket", &socket]);
+        let is_whole = text.contains("[[latencies]]") && text.contains("names = [\"h1\", \"h2\"]");
+        (is_whole && text.matches("priority = 2").count() == 2).then_some((text, notes))
+    });
+    let (text, notes) = exported.expect("the agent learns the cluster");
+    assert!(text.contains("profile = \"fast\"") && !text.contains("probe_interval"), "{text}");
+    assert!(notes.contains("not learned: the settings of other agents"), "{notes}");
+    let (code, _, err) = run(&["--from-cluster", "--by", "room", "--socket", &socket]);
+    assert!(code == 2 && err.contains("--by room: expected a tag"), "{err}");
+
+    let (file, out) = (dir.file("mine.toml", &text), dir.path("out"));
+    let (code, answers, err) = run(&[&file, "--what", "zone-cut,migration", "--out", &out.to_string_lossy()]);
+    assert_eq!(code, 0, "{err}");
+    assert!(answers.starts_with("Zone $a \"1\", 1 of 3 hosts, is cut off"), "{answers}");
+    assert!(
+        answers.contains("Better with suspicion_min") && answers.matches("Not simulated").count() == 1,
+        "{answers}"
+    );
+    let page = read(&out.join("migration-compare/report.html"));
+    assert!(page.contains("Side by side") && page.contains("migration-remedy: zone=b"), "{page}");
+
+    let saved = out.join("migration/scenario.toml");
+    let (code, both, err) = run(&[&file, &saved.to_string_lossy(), "--compare"]);
+    assert!(
+        code == 0 && both.contains("side by side") && both.contains("false_failures_total"),
+        "{both}{err}"
+    );
+    assert!(both.contains("has no expectations") && !both.contains("met all"), "{both}");
 }

@@ -14,6 +14,7 @@ import sys
 import tempfile
 import threading
 import time
+from collections.abc import Callable
 from pathlib import Path
 
 from agents import Agent, Failure, poll
@@ -110,11 +111,15 @@ def roll(rollout: Rollout, daemon: DaemonPod) -> None:
         time.sleep(8)  # Longer than other agents take to mark this one as failed.
         daemon.start("agent")
 
-    outages = {
+    def restart_agent() -> None:
+        daemon.kill("agent")
+        daemon.start("agent")
+
+    outages: dict[int, tuple[Callable[[], None], Callable[[], None]]] = {
         40: (restart_server, lambda: None),
         80: (update_daemon_set, lambda: daemon.start("pods")),
         120: (lambda: daemon.kill("pods"), lambda: daemon.start("pods")),
-        160: (lambda: (daemon.kill("agent"), daemon.start("agent")), lambda: None),
+        160: (restart_agent, lambda: None),
     }
     for n in range(0, PODS, 2):
         begin, end = outages.get(n, (lambda: None, lambda: None))

@@ -72,8 +72,15 @@ class Migration:
             except OSError:
                 return False
 
+        # A restarted Consul has critical checks until they have run, and the catalogs may not show that yet.
+        for host in (host for host in self.clients if "consul" in host.processes):
+            poll(f"{what}: checks of {host.name} pass", partial(self._passes, host), PATIENCE_S)
         poll(f"{what}: all instances pass", is_whole, PATIENCE_S)
         poll(f"{what}: diff is empty", lambda: self.diff() == "", PATIENCE_S)
+
+    @staticmethod
+    def _passes(host: Host) -> bool:
+        return all(it["Status"] == "passing" for it in host.ask(host.consul_port, "GET", "/v1/agent/checks").values())
 
     def diff(self) -> str:
         """What `shoal consul diff` finds."""

@@ -63,9 +63,11 @@ impl ApiParts {
     }
 }
 
-/// The profile, and the timings and limits of the protocol, from the whole configuration.
+/// The profile, the timings and limits of the protocol, and the rules for failed agents, from the whole configuration.
 fn protocol_settings(config: &serde_json::Value) -> serde_json::Value {
-    let is_shown = |key: &str| key == "profile" || Settings::KEYS.contains(&key);
+    let is_shown = |key: &str| {
+        ["profile", "withdraw_max", "on_agent_failure"].contains(&key) || Settings::KEYS.contains(&key)
+    };
     let all = config.as_object().into_iter().flatten();
     all.filter(|(key, _)| is_shown(key)).map(|(key, value)| (key.clone(), value.clone())).collect()
 }

@@ -263,7 +263,7 @@ async fn dispatch(
         Command::Reload(args) => node::reload(args, output).await,
         Command::Keygen(args) => keyring::keygen(&args, output),
         Command::Keyring(args) => keyring::keyring(args, output).await,
-        Command::Simulate(args) => simulate::simulate(&args, output),
+        Command::Simulate(args) => simulate::simulate(&args, output).await,
         Command::Completions(args) => shell::completions(&args, program, output).await,
         Command::Man(args) => shell::man(&args, program, output),
     }

@@ -74,6 +74,15 @@ impl Latency {
     }
 }
 
+/// The travel time between two groups of hosts, in both directions. It is no fault.
+#[derive(Debug, Clone, PartialEq)]
+pub struct GroupLatency {
+    /// The groups. They may be the same.
+    pub between: [Vec<HostId>; 2],
+    /// Replaces that of the [`Conditions`].
+    pub latency: Latency,
+}
+
 /// Conditions of the whole network.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Conditions {
@@ -227,6 +236,10 @@ pub(crate) struct SimNetwork {
     conditions: Conditions,
     /// When each host's outgoing line becomes free.
     lines: Vec<Instant>,
+    /// Receivers, as tables by host number, with the latency to them.
+    routes: Vec<(Vec<bool>, Latency)>,
+    /// For each sender, its places in `routes`. The last one that has the receiver applies.
+    routes_from: Vec<Vec<usize>>,
     active: Vec<Active>,
     issued: u64,
     loss: SmallRng,
@@ -239,6 +252,8 @@ impl SimNetwork {
         Self {
             conditions,
             lines: Vec::new(),
+            routes: Vec::new(),
+            routes_from: Vec::new(),
             active: Vec::new(),
             issued: 0,
             loss: seed::stream(seed, "network loss", 0),
@@ -253,6 +268,23 @@ impl SimNetwork {
 
     pub(crate) fn set_conditions(&mut self, conditions: Conditions) {
         self.conditions = conditions;
+    }
+
+    pub(crate) fn add_latency(&mut self, GroupLatency { between: [a, b], latency }: &GroupLatency) {
+        for (senders, receivers) in [(a, b), (b, a)] {
+            for host in senders {
+                self.routes_from.resize(self.routes_from.len().max(host.index() + 1), Vec::new());
+                self.routes_from[host.index()].push(self.routes.len());
+            }
+            let mut table = Vec::new();
+            receivers.iter().for_each(|host| put(&mut table, *host, true));
+            self.routes.push((table, *latency));
+        }
+    }
+
+    fn latency(&self, from: HostId, to: HostId) -> Latency {
+        let mut routes = self.routes_from.get(from.index()).into_iter().flatten().map(|n| &self.routes[*n]);
+        routes.rfind(|(receivers, _)| at(receivers, to)).map_or(self.conditions.latency, |route| route.1)
     }
 
     pub(crate) fn impair(&mut self, links: &Links, impairment: Impairment) -> ImpairmentId {
@@ -320,7 +352,7 @@ impl SimNetwork {
         while begins < within {
             let is_lost = links.iter().fold(false, |lost, (pass, _)| lost | (rng.random::<f64>() >= *pass));
             let takes: Duration =
-                links.iter().map(|(_, extra)| self.conditions.latency.draw(rng) + *extra).sum();
+                links.iter().map(|(_, extra)| self.latency(from, to).draw(rng) + *extra).sum();
             if !is_lost {
                 return Some(begins + takes).filter(|after| *after <= within);
             }
@@ -334,16 +366,16 @@ impl SimNetwork {
     /// each stream, whatever the outcome, so that one lost datagram does not change later ones.
     pub(crate) fn send(&mut self, from: HostId, to: HostId, bytes: usize) -> Passage {
         let (pass, extra) = self.link(from, to);
-        let c = &self.conditions;
+        let (c, latency) = (&self.conditions, self.latency(from, to));
         let lost = self.loss.random::<f64>() >= pass || bytes > c.mtu;
-        let mut first = c.latency.draw(&mut self.delay) + extra;
+        let mut first = latency.draw(&mut self.delay) + extra;
         let held_up = self.delay.random::<f64>() < c.reorder;
         let hold = c.reorder_delay.mul_f64(self.delay.random::<f64>());
         if held_up {
             first += hold;
         }
         let doubled = self.copies.random::<f64>() < c.duplicate;
-        let second = c.latency.draw(&mut self.copies) + extra;
+        let second = latency.draw(&mut self.copies) + extra;
         Passage { first: (!lost).then_some(first), second: (doubled && !lost).then_some(second) }
     }
 }

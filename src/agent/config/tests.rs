@@ -45,7 +45,10 @@ fn error_names_file_line_key_value_and_what_was_expected() {
             "http_token_file = \"/etc/passwd\": expected a file that others cannot read",
         ),
         ("http_hosts = [\"a:80\"]", "http_hosts = [\"a:80\"]: expected a host name of this agent"),
-        ("access = 1", "shoal.toml:1: access = 1: expected a table with read, register and administer"),
+        (
+            "access = 1",
+            "shoal.toml:1: access = 1: expected a table with read, register, administer and consul",
+        ),
         ("[access]\nwrite = []", "shoal.toml:1: access.write = []: expected a table with read, register and"),
         (
             "[access]\nread = [\"no such user\"]",

@@ -4,9 +4,12 @@
 //! `--out`. The runs themselves are in [`crate::sim`]. Their results do not depend on this module.
 
 mod clock;
+mod compare;
+mod export;
 mod outcome;
 mod plan;
 mod progress;
+mod questions;
 mod record;
 mod reports;
 mod requests;
@@ -19,12 +22,14 @@ use super::Exit;
 use super::args;
 use super::failure::CliFailure;
 use super::output::{Output, OutputFormat};
+use crate::sim::questions::Question;
 use crate::sim::{Mode, report};
 use clap::builder::PossibleValuesParser;
 use plan::{PlanOptions, PlannedScenario, RunIndex};
 use progress::{ProgressDisplay, RunProgress};
 use reports::Results;
 use run::Finished;
+use std::ffi::OsString;
 use std::io::IsTerminal as _;
 use std::path::PathBuf;
 use std::time::Duration;
@@ -38,14 +43,37 @@ use workers::WorkerEvent;
     Exit code 0: all expectations were met. 1: a run failed; the command that repeats it is printed.\n\
     2: invalid arguments or an invalid file.\n\n\
     With --out, each finished run is saved, and the same command continues where it was interrupted.\n\n\
-    Examples:\n  shoal simulate simulations/s09_mass_crash.toml --sample\n  \
+    Examples:\n  shoal simulate --from-cluster > mine.toml\n  \
+    shoal simulate mine.toml --what zone-cut,upgrade=5%\n  \
+    shoal simulate simulations/s09_mass_crash.toml --sample\n  \
     shoal simulate simulations/swarm.toml --seeds 10000\n  \
     shoal simulate simulations/s05_lifeguard_threshold.toml --out reports"
 )]
 pub struct Simulate {
     /// Scenario files
-    #[arg(required = true, value_name = "FILE")]
+    #[arg(required_unless_present = "from_cluster", value_name = "FILE")]
     files: Vec<PathBuf>,
+
+    /// Print the description of the running cluster, as a scenario file
+    #[arg(long, conflicts_with_all = ["files", "what", "compare", "out", "format"])]
+    from_cluster: bool,
+
+    /// With --from-cluster, the node tag that divides the hosts into groups [default: zone, or else rack]
+    #[arg(long, value_name = "TAG", conflicts_with = "files")]
+    by: Option<String>,
+
+    /// With --from-cluster, the agent's socket, or tcp://HOST:PORT [default: as for other commands]
+    #[arg(long, value_name = "PATH", conflicts_with = "files")]
+    socket: Option<OsString>,
+
+    /// Answer questions about the cluster in FILE: host-dies, zone-cut=ZONE, power-loss=HOSTS, migration=PAUSE,
+    /// upgrade=STEP%, deployment=SERVICE, noisy-rack=LOSS%. Values are optional
+    #[arg(long, value_name = "QUESTIONS", value_delimiter = ',', value_parser = question, conflicts_with_all = ["compare", "modes"])]
+    what: Vec<(String, Question)>,
+
+    /// Also show the figures of all files side by side; with --out, write them to DIR/compare
+    #[arg(long)]
+    compare: bool,
 
     /// Seed to run, or with --seeds the first seed [default: 1]
     #[arg(long, value_name = "N")]
@@ -88,7 +116,16 @@ pub struct Simulate {
     quiet: bool,
 }
 
-pub(super) fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+fn question(text: &str) -> Result<(String, Question), String> {
+    Ok((text.to_owned(), text.parse()?))
+}
+
+pub(super) async fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+    if args.from_cluster {
+        let common =
+            args::Common { socket: args.socket.clone(), http_token: None, format: None, quiet: args.quiet };
+        return export::export(&common.client(output)?, args.by.as_deref(), output).await;
+    }
     output.set(args.format, args.quiet);
     let options = PlanOptions {
         seed: args.seed,
@@ -98,8 +135,36 @@ pub(super) fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result<Exit,
         sample: args.sample,
     };
     let planned = plan::plan(&args.files, &options)?;
+    if !args.what.is_empty() {
+        return questions::answer(&planned, args, &options, output);
+    }
+    if args.compare && planned.len() < 2 {
+        return Err(CliFailure::usage("--compare with one file: expected two or more"));
+    }
+    let results = run_planned(&planned, args, true, output)?;
+    if args.compare {
+        let all: Vec<_> = planned.iter().zip(&results).collect();
+        compare::write(&all, args.out.as_deref(), "compare")?;
+        if !output.is_json() {
+            let names: Vec<&str> = planned.iter().map(|one| one.file.name.as_str()).collect();
+            let figures = planned.iter().flat_map(|one| one.file.figures_of_interest()).map(|kind| kind.name);
+            let table = compare::table(&names, &Vec::from_iter(&results), &Vec::from_iter(figures));
+            output.line(format_args!("\nside by side, medians:\n{table}"))?;
+        }
+    }
+    Ok(if results.iter().any(Results::has_failed) { Exit::No } else { Exit::Done })
+}
+
+/// Runs what is planned and not yet saved, and writes the reports. With `prints`, prints the results of each file as soon
+/// as it is complete.
+fn run_planned(
+    planned: &[PlannedScenario],
+    args: &Simulate,
+    prints: bool,
+    output: &mut Output<'_>,
+) -> Result<Vec<Results>, CliFailure> {
     let mut results = Vec::new();
-    for one in &planned {
+    for one in planned {
         results.push(Results::open(one, args.out.as_deref(), args.fresh)?);
     }
     let all = planned.iter().enumerate().flat_map(|(number, one)| one.jobs(number));
@@ -108,11 +173,11 @@ pub(super) fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result<Exit,
     if reused > 0 {
         output.note(format_args!("{reused} finished runs were found and are not repeated"));
     }
-    let mut session = SimulateSession { planned: &planned, results, output, reported: 0, failed: false };
+    let mut session = SimulateSession { planned, results, output, reported: 0, prints };
     // Report the files whose runs were all found on disk.
     session.report_finished()?;
     session.run(&jobs, args)?;
-    Ok(if session.failed { Exit::No } else { Exit::Done })
+    Ok(session.results)
 }
 
 /// The state of one call of the command.
@@ -122,7 +187,7 @@ struct SimulateSession<'a, 'o> {
     output: &'a mut Output<'o>,
     /// Number of files whose results were reported.
     reported: usize,
-    failed: bool,
+    prints: bool,
 }
 
 impl SimulateSession<'_, '_> {
@@ -136,12 +201,10 @@ impl SimulateSession<'_, '_> {
         let mut progress = RunProgress::new(shown, jobs.len());
         let threads = args.jobs.map_or_else(cores, usize::from);
         let with_log = args.out.is_some();
-        // A table needs only the figures.
-        let whole = with_log || self.output.is_json();
         let work = |number: usize, watch: &mut dyn FnMut(Duration, Duration)| {
             let (job, file) = (jobs[number], &planned[jobs[number].file]);
             let logged = with_log && job == file.first(job.file);
-            run::run(file, job, whole && reports::is_whole(file, job), logged, watch)
+            run::run(file, job, reports::is_whole(file, job), logged, watch)
         };
         workers::run_all(jobs.len(), threads, work, |event| {
             match event {
@@ -180,14 +243,13 @@ impl SimulateSession<'_, '_> {
             if let Some(outcome) = outcome.filter(|_| results.is_written()) {
                 results.write(&json, &report::html(&outcome))?;
             }
-            self.failed |= results.runs().any(|run| !run.record.failures.is_empty());
-            if self.output.is_json() {
+            if self.prints && self.output.is_json() {
                 self.output.raw(json.as_bytes())?;
-            } else {
+            } else if self.prints {
                 if self.reported > 0 {
                     self.output.line("")?;
                 }
-                summary::print(planned, results, self.output)?;
+                summary::print(planned, results, self.reported == 0, self.output)?;
             }
             self.output.flush()?;
             self.reported += 1;

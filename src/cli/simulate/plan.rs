@@ -5,7 +5,7 @@ use super::store;
 use crate::cli::failure::CliFailure;
 use crate::model::read_text;
 use crate::sim::Mode;
-use crate::sim::file::{self, Point, ScenarioFile};
+use crate::sim::file::{self, FileError, Point, ScenarioFile};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
@@ -18,7 +18,9 @@ pub(super) struct PlannedScenario {
     pub(super) modes: Vec<String>,
     /// The first seed and the number of seeds.
     pub(super) seeds: (u64, u64),
-    /// The common part of the keys of its runs: a hash of this program, and the text of the file.
+    /// The question that the scenario answers about the file at `path`.
+    question: Option<String>,
+    /// The common part of the keys of its runs: a hash of this program, and the text of the file with what it includes.
     base_key: (u64, String),
 }
 
@@ -67,19 +69,61 @@ pub(super) fn plan(paths: &[PathBuf], options: &PlanOptions<'_>) -> Result<Vec<P
 /// Maximum size of a scenario file in bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
+fn read_file(path: &Path) -> Result<String, CliFailure> {
+    let unreadable =
+        |error: &dyn std::fmt::Display| CliFailure::usage(format!("cannot read {}: {error}", path.display()));
+    let mut bytes = Vec::new();
+    let read =
+        std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
+    if read.map_err(|error| unreadable(&error))? as u64 > FILE_BYTES_MAX {
+        return Err(unreadable(&format_args!("it is larger than {FILE_BYTES_MAX} bytes")));
+    }
+    read_text(bytes).map_err(|error| unreadable(&error))
+}
+
 impl PlannedScenario {
     fn read(path: &Path, options: &PlanOptions<'_>, program: u64) -> Result<Self, CliFailure> {
-        let shown = path.display().to_string();
-        let unreadable =
-            |error: &dyn std::fmt::Display| CliFailure::usage(format!("cannot read {shown}: {error}"));
-        let mut bytes = Vec::new();
-        let read =
-            std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
-        if read.map_err(|error| unreadable(&error))? as u64 > FILE_BYTES_MAX {
-            return Err(unreadable(&format_args!("it is larger than {FILE_BYTES_MAX} bytes")));
+        let (shown, mut text) = (path.display().to_string(), read_file(path)?);
+        let file = match file::included_path(&text) {
+            None => file::parse(&shown, &text),
+            Some(other) => {
+                let other = path.with_file_name(other);
+                let included = read_file(&other)?;
+                let file = file::parse_including(&shown, &text, (&other.to_string_lossy(), &included));
+                text.push_str(&included);
+                file
+            }
+        };
+        Self::of(path, file, options, (program, text))
+    }
+
+    /// Plans the scenario `text`, which answers `question` about the cluster in this file, at its first point.
+    pub(super) fn asking(
+        &self,
+        question: &str,
+        name: &str,
+        text: &str,
+        options: &PlanOptions<'_>,
+    ) -> Result<Self, CliFailure> {
+        let (program, own) = &self.base_key;
+        if file::included_path(own).is_some() {
+            return Err(CliFailure::usage(
+                "--what with a file that includes another: expected the included file",
+            ));
         }
-        let text = read_text(bytes).map_err(|error| unreadable(&error))?;
-        let file = file::parse(&shown, &text).map_err(|error| CliFailure::usage(error.to_string()))?;
+        let file = file::parse_including(name, text, (&self.path.to_string_lossy(), own));
+        let mut planned = Self::of(&self.path, file, options, (*program, format!("{text}{own}")))?;
+        planned.points.truncate(1);
+        Ok(Self { question: Some(question.to_owned()), ..planned })
+    }
+
+    fn of(
+        path: &Path,
+        file: Result<ScenarioFile, FileError>,
+        options: &PlanOptions<'_>,
+        base_key: (u64, String),
+    ) -> Result<Self, CliFailure> {
+        let file = file.map_err(|error| CliFailure::usage(error.to_string()))?;
         let mut grid = file.grid.clone();
         for (name, value) in options.set.iter().filter(|(name, _)| file.grid.names().any(|n| n == name)) {
             grid = grid
@@ -103,7 +147,8 @@ impl PlannedScenario {
             points,
             modes,
             seeds: (options.seed.unwrap_or(1), count),
-            base_key: (program, text),
+            question: None,
+            base_key,
             file,
         };
         // A value from --set may be invalid for the scenario. Find that out before the runs start.
@@ -165,6 +210,9 @@ impl PlannedScenario {
     /// Returns the shell command that repeats a run.
     pub(super) fn replay(&self, job: RunIndex) -> String {
         let mut line = format!("shoal simulate {} --seed {}", quoted(&self.path.to_string_lossy()), job.seed);
+        if let Some(question) = &self.question {
+            line.push_str(&format!(" --what {}", quoted(question)));
+        }
         if self.modes.len() > 1 || self.modes[job.mode] != Mode::Shoal.word() {
             line.push_str(&format!(" --mode {}", self.modes[job.mode]));
         }

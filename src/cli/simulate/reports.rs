@@ -2,7 +2,7 @@
 
 use super::clock::RealInstant;
 use super::plan::{PlannedScenario, RunIndex};
-use super::record::RunRecord;
+use super::record::{FigureSpread, RunRecord};
 use super::run::Finished;
 use super::store::{self, RunStore};
 use crate::cli::failure::CliFailure;
@@ -87,6 +87,18 @@ impl Results {
         self.runs.iter().flatten()
     }
 
+    /// Whether a run violated an invariant or missed an expectation.
+    pub(super) fn has_failed(&self) -> bool {
+        self.runs().any(|run| !run.record.failures.is_empty())
+    }
+
+    /// The median of a figure over the runs of the first mode.
+    pub(super) fn median(&self, figure: &str) -> Option<f64> {
+        let mode = &self.runs().next()?.record.mode;
+        let runs = self.runs().map(|run| &run.record).filter(|run| run.mode == *mode);
+        FigureSpread::of(runs, figure).map(|spread| spread.median)
+    }
+
     /// Real time since the start.
     pub(super) fn wall(&self) -> Duration {
         self.began.elapsed()
@@ -135,13 +147,20 @@ impl Results {
 
     /// Writes the reports. Called when all runs are finished.
     pub(super) fn write(&self, json: &str, html: &str) -> Result<(), CliFailure> {
-        let Some(dir) = &self.dir else { return Ok(()) };
-        for (name, text) in [("report.json", json), ("report.html", html)] {
-            let path = dir.join(name);
-            store::write_whole(&path, text.as_bytes()).map_err(|error| io_failure("write", &path, &error))?;
-        }
-        Ok(())
+        self.dir
+            .as_ref()
+            .map_or(Ok(()), |dir| write_files(dir, &[("report.json", json), ("report.html", html)]))
     }
+}
+
+/// Writes files, by name and text, into a directory that may not exist yet.
+pub(super) fn write_files(dir: &Path, files: &[(&str, &str)]) -> Result<(), CliFailure> {
+    std::fs::create_dir_all(dir).map_err(|error| io_failure("create", dir, &error))?;
+    for (name, text) in files {
+        let path = dir.join(name);
+        store::write_whole(&path, text.as_bytes()).map_err(|error| io_failure("write", &path, &error))?;
+    }
+    Ok(())
 }
 
 /// Whether this run keeps all measurements.

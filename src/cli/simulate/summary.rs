@@ -8,7 +8,8 @@ use super::requests;
 use crate::cli::failure::CliFailure;
 use crate::cli::output::Output;
 use crate::cli::table::TextTable;
-use crate::sim::scenario::{FigureKind, Unit};
+use crate::sim::report::NOT_SIMULATED;
+use crate::sim::scenario::{FigureKind, GroupFigures, Unit};
 
 /// Maximum number of grid points that are listed.
 const POINTS_MAX: usize = 64;
@@ -17,23 +18,38 @@ const FAILURES_MAX: usize = 10;
 /// Maximum number of figures in the table of points.
 const COLUMNS_MAX: usize = 5;
 
-/// Prints the summary.
+/// Figures whose absence is explained.
+const ALWAYS_NAMED: [(&[&str], &str); 3] = [
+    (&["detected_full_max", "silenced_full_max"], "detection (no agent ends or is marked failed in a pause)"),
+    (&["instances_withdrawn"], "withdrawal (no [[callers]])"),
+    (&["propagated_p99"], "propagation (no [[load]])"),
+];
+
+/// Prints the summary. That of the first file says what is not simulated.
 pub(super) fn print(
     planned: &PlannedScenario,
     results: &Results,
+    is_first: bool,
     output: &mut Output<'_>,
 ) -> Result<(), CliFailure> {
     let runs: Vec<&RunRecord> = results.runs().map(|stored| &stored.record).collect();
     output.line(head(planned, &runs, results))?;
     let figures = planned.file.figures_of_interest();
-    let shown: Vec<&FigureKind> = figures
-        .into_iter()
-        .filter(|kind| runs.iter().any(|run| run.figures.get(kind.name).is_some()))
-        .collect();
+    let has = |name: &str| runs.iter().any(|run| run.figures.get(name).is_some());
+    let shown: Vec<&FigureKind> =
+        figures.into_iter().filter(|kind| !kind.is_former() && has(kind.name)).collect();
     output.line(totals(planned, &runs, &shown))?;
+    let missing = ALWAYS_NAMED.iter().filter(|(figures, _)| !figures.iter().any(|name| has(name)));
+    let missing: Vec<&str> = missing.map(|(_, what)| *what).collect();
+    if !missing.is_empty() {
+        output.line(format_args!("not measured: {}", missing.join(", ")))?;
+    }
     if (2..=POINTS_MAX).contains(&planned.points.len()) {
         output.line("")?;
         output.line(by_point(planned, &runs, &shown))?;
+    }
+    if let Some(table) = by_group(results) {
+        output.line(format_args!("\ngroups of hosts, in the first run:\n{table}"))?;
     }
     for (title, table) in requests::over_time(results) {
         output.line(format_args!("\n{title}"))?;
@@ -43,8 +59,23 @@ pub(super) fn print(
         output.line(format_args!("known  {key}: {text}"))?;
     }
     let failed: Vec<&RunRecord> = runs.iter().copied().filter(|run| !run.failures.is_empty()).collect();
+    if is_first {
+        output.line(NOT_SIMULATED)?;
+    }
+    let hides =
+        |run: &&RunRecord| run.figures.get("false_failures_total") > run.figures.get("false_failures");
+    if planned.file.mentions("false_failures") && runs.iter().any(hides) {
+        output.line(
+            "The expectation false_failures leaves out members that were paused or cut off. \
+             false_failures_total counts all.",
+        )?;
+    }
     if failed.is_empty() {
-        return output.line(format_args!("{} met all expectations", count(runs.len(), "run")));
+        let expects = |job| planned.scenario(job).is_ok_and(|scenario| scenario.has_expectations());
+        let is_judged = planned.jobs(0).filter(|job| job.seed == planned.seeds.0).any(expects);
+        let verdict =
+            if is_judged { "met all expectations" } else { "ended; the file has no expectations for them" };
+        return output.line(format_args!("{} {verdict}", count(runs.len(), "run")));
     }
     output.line(format_args!("{} of {} failed:", failed.len(), count(runs.len(), "run")))?;
     for run in failed.iter().take(FAILURES_MAX) {
@@ -124,7 +155,9 @@ fn totals(planned: &PlannedScenario, runs: &[&RunRecord], figures: &[&FigureKind
 
 /// Creates a table with the median of each figure for each point and mode.
 fn by_point(planned: &PlannedScenario, runs: &[&RunRecord], figures: &[&FigureKind]) -> TextTable {
-    let columns = &figures[..figures.len().min(COLUMNS_MAX)];
+    let mut columns = figures.to_vec();
+    columns.sort_by_key(|kind| !planned.file.mentions(kind.name) && kind.name != "false_failures_total");
+    columns.truncate(COLUMNS_MAX);
     let mut header = vec!["MEDIAN AT"];
     if planned.modes.len() > 1 {
         header.push("MODE");
@@ -152,12 +185,24 @@ fn by_point(planned: &PlannedScenario, runs: &[&RunRecord], figures: &[&FigureKi
     table
 }
 
+/// Creates a table with the figures of each group of hosts in the first run, if it has several.
+pub(super) fn by_group(results: &Results) -> Option<TextTable> {
+    let report = results.runs().next()?.report.as_ref().filter(|report| report.groups.len() > 1)?;
+    let headers = GroupFigures::HEADERS.map(str::to_uppercase);
+    let mut table =
+        TextTable::new(&Vec::from_iter(["GROUP"].into_iter().chain(headers.iter().map(String::as_str))));
+    for group in &report.groups {
+        table.row(&Vec::from_iter([group.name.clone()].into_iter().chain(group.cells())));
+    }
+    Some(table)
+}
+
 fn count(number: usize, what: &str) -> String {
     if number == 1 { format!("1 {what}") } else { format!("{number} {what}s") }
 }
 
 /// Formats a figure with its unit.
-fn shown(value: f64, unit: Unit) -> String {
+pub(super) fn shown(value: f64, unit: Unit) -> String {
     if value.is_infinite() {
         return "never".to_owned();
     }

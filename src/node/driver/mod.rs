@@ -284,7 +284,7 @@ impl Driver {
         let (agent, joiner) = (&self.agent, &self.joiner);
         // The first host of a cluster often has a configuration that only names itself.
         let is_alone = || joiner.found_only_this_node() && agent.address_book().is_empty();
-        self.catch_up_by = self.catch_up_by.filter(|by| *by > now && !agent.is_up_to_date() && !is_alone());
+        self.catch_up_by = self.catch_up_by.filter(|by| *by > now && !agent.has_all_tables() && !is_alone());
         self.catch_up_by.is_some()
     }
 

@@ -123,6 +123,8 @@ pub(crate) struct Calls {
     sequence: u64,
     rng: SmallRng,
     pub(crate) total: Requests,
+    /// The requests that have ended, by the host of their caller.
+    pub(crate) by_host: BTreeMap<HostId, Requests>,
     sent: InstanceLoads,
     /// When a try last failed.
     pub(crate) failed_at: Instant,
@@ -142,6 +144,7 @@ impl Calls {
             sequence: 0,
             rng: seed::stream(seed, "calls", 0),
             total: Requests::default(),
+            by_host: BTreeMap::new(),
             sent: InstanceLoads::new(),
             failed_at: Instant::START,
             ended: Vec::new(),
@@ -309,6 +312,7 @@ impl Calls {
 
     fn end(&mut self, request: &SimRequest, cause: Option<Cause>) {
         self.total.add(cause);
+        self.by_host.entry(request.from).or_default().add(cause);
         self.ended.push((request.from, cause));
     }
 

@@ -95,7 +95,7 @@ pub(super) fn callers(
         if callers.len() >= TABLES_MAX {
             return Err(reader.fault("service", format!("at most {TABLES_MAX} [[callers]]")));
         }
-        callers.push(caller(&mut reader, nodes, lasts, Draw { seed, part: "file callers", index: number })?);
+        callers.push(caller(&mut reader, nodes, lasts, Draw::new(seed, "file callers", number))?);
         let requests: f64 = callers.iter().map(|c| c.per_s * c.lasts.as_secs_f64()).sum();
         if requests > REQUESTS_MAX {
             return Err(reader.fault("rate", format!("at most {REQUESTS_MAX} requests in the whole run")));

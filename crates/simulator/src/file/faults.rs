@@ -1,24 +1,19 @@
-//! Reads `[[faults]]`: the kind of each fault, its nodes, time, duration and repetition.
-//!
-//! Each fault has `at` and `do`. `for` sets its duration; without it, the fault does not end by itself.
-//! `repeat = { pause, until }` starts it again `pause` after each end. With `apart`, it affects one node after the
-//! other.
+//! Reads `[[faults]]`: the kind of each fault and its nodes. [`FaultSchedule`] reads when it begins and ends.
 
 use super::error::ScenarioFault;
 use super::network::conditions;
 use super::nodes::{Nodes, Start, text_table};
 use super::reader::{TableReader, value_fault};
+use super::schedule::{Effect, FaultSchedule};
 use super::target::Draw;
 use super::tree::TomlValue;
-use crate::model::{LocalCommand, ValueKey, parse_duration};
+use crate::model::{InstanceId, LocalCommand, ValueKey, parse_duration};
 use crate::scenario::service_without_check;
 use crate::{Action, Conditions, HostId, HostileKind, Impairment, Links};
 use bytes::Bytes;
+use std::cell::Cell;
 use std::collections::BTreeSet;
 use std::time::Duration;
-
-/// Largest number of actions in one file, with all repetitions.
-const ACTIONS_MAX: usize = 2_000_000;
 
 const HOSTILE: [(&str, HostileKind); 4] = [
     ("random", HostileKind::Random),
@@ -40,6 +35,8 @@ const KINDS: &[&str] = &[
     "unreadable_record",
     "pause",
     "resume",
+    "freeze",
+    "drain",
     "block",
     "clog",
     "starve",
@@ -70,6 +67,8 @@ const ONE_BY_ONE: &[&str] = &[
     "leave",
     "readdress",
     "pause",
+    "freeze",
+    "drain",
     "block",
     "clog",
     "starve",
@@ -78,12 +77,6 @@ const ONE_BY_ONE: &[&str] = &[
     "end_program",
     "fail_checks",
 ];
-
-/// The actions at the beginning and at the end of a fault.
-struct Effect {
-    begin: Vec<Action>,
-    end: Vec<Action>,
-}
 
 /// Reads faults and builds the timeline.
 pub(super) struct Faults<'a> {
@@ -95,6 +88,10 @@ pub(super) struct Faults<'a> {
     down: BTreeSet<HostId>,
     paused: BTreeSet<HostId>,
     impaired: bool,
+    /// The source of random selections for the fault that is being read.
+    draw: Draw,
+    /// The number of nodes in its last selection.
+    selected: Cell<usize>,
     timeline: Vec<(Duration, Action)>,
 }
 
@@ -109,6 +106,8 @@ impl<'a> Faults<'a> {
             down: never.map(|(host, _)| host).collect(),
             paused: BTreeSet::new(),
             impaired: false,
+            draw: Draw::new(seed, "", 0),
+            selected: Cell::new(0),
             timeline: Vec::new(),
         }
     }
@@ -128,109 +127,44 @@ impl<'a> Faults<'a> {
     fn fault(&mut self, reader: &mut TableReader<'_>, number: u64) -> Result<(), ScenarioFault> {
         let kind = reader.word("do", KINDS)?;
         let Some(kind) = kind else { return Err(reader.fault("do", format!("one of {}", KINDS.join(", ")))) };
-        let at = reader.need_duration("at")?;
-        if at > self.lasts {
-            return Err(reader.fault("at", format!("at most lasts ({:?})", self.lasts)));
-        }
-        let lasts = reader.duration("for")?;
-        let apart = reader.duration("apart")?;
-        let effect = self.effect(reader, kind, number)?;
-        if effect.end.is_empty() && lasts.is_some() {
-            return Err(reader.fault("for", format!("no duration, because {kind} takes no time")));
-        }
-        let at_once = matches!(kind, "restart" | "readdress" | "step_clock");
-        let lasts = if at_once { Some(lasts.unwrap_or_default()) } else { lasts };
-        let nodes = if ONE_BY_ONE.contains(&kind) { effect.end.len() } else { 0 };
-        if apart.is_some() && nodes == 0 {
+        let mut schedule = FaultSchedule::read(reader, self.lasts, self.seed, number)?;
+        self.draw = schedule.draw();
+        let mut effect = self.effect(reader, kind, number)?;
+        if schedule.apart.is_some() && (!ONE_BY_ONE.contains(&kind) || effect.end.is_empty()) {
             let want = format!(
                 "no value, because only these faults affect one node after the other: {}",
                 ONE_BY_ONE.join(", ")
             );
             return Err(reader.fault("apart", want));
         }
-        let apart = (apart.unwrap_or_default(), nodes.max(1));
-        for begin in self.occurrences(reader, at, lasts, &effect)? {
-            self.put(begin, &effect.begin, apart);
-            if let Some(lasts) = lasts {
-                self.put(begin + lasts, &effect.end, apart);
+        schedule.check(reader, kind, &effect, self.timeline.len())?;
+        loop {
+            let nodes = if ONE_BY_ONE.contains(&kind) { self.selected.get() } else { 1 };
+            if nodes == 0 || !schedule.put(&effect, nodes, &mut self.timeline) {
+                return Ok(());
             }
-        }
-        Ok(())
-    }
-
-    /// Adds actions that list the same nodes once or several times. Each node begins `apart` after the one
-    /// before it.
-    fn put(&mut self, at: Duration, actions: &[Action], (apart, nodes): (Duration, usize)) {
-        for (number, action) in actions.iter().enumerate() {
-            let at = at + apart * u32::try_from(number % nodes).unwrap_or(u32::MAX);
-            if at <= self.lasts {
-                self.timeline.push((at, action.clone()));
+            if schedule.draws_again() {
+                self.draw = schedule.draw();
+                effect = self.effect(reader, kind, number)?;
+                if self.selected.get() == 0 {
+                    return Ok(());
+                }
             }
         }
     }
 
-    /// The times at which the fault begins.
-    fn occurrences(
-        &self,
-        reader: &mut TableReader<'_>,
-        at: Duration,
-        lasts: Option<Duration>,
-        effect: &Effect,
-    ) -> Result<Vec<Duration>, ScenarioFault> {
-        let Some(mut repeat) = reader.table("repeat")? else { return Ok(vec![at]) };
-        let pause = repeat.need_duration("pause")?;
-        let until = repeat.duration("until")?;
-        let times = repeat.whole("times", 1, ACTIONS_MAX as u64)?;
-        if let Some(until) = until
-            && (until < at || until > self.lasts)
-        {
-            return Err(
-                repeat.fault("until", format!("from {at:?}, when it begins, to {:?}, the end", self.lasts))
-            );
-        }
-        repeat.finish()?;
-        if lasts.is_none() && !effect.end.is_empty() {
-            return Err(reader.fault("for", "the duration of each repetition"));
-        }
-        let period = lasts.unwrap_or_default() + pause;
-        if period.is_zero() {
-            return Err(reader.fault("repeat", "a pause of more than zero"));
-        }
-        let until = until.unwrap_or(self.lasts);
-        let actions = effect.begin.len() + effect.end.len();
-        let fits = (until.saturating_sub(at).as_nanos() / period.as_nanos()) as usize + 1;
-        let count = times.map_or(fits, |times| fits.min(usize::try_from(times).unwrap_or(fits)));
-        if self.timeline.len() + count.saturating_mul(actions) > ACTIONS_MAX {
-            let want = format!("fewer than {ACTIONS_MAX} actions in all, not {count} times {actions}");
-            return Err(reader.fault("repeat", want));
-        }
-        Ok((0..u32::try_from(count).unwrap_or(u32::MAX)).map(|n| at + period * n).collect())
-    }
-
-    fn hosts<'r>(
-        &self,
-        reader: &mut TableReader<'r>,
-        key: &'r str,
-        number: u64,
-    ) -> Result<Vec<HostId>, ScenarioFault> {
+    fn hosts<'r>(&self, reader: &mut TableReader<'r>, key: &'r str) -> Result<Vec<HostId>, ScenarioFault> {
         let path = reader.path_of(key);
         let item = reader.need(key, "the affected nodes")?;
-        self.nodes.directory.hosts(item, &path, self.draw(number))
+        let hosts = self.nodes.directory.hosts(item, &path, self.draw)?;
+        self.selected.set(hosts.len());
+        Ok(hosts)
     }
 
-    fn host<'r>(
-        &self,
-        reader: &mut TableReader<'r>,
-        key: &'r str,
-        number: u64,
-    ) -> Result<HostId, ScenarioFault> {
+    fn host<'r>(&self, reader: &mut TableReader<'r>, key: &'r str) -> Result<HostId, ScenarioFault> {
         let path = reader.path_of(key);
         let item = reader.need(key, "a node")?;
-        self.nodes.directory.host(item, &path, self.draw(number))
-    }
-
-    const fn draw(&self, number: u64) -> Draw {
-        Draw { seed: self.seed, part: "file picks", index: number }
+        self.nodes.directory.host(item, &path, self.draw)
     }
 
     fn effect(
@@ -244,7 +178,7 @@ impl<'a> Faults<'a> {
         };
         match kind {
             "crash" | "power_off" | "crash_and_lose_disk" | "restart" | "leave" | "readdress" => {
-                let hosts = self.hosts(reader, "nodes", number)?;
+                let hosts = self.hosts(reader, "nodes")?;
                 self.down.extend(&hosts);
                 let first: fn(HostId) -> Action = match kind {
                     "power_off" => Action::PowerOff,
@@ -261,7 +195,7 @@ impl<'a> Faults<'a> {
                 Ok(Effect { begin, end: each(&hosts, Action::Start) })
             }
             "start" => {
-                let hosts = self.hosts(reader, "nodes", number)?;
+                let hosts = self.hosts(reader, "nodes")?;
                 if let Some(up) = hosts.iter().find(|host| !self.down.contains(host)) {
                     let want =
                         format!("nodes that are down: nothing stopped {}", self.nodes.directory.name_of(*up));
@@ -270,12 +204,12 @@ impl<'a> Faults<'a> {
                 Ok(Effect { begin: each(&hosts, Action::Start), end: Vec::new() })
             }
             "pause" => {
-                let hosts = self.hosts(reader, "nodes", number)?;
+                let hosts = self.hosts(reader, "nodes")?;
                 self.paused.extend(&hosts);
                 Ok(Effect { begin: each(&hosts, Action::Pause), end: each(&hosts, Action::Resume) })
             }
             "resume" => {
-                let hosts = self.hosts(reader, "nodes", number)?;
+                let hosts = self.hosts(reader, "nodes")?;
                 if let Some(runs) = hosts.iter().find(|host| !self.paused.contains(host)) {
                     let want =
                         format!("nodes that are paused: {} is not", self.nodes.directory.name_of(*runs));
@@ -283,11 +217,26 @@ impl<'a> Faults<'a> {
                 }
                 Ok(Effect { begin: each(&hosts, Action::Resume), end: Vec::new() })
             }
-            "block" | "clog" | "starve" | "slow_cpu" => self.overload(reader, kind, number),
+            "freeze" => {
+                let hosts = self.hosts(reader, "nodes")?;
+                let label = |host: &HostId| format!("fault {number}, host {}", host.index());
+                let cut = hosts.iter().map(|host| Action::Impair {
+                    label: label(host),
+                    links: Links::Between(vec![vec![*host]]),
+                    impairment: Impairment::CUT,
+                });
+                let lifted = hosts.iter().map(|host| Action::Lift(label(host)));
+                Ok(Effect {
+                    begin: each(&hosts, Action::Pause).into_iter().chain(cut).collect(),
+                    end: lifted.chain(each(&hosts, Action::Resume)).collect(),
+                })
+            }
+            "drain" => self.drain(reader),
+            "block" | "clog" | "starve" | "slow_cpu" => self.overload(reader, kind),
             "partition" | "isolate" | "cut_one_way" | "loss_in" | "loss_out" | "loss" | "delay" => {
                 self.impaired = true;
                 let label = format!("fault {number}");
-                let links = self.links(reader, kind, number)?;
+                let links = self.links(reader, kind)?;
                 let impairment = impairment(reader, kind)?;
                 let labelled = (0..).zip(links).map(|(part, links)| (format!("{label}.{part}"), links));
                 let (begin, end) = labelled
@@ -297,7 +246,7 @@ impl<'a> Faults<'a> {
                     .unzip();
                 Ok(Effect { begin, end })
             }
-            "end_program" | "fail_checks" => self.programs(reader, kind, number),
+            "end_program" | "fail_checks" => self.programs(reader, kind),
             "heal" => {
                 if !self.impaired {
                     return Err(
@@ -311,18 +260,13 @@ impl<'a> Faults<'a> {
                 let restored = Action::SetConditions(self.base.clone());
                 Ok(Effect { begin: vec![Action::SetConditions(changed)], end: vec![restored] })
             }
-            _ => self.operator(reader, kind, number),
+            _ => self.operator(reader, kind),
         }
     }
 
     /// Faults that limit the processes of a host: block, clog, starve and slow CPU.
-    fn overload(
-        &self,
-        reader: &mut TableReader<'_>,
-        kind: &str,
-        number: u64,
-    ) -> Result<Effect, ScenarioFault> {
-        let hosts = self.hosts(reader, "nodes", number)?;
+    fn overload(&self, reader: &mut TableReader<'_>, kind: &str) -> Result<Effect, ScenarioFault> {
+        let hosts = self.hosts(reader, "nodes")?;
         let mut effect = Effect { begin: Vec::new(), end: Vec::new() };
         match kind {
             "block" => {
@@ -350,14 +294,38 @@ impl<'a> Faults<'a> {
         Ok(effect)
     }
 
+    /// Maintenance of hosts, or of their instances of one service.
+    fn drain(&self, reader: &mut TableReader<'_>) -> Result<Effect, ScenarioFault> {
+        let hosts = self.hosts(reader, "nodes")?;
+        let service = self.nodes.service(reader, "service")?;
+        let ids_of = |host: &HostId| -> Vec<Option<InstanceId>> {
+            let Some(name) = service else { return vec![None] };
+            let all = self.nodes.specs[host.index()].services.iter().map(|it| &it.service);
+            all.filter(|it| it.name.as_str() == name).map(|it| Some(it.id.clone())).collect()
+        };
+        let ids: Vec<_> =
+            hosts.iter().map(|host| (*host, ids_of(host))).filter(|it| !it.1.is_empty()).collect();
+        if ids.is_empty() && !hosts.is_empty() && self.draw.round == 0 {
+            return Err(reader.fault("nodes", "some node that has the service"));
+        }
+        self.selected.set(ids.len());
+        let most = ids.iter().map(|(_, ids)| ids.len()).max().unwrap_or_default();
+        let commands = |enable: bool| {
+            // Each host gets the same number of actions. A repeated command has no effect.
+            let all = (0..most)
+                .flat_map(|n| ids.iter().map(move |(host, ids)| (*host, ids[n % ids.len()].clone())));
+            let command = |id| match id {
+                Some(id) => LocalCommand::ServiceMaintenance { id, enable, reason: String::new() },
+                None => LocalCommand::NodeMaintenance { enable, reason: String::new() },
+            };
+            all.map(|(host, id)| Action::Command(host, command(id))).collect()
+        };
+        Ok(Effect { begin: commands(true), end: commands(false) })
+    }
+
     /// Faults of the programs on a host.
-    fn programs(
-        &self,
-        reader: &mut TableReader<'_>,
-        kind: &str,
-        number: u64,
-    ) -> Result<Effect, ScenarioFault> {
-        let hosts = self.hosts(reader, "nodes", number)?;
+    fn programs(&self, reader: &mut TableReader<'_>, kind: &str) -> Result<Effect, ScenarioFault> {
+        let hosts = self.hosts(reader, "nodes")?;
         let service = self.nodes.service(reader, "service")?.map(str::to_owned);
         let each = |action: &dyn Fn(HostId, Option<String>) -> Action| -> Vec<Action> {
             hosts.iter().map(|host| action(*host, service.clone())).collect()
@@ -373,35 +341,30 @@ impl<'a> Faults<'a> {
         })
     }
 
-    fn links(
-        &self,
-        reader: &mut TableReader<'_>,
-        kind: &str,
-        number: u64,
-    ) -> Result<Vec<Links>, ScenarioFault> {
+    fn links(&self, reader: &mut TableReader<'_>, kind: &str) -> Result<Vec<Links>, ScenarioFault> {
         match kind {
-            "partition" => Ok(vec![Links::Between(self.parts(reader, number)?)]),
+            "partition" => Ok(vec![Links::Between(self.parts(reader)?)]),
             "isolate" => {
-                let hosts = self.hosts(reader, "nodes", number)?;
+                let hosts = self.hosts(reader, "nodes")?;
                 Ok(vec![Links::Into(hosts.clone()), Links::OutOf(hosts)])
             }
-            "loss_in" => Ok(vec![Links::Into(self.hosts(reader, "nodes", number)?)]),
-            "loss_out" => Ok(vec![Links::OutOf(self.hosts(reader, "nodes", number)?)]),
+            "loss_in" => Ok(vec![Links::Into(self.hosts(reader, "nodes")?)]),
+            "loss_out" => Ok(vec![Links::OutOf(self.hosts(reader, "nodes")?)]),
             "loss" | "delay" if reader.has("nodes") => {
-                let hosts = self.hosts(reader, "nodes", number)?;
+                let hosts = self.hosts(reader, "nodes")?;
                 Ok(vec![Links::Into(hosts.clone()), Links::OutOf(hosts)])
             }
             _ => {
-                let from = self.hosts(reader, "from", number)?;
-                Ok(vec![Links::OneWay(from, self.hosts(reader, "to", number)?)])
+                let from = self.hosts(reader, "from")?;
+                Ok(vec![Links::OneWay(from, self.hosts(reader, "to")?)])
             }
         }
     }
 
     /// The sides of a partition: `groups = [A, B, ...]`, or `nodes = A` against all other nodes.
-    fn parts(&self, reader: &mut TableReader<'_>, number: u64) -> Result<Vec<Vec<HostId>>, ScenarioFault> {
+    fn parts(&self, reader: &mut TableReader<'_>) -> Result<Vec<Vec<HostId>>, ScenarioFault> {
         if reader.has("nodes") && !reader.has("groups") {
-            return Ok(vec![self.hosts(reader, "nodes", number)?]);
+            return Ok(vec![self.hosts(reader, "nodes")?]);
         }
         let path = reader.path_of("groups");
         let item = reader.need("groups", "the nodes on each side, or nodes = ... against all others")?;
@@ -410,7 +373,7 @@ impl<'a> Faults<'a> {
         };
         let mut parts: Vec<Vec<HostId>> = Vec::new();
         for side in list {
-            let hosts = self.nodes.directory.hosts(side, &path, self.draw(number))?;
+            let hosts = self.nodes.directory.hosts(side, &path, self.draw)?;
             if let Some(twice) = hosts.iter().find(|host| parts.iter().flatten().any(|h| h == *host)) {
                 let want =
                     format!("each node on one side: {} is on two", self.nodes.directory.name_of(*twice));
@@ -422,24 +385,19 @@ impl<'a> Faults<'a> {
     }
 
     /// Actions of operators and hostile senders.
-    fn operator(
-        &mut self,
-        reader: &mut TableReader<'_>,
-        kind: &str,
-        number: u64,
-    ) -> Result<Effect, ScenarioFault> {
+    fn operator(&mut self, reader: &mut TableReader<'_>, kind: &str) -> Result<Effect, ScenarioFault> {
         let mut effect = Effect { begin: Vec::new(), end: Vec::new() };
         match kind {
             "force_leave" => {
-                let at = self.host(reader, "by", number)?;
+                let at = self.host(reader, "by")?;
                 let prune = reader.flag("prune")?.unwrap_or(false);
-                for host in self.hosts(reader, "nodes", number)? {
+                for host in self.hosts(reader, "nodes")? {
                     let name = self.nodes.specs[host.index()].name.clone();
                     effect.begin.push(Action::ForceLeave { at, name, prune });
                 }
             }
             "unreadable_record" => {
-                let hosts = self.hosts(reader, "nodes", number)?;
+                let hosts = self.hosts(reader, "nodes")?;
                 let name = self.nodes.service(reader, "service")?;
                 let name = name.ok_or_else(|| reader.fault("service", "a service of some node"))?;
                 let mut definition = service_without_check("unreadable", name);
@@ -452,7 +410,7 @@ impl<'a> Faults<'a> {
                 effect.begin.extend(hosts.into_iter().map(|host| Action::Command(host, command.clone())));
             }
             "step_clock" => {
-                let hosts = self.hosts(reader, "nodes", number)?;
+                let hosts = self.hosts(reader, "nodes")?;
                 let by_ms = reader.text("by")?.and_then(signed_ms);
                 let by_ms = by_ms.ok_or_else(|| reader.fault("by", r#"a step such as "-1h" or "8760h""#))?;
                 self.down.extend(&hosts);
@@ -462,8 +420,8 @@ impl<'a> Faults<'a> {
                 effect.end.extend(hosts.iter().map(|host| Action::Start(*host)));
             }
             "clone_disk" => {
-                let from = self.host(reader, "from", number)?;
-                let to = self.host(reader, "to", number)?;
+                let from = self.host(reader, "from")?;
+                let to = self.host(reader, "to")?;
                 let names = [from, to].map(|host| &self.nodes.specs[host.index()].name);
                 if from == to || names[0] != names[1] {
                     return Err(reader.fault("to", "another host with the same name, such as n1#2"));
@@ -477,7 +435,7 @@ impl<'a> Faults<'a> {
                 effect.begin.push(Action::Start(to));
             }
             "set_tags" => {
-                let hosts = self.hosts(reader, "nodes", number)?;
+                let hosts = self.hosts(reader, "nodes")?;
                 let Some(mut table) = reader.table("tags")? else {
                     return Err(reader.fault("tags", "a table of texts"));
                 };
@@ -485,7 +443,7 @@ impl<'a> Faults<'a> {
                 effect.begin.extend(hosts.into_iter().map(|host| Action::SetTags(host, tags.clone())));
             }
             "put_value" => {
-                let hosts = self.hosts(reader, "nodes", number)?;
+                let hosts = self.hosts(reader, "nodes")?;
                 let key = reader.text("key")?.and_then(|key| ValueKey::new(key).ok());
                 let key =
                     key.ok_or_else(|| reader.fault("key", "1 to 256 bytes without control characters"))?;
@@ -502,7 +460,7 @@ impl<'a> Faults<'a> {
                 };
                 let every = reader.need_duration("every")?;
                 let lasts = reader.need_duration("lasts")?;
-                for target in self.hosts(reader, "nodes", number)? {
+                for target in self.hosts(reader, "nodes")? {
                     effect.begin.push(Action::Hostile { target, kind, every, lasts });
                 }
             }

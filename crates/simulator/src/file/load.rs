@@ -30,7 +30,7 @@ pub(super) fn loads(
 ) -> Result<Vec<(Duration, Load)>, ScenarioFault> {
     let mut loads = Vec::new();
     for (number, mut reader) in (0..).zip(readers) {
-        let draw = Draw { seed, part: "file loads", index: number };
+        let draw = Draw::new(seed, "file loads", number);
         loads.push(load(&mut reader, nodes, lasts, draw)?);
         reader.finish()?;
     }

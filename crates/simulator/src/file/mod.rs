@@ -14,7 +14,7 @@
 //!
 //! [expect]
 //! detected_full_p99 = "< 15s"
-//! false_failures = 0
+//! false_failures_total = 0
 //! ```
 //!
 //! This module turns the text into a [`Scenario`] and describes mistakes in it. It never reads a file; the
@@ -22,6 +22,7 @@
 //! value of the parameter `name`, and each [`Point`] of the grid gives its own scenario.
 
 mod callers;
+mod description;
 mod error;
 mod expect;
 mod faults;
@@ -31,6 +32,9 @@ mod load;
 mod network;
 mod nodes;
 mod reader;
+mod schedule;
+mod services;
+mod settings;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -38,6 +42,8 @@ mod tree;
 
 pub use error::{FileError, FileFault};
 pub use grid::{Grid, Point};
+pub use network::LATENCIES_MAX;
+pub use services::{INSTANCES_MAX, is_service_name};
 
 use super::scenario::{FIGURES, FigureKind};
 use super::{Action, Conditions, HostId, Mode, Scenario, swarm};
@@ -54,10 +60,19 @@ const SEEDS_MAX: u64 = 1_000_000;
 /// Longest virtual time of a run: 30 days, more than the longest partition of interest.
 const LASTS_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 
+/// Largest number of groups of nodes for which a report has figures.
+const GROUPS_MAX: usize = 64;
+
 /// Figures that are shown for every file to which they apply.
-const ALWAYS_SHOWN: [&str; 13] = [
+const ALWAYS_SHOWN: [&str; 19] = [
     "converged_s",
-    "false_failures",
+    "detected_full_max",
+    "silenced_full_max",
+    "propagated_p99",
+    "false_failures_total",
+    "members_falsely_failed",
+    "instances_withdrawn",
+    "instances_gone_max",
     "bytes_per_node_s_mean",
     "line_bytes",
     "linked_max",
@@ -94,13 +109,47 @@ pub struct ScenarioFile {
     pub is_swarm: bool,
     /// The file's name in errors.
     file: String,
+    /// The same of the file that it includes.
+    included: String,
     table: TomlTable,
 }
 
 /// Parses and checks the text of a scenario file. `file` is its name in errors.
 pub fn parse(file: &str, text: &str) -> Result<ScenarioFile, FileError> {
-    let parsed = TomlTable::parse(text).and_then(|table| ScenarioFile::read(file, table));
-    let parsed = parsed.map_err(|fault| fault.in_file(file))?;
+    checked(file, TomlTable::parse(text, 1).map_err(|fault| fault.in_file(file))?, "")
+}
+
+/// A text as a value of a scenario file.
+pub fn quoted(text: &str) -> String {
+    let escape = if text.starts_with('$') { "$" } else { "" };
+    toml::Value::String(format!("{escape}{text}")).to_string()
+}
+
+/// The path that `include` of a scenario file names, if it has one.
+pub fn included_path(text: &str) -> Option<String> {
+    Some(TomlTable::parse(text, 1).ok()?.get("include")?.as_text()?.to_owned())
+}
+
+/// Like [`parse`], for a file with `include`. `included` is the name and the text of the file that it names.
+pub fn parse_including(file: &str, text: &str, included: (&str, &str)) -> Result<ScenarioFile, FileError> {
+    let mut own = TomlTable::parse(text, 1).map_err(|fault| fault.in_file(file))?;
+    own.keys.retain(|(key, _)| key != "include");
+    // A misspelt key of the description would be left out without a word.
+    let mut alone = TomlTable::parse(included.1, 1).map_err(|fault| fault.in_file(included.0))?;
+    if alone.get("lasts").is_none() {
+        let value = tree::TomlValue::Text(format!("{}s", LASTS_MAX.as_secs()));
+        alone.keys.retain(|(key, _)| key != "callers");
+        alone.keys.push(("lasts".to_owned(), tree::LocatedValue { line: 1, value }));
+    }
+    checked(included.0, alone, "")?;
+    let other =
+        TomlTable::parse(included.1, description::FIRST_LINE).map_err(|fault| fault.in_file(included.0))?;
+    checked(file, description::merged(other, own), included.0)
+}
+
+fn checked(file: &str, table: TomlTable, included: &str) -> Result<ScenarioFile, FileError> {
+    let mut parsed = ScenarioFile::read(file, table).map_err(|fault| located(fault, file, included))?;
+    included.clone_into(&mut parsed.included);
     for point in parsed.grid.cover() {
         for mode in &parsed.modes {
             parsed.scenario(&point, *mode, 1)?;
@@ -109,9 +158,20 @@ pub fn parse(file: &str, text: &str) -> Result<ScenarioFile, FileError> {
     Ok(parsed)
 }
 
+/// Names the file to which the line of `fault` belongs.
+fn located(fault: ScenarioFault, file: &str, included: &str) -> FileError {
+    match fault.line.and_then(|line| line.checked_sub(description::FIRST_LINE)) {
+        Some(before) => ScenarioFault { line: Some(before + 1), ..fault }.in_file(included),
+        None => fault.in_file(file),
+    }
+}
+
 impl ScenarioFile {
     fn read(file: &str, table: TomlTable) -> Result<Self, ScenarioFault> {
         let mut reader = TableReader::new(&table, "");
+        if reader.has("include") {
+            return Err(reader.fault("include", "the path of a file, and no include in that file"));
+        }
         let known = match reader.table("known")? {
             None => Vec::new(),
             Some(mut known) => known
@@ -133,6 +193,7 @@ impl ScenarioFile {
             grid: Grid::read(&mut reader)?,
             is_swarm: reader.flag("swarm")?.unwrap_or(false),
             file: file.to_owned(),
+            included: String::new(),
             table: TomlTable::default(),
         };
         Ok(Self { table, ..parsed })
@@ -143,7 +204,7 @@ impl ScenarioFile {
         let filled = self.table.filled(&point.parameters(), "");
         let built = filled.and_then(|table| self.build(&table, point, mode, seed));
         built.map_err(|fault| {
-            let mut error = fault.in_file(&self.file);
+            let mut error = located(fault, &self.file, &self.included);
             if let (FileFault::Value { want, .. }, false) = (&mut error.fault, point.is_empty()) {
                 want.push_str(&format!(" (at {point})"));
             }
@@ -153,6 +214,11 @@ impl ScenarioFile {
 
     /// The figures that the file mentions, and a few that are always shown, in the order of [`FIGURES`].
     pub fn figures_of_interest(&self) -> Vec<&'static FigureKind> {
+        FIGURES.iter().filter(|kind| ALWAYS_SHOWN.contains(&kind.name) || self.mentions(kind.name)).collect()
+    }
+
+    /// Whether the file expects something of this figure, or has a published value for it.
+    pub fn mentions(&self, figure: &str) -> bool {
         let table = |item: &'_ tree::LocatedValue| match &item.value {
             tree::TomlValue::Table(table) => table.keys.clone(),
             _ => Vec::new(),
@@ -160,11 +226,13 @@ impl ScenarioFile {
         let expected = self.table.get("expect").map(table).unwrap_or_default();
         let of_points = expected.iter().filter(|(key, _)| key.contains('='));
         let of_points: Vec<_> = of_points.flat_map(|(_, item)| table(item)).collect();
-        let spoken_of = |name: &str| {
-            let keys = expected.iter().chain(&of_points).map(|(key, _)| key);
-            self.known.iter().map(|(key, _)| key).chain(keys).any(|key| key == name)
-        };
-        FIGURES.iter().filter(|kind| ALWAYS_SHOWN.contains(&kind.name) || spoken_of(kind.name)).collect()
+        let keys = expected.iter().chain(&of_points).map(|(key, _)| key);
+        self.known.iter().map(|(key, _)| key).chain(keys).any(|key| key == figure)
+    }
+
+    /// Whether the file has this key at its top level, such as `faults`.
+    pub fn has(&self, key: &str) -> bool {
+        self.table.get(key).is_some()
     }
 
     fn build(
@@ -175,9 +243,18 @@ impl ScenarioFile {
         seed: u64,
     ) -> Result<Scenario, ScenarioFault> {
         let mut reader = TableReader::new(table, "");
-        for key in
-            ["about", "reproduces", "known", "seeds", "sample_seeds", "modes", "grid", "grid_sample", "swarm"]
-        {
+        for key in [
+            "about",
+            "reproduces",
+            "known",
+            "seeds",
+            "sample_seeds",
+            "modes",
+            "grid",
+            "grid_sample",
+            "swarm",
+            "include",
+        ] {
             reader.item(key);
         }
         if self.is_swarm {
@@ -204,7 +281,7 @@ impl ScenarioFile {
                 conditions
             }
         };
-        let mut nodes = nodes::nodes(reader.tables("nodes")?, seed)?;
+        let mut nodes = nodes::nodes(reader.tables("nodes")?, reader.item("settings"), seed)?;
         if nodes.specs.is_empty() {
             return Err(reader.fault("nodes", "at least one node: [[nodes]] with a count"));
         }
@@ -212,6 +289,7 @@ impl ScenarioFile {
             nodes.directory.read_groups(&mut groups, seed)?;
         }
         let lines = lines::lines(reader.tables("lines")?, &mut nodes)?;
+        let latencies = network::latencies(reader.tables("latencies")?, &nodes.directory, seed)?;
         let late = nodes.starts.iter().find(|start| matches!(start, Start::At(at) if *at > lasts));
         if let Some(Start::At(at)) = late {
             return Err(reader.fault("lasts", format!("at least {at:?}, when the last node starts")));
@@ -234,6 +312,7 @@ impl ScenarioFile {
                 .min(lasts)
         });
         let scenario = lines.into_iter().fold(self.populate(nodes, base), Scenario::line);
+        let scenario = latencies.into_iter().fold(scenario, Scenario::latency);
         let mut scenario = scenario.mode(mode).calm_from(calm).lasts(lasts);
         if let Some(every) = sample_every {
             scenario = scenario.sample_every(every);
@@ -251,6 +330,9 @@ impl ScenarioFile {
 
     fn populate(&self, nodes: Nodes, base: Conditions) -> Scenario {
         let mut scenario = Scenario::new(&self.name).conditions(base);
+        for (name, hosts) in nodes.directory.reported().take(GROUPS_MAX) {
+            scenario = scenario.group(name, hosts.clone());
+        }
         for (number, (spec, start)) in nodes.specs.into_iter().zip(nodes.starts).enumerate() {
             scenario = scenario.node(spec);
             match start {

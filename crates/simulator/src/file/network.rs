@@ -1,9 +1,10 @@
-//! Reads `[network]`, and the same keys in faults that change the network conditions.
+//! Reads `[network]`, the same keys in faults that change the network conditions, and `[[latencies]]`.
 
 use super::error::ScenarioFault;
 use super::reader::{TableReader, as_duration};
+use super::target::{Draw, NodeGroups};
 use super::tree::{LocatedValue, TomlValue};
-use crate::{Conditions, Latency};
+use crate::{Conditions, GroupLatency, Latency};
 use std::time::Duration;
 
 const LATENCY_WANT: &str =
@@ -12,27 +13,45 @@ const JITTER_WANT: &str = "a latency that is a single duration, because { min, m
 /// Largest MTU that a file may set: the longest UDP payload over IPv4, in bytes.
 const MTU_MAX: u64 = 65_507;
 
+/// Largest number of `[[latencies]]`: all pairs of 32 groups.
+pub const LATENCIES_MAX: usize = 528;
+
+/// Reads every `[[latencies]]`.
+pub(super) fn latencies(
+    readers: Vec<TableReader<'_>>,
+    directory: &NodeGroups,
+    seed: u64,
+) -> Result<Vec<GroupLatency>, ScenarioFault> {
+    const WANT: &str = r#"two groups of nodes, such as ["zone=a", "zone=b"]"#;
+    let mut all = Vec::new();
+    for (number, mut reader) in (0..).zip(readers) {
+        if all.len() >= LATENCIES_MAX {
+            return Err(reader.fault("between", format!("at most {LATENCIES_MAX} [[latencies]]")));
+        }
+        let (path, draw) = (reader.path_of("between"), Draw::new(seed, "file latencies", number));
+        let between = match &reader.need("between", WANT)?.value {
+            TomlValue::List(sides) if sides.len() == 2 => {
+                [directory.hosts(&sides[0], &path, draw)?, directory.hosts(&sides[1], &path, draw)?]
+            }
+            _ => return Err(reader.fault("between", WANT)),
+        };
+        let latency = latency_with_jitter(&mut reader)?;
+        all.push(GroupLatency {
+            between,
+            latency: latency.ok_or_else(|| reader.fault("latency", LATENCY_WANT))?,
+        });
+        reader.finish()?;
+    }
+    Ok(all)
+}
+
 /// Reads the keys in `reader`. Keys that are not set keep their values from `base`.
 pub(super) fn conditions<'a>(
     reader: &mut TableReader<'a>,
     base: &Conditions,
 ) -> Result<Conditions, ScenarioFault> {
     let mut conditions = base.clone();
-    let jitter = reader.duration("jitter")?;
-    match reader.item("latency") {
-        None if jitter.is_some() => return Err(reader.fault("jitter", JITTER_WANT)),
-        None => {}
-        Some(item) => {
-            let single = as_duration(&item.value);
-            conditions.latency = match (single, jitter) {
-                (Some(least), jitter) => {
-                    Latency::Uniform { min: least, max: least + jitter.unwrap_or_default() }
-                }
-                (None, Some(_)) => return Err(reader.fault("jitter", JITTER_WANT)),
-                (None, None) => latency(reader, item)?,
-            };
-        }
-    }
+    conditions.latency = latency_with_jitter(reader)?.unwrap_or(base.latency);
     if let Some(share) = reader.share("loss")? {
         conditions.loss = share;
     }
@@ -55,6 +74,16 @@ pub(super) fn conditions<'a>(
         conditions.unreachable_reports = reports;
     }
     Ok(conditions)
+}
+
+fn latency_with_jitter(reader: &mut TableReader<'_>) -> Result<Option<Latency>, ScenarioFault> {
+    let jitter = reader.duration("jitter")?;
+    let item = reader.item("latency");
+    match (item.and_then(|item| as_duration(&item.value)), jitter) {
+        (Some(min), jitter) => Ok(Some(Latency::Uniform { min, max: min + jitter.unwrap_or_default() })),
+        (None, Some(_)) => Err(reader.fault("jitter", JITTER_WANT)),
+        (None, None) => item.map(|item| latency(reader, item)).transpose(),
+    }
 }
 
 fn latency(reader: &TableReader<'_>, item: &LocatedValue) -> Result<Latency, ScenarioFault> {

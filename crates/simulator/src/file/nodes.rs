@@ -1,25 +1,20 @@
-//! Reads `[[nodes]]`: the names, clusters, configuration, tags, services and start times of nodes.
+//! Reads `[[nodes]]`: the names, clusters, tags and start times of nodes.
 
 use super::error::{ScenarioFault, one_of};
 use super::reader::{TableReader, as_duration, value_fault};
+use super::services::services;
+use super::settings::config;
 use super::target::{Draw, NodeGroups};
 use super::tree::{LocatedValue, TomlValue};
-use crate::core::{Config, SettingValue, Settings};
-use crate::model::{
-    ALL_INSTANCES_KEY, DURATION_WANT, NodeName, OnAgentFailure, PRIORITY_KEY, ServiceDefinition, ServiceName,
-};
+use crate::model::{NodeName, ServiceDefinition, ServiceName};
 use crate::node::CLUSTER;
-use crate::scenario::service_without_check;
-use crate::view::WITHDRAW_MAX;
-use crate::world::instance;
 use crate::{Contact, HostId, NodeSpec};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::time::Duration;
 
 /// Largest number of nodes in a file.
 pub(super) const NODES_MAX: u64 = 20_000;
-const SERVICES_MAX: u64 = 1_000;
 const NAME_WANT: &str = "1 to 128 letters, digits, '-', '_' or '.', starting with a letter or digit";
 const START_WANT: &str = r#"a time such as "10s", "settled" or "never""#;
 const JOIN_WANT: &str = r#"nodes, "spread", or addresses such as "10.0.0.9:7946""#;
@@ -65,17 +60,21 @@ impl Nodes {
 }
 
 /// Reads every `[[nodes]]`. Join addresses are read last, because they can refer to any node of the file.
-pub(super) fn nodes(readers: Vec<TableReader<'_>>, seed: u64) -> Result<Nodes, ScenarioFault> {
+pub(super) fn nodes(
+    readers: Vec<TableReader<'_>>,
+    settings: Option<&LocatedValue>,
+    seed: u64,
+) -> Result<Nodes, ScenarioFault> {
     let mut nodes = Nodes::default();
     let mut joins = Vec::new();
     for mut reader in readers {
         let first = nodes.specs.len();
-        group(&mut reader, &mut nodes)?;
+        group(&mut reader, settings, &mut nodes)?;
         joins.push((first..nodes.specs.len(), reader.item("join"), reader.path_of("join")));
         reader.finish()?;
     }
     for (number, (range, item, path)) in (0_u64..).zip(joins) {
-        let draw = Draw { seed, part: "file joins", index: number };
+        let draw = Draw::new(seed, "file joins", number);
         for host in range.map(HostId) {
             let cluster = nodes.directory.cluster(&nodes.specs[host.index()].cluster);
             nodes.specs[host.index()].join = contacts(&nodes.directory, cluster, host, item, &path, draw)?;
@@ -84,8 +83,12 @@ pub(super) fn nodes(readers: Vec<TableReader<'_>>, seed: u64) -> Result<Nodes, S
     Ok(nodes)
 }
 
-fn group(reader: &mut TableReader<'_>, nodes: &mut Nodes) -> Result<(), ScenarioFault> {
-    let (config, withdraw_max) = config(reader)?;
+fn group(
+    reader: &mut TableReader<'_>,
+    settings: Option<&LocatedValue>,
+    nodes: &mut Nodes,
+) -> Result<(), ScenarioFault> {
+    let (config, withdraw_max) = config(reader, settings)?;
     let tags = tags(reader)?;
     let services = services(reader)?;
     let cluster = cluster(reader)?;
@@ -100,6 +103,7 @@ fn group(reader: &mut TableReader<'_>, nodes: &mut Nodes) -> Result<(), Scenario
         let host = HostId(nodes.specs.len());
         nodes.directory.add(name.as_str(), host);
         nodes.directory.add_to_cluster(cluster, host);
+        nodes.directory.add_tags(&tags, host);
         nodes.starts.push(start);
         nodes.specs.push(NodeSpec {
             name,
@@ -166,72 +170,6 @@ fn names(reader: &mut TableReader<'_>, taken: &NodeGroups) -> Result<Vec<NodeNam
     named.map(|name| node_name(&name).ok_or_else(|| reader.fault("name", NAME_WANT))).collect()
 }
 
-/// Keys of `settings` that the agent's configuration has besides [`Settings::KEYS`].
-const OTHER_SETTINGS: [&str; 2] = ["on_agent_failure", "withdraw_max"];
-
-/// Reads `profile` and `settings`: the configuration of the protocol, and `withdraw_max`.
-fn config(reader: &mut TableReader<'_>) -> Result<(Config, u8), ScenarioFault> {
-    let (mut on_agent_failure, mut withdraw_max) = (OnAgentFailure::default(), WITHDRAW_MAX);
-    let profile = reader.word("profile", Settings::PROFILES)?;
-    let mut settings = profile.and_then(Settings::profile).unwrap_or_default();
-    let path = reader.path_of("settings");
-    let item = reader.item("settings");
-    if let Some(mut keys) = item.map(|item| TableReader::of_item(item, path.clone())).transpose()? {
-        for (key, item) in keys.free() {
-            let path = format!("{path}.{key}");
-            let wrong = |want: &str| value_fault(&path, item.line, &item.value, want);
-            match key {
-                "on_agent_failure" => {
-                    let parsed = item.as_text().and_then(OnAgentFailure::parse);
-                    on_agent_failure = parsed.ok_or_else(|| wrong("verify or critical"))?;
-                }
-                "withdraw_max" => {
-                    let TomlValue::Integer(percent @ 0..=100) = item.value else {
-                        return Err(wrong("0 to 100 (percent)"));
-                    };
-                    withdraw_max = u8::try_from(percent).expect("it is at most 100");
-                }
-                _ => {
-                    let value = setting(&settings, key, item, &path)?;
-                    settings.set(key, value).map_err(|e| wrong(&e.want))?;
-                }
-            }
-        }
-    }
-    let config = Config::new(settings).map_err(|e| {
-        let line = item.map_or(1, |item| match &item.value {
-            TomlValue::Table(table) => table.get(e.key).map_or(item.line, |item| item.line),
-            _ => item.line,
-        });
-        // Show the value that is in effect. It can come from a profile and contradict another key.
-        let value = TomlValue::Other(e.value);
-        value_fault(&format!("{path}.{}", e.key), line, &value, e.want)
-    })?;
-    Ok((config.with_on_agent_failure(on_agent_failure), withdraw_max))
-}
-
-fn setting(
-    settings: &Settings,
-    key: &str,
-    item: &LocatedValue,
-    path: &str,
-) -> Result<SettingValue, ScenarioFault> {
-    let wrong = |want: &str| value_fault(path, item.line, &item.value, want);
-    match (settings.get(key), &item.value) {
-        (Some(SettingValue::Duration(_)), value) => {
-            as_duration(value).map(SettingValue::Duration).ok_or_else(|| wrong(DURATION_WANT))
-        }
-        (Some(SettingValue::Number(_)), TomlValue::Integer(n)) if *n >= 0 => {
-            Ok(SettingValue::Number(n.unsigned_abs()))
-        }
-        (Some(SettingValue::Number(_)), _) => Err(wrong("a whole number")),
-        (None, _) => {
-            let known = Settings::KEYS.iter().copied().chain(OTHER_SETTINGS);
-            Err(wrong(&format!("a setting: {}", one_of(key, known))))
-        }
-    }
-}
-
 fn tags(reader: &mut TableReader<'_>) -> Result<BTreeMap<String, String>, ScenarioFault> {
     let Some(mut table) = reader.table("tags")? else { return Ok(BTreeMap::new()) };
     text_table(&mut table)
@@ -244,57 +182,6 @@ pub(super) fn text_table(table: &mut TableReader<'_>) -> Result<BTreeMap<String,
         None => Err(table.fault(key, "a text")),
     });
     pairs.collect()
-}
-
-/// Reads `services`: a number of instances without a check, or `{ count, name, ttl, address, priority, all_instances }`.
-fn services(reader: &mut TableReader<'_>) -> Result<Vec<ServiceDefinition>, ScenarioFault> {
-    let path = reader.path_of("services");
-    let Some(item) = reader.item("services") else { return Ok(Vec::new()) };
-    let mut meta = BTreeMap::new();
-    let (count, name, ttl, address) = match &item.value {
-        TomlValue::Integer(n) if (0..=i64::try_from(SERVICES_MAX).unwrap_or(0)).contains(n) => {
-            (n.unsigned_abs(), "web".to_owned(), None, "")
-        }
-        TomlValue::Table(table) => {
-            let mut keys = TableReader::new(table, path);
-            let count = keys.whole("count", 0, SERVICES_MAX)?.unwrap_or(1);
-            let name = keys.text("name")?.unwrap_or("web").to_owned();
-            if ServiceName::new(&name).is_err() || name.contains(char::is_whitespace) {
-                return Err(keys.fault("name", "a service name, such as web"));
-            }
-            let ttl = keys.duration("ttl")?;
-            // Other addresses would lead somewhere else.
-            let address = keys.text("address")?.unwrap_or_default();
-            if address.parse::<IpAddr>().is_ok() || address.contains(char::is_whitespace) {
-                return Err(keys.fault("address", "a host name, which leads to the node"));
-            }
-            let priority = keys.whole("priority", 0, u16::MAX.into())?;
-            meta.extend(priority.map(|priority| (PRIORITY_KEY.to_owned(), priority.to_string())));
-            meta.extend(
-                keys.flag("all_instances")?.map(|all| (ALL_INSTANCES_KEY.to_owned(), all.to_string())),
-            );
-            keys.finish()?;
-            (count, name, ttl, address)
-        }
-        _ => {
-            let want = format!(
-                "a number from 0 to {SERVICES_MAX}, or {{ count, name, ttl, address, priority, all_instances }}"
-            );
-            return Err(reader.fault("services", want));
-        }
-    };
-    let one = |number| {
-        let id = format!("{name}-{number}");
-        let mut definition =
-            ttl.map_or_else(|| service_without_check(&id, &name), |ttl| instance(&id, &name, Some(ttl)));
-        // Each program on a host has a port of its own.
-        definition.service.port += number;
-        definition.service.meta.extend(meta.clone());
-        address.clone_into(&mut definition.service.address);
-        definition
-    };
-    let count = u16::try_from(count).expect("it is at most SERVICES_MAX");
-    Ok((0..count).map(one).collect())
 }
 
 fn starts(reader: &mut TableReader<'_>, count: usize) -> Result<Vec<Start>, ScenarioFault> {

@@ -4,7 +4,22 @@
 use super::error::{FileFault, ScenarioFault, near, one_of};
 use super::tree::{LocatedValue, TomlTable, TomlValue};
 use crate::model::{DURATION_WANT, parse_duration};
+use rand::RngExt as _;
+use rand::rngs::SmallRng;
 use std::time::Duration;
+
+/// A duration that is drawn each time that it is needed.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Span {
+    pub(super) min: Duration,
+    pub(super) max: Duration,
+}
+
+impl Span {
+    pub(super) fn draw(self, rng: &mut SmallRng) -> Duration {
+        self.min + (self.max - self.min).mul_f64(rng.random())
+    }
+}
 
 /// A table being read.
 pub(super) struct TableReader<'a> {
@@ -63,13 +78,20 @@ impl<'a> TableReader<'a> {
 
     /// The item under `key`, of any type.
     pub(super) fn item(&mut self, key: &'a str) -> Option<&'a LocatedValue> {
-        self.asked.push(key);
+        if !self.asked.contains(&key) {
+            self.asked.push(key);
+        }
         self.table.get(key)
     }
 
     /// The item under a required key, of any type.
     pub(super) fn need(&mut self, key: &'a str, want: &str) -> Result<&'a LocatedValue, ScenarioFault> {
         self.item(key).ok_or_else(|| self.missing(key, want))
+    }
+
+    /// The value of `key`, without making the key a valid one.
+    pub(super) fn peek(&self, key: &str) -> Option<&'a TomlValue> {
+        self.table.get(key).map(|item| &item.value)
     }
 
     pub(super) fn has(&self, key: &str) -> bool {
@@ -115,6 +137,24 @@ impl<'a> TableReader<'a> {
         self.duration(key)?.ok_or_else(|| self.missing(key, DURATION_WANT))
     }
 
+    /// A duration, or `{ min, max }`.
+    pub(super) fn span(&mut self, key: &'a str) -> Result<Option<Span>, ScenarioFault> {
+        let Some(LocatedValue { value: TomlValue::Table(table), .. }) = self.item(key) else {
+            return Ok(self.duration(key)?.map(|fixed| Span { min: fixed, max: fixed }));
+        };
+        let mut bounds = Self::new(table, self.path_of(key));
+        let span = Span { min: bounds.need_duration("min")?, max: bounds.need_duration("max")? };
+        bounds.finish()?;
+        if span.min > span.max {
+            return Err(self.fault(key, "{ min, max }, shortest first"));
+        }
+        Ok(Some(span))
+    }
+
+    pub(super) fn need_span(&mut self, key: &'a str) -> Result<Span, ScenarioFault> {
+        self.span(key)?.ok_or_else(|| self.missing(key, DURATION_WANT))
+    }
+
     pub(super) fn whole(&mut self, key: &'a str, min: u64, max: u64) -> Result<Option<u64>, ScenarioFault> {
         self.parsed(key, &format!("a whole number from {min} to {max}"), |value| match value {
             TomlValue::Integer(n) => u64::try_from(*n).ok().filter(|n| (min..=max).contains(n)),
@@ -155,7 +195,7 @@ impl<'a> TableReader<'a> {
     }
 
     /// Refuses all keys that the caller has not asked for.
-    pub(super) fn finish(self) -> Result<(), ScenarioFault> {
+    pub(super) fn finish(&self) -> Result<(), ScenarioFault> {
         let unread_key = self.table.keys.iter().find(|(key, _)| !self.asked.contains(&key.as_str()));
         unread_key.map_or(Ok(()), |(key, item)| Err(self.unknown(key, item, &self.asked)))
     }

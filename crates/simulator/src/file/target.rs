@@ -4,6 +4,7 @@
 //! nodes = "n3"                                   # a name
 //! nodes = "n3..n7"                               # five nodes
 //! nodes = "web*"                                 # every name with this prefix
+//! nodes = "zone=a"                               # every node with this tag
 //! nodes = "all"
 //! nodes = ["n1", "n3..n7", "twin#2"]             # the second host named twin
 //! nodes = { pick = 4 }                           # four random nodes
@@ -30,14 +31,24 @@ pub(super) struct NodeGroups {
     /// Clusters that the file names. Each is a group too.
     clusters: BTreeMap<String, Vec<HostId>>,
     groups: BTreeMap<String, Vec<HostId>>,
+    /// By `KEY=VALUE` of a tag.
+    tagged: BTreeMap<String, Vec<HostId>>,
 }
 
 /// The source of a random selection: the seed, the part of the file, and the number within that part.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Draw {
-    pub(super) seed: u64,
-    pub(super) part: &'static str,
-    pub(super) index: u64,
+    seed: u64,
+    part: &'static str,
+    index: u64,
+    /// The number of earlier draws from this source, whose hosts are left out.
+    pub(super) round: usize,
+}
+
+impl Draw {
+    pub(super) const fn new(seed: u64, part: &'static str, index: u64) -> Self {
+        Self { seed, part, index, round: 0 }
+    }
 }
 
 impl NodeGroups {
@@ -48,6 +59,19 @@ impl NodeGroups {
 
     pub(super) fn add_to_cluster(&mut self, cluster: &str, host: HostId) {
         self.clusters.entry(cluster.to_owned()).or_default().push(host);
+    }
+
+    pub(super) fn add_tags(&mut self, tags: &BTreeMap<String, String>, host: HostId) {
+        for (key, value) in tags {
+            self.tagged.entry(format!("{key}={value}")).or_default().push(host);
+        }
+    }
+
+    /// The groups for which a report has figures: zones, or else racks, and those of `[groups]`.
+    pub(super) fn reported(&self) -> impl Iterator<Item = (&String, &Vec<HostId>)> {
+        let with = |prefix: &'static str| self.tagged.iter().filter(move |(tag, _)| tag.starts_with(prefix));
+        let prefix = if with("zone=").nth(1).is_some() { "zone=" } else { "rack=" };
+        with(prefix).chain(&self.groups)
     }
 
     pub(super) fn clusters(&self) -> impl Iterator<Item = &str> {
@@ -82,7 +106,7 @@ impl NodeGroups {
             if self.by_name.contains_key(name) || self.has_cluster(name) || name == "all" {
                 return Err(reader.fault(name, "a group whose name is not that of a node or cluster"));
             }
-            let draw = Draw { seed, part: "file groups", index: number };
+            let draw = Draw::new(seed, "file groups", number);
             let hosts = self.hosts(item, &reader.path_of(name), draw)?;
             self.groups.insert(name.to_owned(), hosts);
         }
@@ -105,7 +129,7 @@ impl NodeGroups {
                 }
                 all
             }
-            TomlValue::Table(table) => self.drawn(&mut TableReader::new(table, path), item, path, draw)?,
+            TomlValue::Table(table) => self.drawn(TableReader::new(table, path), item, path, draw)?,
             TomlValue::Integer(_) | TomlValue::Float(_) | TomlValue::Flag(_) | TomlValue::Other(_) => {
                 return Err(value_fault(path, item.line, &item.value, TARGET_WANT));
             }
@@ -120,7 +144,7 @@ impl NodeGroups {
             }
             _ => false,
         };
-        if hosts.is_empty() && !meant {
+        if hosts.is_empty() && !meant && draw.round == 0 {
             return Err(value_fault(path, item.line, &item.value, "at least one node"));
         }
         Ok(hosts)
@@ -141,9 +165,15 @@ impl NodeGroups {
         if word == "all" {
             return Ok(self.names.iter().map(|(_, host)| *host).collect());
         }
-        let named = [&self.groups, &self.by_name, &self.clusters].into_iter().find_map(|all| all.get(word));
+        let named = [&self.groups, &self.by_name, &self.clusters, &self.tagged];
+        let named = named.into_iter().find_map(|all| all.get(word));
         if let Some(hosts) = named {
             return Ok(hosts.clone());
+        }
+        if word.contains('=') {
+            let known = one_of(word, self.tagged.keys().map(String::as_str).take(8));
+            let known = if self.tagged.is_empty() { "no node has tags".to_owned() } else { known };
+            return Err(value_fault(path, item.line, &item.value, format!("a tag of some node: {known}")));
         }
         if let Some(prefix) = word.strip_suffix('*') {
             let named = self.names.iter().filter(|(name, _)| name.starts_with(prefix));
@@ -181,11 +211,12 @@ impl NodeGroups {
 
     fn drawn(
         &self,
-        reader: &mut TableReader<'_>,
+        mut reader: TableReader<'_>,
         item: &LocatedValue,
         path: &str,
         draw: Draw,
     ) -> Result<Vec<HostId>, ScenarioFault> {
+        let (round, draw) = (draw.round, Draw { round: 0, ..draw });
         let mut pool: Vec<HostId> = match reader.item("of") {
             Some(of) => self.hosts(of, &format!("{path}.of"), draw)?,
             None => self.names.iter().map(|(_, host)| *host).collect(),
@@ -196,6 +227,7 @@ impl NodeGroups {
         }
         let share = reader.share("share")?;
         let count = reader.whole("pick", 0, u64::from(u16::MAX))?;
+        reader.finish()?;
         let count = match (count, share) {
             (Some(_), Some(_)) => return Err(reader.fault("share", "either pick or share")),
             (Some(count), None) => usize::try_from(count).unwrap_or(usize::MAX),
@@ -213,7 +245,9 @@ impl NodeGroups {
                 reader.fault("pick", format!("at most {}, the number of nodes to pick from", pool.len()))
             );
         }
-        Ok(pick(pool, count, &mut seed::stream(draw.seed, draw.part, draw.index)))
+        // A longer draw begins with the same hosts as a shorter one.
+        let [from, to] = [round, round + 1].map(|rounds| count.saturating_mul(rounds).min(pool.len()));
+        Ok(pick(pool, to, &mut seed::stream(draw.seed, draw.part, draw.index)).split_off(from))
     }
 }
 

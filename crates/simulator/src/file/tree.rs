@@ -38,21 +38,21 @@ pub(super) struct TomlTable {
 }
 
 impl TomlTable {
-    /// Parses a document.
-    pub(super) fn parse(text: &str) -> Result<Self, ScenarioFault> {
+    /// Parses a document. Its lines get the numbers from `first_line` on.
+    pub(super) fn parse(text: &str, first_line: usize) -> Result<Self, ScenarioFault> {
         let parsed = DeTable::parse(text).map_err(|e| ScenarioFault {
             line: None,
             fault: FileFault::Syntax(e.to_string().trim_end().to_owned()),
         })?;
-        let lines = LineBreaks(text.match_indices('\n').map(|(at, _)| at).collect());
-        Ok(lines.table(parsed.get_ref(), 1))
+        let lines = LineBreaks(text.match_indices('\n').map(|(at, _)| at).collect(), first_line);
+        Ok(lines.table(parsed.get_ref(), first_line))
     }
 
     pub(super) fn get(&self, key: &str) -> Option<&LocatedValue> {
         self.keys.iter().find(|(k, _)| k == key).map(|(_, item)| item)
     }
 
-    /// Replaces each text `"$name"` by the value of that parameter.
+    /// Replaces each text `"$name"` by the value of that parameter, and a leading `$$` by `$`.
     pub(super) fn filled(
         &self,
         parameters: &BTreeMap<String, TomlValue>,
@@ -70,6 +70,7 @@ impl LocatedValue {
     fn filled(&self, parameters: &BTreeMap<String, TomlValue>, path: &str) -> Result<Self, ScenarioFault> {
         let value = match &self.value {
             TomlValue::Text(text) => match text.strip_prefix('$') {
+                Some(text) if text.starts_with('$') => TomlValue::Text(text.to_owned()),
                 Some(name) => parameters.get(name).cloned().ok_or_else(|| ScenarioFault {
                     line: Some(self.line),
                     fault: FileFault::Value {
@@ -161,12 +162,12 @@ impl fmt::Display for TomlValue {
     }
 }
 
-/// The positions of the line breaks.
-struct LineBreaks(Vec<usize>);
+/// The positions of the line breaks, and the number of the first line.
+struct LineBreaks(Vec<usize>, usize);
 
 impl LineBreaks {
     fn of(&self, at: usize) -> usize {
-        1 + self.0.partition_point(|end| *end < at)
+        self.1 + self.0.partition_point(|end| *end < at)
     }
 
     fn table(&self, table: &DeTable<'_>, line: usize) -> TomlTable {

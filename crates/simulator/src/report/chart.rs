@@ -28,7 +28,7 @@ const BOTTOM: u32 = 40;
 const TOP: u32 = 26;
 const RIGHT: u32 = 18;
 /// Largest number of marked times. More would hide the curves.
-const MARKS_MAX: usize = 24;
+const MARKS_MAX: usize = 64;
 
 /// A curve.
 pub(super) struct ChartLine {
@@ -55,6 +55,8 @@ pub(super) struct Strips {
     /// Describes the rows.
     pub(super) label: String,
     pub(super) rows: Vec<Strip>,
+    /// Times that are marked.
+    pub(super) marks: Vec<f64>,
 }
 
 /// One row: its name, and cells with start, end and colour.
@@ -167,6 +169,10 @@ impl Strips {
                 chart.draw_series([Rectangle::new(corners, colour.marker().filled())])?;
             }
         }
+        for mark in self.marks.iter().filter(|mark| **mark <= x.end()).take(MARKS_MAX) {
+            let line = vec![(*mark, 0.0), (*mark, rows)];
+            chart.draw_series(DashedLineSeries::new(line, 2, 4, Colour::Ink.marker().into()))?;
+        }
         Ok(())
     }
 }
@@ -244,6 +250,7 @@ mod tests {
                 cells: vec![(0.0, 1.0, Colour::Heat(0)), (1.0, 4.0, Colour::Heat(9))],
             };
             let strips = Strips {
+                marks: Vec::new(),
                 x: Axis::time("time", [0.0, 4.0].into_iter()),
                 label: "observer".to_owned(),
                 rows: (0..count).map(strip).collect(),

@@ -3,7 +3,7 @@
 use crate::scenario::Unit;
 
 /// A value with its unit. An infinite value is `never`, because the event did not happen.
-pub(super) fn value(value: f64, unit: Unit) -> String {
+pub(crate) fn value(value: f64, unit: Unit) -> String {
     if value.is_nan() {
         return "-".to_owned();
     }
@@ -21,7 +21,7 @@ pub(super) fn value(value: f64, unit: Unit) -> String {
 }
 
 /// A duration, from seconds.
-pub(super) fn seconds(value: f64) -> String {
+pub(crate) fn seconds(value: f64) -> String {
     let size = value.abs();
     if size == 0.0 {
         "0 s".to_owned()

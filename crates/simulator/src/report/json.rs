@@ -97,6 +97,8 @@ fn run_of(run: &Run, with_samples: bool) -> Value {
             let Some(report) = &measured.whole else { return value };
             value["distributions"] = distributions(report);
             value["verdicts"] = verdicts(report);
+            value["host_groups"] = json!(report.groups);
+            value["faults_at_s"] = report.faults_at.iter().map(|at| json!(at.as_secs_f64())).collect();
             if let Err(difference) = &report.converged {
                 value["not_converged"] = json!(difference.to_string());
             }

@@ -11,7 +11,7 @@
 
 mod chart;
 mod curves;
-mod format;
+pub(crate) mod format;
 mod html;
 mod json;
 mod palette;
@@ -26,6 +26,10 @@ pub use table::{Table, table};
 use crate::{Figure, Report, Violation};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// What the figures of a simulation leave out.
+pub const NOT_SIMULATED: &str = "Not simulated: processor time, disks and encryption. Encryption adds 16 bytes to each \
+                                 datagram, and a registration waits for one fsync.";
 
 /// One run: its mode, seed and parameters, and its result.
 #[derive(Debug, Clone)]

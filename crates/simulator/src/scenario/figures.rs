@@ -7,6 +7,7 @@
 use super::Report;
 use crate::oracle::{DepartureKind, quantile_of};
 use crate::{Cause, Departure, Metrics, Requests, Spread};
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 /// The unit of a figure.
@@ -114,14 +115,24 @@ pub const FIGURES: &[FigureKind] = &[
     kind("left_p50", Unit::Seconds, "from a leave until each agent shows it, median"),
     kind("left_p99", Unit::Seconds, "from a leave until each agent shows it, 99 %"),
     kind("left_max", Unit::Seconds, "from a leave until each agent shows it, maximum"),
-    kind("false_failures", Unit::Count, "failure verdicts about nodes that had been reachable for a while"),
-    kind("false_failures_at_healthy", Unit::Count, "failure verdicts by healthy nodes about healthy nodes"),
+    kind(
+        "false_failures_total",
+        Unit::Count,
+        "times that an agent marked a member failed although it was alive",
+    ),
+    kind(
+        "members_falsely_failed",
+        Unit::Count,
+        "members that some agent marked failed although they were alive",
+    ),
+    kind("false_failures", Unit::Count, "false failures about nodes that had been reachable for a while"),
+    kind("false_failures_at_healthy", Unit::Count, "false failures at healthy nodes about healthy nodes"),
     kind(
         "false_failures_about_healthy",
         Unit::Count,
-        "failure verdicts about healthy nodes: those that no fault affected",
+        "false failures about healthy nodes: those that no fault affected",
     ),
-    kind("false_failures_strict", Unit::Count, "failure verdicts about nodes whose process existed"),
+    kind("false_failures_strict", Unit::Count, "the former name of false_failures_total"),
     kind("oscillations_max", Unit::Count, "changes of one node from failed to live at one agent, maximum"),
     kind("rejoins_per_node_hour", Unit::PerHour, "renewed identities per node"),
     kind("status_changes", Unit::Count, "status changes of members, over all agents"),
@@ -216,6 +227,11 @@ impl FigureKind {
     pub fn named(name: &str) -> Option<&'static Self> {
         FIGURES.iter().find(|f| f.name == name)
     }
+
+    /// Whether only JSON and expectations have this figure, because `false_failures_total` replaces it.
+    pub fn is_former(&self) -> bool {
+        matches!(self.name, "false_failures" | "false_failures_strict")
+    }
 }
 
 impl Report {
@@ -266,6 +282,9 @@ impl Report {
     fn list_verdicts(&self, list: &mut List) {
         let m = &self.metrics;
         let node_hours = self.traffic.len().max(1) as f64 * self.lasted.as_secs_f64().max(1e-9) / 3_600.0;
+        let subjects: BTreeSet<_> = m.verdicts.iter().map(|verdict| verdict.subject).collect();
+        list.add("false_failures_total", m.verdicts.len() as f64);
+        list.add("members_falsely_failed", subjects.len() as f64);
         list.add("false_failures", m.false_failures.len() as f64);
         list.add("false_failures_at_healthy", m.at_healthy().count() as f64);
         list.add("false_failures_about_healthy", m.about_healthy().count() as f64);

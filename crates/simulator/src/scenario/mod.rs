@@ -6,10 +6,12 @@
 
 mod expect;
 mod figures;
+mod groups;
 mod report;
 
 pub use expect::{Expectation, Relation};
 pub use figures::{FIGURES, Figure, FigureKind, Unit};
+pub use groups::GroupFigures;
 pub use report::{Rates, Report};
 
 use super::HostId;
@@ -17,7 +19,7 @@ use super::Line;
 use super::calls::{Caller, Service};
 use super::errors::Errors;
 use super::mode::Mode;
-use super::network::Conditions;
+use super::network::{Conditions, GroupLatency};
 use super::node::{Contact, NodeSpec};
 use super::world::{Action, World};
 use crate::core::Config;
@@ -85,13 +87,15 @@ pub struct Scenario {
     sample_every: Option<Duration>,
     batches_from: Option<Duration>,
     logged: bool,
-    conditions: Conditions,
+    pub(crate) conditions: Conditions,
     lines: Vec<Line>,
-    nodes: Vec<NodeSpec>,
+    pub(crate) latencies: Vec<GroupLatency>,
+    groups: Vec<(String, Vec<HostId>)>,
+    pub(crate) nodes: Vec<NodeSpec>,
     settled: Vec<HostId>,
     timeline: Vec<(Duration, Action)>,
     services: Vec<Service>,
-    callers: Vec<Caller>,
+    pub(crate) callers: Vec<Caller>,
     calm: Option<Duration>,
     lasts: Duration,
     expectations: Vec<Expectation>,
@@ -110,6 +114,8 @@ impl Scenario {
             logged: false,
             conditions: Conditions::default(),
             lines: Vec::new(),
+            latencies: Vec::new(),
+            groups: Vec::new(),
             nodes: Vec::new(),
             settled: Vec::new(),
             timeline: Vec::new(),
@@ -133,6 +139,25 @@ impl Scenario {
     pub fn line(mut self, line: Line) -> Self {
         self.lines.push(line);
         self
+    }
+
+    /// Sets the travel time between two groups of hosts.
+    #[must_use]
+    pub fn latency(mut self, latency: GroupLatency) -> Self {
+        self.latencies.push(latency);
+        self
+    }
+
+    /// Names hosts for which the report has figures of their own.
+    #[must_use]
+    pub fn group(mut self, name: &str, hosts: Vec<HostId>) -> Self {
+        self.groups.push((name.to_owned(), hosts));
+        self
+    }
+
+    /// Whether a run has to meet any expectation.
+    pub const fn has_expectations(&self) -> bool {
+        !self.expectations.is_empty()
     }
 
     /// Adds a node. Nothing starts it yet.
@@ -323,6 +348,7 @@ impl Scenario {
             world = world.replayed_by(line.replace("{seed}", &seed.to_string()));
         }
         self.lines.iter().for_each(|line| world.add_line(line.clone()));
+        self.latencies.iter().for_each(|latency| world.add_latency(latency));
         for spec in &self.nodes {
             world.add_host(spec.clone());
         }

@@ -1,9 +1,9 @@
 //! The results of a run.
 
-use super::Scenario;
+use super::{GroupFigures, Scenario};
 use crate::model::NodeName;
 use crate::oracle::{Difference, Distribution};
-use crate::{Journal, Metrics, Requests, Sample, Spread, Traffic, Withdrawals, World};
+use crate::{Action, Journal, Metrics, Requests, Sample, Spread, Traffic, Withdrawals, World};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -92,6 +92,15 @@ pub struct Report {
     /// When a try of a request last failed, since the start.
     #[serde(default)]
     pub requests_failed_until: Duration,
+    /// The figures of the scenario's groups of hosts.
+    #[serde(default)]
+    pub groups: Vec<GroupFigures>,
+    /// When faults began or ended, in ascending order. Of several within a sixtieth of the run only the first is listed.
+    #[serde(default)]
+    pub faults_at: Vec<Duration>,
+    /// The number of the scenario's expectations.
+    #[serde(default)]
+    pub expectations: usize,
     /// The log of the run; empty unless the scenario asked for it.
     #[serde(skip)]
     pub journal: Journal,
@@ -144,11 +153,19 @@ impl Report {
             requests_failed_until: world
                 .calls()
                 .map_or(Duration::ZERO, |calls| calls.failed_at.since_start()),
+            groups: Vec::new(),
+            faults_at: fault_times(scenario, lasted / 60),
+            expectations: scenario.expectations.len(),
             journal: world.take_log(),
             trace_hash: world.trace_hash(),
             steps: world.steps(),
             failures: Vec::new(),
         };
+        report.groups = scenario
+            .groups
+            .iter()
+            .map(|(name, hosts)| GroupFigures::of(name, hosts, &report, world))
+            .collect();
         report.failures = scenario.expectations.iter().filter_map(|e| e.judge(&report).err()).collect();
         report
     }
@@ -167,4 +184,16 @@ impl Report {
             self.replay
         );
     }
+}
+
+/// The times of all actions except loads and the first starts, at least `apart` from each other.
+fn fault_times(scenario: &Scenario, apart: Duration) -> Vec<Duration> {
+    let mut actions: Vec<_> =
+        scenario.timeline.iter().filter(|(_, it)| !matches!(it, Action::Load(_))).collect();
+    actions.sort_by_key(|(at, _)| *at);
+    let is_start = |action: &Action| matches!(action, Action::Start(_));
+    let mut times: Vec<Duration> =
+        actions.into_iter().skip_while(|it| is_start(&it.1)).map(|it| it.0).collect();
+    times.dedup_by(|later, earlier| *later - *earlier < apart);
+    times
 }

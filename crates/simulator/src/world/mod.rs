@@ -637,6 +637,11 @@ impl World {
         self.engine.network.impair(links, impairment)
     }
 
+    /// Sets the travel time between two groups of hosts.
+    pub fn add_latency(&mut self, latency: &crate::GroupLatency) {
+        self.engine.network.add_latency(latency);
+    }
+
     /// Cuts all links between these groups of hosts, in both directions.
     pub fn partition(&mut self, groups: &[&[HostId]]) -> ImpairmentId {
         let groups = groups.iter().map(|g| g.to_vec()).collect();

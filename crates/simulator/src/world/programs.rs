@@ -172,7 +172,7 @@ impl Agents for World {
         let agent = self.agent(host).filter(|_| !self.is_paused(host) && !self.is_blocked(host))?;
         let runs_for = self.now().since(self.engine.host(host).started);
         let expects_others = !self.node(host).spec.join.is_empty();
-        let catches_up = expects_others && !agent.is_up_to_date() && runs_for < CATCH_UP_MAX;
+        let catches_up = expects_others && runs_for < CATCH_UP_MAX && !agent.has_all_tables();
         (!catches_up).then_some(agent)
     }
 

@@ -3,6 +3,7 @@
 use super::Agent;
 use crate::core::config::Effective;
 use crate::core::stats::Stats;
+use crate::model::NodeKey;
 
 impl Agent {
     /// Counters since the start, and a few current values.
@@ -79,6 +80,14 @@ impl Agent {
     /// have just started itself and know little, so all that have answered count.
     pub fn is_up_to_date(&self) -> bool {
         self.has_joined() && !self.is_pulling()
+    }
+
+    /// Whether this agent is up to date, and has the whole table of each live member. Members that restarted at the same
+    /// time lack tables themselves, so a pull can end without them. This visits all members.
+    pub fn has_all_tables(&self) -> bool {
+        let is_whole =
+            |key: &NodeKey| self.catalog.owner(*key).is_some_and(|it| it.live_count() > 0 && !it.is_behind());
+        self.is_up_to_date() && self.swim.peers().live().iter().all(is_whole)
     }
 
     /// Whether this agent is fetching tables from another member.

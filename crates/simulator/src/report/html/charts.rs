@@ -8,6 +8,7 @@ use crate::report::summary::{Group, Summary};
 use crate::scenario::Unit;
 use crate::{Cause, Distribution, Report, Requests, Sample, Spread, Tally};
 use serde::Serialize;
+use std::time::Duration;
 
 /// Largest number of points in a drawn distribution.
 const POINTS_MAX: usize = 160;
@@ -202,15 +203,14 @@ pub(super) fn over_time(group: &Group<'_>, several: bool) -> Option<Section> {
     if samples.len() < 2 {
         return None;
     }
-    let marks: Vec<f64> =
-        report.metrics.departures.iter().map(|d| d.at.since_start().as_secs_f64()).collect();
-    let marked = if marks.is_empty() { "" } else { " Dotted lines: crashes, leaves, pauses." };
+    let marks: Vec<f64> = report.faults_at.iter().map(Duration::as_secs_f64).collect();
+    let marked = if marks.is_empty() { "" } else { " Dotted lines: faults begin or end." };
     let draw = Drawing { samples, marks };
     let mut charts: Vec<CaptionedChart> =
-        draw.requests(marked).into_iter().chain(draw.routes(marked).into_iter().flatten()).collect();
+        draw.requests().into_iter().chain(draw.routes().into_iter().flatten()).collect();
     charts.extend([
-        draw.states(marked),
-        strips(report),
+        draw.states(),
+        strips(report, &draw.marks),
         draw.spread(
             "Bytes sent per node",
             ("bytes per second", Counts::Bytes),
@@ -234,14 +234,16 @@ pub(super) fn over_time(group: &Group<'_>, several: bool) -> Option<Section> {
             "views of members and entries",
             |s| s.wrong as f64,
             Colour::Failed,
-            &format!(
-                "Number of members and entries that an agent shows differently from the expected state, over \
-                 all agents. At zero the cluster has converged.{marked}"
-            ),
+            "Number of members and entries that an agent shows differently from the expected state, over \
+             all agents. At zero the cluster has converged.",
         ),
     ]);
     let heading = if several { format!("Over time: {}", group.label()) } else { "Over time".to_owned() };
-    Some(Section { heading, note: format!("Seed {}, {} samples.", report.seed, samples.len()), charts })
+    Some(Section {
+        heading,
+        note: format!("Seed {}, {} samples.{marked}", report.seed, samples.len()),
+        charts,
+    })
 }
 
 struct Drawing<'a> {
@@ -259,22 +261,15 @@ impl Drawing<'_> {
         ChartLine { name: name.to_owned(), colour, dashed: false, width: 2, points }
     }
 
-    fn finish(
-        &self,
-        title: &str,
-        y: Axis,
-        lines: Vec<ChartLine>,
-        marks: bool,
-        caption: &str,
-    ) -> CaptionedChart {
-        let marks = if marks { self.marks.clone() } else { Vec::new() };
+    fn finish(&self, title: &str, y: Axis, lines: Vec<ChartLine>, caption: &str) -> CaptionedChart {
+        let marks = self.marks.clone();
         let legend = if lines.len() > 1 { lines.iter().map(key).collect() } else { Vec::new() };
         let chart = Chart { x: Axis::time("virtual time", self.times()), y, lines, marks };
         CaptionedChart { title: title.to_owned(), svg: chart.draw(), legend, caption: caption.to_owned() }
     }
 
     /// The number of members in each state other than alive.
-    fn states(&self, marked: &str) -> CaptionedChart {
+    fn states(&self) -> CaptionedChart {
         let mean = |count: fn(&Tally) -> usize| {
             move |s: &Sample| if s.agents == 0 { 0.0 } else { count(&s.total) as f64 / s.agents as f64 }
         };
@@ -285,13 +280,12 @@ impl Drawing<'_> {
         ];
         let values = lines.iter().flat_map(|l| l.points.iter().map(|p| p.1)).collect::<Vec<f64>>();
         let y = Axis::linear("members per agent, mean", Counts::Things, values.into_iter());
-        let caption =
-            format!("Members that are not shown as alive, averaged over all running agents.{marked}");
-        self.finish("Members' states", y, lines, true, &caption)
+        let caption = "Members that are not shown as alive, averaged over all running agents.";
+        self.finish("Members' states", y, lines, caption)
     }
 
     /// The share of requests that failed, by cause; `None` without callers.
-    fn requests(&self, marked: &str) -> Option<CaptionedChart> {
+    fn requests(&self) -> Option<CaptionedChart> {
         self.samples.iter().find(|sample| sample.requests.is_some())?;
         let share = |cause: Cause| {
             move |sample: &Sample| {
@@ -305,14 +299,12 @@ impl Drawing<'_> {
             self.line("overloaded", Colour::Series(1), share(Cause::Overloaded)),
             self.line("timed out", Colour::Series(2), share(Cause::TimedOut)),
         ];
-        let caption = format!(
-            "Requests that failed for good between two samples, by the cause of the last try.{marked}"
-        );
-        Some(self.finish("Failed requests", Axis::share("share of requests"), lines, true, &caption))
+        let caption = "Requests that failed for good between two samples, by the cause of the last try.";
+        Some(self.finish("Failed requests", Axis::share("share of requests"), lines, caption))
     }
 
     /// Where requests went, and the load of the instances; `None` without callers.
-    fn routes(&self, marked: &str) -> Option<[CaptionedChart; 2]> {
+    fn routes(&self) -> Option<[CaptionedChart; 2]> {
         self.samples.iter().find(|sample| sample.requests.is_some())?;
         let share = |tries: fn(&Requests) -> u64| {
             move |sample: &Sample| sample.requests.map_or(0.0, |all| all.share_of_tries(tries(&all)))
@@ -321,17 +313,15 @@ impl Drawing<'_> {
             self.line("to another zone", Colour::Series(0), share(|all| all.left_zone)),
             self.line("to a standby", Colour::Series(1), share(|all| all.to_standbys)),
         ];
-        let routes =
-            format!("Requests between two samples that left their zone, or went to a standby.{marked}");
-        let load =
-            format!("Requests that each instance got. The mean includes idle and failed instances.{marked}");
+        let routes = "Requests between two samples that left their zone, or went to a standby.";
+        let load = "Requests that each instance got. The mean includes idle and failed instances.";
         Some([
-            self.finish("Zones and standbys", Axis::share("share of requests"), lines, true, &routes),
+            self.finish("Zones and standbys", Axis::share("share of requests"), lines, routes),
             self.spread(
                 "Load of instances",
                 ("requests per second", Counts::Things),
                 |sample| sample.instance_load,
-                &load,
+                load,
             ),
         ])
     }
@@ -361,7 +351,7 @@ impl Drawing<'_> {
         } else {
             Axis::linear(label, counts, values(0))
         };
-        self.finish(title, y, lines, false, caption)
+        self.finish(title, y, lines, caption)
     }
 
     fn one(
@@ -375,7 +365,7 @@ impl Drawing<'_> {
         let line = self.line(title, colour, value);
         let values: Vec<f64> = line.points.iter().map(|p| p.1).collect();
         let y = Axis::linear(label, Counts::Things, values.into_iter());
-        self.finish(title, y, vec![line], true, caption)
+        self.finish(title, y, vec![line], caption)
     }
 }
 
@@ -397,7 +387,7 @@ fn heat(view: Option<&Tally>) -> Colour {
 }
 
 /// One strip per observer, coloured by the share of members that it shows as suspect or failed.
-fn strips(report: &Report) -> CaptionedChart {
+fn strips(report: &Report, marks: &[f64]) -> CaptionedChart {
     let count = report.observers.len();
     let shown = count.min(STRIPS_MAX);
     let rows = (0..shown).map(|row| {
@@ -418,6 +408,7 @@ fn strips(report: &Report) -> CaptionedChart {
         x: Axis::time("virtual time", report.samples.iter().map(|s| s.at.since_start().as_secs_f64())),
         label: "observer".to_owned(),
         rows: rows.collect(),
+        marks: marks.to_vec(),
     };
     let block = |(number, (_, name)): (usize, &(f64, &str))| LegendEntry {
         name: (*name).to_owned(),

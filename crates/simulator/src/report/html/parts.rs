@@ -4,27 +4,27 @@ use crate::report::format;
 use crate::report::summary::{Group, Range, Summary};
 use crate::report::table::ratio;
 use crate::report::{Outcome, Run};
-use crate::scenario::{FIGURES, FigureKind, Unit};
+use crate::scenario::{FIGURES, FigureKind, GroupFigures, Unit};
 use serde::Serialize;
 
 /// Figures that are shown as tiles if they apply, in this order.
 const TILES: [&str; 12] = [
     "requests_failed_share",
-    "requests_failed_peak",
-    "converged_s",
-    "detected_first_p50",
+    "false_failures_total",
     "detected_full_p99",
-    "silenced_first_p50",
     "silenced_full_p50",
-    "left_p99",
+    "instances_gone_max",
     "propagated_p99",
-    "false_failures_at_healthy",
+    "converged_s",
+    "requests_failed_peak",
+    "detected_first_p50",
+    "left_p99",
     "bytes_per_node_s_mean",
     "queue_max",
 ];
 const TILES_MAX: usize = 8;
 /// Figures for the comparison of modes and for the columns of large grids.
-const COMPARED: [&str; 15] = [
+const COMPARED: [&str; 16] = [
     "requests_failed_share",
     "converged_s",
     "detected_first_p50",
@@ -34,9 +34,10 @@ const COMPARED: [&str; 15] = [
     "silenced_full_p50",
     "propagated_p50",
     "propagated_p99",
-    "false_failures_at_healthy",
+    "instances_gone_max",
+    "false_failures_total",
     "false_failures_about_healthy",
-    "false_failures_strict",
+    "false_failures_at_healthy",
     "rejoins_per_node_hour",
     "datagrams_per_node_s_mean",
     "bytes_per_node_s_mean",
@@ -106,11 +107,36 @@ struct BarRow {
 pub(super) fn verdict(outcome: &Outcome, failed: usize) -> String {
     match (outcome.runs.len(), failed) {
         (0, _) => "Nothing was run".to_owned(),
+        (_, 0) if !expects_anything(outcome) => "The scenario has no expectations".to_owned(),
         (1, 0) => "The run met every expectation".to_owned(),
         (1, _) => "The run failed".to_owned(),
         (runs, 0) => format!("All {runs} runs met every expectation"),
         (runs, failed) => format!("{failed} of {runs} runs failed"),
     }
+}
+
+pub(super) fn expects_anything(outcome: &Outcome) -> bool {
+    let mut reports = outcome.runs.iter().filter_map(Run::whole).peekable();
+    reports.peek().is_none() || reports.any(|report| report.expectations > 0)
+}
+
+/// The figures of each group of hosts, in the first run of each mode.
+pub(super) fn groups(modes: &Summary<'_>) -> Option<TextGrid> {
+    let mut rows = Vec::new();
+    for mode in modes.groups.iter().take(COLUMNS_MAX) {
+        let groups = mode.runs.iter().find_map(|run| run.whole()).into_iter().flat_map(|it| &it.groups);
+        rows.extend(groups.map(|group| GridRow {
+            name: if modes.groups.len() > 1 {
+                format!("{}: {}", mode.mode, group.name)
+            } else {
+                group.name.clone()
+            },
+            about: "",
+            cells: group.cells().into(),
+        }));
+    }
+    let headers = GroupFigures::HEADERS.map(str::to_owned).into();
+    (!rows.is_empty()).then(|| TextGrid { headers, rows, note: "In the first run.".to_owned() })
 }
 
 /// Short facts about what was run.
@@ -232,7 +258,9 @@ fn compared_note(summary: &Summary<'_>) -> String {
 
 /// A table of all figures. One group is shown in full; of several groups only the medians.
 pub(super) fn figures(summary: &Summary<'_>) -> TextGrid {
-    let applies = |kind: &&FigureKind| summary.groups.iter().any(|g| g.figure(kind.name).is_some());
+    let applies = |kind: &&FigureKind| {
+        !kind.is_former() && summary.groups.iter().any(|g| g.figure(kind.name).is_some())
+    };
     let kinds = || FIGURES.iter().filter(applies);
     let grid_row =
         |kind: &'static FigureKind, cells| GridRow { name: kind.name.to_owned(), about: kind.about, cells };
@@ -246,7 +274,7 @@ pub(super) fn figures(summary: &Summary<'_>) -> TextGrid {
         let headers = if single { &["value"][..] } else { &["min", "median", "p99", "max"][..] };
         return TextGrid {
             headers: headers.iter().map(|h| (*h).to_owned()).collect(),
-            rows: group.figures.iter().map(row).collect(),
+            rows: group.figures.iter().filter(|(kind, _)| !kind.is_former()).map(row).collect(),
             note: if single { String::new() } else { "Over the runs.".to_owned() },
         };
     }
@@ -267,11 +295,10 @@ pub(super) fn figures(summary: &Summary<'_>) -> TextGrid {
 
 /// False failures of all runs of each mode, by kind.
 pub(super) fn bars(modes: &Summary<'_>) -> Vec<Bars> {
-    let kinds: [(&'static str, &str, bool); 4] = [
-        ("About healthy nodes, by healthy nodes", "false_failures_at_healthy", true),
-        ("About healthy nodes, by any node", "false_failures_about_healthy", true),
-        ("About nodes that had been reachable for a while", "false_failures", false),
-        ("About nodes whose process existed", "false_failures_strict", false),
+    let kinds: [(&'static str, &str, bool); 3] = [
+        ("All", "false_failures_total", false),
+        ("About healthy nodes", "false_failures_about_healthy", true),
+        ("About healthy nodes, at healthy nodes", "false_failures_at_healthy", true),
     ];
     let shown = &modes.groups[..modes.groups.len().min(BARS_MAX)];
     let bars = |(name, figure, severe): (&'static str, &str, bool)| {

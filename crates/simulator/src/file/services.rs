@@ -1,0 +1,94 @@
+//! Reads `services` of `[[nodes]]`: a number of instances, the table of one service, or a list of names and tables.
+
+use super::error::ScenarioFault;
+use super::reader::{TableReader, value_fault};
+use super::tree::{LocatedValue, TomlValue};
+use crate::model::{ALL_INSTANCES_KEY, CheckId, InstanceId, PRIORITY_KEY, ServiceDefinition, ServiceName};
+use crate::world::instance;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+use std::time::Duration;
+
+/// Largest number of instances on a node.
+pub const INSTANCES_MAX: u16 = 1_000;
+const NAME_WANT: &str = "a service name, such as web";
+
+/// The instances of one service on a node.
+#[derive(Default)]
+struct ServiceEntry<'a> {
+    name: &'a str,
+    count: u64,
+    ttl: Option<Duration>,
+    address: &'a str,
+    meta: BTreeMap<String, String>,
+}
+
+/// Whether a file can have a service with this name. The ids of its instances and checks begin with it.
+pub fn is_service_name(name: &str) -> bool {
+    let id = format!("{name}-{INSTANCES_MAX}");
+    ServiceName::new(name).is_ok()
+        && !name.contains(char::is_whitespace)
+        && InstanceId::new(&id).is_ok()
+        && CheckId::new(format!("service:{id}")).is_ok()
+}
+
+pub(super) fn services(reader: &mut TableReader<'_>) -> Result<Vec<ServiceDefinition>, ScenarioFault> {
+    let path = reader.path_of("services");
+    let Some(item) = reader.item("services") else { return Ok(Vec::new()) };
+    let entries = match &item.value {
+        TomlValue::Integer(count) if (0..=i64::from(INSTANCES_MAX)).contains(count) => {
+            vec![ServiceEntry { name: "web", count: count.unsigned_abs(), ..ServiceEntry::default() }]
+        }
+        TomlValue::Table(_) => vec![entry(item, &path)?],
+        TomlValue::List(list) => list.iter().map(|item| entry(item, &path)).collect::<Result<_, _>>()?,
+        _ => {
+            let want = format!(
+                "a number from 0 to {INSTANCES_MAX}, {{ count, name, ttl, address, priority, all_instances }}, or a \
+                 list of names and such tables"
+            );
+            return Err(reader.fault("services", want));
+        }
+    };
+    if entries.iter().map(|entry| entry.count).sum::<u64>() > u64::from(INSTANCES_MAX) {
+        return Err(reader.fault("services", format!("at most {INSTANCES_MAX} instances on a node")));
+    }
+    let mut counts: BTreeMap<&str, u16> = BTreeMap::new();
+    let each = entries.iter().flat_map(|entry| (0..entry.count).map(move |_| entry));
+    let definitions = (0_u16..).zip(each).map(|(place, entry)| {
+        let number = counts.entry(entry.name).or_default();
+        let mut definition = instance(&format!("{}-{number}", entry.name), entry.name, entry.ttl);
+        *number += 1;
+        // Each program on a host has a port of its own.
+        definition.service.port += place;
+        definition.service.meta.extend(entry.meta.clone());
+        entry.address.clone_into(&mut definition.service.address);
+        definition
+    });
+    Ok(definitions.collect())
+}
+
+fn entry<'a>(item: &'a LocatedValue, path: &str) -> Result<ServiceEntry<'a>, ScenarioFault> {
+    let TomlValue::Table(table) = &item.value else {
+        let name = item.as_text().filter(|name| is_service_name(name));
+        let name = name.ok_or_else(|| value_fault(path, item.line, &item.value, NAME_WANT))?;
+        return Ok(ServiceEntry { name, count: 1, ..ServiceEntry::default() });
+    };
+    let mut keys = TableReader::new(table, path);
+    let count = keys.whole("count", 0, INSTANCES_MAX.into())?.unwrap_or(1);
+    let name = keys.text("name")?.unwrap_or("web");
+    if !is_service_name(name) {
+        return Err(keys.fault("name", NAME_WANT));
+    }
+    let ttl = keys.duration("ttl")?;
+    // Other addresses would lead somewhere else.
+    let address = keys.text("address")?.unwrap_or_default();
+    if address.parse::<IpAddr>().is_ok() || address.contains(char::is_whitespace) {
+        return Err(keys.fault("address", "a host name, which leads to the node"));
+    }
+    let mut meta = BTreeMap::new();
+    let priority = keys.whole("priority", 0, u16::MAX.into())?;
+    meta.extend(priority.map(|priority| (PRIORITY_KEY.to_owned(), priority.to_string())));
+    meta.extend(keys.flag("all_instances")?.map(|all| (ALL_INSTANCES_KEY.to_owned(), all.to_string())));
+    keys.finish()?;
+    Ok(ServiceEntry { name, count, ttl, address, meta })
+}
