@@ -346,6 +346,12 @@ fn callers_get_what_is_true_on_ordinary_days() {
     each_seed(12, ordinary_day);
 }
 
+/// A host was renamed in a restart, and then left. An agent that started meanwhile was told that its first name restarts.
+#[test]
+fn restart_of_a_replaced_member_is_not_passed_on() {
+    ordinary_day(682);
+}
+
 /// A report about open ports outlived the container, and an agent that started much later believed it.
 #[test]
 fn report_about_a_replaced_member_is_deleted() {
@@ -440,7 +446,7 @@ fn agent_that_has_just_started_checks_the_ports_of_the_member_that_admitted_it()
 /// The members that are left are too few for all confirmations of a suspicion.
 #[test]
 fn hosts_of_a_small_cluster_that_lose_their_power_together_are_withdrawn_in_time() {
-    each_seed(4, |seed| {
+    let lose_power = |seed| {
         for (count, lost) in [(4, 2), (5, 2), (6, 3)] {
             let rng = SmallRng::seed_from_u64(seed);
             let mut day = Day::with_hosts(count, rng, "days::hosts_of_a_small_cluster", seed);
@@ -450,5 +456,8 @@ fn hosts_of_a_small_cluster_that_lose_their_power_together_are_withdrawn_in_time
             }
             day.world.run_for(secs(20));
         }
-    });
+    };
+    // One agent misses an accusation, and learns of its accusers only from their verdicts.
+    lose_power(3_474);
+    each_seed(4, lose_power);
 }

@@ -115,7 +115,8 @@ fn third_of_the_cluster_that_is_cut_off_is_avoided_at_once_and_only_meanwhile() 
         assert!(took <= secs(3), "{took:?}");
         assert!(!opinions(&world, few, few).chain(opinions(&world, most, most)).any(|avoids| avoids));
         world.heal();
-        world.run_for(secs(2));
+        // In a large cluster the accusations from the cut take longer to be refuted.
+        world.run_for(secs(2).max(ms(20 * hosts.len() as u64)));
         let all = few.iter().flat_map(|by| most.iter().filter_map(|host| seen(&world, *by, *host)));
         assert_eq!(all.filter(|it| it.status == MemberStatus::Alive && is_avoided(it)).count(), 0);
     });

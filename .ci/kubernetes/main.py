@@ -112,6 +112,7 @@ def roll(rollout: Rollout, daemon: DaemonPod) -> None:
         daemon.start("agent")
 
     def restart_agent() -> None:
+        time.sleep(3)  # A kill can lose the statuses of the last second, as docs/operating.md says.
         daemon.kill("agent")
         daemon.start("agent")
 

@@ -248,14 +248,15 @@ fn knows_its_checks(agent: &Agent, given: &GivenOut, is_checked: bool) -> Result
     Ok(())
 }
 
-/// The share of the hosts in the agent's zone, among those that run and have a zone. `None` if the agent has none.
+/// The share of the hosts in the agent's zone, among those that have a zone. `None` if the agent has none. A member whose agent
+/// is down counts as long as it is shown as live, and for the agent's zone: that gives the largest share.
 fn zone_share(agent: &Agent, hosts: &[JudgedHost<'_>]) -> Option<f64> {
     let own = agent.identity().tags.get("zone")?;
     let running = hosts.iter().filter_map(|host| host.agent).map(Agent::identity);
-    let zones: Vec<_> = running
-        .filter(|it| it.cluster == agent.identity().cluster)
-        .filter_map(|it| it.tags.get("zone"))
-        .collect();
+    let running: Vec<_> = running.filter(|it| it.cluster == agent.identity().cluster).collect();
+    let runs = |key| running.iter().any(|it| it.name.key() == key);
+    let down = agent.members().filter(|it| it.status.is_live() && !runs(it.key)).map(|_| own);
+    let zones: Vec<_> = running.iter().filter_map(|it| it.tags.get("zone")).chain(down).collect();
     Some(zones.iter().filter(|zone| **zone == own).count() as f64 / zones.len() as f64)
 }
 

@@ -49,7 +49,10 @@ fn error_names_file_line_key_value_and_what_was_expected() {
             "access = 1",
             "shoal.toml:1: access = 1: expected a table with read, register, administer and consul",
         ),
-        ("[access]\nwrite = []", "shoal.toml:1: access.write = []: expected a table with read, register and"),
+        (
+            "[access]\nwrite = []",
+            "shoal.toml:1: access.write = []: expected a table with read, register, administer and",
+        ),
         (
             "[access]\nread = [\"no such user\"]",
             "access.read = [\"no such user\"]: expected a list of users of this",

@@ -117,7 +117,7 @@ export class Members {
         label: "State",
         class: "tight",
         value: (m) => `${shownState(m)} ${m.flapping} ${m.since_unix_ms} ${isDrained(this.#store, m.name)}`,
-        cell: (m) => [badge(m.status, shownState(m)), isDrained(this.#store, m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "It fails and returns again and again, so answers rank it last" }, "flapping")],
+        cell: (m) => [badge(m.status, shownState(m)), isDrained(this.#store, m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "It fails and returns again and again, so answers prefer other instances" }, "flapping")],
         order: (a, b) => severity(b.status) - severity(a.status) || byName(a.name, b.name),
       },
       {
@@ -204,7 +204,7 @@ export class Members {
       const close = h("a", { class: "close", href: "#/members", "aria-label": "Close this member" }, icon("close"));
       if (!member) return [back, h("p", { class: "empty" }, store.ready ? "There is no member with this name." : "Loading …")];
       const facts = [
-        ["State", [badge(member.status, shownState(member)), isDrained(store, member.name) && badge("maintenance"), away(member), member.flapping && h("span", { class: "tag" }, "flapping: ranked last in answers")]],
+        ["State", [badge(member.status, shownState(member)), isDrained(store, member.name) && badge("maintenance"), away(member), member.flapping && h("span", { class: "tag" }, "flapping: answers prefer other instances")]],
         ["Round trip", member.rtt_ms === null ? "not measured yet" : `${shortTime(rtt(member))} from here`],
         ["Address", h("span", { class: "mono" }, member.address)],
         ["Tags", pairs(member.tags) ?? "–"],

@@ -18,7 +18,7 @@ use crate::outbound::{ServerUrl, TlsFiles};
 use objects::{KubeService, Pod};
 use plan::{PlannedPort, PodRoute, PodRules};
 use serde::Serialize;
-use server::{ApiServer, Followed};
+use server::{Followed, KubernetesApi};
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
@@ -105,7 +105,7 @@ pub struct Pods {
 }
 
 impl Pods {
-    fn api_server(&self) -> Result<ApiServer, CliFailure> {
+    fn api_server(&self) -> Result<KubernetesApi, CliFailure> {
         let of_pod = |file: &str| self.server.is_none().then(|| Path::new(SERVICE_ACCOUNT).join(file));
         let url = self.server.clone().or_else(|| {
             let [host, port] =
@@ -127,7 +127,7 @@ impl Pods {
             server_name: None,
         };
         let token_file = self.token_file.clone().or_else(|| of_pod("token"));
-        Ok(ApiServer { url, tls: files.load().map_err(CliFailure::usage)?, token_file })
+        Ok(KubernetesApi { url, tls: files.load().map_err(CliFailure::usage)?, token_file })
     }
 }
 
@@ -166,7 +166,7 @@ fn pods_path(rules: &PodRules) -> String {
 }
 
 async fn keep(
-    server: &ApiServer,
+    server: &KubernetesApi,
     rules: &PodRules,
     client: &Client,
     output: &mut Output<'_>,
@@ -247,7 +247,11 @@ struct PodRow {
     left_out: Option<String>,
 }
 
-async fn dry_run(server: &ApiServer, rules: &PodRules, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+async fn dry_run(
+    server: &KubernetesApi,
+    rules: &PodRules,
+    output: &mut Output<'_>,
+) -> Result<Exit, CliFailure> {
     let path = pods_path(rules);
     let ((pods, _), (services, _)) = tokio::try_join!(server.list(&path), server.list(SERVICES_PATH))
         .map_err(|e| CliFailure::no(e.text))?;

@@ -36,7 +36,7 @@ const WATCH_OVERDUE: Duration = Duration::from_secs(10);
 const PAUSE_MIN: Duration = Duration::from_millis(100);
 const PAUSE_MAX: Duration = Duration::from_secs(3);
 
-pub(super) struct ApiServer {
+pub(super) struct KubernetesApi {
     pub(super) url: ServerUrl,
     pub(super) tls: TlsSettings,
     pub(super) token_file: Option<PathBuf>,
@@ -58,7 +58,7 @@ pub(super) struct Followed<T> {
     pub(super) problem: Option<String>,
 }
 
-impl ApiServer {
+impl KubernetesApi {
     /// Keeps `known` up to date. `path` ends with `?` or `&`.
     pub(super) async fn follow<T: DeserializeOwned>(
         &self,

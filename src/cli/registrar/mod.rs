@@ -10,7 +10,7 @@ pub(super) mod settings;
 use super::failure::CliFailure;
 use super::output::Output;
 use instance::WantedInstance;
-use registrations::{RegistrarNotice, Registrations, Registry};
+use registrations::{OwnInstances, RegistrarNotice, Registry};
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::time::Duration;
@@ -30,7 +30,7 @@ pub(super) struct RegistrarPlan {
 
 /// Call [`Self::update`] after each change, and when [`Self::due`] returns.
 pub(super) struct Registrar<'a, R> {
-    pub(super) registrations: Registrations<'a, R>,
+    pub(super) registrations: OwnInstances<'a, R>,
     left_out: BTreeMap<String, String>,
     agent: Outage,
     verify_at: Instant,
@@ -40,7 +40,7 @@ impl<'a, R: Registry> Registrar<'a, R> {
     /// Instances with this key and value in their metadata are its own.
     pub(super) fn new(agent: &'a R, mark: (&'a str, &'a str)) -> Self {
         Self {
-            registrations: Registrations::new(agent, mark),
+            registrations: OwnInstances::new(agent, mark),
             left_out: BTreeMap::new(),
             agent: Outage::new(R::NAME),
             verify_at: Instant::now(),

@@ -69,7 +69,7 @@ pub(super) enum RegistrarNotice {
     Problem(String),
 }
 
-pub(in crate::cli) struct Registrations<'a, R> {
+pub(in crate::cli) struct OwnInstances<'a, R> {
     agent: &'a R,
     /// The key and value in the metadata of own instances.
     mark: (&'a str, &'a str),
@@ -82,7 +82,7 @@ pub(in crate::cli) struct Registrations<'a, R> {
     notices: Vec<RegistrarNotice>,
 }
 
-impl<'a, R: Registry> Registrations<'a, R> {
+impl<'a, R: Registry> OwnInstances<'a, R> {
     pub(super) fn new(agent: &'a R, mark: (&'a str, &'a str)) -> Self {
         Self {
             agent,

@@ -4,10 +4,8 @@ use crate::cli::Exit;
 use crate::cli::failure::CliFailure;
 use crate::cli::output::Output;
 use crate::client::{Client, Instance, Member, Query};
-use crate::core::{SettingValue, Settings};
-use crate::model::{ALL_INSTANCES_KEY, MemberStatus, PRIORITY_KEY, parse_duration};
-use crate::sim::file::{INSTANCES_MAX, LATENCIES_MAX, is_service_name, quoted};
-use serde_json::Value;
+use crate::model::{ALL_INSTANCES_KEY, MemberStatus, PRIORITY_KEY};
+use crate::sim::file::{INSTANCES_MAX, LATENCIES_MAX, is_service_name, quoted, settings_lines};
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 use std::time::Duration;
@@ -54,7 +52,7 @@ pub(super) async fn export(
         let _ = writeln!(text, "# - {gap}");
     }
     let _ = write!(text, "about = {}\nlasts = \"60s\"\n\n[settings]\n", quoted(&about));
-    text.extend([settings(&status.all["settings"]), latencies, nodes(&members, tag, &services)]);
+    text.extend([settings_lines(&status.all["settings"]), latencies, nodes(&members, tag, &services)]);
     output.raw(text.as_bytes())?;
     Ok(Exit::Done)
 }
@@ -67,23 +65,6 @@ fn grouping_tag<'a>(members: &[Member], by: Option<&'a str>) -> Result<Option<&'
         }
         _ => Ok(by.or_else(|| ["zone", "rack"].into_iter().find(exists))),
     }
-}
-
-/// The profile, and the settings that differ from it.
-fn settings(shown: &Value) -> String {
-    let profile = shown["profile"].as_str().and_then(Settings::profile).unwrap_or_default();
-    let mut text = String::new();
-    for (key, value) in shown.as_object().into_iter().flatten() {
-        let duration = value.as_str().and_then(parse_duration).map(SettingValue::Duration);
-        let is_written = match profile.get(key) {
-            Some(usual) => duration.or(value.as_u64().map(SettingValue::Number)) != Some(usual),
-            None => ["profile", "withdraw_max", "on_agent_failure"].contains(&key.as_str()),
-        };
-        if is_written {
-            let _ = writeln!(text, "{key} = {value}");
-        }
-    }
-    text
 }
 
 async fn services(client: &Client, gaps: &mut Vec<String>) -> Result<HostServices, CliFailure> {

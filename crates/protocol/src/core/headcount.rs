@@ -4,7 +4,7 @@
 //! members to find. Most of its helpers and most targets of its rumours are on the other side. And each failed probe raises
 //! the local health score, which delays the next one.
 //!
-//! 1. An agent whose probe fails with silent helpers pings a random *sample* of the members.
+//! 1. An agent whose probe fails with silent helpers pings a random *sample* of the members, and then tries their ports.
 //! 2. If several are silent, it pings *all*. Others that count at the same time stop when such a ping arrives.
 //! 3. It sends the list of the *absent* members to each one that answered.
 //! 4. Its own link may be the broken one. So each receiver pings a few of the list, and believes it only if none answers.
@@ -49,6 +49,8 @@ fn prefix(key: NodeKey) -> KeyPrefix {
 pub(super) enum HeadcountOutput {
     /// Ping the member. If `is_of_all`, add an empty list.
     Ping { to: NodeKey, is_of_all: bool },
+    /// Connect to the member's ports. If one is open, only its agent is gone.
+    CheckPorts(NodeKey),
     /// Send this part of the list to the member.
     List(NodeKey, Arc<[KeyPrefix]>),
     /// The member is absent now, or no longer.
@@ -196,6 +198,9 @@ impl Headcount {
             match self.count.take() {
                 Some(mut count) if count.rounds_left > 0 && !count.silent.is_empty() => {
                     count.rounds_left -= 1;
+                    if count.stage == CountStage::Sample && count.rounds_left == 0 {
+                        self.unsent.extend(count.silent.iter().copied().map(HeadcountOutput::CheckPorts));
+                    }
                     let is_of_all = count.stage == CountStage::All;
                     self.unsent
                         .extend(count.silent.iter().map(|to| HeadcountOutput::Ping { to: *to, is_of_all }));

@@ -18,7 +18,7 @@
 //! `core::keyring`. `docs/protocol.md` is the specification.
 //!
 //! **Flap damping** (`core::damping`) changes only what readers see; probing, gossip and repair go on. A
-//! member that keeps failing is ranked last and not removed, since each agent counts for itself and its own
+//! member that keeps failing gets a worse rank and is not removed, since each agent counts for itself and its own
 //! link may be the one that fails. For checks, the owner delays the improvement, so a flapping check costs
 //! the cluster a few records and not one for each change.
 //!

@@ -44,6 +44,7 @@ pub use error::{FileError, FileFault};
 pub use grid::{Grid, Point};
 pub use network::LATENCIES_MAX;
 pub use services::{INSTANCES_MAX, is_service_name};
+pub use settings::settings_lines;
 
 use super::scenario::{FIGURES, FigureKind};
 use super::{Action, Conditions, HostId, Mode, Scenario, swarm};

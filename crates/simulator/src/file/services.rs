@@ -15,7 +15,7 @@ const NAME_WANT: &str = "a service name, such as web";
 
 /// The instances of one service on a node.
 #[derive(Default)]
-struct ServiceEntry<'a> {
+struct ServiceItem<'a> {
     name: &'a str,
     count: u64,
     ttl: Option<Duration>,
@@ -37,7 +37,7 @@ pub(super) fn services(reader: &mut TableReader<'_>) -> Result<Vec<ServiceDefini
     let Some(item) = reader.item("services") else { return Ok(Vec::new()) };
     let entries = match &item.value {
         TomlValue::Integer(count) if (0..=i64::from(INSTANCES_MAX)).contains(count) => {
-            vec![ServiceEntry { name: "web", count: count.unsigned_abs(), ..ServiceEntry::default() }]
+            vec![ServiceItem { name: "web", count: count.unsigned_abs(), ..ServiceItem::default() }]
         }
         TomlValue::Table(_) => vec![entry(item, &path)?],
         TomlValue::List(list) => list.iter().map(|item| entry(item, &path)).collect::<Result<_, _>>()?,
@@ -67,11 +67,11 @@ pub(super) fn services(reader: &mut TableReader<'_>) -> Result<Vec<ServiceDefini
     Ok(definitions.collect())
 }
 
-fn entry<'a>(item: &'a LocatedValue, path: &str) -> Result<ServiceEntry<'a>, ScenarioFault> {
+fn entry<'a>(item: &'a LocatedValue, path: &str) -> Result<ServiceItem<'a>, ScenarioFault> {
     let TomlValue::Table(table) = &item.value else {
         let name = item.as_text().filter(|name| is_service_name(name));
         let name = name.ok_or_else(|| value_fault(path, item.line, &item.value, NAME_WANT))?;
-        return Ok(ServiceEntry { name, count: 1, ..ServiceEntry::default() });
+        return Ok(ServiceItem { name, count: 1, ..ServiceItem::default() });
     };
     let mut keys = TableReader::new(table, path);
     let count = keys.whole("count", 0, INSTANCES_MAX.into())?.unwrap_or(1);
@@ -90,5 +90,5 @@ fn entry<'a>(item: &'a LocatedValue, path: &str) -> Result<ServiceEntry<'a>, Sce
     meta.extend(priority.map(|priority| (PRIORITY_KEY.to_owned(), priority.to_string())));
     meta.extend(keys.flag("all_instances")?.map(|all| (ALL_INSTANCES_KEY.to_owned(), all.to_string())));
     keys.finish()?;
-    Ok(ServiceEntry { name, count, ttl, address, meta })
+    Ok(ServiceItem { name, count, ttl, address, meta })
 }

@@ -1,10 +1,10 @@
-//! Reads the settings of agents.
+//! Reads and writes the settings of agents.
 
 use super::error::{ScenarioFault, one_of};
 use super::reader::{TableReader, as_duration, value_fault};
 use super::tree::{LocatedValue, TomlValue};
 use crate::core::{Config, SettingValue, Settings};
-use crate::model::{DURATION_WANT, OnAgentFailure};
+use crate::model::{DURATION_WANT, OnAgentFailure, parse_duration};
 use crate::view::WITHDRAW_MAX;
 
 /// Keys of `settings` that the agent's configuration has besides [`Settings::KEYS`].
@@ -85,4 +85,18 @@ fn setting(
             Err(wrong(&format!("a setting: {}", one_of(key, known))))
         }
     }
+}
+
+/// The lines of `[settings]` for the settings that an agent shows in its status: its profile, and what differs from that.
+pub fn settings_lines(shown: &serde_json::Value) -> String {
+    let profile = shown["profile"].as_str().and_then(Settings::profile).unwrap_or_default();
+    let is_written = |(key, value): &(&String, &serde_json::Value)| {
+        let duration = value.as_str().and_then(parse_duration).map(SettingValue::Duration);
+        match profile.get(key) {
+            Some(usual) => duration.or(value.as_u64().map(SettingValue::Number)) != Some(usual),
+            None => *key == "profile" || OTHER_SETTINGS.contains(&key.as_str()),
+        }
+    };
+    let all = shown.as_object().into_iter().flatten();
+    all.filter(is_written).map(|(key, value)| format!("{key} = {value}\n")).collect()
 }

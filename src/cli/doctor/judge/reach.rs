@@ -39,7 +39,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         report.add(
             DoctorFinding::new("member_flapping", Severity::Warning, flapping.join(", "))
                 .seen(format!("{} failed and returned several times", count(flapping.len(), "member")))
-                .means("their instances are ranked last in answers; if most members are affected, the cause is this host's own link")
+                .means("their instances are given out only if nothing better passes; if most members are affected, the cause is this host's own link")
                 .remedy("check the cables, switch ports and load of those hosts: `ip -s link`, `shoal info`"),
         );
     }

@@ -310,6 +310,9 @@ impl Agent {
         now: Instant,
     ) {
         if self.with_port_checks(now, |checks, cx| checks.handle_found(node, number, open, is_last, cx)) {
+            if !open.is_empty() {
+                self.details.headcount.handle_heard(node);
+            }
             self.process_outputs(None, now);
         }
     }

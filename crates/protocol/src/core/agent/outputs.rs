@@ -17,7 +17,7 @@ impl Agent {
     /// is the member that sent the input.
     pub(super) fn process_outputs(&mut self, from: Option<NodeKey>, now: Instant) {
         self.carry_out(from, now);
-        self.carry_out_headcount();
+        self.carry_out_headcount(now);
         self.follow_others(now);
         while let Some((by, entry)) = self.events.changed_report() {
             self.with_port_checks(now, |checks, cx| checks.handle_report(by, &entry, cx));
@@ -138,7 +138,7 @@ impl Agent {
         is_new
     }
 
-    fn carry_out_headcount(&mut self) {
+    fn carry_out_headcount(&mut self, now: Instant) {
         while let Some(output) = self.details.headcount.poll() {
             match output {
                 HeadcountOutput::Changed(key) => self.events.push_back(Event::MemberChanged(key)),
@@ -149,6 +149,9 @@ impl Agent {
                         Frame::Absent(Vec::new()),
                     ];
                     self.datagrams.send(peer.addr, if is_of_all { &frames } else { &frames[..1] });
+                }
+                HeadcountOutput::CheckPorts(key) => {
+                    self.with_port_checks(now, |checks, cx| checks.handle_overdue(key, cx))
                 }
                 HeadcountOutput::List(to, part) => {
                     let Some(peer) = self.swim.peers().get(to) else { continue };

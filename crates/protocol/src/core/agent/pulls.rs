@@ -137,7 +137,9 @@ impl Agent {
     /// The announced restarts of the members that the answer describes.
     fn restarts_in(&self, answer: &Answer, now: Instant) -> Vec<Restarting> {
         let Answer::Rows { rows, .. } = answer else { return Vec::new() };
-        rows.iter().filter_map(|row| self.details.restarts.notice(row.key, now)).collect()
+        // The member that took the address may have left since, and then a joining agent never learns of it.
+        let notices = rows.iter().filter_map(|row| self.details.restarts.notice(row.key, now));
+        notices.filter(|notice| !self.swim.is_replaced(notice.key)).collect()
     }
 
     pub(super) fn handle_answer(&mut self, from: SocketAddr, id: u32, answer: Answer, now: Instant) {

@@ -42,7 +42,7 @@ struct FailureHistory {
 pub(crate) struct Damping {
     past: BTreeMap<NodeKey, FailureHistory>,
     by_due: BTreeSet<(Instant, NodeKey)>,
-    /// Flapping members are only ranked last.
+    /// Flapping members are never shown as failed.
     pub(crate) never_holds: bool,
 }
 

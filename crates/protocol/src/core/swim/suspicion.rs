@@ -322,7 +322,9 @@ impl Swim {
     /// Counts a member as an accuser because it reported the suspect as failed. Its `Down` update is what
     /// travels, so no accusation is spread.
     pub(super) fn count_accuser(&mut self, a: &Accusation, now: Instant) {
-        self.suspicions.confirm(a, now);
+        if self.suspicions.confirm(a, now) {
+            self.count_witnesses(now);
+        }
     }
 
     /// Lets the timeout of a suspect expire now that others have marked it failed. This needs enough accusers

@@ -44,7 +44,7 @@ impl AgentState {
         } else if self.restarting {
             (CheckStatus::Passing, "Agent restarting; its services stay in use")
         } else if self.flapping {
-            (CheckStatus::Passing, "Agent alive and reachable, but flapping: answers rank it last")
+            (CheckStatus::Passing, "Agent alive and reachable, but flapping: answers prefer other instances")
         } else {
             (CheckStatus::Passing, "Agent alive and reachable")
         };
