@@ -182,7 +182,8 @@ impl Judge {
                 .and_then(|()| self.compare_gone(asked.cluster, before.iter().chain(&reader.answers), now))
                 .and_then(|()| self.compare_serving(asked.cluster, &reader.answers, now))
                 .and_then(|()| {
-                    let is_calm = now > self.changed + COMPLETE_AFTER;
+                    let is_calm =
+                        now > self.changed + COMPLETE_AFTER && !doubts_a_crashed_agent(agent, hosts);
                     let share = is_calm.then(|| zone_share(agent, hosts));
                     reader
                         .answers
@@ -246,6 +247,13 @@ fn knows_its_checks(agent: &Agent, given: &GivenOut, is_checked: bool) -> Result
         return Err(format!("gives out {given}, but does not know its checks yet"));
     }
     Ok(())
+}
+
+/// Whether the agent shows a member as silent whose agent is really down. Other hosts are then preferred, until a port check
+/// shows that the host runs.
+fn doubts_a_crashed_agent(agent: &Agent, hosts: &[JudgedHost<'_>]) -> bool {
+    let runs = |key| hosts.iter().filter_map(|host| host.agent).any(|it| it.identity().name.key() == key);
+    agent.members().any(|member| member.silence.is_some() && !runs(member.key))
 }
 
 /// The share of the hosts in the agent's zone, among those that have a zone. `None` if the agent has none. A member whose agent
