@@ -93,11 +93,26 @@ struct UdpSocketEntry {
     drops: u64,
 }
 
-fn udp_sockets() -> impl Iterator<Item = UdpSocketEntry> {
-    ["/proc/self/net/udp", "/proc/self/net/udp6"]
-        .into_iter()
-        .filter_map(read)
-        .flat_map(|t| parse_udp_sockets(&t))
+/// Maximum number of times that one search reads the table of UDP sockets.
+const READS_MAX: usize = 16;
+
+/// Searches the table of UDP sockets.
+///
+/// The kernel gives it in pieces, and resumes by position. If a socket of an earlier piece is closed meanwhile, another
+/// one is left out. So a search that finds nothing is repeated until two tables have the same sockets.
+fn udp_sockets(is_wanted: impl Fn(&UdpSocketEntry) -> bool) -> Vec<UdpSocketEntry> {
+    let mut former = Vec::new();
+    for _ in 0..READS_MAX {
+        let tables = ["/proc/self/net/udp", "/proc/self/net/udp6"].into_iter().filter_map(read);
+        let mut sockets: Vec<UdpSocketEntry> = tables.flat_map(|table| parse_udp_sockets(&table)).collect();
+        let inodes: Vec<u64> = sockets.iter().map(|socket| socket.inode).collect();
+        sockets.retain(&is_wanted);
+        if !sockets.is_empty() || inodes == former {
+            return sockets;
+        }
+        former = inodes;
+    }
+    Vec::new()
 }
 
 fn parse_udp_sockets(table: &str) -> Vec<UdpSocketEntry> {
@@ -114,18 +129,18 @@ fn parse_udp_sockets(table: &str) -> Vec<UdpSocketEntry> {
 
 /// The number of datagrams that the kernel has dropped for the UDP socket with this inode.
 pub(crate) fn dropped_datagrams(inode: u64) -> Option<u64> {
-    udp_sockets().find(|socket| socket.inode == inode).map(|socket| socket.drops)
+    udp_sockets(|socket| socket.inode == inode).first().map(|socket| socket.drops)
 }
 
 /// Whether a program on this host receives datagrams at the port.
 pub(crate) fn has_udp_socket(port: u16) -> bool {
-    udp_sockets().any(|socket| socket.port == port)
+    !udp_sockets(|socket| socket.port == port).is_empty()
 }
 
 /// Describes the process that uses a UDP port.
 pub(crate) fn udp_port_holder(port: u16) -> String {
-    let sockets = udp_sockets().filter(|socket| socket.port == port);
-    let links: Vec<String> = sockets.map(|socket| format!("socket:[{}]", socket.inode)).collect();
+    let sockets = udp_sockets(|socket| socket.port == port);
+    let links: Vec<String> = sockets.iter().map(|socket| format!("socket:[{}]", socket.inode)).collect();
     owner_of(&links).map_or_else(|| "a process of another user".to_owned(), describe_process)
 }
 
@@ -283,6 +298,7 @@ pub(crate) fn trusted_certificates() -> (Vec<rustls::pki_types::CertificateDer<'
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::sync::atomic::{AtomicBool, Ordering};
 
     #[test]
     fn reads_the_kernel_table_of_udp_sockets() {
@@ -305,6 +321,25 @@ mod tests {
         let inode = nix::sys::stat::fstat(socket.as_fd()).expect("is open").st_ino;
         assert_eq!((dropped_datagrams(inode), has_udp_socket(port)), (Some(0), true));
         assert!(udp_port_holder(port).starts_with(&format!("process {} (", std::process::id())));
+    }
+
+    #[test]
+    fn finds_a_socket_while_others_are_closed() {
+        let bind = || std::net::UdpSocket::bind("127.0.0.1:0").expect("binds");
+        let open: Vec<_> = (0..100).map(|_| bind()).collect();
+        let ports = open.iter().map(|socket| socket.local_addr().expect("is bound").port());
+        let is_over = AtomicBool::new(false);
+        let missed = std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while !is_over.load(Ordering::Relaxed) {
+                    drop(bind());
+                }
+            });
+            let missed = ports.cycle().take(1_000).filter(|port| !has_udp_socket(*port)).count();
+            is_over.store(true, Ordering::Relaxed);
+            missed
+        });
+        assert_eq!(missed, 0);
     }
 
     #[test]
