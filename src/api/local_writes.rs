@@ -5,6 +5,7 @@
 
 use super::App;
 use super::access::{self, Permission};
+use super::holders::InstanceHolder;
 use super::query::{check_tenancy, parse_bool};
 use super::reply::{Failure, HandlerResult, done, with_warning};
 use super::route::Call;
@@ -16,6 +17,7 @@ use crate::model::{
 };
 use crate::request::{Reply, Request, RequestError};
 use http::StatusCode;
+use std::str::FromStr;
 use tokio::sync::oneshot;
 
 pub(super) fn unknown_service(id: &str) -> Failure {
@@ -207,14 +209,23 @@ impl Call {
         }
     }
 
-    /// The number that identifies the command that keeps an instance alive. See `holders`.
-    fn holder(&self) -> Result<Option<u64>, Failure> {
-        match self.query.get("holder") {
+    /// The command that keeps an instance alive. See `holders`.
+    fn holder(&self) -> Result<Option<InstanceHolder>, Failure> {
+        let port = self.number("holder-port", "a port")?;
+        Ok(self.number("holder", "a whole number")?.map(|number| InstanceHolder { number, port }))
+    }
+
+    fn number<T: FromStr>(&self, name: &str, expected: &str) -> Result<Option<T>, Failure> {
+        match self.query.get(name) {
             "" => Ok(None),
             text => text.parse().map(Some).map_err(|_| {
-                Failure::bad(format!("Invalid value for holder: {text:?}: expected a whole number"))
+                Failure::bad(format!("Invalid value for {name}: {text:?}: expected {expected}"))
             }),
         }
+    }
+
+    fn port_of(&self, id: &InstanceId) -> Option<u16> {
+        self.app.view.load().local().services.get(id).map(|service| service.port)
     }
 
     fn tenancy(&self) -> Result<(), Failure> {
@@ -250,23 +261,30 @@ pub(super) async fn register_service(mut call: Call) -> HandlerResult {
     call.may_register(&definition)?;
     let is_set = |name| call.query.has(name) && parse_bool(call.query.get(name)).unwrap_or(true);
     let replace_existing_checks = is_set("replace-existing-checks");
-    if let Some(holder) = call.holder()? {
+    let id = definition.service.id.clone();
+    let held = call.holder()?.map(|holder| (holder, definition.checks.clone()));
+    if let Some((holder, checks)) = &held {
         if is_set("take-over") {
-            call.app.holders.forget(&definition.service.id);
+            call.app.holders.forget(&id);
         }
-        definition.checks.iter().for_each(|check| call.app.holders.record_heartbeat(holder, check));
+        // The instance does not have the holder's port yet, and its former holder must not remove it meanwhile.
+        let holder = InstanceHolder { port: None, ..*holder };
+        checks.iter().for_each(|check| call.app.holders.record_heartbeat(holder, check));
     }
     call.warn_of_dns(&definition.service);
-    let id = definition.service.id.clone();
     let command = LocalCommand::RegisterService { definition, replace_existing_checks };
-    call.change("register service", id.as_str(), command).await
+    let outcome = call.change("register service", id.as_str(), command).await;
+    if let Some((holder, checks)) = &held {
+        checks.iter().for_each(|check| call.app.holders.record_heartbeat(*holder, check));
+    }
+    outcome
 }
 
 pub(super) async fn deregister_service(call: Call) -> HandlerResult {
     call.tenancy()?;
     let id = call.service_id()?;
     if let Some(holder) = call.holder()?
-        && call.app.holders.leave(&id, holder)
+        && call.app.holders.leave(&id, call.port_of(&id), holder)
     {
         return Err(held_by_others(&call.id));
     }
@@ -329,7 +347,7 @@ pub(super) async fn service_maintenance(call: Call) -> HandlerResult {
     let id = call.service_id()?;
     if enable
         && let Some(holder) = call.holder()?
-        && call.app.holders.has_others(&id, holder)
+        && call.app.holders.has_others(&id, call.port_of(&id), holder)
     {
         return Err(held_by_others(&call.id));
     }

@@ -102,6 +102,20 @@ async fn instance_stays_until_the_last_keep_alive_is_closed() {
 }
 
 #[tokio::test]
+async fn heartbeats_for_a_former_port_do_not_keep_the_instance() {
+    let agent = TestAgent::start();
+    let start = async |port| client(&agent).keep_alive(web().port(port).ttl("1m")).await.expect("registers");
+    let (_old, new) = (start(1).await, start(2).await);
+    let late = "/v1/agent/check/update/service:web?holder=7&holder-port=1";
+    World::ok(&agent.world().put(late, r#"{"Status": "passing"}"#).await);
+    new.close().await.expect("deregisters");
+    assert_eq!(agent.local().services.len(), 0, "nothing serves at port 2");
+
+    let refused = agent.world().put("/v1/agent/service/deregister/web?holder=7&holder-port=70000", "").await;
+    assert_eq!(refused.body, r#"Invalid value for holder-port: "70000": expected a port"#);
+}
+
+#[tokio::test]
 async fn keep_alive_registers_again_after_the_agent_lost_the_instance() {
     let agent = TestAgent::start();
     let kept = client(&agent).keep_alive(web()).await.expect("registers");

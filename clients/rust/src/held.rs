@@ -7,6 +7,7 @@
 //!
 //! If the agent could not save the registration, each heartbeat tries it again.
 
+use super::holding::HolderId;
 use super::start_check::StartCheck;
 use super::{Client, Error, Service};
 use crate::model::CheckStatus;
@@ -37,7 +38,7 @@ pub struct HeldInstance {
     status: CheckStatus,
     note: String,
     /// Identifies this holder to the agent, because several processes can hold the instance.
-    holder: u64,
+    holder: HolderId,
     /// Keeps callers away until the command has started.
     start: Option<StartCheck>,
     /// Whether earlier holders no longer count.
@@ -111,9 +112,9 @@ impl HeldInstance {
             id: service.instance_id().to_owned(),
             checks: vec![service.ttl_check_id()],
             status: service.first_heartbeat().unwrap_or(CheckStatus::Passing),
+            holder: HolderId::new(Some(service.place().1)),
             service: Some(service),
             note,
-            holder: super::random::bits(),
             start: None,
             takes_over: false,
             ttl: None,
@@ -150,7 +151,7 @@ impl HeldInstance {
             service: None,
             status,
             note,
-            holder: super::random::bits(),
+            holder: HolderId::new(None),
             start: None,
             takes_over: false,
             ttl,

@@ -8,10 +8,32 @@ use super::calls::encode;
 use super::{Client, Error, Service, ServiceInstance, format_duration};
 use crate::model::CheckStatus;
 use serde_json::{Value, json};
+use std::fmt;
 use std::time::Duration;
 
 /// The HTTP status for "other holders remain".
 const HELD_BY_OTHERS: u16 = 409;
+
+/// One of the processes that hold an instance. Displays as parameters of a query.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct HolderId {
+    number: u64,
+    port: Option<u16>,
+}
+
+impl HolderId {
+    /// With a `port`, it holds the instance only while that has this port.
+    pub(super) fn new(port: Option<u16>) -> Self {
+        Self { number: super::random::bits(), port }
+    }
+}
+
+impl fmt::Display for HolderId {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "holder={}", self.number)?;
+        self.port.map_or(Ok(()), |port| write!(f, "&holder-port={port}"))
+    }
+}
 
 impl Client {
     /// Registers an instance for one holder, who sends the first heartbeat next. `start` is the definition of a
@@ -20,12 +42,11 @@ impl Client {
         &self,
         service: &Service,
         start: Option<Value>,
-        holder: u64,
+        holder: HolderId,
         takes_over: bool,
     ) -> Result<(), Error> {
         let take_over = if takes_over { "&take-over=true" } else { "" };
-        let path =
-            format!("/v1/agent/service/register?replace-existing-checks=true&holder={holder}{take_over}");
+        let path = format!("/v1/agent/service/register?replace-existing-checks=true&{holder}{take_over}");
         let mut body = service.to_json()?;
         if let (Some(start), Some(Value::Array(checks))) = (start, body.get_mut("Checks")) {
             // The agent expects the holder's next heartbeat within the TTL of the last check.
@@ -40,10 +61,10 @@ impl Client {
         check_id: &str,
         status: CheckStatus,
         note: &str,
-        holder: u64,
+        holder: HolderId,
     ) -> Result<(), Error> {
         let body = json!({"Status": status.as_str(), "Output": note});
-        self.put(&format!("/v1/agent/check/update/{}?holder={holder}", encode(check_id)), Some(&body)).await
+        self.put(&format!("/v1/agent/check/update/{}?{holder}", encode(check_id)), Some(&body)).await
     }
 
     /// The instance of this host with this id, if there is one.
@@ -56,9 +77,9 @@ impl Client {
     }
 
     /// Puts the instance into maintenance unless other holders remain.
-    pub(super) async fn drain_held(&self, id: &str, reason: &str, holder: u64) -> Result<(), Error> {
+    pub(super) async fn drain_held(&self, id: &str, reason: &str, holder: HolderId) -> Result<(), Error> {
         let (id, reason) = (encode(id), encode(reason));
-        let path = format!("/v1/agent/service/maintenance/{id}?enable=true&reason={reason}&holder={holder}");
+        let path = format!("/v1/agent/service/maintenance/{id}?enable=true&reason={reason}&{holder}");
         match self.put(&path, None).await {
             Err(Error::Api { status: HELD_BY_OTHERS, .. }) => Ok(()),
             answer => answer,
@@ -66,8 +87,8 @@ impl Client {
     }
 
     /// Releases the instance. The agent deregisters it unless other holders remain.
-    pub(super) async fn release_held(&self, id: &str, holder: u64) -> Result<(), Error> {
-        match self.put(&format!("/v1/agent/service/deregister/{}?holder={holder}", encode(id)), None).await {
+    pub(super) async fn release_held(&self, id: &str, holder: HolderId) -> Result<(), Error> {
+        match self.put(&format!("/v1/agent/service/deregister/{}?{holder}", encode(id)), None).await {
             Err(Error::Api { status: HELD_BY_OTHERS, .. }) => Ok(()),
             answer => answer,
         }

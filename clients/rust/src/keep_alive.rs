@@ -33,7 +33,8 @@ impl Client {
     /// such events with `tracing`.
     ///
     /// Several processes can keep the same instance alive, for example while a new one replaces an old one. The
-    /// agent deregisters the instance when the last of them closes it.
+    /// agent deregisters the instance when the last of them closes it. Only those that gave the instance's present port
+    /// count.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), shoal_client::Error> {
