@@ -187,3 +187,6 @@ impl Worst {
         self.failing.unwrap_or_else(|| (CheckStatus::Passing, fine.to_owned()))
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -144,6 +144,8 @@ impl DigestTree {
 
 #[cfg(test)]
 mod tests {
+    mod vectors;
+
     use super::*;
 
     #[test]

@@ -57,8 +57,6 @@ mod seen;
 mod silence;
 pub mod stats;
 mod swim;
-#[cfg(test)]
-mod tests;
 mod transition;
 mod unknown_senders;
 mod user_events;

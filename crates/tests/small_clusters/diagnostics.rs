@@ -1,9 +1,9 @@
 //! Diagnostics between agents on a network that loses some datagrams.
 
 use super::*;
-use crate::core::diagnostics::{Link, Trip};
-use crate::wire::exam::Exam;
-use crate::wire::{ClusterHash, DatagramBuilder, Frame};
+use shoal_protocol::core::diagnostics::{Link, Trip};
+use shoal_protocol::wire::exam::Exam;
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder, Frame};
 
 /// A converged cluster of `n` agents. `lost` then decides which datagrams are lost.
 fn net(n: u16, lost: impl Fn(SocketAddr, SocketAddr, usize) -> bool + 'static) -> Net {

@@ -57,10 +57,14 @@ fn restarted_member_is_alive_again_and_not_flapping() {
 fn announcement_of_another_epoch_is_ignored() {
     let mut net = Net::of(3);
     net.run(Duration::from_secs(5));
-    let notice =
-        crate::wire::frame::Restarting { key: key(3), epoch: crate::wire::frame::Epoch(7), grace_ms: 9_000 };
-    let mut datagram = crate::wire::DatagramBuilder::new(crate::wire::ClusterHash::of("test"), 1_400);
-    datagram.push(&crate::wire::Frame::Restarting(notice));
+    let notice = shoal_protocol::wire::frame::Restarting {
+        key: key(3),
+        epoch: shoal_protocol::wire::frame::Epoch(7),
+        grace_ms: 9_000,
+    };
+    let mut datagram =
+        shoal_protocol::wire::DatagramBuilder::new(shoal_protocol::wire::ClusterHash::of("test"), 1_400);
+    datagram.push(&shoal_protocol::wire::Frame::Restarting(notice));
     let bytes = datagram.finish();
     net.with(1, |agent, now| agent.handle_datagram(addr(2), &bytes, now));
     assert!(!member(&net, 1, 3).restarting);

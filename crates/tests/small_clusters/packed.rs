@@ -1,11 +1,11 @@
 //! Packed frames: who receives them, and what an invalid one costs.
 
 use super::*;
-use crate::core::config::{Config, Membership};
-use crate::wire::frame::{Answer, Digest, Head};
-use crate::wire::packed::Packed;
-use crate::wire::{ClusterHash, DatagramBuilder, Frame, datagram};
 use bytes::Bytes;
+use shoal_protocol::core::config::{Config, Membership};
+use shoal_protocol::wire::frame::{Answer, Digest, Head};
+use shoal_protocol::wire::packed::Packed;
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder, Frame, datagram};
 
 /// The frames of a datagram, and those inside its packed frames.
 pub(super) fn frames(bytes: &[u8]) -> Vec<Frame> {

@@ -1,8 +1,8 @@
 //! Values that programs publish for their node: how they spread, and how long they live.
 
 use super::*;
-use crate::wire::value;
 use bytes::Bytes;
+use shoal_protocol::wire::value;
 
 fn put(net: &mut Net, n: u16, name: &str, value: Option<&[u8]>) {
     let value = value.map(Bytes::copy_from_slice);

@@ -15,10 +15,9 @@ mod records;
 mod restarts;
 mod transitions;
 mod values;
-mod vectors;
 
-use super::*;
-use crate::model::*;
+use shoal_protocol::core::*;
+use shoal_protocol::model::*;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! Alias checks with targets on the same host, on another host, and on each other.
 
 use super::*;
-use crate::core::aliases::{Aliases, Changed};
 use std::sync::Arc;
 
 fn check(id: &str, service: Option<&str>, kind: CheckKind) -> LocalCommand {
@@ -119,61 +118,4 @@ fn alias_check_is_updated_after_a_restart() {
     local.checks.put(other);
     let agent = Agent::new(identity(1, 2_000), Config::default(), local, Vec::new(), 1, Instant::START);
     assert_eq!(agent.local().checks["of-db"].status, Critical);
-}
-
-/// The alias checks of agent `n` that a change of `of` affects.
-fn reached(net: &Net, n: u16, of: Option<&str>) -> Vec<String> {
-    let agent = net.agent(n);
-    let mut aliases = Aliases::new(identity(n, 1).name.key());
-    for check in agent.local().checks.values() {
-        aliases.put(check);
-    }
-    let of = of.map(|id| InstanceId::new(id).expect("valid"));
-    let changed = Changed { of: [of].into(), ..Changed::default() };
-    aliases.reached(agent.local(), &changed).iter().map(ToString::to_string).collect()
-}
-
-#[test]
-fn change_affects_only_the_alias_checks_that_follow_it() {
-    let mut net = Net::of(1);
-    for n in 0..100 {
-        let (db, web) = (format!("db{n}"), format!("web{n}"));
-        let of = alias(&format!("as-db{n}"), Some(&web), None, Some(&db));
-        apply(&mut net, 1, &[service(&db), service(&web), ttl(&format!("t{n}"), Some(&db)), of]);
-    }
-    // `as-web7` follows an instance that has an alias check itself.
-    apply(&mut net, 1, &[service("front"), alias("as-web7", Some("front"), None, Some("web7"))]);
-    assert_eq!(reached(&net, 1, Some("db3")), ["as-db3"]);
-    assert_eq!(reached(&net, 1, Some("db7")), ["as-db7", "as-web7"]);
-    assert_eq!(reached(&net, 1, Some("front")), [""; 0]);
-    assert_eq!(reached(&net, 1, None).len(), 101);
-    apply(&mut net, 1, &[alias("node-as-db3", None, None, Some("db3"))]);
-    assert_eq!(reached(&net, 1, Some("db3")).len(), 102, "the node's own checks are everybody's");
-    assert_eq!(reached(&net, 1, Some("db7")), ["as-db7", "as-web7"]);
-}
-
-proptest::proptest! {
-    /// After each step, an update of all alias checks finds nothing left to change.
-    #[test]
-    fn every_affected_alias_check_is_updated(
-        steps in proptest::collection::vec((0_u8..6, 0_u8..5, 0_u8..5, 0_u8..4), 1..60),
-    ) {
-        let mut net = Net::of(1);
-        for (what, a, b, c) in steps {
-            let of = (c > 0).then(|| format!("s{a}"));
-            let target = (a > 0).then(|| format!("s{b}"));
-            let command = match what {
-                0 => service(&format!("s{a}")),
-                1 => LocalCommand::DeregisterService(InstanceId::new(format!("s{a}")).expect("valid")),
-                2 => ttl(&format!("t{a}{c}"), of.as_deref()),
-                3 => alias(&format!("as{b}{c}"), of.as_deref(), (c == 2).then_some(1), target.as_deref()),
-                4 => LocalCommand::DeregisterCheck(CheckId::new(format!("as{b}{c}")).expect("valid")),
-                _ => beat(&format!("t{a}{c}"), [Passing, Warning, Critical][usize::from(b % 3)]),
-            };
-            // A step may be refused.
-            let _ = net.with(1, |agent, now| agent.apply(&command, now));
-            let (agent, now) = (net.agent(1), net.now);
-            proptest::prop_assert!(agent.registrations.followed_here(&Changed::all(), now).is_none(), "{command:?}");
-        }
-    }
 }

@@ -1,8 +1,8 @@
 //! Limits on what one agent accepts and sends.
 
 use super::*;
-use crate::wire::frame::Ask;
-use crate::wire::{ClusterHash, DatagramBuilder, Frame, datagram};
+use shoal_protocol::wire::frame::Ask;
+use shoal_protocol::wire::{ClusterHash, DatagramBuilder, Frame, datagram};
 
 fn agent(settings: Settings) -> Agent {
     let config = Config::new(settings).expect("valid");

@@ -28,10 +28,11 @@ fn ignores_answers_to_a_join_request_without_its_token() {
     net.with(3, |agent, now| agent.join(&[addr(OTHER)], now));
     net.run(Duration::from_micros(100));
     let request = net.flying.iter().find(|(_, from, _)| *from == addr(3)).expect("it asks").2.bytes.clone();
-    let frames = crate::wire::datagram::frames_of_plain(&request);
-    let mut bare = crate::wire::DatagramBuilder::new(crate::wire::ClusterHash::of("test"), 1_400);
+    let frames = shoal_protocol::wire::datagram::frames_of_plain(&request);
+    let mut bare =
+        shoal_protocol::wire::DatagramBuilder::new(shoal_protocol::wire::ClusterHash::of("test"), 1_400);
     for frame in frames.map(|frame| frame.expect("is ours")) {
-        if !matches!(frame, crate::wire::Frame::JoinToken(_)) {
+        if !matches!(frame, shoal_protocol::wire::Frame::JoinToken(_)) {
             assert!(bare.push(&frame));
         }
     }

@@ -1,9 +1,9 @@
 //! Records that some agents refuse, because of another version or another limit, and large records.
 
 use super::*;
-use crate::wire::{codec, record};
 use proptest::prelude::*;
 use serde::Deserialize;
+use shoal_protocol::wire::{codec, record};
 
 fn with_settings(net: &mut Net, n: u16, settings: Settings, join: &[SocketAddr]) {
     let config = Config::new(settings).expect("valid");

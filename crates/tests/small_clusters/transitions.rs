@@ -1,7 +1,7 @@
 //! A running cluster gets a key, another key or another name.
 
 use super::*;
-use crate::wire::seal::SealKey;
+use shoal_protocol::wire::seal::SealKey;
 use std::cell::RefCell;
 use std::rc::Rc;
 
