@@ -20,7 +20,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 use support::{Agent, PATIENCE, Place, poll};
 
-/// How long all attacks run at once.
+/// How long all attacks run at once, at least.
 const SIEGE: Duration = Duration::from_secs(4);
 /// Maximum growth of an agent's memory. Its tables of unknown senders fill up, and are bounded.
 const GROWTH_KIB_MAX: u64 = 24 * 1024;
@@ -175,6 +175,14 @@ fn dropped(agent: &Agent, reason: &str) -> u64 {
     counter(agent, &format!("shoal_datagrams_dropped_total{{reason=\"{reason}\"}}"))
 }
 
+/// A kind of attack of which the agent has counted ten datagrams or fewer.
+fn missing_attack(agent: &Agent) -> Option<&'static str> {
+    let reasons = ["replayed", "forged", "unknown_key", "unsealed", "other_cluster", "malformed", "oversize"];
+    // A joining node has to show that it receives at its address, and the rate of joins is limited.
+    let joins = counter(agent, "shoal_challenges_total") + dropped(agent, "over_rate");
+    reasons.into_iter().find(|why| dropped(agent, why) <= 10).or((joins <= 10).then_some("joins"))
+}
+
 /// Records what a member receives while keys are changed, a host fails, another leaves, and a service is
 /// removed.
 fn record_changes(cluster: &mut Cluster, old: &KeyMaterial, new: &KeyMaterial) -> Vec<Vec<u8>> {
@@ -235,7 +243,9 @@ fn simultaneous_attacks_by_unknown_senders_change_nothing() {
         // This ends the attacks even if an assertion below fails.
         let _end = siege::StopAtEnd(stop);
         let began = Instant::now();
-        while began.elapsed() < SIEGE {
+        // On a busy machine the attacks send less in the same time.
+        let has_arrived = || cluster.agents.iter().all(|agent| missing_attack(agent).is_none());
+        while began.elapsed() < SIEGE || (!has_arrived() && began.elapsed() < PATIENCE) {
             for (agent, before) in cluster.agents.iter().zip(&before) {
                 compare(before, &views(agent), &format!("{:?}", agent.socket()));
                 let answer = agent.get("/v1/health/service/web?passing");
@@ -250,18 +260,7 @@ fn simultaneous_attacks_by_unknown_senders_change_nothing() {
         compare(before, &views(agent), "an agent after the attacks");
         let grown = resident_kib(agent).saturating_sub(memory);
         assert!(grown <= GROWTH_KIB_MAX, "{grown} KiB more than {memory}");
-        for why in ["replayed", "forged", "unknown_key", "unsealed", "other_cluster", "malformed", "oversize"]
-        {
-            assert!(
-                dropped(agent, why) > 10,
-                "{why}: {}\n{}",
-                dropped(agent, why),
-                agent.get("/metrics").body
-            );
-        }
-        // A joining node has to show that it receives at its address, and the rate of joins is limited.
-        let asked = counter(agent, "shoal_challenges_total") + dropped(agent, "over_rate");
-        assert!(asked > 10, "{asked}\n{}", agent.get("/metrics").body);
+        assert_eq!(missing_attack(agent), None, "{}", agent.get("/metrics").body);
         assert_eq!(counter(agent, "shoal_watchdog_total"), 0);
         let log = agent.log();
         assert!(!log.contains("panicked") && !log.contains("ERROR"), "{log}");
