@@ -22,7 +22,6 @@ use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::net::TcpStream;
 use tokio::sync::{Notify, mpsc, oneshot};
 use tokio::time::{Instant, timeout};
 
@@ -400,7 +399,7 @@ async fn connect(client: &Client, address: &str, port: u16) -> io::Result<()> {
         address => address.to_owned(),
     };
     let place = Endpoint::join(&node, port);
-    match timeout(CONNECT_MAX, TcpStream::connect((node.as_str(), port))).await {
+    match timeout(CONNECT_MAX, os::connect::connect((node.as_str(), port))).await {
         Ok(Ok(_)) => Ok(()),
         Ok(Err(error)) => Err(io::Error::new(error.kind(), format!("{place}: {error}"))),
         Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("{place}: no answer"))),

@@ -19,7 +19,6 @@ pub(crate) mod address;
 pub mod checks;
 pub(crate) mod clock;
 mod commit_queue;
-mod connect;
 mod driver;
 mod embed;
 mod error;

@@ -1,8 +1,8 @@
 //! Connects to the ports of a node whose agent does not answer. See `core::port_checks` for when and why.
 
-use super::connect::connect;
 use crate::core::PortCheck;
 use crate::model::{NodeKey, Port};
+use crate::os::connect::connect;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::mpsc;

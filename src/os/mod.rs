@@ -3,6 +3,8 @@
 //! Agents run on Linux. `other` is for people who develop on another system, such as macOS: it uses the nearest thing
 //! that POSIX has, or says that something is unknown.
 
+pub(crate) mod connect;
+
 #[cfg(target_os = "linux")]
 mod linux;
 #[cfg(target_os = "linux")]

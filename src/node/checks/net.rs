@@ -4,7 +4,7 @@
 
 use super::{CheckFault, Context};
 use crate::model::HostPort;
-use crate::node::connect::connect;
+use crate::os::connect::connect;
 use futures_util::StreamExt;
 use futures_util::stream::FuturesUnordered;
 use std::io;

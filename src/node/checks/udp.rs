@@ -6,7 +6,7 @@
 use super::net::CheckAddress;
 use super::{CheckFault, Context, Finding};
 use crate::model::ActiveCheck;
-use crate::node::connect::{is_itself, refused};
+use crate::os::connect::{is_itself, refused};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 use tokio::net::UdpSocket;

@@ -6,10 +6,10 @@
 
 use std::io;
 use std::net::SocketAddr;
-use tokio::net::TcpStream;
+use tokio::net::{TcpStream, ToSocketAddrs};
 
-/// Connects to `address`. A socket that is connected to itself counts as refused.
-pub(super) async fn connect(address: SocketAddr) -> io::Result<TcpStream> {
+/// Connects to the first address that accepts. A socket that is connected to itself counts as refused.
+pub(crate) async fn connect(address: impl ToSocketAddrs) -> io::Result<TcpStream> {
     refuse_itself(TcpStream::connect(address).await?)
 }
 
@@ -23,12 +23,12 @@ fn refuse_itself(stream: TcpStream) -> io::Result<TcpStream> {
 }
 
 /// Whether a socket with these addresses is connected to itself.
-pub(super) fn is_itself(local: io::Result<SocketAddr>, peer: io::Result<SocketAddr>) -> bool {
+pub(crate) fn is_itself(local: io::Result<SocketAddr>, peer: io::Result<SocketAddr>) -> bool {
     matches!((local, peer), (Ok(local), Ok(peer)) if local == peer)
 }
 
 /// The error for a port on which nothing listens.
-pub(super) fn refused() -> io::Error {
+pub(crate) fn refused() -> io::Error {
     nix::errno::Errno::ECONNREFUSED.into()
 }
 
