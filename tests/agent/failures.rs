@@ -1,14 +1,9 @@
 //! What callers on other hosts see when an agent restarts or crashes while the programs beside it run.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Agent, PATIENCE, Place};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::net::{Ipv4Addr, TcpListener};
-use support::{Agent, PATIENCE, Place};
 
 const AGENTS: usize = 4;
 const HEALTHY: &str = "/v1/health/service/web?passing";

@@ -1,14 +1,9 @@
 //! What users read after a mistake in a file or a flag, and what they must never read there.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Place, shoal};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use shoal::model::KeyMaterial;
-use support::{Place, shoal};
 
 /// Runs a command that has to fail, and returns its errors.
 #[track_caller]

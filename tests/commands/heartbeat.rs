@@ -1,20 +1,13 @@
 //! `shoal heartbeat NAME -- CMD` with real agents and terminals: signals and job control, and several
 //! commands that keep the same service alive.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-#[path = "support/terminal.rs"]
-mod terminal;
-
+use crate::support::{self, Agent, Place, shoal};
+use crate::terminal::{Running, Terminal};
 use nix::sys::signal::Signal;
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};
 use std::path::Path;
 use std::process::Command;
-use support::{Agent, Place, shoal};
-use terminal::{Running, Terminal};
 
 const SERVICES: &str = "/v1/agent/services";
 const CHECKS: &str = "/v1/agent/checks";

@@ -1,18 +1,11 @@
 //! `shoal demo` as a process: its story as text, and its full-screen view.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-#[path = "support/terminal.rs"]
-mod terminal;
-
+use crate::support::{PATIENCE, poll, shoal};
+use crate::terminal::{LEAVES_THE_SCREEN, Running, Terminal};
 use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 use std::process::{Command, Stdio};
-use support::{PATIENCE, poll, shoal};
-use terminal::{LEAVES_THE_SCREEN, Running, Terminal};
 
 fn demo(dir: &Path, more: &[&str]) -> Command {
     let mut command = shoal();

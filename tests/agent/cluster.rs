@@ -1,10 +1,6 @@
 //! Five agents as processes on loopback: the guarantees of a cluster, observed through the agents' sockets.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Agent, PATIENCE, Place, poll, request};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
@@ -12,7 +8,6 @@ use shoal::view::FIRST_ANSWERS_WITHIN;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::time::{Duration, Instant};
-use support::{Agent, PATIENCE, Place, poll, request};
 
 /// Starts five agents, each with a directory of its own, and waits until all know each other.
 fn five() -> (Vec<Place>, Vec<Agent>) {

@@ -1,12 +1,7 @@
 //! `shoal doctor` as a process, against agents that have a problem.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/embedded.rs"]
-mod embedded;
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::embedded;
+use crate::support::{self, Agent, Finished, PATIENCE, Place, finish, poll};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use shoal::agent::{Interference, Running};
@@ -16,7 +11,6 @@ use std::net::{SocketAddr, UdpSocket};
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError};
-use support::{Agent, Finished, PATIENCE, Place, finish, poll};
 
 fn doctor(socket: &Path, more: &[&str]) -> Finished {
     let mut args = vec!["doctor".to_owned(), "--socket".to_owned(), socket.display().to_string()];

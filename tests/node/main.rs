@@ -2,8 +2,9 @@
 
 #![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests")]
 
-#[path = "support/embedded.rs"]
+#[path = "../support/embedded.rs"]
 mod embedded;
+mod programs;
 
 use shoal::client::{CheckSpec, Client};
 use shoal::model::CheckStatus;

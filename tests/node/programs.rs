@@ -1,13 +1,13 @@
 //! Three programs on five nodes, through a kill, a pause, a cut and a leave in random order: the cache and the worker pool
-//! of the examples, and a web service. `RUNS=200 cargo test --test programs -- --nocapture` makes more runs.
+//! of the examples, and a web service. `RUNS=200 cargo test --test node programs -- --nocapture` makes more runs.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, clippy::print_stdout, reason = "tests")]
+#![allow(clippy::print_stdout, reason = "tests")]
 
 #[allow(dead_code, reason = "its `main`")]
-#[path = "../examples/sharded_cache.rs"]
+#[path = "../../examples/sharded_cache.rs"]
 mod sharded_cache;
 #[allow(dead_code, reason = "its `main`")]
-#[path = "../examples/worker_pool.rs"]
+#[path = "../../examples/worker_pool.rs"]
 mod worker_pool;
 
 use futures_util::StreamExt as _;

@@ -1,13 +1,8 @@
 //! API features that need real agents: the log as a stream, and events between hosts.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Agent, PATIENCE, Place, poll};
 use nix::sys::signal::Signal;
 use std::io::Read;
-use support::{Agent, PATIENCE, Place, poll};
 
 const WEB: &str = r#"{"Name": "web", "Tags": ["blue"], "Port": 8080}"#;
 

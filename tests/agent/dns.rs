@@ -1,10 +1,6 @@
 //! DNS of a real agent: over UDP and TCP, with and without a recursor, and with malformed messages.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{self, Agent, PATIENCE, Place, poll};
 use domain::base::iana::{Class, Rcode, Rtype};
 use domain::base::{Message, MessageBuilder, Name};
 use domain::rdata::{A, AllRecordData};
@@ -13,7 +9,6 @@ use std::net::{SocketAddr, TcpStream, UdpSocket};
 use std::str::FromStr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use support::{Agent, PATIENCE, Place, poll};
 
 fn name(text: &str) -> Name<Vec<u8>> {
     Name::from_str(text).expect("valid")

@@ -1,17 +1,10 @@
 //! `watch --exec`, `render` and `top` as processes, against real agents.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-#[path = "support/terminal.rs"]
-mod terminal;
-
+use crate::support::{Agent, PATIENCE, Place, poll, shoal};
+use crate::terminal::{LEAVES_THE_SCREEN, Running, Terminal};
 use nix::sys::signal::Signal;
 use std::fs;
 use std::process::{Command, Stdio};
-use support::{Agent, PATIENCE, Place, poll, shoal};
-use terminal::{LEAVES_THE_SCREEN, Running, Terminal};
 
 fn asking(agent: &Agent, words: &[&str]) -> Command {
     let mut command = shoal();

@@ -1,16 +1,11 @@
 //! The binary as a process: start, invalid use, exit and restart.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Agent, Answer, PATIENCE, Place, finish, poll, write_request};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 use std::time::{Duration, Instant};
-use support::{Agent, Answer, PATIENCE, Place, finish, poll, write_request};
 
 const WEB: &str = r#"{"Name": "web", "Port": 8080, "Check": {"TTL": "1h"}}"#;
 

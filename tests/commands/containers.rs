@@ -1,21 +1,13 @@
 //! `shoal containers` between a container engine that exists only here and a real agent.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
-#[path = "support/engine.rs"]
-mod engine;
-
-use engine::Engine;
+use crate::engine::Engine;
+use crate::support::{Agent, PATIENCE, Place, finish, poll, shoal};
 use nix::sys::signal::Signal;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::process::{Child, Stdio};
-use support::{Agent, PATIENCE, Place, finish, poll, shoal};
 
 /// The command, which ends with the test.
 struct Helper(Child);

@@ -1,11 +1,6 @@
 //! Access to the API of a real agent: by user on the Unix socket, and by token and `Host` header over TCP.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod agent_process;
-
-use agent_process::{Agent, Answer, PATIENCE, Place, poll};
+use crate::support::{self, Agent, Answer, PATIENCE, Place, poll};
 use nix::sys::signal::Signal;
 use std::io::Write;
 use std::net::TcpStream;
@@ -63,7 +58,7 @@ fn tcp_requires_token_and_host_and_the_socket_neither() {
     assert_eq!(ask_over_tcp(&addr, "rebound.example", &bearer).status, 403);
     assert_eq!(agent.get("/v1/agent/self").status, 200);
     let members = |token: &str| {
-        let mut command = agent_process::shoal();
+        let mut command = support::shoal();
         let command =
             command.args(["members", "--socket", &format!("tcp://{addr}")]).env("SHOAL_HTTP_TOKEN", token);
         command.output().expect("runs").status.code()

@@ -1,16 +1,11 @@
 //! Templates in the agent's own configuration, with the real binary.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Agent, PATIENCE, Place, finish, poll};
 use nix::sys::signal::Signal;
 use nix::sys::stat::Mode;
 use nix::unistd::mkfifo;
 use std::fs;
 use std::time::Duration;
-use support::{Agent, PATIENCE, Place, finish, poll};
 
 const WEB: &str = "{% for i in service('web') %}\n{{ i.endpoint }}\n{% endfor %}\n";
 
