@@ -25,6 +25,7 @@ use nix::unistd::Pid;
 use std::collections::BTreeMap;
 use std::fs;
 use std::io::Write as _;
+use std::net::UdpSocket;
 use std::os::unix::fs::{PermissionsExt as _, symlink};
 use std::os::unix::process::CommandExt as _;
 use std::path::{Path, PathBuf};
@@ -54,6 +55,8 @@ pub(crate) struct Session {
     dir: tempfile::TempDir,
     /// "127.A.B."
     network: String,
+    /// Keeps other runs of this test out of the network.
+    _reservation: UdpSocket,
     hosts: BTreeMap<String, Host>,
     steps: usize,
 }
@@ -71,10 +74,20 @@ fn poll<T>(patience: Duration, mut ask: impl FnMut() -> Option<T>) -> Option<T> 
     }
 }
 
+/// Finds a network that no other run of this test uses.
+fn reserve_network() -> (String, UdpSocket) {
+    let page = NETWORKS.fetch_add(1, Ordering::Relaxed);
+    let mut networks = (0..200).map(|n| format!("127.{}.{page}.", 20 + (std::process::id() + n) % 200));
+    networks
+        .find_map(|network| {
+            UdpSocket::bind(format!("{network}254:7946")).ok().map(|socket| (network, socket))
+        })
+        .expect("a loopback network is free")
+}
+
 impl Session {
     pub(crate) fn new() -> Self {
-        let process = u8::try_from(std::process::id() % 200).expect("it is less than 200");
-        let network = format!("127.{}.{}.", 20 + process, NETWORKS.fetch_add(1, Ordering::Relaxed));
+        let (network, _reservation) = reserve_network();
         let dir = tempfile::Builder::new().prefix("sd").tempdir().expect("a temporary directory");
         let bin = dir.path().join("bin");
         fs::create_dir(&bin).expect("is created");
@@ -86,7 +99,7 @@ impl Session {
             fs::write(&path, format!("#!/bin/sh\n{text}\n")).expect("is written");
             fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("is set");
         }
-        Self { dir, network, hosts: BTreeMap::new(), steps: 0 }
+        Self { dir, network, _reservation, hosts: BTreeMap::new(), steps: 0 }
     }
 
     /// Runs the blocks of a page and returns their number. `tools` are the programs that they may use.
