@@ -143,6 +143,10 @@ fn agent_that_lost_its_name_in_a_merge_reports_it_and_recovers() {
     let has_lost = |agent: &support::Agent| agent.get("/v1/shoal/status").json()["ready"] == false;
     knows(&left, 2);
     knows(&right, 2);
+    // An agent is also not ready while it receives the catalog.
+    for agent in [&older, &newer] {
+        agent.get_until("/v1/shoal/status", |status| status["ready"] == true);
+    }
     assert_eq!(left.put(&format!("/v1/agent/join/{}", right.gossip()), "").status, 200);
     // Which of the two keeps the name depends on whose latest epoch the others receive first.
     let older_lost = support::poll(support::PATIENCE, || {
