@@ -29,8 +29,9 @@ use tokio::time::MissedTickBehavior;
     maintenance, so callers no longer receive it. After the time of --drain the signal is forwarded. A\n\
     second signal is forwarded at once. CMD runs in its own process group, so Ctrl-C does not reach it\n\
     before that. Under systemd, set KillMode=mixed.\n\n\
-    If several commands hold one instance, it stays registered until the last of them ends. An\n\
-    instance that `shoal deregister` removed is not registered again.\n\n\
+    If several commands hold one instance, it stays registered until the last of them ends. Only\n\
+    those with its present port count. An instance that `shoal deregister` removed is not\n\
+    registered again.\n\n\
     Examples:\n  shoal heartbeat web\n  shoal heartbeat web --status warning --note 'disk 91% full'\n  \
     shoal heartbeat web --port 8080 -- python3 -m http.server 8080\n  \
     shoal heartbeat web --port 8080 --drain 5s -- ./serve"
