@@ -13,6 +13,7 @@ mod packed;
 mod port_checks;
 mod records;
 mod restarts;
+mod successors;
 mod transitions;
 mod values;
 

@@ -32,9 +32,9 @@ impl Agent {
         self.datagrams.send(to, frames);
     }
 
-    /// Sends a probe or an answer, with the root digest, any suspicion against the receiver, and as many
-    /// rumours as fit. `again` means that an earlier attempt went unanswered: it or its answer may have been
-    /// too large for the path.
+    /// Sends a probe or an answer, with the root digest, any suspicion against the receiver or successor of it,
+    /// and as many rumours as fit. `again` means that an earlier attempt went unanswered: it or its answer may
+    /// have been too large for the path.
     pub(super) fn send_swim(&mut self, to: SocketAddr, frame: SwimFrame, again: bool, now: Instant) {
         if again {
             // A replayed datagram may have begun the detour.
@@ -43,15 +43,18 @@ impl Agent {
         let least = self.config.plain_bytes(DATAGRAM_BYTES_MIN);
         let max = if again { least } else { self.datagrams.plain_bytes_to(to) };
         let mut datagram = self.datagrams.build(max);
-        let receiver = frame.to;
+        let (receiver, epoch) = (frame.to, frame.to_epoch);
         let probes = matches!(frame.message, SwimMessage::Ping(_) | SwimMessage::Ack(_));
         let location = self.location_beside(&frame, now);
         datagram.push(&Frame::Swim(frame));
-        if let Some(update) = self.swim.peers().as_update(receiver)
-            && update.state == Liveness::Suspect
-            && self.config.tells_suspects()
-        {
-            datagram.push(&Frame::Members(vec![update]));
+        if let Some(update) = self.swim.peers().as_update(receiver) {
+            let is_suspect = update.state == Liveness::Suspect && self.config.tells_suspects();
+            // The rumours can contain records of the successor. Without the update, the receiver takes them for
+            // those of a former run of its own, and begins an epoch after the successor's.
+            let has_successor = update.epoch > epoch && update.addr != to;
+            if is_suspect || has_successor {
+                datagram.push(&Frame::Members(vec![update]));
+            }
         }
         if probes {
             datagram.push(&Frame::Root(self.gossip.tree.root()));
