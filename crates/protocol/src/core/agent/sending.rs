@@ -32,9 +32,9 @@ impl Agent {
         self.datagrams.send(to, frames);
     }
 
-    /// Sends a probe or an answer, with the root digest, any suspicion against the receiver or successor of it,
-    /// and as many rumours as fit. `again` means that an earlier attempt went unanswered: it or its answer may
-    /// have been too large for the path.
+    /// Sends a probe or an answer, with the root digest and as many rumours as fit. The receiver is also told
+    /// if it is suspect or has a successor. `again` means that an earlier attempt went unanswered: it or its
+    /// answer may have been too large for the path.
     pub(super) fn send_swim(&mut self, to: SocketAddr, frame: SwimFrame, again: bool, now: Instant) {
         if again {
             // A replayed datagram may have begun the detour.
