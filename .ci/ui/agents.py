@@ -13,9 +13,7 @@ import time
 
 
 def free_port():
-    with socket.socket() as s:
-        s.bind(("127.0.0.1", 0))
-        return s.getsockname()[1]
+    return int(subprocess.check_output([os.path.join(os.path.dirname(__file__), "..", "free-port")]))
 
 
 def poll(what, ask, patience=20.0):

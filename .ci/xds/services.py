@@ -16,11 +16,10 @@ SERVER = Path(__file__).parent / "server.py"
 
 def free_ports(count: int) -> list[int]:
     """Ports of 127.0.0.1 that nobody uses."""
-    sockets = [socket.create_server(("127.0.0.1", 0)) for _ in range(count)]
-    ports = [int(each.getsockname()[1]) for each in sockets]
-    for each in sockets:
-        each.close()
-    return ports
+    ports: set[int] = set()
+    while len(ports) < count:
+        ports.add(int(subprocess.check_output([Path(__file__).parent.parent / "free-port"])))
+    return list(ports)
 
 
 def listens(port: int) -> bool:
