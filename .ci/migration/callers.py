@@ -81,11 +81,14 @@ class Callers:
                         if time.monotonic() - began > LOOKUP_PATIENCE_S:
                             raise
                         time.sleep(0.02)
+                if not found:
+                    raise OSError("the answer has no instance")
                 with host.inside(), socket.create_connection((random.choice(found), PORTS[service]), 30) as program:
                     if program.recv(10).decode() != service:
                         raise OSError("another program answers")
-            except (OSError, IndexError) as error:
-                self.failures.append(f"{host.name}:{port(host)} {look_up.__name__} {service}: {error}")
+            except OSError as error:
+                when = time.strftime("%T", time.gmtime())
+                self.failures.append(f"{when} {host.name}:{port(host)} {look_up.__name__} {service}: {error}")
             self.requests.append(time.monotonic() - began)
 
     def end(self) -> None:

@@ -55,6 +55,8 @@ class Migration:
                 **{"verify_incoming_https": True, "addresses": {"https": host.address}, "ports": {"https": 8501}},
             }
         for host in self.clients:
+            # By default any server answers for DNS, and a restarted one has an empty catalog for some seconds.
+            host.consul_settings["dns_config"] = {"allow_stale": False}
             host.shoal_settings += (
                 f"consul = {[f'https://{address}:8501' for address in SERVERS]}\n"
                 f'consul_server_name = "server.dc1.consul"\nconsul_ca_file = "{ca}.pem"\n'
@@ -147,9 +149,21 @@ class Migration:
     def _is_copied(host: Host, port: int, service: str) -> bool:
         return any(it.endswith(f":{service}") for it in host.ask(port, "GET", "/v1/agent/services"))
 
+    def kill_first_server(self) -> None:
+        """Returns when the others have a change that it lacks.
+
+        Otherwise it could be elected right after its start, and answer before it has applied its log.
+        """
+        self.servers[0].kill("consul")
+        other = self.servers[1]
+        poll("two servers write", lambda: other.request(8500, "PUT", "/v1/kv/later", time.time())[0] == 200, PATIENCE_S)
+
     def kill_each_process(self) -> None:
-        """Each starts again at once. Consul also reloads, which empties its tables for a moment."""
-        for host, what in zip([self.servers[0], *self.clients], ("consul", "consul", "shoal", "copier"), strict=True):
+        """Each starts again. Consul also reloads, which empties its tables for a moment."""
+        self.kill_first_server()
+        self.servers[0].start("consul")
+        self.settle("a server was killed")
+        for host, what in zip(self.clients, ("consul", "shoal", "copier"), strict=True):
             host.kill(what)
             host.start(what)
             self.settle(f"{what} on {host.name} was killed")
