@@ -12,6 +12,7 @@
 use crate::core::Identity;
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::Config;
+use crate::core::deadline::earliest;
 use crate::core::proof::Proofs;
 use crate::core::swim::Peers;
 use crate::model::Instant;
@@ -274,9 +275,9 @@ impl JoinState {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
-        let tries = self.targets.values().filter(|t| !t.answered).map(|t| (t.due, "join"));
+        let tries = self.targets.values().filter(|t| !t.answered).map(|t| t.due).min();
         let check = self.check.as_ref().map(|c| (c.due, "name check"));
-        tries.chain(check).chain([(self.heal_at, "heal")]).min()
+        earliest(&[tries.map(|at| (at, "join")), check, Some((self.heal_at, "heal"))])
     }
 
     pub(crate) fn add(&mut self, addr: SocketAddr, now: Instant) {

@@ -34,6 +34,7 @@ mod checks;
 pub mod config;
 mod coordinates;
 mod damping;
+mod deadline;
 mod detours;
 pub mod diagnostics;
 mod digest;

@@ -10,6 +10,7 @@ use super::checks::Schedule;
 use super::config::Config;
 use super::damping::CheckDamping;
 use super::local;
+use crate::core::deadline::earliest;
 use crate::model::{Alias, CheckId, CheckStatus, EntryKey, Instant, LocalCheck, LocalState, NodeKey};
 use imbl::ordmap::DiffItem;
 use imbl::ordset;
@@ -64,7 +65,7 @@ impl Registrations {
         let held = self.damping.next().map(|at| (at, "held check"));
         let look = self.damping.next_look().map(|at| (at, "other instances"));
         let output = self.outdated_outputs.next().map(|at| (at, "check output"));
-        [expiry, due, held, look, output].into_iter().flatten().min()
+        earliest(&[expiry, due, held, look, output])
     }
 
     /// The checks that are reported as worse than they are, each with the lower-case names of the services whose instances

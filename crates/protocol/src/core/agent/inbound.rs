@@ -10,8 +10,8 @@ use crate::wire::Dropped;
 use crate::wire::codec::Malformed;
 use crate::wire::datagram::{self, Frames, HEADER_BYTES};
 use crate::wire::frame::{
-    CoordinateMessage, Digest, FRAME_OVERHEAD_BYTES, Frame, Head, Held, JoinReply, Liveness, MemberUpdate,
-    Record, SwimFrame,
+    CoordinateMessage, Digest, FRAME_OVERHEAD_BYTES, Frame, Head, Held, Item, JoinReply, Liveness,
+    MemberUpdate, Record, SwimFrame,
 };
 use crate::wire::packed::Packed;
 use std::net::SocketAddr;
@@ -207,9 +207,9 @@ impl Agent {
         now: Instant,
     ) -> Result<Frames<'a>, Dropped> {
         let (header, body) = datagram::read(bytes, self.datagrams.cluster, self.config.max_datagram_bytes)?;
-        let is_member = self.swim.peers().is_live_at(from);
         match (&mut self.keys.sealing, header.key) {
             (Some(sealing), _) => {
+                let is_member = self.swim.peers().is_live_at(from);
                 sealing.open((from, is_member), header, bytes, opened, now)?;
                 Ok(Frames::new(opened))
             }
@@ -381,13 +381,13 @@ impl Agent {
 
     /// Whether to accept anything about `owner` in `generation`. Of an owner that left, only the node record
     /// is accepted.
-    pub(super) fn admits(&self, owner: NodeKey, generation: Generation, key: Option<&EntryKey>) -> bool {
+    pub(super) fn admits(&self, owner: NodeKey, generation: Generation, item: Option<&Item>) -> bool {
         let left = self
             .swim
             .peers()
             .get(owner)
             .is_some_and(|p| p.state == Liveness::Left && generation <= p.epoch.generation());
-        owner != self.own && (!left || key == Some(&EntryKey::Node))
+        owner != self.own && (!left || item.is_some_and(|item| item.key() == Ok(EntryKey::Node)))
     }
 
     /// Handles records, with their ages if the sender gave them.
@@ -419,8 +419,7 @@ impl Agent {
         if head.owner == self.own {
             return self.handle_own_head(&head, now);
         }
-        let key = record.item.key().ok();
-        if !self.admits(head.owner, head.generation, key.as_ref()) {
+        if !self.admits(head.owner, head.generation, Some(&record.item)) {
             return;
         }
         // Most records arrive several times, so copies must cost little.
@@ -431,7 +430,7 @@ impl Agent {
         let outcome = self.catalog.apply_record(&record);
         let Some(outcome) = self.take_outcome(head.owner, outcome) else { return };
         if outcome.news
-            && let Some(key) = key
+            && let Ok(key) = record.item.key()
         {
             if let Some(age) = age {
                 self.stats.propagation.add(age);

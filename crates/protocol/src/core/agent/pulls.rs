@@ -242,11 +242,11 @@ impl Agent {
     fn handle_step(&mut self, from: SocketAddr, owner: NodeKey, step: RepairProgress, now: Instant) {
         let outcome = match step {
             RepairProgress::Page(mut page) => {
-                page.items.retain(|i| self.admits(owner, page.generation, i.key().ok().as_ref()));
+                page.items.retain(|i| self.admits(owner, page.generation, Some(i)));
                 self.catalog.apply_page(&page)
             }
             RepairProgress::Item(_, generation, item) => {
-                if self.admits(owner, generation, item.key().ok().as_ref()) {
+                if self.admits(owner, generation, Some(&item)) {
                     self.catalog.apply_item(owner, generation, &item)
                 } else {
                     return;

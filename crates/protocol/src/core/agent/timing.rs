@@ -1,6 +1,7 @@
 //! The agent's timer: when it is due, and what the agent does then.
 
 use super::{Agent, Event, Phase};
+use crate::core::deadline::earliest;
 use crate::core::leave::LeaveAnnouncement;
 use crate::model::Instant;
 use std::time::Duration;
@@ -71,24 +72,25 @@ impl Agent {
         }
         let gossip = self.gossip.rumours.next_deadline().map(|at| (at, "gossip"));
         let leave = self.leave.as_ref().and_then(LeaveAnnouncement::next_deadline).map(|at| (at, "leave"));
-        let mut next = [gossip, leave].into_iter().flatten().min();
+        let mut next = earliest(&[gossip, leave]);
         if self.serves_host() {
-            let parts = [
+            next = earliest(&[
+                next,
                 self.gossip.repair.next_deadline(),
                 self.registrations.next_deadline(),
                 self.keys.next_deadline(),
                 self.diagnostics.next_deadline(),
                 self.naming.next_deadline(),
                 self.details.damping.next().map(|at| (at, "held member")),
-            ];
-            next = parts.into_iter().chain([next]).flatten().min();
+            ]);
         }
         if self.phase == Phase::Running {
             let pending = self.pending_leaves.next().map(|at| (at, "awaited failure"));
             let restart = self.details.restarts.next().map(|at| (at, "restart of a member"));
             let port_check = self.details.port_checks.next().map(|at| (at, "port check"));
             let greeting = self.detours.next_greeting().map(|at| (at, "greeting"));
-            let parts = [
+            next = earliest(&[
+                next,
                 self.swim.next_deadline(),
                 self.join.next_deadline(),
                 pending,
@@ -97,8 +99,7 @@ impl Agent {
                 greeting,
                 self.details.notices.next().map(|at| (at, "silence notice")),
                 self.details.headcount.next().map(|at| (at, "headcount")),
-            ];
-            next = parts.into_iter().chain([next]).flatten().min();
+            ]);
         }
         next
     }

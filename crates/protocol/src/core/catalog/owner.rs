@@ -189,6 +189,10 @@ impl Owner {
 
     /// The generation in which the owner left, if its latest node record says that it did.
     pub(crate) fn left_in(&self) -> Option<Generation> {
+        // This is asked for each record that arrives, and the search in the table is rarely needed.
+        if !self.node.left && self.before.is_none() {
+            return None;
+        }
         self.node().filter(|(_, node)| node.left).map(|(generation, _)| generation)
     }
 

@@ -7,6 +7,7 @@
 
 use super::session::{MissingEntries, RepairSession};
 use crate::core::config::Config;
+use crate::core::deadline::earliest;
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::Digest;
 use std::collections::{BTreeMap, VecDeque};
@@ -93,11 +94,17 @@ impl Repair {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
-        let asks = self.sessions.iter().filter_map(RepairSession::next_deadline).map(|at| (at, "ask again"));
-        let room = self.sessions.len() < EXCHANGES_MAX;
-        let behind = self.behind.values().filter(|_| room).map(|b| (b.due, "pull"));
-        let look = self.look.filter(|_| room).map(|(at, _)| (at, "second look"));
-        asks.chain(behind).chain(look).min()
+        let asks =
+            self.sessions.iter().filter_map(RepairSession::next_deadline).min().map(|at| (at, "ask again"));
+        if !self.has_room() {
+            return asks;
+        }
+        let behind = self.behind.values().map(|b| b.due).min().map(|at| (at, "pull"));
+        earliest(&[asks, behind, self.look.map(|(at, _)| (at, "second look"))])
+    }
+
+    fn has_room(&self) -> bool {
+        self.sessions.len() < EXCHANGES_MAX
     }
 
     pub(crate) fn postpone(&mut self, by: Duration, now: Instant) {
@@ -178,7 +185,7 @@ impl Repair {
     }
 
     fn start(&mut self, make: impl FnOnce(u32) -> RepairSession) -> bool {
-        let room = self.sessions.len() < EXCHANGES_MAX;
+        let room = self.has_room();
         if room {
             self.sessions.push(make(self.next_id));
             // Each session gets its own range of question numbers.
@@ -225,6 +232,10 @@ impl Repair {
         want: impl Fn(NodeKey) -> Option<MissingEntries>,
         mut other: impl FnMut() -> Option<SocketAddr>,
     ) {
+        // This runs for each datagram, and while pulls wait, thousands of owners can be due.
+        if !self.has_room() {
+            return;
+        }
         let due: Vec<NodeKey> = self.behind.iter().filter(|(_, b)| b.due <= now).map(|(k, _)| *k).collect();
         for owner in due {
             let want = want(owner);
@@ -381,6 +392,19 @@ mod tests {
         }
         assert_eq!(repair.behind.len(), BEHIND_MAX);
         assert_eq!(repair.next_deadline(), None, "pulls wait for room");
+    }
+
+    #[test]
+    fn waiting_owners_cost_nothing_and_are_pulled_when_a_session_ends() {
+        let mut repair = Repair::new(1);
+        assert!((1..).take(EXCHANGES_MAX).all(|n| repair.begin(addr(n), false, false)));
+        (0..1_000).for_each(|owner| repair.note_behind(NodeKey(owner), addr(99), true, Instant::START));
+        repair.pull_behind(Instant::START, |owner| panic!("{owner:?} is looked up"), || None);
+
+        repair.sessions.pop();
+        assert_eq!(repair.next_deadline(), Some((Instant::START, "pull")));
+        repair.pull_behind(Instant::START, |owner| Some(wanted(owner.0)), || None);
+        assert!((0..1_000).all(|owner| repair.is_pulling(NodeKey(owner))));
     }
 
     #[test]

@@ -16,6 +16,7 @@ use super::queue::RumourQueue;
 use crate::core::Outgoing;
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::Config;
+use crate::core::deadline::earliest;
 use crate::core::swim::Peers;
 use crate::model::{EntryKey, Instant, NodeKey, UserEvent, UserEventId};
 use crate::wire::frame::{
@@ -202,9 +203,9 @@ impl Rumours {
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let [accusations, members, catalog, user_events] = self.queues.each_ref().map(RumourQueue::next_due);
-        let members = accusations.into_iter().chain(members).min();
+        let members = earliest(&[accusations, members]);
         let members = members.map(|due| due.max(self.members_may_at().unwrap_or(due)));
-        let due = [members, catalog, user_events].into_iter().flatten().min()?;
+        let due = earliest(&[members, catalog, user_events])?;
         let at = due.max(self.flush_at);
         Some(self.config.gossip_tick().map_or(at, |tick| self.tick_after(at, tick)))
     }

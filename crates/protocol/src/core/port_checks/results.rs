@@ -1,5 +1,6 @@
 //! The bounded tables of port checks: what this agent found, and what all members have reported.
 
+use crate::core::deadline::earliest;
 use crate::model::{Incarnation, Instant, NodeKey, OpenPorts, Port};
 use crate::wire::frame::Epoch;
 use crate::wire::port_report::PortReport;
@@ -348,9 +349,10 @@ impl PortResults {
 
     /// When there is something to do.
     pub(super) fn next(&self) -> Option<Instant> {
-        let subjects =
-            self.subjects.values().flat_map(|subject| [subject.repeat_at, subject.ends_at]).flatten();
-        subjects.chain(self.standing_in.values().copied()).min()
+        let standing_in = self.standing_in.values().copied().min();
+        self.subjects
+            .values()
+            .fold(standing_in, |at, subject| earliest(&[at, subject.repeat_at, subject.ends_at]))
     }
 
     /// Returns what is due first.

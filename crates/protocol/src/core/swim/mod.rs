@@ -88,6 +88,7 @@ pub(crate) use peers::{Peer, Peers};
 pub use stock::{StockFoca, StockId};
 
 use crate::core::config::Config;
+use crate::core::deadline::earliest;
 use crate::model::{Generation, Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, MemberUpdate, SwimFrame};
 use foca::{Foca, Member, NoCustomBroadcast, State, Timer};
@@ -249,9 +250,7 @@ impl Swim {
 
     pub(crate) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
         let watchdog = (!self.peers.live().is_empty()).then_some((self.watchdog_at, "watchdog"));
-        let parts =
-            [self.runtime.timers.next(), self.next_suspicion(), self.probing.next_deadline(), watchdog];
-        parts.into_iter().flatten().min()
+        earliest(&[self.runtime.timers.next(), self.next_suspicion(), self.probing.next_deadline(), watchdog])
     }
 
     /// When the next suspicion timeout expires that this agent runs itself.

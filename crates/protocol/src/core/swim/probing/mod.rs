@@ -47,6 +47,7 @@ mod shoal_probes;
 mod witnesses;
 
 use super::{Counters, Peers, Swim, SwimOutput};
+use crate::core::deadline::earliest;
 use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, Nack, SwimFrame, SwimMessage};
 use foca_probe::FocaProbe;
@@ -77,14 +78,13 @@ pub(super) struct Probing {
 
 impl Probing {
     pub(super) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
-        let parts = [
-            (self.foca.as_ref().and_then(FocaProbe::next_ping), "probe again"),
-            (self.shoal.next(), "check"),
-            (self.ring.next(), "successor"),
-            (self.expected.next(), "late ping"),
-            (self.owed.next(), "nack"),
-        ];
-        parts.into_iter().filter_map(|(at, why)| Some((at?, why))).min()
+        earliest(&[
+            self.foca.as_ref().and_then(FocaProbe::next_ping).map(|at| (at, "probe again")),
+            self.shoal.next().map(|at| (at, "check")),
+            self.ring.next().map(|at| (at, "successor")),
+            self.expected.next().map(|at| (at, "late ping")),
+            self.owed.next().map(|at| (at, "nack")),
+        ])
     }
 
     /// Moves every deadline by `stall`, a time in which this agent did not run. A nack is due no later than
