@@ -208,8 +208,8 @@ fn unmarked(c: char) -> Option<char> {
 }
 
 fn has_marks(text: &str) -> bool {
-    // All marks begin with these two bytes, and few other characters do.
-    text.as_bytes().windows(2).any(|two| two == [0xF4, 0x8F]) && text.chars().any(|c| unmarked(c).is_some())
+    // All marks begin with this byte, and few other characters do.
+    text.as_bytes().contains(&0xF4) && text.chars().any(|c| unmarked(c).is_some())
 }
 
 /// Replaces the marks in `text` by the registered characters.
