@@ -367,8 +367,10 @@ impl Recursor {
 fn forwards_other_names_to_the_recursors() {
     let place = Place::new();
     let recursor = Recursor::start();
-    // The port of the first address is closed, and the kernel reports that.
-    let closed = UdpSocket::bind("127.0.0.1:0").expect("binds").local_addr().expect("is bound");
+    // The first address is connected to itself, so the kernel reports its port as closed to others.
+    let socket = UdpSocket::bind("127.0.0.1:0").expect("binds");
+    let closed = socket.local_addr().expect("is bound");
+    socket.connect(closed).expect("connects");
     let config = place.path("dns.toml");
     let text =
         format!("dns_recursors = [\"{closed}\", \"{}\"]\ndns_recursor_timeout = \"300ms\"", recursor.addr);

@@ -166,9 +166,14 @@ fn poll_given_out(agent: &Agent, wanted: &[(&str, u16)]) {
         .unwrap_or_else(|| panic!("expected {wanted:?}: {:?}\n{}", given_out(agent), agent.get(CHECKS).body));
 }
 
+/// Ports that refuse connections until [`listen`]. They stay bound, so the kernel gives them to no other test.
 fn free_ports<const N: usize>() -> [u16; N] {
-    let sockets = [(); N].map(|()| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).expect("a free port"));
-    sockets.map(|socket| socket.local_addr().expect("is bound").port())
+    [(); N].map(|()| {
+        let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().expect("a socket")));
+        socket.set_reuseaddr(true).expect("is set");
+        socket.bind((Ipv4Addr::LOCALHOST, 0).into()).expect("a free port");
+        socket.local_addr().expect("is bound").port()
+    })
 }
 
 /// Stands for the server that a command starts.

@@ -124,7 +124,7 @@ async fn connect_first(addresses: &[SocketAddr]) -> Result<TcpStream, (SocketAdd
 }
 
 #[cfg(test)]
-mod tests {
+pub(super) mod tests {
     use super::*;
 
     fn parsed(address: &str) -> Option<(String, u16)> {
@@ -149,16 +149,18 @@ mod tests {
         assert_eq!(fault.to_string(), r#"address "db": expected host:port"#);
     }
 
-    async fn closed_port() -> SocketAddr {
-        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("binds");
-        listener.local_addr().expect("is bound")
+    /// An address that refuses connections. It stays bound, so the kernel gives it to no other test.
+    pub(in crate::node::checks) fn closed_port() -> SocketAddr {
+        let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().expect("a socket")));
+        socket.bind(([127, 0, 0, 1], 0).into()).expect("binds");
+        socket.local_addr().expect("is bound")
     }
 
     #[tokio::test]
     async fn connects_to_the_first_address_that_accepts() {
         let open = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("binds");
         let addr = open.local_addr().expect("is bound");
-        let closed = closed_port().await;
+        let closed = closed_port();
         let stream = connect_first(&[closed, closed, addr]).await.expect("connects");
         assert_eq!(stream.peer_addr().expect("is connected"), addr);
         let (address, error) = connect_first(&[closed]).await.expect_err("is closed");

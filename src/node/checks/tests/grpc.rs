@@ -1,6 +1,6 @@
 //! gRPC health checks against the server of tonic.
 
-use super::targets::{Identity, answering, gone, hanging, resetting, serve};
+use super::targets::{Identity, answering, hanging, resetting, serve};
 use super::*;
 use hyper_util::rt::{TokioExecutor, TokioIo};
 use hyper_util::service::TowerToHyperService;
@@ -78,7 +78,7 @@ async fn certificates_are_verified_over_tls() {
 
 #[tokio::test]
 async fn server_without_grpc_is_critical() {
-    let addr = gone().await;
+    let addr = closed_port();
     let wanted = format!(
         "rpc error: code = Unavailable desc = connection error: desc = \
          \"transport: Error while dialing: dial tcp {addr}: connect: connection refused\""

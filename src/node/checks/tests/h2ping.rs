@@ -1,6 +1,6 @@
 //! HTTP/2 ping checks.
 
-use super::targets::{Identity, answering, gone, hanging, resetting, serve};
+use super::targets::{Identity, answering, hanging, resetting, serve};
 use super::*;
 use std::net::SocketAddr;
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -46,7 +46,7 @@ async fn answered_ping_is_passing() {
 
 #[tokio::test]
 async fn unanswered_ping_is_critical() {
-    let addr = gone().await;
+    let addr = closed_port();
     let wanted = format!("Failed to dial to {addr}: dial tcp {addr}: connect: connection refused");
     assert_finding(&found(target(addr, None)).await, CheckStatus::Critical, &wanted);
     let wanted = "HTTP2 ping failed: i/o timeout (200ms)";

@@ -1,6 +1,6 @@
 //! HTTP checks.
 
-use super::targets::{Identity, answering, answering_with_tls, gone, hanging, head, resetting, serve};
+use super::targets::{Identity, answering, answering_with_tls, hanging, head, resetting, serve};
 use super::*;
 use crate::model::HttpCheck;
 use hyper::service::service_fn;
@@ -132,7 +132,7 @@ async fn slow_response_within_the_timeout_is_passing() {
 
 #[tokio::test]
 async fn unreachable_server_is_critical() {
-    let url = format!("http://{}/", gone().await);
+    let url = format!("http://{}/", closed_port());
     let wanted = format!("Get {url:?}: dial tcp {}: connect: connection refused", &url[7..url.len() - 1]);
     assert_finding(&run_get(&url).await, CheckStatus::Critical, &wanted);
     let url = format!("http://{}/", hanging().await);

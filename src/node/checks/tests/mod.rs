@@ -9,6 +9,7 @@ mod targets;
 mod tcp;
 mod udp;
 
+use super::net::tests::closed_port;
 use super::{Context, Finding, run};
 use crate::model::{ActiveCheck, CheckStatus, CheckTarget, CheckTls};
 use std::time::{Duration, Instant};

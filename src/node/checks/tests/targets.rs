@@ -46,11 +46,6 @@ pub(super) async fn resetting() -> SocketAddr {
     .await
 }
 
-/// An address with a closed port.
-pub(super) async fn gone() -> SocketAddr {
-    TcpListener::bind("127.0.0.1:0").await.expect("binds").local_addr().expect("is bound")
-}
-
 /// Reads the head of a request. The result is empty if the client closed the connection.
 pub(super) async fn head<S: AsyncRead + Unpin>(stream: &mut S) -> String {
     let mut text = Vec::new();

@@ -1,6 +1,6 @@
 //! TCP checks, with and without TLS.
 
-use super::targets::{Identity, answering_with_tls, gone, hanging, resetting};
+use super::targets::{Identity, answering_with_tls, hanging, resetting};
 use super::*;
 use rcgen::{BasicConstraints, CertificateParams, IsCa};
 
@@ -25,7 +25,7 @@ async fn open_port_is_passing() {
 
 #[tokio::test]
 async fn closed_port_is_critical() {
-    let addr = gone().await;
+    let addr = closed_port();
     let wanted = format!("dial tcp {addr}: connect: connection refused");
     assert_finding(&found(plain(addr)).await, CheckStatus::Critical, &wanted);
 }

@@ -32,7 +32,10 @@ async fn silence_passes_unless_an_answer_is_needed() {
 
 #[tokio::test]
 async fn closed_udp_port_is_critical() {
-    let addr = UdpSocket::bind("127.0.0.1:0").await.expect("binds").local_addr().expect("is bound");
+    // A socket that is connected to itself keeps its port, and is closed for all others.
+    let socket = UdpSocket::bind("127.0.0.1:0").await.expect("binds");
+    let addr = socket.local_addr().expect("is bound");
+    socket.connect(addr).await.expect("connects");
     let wanted = format!("read udp {addr}: connection refused");
     assert_finding(&found(target(addr)).await, CheckStatus::Critical, &wanted);
     assert_critical(&found(target("nothing")).await, "expected host:port");
