@@ -56,6 +56,9 @@ struct Behind {
 
 pub(crate) struct Repair {
     sessions: Vec<RepairSession>,
+    /// Since when another session can start. Work that had to wait is due then, and not at its first deadline: the
+    /// agent takes a deadline that is long past for a stall of its process.
+    room_since: Instant,
     behind: BTreeMap<NodeKey, Behind>,
     own_root: Digest,
     /// When this agent's root digest last changed.
@@ -80,6 +83,7 @@ impl Repair {
     pub(crate) fn new(first_id: u32) -> Self {
         Self {
             sessions: Vec::new(),
+            room_since: Instant::START,
             behind: BTreeMap::new(),
             own_root: Digest(0),
             changed_at: Instant::START,
@@ -100,7 +104,8 @@ impl Repair {
             return asks;
         }
         let behind = self.behind.values().map(|b| b.due).min().map(|at| (at, "pull"));
-        earliest(&[asks, behind, self.look.map(|(at, _)| (at, "second look"))])
+        let waiting = earliest(&[behind, self.look.map(|(at, _)| (at, "second look"))]);
+        earliest(&[asks, waiting.map(|(at, why)| (at.max(self.room_since), why))])
     }
 
     fn has_room(&self) -> bool {
@@ -341,6 +346,9 @@ impl Repair {
 
     /// Removes and returns the sessions that have ended.
     pub(crate) fn ended(&mut self, config: &Config, now: Instant) -> Vec<RepairSession> {
+        if !self.has_room() {
+            self.room_since = now;
+        }
         // A join is complete when everything on the list has arrived, including what helping sessions pull.
         let helps = |x: &RepairSession| x.helps && (!x.is_done() || !x.leftovers().is_empty());
         let helped = self.sessions.iter().any(helps);
@@ -405,6 +413,23 @@ mod tests {
         assert_eq!(repair.next_deadline(), Some((Instant::START, "pull")));
         repair.pull_behind(Instant::START, |owner| Some(wanted(owner.0)), || None);
         assert!((0..1_000).all(|owner| repair.is_pulling(NodeKey(owner))));
+    }
+
+    #[test]
+    fn work_that_waited_for_a_session_is_due_when_one_ends() {
+        let later = Instant::START + Duration::from_secs(3);
+        for why in ["pull", "second look"] {
+            let mut repair = Repair::new(1);
+            assert!(
+                (1..).take(EXCHANGES_MAX).all(|n| repair.start(|id| RepairSession::targeted(addr(n), id)))
+            );
+            match why {
+                "pull" => repair.note_behind(NodeKey(1), addr(99), true, Instant::START),
+                _ => repair.look_again(Instant::START),
+            }
+            assert_eq!(repair.ended(&Config::default(), later).len(), EXCHANGES_MAX);
+            assert_eq!(repair.next_deadline(), Some((later, why)));
+        }
     }
 
     #[test]
