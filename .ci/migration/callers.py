@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import http.client
 import itertools
 import json
 import random
@@ -77,7 +78,7 @@ class Callers:
                         found = look_up(host, port(host), service)
                         self.repeated.extend([time.monotonic() - began] if attempt else [])
                         break
-                    except OSError:
+                    except (OSError, http.client.HTTPException):
                         if time.monotonic() - began > LOOKUP_PATIENCE_S:
                             raise
                         time.sleep(0.02)
@@ -86,7 +87,7 @@ class Callers:
                 with host.inside(), socket.create_connection((random.choice(found), PORTS[service]), 30) as program:
                     if program.recv(10).decode() != service:
                         raise OSError("another program answers")
-            except OSError as error:
+            except (OSError, http.client.HTTPException, LookupError, ValueError) as error:
                 when = time.strftime("%T", time.gmtime())
                 self.failures.append(f"{when} {host.name}:{port(host)} {look_up.__name__} {service}: {error}")
             self.requests.append(time.monotonic() - began)

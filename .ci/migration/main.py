@@ -150,9 +150,9 @@ class Migration:
         return any(it.endswith(f":{service}") for it in host.ask(port, "GET", "/v1/agent/services"))
 
     def kill_first_server(self) -> None:
-        """Returns when the others have a change that it lacks.
+        """Kills it, and waits until the other two have stored a change without it.
 
-        Otherwise it could be elected right after its start, and answer before it has applied its log.
+        A server with the whole log could be elected right after its restart, and answer before it has applied that log.
         """
         self.servers[0].kill("consul")
         other = self.servers[1]
