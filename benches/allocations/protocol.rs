@@ -1,6 +1,6 @@
 //! Ten idle agents.
 
-use crate::allocated;
+use super::allocated;
 use shoal::core::{Agent, Config, Identity, Keyring};
 use shoal::model::{Generation, Instant, KeyMaterial, LocalState, NodeId, NodeName};
 use std::collections::{BTreeMap, VecDeque};

@@ -1,6 +1,6 @@
 //! Fuzz targets: functions that process arbitrary input and check guarantees.
 //!
-//! Each function takes any bytes and panics if a guarantee is broken. `fuzz/` runs them with coverage
+//! Each function takes any bytes and panics if a guarantee is broken. `.fuzz/` runs them with coverage
 //! guidance, and `cargo test` replays the corpora there. Guarantees about private parts of a module are
 //! checked by that module's own `fuzzing` module. An agent runs none of this.
 
@@ -15,7 +15,7 @@ use crate::{agent as shell, api, dns, wire};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// A target of `fuzz/`.
+/// A target of `.fuzz/`.
 pub type Target = fn(&[u8]);
 
 /// All targets by name. The corpus of a target has the same name.

@@ -1,15 +1,21 @@
-//! `shoal agent` as a process. These tests mostly wait, so they are one program and run side by side.
+//! `shoal agent` as a process: its interfaces, its files, and how it starts and stops.
 
 #![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
 
-#[path = "../support/agent_process.rs"]
+#[path = "../support/mod.rs"]
 mod support;
 
 mod access;
 mod api;
 mod cluster;
+mod crash_safety;
+mod definition_files;
 mod dns;
 mod failures;
+mod log_lines;
+mod metrics;
 mod mistakes;
+mod passed_sockets;
 mod process;
+mod service_manager;
 mod templates;

@@ -1,6 +1,6 @@
 //! `shoal containers` between a container engine that exists only here and a real agent.
 
-use crate::engine::Engine;
+use crate::support::engine::Engine;
 use crate::support::{Agent, PATIENCE, Place, finish, poll, shoal};
 use nix::sys::signal::Signal;
 use rand::rngs::SmallRng;

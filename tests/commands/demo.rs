@@ -1,7 +1,7 @@
 //! `shoal demo` as a process: its story as text, and its full-screen view.
 
+use crate::support::terminal::{LEAVES_THE_SCREEN, Running, Terminal};
 use crate::support::{PATIENCE, poll, shoal};
-use crate::terminal::{LEAVES_THE_SCREEN, Running, Terminal};
 use nix::sys::signal::Signal;
 use std::io::{BufRead, BufReader};
 use std::path::Path;

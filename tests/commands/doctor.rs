@@ -1,6 +1,6 @@
 //! `shoal doctor` as a process, against agents that have a problem.
 
-use crate::embedded;
+use crate::support::embedded;
 use crate::support::{self, Agent, Finished, PATIENCE, Place, finish, poll};
 use nix::sys::signal::Signal;
 use serde_json::Value;

@@ -1,8 +1,8 @@
 //! `shoal heartbeat NAME -- CMD` with real agents and terminals: signals and job control, and several
 //! commands that keep the same service alive.
 
+use crate::support::terminal::{Running, Terminal};
 use crate::support::{self, Agent, Place, shoal};
-use crate::terminal::{Running, Terminal};
 use nix::sys::signal::Signal;
 use std::fs;
 use std::net::{Ipv4Addr, TcpListener};

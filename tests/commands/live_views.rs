@@ -1,7 +1,7 @@
 //! `watch --exec`, `render` and `top` as processes, against real agents.
 
+use crate::support::terminal::{LEAVES_THE_SCREEN, Running, Terminal};
 use crate::support::{Agent, PATIENCE, Place, poll, shoal};
-use crate::terminal::{LEAVES_THE_SCREEN, Running, Terminal};
 use nix::sys::signal::Signal;
 use std::fs;
 use std::process::{Command, Stdio};

@@ -1,7 +1,7 @@
 //! Data directories that released agents left when they were killed, opened by this version.
 
-use crate::embedded;
 use crate::listing::releases;
+use crate::support::embedded;
 use crate::support::{Answer, PATIENCE, poll, write_request};
 use serde::Deserialize;
 use serde_json::{Map, Value};

@@ -1,7 +1,5 @@
 //! Agents that run inside the test process.
 
-#![allow(dead_code, reason = "each test target uses its own part")]
-
 use shoal::agent::{AgentArgs, AgentConfig, Interference, Running, Shell, Wiring};
 use std::path::Path;
 use std::sync::Arc;

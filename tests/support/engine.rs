@@ -1,7 +1,5 @@
 //! A container engine for tests: Docker's Engine API on a real socket, with containers that exist only here.
 
-#![allow(dead_code, reason = "each test target uses its own part")]
-
 use axum::Router;
 use axum::body::{Body, Bytes};
 use axum::extract::Request;

@@ -1,7 +1,5 @@
 //! Commands that run in a pseudo terminal, and what they write to it.
 
-#![allow(dead_code, reason = "each test target uses its own part")]
-
 use crate::support::{PATIENCE, poll};
 use nix::pty::{Winsize, openpty};
 use nix::sys::signal::{self, Signal};

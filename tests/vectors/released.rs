@@ -5,7 +5,7 @@
 //! are never written anew. Later versions may add fields to frames and records, so the bytes are decoded here
 //! and not compared.
 
-use crate::{meaning, read, samples, unhex};
+use super::{meaning, read, samples, unhex};
 use serde_json::{Value, json};
 use shoal::model::{EntryKey, InstanceId, KeyMaterial};
 use shoal::wire::{Frame, large, record, value};
@@ -111,13 +111,13 @@ fn reads_datagrams_of_releases() {
     }
 }
 
-/// `tests/vectors.rs` and the tests of the core compare the current files with the code.
+/// `tests/vectors/mod.rs` and the tests of the core compare the current files with the code.
 #[test]
 fn hashes_of_releases_are_still_vectors() {
     let mut count = 0;
     for (file, vectors) in releases() {
         for name in ["hashes", "digests", "suspicion"] {
-            let path = crate::path(&format!("{name}.json"));
+            let path = super::path(&format!("{name}.json"));
             let now: Value =
                 serde_json::from_str(&std::fs::read_to_string(path).expect("is there")).expect("is JSON");
             for (group, before) in vectors[name].as_object().into_iter().flatten() {

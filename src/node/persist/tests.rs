@@ -379,7 +379,7 @@ fn reads_format_version_1() {
     assert_eq!(format::decode::<Saved>(&file), Ok(nameless));
 }
 
-/// `tests/releases.rs` checks the rest of the saved state with a running agent.
+/// `tests/releases/data.rs` checks the rest of the saved state with a running agent.
 #[test]
 fn reads_the_generation_that_releases_saved() {
     let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");

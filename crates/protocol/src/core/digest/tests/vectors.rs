@@ -145,5 +145,5 @@ fn digests_match_the_test_vectors() {
         std::fs::write(&file, &text).expect("the file can be written");
     }
     let found = std::fs::read_to_string(&file).unwrap_or_default();
-    assert!(found == text, "tests/vectors/digests.json is not what the code does: see tests/vectors.rs");
+    assert!(found == text, "tests/vectors/digests.json is not what the code does: see tests/vectors/mod.rs");
 }

@@ -1,14 +1,9 @@
 //! All kinds of attacks at once on a cluster of real agents that seal their datagrams, and the return of
 //! hosts that were away while the keys changed.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "../support/recorder.rs"]
-mod recorder;
 mod siege;
-#[path = "../support/agent_process.rs"]
-mod support;
 
+use crate::support::{Agent, PATIENCE, Place, poll, recorder};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use shoal::core::Settings;
@@ -18,7 +13,6 @@ use std::net::SocketAddr;
 use std::os::unix::fs::PermissionsExt;
 use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
-use support::{Agent, PATIENCE, Place, poll};
 
 /// How long all attacks run at once, at least.
 const SIEGE: Duration = Duration::from_secs(4);

@@ -1,4 +1,4 @@
-//! Replays the corpora in `fuzz/`. They contain the inputs of earlier bugs.
+//! Replays the corpora in `.fuzz/`. They contain the inputs of earlier bugs.
 
 use shoal::fuzzing::TARGETS;
 use std::fs;
@@ -9,7 +9,7 @@ const BYTES_MAX: usize = 200 * 1024;
 
 #[test]
 fn corpora_violate_no_invariant() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(".fuzz/corpus");
     let mut bytes = 0;
     for (name, target) in TARGETS {
         let dir = root.join(name);
@@ -25,12 +25,12 @@ fn corpora_violate_no_invariant() {
             target(&data);
         }
     }
-    assert!(bytes <= BYTES_MAX, "{bytes} bytes of corpora: minimise them (fuzz/README.md)");
+    assert!(bytes <= BYTES_MAX, "{bytes} bytes of corpora: minimise them (.fuzz/README.md)");
 }
 
 #[test]
 fn every_target_has_a_program_and_a_corpus() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz");
+    let root = Path::new(env!("CARGO_MANIFEST_DIR")).join(".fuzz");
     let names = |dir: &str| {
         let files = fs::read_dir(root.join(dir)).expect("can be listed");
         let stem = |f: std::io::Result<fs::DirEntry>| {

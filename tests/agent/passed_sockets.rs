@@ -1,10 +1,6 @@
 //! Sockets that stay open while no agent runs, held by this process in place of systemd.
 
-#![allow(clippy::disallowed_methods, reason = "real processes live in real time")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Answer, PATIENCE, Place, poll, request, shoal};
 use nix::sys::signal::{self, Signal};
 use nix::unistd::Pid;
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
@@ -16,7 +12,6 @@ use std::os::fd::OwnedFd;
 use std::os::unix::fs::PermissionsExt;
 use std::os::unix::net::{UnixDatagram, UnixListener, UnixStream};
 use std::process::{Child, Command, Stdio};
-use support::{Answer, PATIENCE, Place, poll, request, shoal};
 
 /// Moves the sockets from the standard streams to the descriptors after them, and becomes the agent.
 const PASS: &str = r#"exec 3<&0 4<&1 5<&2 0</dev/null 1>/dev/null 2>>"$LOG"; LISTEN_PID=$$ exec "$@""#;

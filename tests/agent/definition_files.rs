@@ -1,14 +1,9 @@
 //! Services and checks from files: read at the start and on reload, without touching what callers registered.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Agent, PATIENCE, Place, finish, poll};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::time::Duration;
-use support::{Agent, PATIENCE, Place, finish, poll};
 
 /// An agent's directory of definition files.
 struct Files<'a> {

@@ -1,15 +1,12 @@
 //! Checks the test vectors of `docs/protocol.md`: each value is encoded to its bytes, and they are decoded to
 //! the value.
 //!
-//! `UPDATE_VECTORS=1 cargo test --test vectors` updates the files. A difference means that the protocol
+//! `UPDATE_VECTORS=1 cargo test --test releases vectors::` updates the files. A difference means that the protocol
 //! has changed, so that agents in use would not understand it. `tests/vectors/decode.py` reads the same files
 //! (`.ci/docs`). It implements the specification and shares nothing with this code.
 
-#[path = "vectors/meaning.rs"]
 mod meaning;
-#[path = "vectors/released.rs"]
 mod released;
-#[path = "vectors/samples.rs"]
 mod samples;
 
 use meaning::hex;
@@ -38,7 +35,7 @@ fn check_file(file: &str, wanted: &Value) -> Value {
     assert!(
         found == text,
         "tests/vectors/{file} differs from the code. If the protocol was meant to change, \
-         run UPDATE_VECTORS=1 cargo test --test vectors and change docs/protocol.md"
+         run UPDATE_VECTORS=1 cargo test --test releases vectors:: and change docs/protocol.md"
     );
     serde_json::from_str(&found).expect("is JSON")
 }

@@ -3,24 +3,21 @@
 //! A renamed item keeps a deprecated alias under its old name, and a call keeps its types.
 
 #![allow(deprecated, reason = "what is deprecated still works")]
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
 
 #[allow(unused_imports, reason = "they are named, and that is all")]
-#[path = "releases/0663c49/items.rs"]
+#[path = "0663c49/items.rs"]
 mod items_0663c49;
 #[allow(unused_imports, reason = "they are named, and that is all")]
-#[path = "releases/3611a43/items.rs"]
+#[path = "3611a43/items.rs"]
 mod items_3611a43;
-#[path = "releases/0663c49/program.rs"]
+#[path = "0663c49/program.rs"]
 mod program_0663c49;
-#[path = "releases/3611a43/program.rs"]
+#[path = "3611a43/program.rs"]
 mod program_3611a43;
-#[path = "support/agent_process.rs"]
-mod support;
 
+use crate::support::{PATIENCE, Place};
 use std::fmt::Display;
 use std::os::unix::fs::PermissionsExt as _;
-use support::{PATIENCE, Place};
 
 /// Runs a program to its end. `log` returns what explains a failure.
 fn run<E: Display>(program: impl Future<Output = Result<(), E>>, log: impl Fn() -> String) {

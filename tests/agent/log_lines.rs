@@ -1,17 +1,12 @@
 //! The log as programs read it: one JSON object per line, whatever happens.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{PATIENCE, Place, poll};
 use nix::sys::signal::Signal;
 use serde::de::{Deserializer, MapAccess, Visitor};
 use serde_json::Value;
 use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
-use support::{PATIENCE, Place, poll};
 
 /// An object without duplicate keys, which parsers would interpret in different ways.
 struct Line(BTreeMap<String, Value>);
@@ -151,7 +146,7 @@ fn prints_foreign_text_without_hidden_characters() {
         &["info"],
     ] {
         for format in ["table", "json"] {
-            let output = support::shoal()
+            let output = crate::support::shoal()
                 .args(command)
                 .args(["--socket", &socket, "--format", format])
                 .output()

@@ -3,15 +3,13 @@
 
 #![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
 
-#[path = "docs/compare.rs"]
-mod compare;
-#[path = "docs/pages.rs"]
-mod pages;
-#[path = "docs/session.rs"]
-mod session;
-#[path = "support/agent_process.rs"]
+#[path = "../support/mod.rs"]
 mod support;
-#[path = "docs/truth.rs"]
+
+mod architecture;
+mod compare;
+mod pages;
+mod session;
 mod truth;
 
 use pages::Page;

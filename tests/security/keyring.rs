@@ -1,17 +1,12 @@
 //! Keys as an operator uses them: key files, a rotation with the program's own commands, restarts, and
 //! secrets that are never shown.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Agent, Answer, PATIENCE, Place, finish, poll, shoal, write_request};
 use serde_json::Value;
 use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::{Output, Stdio};
-use support::{Agent, Answer, PATIENCE, Place, finish, poll, shoal, write_request};
 
 fn command(args: &[&str], input: &str) -> Output {
     let mut child = shoal()

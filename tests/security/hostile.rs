@@ -1,5 +1,6 @@
 //! Sends a million datagrams from unknown senders to one agent. They are mutated from real ones.
 
+use crate::support::{is_in_own_process, resident_kib};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use shoal::core::{Agent, Config, Identity, Outgoing, Settings};
@@ -65,14 +66,11 @@ fn recorded() -> Vec<Vec<u8>> {
     recorded
 }
 
-fn resident_kib() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").expect("this is Linux");
-    let line = status.lines().find(|l| l.starts_with("VmRSS:")).expect("has a resident size");
-    line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("a number")
-}
-
 #[test]
 fn a_million_mutated_datagrams_cause_no_panic_and_no_growth() {
+    if !is_in_own_process() {
+        return;
+    }
     let real = recorded();
     let mut random = SmallRng::seed_from_u64(7);
     let mut victim = agent(9);

@@ -1,10 +1,6 @@
 //! The agent's notifications to systemd, received on a socket that stands in for it.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Answer, PATIENCE, Place, poll, request, shoal};
 use nix::sys::ptrace;
 use nix::sys::signal::{self, Signal};
 use nix::sys::wait::{WaitPidFlag, waitpid};
@@ -14,7 +10,6 @@ use std::io::ErrorKind;
 use std::os::unix::net::UnixDatagram;
 use std::process::{Child, Stdio};
 use std::time::{Duration, Instant};
-use support::{Answer, PATIENCE, Place, poll, request, shoal};
 
 /// The watchdog interval of the service manager.
 const WITHIN: Duration = Duration::from_millis(600);

@@ -1,7 +1,5 @@
 //! Agents inside this process: what a program that embeds them relies on.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
 use shoal::agent::{AgentArgs, AgentConfig, Ended, Running, Shell, StartError, Wiring};
 use shoal::api::request::{Request, RequestError};
 use shoal::model::{InstanceId, LocalCommand, LocalError, ServiceDefinition, ServiceName, ServiceRecord};

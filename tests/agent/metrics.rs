@@ -1,15 +1,10 @@
 //! The agent, the documentation, the dashboard and the alerts use the same names of metrics.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Agent, PATIENCE, Place, poll};
 use shoal::view::metrics::{Kind, METRICS, Metric, metric};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
-use support::{Agent, PATIENCE, Place, poll};
 
 fn file(path: &str) -> String {
     let path = Path::new(env!("CARGO_MANIFEST_DIR")).join(path);

@@ -2,6 +2,7 @@
 //! and odd values. All of them are correctly sealed and well formed. Such a member can spread false claims
 //! about the cluster. It must not make an agent crash, hang or grow without bound.
 
+use crate::support::{is_in_own_process, resident_kib};
 use bytes::Bytes;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -312,14 +313,11 @@ fn frame(random: &mut SmallRng) -> Frame {
     }
 }
 
-fn resident_kib() -> u64 {
-    let status = std::fs::read_to_string("/proc/self/status").expect("this is Linux");
-    let line = status.lines().find(|l| l.starts_with("VmRSS:")).expect("has a resident size");
-    line.split_whitespace().nth(1).and_then(|n| n.parse().ok()).expect("a number")
-}
-
 #[test]
 fn arbitrary_datagrams_of_a_member_cause_no_crash_and_no_growth() {
+    if !is_in_own_process() {
+        return;
+    }
     let mut pair = Pair::new(&[key(1)]);
     let mut random = SmallRng::seed_from_u64(11);
     let mut settled = 0;

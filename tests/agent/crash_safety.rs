@@ -1,10 +1,6 @@
 //! Acknowledged changes survive any crash, and changes that cannot be stored are refused.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::{Agent, Place, finish, poll, request};
 use nix::sys::signal::Signal;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -16,7 +12,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use support::{Agent, Place, finish, poll, request};
 
 /// How often the agent is killed. `SHOAL_TEST_KILLS` sets another number, for long campaigns.
 const KILLS: u64 = 12;
@@ -250,7 +245,7 @@ fn every_clean_stop_merges_the_journal_into_the_state_file() {
             Some(signal) => agent.signal(signal),
             None => assert_eq!(agent.put("/v1/agent/leave", "").status, 200),
         }
-        assert_eq!(agent.exit_code(support::PATIENCE), 0, "{}", agent.log());
+        assert_eq!(agent.exit_code(crate::support::PATIENCE), 0, "{}", agent.log());
         assert!(!journal.exists(), "after {signal:?}");
         assert_eq!(services(&place.start("one", &[])), expected, "after {signal:?}");
     }
@@ -298,7 +293,7 @@ fn detects_a_cloned_data_directory() {
     // Under the same name it is refused while the first one runs.
     copy(&a.path("data"), &c.path("data"));
     let mut third = c.start("one", &["--join", &first.gossip()]);
-    assert_eq!(third.exit_code(support::PATIENCE), 2, "{}", third.log());
+    assert_eq!(third.exit_code(crate::support::PATIENCE), 2, "{}", third.log());
     assert!(third.log().contains("another live node has this node's name"), "{}", third.log());
     let still = poll(Duration::from_secs(5), || (first.get("/v1/agent/self").status == 200).then_some(()));
     assert!(still.is_some());

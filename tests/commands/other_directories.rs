@@ -1,19 +1,14 @@
 //! `shoal consul`, `shoal pods` and the setting `consul`, beside scripted servers. `.ci/consul` and `.ci/pods` use the real ones.
 
-#![allow(clippy::unwrap_used, clippy::disallowed_methods, reason = "tests of real processes")]
+#![allow(clippy::unwrap_used, reason = "tests of real processes")]
 
-#[path = "support/http_server.rs"]
-mod http_server;
-#[path = "support/agent_process.rs"]
-mod support;
-
-use http_server::ScriptedServer;
+use crate::support::http_server::ScriptedServer;
+use crate::support::{Agent, Answer, PATIENCE, Place, finish, poll, shoal};
 use serde_json::{Value, json};
 use std::io::Write as _;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
-use support::{Agent, Answer, PATIENCE, Place, finish, poll, shoal};
 
 /// A command that ends with the test.
 struct RunningCommand(Child);

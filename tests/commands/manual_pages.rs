@@ -1,14 +1,9 @@
 //! The manual pages and completions contain every command and every flag of the program.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
+use crate::support::shoal;
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::Stdio;
-use support::shoal;
 
 fn output_of(words: &[&str]) -> String {
     let output = shoal().args(words).stderr(Stdio::inherit()).output().expect("the binary starts");
@@ -82,7 +77,7 @@ fn every_command_has_a_manual_page_with_its_flags() {
 }
 
 /// The words that bash offers after `line` when a user presses Tab.
-fn offered(agent: &support::Agent, line: &str) -> Vec<String> {
+fn offered(agent: &crate::support::Agent, line: &str) -> Vec<String> {
     let program = env!("CARGO_BIN_EXE_shoal");
     let words: Vec<&str> = line.split(' ').collect();
     let (last, before) = (words[words.len() - 1], words[words.len() - 2]);
@@ -105,7 +100,7 @@ fn offered(agent: &support::Agent, line: &str) -> Vec<String> {
 
 #[test]
 fn tab_completes_names_of_services_nodes_and_instances() {
-    let place = support::Place::new();
+    let place = crate::support::Place::new();
     let agent = place.start("one", &[]);
     for (id, name) in [("web-1", "web"), ("worker", "worker"), ("$(reboot)", "odd")] {
         let body = format!(r#"{{"Name": "{name}", "ID": "{id}", "Port": 80}}"#);

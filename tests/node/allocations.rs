@@ -2,9 +2,10 @@
 
 #![allow(clippy::print_stdout, reason = "the test prints the counts")]
 
-#[path = "../benches/allocations/protocol.rs"]
+#[path = "../../benches/allocations/protocol.rs"]
 mod protocol;
 
+use crate::support::is_in_own_process;
 use stats_alloc::{INSTRUMENTED_SYSTEM, StatsAlloc};
 use std::alloc::System;
 
@@ -19,6 +20,9 @@ fn allocated() -> (usize, usize) {
 /// Growing windows and queues allocate now and then, until they have their size. Datagrams and probes do not.
 #[test]
 fn probes_of_an_idle_agent_allocate_no_memory() {
+    if !is_in_own_process() {
+        return;
+    }
     let each = protocol::measure();
     assert!(each < 0.05, "{each} allocations for each probe");
 }

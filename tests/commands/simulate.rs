@@ -1,10 +1,5 @@
 //! `shoal simulate` as a process: what it prints and writes, how it exits, and how it resumes after a kill.
 
-#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
-
-#[path = "support/agent_process.rs"]
-mod support;
-
 use serde_json::Value;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
@@ -266,7 +261,7 @@ repeat = { pause = "200ms", until = "50s" }
 
 #[test]
 fn exported_cluster_answers_questions() {
-    let (places, dir) = ([(); 3].map(|()| support::Place::new()), Dir::new());
+    let (places, dir) = ([(); 3].map(|()| crate::support::Place::new()), Dir::new());
     let first = places[0].start("h0", &["--tag", "zone=$a \"1\"", "--profile", "fast"]);
     let others =
         [1, 2].map(|n| places[n].start(&format!("h{n}"), &["--tag", "zone=b", "--join", &first.gossip()]));
@@ -274,7 +269,7 @@ fn exported_cluster_answers_questions() {
         agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80, "Priority": 2}"#);
     }
     let socket = first.socket().to_string_lossy();
-    let exported = support::poll(PATIENCE, || {
+    let exported = crate::support::poll(PATIENCE, || {
         let (_, text, notes) = run(&["--from-cluster", "--socket", &socket]);
         let is_whole = text.contains("[[latencies]]") && text.contains("names = [\"h1\", \"h2\"]");
         (is_whole && text.matches("priority = 2").count() == 2).then_some((text, notes))

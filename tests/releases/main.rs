@@ -1,0 +1,17 @@
+//! Checks that this version keeps the guarantees of released versions. `README.md` in this directory explains what is
+//! recorded of a release, and how.
+
+#![allow(clippy::disallowed_methods, reason = "real processes need the real clock")]
+
+#[path = "../support/mod.rs"]
+mod support;
+
+mod commands;
+mod data;
+mod listing;
+mod metrics;
+mod programs;
+mod routes;
+mod settings;
+#[path = "../vectors/mod.rs"]
+mod vectors;
