@@ -298,8 +298,10 @@ mod tests {
     async fn reports_a_closed_port_and_goes_on(host: &str) {
         let (mut a, _) = socket(host);
         let (mut b, b_addr) = socket(host);
-        let (c, closed) = socket(host);
-        drop(c);
+        // A socket that is connected to itself keeps its port, and is closed for all others.
+        let reserved = std::net::UdpSocket::bind(host).expect("binds");
+        let closed = reserved.local_addr().expect("is bound");
+        reserved.connect(closed).expect("connects");
         a.send(closed, b"to nobody");
         within(async {
             loop {

@@ -1,13 +1,12 @@
 //! Five agents as processes on loopback: the guarantees of a cluster, observed through the agents' sockets.
 
-use crate::support::{Agent, PATIENCE, Place, poll, request};
+use crate::support::{Agent, Place, poll, request};
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use serde_json::Value;
-use shoal::view::FIRST_ANSWERS_WITHIN;
 use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 /// Starts five agents, each with a directory of its own, and waits until all know each other.
 fn five() -> (Vec<Place>, Vec<Agent>) {
@@ -99,46 +98,29 @@ fn first_answer_after_a_restart_lists_all_instances() {
     for agent in &agents {
         agent.get_until("/v1/health/service/web", has_instances(5));
     }
-    let deadline = Instant::now() + PATIENCE;
-    for at in [0, 3] {
-        // After a second, an agent answers with what it has. A machine that is too busy for that gets another try.
-        loop {
-            let (killed, other) = (agents.remove(at), agents[0].gossip());
-            let gossip = killed.gossip();
-            killed.kill();
-            let started = Instant::now();
-            let back = places[at].start_at(&format!("n{at}"), &gossip, &["--join", &other]);
-            let first = back.get("/v1/health/service/web").json();
-            let is_complete = has_instances(5)(&first);
-            let is_too_late = started.elapsed() >= FIRST_ANSWERS_WITHIN && Instant::now() < deadline;
-            assert!(is_complete || is_too_late, "{first}\n{}", back.log());
-            agents.insert(at, back);
-            if is_complete {
-                break;
-            }
-        }
+    for at in 0..5 {
+        let (killed, other) = (agents.remove(at), agents[0].gossip());
+        let gossip = killed.gossip();
+        killed.kill();
+        let back = places[at].start_at(&format!("n{at}"), &gossip, &["--join", &other]);
+        let first = back.get("/v1/health/service/web").json();
+        assert!(has_instances(5)(&first), "{first}\n{}", back.log());
+        agents.insert(at, back);
     }
 }
 
 #[test]
 fn only_agent_of_a_cluster_answers_its_first_request_at_once() {
     let place = Place::new();
-    let first = place.start("one", &[]);
-    let gossip = first.gossip();
-    first.kill();
-    // A configuration that all hosts share also names the host itself.
-    let mut agent = place.start_at("one", &gossip, &["--join", &gossip]);
-    let begin = Instant::now();
-    loop {
-        let asked = Instant::now();
-        assert_eq!(agent.get("/v1/catalog/nodes").json().as_array().map(Vec::len), Some(1));
-        if asked.elapsed() < FIRST_ANSWERS_WITHIN / 2 {
-            return;
-        }
-        // It may have waited for others, or the machine is busy.
-        assert!(begin.elapsed() < PATIENCE, "{:?}\n{}", asked.elapsed(), agent.log());
+    let mut agent = place.start("one", &[]);
+    let gossip = agent.gossip();
+    for _ in 0..5 {
         agent.kill();
+        // A configuration that all hosts share also names the host itself.
         agent = place.start_at("one", &gossip, &["--join", &gossip]);
+        assert_eq!(agent.get("/v1/catalog/nodes").json().as_array().map(Vec::len), Some(1));
+        // An agent that responded because the wait for other members had timed out would still be catching up.
+        assert_eq!(agent.get("/v1/shoal/status").json()["catching_up"], false, "{}", agent.log());
     }
 }
 

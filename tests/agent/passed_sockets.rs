@@ -170,7 +170,11 @@ fn rejects_a_unit_socket_without_a_setting() {
     let mut manager = Manager::new();
     let socket = TcpListener::bind("127.0.0.1:0").expect("binds");
     let addr = socket.local_addr().expect("is bound");
-    let other = TcpListener::bind("127.0.0.1:0").expect("binds").local_addr().expect("is bound").to_string();
+    // While this socket does not listen, the agent can bind the same port, but the kernel gives it to no other test.
+    let reserved = tokio::net::TcpSocket::new_v4().expect("a socket");
+    reserved.set_reuseaddr(true).expect("is set");
+    reserved.bind((addr.ip(), 0).into()).expect("binds");
+    let other = reserved.local_addr().expect("is bound").to_string();
     let socket = OwnedFd::from(socket);
     let plain = OwnedFd::from(File::open("/dev/null").expect("opens"));
     let unused = format!("no setting uses ListenStream={addr} (named \"web\")");
