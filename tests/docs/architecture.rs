@@ -263,6 +263,20 @@ fn source_files_have_at_most_700_lines() {
     assert!(long.is_empty(), "split these files:\n{}", long.join("\n"));
 }
 
+/// Optimising one of these packages adds minutes to the first command of the README.
+#[test]
+fn quick_profile_optimises_no_package_of_shoal() {
+    let manifest = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml"));
+    let manifest: toml::Table = manifest.expect("is there").parse().expect("is TOML");
+    let profiles = [&manifest["profile"]["quick"], &manifest["profile"]["dev"]];
+    for name in ["shoal", "shoal-client", "shoal-protocol", "shoal-simulator", "shoal-types", "shoal-view"] {
+        // Cargo's order: the overrides of the profile, those that it inherits, and then the profiles themselves.
+        let overrides = profiles.iter().filter_map(|profile| profile.get("package")?.get(name));
+        let level = overrides.chain(profiles).find_map(|settings| settings.get("opt-level"));
+        assert_eq!(level, Some(&toml::Value::Integer(0)), "{name}");
+    }
+}
+
 /// `cargo install --git URL` searches these directories. With more than one package that has programs, it asks
 /// which one to install. Libraries do not matter.
 #[test]
