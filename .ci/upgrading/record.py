@@ -2,10 +2,9 @@
 
     python3 .ci/upgrading/record.py PROGRAM DIRECTORY
 
-DIRECTORY gets `state`, `journal` and `keyring` as an agent leaves them that is killed, the `keys` and
-`definitions.toml` that it was started with, and `answers.json`. A part of the registrations stands in the state file,
-and what was added, changed and removed later only in the journal. `vectors.json` gets the vectors of `tests/vectors`
-that no other release has.
+DIRECTORY gets the data directory of a killed agent, the `keys` and `definitions.toml` that it was started with, and
+`answers.json`. Some registrations are in the state file, and what was added, changed and removed later is only in the
+journal. `vectors.json` gets the vectors of `tests/vectors` that no other release has.
 """
 
 from __future__ import annotations
@@ -22,6 +21,7 @@ import registrations
 from agents import Agent, Failure, free_network, poll
 
 NODE = "web-1"
+FORMER_NAME = "web-0"
 CLUSTER = "prod"
 TESTS = Path(__file__).parents[2] / "tests"
 
@@ -69,13 +69,20 @@ def record(program: Path, work: Path, directory: Path) -> dict[str, object]:
     definitions.write_text(registrations.DEFINITIONS)
     own, other = free_network(2)
     common = ["--cluster", CLUSTER, "--key-file", str(key_file)]
-    agent = Agent(work / "own", NODE, own, [*common, "--enable-script-checks", "--config", str(definitions)])
+    agent = Agent(work / "own", FORMER_NAME, own, [*common, "--enable-script-checks", "--config", str(definitions)])
     peer = Agent(work / "peer", "web-2", other, [*common, "--join", own])
     try:
+        agent.start(program)
+        agent.wait_ready()
+        former_generation = agent.get("/v1/shoal/status")["generation"]
+        agent.end()
+        agent.name = NODE
         for one in (agent, peer):
             one.start(program)
         for one in (agent, peer):
             one.wait_ready()
+        # Copied now, because the agent soon forgets a name that no member has.
+        shutil.copy(agent.data / "former-names", directory / "former-names")
         poll("both agents are members", lambda: len(agent.get("/v1/shoal/members")) == 2)
         rotate(agent, keys)
         registrations.register(agent)
@@ -93,12 +100,13 @@ def record(program: Path, work: Path, directory: Path) -> dict[str, object]:
             "cluster": CLUSTER,
             "id": member["id"],
             "generation": member["generation"],
+            "former_names": [{"name": FORMER_NAME, "generation": former_generation}],
             "address_book": [f"{other}:7946"],
             "keys": {key["id"]: key["primary"] for key in agent.get("/v1/shoal/keyring")["keys"]},
             **registrations.registered(agent),
         }
         agent.end()
-        for name in ("state", "journal", "keyring"):
+        for name in ("state", "journal", "keyring", "cluster"):
             shutil.copy(agent.data / name, directory / name)
         return answers
     finally:

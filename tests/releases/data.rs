@@ -42,8 +42,8 @@ impl Interference for Cut {
     }
 }
 
-/// The files of a data directory that are recorded. Releases before 0663c49 had no journal.
-const FILES: &[&str] = &["state", "journal", "keyring"];
+/// The files of a data directory that are recorded. Earlier releases lack some of them.
+const FILES: &[&str] = &["state", "journal", "keyring", "former-names", "cluster"];
 
 /// An agent of this version on a copy of a data directory. It cannot reach other agents.
 struct Opened {
@@ -117,10 +117,45 @@ fn changes(what: &str, before: &Map<String, Value>, now: &Value) -> Vec<String> 
     added.chain(missing).chain(other).collect()
 }
 
-/// Whether the agent has run a check since it started. Nothing listens at the addresses of the recorded checks, and
-/// their script always prints the same.
-fn has_run(check: &Value) -> bool {
-    check["Output"].as_str().is_some_and(|output| output.contains("refused") || output == " 3 of 4 ✓\n")
+/// What the first run of a recorded check must report: its status, and a part of its output. Nothing listens at the
+/// addresses of these checks, so the output shows which one was stored. `None` for checks that the agent does not run.
+fn first_result(id: &str) -> Option<(&'static str, &'static str)> {
+    let refused = match id {
+        "script" => return Some(("warning", " 3 of 4 ✓\n")),
+        "service:from-a-file" => r#"Get "http://127.0.0.1:6100/health": dial tcp"#,
+        "service:web-3" => r#"Get "http://127.0.0.1:6001/": dial tcp"#,
+        "service:web/1 ä:2" => r#"Post "https://127.0.0.1:6001/health?q=ü": dial tcp"#,
+        "service:probes:1" | "service:probes:2" => "dial tcp 127.0.0.1:6002: connect: connection refused",
+        "service:probes:3" => "read udp 127.0.0.1:6003: connection refused",
+        "service:probes:4" => "dial tcp 127.0.0.1:6004: connect: connection refused",
+        "service:probes:5" => "dial tcp 127.0.0.1:6005: connect: connection refused",
+        _ => return None,
+    };
+    Some(("critical", refused))
+}
+
+/// Waits until the agent has run each of its checks, and returns how they differ from the recorded ones.
+fn check_changes(opened: &Opened, mut recorded: Map<String, Value>) -> Vec<String> {
+    let mut unexpected_outputs = Vec::new();
+    let mut checks = Value::Null;
+    let mut outputs = Vec::new();
+    for (id, check) in &mut recorded {
+        let Some((status, output)) = first_result(id) else { continue };
+        check["Status"] = status.into();
+        check.as_object_mut().expect("a check is an object").remove("Output");
+        outputs.push((id.clone(), output));
+    }
+    poll(PATIENCE, || {
+        checks = opened.get("/v1/agent/checks");
+        unexpected_outputs = outputs
+            .iter()
+            .map(|(id, expected)| (id, expected, checks[id]["Output"].as_str().unwrap_or_default()))
+            .filter(|(_, expected, output)| !output.contains(**expected))
+            .map(|(id, expected, output)| format!("check {id:?} reports {output:?}: expected {expected:?}"))
+            .collect();
+        unexpected_outputs.is_empty().then_some(())
+    });
+    [unexpected_outputs, changes("check", &recorded, &checks)].concat()
 }
 
 /// The definition file with which the released agent ran, if any.
@@ -143,15 +178,7 @@ fn opens_data_directories_of_releases_completely() {
     for (release, answers) in data_directories() {
         let opened = Opened::start(&release, &answers, FILES, definitions(&release));
         let mut faults = changes("service", &answers.services, &opened.get("/v1/agent/services"));
-        let checks = opened.get("/v1/agent/checks");
-        let mut expected = answers.checks;
-        for (id, check) in &mut expected {
-            if has_run(&checks[id]) {
-                (check["Status"], check["Output"]) =
-                    (checks[id]["Status"].clone(), checks[id]["Output"].clone());
-            }
-        }
-        faults.extend(changes("check", &expected, &checks));
+        faults.extend(check_changes(&opened, answers.checks));
 
         let members = opened.get("/v1/shoal/members");
         assert_eq!(members[0]["id"], answers.id.as_str(), "{}: another node", release.display());

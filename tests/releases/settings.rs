@@ -2,16 +2,22 @@
 
 use crate::listing::releases;
 use crate::support::finish;
+use base64::prelude::{BASE64_STANDARD, Engine as _};
 use std::fs;
 use std::os::unix::fs::PermissionsExt as _;
 use std::path::Path;
 
-/// Valid contents of a key file, a token file and a template.
+/// Valid contents of two key files, a token file and a template.
 const FILES: &[(&str, &str)] = &[
     ("keys", "AAECAwQFBgcICQoLDA0ODxAREhMUFRYXGBkaGxwdHh8=\n"),
+    ("former-keys", "ICEiIyQlJicoKSorLC0uLzAxMjM0NTY3ODk6Ozw9Pj8=\n"),
     ("token", "0123456789abcdef\n"),
     ("template", "{{ services()|length }}\n"),
 ];
+
+fn pem(label: &str, der: &[u8]) -> String {
+    format!("-----BEGIN {label}-----\n{}\n-----END {label}-----\n", BASE64_STANDARD.encode(der))
+}
 
 fn check(settings: &str, dir: &Path) -> toml::Table {
     let file = dir.join("settings.toml");
@@ -24,10 +30,16 @@ fn check(settings: &str, dir: &Path) -> toml::Table {
 
 #[test]
 fn accepts_the_settings_of_releases_with_their_meaning() {
-    for release in releases() {
-        let Ok(text) = fs::read_to_string(release.join("settings.toml")) else { continue };
+    let tls = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
+    let certificate = pem("CERTIFICATE", tls.cert.der());
+    let key = pem("PRIVATE KEY", &tls.signing_key.serialize_der());
+    let tls_files = [("cert.pem", certificate.as_str()), ("key.pem", key.as_str())];
+    let files =
+        releases().into_iter().flat_map(|it| ["settings.toml", "settings-2.toml"].map(|name| it.join(name)));
+    for file in files.filter(|file| file.exists()) {
+        let text = fs::read_to_string(&file).expect("is readable");
         let place = tempfile::tempdir().expect("a directory");
-        for (name, content) in FILES {
+        for (name, content) in FILES.iter().chain(&tls_files) {
             let path = place.path().join(name);
             fs::write(&path, content).expect("is written");
             fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("the file is ours");
@@ -40,6 +52,6 @@ fn accepts_the_settings_of_releases_with_their_meaning() {
             .filter(|(key, value)| now.get(*key) != Some(value))
             .map(|(key, value)| format!("{key} = {value} is read as {:?}", now.get(key)))
             .collect();
-        assert!(differing.is_empty(), "{}:\n{}", release.display(), differing.join("\n"));
+        assert!(differing.is_empty(), "{}:\n{}", file.display(), differing.join("\n"));
     }
 }

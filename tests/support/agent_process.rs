@@ -7,6 +7,7 @@
 use nix::sys::signal::{self, Signal};
 use nix::sys::wait::{WaitPidFlag, waitpid};
 use nix::unistd::Pid;
+use std::fmt::Display;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
@@ -107,6 +108,16 @@ pub(crate) fn poll<T>(patience: Duration, mut ask: impl FnMut() -> Option<T>) ->
         }
         std::thread::sleep(Duration::from_millis(5));
     }
+}
+
+/// Runs an async program to its end, which must come within [`PATIENCE`]. `log` returns what explains a failure.
+pub(crate) fn run_program<E: Display>(
+    program: impl Future<Output = Result<(), E>>,
+    log: impl Fn() -> String,
+) {
+    let runtime = tokio::runtime::Runtime::new().expect("a runtime");
+    let done = runtime.block_on(async { tokio::time::timeout(PATIENCE, program).await });
+    done.expect("ends in time").unwrap_or_else(|error| panic!("{error}\n{}", log()));
 }
 
 /// A running agent.

@@ -397,6 +397,26 @@ fn reads_the_generation_that_releases_saved() {
 }
 
 #[test]
+fn reads_the_cluster_and_former_names_that_releases_saved() {
+    let releases = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases");
+    let releases = std::fs::read_dir(releases).expect("is there").map(|it| it.expect("is readable").path());
+    let mut read = 0;
+    for release in releases.filter(|release| release.join(CLUSTER).exists()) {
+        let dir = dir();
+        for name in [CLUSTER, FORMER] {
+            std::fs::copy(release.join(name), dir.path().join(name)).expect("is copied");
+        }
+        let data = DataDir::open(dir.path()).expect("opens");
+        let answers = std::fs::read(release.join("answers.json")).expect("is there");
+        let answers: serde_json::Value = serde_json::from_slice(&answers).expect("is JSON");
+        assert_eq!(data.load_cluster().expect("loads").as_deref(), answers["cluster"].as_str());
+        assert_eq!(serde_json::json!(data.load_former_names().expect("loads")), answers["former_names"]);
+        read += 1;
+    }
+    assert!(read > 0);
+}
+
+#[test]
 fn origin_in_definition_files_survives_a_restart() {
     let mut state = sample();
     let key = |id: &str| EntryKey::Check(CheckId::new(id).expect("valid"));
