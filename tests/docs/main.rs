@@ -7,6 +7,7 @@
 mod support;
 
 mod architecture;
+mod ci;
 mod compare;
 mod pages;
 mod session;

@@ -1,0 +1,101 @@
+//! `.ci/run` does what `.ci/README.md` says, and the table there has every step.
+
+use crate::pages::root;
+use std::fs;
+use std::path::Path;
+use std::process::Command;
+
+/// Runs `.ci/run` of a checkout. Returns the exit status, and stdout followed by stderr.
+fn run_in(checkout: &Path, args: &[&str]) -> (Option<i32>, String) {
+    let output = Command::new("bash").arg(checkout.join(".ci/run")).args(args).output().expect("bash starts");
+    (output.status.code(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
+}
+
+/// Runs `.ci/run` with other steps.
+fn run(steps: &str, args: &[&str]) -> (Option<i32>, String) {
+    let checkout = tempfile::tempdir().expect("a directory");
+    let ci = checkout.path().join(".ci");
+    fs::create_dir(&ci).expect("is made");
+    fs::copy(root().join(".ci/run"), ci.join("run")).expect("is copied");
+    fs::write(ci.join("steps"), steps).expect("is written");
+    run_in(checkout.path(), args)
+}
+
+/// The steps that passed, sorted.
+fn passed(output: &str) -> Vec<&str> {
+    let mut names: Vec<&str> = output.lines().filter_map(|line| line.strip_prefix("ran ")).collect();
+    names.sort_unstable();
+    names
+}
+
+const STEPS: &str = "
+    step build landing a - 'touch binary; echo ran build'
+    step lints landing a - 'echo ran lints'
+    step dns landing b build 'test -e binary; echo ran dns'
+    step package release b build 'echo ran package'";
+
+#[test]
+fn table_lists_every_step_with_its_tier() {
+    let page = fs::read_to_string(root().join(".ci/README.md")).expect("is there");
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| `"));
+    let cells = rows.map(|row| row.split(" | ").collect::<Vec<_>>());
+    let mut documented: Vec<String> =
+        cells.map(|cells| format!("{} {}", cells[0].trim_end_matches('`'), cells[2])).collect();
+    let (status, listed) = run_in(&root(), &["--list"]);
+    let mut listed: Vec<&str> = listed.lines().collect();
+    documented.sort_unstable();
+    listed.sort_unstable();
+    assert_eq!(documented, listed);
+    assert_eq!(status, Some(0));
+}
+
+#[test]
+fn runs_a_tier_or_named_steps_with_what_they_need() {
+    let cases: [(&[&str], &[&str]); 4] = [
+        (&[], &["build", "dns", "lints"]),
+        (&["--release"], &["build", "dns", "lints", "package"]),
+        (&["lints"], &["lints"]),
+        (&["package", "dns"], &["build", "dns", "package"]),
+    ];
+    for (args, expected) in cases {
+        let (status, output) = run(STEPS, args);
+        assert_eq!((status, passed(&output).as_slice()), (Some(0), expected), "{args:?}:\n{output}");
+    }
+}
+
+#[test]
+fn continues_after_failures_and_lists_them_last() {
+    let steps = "
+        step first landing a - 'echo the cause; false | cat; echo ran first'
+        step second landing a - 'echo ran second'
+        step dependent landing b first 'echo ran dependent'
+        step killed landing c - 'kill -9 0'
+        step orphan landing d killed 'echo ran orphan'
+        step last release a - 'echo ran last'";
+    let (status, output) = run(steps, &["--release"]);
+    assert_eq!((status, passed(&output)), (Some(1), vec!["last", "second"]), "{output}");
+    assert!(output.find("the cause") > output.find("ran last"), "{output}");
+    let summary = "steps: 2 passed, 4 failed\n\
+        FAILED: first: exited with status 1\n\
+        FAILED: dependent: not run, because it needs first\n\
+        FAILED: killed: its lane was killed\n\
+        FAILED: orphan: not run, because it needs killed\n\
+        To repeat them: .ci/run first dependent killed orphan\n";
+    assert!(output.contains(summary), "{output}");
+}
+
+#[test]
+fn mistakes_run_nothing() {
+    let cases: [(&str, &[&str], &str); 6] = [
+        (STEPS, &["lints", "dsn"], "'dsn' is not a step: expected one of build lints dns package"),
+        (STEPS, &[""], "'' is not a step"),
+        (STEPS, &["--release", "dns"], "'--release' is not a step"),
+        ("step a landing x b true; step b landing x - true", &[], "declared before it"),
+        ("step a release x - true; step b landing x a true", &[], "needs release step a"),
+        ("step a landing x - echo ran a", &[], "expected NAME TIER LANE NEEDS COMMAND"),
+    ];
+    for (steps, args, message) in cases {
+        let (status, output) = run(steps, args);
+        assert!(status == Some(2) && passed(&output).is_empty() && output.contains(message), "{output}");
+    }
+}
