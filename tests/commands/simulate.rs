@@ -299,3 +299,17 @@ fn exported_cluster_answers_questions() {
     );
     assert!(both.contains("has no expectations") && !both.contains("met all"), "{both}");
 }
+
+#[test]
+fn summary_claims_only_what_was_checked() {
+    let dir = Dir::new();
+    let file = dir.file("crash.toml", &CRASH.replace("[expect]", "[expect.\"n=5\"]"));
+    let (code, out, _) = run(&[&file, "-q"]);
+    assert!(code == 0 && out.ends_with("1 run met the expectations that apply; 1 had none\n"), "{out}");
+    let (code, out, _) = run(&[&file, "--set", "n=3"]);
+    assert!(code == 0 && out.contains("not checked in these runs: [expect.\"n=5\"]"), "{out}");
+    let (code, _, err) = run(&[&file, "--seed", &u64::MAX.to_string()]);
+    assert!(code == 2 && err.contains("--seed"), "{err}");
+    let (code, _, err) = run(&[&dir.file("typo.toml", &CRASH.replace("[expect]", "[expect.\"n=4\"]"))]);
+    assert!(code == 2 && err.contains("n is one of 3, 5"), "{err}");
+}

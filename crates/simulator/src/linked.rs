@@ -74,6 +74,11 @@ impl Linked {
         self.links.needs_view()
     }
 
+    /// Have programs on this host seen the instance?
+    pub(crate) fn has_seen(&self, instance: &Arrived) -> bool {
+        self.seen.contains(instance)
+    }
+
     pub(crate) fn leave(&mut self, now: Instant) {
         self.links.leave(now);
     }

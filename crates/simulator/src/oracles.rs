@@ -68,6 +68,18 @@ impl Oracles {
         self.all.iter_mut().for_each(Oracle::reset_metrics);
     }
 
+    pub(crate) fn end_silences(&mut self, now: Instant) {
+        self.all.iter_mut().for_each(|oracle| oracle.end_silences(now));
+    }
+
+    pub(crate) fn ignore_writes_after(&mut self, end: Instant) {
+        self.all.iter_mut().for_each(|oracle| oracle.ignore_writes_after(end));
+    }
+
+    pub(crate) fn count_missing_writes(&mut self) {
+        self.all.iter_mut().for_each(Oracle::count_missing_writes);
+    }
+
     pub(crate) fn forget_batches(&mut self) {
         self.all.iter_mut().for_each(|oracle| oracle.metrics.batches.clear());
     }
@@ -128,8 +140,8 @@ impl Oracles {
         self.at_mut(host).silenced(host, now);
     }
 
-    pub(crate) fn paused(&mut self, host: HostId, paused: bool) {
-        self.at_mut(host).paused(host, paused);
+    pub(crate) fn paused(&mut self, host: HostId, paused: bool, now: Instant) {
+        self.at_mut(host).paused(host, paused, now);
     }
 
     pub(crate) fn reaped(&mut self, host: HostId, generation: Generation) {

@@ -91,6 +91,7 @@ pub fn swarm(name: &str, seed: u64) -> Scenario {
     scenario
         .calm_from(FAULTS_LAST)
         .lasts(FAULTS_LAST + LIVENESS + Duration::from_secs(10))
+        .without_stimuli()
         .expect(Expectation::ConvergedWithin(LIVENESS))
 }
 

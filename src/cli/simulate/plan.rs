@@ -18,6 +18,8 @@ pub(super) struct PlannedScenario {
     pub(super) modes: Vec<String>,
     /// The first seed and the number of seeds.
     pub(super) seeds: (u64, u64),
+    /// The tables of expectations that apply to none of the planned runs.
+    pub(super) unchecked: Vec<String>,
     /// The question that the scenario answers about the file at `path`.
     question: Option<String>,
     /// The common part of the keys of its runs: a hash of this program, and the text of the file with what it includes.
@@ -142,11 +144,18 @@ impl PlannedScenario {
             (None, None) if options.sample => file.sample_seeds,
             (None, None) => file.seeds,
         };
+        let first = options.seed.unwrap_or(1);
+        if first.checked_add(count).is_none() {
+            return Err(CliFailure::usage(format!("--seed {first}: expected at most {}", u64::MAX - count)));
+        }
+        let named: Vec<Mode> = modes.iter().filter_map(|mode| Mode::named(mode)).collect();
+        let unchecked = file.unchecked_tables(&points, &named);
         let planned = Self {
+            unchecked: unchecked.map_err(|error| CliFailure::usage(error.to_string()))?,
             path: path.to_owned(),
             points,
             modes,
-            seeds: (options.seed.unwrap_or(1), count),
+            seeds: (first, count),
             question: None,
             base_key,
             file,

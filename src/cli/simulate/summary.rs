@@ -70,12 +70,11 @@ pub(super) fn print(
              false_failures_total counts all.",
         )?;
     }
+    if !planned.unchecked.is_empty() {
+        output.line(format_args!("not checked in these runs: {}", planned.unchecked.join(", ")))?;
+    }
     if failed.is_empty() {
-        let expects = |job| planned.scenario(job).is_ok_and(|scenario| scenario.has_expectations());
-        let is_judged = planned.jobs(0).filter(|job| job.seed == planned.seeds.0).any(expects);
-        let verdict =
-            if is_judged { "met all expectations" } else { "ended; the file has no expectations for them" };
-        return output.line(format_args!("{} {verdict}", count(runs.len(), "run")));
+        return output.line(verdict(planned, runs.len()));
     }
     output.line(format_args!("{} of {} failed:", failed.len(), count(runs.len(), "run")))?;
     for run in failed.iter().take(FAILURES_MAX) {
@@ -88,6 +87,20 @@ pub(super) fn print(
         output.line(format_args!("  and {} more", failed.len() - FAILURES_MAX))?;
     }
     Ok(())
+}
+
+/// The last line if no run failed. It claims only what was checked.
+fn verdict(planned: &PlannedScenario, runs: usize) -> String {
+    // All seeds of a point and mode have the same expectations.
+    let groups = || planned.jobs(0).filter(|job| job.seed == planned.seeds.0);
+    let expects = |job: &_| planned.scenario(*job).is_ok_and(|scenario| scenario.has_expectations());
+    let judged = groups().filter(expects).count() * (runs / groups().count());
+    match (judged, runs - judged) {
+        (0, _) => format!("{} ended; the file has no expectations for them", count(runs, "run")),
+        (_, 0) if planned.unchecked.is_empty() => format!("{} met all expectations", count(runs, "run")),
+        (_, 0) => format!("{} met the expectations that apply", count(runs, "run")),
+        (_, others) => format!("{} met the expectations that apply; {others} had none", count(judged, "run")),
+    }
 }
 
 fn head(planned: &PlannedScenario, runs: &[&RunRecord], results: &Results) -> String {

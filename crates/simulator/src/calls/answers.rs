@@ -168,6 +168,12 @@ impl CallerViews {
         known.map_or(&[], |(_, last)| &last.passing)
     }
 
+    /// Notes the instances that agents return although their programs have ended.
+    pub(super) fn note_stale(&mut self, now: Instant, world: &impl Surroundings) {
+        let answers = self.last.iter().filter(|((host, _), _)| world.answering(*host).is_some());
+        self.withdrawals.note_returned(answers.flat_map(|(_, last)| &last.passing), now, world);
+    }
+
     /// What happened to instances in all answers so far.
     pub(crate) fn withdrawals(&self, world: &impl Surroundings) -> Withdrawals {
         let mut all = self.withdrawals.clone();

@@ -187,6 +187,7 @@ impl Calls {
         if self.tick_at <= now {
             self.answers.expire_held(now);
             self.answers.update(now, world);
+            self.answers.note_stale(now, world);
             self.tick_at = now + TICK;
         }
         while let Some(first) = self.queue.first_entry().filter(|first| first.key().0 <= now) {

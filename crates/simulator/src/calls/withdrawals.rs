@@ -28,11 +28,20 @@ pub struct Withdrawals {
     /// Programs that ended, with the longest time until an agent withdrew them.
     #[serde(skip)]
     gone: BTreeMap<(SocketAddr, Instant), Option<Duration>>,
+    /// Programs that ended, with the longest time for which an agent was seen to return them.
+    #[serde(skip)]
+    stale: BTreeMap<(SocketAddr, Instant), Duration>,
 }
 
 impl Default for Withdrawals {
     fn default() -> Self {
-        Self { serving: 0, given_out_min: 1.0, gone_after: Vec::new(), gone: BTreeMap::new() }
+        Self {
+            serving: 0,
+            given_out_min: 1.0,
+            gone_after: Vec::new(),
+            gone: BTreeMap::new(),
+            stale: BTreeMap::new(),
+        }
     }
 }
 
@@ -64,12 +73,32 @@ impl Withdrawals {
         }
     }
 
+    /// Agents return these instances now. If a program starts again before they withdraw it, this is the only
+    /// evidence of how long they returned it in vain.
+    pub(super) fn note_returned<'a>(
+        &mut self,
+        returned: impl Iterator<Item = &'a SocketAddr>,
+        now: Instant,
+        world: &impl Surroundings,
+    ) {
+        for addr in returned {
+            if let Some(ended) = world.ended_at(*addr) {
+                self.stale.insert((*addr, ended), now.since(ended));
+            }
+        }
+    }
+
     /// Completes the measurements with the instances that agents give out at the end.
     pub(super) fn note_remaining<'a>(
         &mut self,
         given_out: impl Iterator<Item = &'a SocketAddr>,
         world: &impl Surroundings,
     ) {
+        // A short outage that nobody noticed says nothing. One that outlasted every withdrawal does.
+        if let Some(slowest) = self.gone.values().flatten().max().copied() {
+            let longer = self.stale.iter().filter(|(_, time)| **time > slowest);
+            self.gone.extend(longer.map(|(program, time)| (*program, Some(*time))));
+        }
         for addr in given_out {
             if let Some(ended) = world.ended_at(*addr) {
                 self.gone.insert((*addr, ended), None);

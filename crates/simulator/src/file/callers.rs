@@ -1,6 +1,7 @@
 //! Reads `[[programs]]`, what the programs behind a service can do, and `[[callers]]`, who sends them requests.
 
 use super::error::ScenarioFault;
+use super::idle::IdleParts;
 use super::nodes::Nodes;
 use super::reader::{TableReader, as_number};
 use super::target::Draw;
@@ -89,13 +90,20 @@ pub(super) fn callers(
     nodes: &Nodes,
     lasts: Duration,
     seed: u64,
+    parts: &mut IdleParts,
 ) -> Result<Vec<Caller>, ScenarioFault> {
     let mut callers: Vec<Caller> = Vec::new();
     for (number, mut reader) in (0..).zip(readers) {
         if callers.len() >= TABLES_MAX {
             return Err(reader.fault("service", format!("at most {TABLES_MAX} [[callers]]")));
         }
-        callers.push(caller(&mut reader, nodes, lasts, Draw::new(seed, "file callers", number))?);
+        let caller = caller(&mut reader, nodes, lasts, Draw::new(seed, "file callers", number))?;
+        let idle = caller.lasts.is_zero().then(|| match caller.from < lasts {
+            true => reader.fault("lasts", "a duration of more than zero"),
+            false => reader.fault("from", format!("a time before the end of the run ({lasts:?})")),
+        });
+        parts.record(format!("callers {number}"), idle);
+        callers.push(caller);
         let requests: f64 = callers.iter().map(|c| c.per_s * c.lasts.as_secs_f64()).sum();
         if requests > REQUESTS_MAX {
             return Err(reader.fault("rate", format!("at most {REQUESTS_MAX} requests in the whole run")));

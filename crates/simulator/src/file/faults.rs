@@ -1,14 +1,15 @@
 //! Reads `[[faults]]`: the kind of each fault and its nodes. [`FaultSchedule`] reads when it begins and ends.
 
 use super::error::ScenarioFault;
+use super::idle::IdleParts;
 use super::network::conditions;
 use super::nodes::{Nodes, Start, text_table};
 use super::reader::{TableReader, value_fault};
-use super::schedule::{Effect, FaultSchedule};
+use super::schedule::{Effect, FaultSchedule, Timeline};
 use super::target::Draw;
 use super::tree::TomlValue;
 use crate::model::{InstanceId, LocalCommand, ValueKey, parse_duration};
-use crate::scenario::service_without_check;
+use crate::scenario::{Stimulus, service_without_check};
 use crate::{Action, Conditions, HostId, HostileKind, Impairment, Links};
 use bytes::Bytes;
 use std::cell::Cell;
@@ -83,6 +84,8 @@ pub(super) struct Faults<'a> {
     nodes: &'a Nodes,
     base: &'a Conditions,
     lasts: Duration,
+    /// The run can go on after `lasts`, until it has converged.
+    can_run_on: bool,
     seed: u64,
     /// Hosts whose agent is down at some time, so that it can be started.
     down: BTreeSet<HostId>,
@@ -92,16 +95,23 @@ pub(super) struct Faults<'a> {
     draw: Draw,
     /// The number of nodes in its last selection.
     selected: Cell<usize>,
-    timeline: Vec<(Duration, Action)>,
+    timeline: Timeline,
 }
 
 impl<'a> Faults<'a> {
-    pub(super) fn new(nodes: &'a Nodes, base: &'a Conditions, lasts: Duration, seed: u64) -> Self {
+    pub(super) fn new(
+        nodes: &'a Nodes,
+        base: &'a Conditions,
+        lasts: Duration,
+        can_run_on: bool,
+        seed: u64,
+    ) -> Self {
         let never = (0..).map(HostId).zip(&nodes.starts).filter(|(_, start)| **start == Start::Never);
         Self {
             nodes,
             base,
             lasts,
+            can_run_on,
             seed,
             down: never.map(|(host, _)| host).collect(),
             paused: BTreeSet::new(),
@@ -116,21 +126,27 @@ impl<'a> Faults<'a> {
     pub(super) fn read(
         mut self,
         readers: Vec<TableReader<'_>>,
-    ) -> Result<Vec<(Duration, Action)>, ScenarioFault> {
+        parts: &mut IdleParts,
+    ) -> Result<Timeline, ScenarioFault> {
         for (number, mut reader) in (0..).zip(readers) {
-            self.fault(&mut reader, number)?;
+            self.fault(&mut reader, number, parts)?;
             reader.finish()?;
         }
         Ok(self.timeline)
     }
 
-    fn fault(&mut self, reader: &mut TableReader<'_>, number: u64) -> Result<(), ScenarioFault> {
+    fn fault(
+        &mut self,
+        reader: &mut TableReader<'_>,
+        number: u64,
+        parts: &mut IdleParts,
+    ) -> Result<(), ScenarioFault> {
         let kind = reader.word("do", KINDS)?;
         let Some(kind) = kind else { return Err(reader.fault("do", format!("one of {}", KINDS.join(", ")))) };
         let mut schedule = FaultSchedule::read(reader, self.lasts, self.seed, number)?;
         self.draw = schedule.draw();
         let mut effect = self.effect(reader, kind, number)?;
-        if schedule.apart.is_some() && (!ONE_BY_ONE.contains(&kind) || effect.end.is_empty()) {
+        if schedule.apart.is_some() && (!ONE_BY_ONE.contains(&kind) || effect.is_instant()) {
             let want = format!(
                 "no value, because only these faults affect one node after the other: {}",
                 ONE_BY_ONE.join(", ")
@@ -138,9 +154,13 @@ impl<'a> Faults<'a> {
             return Err(reader.fault("apart", want));
         }
         schedule.check(reader, kind, &effect, self.timeline.len())?;
+        let idle = self.why_idle(reader, kind, &effect, &schedule);
+        let name = format!("fault {} ({kind}, line {})", number + 1, reader.line());
+        let stimulus = idle.is_none().then(|| Stimulus::from(name));
+        parts.record(format!("fault {number}"), idle);
         loop {
             let nodes = if ONE_BY_ONE.contains(&kind) { self.selected.get() } else { 1 };
-            if nodes == 0 || !schedule.put(&effect, nodes, &mut self.timeline) {
+            if nodes == 0 || !schedule.put(&effect, nodes, stimulus.as_ref(), &mut self.timeline) {
                 return Ok(());
             }
             if schedule.draws_again() {
@@ -151,6 +171,58 @@ impl<'a> Faults<'a> {
                 }
             }
         }
+    }
+
+    /// An error if the fault cannot change anything, whatever happens in the run.
+    fn why_idle(
+        &self,
+        reader: &TableReader<'_>,
+        kind: &str,
+        effect: &Effect,
+        schedule: &FaultSchedule,
+    ) -> Option<ScenarioFault> {
+        let lack = |action: &Action| match action {
+            Action::SetConditions(changed) if changed == self.base && self.keeps_conditions() => {
+                Some("conditions that differ from [network]")
+            }
+            Action::EndPrograms { host, service } | Action::FailChecks { host, service, .. } => {
+                let is_meant = |name: &str| service.as_ref().is_none_or(|wanted| wanted == name);
+                let mut instances = self.nodes.specs[host.index()].services.iter();
+                (!instances.any(|it| is_meant(it.service.name.as_str())))
+                    .then_some("a node that has the service")
+            }
+            _ => action.why_inert(self.nodes.specs.len()),
+        };
+        // These last only between their two actions. A crash, for example, has an effect however short it is.
+        let is_state = |action: &Action| {
+            matches!(
+                action,
+                Action::Pause(_)
+                    | Action::Block(_)
+                    | Action::Clog(_)
+                    | Action::Starve { .. }
+                    | Action::SlowCpu(..)
+                    | Action::Impair { .. }
+                    | Action::FailChecks { .. }
+                    | Action::SetConditions(_)
+            )
+        };
+        let Some(first) = effect.begin.first() else {
+            return Some(reader.fault("nodes", "at least one node"));
+        };
+        if let Some(lack) = lack(first).filter(|_| effect.begin.iter().all(|it| lack(it).is_some())) {
+            return Some(reader.fault("do", format!("{lack}, or this {kind} has no effect")));
+        }
+        if schedule.has_no_duration() && effect.begin.iter().all(is_state) {
+            return Some(reader.fault("for", "a duration of more than zero"));
+        }
+        let is_late = schedule.earliest >= self.lasts && !self.can_run_on;
+        is_late.then(|| reader.fault("at", format!("a time before the end of the run ({:?})", self.lasts)))
+    }
+
+    /// Has no fault so far changed the conditions of the network?
+    fn keeps_conditions(&self) -> bool {
+        !self.timeline.iter().any(|(_, action, _)| matches!(action, Action::SetConditions(_)))
     }
 
     fn hosts<'r>(&self, reader: &mut TableReader<'r>, key: &'r str) -> Result<Vec<HostId>, ScenarioFault> {

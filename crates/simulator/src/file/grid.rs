@@ -1,7 +1,7 @@
 //! Reads `[grid]`: parameters with lists of values. The points of the grid are all combinations of values.
 
 use super::error::{ScenarioFault, one_of};
-use super::reader::{TableReader, value_fault};
+use super::reader::{TableReader, as_duration, as_number, value_fault};
 use super::tree::{LocatedValue, TomlValue};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -24,6 +24,19 @@ impl Point {
     /// Are there no parameters?
     pub const fn is_empty(&self) -> bool {
         self.values.is_empty()
+    }
+
+    /// Does `selector`, such as `loss=0.5 n=5`, describe this point? `1` equals `1.0`, and `60s` equals `1m`.
+    pub(super) fn matches(&self, selector: &str) -> bool {
+        assignments(selector).all(|(name, word)| {
+            let wanted = TomlValue::from_word(word);
+            let is_equal = |value: &TomlValue| {
+                value.word() == word
+                    || as_number(value).is_some() && as_number(value) == as_number(&wanted)
+                    || as_duration(value).is_some() && as_duration(value) == as_duration(&wanted)
+            };
+            self.values.iter().any(|(known, value)| known == name && is_equal(value))
+        })
     }
 
     pub(super) fn parameters(&self) -> BTreeMap<String, TomlValue> {
@@ -83,17 +96,19 @@ impl Grid {
         self.full.iter().map(|(name, _)| name.as_str())
     }
 
-    /// Does `words`, such as `loss=0.5 n=5`, describe this point? The error names what is wrong with them.
-    pub(super) fn covers(&self, point: &Point, words: &str) -> Result<bool, String> {
-        let mut covers = true;
-        for word in words.split_whitespace() {
-            let (name, value) = word.split_once('=').unwrap_or((word, ""));
-            if !self.names().any(|n| n == name) {
-                return Err(format!("a parameter with its value: {}", one_of(name, self.names())));
-            }
-            covers &= point.words().any(|(n, v)| n == name && v == value);
+    /// Checks that `selector`, such as `loss=0.5 n=5`, names only parameters. The error says what was expected.
+    pub(super) fn check_selector(&self, selector: &str) -> Result<(), String> {
+        match assignments(selector).find(|(name, _)| !self.names().any(|known| known == *name)) {
+            Some((name, _)) => Err(format!("a parameter with its value: {}", one_of(name, self.names()))),
+            None => Ok(()),
         }
-        Ok(covers)
+    }
+
+    /// The parameters with their values, for error messages.
+    pub(super) fn describe(&self) -> String {
+        let words = |values: &[TomlValue]| values.iter().map(TomlValue::word).collect::<Vec<_>>().join(", ");
+        let parameters = self.full.iter().map(|(name, values)| format!("{name} is one of {}", words(values)));
+        parameters.collect::<Vec<_>>().join("; ")
     }
 
     /// All points.
@@ -138,6 +153,10 @@ impl Grid {
         }
         points
     }
+}
+
+fn assignments(selector: &str) -> impl Iterator<Item = (&str, &str)> {
+    selector.split_whitespace().map(|word| word.split_once('=').unwrap_or((word, "")))
 }
 
 fn values(item: &LocatedValue, path: &str) -> Result<Vec<TomlValue>, ScenarioFault> {

@@ -1,9 +1,11 @@
 //! Reads `[[load]]`: streams and bursts of commands.
 
 use super::error::ScenarioFault;
+use super::idle::IdleParts;
 use super::nodes::Nodes;
 use super::reader::TableReader;
 use super::target::Draw;
+use crate::scenario::Stimulus;
 use crate::{HostId, Load, LoadKind};
 use std::time::Duration;
 
@@ -21,20 +23,53 @@ const BURST_MAX: u64 = 1_000_000;
 /// Largest number of commands per second.
 const RATE_MAX: u64 = 1_000_000;
 
-/// Reads every `[[load]]`. Returns each load with its start time.
+/// Reads every `[[load]]`. Returns each load with its start time, and with its name unless it is idle.
+/// `can_run_on` says that the run can go on after `lasts`.
 pub(super) fn loads(
-    readers: Vec<TableReader<'_>>,
+    mut readers: Vec<TableReader<'_>>,
     nodes: &Nodes,
-    lasts: Duration,
+    (lasts, can_run_on): (Duration, bool),
     seed: u64,
-) -> Result<Vec<(Duration, Load)>, ScenarioFault> {
+    parts: &mut IdleParts,
+) -> Result<Vec<(Duration, Load, Option<Stimulus>)>, ScenarioFault> {
     let mut loads = Vec::new();
-    for (number, mut reader) in (0..).zip(readers) {
-        let draw = Draw::new(seed, "file loads", number);
-        loads.push(load(&mut reader, nodes, lasts, draw)?);
+    for (number, reader) in (0..).zip(&mut readers) {
+        let (from, load) = load(reader, nodes, lasts, Draw::new(seed, "file loads", number))?;
         reader.finish()?;
+        loads.push((from, load, None));
+    }
+    for (number, reader) in readers.iter().enumerate() {
+        let (from, load, _) = &loads[number];
+        let idle = if load.hosts.is_empty() {
+            Some(reader.fault("nodes", "at least one node"))
+        } else if *from >= lasts && (load.lasts.is_zero() || !can_run_on) {
+            Some(reader.fault("from", format!("a time before the end of the run ({lasts:?})")))
+        } else if load.lasts.is_zero() {
+            Some(reader.fault("lasts", "a duration of more than zero"))
+        } else {
+            lack(load, nodes, loads.iter().map(|(_, load, _)| load.kind)).map(|want| reader.fault("do", want))
+        };
+        let name = format!("load {} (line {})", number + 1, reader.line());
+        loads[number].2 = idle.is_none().then(|| name.into());
+        parts.record(format!("load {number}"), idle);
     }
     Ok(loads)
+}
+
+/// What the nodes of a load lack for its commands, if none of the `all` loads can supply it.
+fn lack(load: &Load, nodes: &Nodes, mut all: impl Iterator<Item = LoadKind>) -> Option<&'static str> {
+    let mut instances = load.hosts.iter().flat_map(|host| &nodes.specs[host.index()].services);
+    match load.kind {
+        LoadKind::Register | LoadKind::RegisterBare | LoadKind::Tags => None,
+        LoadKind::Deregister | LoadKind::Change => {
+            let registers = |kind| matches!(kind, LoadKind::Register | LoadKind::RegisterBare);
+            (instances.next().is_none() && !all.any(registers))
+                .then_some("instances to act on: give its nodes services = 1, or add a load that registers")
+        }
+        LoadKind::Flap | LoadKind::Heartbeat => (instances.all(|it| it.checks.is_empty())
+            && !all.any(|kind| kind == LoadKind::Register))
+        .then_some(r#"checks to act on: give its nodes services = { ttl = "1h" }, or add a load register"#),
+    }
 }
 
 fn load(

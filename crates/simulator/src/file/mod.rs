@@ -22,11 +22,13 @@
 //! value of the parameter `name`, and each [`Point`] of the grid gives its own scenario.
 
 mod callers;
+mod coverage;
 mod description;
 mod error;
 mod expect;
 mod faults;
 mod grid;
+mod idle;
 mod lines;
 mod load;
 mod network;
@@ -49,6 +51,8 @@ pub use settings::settings_lines;
 use super::scenario::{FIGURES, FigureKind};
 use super::{Action, Conditions, HostId, Mode, Scenario, swarm};
 use error::{ScenarioFault, one_of};
+use expect::{ExpectKey, ExpectTable};
+use idle::IdleParts;
 use nodes::{Nodes, Start};
 use reader::TableReader;
 use std::time::Duration;
@@ -112,10 +116,13 @@ pub struct ScenarioFile {
     file: String,
     /// The same of the file that it includes.
     included: String,
+    /// The included file has expectations, which `include` does not take.
+    included_expects: bool,
     table: TomlTable,
 }
 
-/// Parses and checks the text of a scenario file. `file` is its name in errors.
+/// Parses and checks the text of a scenario file. `file` is its name in errors. Whether its tables of expectations
+/// apply to any run depends on the runs, so [`ScenarioFile::unchecked_tables`] checks that.
 pub fn parse(file: &str, text: &str) -> Result<ScenarioFile, FileError> {
     checked(file, TomlTable::parse(text, 1).map_err(|fault| fault.in_file(file))?, "")
 }
@@ -142,20 +149,18 @@ pub fn parse_including(file: &str, text: &str, included: (&str, &str)) -> Result
         alone.keys.retain(|(key, _)| key != "callers");
         alone.keys.push(("lasts".to_owned(), tree::LocatedValue { line: 1, value }));
     }
-    checked(included.0, alone, "")?;
+    let alone = ScenarioFile::read(included.0, alone).map_err(|fault| fault.in_file(included.0))?;
+    alone.check_points()?;
     let other =
         TomlTable::parse(included.1, description::FIRST_LINE).map_err(|fault| fault.in_file(included.0))?;
-    checked(file, description::merged(other, own), included.0)
+    let merged = checked(file, description::merged(other, own), included.0)?;
+    Ok(ScenarioFile { included_expects: alone.has("expect"), ..merged })
 }
 
 fn checked(file: &str, table: TomlTable, included: &str) -> Result<ScenarioFile, FileError> {
     let mut parsed = ScenarioFile::read(file, table).map_err(|fault| located(fault, file, included))?;
     included.clone_into(&mut parsed.included);
-    for point in parsed.grid.cover() {
-        for mode in &parsed.modes {
-            parsed.scenario(&point, *mode, 1)?;
-        }
-    }
+    parsed.check_claims(parsed.check_points()?)?;
     Ok(parsed)
 }
 
@@ -195,6 +200,7 @@ impl ScenarioFile {
             is_swarm: reader.flag("swarm")?.unwrap_or(false),
             file: file.to_owned(),
             included: String::new(),
+            included_expects: false,
             table: TomlTable::default(),
         };
         Ok(Self { table, ..parsed })
@@ -202,8 +208,19 @@ impl ScenarioFile {
 
     /// Builds the scenario for one point of the grid. Run it with the same seed.
     pub fn scenario(&self, point: &Point, mode: Mode, seed: u64) -> Result<Scenario, FileError> {
+        self.scenario_with_parts(point, mode, seed, &mut IdleParts::default())
+    }
+
+    /// Like [`Self::scenario`], and records in `parts` what does nothing in it.
+    fn scenario_with_parts(
+        &self,
+        point: &Point,
+        mode: Mode,
+        seed: u64,
+        parts: &mut IdleParts,
+    ) -> Result<Scenario, FileError> {
         let filled = self.table.filled(&point.parameters(), "");
-        let built = filled.and_then(|table| self.build(&table, point, mode, seed));
+        let built = filled.and_then(|table| self.build(&table, point, mode, seed, parts));
         built.map_err(|fault| {
             let mut error = located(fault, &self.file, &self.included);
             if let (FileFault::Value { want, .. }, false) = (&mut error.fault, point.is_empty()) {
@@ -242,6 +259,7 @@ impl ScenarioFile {
         point: &Point,
         mode: Mode,
         seed: u64,
+        parts: &mut IdleParts,
     ) -> Result<Scenario, ScenarioFault> {
         let mut reader = TableReader::new(table, "");
         for key in [
@@ -295,17 +313,25 @@ impl ScenarioFile {
         if let Some(Start::At(at)) = late {
             return Err(reader.fault("lasts", format!("at least {at:?}, when the last node starts")));
         }
-        let faults = faults::Faults::new(&nodes, &base, lasts, seed).read(reader.tables("faults")?)?;
+        reader.item("expect");
+        let expected = expect::of_run(&ExpectTable::all(table, &self.grid)?, point, mode)?;
+        let can_run_on = expected.iter().any(ExpectKey::extends_run);
+        let faults = faults::Faults::new(&nodes, &base, lasts, can_run_on, seed)
+            .read(reader.tables("faults")?, parts)?;
+        let starts = nodes.starts.iter().any(|start| *start != Start::Never)
+            || faults.iter().any(|(_, action, _)| matches!(action, Action::Start(_)));
+        let idle =
+            (!starts).then(|| reader.fault("nodes", r#"a node that starts: all have start = "never""#));
+        parts.record("nodes".to_owned(), idle);
         let services = callers::programs(reader.tables("programs")?, &nodes)?;
-        let callers = callers::callers(reader.tables("callers")?, &nodes, lasts, seed)?;
-        let loads = load::loads(reader.tables("load")?, &nodes, lasts, seed)?;
-        let expectations = self.expectations(&mut reader, point, mode)?;
+        let callers = callers::callers(reader.tables("callers")?, &nodes, lasts, seed, parts)?;
+        let loads = load::loads(reader.tables("load")?, &nodes, (lasts, can_run_on), seed, parts)?;
         reader.finish()?;
 
         let last = |times: &mut dyn Iterator<Item = Duration>| times.max().unwrap_or_default();
         let calm = calm.unwrap_or_else(|| {
-            last(&mut faults.iter().map(|(at, _)| *at))
-                .max(last(&mut loads.iter().map(|(from, load)| *from + load.lasts)))
+            last(&mut faults.iter().map(|(at, ..)| *at))
+                .max(last(&mut loads.iter().map(|(from, load, _)| *from + load.lasts)))
                 .max(last(&mut nodes.starts.iter().filter_map(|start| match start {
                     Start::At(at) => Some(*at),
                     Start::Settled | Start::Never => None,
@@ -318,15 +344,15 @@ impl ScenarioFile {
         if let Some(every) = sample_every {
             scenario = scenario.sample_every(every);
         }
-        for (at, action) in faults {
-            scenario = scenario.at(at, action);
+        for (at, action, stimulus) in faults {
+            scenario = scenario.at_for(at, action, stimulus);
         }
         scenario = services.into_iter().fold(scenario, Scenario::program);
         scenario = callers.into_iter().fold(scenario, Scenario::caller);
-        for (from, load) in loads {
-            scenario = scenario.at(from, Action::Load(load));
+        for (from, load, stimulus) in loads {
+            scenario = scenario.at_for(from, Action::Load(load), stimulus);
         }
-        Ok(expectations.into_iter().fold(scenario, Scenario::expect))
+        Ok(expect::add(scenario, expected, parts))
     }
 
     fn populate(&self, nodes: Nodes, base: Conditions) -> Scenario {
@@ -343,47 +369,6 @@ impl ScenarioFile {
             }
         }
         scenario
-    }
-
-    /// Reads `[expect]`, which applies to Shoal, and tables that apply to some runs only: `[expect.swim]` to
-    /// that mode, and `[expect."loss=0.5"]` to Shoal at those points of the grid.
-    fn expectations(
-        &self,
-        reader: &mut TableReader<'_>,
-        point: &Point,
-        mode: Mode,
-    ) -> Result<Vec<super::Expectation>, ScenarioFault> {
-        let Some(table) = reader.item("expect") else { return Ok(Vec::new()) };
-        let tree::TomlValue::Table(all) = &table.value else {
-            return Err(reader.fault("expect", "a table of figures"));
-        };
-        let is_mode = |key: &str| Mode::ALL.iter().any(|mode| mode.word() == key);
-        let mut found = Vec::new();
-        for (key, item) in all.keys.iter().filter(|(key, _)| is_mode(key)) {
-            // Read the tables of all modes, so that a mistake is found whichever mode runs.
-            let wanted = expect::expectations(TableReader::of_item(item, format!("expect.{key}"))?)?;
-            if key == mode.word() {
-                found.extend(wanted);
-            }
-        }
-        for (key, item) in all.keys.iter().filter(|(key, _)| key.contains('=')) {
-            let path = format!("expect.{key:?}");
-            let applies = self.grid.covers(point, key);
-            let applies = applies.map_err(|want| reader::value_fault(&path, item.line, &item.value, want))?;
-            let wanted = expect::expectations(TableReader::of_item(item, path)?)?;
-            if applies && mode == Mode::Shoal {
-                found.extend(wanted);
-            }
-        }
-        let common = TomlTable {
-            line: all.line,
-            keys: all.keys.iter().filter(|(key, _)| !is_mode(key) && !key.contains('=')).cloned().collect(),
-        };
-        let wanted = expect::expectations(TableReader::new(&common, "expect"))?;
-        if mode == Mode::Shoal {
-            found.extend(wanted);
-        }
-        Ok(found)
     }
 }
 

@@ -43,6 +43,11 @@ impl<'a> TableReader<'a> {
         }
     }
 
+    /// The line at which the table begins.
+    pub(super) const fn line(&self) -> usize {
+        self.table.line
+    }
+
     pub(super) fn path_of(&self, key: &str) -> String {
         if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) }
     }

@@ -7,6 +7,7 @@ use super::error::ScenarioFault;
 use super::reader::{Span, TableReader};
 use super::target::Draw;
 use super::tree::TomlValue;
+use crate::scenario::Stimulus;
 use crate::{Action, seed};
 use rand::rngs::SmallRng;
 use std::time::Duration;
@@ -19,6 +20,16 @@ pub(super) struct Effect {
     pub(super) begin: Vec<Action>,
     pub(super) end: Vec<Action>,
 }
+
+impl Effect {
+    /// Does the fault take no time? One without nodes may.
+    pub(super) const fn is_instant(&self) -> bool {
+        self.end.is_empty() && !self.begin.is_empty()
+    }
+}
+
+/// Actions with their times. Those that begin a fault name it.
+pub(super) type Timeline = Vec<(Duration, Action, Option<Stimulus>)>;
 
 /// The nodes of a repetition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -39,6 +50,8 @@ struct Repetition {
 
 /// The times of one fault.
 pub(super) struct FaultSchedule {
+    /// The earliest time at which it can begin.
+    pub(super) earliest: Duration,
     /// When it begins the next time.
     at: Duration,
     lasts: Option<Span>,
@@ -67,7 +80,18 @@ impl FaultSchedule {
         }
         let (lasts, apart) = (reader.span("for")?, reader.span("apart")?);
         let repeat = repetition(reader, at.max, run_lasts)?;
-        Ok(Self { at: at.draw(&mut rng), lasts, apart, repeat, round: 0, run_lasts, seed, number, rng })
+        Ok(Self {
+            earliest: at.min,
+            at: at.draw(&mut rng),
+            lasts,
+            apart,
+            repeat,
+            round: 0,
+            run_lasts,
+            seed,
+            number,
+            rng,
+        })
     }
 
     /// Checks that the times suit this kind of fault, and that its actions fit behind the `earlier` ones.
@@ -78,7 +102,7 @@ impl FaultSchedule {
         effect: &Effect,
         earlier: usize,
     ) -> Result<(), ScenarioFault> {
-        if effect.end.is_empty() && self.lasts.is_some() {
+        if effect.is_instant() && self.lasts.is_some() {
             return Err(reader.fault("for", format!("no duration, because {kind} takes no time")));
         }
         if matches!(kind, "restart" | "readdress" | "step_clock") {
@@ -102,6 +126,11 @@ impl FaultSchedule {
         Ok(())
     }
 
+    /// Whether the fault ends at the moment at which it begins.
+    pub(super) fn has_no_duration(&self) -> bool {
+        self.lasts.is_some_and(|span| span.max.is_zero())
+    }
+
     /// Whether repetitions have other nodes than the first time.
     pub(super) fn draws_again(&self) -> bool {
         self.repeat.as_ref().is_some_and(|repeat| repeat.nodes != RepeatedNodes::Same)
@@ -121,7 +150,8 @@ impl FaultSchedule {
         &mut self,
         effect: &Effect,
         nodes: usize,
-        timeline: &mut Vec<(Duration, Action)>,
+        stimulus: Option<&Stimulus>,
+        timeline: &mut Timeline,
     ) -> bool {
         let (mut begins, mut ends) = (Vec::new(), Vec::new());
         let (mut at, mut longest) = (self.at, Duration::ZERO);
@@ -133,9 +163,10 @@ impl FaultSchedule {
             }
             at = at.saturating_add(self.apart.unwrap_or_default().draw(&mut self.rng));
         }
-        let all = begins.iter().cycle().zip(&effect.begin).chain(ends.iter().cycle().zip(&effect.end));
-        timeline
-            .extend(all.filter(|(at, _)| **at <= self.run_lasts).map(|(at, action)| (*at, action.clone())));
+        let begin =
+            begins.iter().cycle().zip(&effect.begin).map(|(at, it)| (*at, it.clone(), stimulus.cloned()));
+        let end = ends.iter().cycle().zip(&effect.end).map(|(at, it)| (*at, it.clone(), None));
+        timeline.extend(begin.chain(end).filter(|(at, ..)| *at <= self.run_lasts));
         self.round += 1;
         let Some(repeat) = &self.repeat else { return false };
         self.at = self.at.saturating_add(longest).saturating_add(repeat.pause.draw(&mut self.rng));

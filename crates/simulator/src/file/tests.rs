@@ -1,4 +1,5 @@
 mod clusters;
+mod vacuous;
 
 use super::*;
 use crate::{Load, LoadKind};

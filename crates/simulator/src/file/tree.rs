@@ -52,6 +52,11 @@ impl TomlTable {
         self.keys.iter().find(|(k, _)| k == key).map(|(_, item)| item)
     }
 
+    /// Is this text a value anywhere in the table?
+    pub(super) fn contains_text(&self, text: &str) -> bool {
+        self.keys.iter().any(|(_, item)| item.contains_text(text))
+    }
+
     /// Replaces each text `"$name"` by the value of that parameter, and a leading `$$` by `$`.
     pub(super) fn filled(
         &self,
@@ -67,6 +72,14 @@ impl TomlTable {
 }
 
 impl LocatedValue {
+    fn contains_text(&self, text: &str) -> bool {
+        match &self.value {
+            TomlValue::List(list) => list.iter().any(|item| item.contains_text(text)),
+            TomlValue::Table(table) => table.contains_text(text),
+            _ => self.as_text() == Some(text),
+        }
+    }
+
     fn filled(&self, parameters: &BTreeMap<String, TomlValue>, path: &str) -> Result<Self, ScenarioFault> {
         let value = match &self.value {
             TomlValue::Text(text) => match text.strip_prefix('$') {

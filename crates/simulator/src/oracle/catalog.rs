@@ -63,10 +63,21 @@ struct OracleSlot {
 }
 
 /// A newer operation has reached an agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Arrival {
+    /// When the owner made the change; `None` for the deletion of an entry that the agent did not show.
+    pub(crate) written: Option<Instant>,
+    /// The earlier operations that the agent has skipped.
+    pub(crate) superseded: Vec<UnseenWrite>,
+}
+
+/// An operation that an agent has not shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct UnseenWrite {
     /// When the owner made the change.
     pub(crate) written: Instant,
+    /// When the owner deleted the entry, if that made the agent's empty view right again.
+    pub(crate) deleted: Option<Instant>,
 }
 
 /// The entries of all owners.
@@ -264,7 +275,9 @@ impl CatalogOracle {
             }
         }
         self.set_cell(row, observer, Cell { op, shown: true });
-        Ok((op > before.op).then(|| Arrival { written: self.slots[row].ops[index].at }))
+        let ops = &self.slots[row].ops;
+        let arrival = || Arrival { written: Some(ops[index].at), superseded: unseen(&ops[..index], before) };
+        Ok((op > before.op).then(arrival))
     }
 
     /// An agent no longer shows this entry.
@@ -282,9 +295,40 @@ impl CatalogOracle {
             None => before.op,
         };
         self.set_cell(row, observer, Cell { op, shown: false });
-        deletion
-            .filter(|_| before.shown)
-            .map(|_| Arrival { written: self.slots[row].ops[op as usize - 1].at })
+        let ops = &self.slots[row].ops[..op as usize];
+        let (last, earlier) = ops.split_last().filter(|_| deletion.is_some())?;
+        Some(Arrival {
+            written: before.shown.then_some(last.at),
+            superseded: unseen(if before.shown { earlier } else { ops }, before),
+        })
+    }
+
+    /// The operations of `owner` that included observers have not shown, each with its observer.
+    pub(crate) fn unseen_of(&self, owner: OwnerIx) -> Vec<(usize, UnseenWrite)> {
+        let rows = self.by_owner[owner.0].values().copied().filter(|row| self.may_be_unseen(*row));
+        let cells =
+            rows.flat_map(|row| self.grid.counted_cells(row).map(move |(observer, _)| (row, observer)));
+        cells
+            .flat_map(|(row, observer)| self.unseen_in(row, observer).map(move |it| (observer, it)))
+            .collect()
+    }
+
+    /// The operations that `observer` has not shown, each with its owner.
+    pub(crate) fn unseen_by(&self, observer: usize) -> Vec<(OwnerIx, UnseenWrite)> {
+        let rows = (0..self.slots.len()).filter(|row| self.may_be_unseen(*row));
+        rows.flat_map(|row| self.unseen_in(row, observer).map(move |it| (self.slots[row].owner, it)))
+            .collect()
+    }
+
+    /// Spares a visit to each cell of the many rows that all observers show.
+    fn may_be_unseen(&self, row: usize) -> bool {
+        self.grid.wrong_in(row) > 0 || self.slots[row].ops.last().is_some_and(|op| op.content.is_none())
+    }
+
+    fn unseen_in(&self, row: usize, observer: usize) -> impl Iterator<Item = UnseenWrite> + use<> {
+        let cell = self.grid.cell(row, observer);
+        let is_wrong = !self.grid.expected(row).accepts(&cell);
+        unseen(&self.slots[row].ops, cell).into_iter().filter(move |it| is_wrong || it.deleted.is_some())
     }
 
     fn set_cell(&mut self, row: usize, observer: usize, cell: Cell) {
@@ -353,6 +397,22 @@ impl CatalogOracle {
         });
         ExpectedEntry::OneOf(same.map(|(_, number)| number).collect())
     }
+}
+
+/// Those of `ops` that follow the view `cell`, and would have changed it for readers.
+fn unseen(ops: &[Op], cell: Cell) -> Vec<UnseenWrite> {
+    let shown = ops.get((cell.op as usize).wrapping_sub(1)).filter(|_| cell.shown);
+    let (mut found, mut deleted) = (Vec::new(), None);
+    for (index, op) in ops.iter().enumerate().skip(cell.op as usize).rev() {
+        // A new generation writes all entries again, and agents need not report those that stay the same.
+        let repeats = |other: &Op| other.content == op.content && other.generation != op.generation;
+        if op.content.is_none() && !cell.shown {
+            deleted = Some(op.at);
+        } else if !ops[..index].last().is_some_and(repeats) && !shown.is_some_and(repeats) {
+            found.push(UnseenWrite { written: op.at, deleted });
+        }
+    }
+    found
 }
 
 #[cfg(test)]

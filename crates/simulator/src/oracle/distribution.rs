@@ -17,11 +17,22 @@ pub struct Distribution {
     count: usize,
     sum_ns: u128,
     max: Duration,
+    /// Events that never happened. They are no samples, but rank above all samples in metrics.
+    missing: usize,
+    /// How long the outstanding events were awaited before they became moot.
+    abandoned_after: Duration,
 }
 
 impl Distribution {
-    pub(crate) const EMPTY: Self =
-        Self { samples: Vec::new(), stride_log2: 0, count: 0, sum_ns: 0, max: Duration::ZERO };
+    pub(crate) const EMPTY: Self = Self {
+        samples: Vec::new(),
+        stride_log2: 0,
+        count: 0,
+        sum_ns: 0,
+        max: Duration::ZERO,
+        missing: 0,
+        abandoned_after: Duration::ZERO,
+    };
 
     pub(crate) fn add(&mut self, sample: Duration) {
         if self.count.trailing_zeros() >= self.stride_log2 {
@@ -35,6 +46,35 @@ impl Distribution {
         self.count += 1;
         self.sum_ns += sample.as_nanos();
         self.max = self.max.max(sample);
+    }
+
+    pub(crate) const fn add_missing(&mut self, count: usize) {
+        self.missing += count;
+    }
+
+    pub(crate) const fn missing(&self) -> usize {
+        self.missing
+    }
+
+    pub(crate) const fn abandon_after(&mut self, time: Duration) {
+        self.abandoned_after = time;
+    }
+
+    pub(crate) const fn abandoned_after(&self) -> Duration {
+        self.abandoned_after
+    }
+
+    /// Like [`Self::quantile`], in seconds and with missing events as infinite; `None` if nothing was awaited.
+    pub(crate) fn seconds_at(&self, share: f64) -> Option<f64> {
+        if self.missing == 0 {
+            return (self.count > 0).then(|| self.quantile(share).as_secs_f64());
+        }
+        let rank = ((share * (self.count + self.missing) as f64).ceil() as usize).max(1);
+        if rank > self.count {
+            return Some(f64::INFINITY);
+        }
+        let sorted = self.sorted();
+        Some(sorted[(rank * sorted.len()).div_ceil(self.count) - 1].as_secs_f64())
     }
 
     /// Removes every second stored sample.
@@ -86,7 +126,7 @@ impl Distribution {
 
     /// At most `count` points of the cumulative distribution, evenly spread over the shares. Each point is a
     /// value and the share of samples that do not exceed it. The first and the last sample are always
-    /// included.
+    /// included. The shares stay below 1 if some events never happened.
     pub fn points(&self, count: usize) -> Vec<(Duration, f64)> {
         let sorted = self.sorted();
         let (last, count) = (sorted.len().saturating_sub(1), count.clamp(2, sorted.len().max(2)));
@@ -94,9 +134,10 @@ impl Distribution {
             return Vec::new();
         }
         let mut points: Vec<(Duration, f64)> = Vec::with_capacity(count);
+        let happened = self.count as f64 / (self.count + self.missing) as f64;
         for number in 0..count {
             let index = last * number / (count - 1);
-            points.push((sorted[index], (index + 1) as f64 / sorted.len() as f64));
+            points.push((sorted[index], happened * (index + 1) as f64 / sorted.len() as f64));
         }
         points.dedup();
         points
@@ -118,6 +159,7 @@ impl Distribution {
         }
         self.samples.append(&mut other_samples.samples);
         self.count += other.count;
+        self.missing += other.missing;
         self.sum_ns += other.sum_ns;
         self.max = self.max.max(other.max);
     }
@@ -133,6 +175,10 @@ struct StoredDistribution {
     count: usize,
     mean_ns: u64,
     max_ns: u64,
+    #[serde(default)]
+    missing: usize,
+    #[serde(default)]
+    abandoned_after_ns: u64,
 }
 
 impl From<Distribution> for StoredDistribution {
@@ -143,7 +189,14 @@ impl From<Distribution> for StoredDistribution {
         let last = sorted.len().saturating_sub(1);
         // The smallest and the largest sample are always included.
         let even = (0..kept).map(|number| sorted[last * number / (kept - 1).max(1)]);
-        Self { samples_ns: even.map(ns).collect(), count: d.count, mean_ns: ns(d.mean()), max_ns: ns(d.max) }
+        Self {
+            samples_ns: even.map(ns).collect(),
+            count: d.count,
+            mean_ns: ns(d.mean()),
+            max_ns: ns(d.max),
+            missing: d.missing,
+            abandoned_after_ns: ns(d.abandoned_after),
+        }
     }
 }
 
@@ -155,6 +208,8 @@ impl From<StoredDistribution> for Distribution {
             count: written.count,
             sum_ns: u128::from(written.mean_ns) * written.count as u128,
             max: Duration::from_nanos(written.max_ns),
+            missing: written.missing,
+            abandoned_after: Duration::from_nanos(written.abandoned_after_ns),
         }
     }
 }

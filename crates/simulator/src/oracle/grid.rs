@@ -108,6 +108,11 @@ impl<W: ExpectedRow<C>, C: Copy + Default + PartialEq> ObserverGrid<W, C> {
         self.wrong
     }
 
+    /// Number of those in one row.
+    pub(crate) fn wrong_in(&self, row: usize) -> usize {
+        self.rows[row].wrong
+    }
+
     pub(crate) fn cell(&self, row: usize, column: usize) -> C {
         self.rows[row].cells.get(column)
     }

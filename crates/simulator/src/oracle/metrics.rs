@@ -81,8 +81,9 @@ pub struct Verdict {
 pub struct Metrics {
     /// Crashes, leaves and silenced nodes, in order of time.
     pub departures: Vec<Departure>,
-    /// Time from each write to each other agent that shows it. Agents that started after the write do not
-    /// count.
+    /// Time from each write until each other agent shows it or a later version. Agents that started after the
+    /// write do not count. A write that never arrives gives no sample, so check bounds with
+    /// [`Report::figure`](crate::Report::figure), which counts it as infinite.
     pub propagation: Distribution,
     /// Failure verdicts about healthy nodes, in order of time.
     pub false_failures: Vec<FalseFailure>,

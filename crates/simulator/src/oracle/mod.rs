@@ -12,6 +12,7 @@ mod hosts;
 mod members;
 mod metrics;
 mod observe;
+mod waits;
 mod watch;
 
 pub(crate) use content::EntryReader;
@@ -114,6 +115,8 @@ pub(crate) struct Oracle {
     members: MemberOracle,
     catalog: CatalogOracle,
     watch: ObserverCounters,
+    /// The end of the run, once it is over.
+    writes_until: Option<Instant>,
     pub(crate) metrics: Metrics,
     /// The log of the run, if one was requested.
     pub(crate) journal: Option<Journal>,
@@ -128,6 +131,7 @@ impl Oracle {
             members: MemberOracle::new(),
             catalog: CatalogOracle::new(),
             watch: ObserverCounters::new(),
+            writes_until: None,
             metrics: Metrics::EMPTY,
             journal: None,
         }
@@ -248,6 +252,7 @@ impl Oracle {
 
     /// A process has ended, or has lost its name.
     pub(crate) fn stopped(&mut self, host: HostId, end: End, now: Instant) {
+        self.end_waits_of(host, now);
         self.count(host, false);
         self.stop_waiting_for(host);
         let owner = self.observers[host.index()].0;
@@ -298,6 +303,7 @@ impl Oracle {
     /// A process has begun to leave.
     pub(crate) fn leaving(&mut self, host: HostId, now: Instant) {
         let owner = self.observers[host.index()].0;
+        self.end_waits_of(host, now);
         self.count(host, false);
         self.stop_waiting_for(host);
         if self.owners[owner.0].holder == Some(host) && self.owners[owner.0].state != NodeState::Left {
@@ -320,7 +326,7 @@ impl Oracle {
     }
 
     /// A process was paused, blocked, clogged or starved, or all of these faults have ended.
-    pub(crate) fn paused(&mut self, host: HostId, paused: bool) {
+    pub(crate) fn paused(&mut self, host: HostId, paused: bool, now: Instant) {
         let owner = self.observers[host.index()].0;
         let o = &mut self.owners[owner.0];
         if o.holder != Some(host) {
@@ -330,7 +336,8 @@ impl Oracle {
             (true, NodeState::Live(_)) => o.state = NodeState::Suspended,
             (false, NodeState::Suspended) => {
                 o.state = NodeState::Live(host);
-                o.departure = None;
+                self.end_silence(owner, now);
+                self.owners[owner.0].departure = None;
             }
             (
                 _,

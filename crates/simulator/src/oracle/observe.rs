@@ -1,7 +1,6 @@
 //! Handles the events that agents report. Each event updates the tables of views, and is checked against the
 //! invariants and measured.
 
-use super::catalog::Arrival;
 use super::members::ObservedMember;
 use super::{FalseFailure, NodeState, Oracle, OwnerIx, Standing, Verdict, content};
 use crate::HostId;
@@ -245,13 +244,8 @@ impl Oracle {
         if own || (state == NodeState::Crashed && self.catalog.is_wrong(owner, key, column)) {
             self.catalog.update_expected_of(owner, key, state);
         }
-        if let Some(Arrival { written }) = arrival
-            && !own
-            && matches!(state, NodeState::Live(_))
-            && self.observers[column].1 <= written
-            && self.members.is_counted(column)
-        {
-            self.metrics.propagation.add(now.since(written));
+        if let Some(arrival) = arrival {
+            self.record_arrival(owner, column, &arrival, now);
         }
         Ok(())
     }

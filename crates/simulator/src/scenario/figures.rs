@@ -2,11 +2,11 @@
 //!
 //! A figure is missing if it does not apply to a run, such as a detection time when nothing crashed. It is
 //! infinite if the event did not happen, such as a crash that some agent never showed. Then no upper bound
-//! holds.
+//! holds, and no lower bound either.
 
 use super::Report;
 use crate::oracle::{DepartureKind, quantile_of};
-use crate::{Cause, Departure, Metrics, Requests, Spread};
+use crate::{Cause, Departure, Distribution, Metrics, Requests, Spread};
 use std::collections::BTreeSet;
 use std::time::Duration;
 
@@ -261,22 +261,16 @@ impl Report {
         list.add("steps", self.steps as f64);
         list.quantiles("detected_first", times(m, DepartureKind::Crashed, Departure::first));
         list.quantiles("detected_full", times(m, DepartureKind::Crashed, Departure::full));
-        list.quantiles("detected", each_observer(m, DepartureKind::Crashed));
-        list.quantiles("left", each_observer(m, DepartureKind::Left));
-        // A node that resumed before any agent marked it failed is not a missed detection.
-        let known = |times: Vec<f64>| times.into_iter().filter(|t| t.is_finite()).collect();
+        list.latencies("detected", &each_observer(m, DepartureKind::Crashed));
+        list.latencies("left", &each_observer(m, DepartureKind::Left));
+        list.latencies("propagated", &m.propagation);
         let silenced = times(m, DepartureKind::Silenced, Departure::first);
-        let failed: Vec<f64> = known(silenced.clone());
         if !silenced.is_empty() {
-            list.add("silenced_failed", failed.len() as f64 / silenced.len() as f64);
+            let failed = silenced.iter().filter(|time| time.is_finite()).count();
+            list.add("silenced_failed", failed as f64 / silenced.len() as f64);
         }
-        list.quantiles("silenced_first", failed);
-        list.quantiles("silenced_full", known(times(m, DepartureKind::Silenced, Departure::full)));
-        if !m.propagation.is_empty() {
-            list.add("propagated_p50", m.propagation.quantile(0.5).as_secs_f64());
-            list.add("propagated_p99", m.propagation.quantile(0.99).as_secs_f64());
-            list.add("propagated_max", m.propagation.max().as_secs_f64());
-        }
+        list.quantiles("silenced_first", silences(m, Departure::first));
+        list.quantiles("silenced_full", silences(m, Departure::full));
     }
 
     fn list_verdicts(&self, list: &mut List) {
@@ -309,7 +303,8 @@ impl Report {
         list.spread("datagrams_per_node_s", self.sent.datagrams_per_s);
         list.spread("datagrams_received_per_node_s", self.received.datagrams_per_s);
         let peak = self.samples.iter().map(|s| s.bytes_per_s.max).fold(0.0, f64::max);
-        if !self.samples.is_empty() {
+        // The first sample is taken at the start, and covers no time.
+        if self.samples.len() > 1 {
             list.add("bytes_peak_per_node_s_max", peak);
         }
         list.add("queue_max", self.queue_max as f64);
@@ -320,28 +315,40 @@ impl Report {
         if self.line_bytes > 0 {
             list.add("line_bytes", self.line_bytes as f64);
         }
-        list.quantiles("linked", self.linked.sorted().iter().map(Duration::as_secs_f64).collect());
+        list.latencies("linked", &self.linked);
     }
 
     fn list_requests(&self, list: &mut List) {
         let Some(all) = self.requests else { return };
-        let samples = || self.samples.iter().filter_map(|sample| Some((sample.at, sample.requests?)));
-        let late = samples().filter(|(at, _)| at.since_start() > self.lasted.mul_f64(0.9));
-        let late = late.fold(Requests::default(), |sum, (_, requests)| sum.with(&requests));
         list.add("requests", all.all() as f64);
+        if all.all() == 0 {
+            return;
+        }
+        let sum = |sum: Requests, (_, more): &(Duration, Requests)| sum.with(more);
+        let sampled = self.samples.iter().filter_map(|it| Some((it.at.since_start(), it.requests?)));
+        let mut intervals: Vec<_> = sampled.collect();
+        intervals.push((self.lasted, all.since(&intervals.iter().fold(Requests::default(), sum))));
+        let late = intervals.iter().filter(|(end, _)| *end > self.lasted.mul_f64(0.9));
+        let late = late.fold(Requests::default(), sum);
         list.add("requests_failed", all.failed() as f64);
         list.add("requests_failed_share", all.failed_share());
-        list.add("requests_failed_peak", samples().map(|(_, r)| r.failed_share()).fold(0.0, f64::max));
-        list.add("requests_failed_at_end", late.failed_share());
+        list.add("requests_failed_peak", intervals.iter().map(|(_, r)| r.failed_share()).fold(0.0, f64::max));
+        if late.all() > 0 {
+            list.add("requests_failed_at_end", late.failed_share());
+        }
         for cause in Cause::ALL {
             list.add(&format!("requests_{}", cause.as_str()), all.of(cause) as f64);
         }
         list.add("requests_retried", all.retried as f64);
         list.add("requests_failed_until", self.requests_failed_until.as_secs_f64());
+        list.add("requests_behind_caches", all.behind as f64);
+        // The remaining metrics are about the instances that agents returned.
+        if self.instance_load_max == 0.0 {
+            return;
+        }
         list.add("requests_left_zone", all.share_of_tries(all.left_zone));
         list.add("requests_to_standbys", all.share_of_tries(all.to_standbys));
         list.add("instance_load_max", self.instance_load_max);
-        list.add("requests_behind_caches", all.behind as f64);
         let Some(withdrawals) = &self.withdrawals else { return };
         list.add("instances_withdrawn", withdrawals.serving as f64);
         list.add("instances_given_out_min", withdrawals.given_out_min);
@@ -369,6 +376,15 @@ impl List {
         self.add(&format!("{stem}_max"), max);
     }
 
+    /// Like [`Self::quantiles`], with missing events as infinite.
+    fn latencies(&mut self, stem: &str, times: &Distribution) {
+        for (suffix, share) in [("p50", 0.5), ("p99", 0.99), ("max", 1.0)] {
+            if let Some(seconds) = times.seconds_at(share) {
+                self.add(&format!("{stem}_{suffix}"), seconds);
+            }
+        }
+    }
+
     fn spread(&mut self, stem: &str, spread: Spread) {
         self.add(&format!("{stem}_mean"), spread.mean);
         self.add(&format!("{stem}_p99"), spread.p99);
@@ -382,12 +398,23 @@ fn times(m: &Metrics, kind: DepartureKind, time: impl Fn(&Departure) -> Option<D
     seen.map(|d| time(d).map_or(f64::INFINITY, |t| t.as_secs_f64())).collect()
 }
 
-/// One time per departure and observer; infinite for observers that never showed it.
-fn each_observer(m: &Metrics, kind: DepartureKind) -> Vec<f64> {
-    let mut all = Vec::new();
+/// One time per silenced node that was marked failed.
+///
+/// A node that resumed first is not a missed detection, unless it was silent for longer than the slowest
+/// detection took. Then it counts with the length of its silence, the least that its detection needed.
+fn silences(m: &Metrics, time: impl Fn(&Departure) -> Option<Duration>) -> Vec<f64> {
+    let all = || m.departures.iter().filter(|d| d.kind == DepartureKind::Silenced && d.observers > 0);
+    let Some(slowest) = all().filter_map(&time).max() else { return Vec::new() };
+    let outlasted = |d: &Departure| Some(d.known_after.abandoned_after()).filter(|it| *it > slowest);
+    all().filter_map(|d| time(d).or_else(|| outlasted(d))).map(|it| it.as_secs_f64()).collect()
+}
+
+/// One sample per departure and observer; missing for observers that never showed it.
+pub(super) fn each_observer(m: &Metrics, kind: DepartureKind) -> Distribution {
+    let mut all = Distribution::default();
     for d in m.departures.iter().filter(|d| d.kind == kind) {
-        all.extend(d.known_after.sorted().into_iter().map(|t| t.as_secs_f64()));
-        all.resize(all.len() + d.observers.saturating_sub(d.known_after.len()), f64::INFINITY);
+        all.merge(&d.known_after);
+        all.add_missing(d.observers.saturating_sub(d.known_after.len()));
     }
     all
 }

@@ -4,15 +4,22 @@
 //! and [`file`](super::file) reads them from TOML. A run returns a [`Report`]. A broken invariant ends the
 //! run at once; unmet expectations are listed in the report.
 
+mod bounds;
 mod expect;
 mod figures;
 mod groups;
 mod report;
+mod stimuli;
+#[cfg(test)]
+mod tests;
 
+pub(crate) use bounds::Bound;
+pub(crate) use expect::bounds_on;
 pub use expect::{Expectation, Relation};
 pub use figures::{FIGURES, Figure, FigureKind, Unit};
 pub use groups::GroupFigures;
 pub use report::{Rates, Report};
+pub(crate) use stimuli::Stimulus;
 
 use super::HostId;
 use super::Line;
@@ -94,11 +101,13 @@ pub struct Scenario {
     pub(crate) nodes: Vec<NodeSpec>,
     settled: Vec<HostId>,
     timeline: Vec<(Duration, Action)>,
+    /// For each action of the timeline, the stimulus to which it belongs.
+    stimuli: Vec<Option<Stimulus>>,
     services: Vec<Service>,
     pub(crate) callers: Vec<Caller>,
     calm: Option<Duration>,
     lasts: Duration,
-    expectations: Vec<Expectation>,
+    pub(crate) expectations: Vec<Expectation>,
 }
 
 impl Scenario {
@@ -119,6 +128,7 @@ impl Scenario {
             nodes: Vec::new(),
             settled: Vec::new(),
             timeline: Vec::new(),
+            stimuli: Vec::new(),
             services: Vec::new(),
             callers: Vec::new(),
             calm: None,
@@ -172,8 +182,7 @@ impl Scenario {
     pub fn nodes(mut self, count: usize, config: &Config, apart: Duration) -> Self {
         for spec in cluster(count, config) {
             let number = self.nodes.len();
-            self.timeline
-                .push((apart * u32::try_from(number).unwrap_or(u32::MAX), Action::Start(HostId(number))));
+            self = self.at(apart * u32::try_from(number).unwrap_or(u32::MAX), Action::Start(HostId(number)));
             self.nodes.push(spec);
         }
         self
@@ -207,8 +216,21 @@ impl Scenario {
 
     /// Adds `action` to the timeline at this time.
     #[must_use]
-    pub fn at(mut self, time: Duration, action: Action) -> Self {
+    pub fn at(self, time: Duration, action: Action) -> Self {
+        let stimulus = stimuli::of_action(time, &action);
+        self.at_for(time, action, stimulus)
+    }
+
+    /// Like [`Self::at`], for an action of this stimulus, or of none.
+    pub(crate) fn at_for(mut self, time: Duration, action: Action, stimulus: Option<Stimulus>) -> Self {
         self.timeline.push((time, action));
+        self.stimuli.push(stimulus);
+        self
+    }
+
+    /// Lets the actions so far have no effect, as happens to some that are drawn at random.
+    pub(crate) fn without_stimuli(mut self) -> Self {
+        self.stimuli.fill(None);
         self
     }
 
@@ -241,7 +263,7 @@ impl Scenario {
         self
     }
 
-    /// Adds an expectation.
+    /// Adds an expectation. A run then also fails if a load has no effect, or if no fault has any.
     #[must_use]
     pub fn expect(mut self, expectation: Expectation) -> Self {
         self.expectations.push(expectation);
@@ -363,15 +385,15 @@ impl Scenario {
         if self.logged {
             world.log();
         }
-        for (time, action) in &self.timeline {
-            world.at(Instant::START + *time, action.clone());
-        }
-        let last = self.timeline.iter().map(|(time, _)| *time).max().unwrap_or_default();
-        let calm = self.calm.unwrap_or(last);
+        let actions: Vec<_> = self
+            .timeline
+            .iter()
+            .map(|(time, action)| world.schedule(Instant::START + *time, action.clone()))
+            .collect();
+        let calm = self.calm();
         let slice = (self.lasts / SLICES).max(Duration::from_millis(1));
         run_until(&mut world, Instant::START + calm, slice, watch);
-        let patience = self.expectations.iter().filter_map(Expectation::patience).max().unwrap_or_default();
-        let until = world.now() + patience.max(self.lasts.saturating_sub(calm));
+        let until = world.now() + self.patience().max(self.lasts.saturating_sub(calm));
         let converged = loop {
             let left = until.since(world.now());
             match world.run_until_converged(left.min(slice)) {
@@ -384,7 +406,23 @@ impl Scenario {
         if converged.is_ok() && world.converged().is_ok() {
             world.verify();
         }
-        Report::new(self, &mut world, converged)
+        Report::new(self, world, &actions, converged)
+    }
+
+    /// The time from which convergence is measured.
+    fn calm(&self) -> Duration {
+        self.calm.or_else(|| self.timeline.iter().map(|(time, _)| *time).max()).unwrap_or_default()
+    }
+
+    /// Does no action follow [`Self::calm`]? Then a cluster that has converged must stay so.
+    fn ends_calm(&self) -> bool {
+        let calm = self.calm();
+        self.timeline.iter().all(|(time, _)| *time <= calm)
+    }
+
+    /// How long after [`Self::calm`] the expectations wait for convergence.
+    fn patience(&self) -> Duration {
+        self.expectations.iter().filter_map(Expectation::patience).max().unwrap_or_default()
     }
 }
 

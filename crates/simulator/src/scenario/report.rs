@@ -1,8 +1,9 @@
 //! The results of a run.
 
-use super::{GroupFigures, Scenario};
+use super::{GroupFigures, Scenario, expect, stimuli};
 use crate::model::NodeName;
 use crate::oracle::{Difference, Distribution};
+use crate::world::ActionId;
 use crate::{Action, Journal, Metrics, Requests, Sample, Spread, Traffic, Withdrawals, World};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -108,14 +109,16 @@ pub struct Report {
     pub trace_hash: u64,
     /// Number of events in the trace.
     pub steps: u64,
-    /// Descriptions of the expectations that were not met.
+    /// Descriptions of the expectations that were not met or cannot fail, and of the faults, loads and callers
+    /// that had no effect. Empty without expectations.
     pub failures: Vec<String>,
 }
 
 impl Report {
     pub(super) fn new(
         scenario: &Scenario,
-        world: &mut World,
+        mut world: World,
+        actions: &[ActionId],
         converged: Result<Duration, Difference>,
     ) -> Self {
         let (observers, samples) = world.take_samples();
@@ -145,7 +148,7 @@ impl Report {
             members_alive_min: world.members_alive_min(),
             wrong_views: world.wrong_views(),
             line_bytes: world.line_bytes(),
-            linked: world.linked_after().clone(),
+            linked: Distribution::default(),
             refused_commands: world.refused_commands(),
             requests: world.requests(),
             withdrawals: world.withdrawals(),
@@ -164,9 +167,21 @@ impl Report {
         report.groups = scenario
             .groups
             .iter()
-            .map(|(name, hosts)| GroupFigures::of(name, hosts, &report, world))
+            .map(|(name, hosts)| GroupFigures::of(name, hosts, &report, &world))
             .collect();
-        report.failures = scenario.expectations.iter().filter_map(|e| e.judge(&report).err()).collect();
+        if scenario.has_expectations() {
+            report.failures = stimuli::without_effect(scenario, actions, &world);
+        }
+        let aftermath = world.finish();
+        report.metrics.propagation.merge(&aftermath.propagation);
+        report.linked = aftermath.linked;
+        // Views agree for a moment after a fault that nobody has noticed yet. That is no convergence.
+        if let (Ok(_), Some(difference), true) =
+            (&report.converged, aftermath.difference, scenario.ends_calm())
+        {
+            report.converged = Err(difference);
+        }
+        report.failures.extend(expect::unmet(scenario, &report));
         report
     }
 

@@ -125,7 +125,7 @@ impl World {
         let now = self.now();
         self.node_mut(host).faulty = true;
         if !before {
-            self.oracle.paused(host, true);
+            self.oracle.paused(host, true, now);
             if measured {
                 self.oracle.silenced(host, now);
             }
@@ -135,7 +135,7 @@ impl World {
     fn end_silence(&mut self, host: HostId) {
         if !self.is_silenced(host) {
             self.node_mut(host).excused_until = self.now() + EXCUSED_AFTER_FAULT;
-            self.oracle.paused(host, false);
+            self.oracle.paused(host, false, self.now());
             self.resolve_again(host);
         }
     }

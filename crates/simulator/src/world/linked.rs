@@ -14,20 +14,28 @@ use std::time::Duration;
 /// When instances were registered, and how long other clusters took to see them.
 #[derive(Default)]
 pub(super) struct LinkDelays {
-    registered: BTreeMap<Arrived, Instant>,
+    registered: BTreeMap<Arrived, (HostId, Instant)>,
+    /// By host and id of the instance.
+    deregistered: BTreeMap<(HostId, String), Instant>,
     took: Distribution,
 }
 
 impl LinkDelays {
     /// An operator gave this command on a host.
-    pub(super) fn note(&mut self, spec: &NodeSpec, command: &LocalCommand, now: Instant) {
-        if let (LocalCommand::RegisterService { definition, .. }, false) = (command, spec.links.is_empty()) {
+    pub(super) fn note(&mut self, host: HostId, spec: &NodeSpec, command: &LocalCommand, now: Instant) {
+        if spec.links.is_empty() {
+            return;
+        }
+        if let LocalCommand::DeregisterService(id) = command {
+            self.deregistered.insert((host, id.as_str().to_owned()), now);
+        } else if let LocalCommand::RegisterService { definition, .. } = command {
             let arrived = Arrived {
                 cluster: spec.cluster.clone(),
                 service: definition.service.name.as_str().to_owned(),
                 id: definition.service.id.as_str().to_owned(),
             };
-            self.registered.entry(arrived).or_insert(now);
+            self.deregistered.remove(&(host, arrived.id.clone()));
+            self.registered.entry(arrived).or_insert((host, now));
         }
     }
 }
@@ -67,6 +75,43 @@ impl World {
         &self.arrivals.took
     }
 
+    /// Like [`Self::linked_after`], with the readers that have not seen an instance. They count as missing, or
+    /// with the lifetime of the instance if it was deregistered.
+    pub(super) fn linked_with_missing(&mut self) -> Distribution {
+        let mut took = self.linked_after().clone();
+        for reader in self.hosts() {
+            if !self.is_live(reader) {
+                continue;
+            }
+            let HostProgram::Shoal(_, Some(linked)) =
+                self.program(reader).expect("a live host has a process")
+            else {
+                continue;
+            };
+            let (spec, started) = (&self.node(reader).spec, self.engine.host(reader).started);
+            for (instance, (owner, at)) in &self.arrivals.registered {
+                let is_read = spec.reads.contains(&instance.service)
+                    && spec.links.iter().any(|(cluster, _)| *cluster == instance.cluster);
+                if !is_read || started > *at || linked.has_seen(instance) {
+                    continue;
+                }
+                match self.arrivals.deregistered.get(&(*owner, instance.id.clone())) {
+                    Some(ended) => took.add(ended.since(*at)),
+                    None if self
+                        .node(*owner)
+                        .reference
+                        .services()
+                        .any(|it| it.id.as_str() == instance.id) =>
+                    {
+                        took.add_missing(usize::from(self.is_live(*owner)));
+                    }
+                    None => {}
+                }
+            }
+        }
+        took
+    }
+
     /// Does this host speak with another cluster on behalf of its own?
     pub fn speaks(&mut self, host: HostId) -> bool {
         self.engine.process_mut(host).and_then(HostProgram::linked_mut).is_some_and(|linked| linked.speaks())
@@ -99,8 +144,8 @@ impl World {
     pub(super) fn note_arrivals(&mut self, host: HostId) {
         let Some(linked) = self.engine.process_mut(host).and_then(HostProgram::linked_mut) else { return };
         for (arrived, seen_at) in std::mem::take(&mut linked.arrived) {
-            // Instances that existed at the start of a settled cluster were never registered.
-            if let Some(at) = self.arrivals.registered.get(&arrived) {
+            // Instances that existed at the start of a settled cluster were never registered, or only again later.
+            if let Some((_, at)) = self.arrivals.registered.get(&arrived).filter(|(_, at)| *at <= seen_at) {
                 self.arrivals.took.add(seen_at.since(*at));
             }
         }

@@ -2,7 +2,7 @@
 //!
 //! Each load draws from its own random stream.
 
-use super::{PlannedEvent, World};
+use super::{ActionOutcome, PlannedEvent, World};
 use crate::model::{
     CheckDefinition, CheckId, CheckKind, CheckStatus, InstanceId, Instant, LocalCommand, ServiceDefinition,
     ServiceName, ServiceRecord,
@@ -23,11 +23,19 @@ pub(super) struct RunningLoad {
     rng: SmallRng,
     ends: Option<Instant>,
     fired: u64,
+    /// The most that any of its commands has achieved.
+    pub(super) outcome: ActionOutcome,
 }
 
 impl RunningLoad {
     pub(super) fn new(seed: u64, number: usize, load: Load) -> Self {
-        Self { load, rng: seed::stream(seed, "load", number as u64), ends: None, fired: 0 }
+        Self {
+            load,
+            rng: seed::stream(seed, "load", number as u64),
+            ends: None,
+            fired: 0,
+            outcome: ActionOutcome::Ignored,
+        }
     }
 }
 
@@ -57,17 +65,16 @@ impl World {
         let host = (!hosts.is_empty()).then(|| hosts[running.rng.random_range(0..hosts.len())]);
         let Some(host) = host.filter(|h| self.is_live(*h)) else { return };
         let most = INSTANCES_MAX.max(at_once);
-        if let Some(command) = self.draw_command(host, kind, &format!("load{number}-{fired}"), most, draw)
-            && self.command(host, &command).is_err()
-        {
-            self.refused_commands += 1;
-        }
-        if kind == LoadKind::Tags {
-            let tags = BTreeMap::from([("drawn".to_owned(), draw.to_string())]);
-            if self.set_tags(host, tags).is_err() {
-                self.refused_commands += 1;
+        let result = match self.draw_command(host, kind, &format!("load{number}-{fired}"), most, draw) {
+            Some(command) => self.command(host, &command),
+            None if kind == LoadKind::Tags => {
+                self.set_tags(host, BTreeMap::from([("drawn".to_owned(), draw.to_string())]))
             }
-        }
+            None => return,
+        };
+        self.refused_commands += u64::from(result.is_err());
+        let outcome = if result.is_ok() { ActionOutcome::Applied } else { ActionOutcome::Refused };
+        self.loads[number].outcome = self.loads[number].outcome.max(outcome);
     }
 
     fn draw_command(

@@ -8,6 +8,8 @@
 
 mod action;
 mod describe;
+mod effects;
+mod ending;
 mod events;
 mod hinder;
 mod hostile;
@@ -26,6 +28,7 @@ mod settle;
 mod values;
 
 pub use action::Action;
+pub(crate) use effects::{ActionId, ActionOutcome};
 pub use hostile::HostileKind;
 pub(crate) use load::instance;
 pub use sample::{Sample, Spread};
@@ -88,6 +91,7 @@ pub struct World {
     oracle: Oracles,
     plans: BTreeMap<u64, PlannedEvent>,
     planned: u64,
+    actions: effects::ActionLog,
     loads: Vec<RunningLoad>,
     hostile: Vec<RunningHostile>,
     heartbeats: Vec<Heartbeats>,
@@ -122,6 +126,7 @@ impl World {
             oracle: Oracles::new(),
             plans: BTreeMap::new(),
             planned: 0,
+            actions: effects::ActionLog::default(),
             loads: Vec::new(),
             hostile: Vec::new(),
             heartbeats: Vec::new(),
@@ -279,11 +284,6 @@ impl World {
         self.oracle.reset_metrics();
     }
 
-    /// Removes and returns the measurements so far.
-    pub(crate) fn take_metrics(&mut self) -> Metrics {
-        self.oracle.take_metrics()
-    }
-
     /// Counts batches of membership changes from `at` on. Earlier ones are discarded.
     pub fn count_batches_from(&mut self, at: Instant) {
         self.plan(at, PlannedEvent::CountBatches);
@@ -409,7 +409,7 @@ impl World {
             self.violated(host, &what);
         }
         if self.is_starved(host) {
-            self.oracle.paused(host, true);
+            self.oracle.paused(host, true, now);
         }
         self.engine.start(host, program);
         self.handle_events();
@@ -563,7 +563,7 @@ impl World {
         node.disk.local = state;
         node.reference.expire(now);
         node.reference.apply(command, now);
-        self.arrivals.note(&self.nodes[host.index()].spec, command, now);
+        self.arrivals.note(host, &self.nodes[host.index()].spec, command, now);
         self.handle_events();
         self.compare_touched(host, command);
         Ok(())

@@ -24,6 +24,13 @@ pub(super) struct Heartbeats {
     next: usize,
 }
 
+impl Heartbeats {
+    /// Does the program at this port report?
+    pub(super) fn include(&self, host: HostId, port: u16) -> bool {
+        self.programs.iter().any(|program| (program.0, program.1) == (host, port))
+    }
+}
+
 impl World {
     /// Lets programs report to their checks and call each other. Use it once, at the start, when all hosts are
     /// there.
@@ -73,7 +80,7 @@ impl World {
     }
 
     /// The ports of the host's programs: all, or those of one service.
-    fn ports(&self, host: HostId, service: Option<&str>) -> Vec<u16> {
+    pub(super) fn ports(&self, host: HostId, service: Option<&str>) -> Vec<u16> {
         let instances = self.node(host).spec.services.iter().map(|definition| &definition.service);
         let wanted = instances.filter(|instance| service.is_none_or(|name| instance.name.as_str() == name));
         wanted.map(|instance| instance.port).collect()

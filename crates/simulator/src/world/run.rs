@@ -126,7 +126,7 @@ impl World {
                 self.after_wake(host);
             }
             EngineStep::Plan(number) => match self.plans.remove(&number) {
-                Some(PlannedEvent::Act(action)) => self.act(&action),
+                Some(PlannedEvent::Act(action)) => self.perform(number, &action),
                 Some(PlannedEvent::Load(load)) => self.fire(load),
                 Some(PlannedEvent::Hostile(number)) => self.attack(number),
                 Some(PlannedEvent::Heartbeat(number)) => self.beat(number),

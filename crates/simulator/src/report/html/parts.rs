@@ -6,6 +6,7 @@ use crate::report::table::ratio;
 use crate::report::{Outcome, Run};
 use crate::scenario::{FIGURES, FigureKind, GroupFigures, Unit};
 use serde::Serialize;
+use std::collections::BTreeSet;
 
 /// Figures that are shown as tiles if they apply, in this order.
 const TILES: [&str; 12] = [
@@ -108,6 +109,7 @@ pub(super) fn verdict(outcome: &Outcome, failed: usize) -> String {
     match (outcome.runs.len(), failed) {
         (0, _) => "Nothing was run".to_owned(),
         (_, 0) if !expects_anything(outcome) => "The scenario has no expectations".to_owned(),
+        (runs @ 2.., 0) if !all_expect(outcome) => format!("None of {runs} runs failed"),
         (1, 0) => "The run met every expectation".to_owned(),
         (1, _) => "The run failed".to_owned(),
         (runs, 0) => format!("All {runs} runs met every expectation"),
@@ -118,6 +120,13 @@ pub(super) fn verdict(outcome: &Outcome, failed: usize) -> String {
 pub(super) fn expects_anything(outcome: &Outcome) -> bool {
     let mut reports = outcome.runs.iter().filter_map(Run::whole).peekable();
     reports.peek().is_none() || reports.any(|report| report.expectations > 0)
+}
+
+/// Is each run known to have had expectations? All seeds of a point and mode have the same.
+fn all_expect(outcome: &Outcome) -> bool {
+    let judged = outcome.runs.iter().filter(|run| run.whole().is_some_and(|it| it.expectations > 0));
+    let judged: BTreeSet<_> = judged.map(|run| (&run.mode, &run.parameters)).collect();
+    outcome.runs.iter().all(|run| judged.contains(&(&run.mode, &run.parameters)))
 }
 
 /// The figures of each group of hosts, in the first run of each mode.
