@@ -1,12 +1,10 @@
 //! The scenario files in this directory. Each must be valid, and a small sample of its runs must meet its
-//! expectations.
+//! expectations. The sample exercises every table of expectations.
 
 use shoal::sim::Mode;
 use shoal::sim::file::{Point, ScenarioFile, parse};
 use std::path::{Path, PathBuf};
 
-/// Largest number of grid points that are run for a file.
-const POINTS_MAX: usize = 2;
 /// Largest number of seeds that are run for a file.
 const SEEDS_MAX: u64 = 3;
 
@@ -42,23 +40,57 @@ fn every_file_is_valid_and_has_a_description() {
 #[test]
 fn sample_of_every_file_meets_its_expectations() {
     for file in files() {
-        for point in few(file.grid.sample()) {
+        for (point, mode) in runs(&file).unwrap_or_else(|error| panic!("{error}")) {
             for seed in 1..=file.sample_seeds.min(SEEDS_MAX) {
-                let mut line = format!("shoal simulate simulations/{}.toml --seed {{seed}}", file.name);
+                let mut line = format!(
+                    "shoal simulate simulations/{}.toml --seed {{seed}} --mode {}",
+                    file.name,
+                    mode.word()
+                );
                 for (name, value) in point.words() {
                     line.push_str(&format!(" --set {name}={value}"));
                 }
-                let scenario = file.scenario(&point, Mode::Shoal, seed).expect("it was checked");
+                let scenario = file.scenario(&point, mode, seed).expect("it was checked");
+                assert!(scenario.has_expectations(), "nothing is checked by {line}");
                 scenario.replayed_by(&line).run(seed).assert_met();
             }
         }
     }
 }
 
-/// The first and the last point. In a grid these are usually the mildest and the most severe.
-fn few(mut points: Vec<Point>) -> Vec<Point> {
-    if points.len() > POINTS_MAX {
-        points.drain(1..points.len() - 1);
+#[test]
+fn table_that_the_sample_cannot_exercise_is_an_error() {
+    let text = r#"
+        lasts = "5s"
+        grid.n = [3, 4]
+        grid_sample.n = [3]
+        nodes = [{ count = "$n" }]
+        expect."n=4".wrong_views = 0"#;
+    let error = runs(&parse("example.toml", text).expect("valid")).expect_err("n=4 is not in the sample");
+    assert!(error.contains(r#"[expect."n=4"]"#), "{error}");
+}
+
+/// The runs for a file: the first and the last point of its sample, which are usually the mildest and the most
+/// severe, and the fewest others that exercise the remaining tables of expectations.
+fn runs(file: &ScenarioFile) -> Result<Vec<(Point, Mode)>, String> {
+    let sample = file.grid.sample();
+    let unchecked = |(point, mode): &(Point, Mode)| {
+        file.unchecked_tables(std::slice::from_ref(point), &[*mode]).unwrap_or_else(|error| panic!("{error}"))
+    };
+    let mut runs: Vec<_> = [&sample[0], &sample[sample.len() - 1]].map(|it| (it.clone(), Mode::Shoal)).into();
+    runs.dedup();
+    let candidates: Vec<_> =
+        sample.iter().flat_map(|point| file.modes.iter().map(|mode| (point.clone(), *mode))).collect();
+    let mut open = file.unchecked_tables(&[], &[]).map_err(|error| error.to_string())?;
+    runs.retain(|run| file.is_swarm || unchecked(run) != open);
+    loop {
+        open.retain(|table| runs.iter().all(|run| unchecked(run).contains(table)));
+        if open.is_empty() {
+            return Ok(runs);
+        }
+        let left_by = |run: &&(Point, Mode)| unchecked(run).iter().filter(|it| open.contains(it)).count();
+        let best = candidates.iter().min_by_key(left_by).filter(|best| left_by(best) < open.len());
+        let error = || format!("{}: no run of the sample exercises {}", file.name, open.join(", "));
+        runs.push(best.ok_or_else(error)?.clone());
     }
-    points
 }
