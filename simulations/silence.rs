@@ -39,9 +39,12 @@ fn opinions<'a>(
         .map(|it| is_avoided(&it))
 }
 
+/// Runs until the condition holds, and fails if that takes more than a minute.
+#[track_caller]
 fn time_until(world: &mut World, is_done: impl Fn(&World) -> bool) -> Duration {
     let began = world.now();
-    while !is_done(world) && world.now().since(began) < secs(60) {
+    while !is_done(world) {
+        assert!(world.now().since(began) < secs(60), "it never happened\nreplay: {}", world.replay());
         world.run_for(ms(5));
     }
     world.now().since(began)
@@ -102,23 +105,42 @@ fn agent_that_hangs_or_restarts_keeps_its_host_in_use() {
     });
 }
 
+/// Cuts off a third of the cluster until both sides avoid each other, and heals the cut. Returns what the agents
+/// of each side show for the other side shortly afterwards.
+fn views_after_a_cut(name: &str, seed: u64) -> Vec<(HostId, Member)> {
+    let (mut world, hosts) = calm(name, seed, 0);
+    let (few, most) = hosts.split_at(hosts.len() / 3);
+    world.partition(&[few, most]);
+    let took = time_until(&mut world, |world| {
+        opinions(world, few, most).chain(opinions(world, most, few)).all(|avoids| avoids)
+    });
+    println!("other side avoided after {} ms", took.as_millis());
+    assert!(took <= secs(3), "{took:?}");
+    assert!(!opinions(&world, few, few).chain(opinions(&world, most, most)).any(|avoids| avoids));
+    world.heal();
+    // In a large cluster the accusations from the cut take longer to be refuted.
+    world.run_for(secs(2).max(ms(20 * hosts.len() as u64)));
+    let pairs = few.iter().flat_map(|a| most.iter().flat_map(move |b| [(*a, *b), (*b, *a)]));
+    pairs.map(|(by, host)| (by, seen(&world, by, host).expect("no member is forgotten"))).collect()
+}
+
 #[test]
-fn third_of_the_cluster_that_is_cut_off_is_avoided_at_once_and_only_meanwhile() {
+fn third_of_the_cluster_that_is_cut_off_is_avoided_at_once_and_used_when_alive_again() {
     each_seed(5, |seed| {
-        let (mut world, hosts) = calm("third_of_the_cluster", seed, 0);
-        let (few, most) = hosts.split_at(hosts.len() / 3);
-        world.partition(&[few, most]);
-        let took = time_until(&mut world, |world| {
-            opinions(world, few, most).chain(opinions(world, most, few)).all(|avoids| avoids)
-        });
-        println!("other side avoided after {} ms", took.as_millis());
-        assert!(took <= secs(3), "{took:?}");
-        assert!(!opinions(&world, few, few).chain(opinions(&world, most, most)).any(|avoids| avoids));
-        world.heal();
-        // In a large cluster the accusations from the cut take longer to be refuted.
-        world.run_for(secs(2).max(ms(20 * hosts.len() as u64)));
-        let all = few.iter().flat_map(|by| most.iter().filter_map(|host| seen(&world, *by, *host)));
-        assert_eq!(all.filter(|it| it.status == MemberStatus::Alive && is_avoided(it)).count(), 0);
+        for (by, member) in views_after_a_cut("third_of_the_cluster", seed) {
+            let is_right = member.status == MemberStatus::Suspect || !is_avoided(&member);
+            assert!(is_right, "{by:?} shows {member:?}");
+        }
+    });
+}
+
+#[test]
+#[ignore = "fails because of a protocol bug: a few members stay suspect and avoided for up to 40 s after the heal"]
+fn no_member_stays_suspect_after_a_cut_has_healed() {
+    each_seed(5, |seed| {
+        for (by, member) in views_after_a_cut("no_member_stays_suspect", seed) {
+            assert!(member.status == MemberStatus::Alive && !is_avoided(&member), "{by:?} shows {member:?}");
+        }
     });
 }
 
@@ -128,7 +150,9 @@ fn host_that_missed_the_notice_is_used_again_when_it_answers() {
         let (mut world, hosts) = calm("host_that_missed_the_notice", seed, 0);
         let (cut, others) = hosts.split_at(1);
         world.partition(&[cut, others]);
-        time_until(&mut world, |world| opinions(world, others, cut).all(|avoids| avoids));
+        let took = time_until(&mut world, |world| opinions(world, others, cut).all(|avoids| avoids));
+        // Later it would be avoided because of its verdict, and the rest would test a rejoin.
+        assert!(took <= secs(3), "avoided after {took:?}");
         world.run_for(ms(100));
         world.heal();
         let took = time_until(&mut world, |world| !opinions(world, others, cut).any(|avoids| avoids));
