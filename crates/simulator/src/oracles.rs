@@ -76,6 +76,10 @@ impl Oracles {
         self.all.iter_mut().for_each(|oracle| oracle.ignore_writes_after(end));
     }
 
+    pub(crate) fn entries_agree(&self) -> bool {
+        self.all.iter().all(Oracle::entries_agree)
+    }
+
     pub(crate) fn count_missing_writes(&mut self) {
         self.all.iter_mut().for_each(Oracle::count_missing_writes);
     }

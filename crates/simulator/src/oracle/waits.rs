@@ -47,6 +47,11 @@ impl Oracle {
         self.writes_until = Some(end);
     }
 
+    /// Do all agents show the expected entries?
+    pub(crate) const fn entries_agree(&self) -> bool {
+        self.catalog.wrong() == 0
+    }
+
     /// Counts the writes that agents still lack as missing. Call it once, when the run is over.
     pub(crate) fn count_missing_writes(&mut self) {
         for owner in (0..self.owners.len()).map(OwnerIx) {

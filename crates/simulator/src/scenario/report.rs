@@ -172,13 +172,11 @@ impl Report {
         if scenario.has_expectations() {
             report.failures = stimuli::without_effect(scenario, actions, &world);
         }
-        let aftermath = world.finish();
+        // Views agree for a moment after a fault that nobody has noticed yet. That is no convergence.
+        let aftermath = world.finish(report.converged.is_ok() && scenario.ends_calm());
         report.metrics.propagation.merge(&aftermath.propagation);
         report.linked = aftermath.linked;
-        // Views agree for a moment after a fault that nobody has noticed yet. That is no convergence.
-        if let (Ok(_), Some(difference), true) =
-            (&report.converged, aftermath.difference, scenario.ends_calm())
-        {
+        if let Some(difference) = aftermath.difference {
             report.converged = Err(difference);
         }
         report.failures.extend(expect::unmet(scenario, &report));
