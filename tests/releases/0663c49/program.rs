@@ -68,6 +68,7 @@ pub(crate) async fn run_nodes(data: &Path) -> Result<(), Box<dyn std::error::Err
     let mut messages: Messages = one.subscribe("reload");
     assert!(matches!(events.next().await, Some(Event::Members(_))));
     assert!(matches!(values.next().await, Some(ValueEvent::Values(none)) if none.is_empty()));
+    // Corrected after it was recorded as 1: the release counts this node too (`.ci/release test 0663c49`).
     assert_eq!(two.join([one.addr()]).await?, 2);
     assert!(matches!(events.next().await, Some(Event::Joined(member)) if member.name() == "two"));
 
