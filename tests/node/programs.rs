@@ -1,7 +1,7 @@
 //! Three programs on five nodes, through a kill, a pause, a cut and a leave in random order: the cache and the worker pool
 //! of the examples, and a web service. `RUNS=200 cargo test --test node programs -- --nocapture` makes more runs.
 
-#![allow(clippy::print_stdout, reason = "tests")]
+#![allow(clippy::print_stdout, clippy::unwrap_used, reason = "tests")]
 
 #[allow(dead_code, reason = "its `main`")]
 #[path = "../../examples/sharded_cache.rs"]
