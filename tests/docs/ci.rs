@@ -89,7 +89,7 @@ fn mistakes_run_nothing() {
     let cases: [(&str, &[&str], &str); 6] = [
         (STEPS, &["lints", "dsn"], "'dsn' is not a step: expected one of build lints dns package"),
         (STEPS, &[""], "'' is not a step"),
-        (STEPS, &["--release", "dns"], "'--release' is not a step"),
+        (STEPS, &["--release", "dns"], "'--release': expected --release or --list alone"),
         ("step a landing x b true; step b landing x - true", &[], "declared before it"),
         ("step a release x - true; step b landing x a true", &[], "needs release step a"),
         ("step a landing x - echo ran a", &[], "expected NAME TIER LANE NEEDS COMMAND"),
