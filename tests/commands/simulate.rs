@@ -313,3 +313,31 @@ fn summary_claims_only_what_was_checked() {
     let (code, _, err) = run(&[&dir.file("typo.toml", &CRASH.replace("[expect]", "[expect.\"n=4\"]"))]);
     assert!(code == 2 && err.contains("n is one of 3, 5"), "{err}");
 }
+
+#[test]
+fn summary_names_a_rollout_that_outlasts_the_run() {
+    let dir = Dir::new();
+    let rollout = |apart: &str| {
+        let text = format!(
+            r#"lasts = "20s"
+            nodes = [{{ count = 4, start = "settled" }}]
+            faults = [{{ at = "2s", do = "restart", nodes = "all", apart = "{apart}" }}]
+            expect.false_failures_total = 0"#
+        );
+        run(&[&dir.file("rollout.toml", &text), "-q"]).1
+    };
+    let (whole, partial) = (rollout("5s"), rollout("10s"));
+    assert!(whole.ends_with("1 run met all expectations\n"), "{whole}");
+    let notice = "the last nodes of fault 1 (restart, line 3), due by 32s in a run of 20s";
+    assert!(partial.contains(notice) && !partial.contains("met all"), "{partial}");
+}
+
+#[test]
+fn failure_of_an_earlier_file_is_in_the_last_line() {
+    let dir = Dir::new();
+    let (bad, good) = (dir.file("bad.toml", &CRASH.replace("> 1s", "> 19s")), dir.file("good.toml", CRASH));
+    let (code, out, _) = run(&[&bad, &good, "-q"]);
+    assert!(code == 1 && out.ends_with("1 of 2 files failed: bad\n"), "{out}");
+    let (_, out, _) = run(&[&bad, &good, "-q", "--format", "json"]);
+    assert_eq!(out.lines().map(|line| outcome(line)["ok"].clone()).collect::<Vec<_>>(), [false, true]);
+}

@@ -107,7 +107,7 @@ pub struct Simulate {
     #[arg(long, requires = "out")]
     fresh: bool,
 
-    /// Output format
+    /// Output format; JSON has one object for each file, on a line of its own
     #[arg(long, value_enum, value_name = "FORMAT", default_value_t = OutputFormat::Table)]
     format: OutputFormat,
 
@@ -152,7 +152,18 @@ pub(super) async fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result
             output.line(format_args!("\nside by side, medians:\n{table}"))?;
         }
     }
-    Ok(if results.iter().any(Results::has_failed) { Exit::No } else { Exit::Done })
+    let failed = planned.iter().zip(&results).filter(|(_, results)| results.has_failed());
+    let failed: Vec<&str> = failed.map(|(one, _)| one.file.name.as_str()).collect();
+    // Otherwise the last line could be the success of the last file.
+    if !failed.is_empty() && planned.len() > 1 && !output.is_json() {
+        output.line(format_args!(
+            "\n{} of {} files failed: {}",
+            failed.len(),
+            planned.len(),
+            failed.join(", ")
+        ))?;
+    }
+    Ok(if failed.is_empty() { Exit::Done } else { Exit::No })
 }
 
 /// Runs what is planned and not yet saved, and writes the reports. With `prints`, prints the results of each file as soon

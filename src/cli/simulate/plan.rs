@@ -18,7 +18,7 @@ pub(super) struct PlannedScenario {
     pub(super) modes: Vec<String>,
     /// The first seed and the number of seeds.
     pub(super) seeds: (u64, u64),
-    /// The tables of expectations that apply to none of the planned runs.
+    /// The tables of expectations that apply to none of the planned runs, and the faults that they are too short for.
     pub(super) unchecked: Vec<String>,
     /// The question that the scenario answers about the file at `path`.
     question: Option<String>,
@@ -150,7 +150,7 @@ impl PlannedScenario {
         }
         let named: Vec<Mode> = modes.iter().filter_map(|mode| Mode::named(mode)).collect();
         let unchecked = file.unchecked_tables(&points, &named);
-        let planned = Self {
+        let mut planned = Self {
             unchecked: unchecked.map_err(|error| CliFailure::usage(error.to_string()))?,
             path: path.to_owned(),
             points,
@@ -163,7 +163,12 @@ impl PlannedScenario {
         // A value from --set may be invalid for the scenario. Find that out before the runs start.
         for point in 0..planned.points.len() {
             for mode in 0..planned.modes.len() {
-                planned.scenario(RunIndex { file: 0, point, mode, seed: planned.seeds.0 })?;
+                let scenario = planned.scenario(RunIndex { file: 0, point, mode, seed: planned.seeds.0 })?;
+                for fault in scenario.faults_cut_short() {
+                    if !planned.unchecked.contains(fault) {
+                        planned.unchecked.push(fault.clone());
+                    }
+                }
             }
         }
         Ok(planned)

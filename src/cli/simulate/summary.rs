@@ -71,7 +71,7 @@ pub(super) fn print(
         )?;
     }
     if !planned.unchecked.is_empty() {
-        output.line(format_args!("not checked in these runs: {}", planned.unchecked.join(", ")))?;
+        output.line(format_args!("not checked in these runs: {}", planned.unchecked.join("; ")))?;
     }
     if failed.is_empty() {
         return output.line(verdict(planned, runs.len()));

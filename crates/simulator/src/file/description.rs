@@ -4,8 +4,11 @@ use super::tree::{LocatedValue, TomlTable, TomlValue};
 
 /// The number that the first line of an included file gets. No file has this many lines.
 pub(super) const FIRST_LINE: usize = 1 << 30;
-/// The keys that describe a cluster. Other keys of an included file describe what happens to it, and are left out.
-const KEYS: [&str; 10] = [
+/// The keys that describe a cluster, and the size of its runs. Other keys of an included file describe what happens to
+/// the cluster, and are ignored.
+const KEYS: [&str; 12] = [
+    "lasts",
+    "seeds",
     "grid",
     "grid_sample",
     "network",

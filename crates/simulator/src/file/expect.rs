@@ -20,7 +20,8 @@ use crate::model::parse_duration;
 use crate::scenario::{Bound, FIGURES, FigureKind, Relation, Unit, bounds_on};
 use crate::{Expectation, Mode, Scenario};
 
-const BOUND_WANT: &str = r#"a number, or a text such as "< 4.0", "<= 10s" (for times), ">= 17" or "= 1""#;
+const BOUND_WANT: &str =
+    r#"a number, or a text such as "< 4.0", "<= 10s" (for times), "< 1%" (for shares), ">= 17" or "= 1""#;
 
 /// `[expect]`, or one of the tables in it.
 pub(super) struct ExpectTable {
@@ -209,6 +210,8 @@ fn bound(item: &LocatedValue, figure: &FigureKind) -> Option<(Option<Relation>, 
     let rest = rest.trim();
     let number = rest.parse::<f64>().ok().filter(|number| number.is_finite());
     let time = || parse_duration(rest).filter(|_| figure.unit == Unit::Seconds);
-    let value = number.or_else(|| time().map(|time| time.as_secs_f64()))?;
+    let percent = || rest.strip_suffix('%')?.trim().parse::<f64>().ok().filter(|it| it.is_finite());
+    let share = || percent().filter(|_| figure.unit == Unit::Share).map(|percent| percent / 100.0);
+    let value = number.or_else(|| time().map(|time| time.as_secs_f64())).or_else(share)?;
     Some((relation, value))
 }

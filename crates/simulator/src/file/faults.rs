@@ -96,6 +96,8 @@ pub(super) struct Faults<'a> {
     /// The number of nodes in its last selection.
     selected: Cell<usize>,
     timeline: Timeline,
+    /// Descriptions of what the run is too short for.
+    cut_short: Vec<String>,
 }
 
 impl<'a> Faults<'a> {
@@ -119,6 +121,7 @@ impl<'a> Faults<'a> {
             draw: Draw::new(seed, "", 0),
             selected: Cell::new(0),
             timeline: Vec::new(),
+            cut_short: Vec::new(),
         }
     }
 
@@ -127,12 +130,12 @@ impl<'a> Faults<'a> {
         mut self,
         readers: Vec<TableReader<'_>>,
         parts: &mut IdleParts,
-    ) -> Result<Timeline, ScenarioFault> {
+    ) -> Result<(Timeline, Vec<String>), ScenarioFault> {
         for (number, mut reader) in (0..).zip(readers) {
             self.fault(&mut reader, number, parts)?;
             reader.finish()?;
         }
-        Ok(self.timeline)
+        Ok((self.timeline, self.cut_short))
     }
 
     fn fault(
@@ -156,6 +159,11 @@ impl<'a> Faults<'a> {
         schedule.check(reader, kind, &effect, self.timeline.len())?;
         let idle = self.why_idle(reader, kind, &effect, &schedule);
         let name = format!("fault {} ({kind}, line {})", number + 1, reader.line());
+        let last = schedule.reaches_last_by(self.selected.get());
+        if schedule.apart.is_some() && (last > self.lasts || last == self.lasts && !self.can_run_on) {
+            let lasts = self.lasts;
+            self.cut_short.push(format!("the last nodes of {name}, due by {last:?} in a run of {lasts:?}"));
+        }
         let stimulus = idle.is_none().then(|| Stimulus::from(name));
         parts.record(format!("fault {number}"), idle);
         loop {

@@ -316,7 +316,7 @@ impl ScenarioFile {
         reader.item("expect");
         let expected = expect::of_run(&ExpectTable::all(table, &self.grid)?, point, mode)?;
         let can_run_on = expected.iter().any(ExpectKey::extends_run);
-        let faults = faults::Faults::new(&nodes, &base, lasts, can_run_on, seed)
+        let (faults, cut_short) = faults::Faults::new(&nodes, &base, lasts, can_run_on, seed)
             .read(reader.tables("faults")?, parts)?;
         let starts = nodes.starts.iter().any(|start| *start != Start::Never)
             || faults.iter().any(|(_, action, _)| matches!(action, Action::Start(_)));
@@ -352,6 +352,7 @@ impl ScenarioFile {
         for (from, load, stimulus) in loads {
             scenario = scenario.at_for(from, Action::Load(load), stimulus);
         }
+        scenario.cut_short = cut_short;
         Ok(expect::add(scenario, expected, parts))
     }
 

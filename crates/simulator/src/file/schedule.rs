@@ -52,6 +52,8 @@ struct Repetition {
 pub(super) struct FaultSchedule {
     /// The earliest time at which it can begin.
     pub(super) earliest: Duration,
+    /// The latest time at which it can begin.
+    latest: Duration,
     /// When it begins the next time.
     at: Duration,
     lasts: Option<Span>,
@@ -82,6 +84,7 @@ impl FaultSchedule {
         let repeat = repetition(reader, at.max, run_lasts)?;
         Ok(Self {
             earliest: at.min,
+            latest: at.max,
             at: at.draw(&mut rng),
             lasts,
             apart,
@@ -129,6 +132,12 @@ impl FaultSchedule {
     /// Whether the fault ends at the moment at which it begins.
     pub(super) fn has_no_duration(&self) -> bool {
         self.lasts.is_some_and(|span| span.max.is_zero())
+    }
+
+    /// The latest time at which its first occurrence can reach the last of so many nodes.
+    pub(super) fn reaches_last_by(&self, nodes: usize) -> Duration {
+        let steps = u32::try_from(nodes.saturating_sub(1)).unwrap_or(u32::MAX);
+        self.latest.saturating_add(self.apart.unwrap_or_default().max.saturating_mul(steps))
     }
 
     /// Whether repetitions have other nodes than the first time.

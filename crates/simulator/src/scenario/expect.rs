@@ -141,6 +141,9 @@ impl Expectation {
         let metrics = &report.metrics;
         match *self {
             Self::ConvergedWithin(want) => match &report.converged {
+                Ok(_) if report.linked.missing() > 0 => {
+                    Err(format!("no convergence: {}", why_never("converged_s", report)))
+                }
                 Ok(took) if *took <= want => Ok(()),
                 Ok(took) => Err(format!("convergence took {took:?}: expected {want:?}")),
                 Err(difference) => Err(format!("no convergence: {difference}")),
@@ -217,6 +220,7 @@ fn never_arrived(times: &Distribution) -> String {
 fn why_never(name: &str, report: &Report) -> String {
     match (name.split('_').next(), &report.converged) {
         (Some("converged"), Err(difference)) => difference.to_string(),
+        (Some("converged"), Ok(_)) => format!("{} in a linked cluster", never_arrived(&report.linked)),
         (Some("propagated"), _) => never_arrived(&report.metrics.propagation),
         (Some("linked"), _) => never_arrived(&report.linked),
         (Some("instances"), _) => "an agent still returns an instance whose program has ended".to_owned(),

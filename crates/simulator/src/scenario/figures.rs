@@ -256,7 +256,8 @@ impl Report {
 
     fn list_times(&self, list: &mut List) {
         let m = &self.metrics;
-        list.add("converged_s", self.converged.as_ref().map_or(f64::INFINITY, Duration::as_secs_f64));
+        let converged = self.converged.as_ref().ok().filter(|_| self.linked.missing() == 0);
+        list.add("converged_s", converged.map_or(f64::INFINITY, Duration::as_secs_f64));
         list.add("lasted_s", self.lasted.as_secs_f64());
         list.add("steps", self.steps as f64);
         list.quantiles("detected_first", times(m, DepartureKind::Crashed, Departure::first));

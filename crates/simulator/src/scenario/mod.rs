@@ -108,6 +108,7 @@ pub struct Scenario {
     calm: Option<Duration>,
     lasts: Duration,
     pub(crate) expectations: Vec<Expectation>,
+    pub(crate) cut_short: Vec<String>,
 }
 
 impl Scenario {
@@ -134,6 +135,7 @@ impl Scenario {
             calm: None,
             lasts: Duration::from_secs(60),
             expectations: Vec::new(),
+            cut_short: Vec::new(),
         }
     }
 
@@ -326,6 +328,11 @@ impl Scenario {
     /// How long the run lasts, unless an expectation needs more time.
     pub const fn duration(&self) -> Duration {
         self.lasts
+    }
+
+    /// Describes the faults of its file that can be under way, from one node to the next, when the run ends.
+    pub fn faults_cut_short(&self) -> &[String] {
+        &self.cut_short
     }
 
     /// The scenario's name.

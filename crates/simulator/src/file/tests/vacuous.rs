@@ -277,4 +277,32 @@ fn registration_that_never_crosses_a_line_counts() {
     first_run(parse("linked.toml", &text(""))).assert_met();
     let cut = text(r#"{ at = "12s", do = "partition", groups = ["us", "eu"] }"#);
     assert_fails(&first_run(parse("linked.toml", &cut)), "updates never arrived");
+    for bound in [r#"converged_within = "5s""#, r#"converged_s = "< 5s""#] {
+        let run =
+            |text: &str| first_run(parse("linked.toml", &text.replace(r#"linked_max = "< 10s""#, bound)));
+        run(&text("")).assert_met();
+        assert_fails(&run(&cut), "never arrived in a linked cluster");
+    }
+}
+
+#[test]
+fn share_can_be_a_percentage() {
+    let bounds = |bound: &str| {
+        let file = six(&format!("expect.probes_unanswered = {bound:?}")).expect("valid");
+        file.scenario(&Point::default(), Mode::Shoal, 1).expect("it was checked").expectations
+    };
+    assert_eq!(bounds("< 2.5 %"), bounds("< 0.025"));
+    assert_refused(r#"expect.probes_unanswered = "<= 100%""#, "a bound that a run can violate");
+    assert_refused(r#"expect.false_failures_total = "< 1%""#, "for shares");
+}
+
+#[test]
+fn included_file_gives_the_duration_and_the_seeds_unless_this_one_does() {
+    let base = ("base.toml", "lasts = \"90s\"\nseeds = 4\nnodes = [{ count = 3 }]");
+    for (own, expected) in [("", (90, 4)), ("lasts = \"5s\"\nseeds = 1", (5, 1))] {
+        let file =
+            parse_including("own.toml", &format!("include = \"base.toml\"\n{own}"), base).expect("valid");
+        let scenario = file.scenario(&Point::default(), Mode::Shoal, 1).expect("it was checked");
+        assert_eq!((scenario.duration().as_secs(), file.seeds), expected);
+    }
 }
