@@ -263,13 +263,14 @@ fn source_files_have_at_most_700_lines() {
     assert!(long.is_empty(), "split these files:\n{}", long.join("\n"));
 }
 
-/// Optimising one of these packages adds minutes to the first command of the README.
+/// Optimisation adds minutes to the first command of the README.
 #[test]
-fn quick_profile_optimises_no_package_of_shoal() {
+fn quick_profile_optimises_nothing() {
     let manifest = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml"));
     let manifest: toml::Table = manifest.expect("is there").parse().expect("is TOML");
     let profiles = [&manifest["profile"]["quick"], &manifest["profile"]["dev"]];
-    for name in ["shoal", "shoal-client", "shoal-protocol", "shoal-simulator", "shoal-types", "shoal-view"] {
+    let with_overrides = profiles.iter().filter_map(|profile| profile.get("package")?.as_table());
+    for name in with_overrides.flat_map(|packages| packages.keys().map(String::as_str)).chain(["shoal"]) {
         // Cargo's order: the overrides of the profile, those that it inherits, and then the profiles themselves.
         let overrides = profiles.iter().filter_map(|profile| profile.get("package")?.get(name));
         let level = overrides.chain(profiles).find_map(|settings| settings.get("opt-level"));
