@@ -98,11 +98,11 @@ fn first_answer_after_a_restart_lists_all_instances() {
     for agent in &agents {
         agent.get_until("/v1/health/service/web", has_instances(5));
     }
-    for at in 0..5 {
+    for (at, place) in places.iter().enumerate() {
         let (killed, other) = (agents.remove(at), agents[0].gossip());
         let gossip = killed.gossip();
         killed.kill();
-        let back = places[at].start_at(&format!("n{at}"), &gossip, &["--join", &other]);
+        let back = place.start_at(&format!("n{at}"), &gossip, &["--join", &other]);
         let first = back.get("/v1/health/service/web").json();
         assert!(has_instances(5)(&first), "{first}\n{}", back.log());
         agents.insert(at, back);
