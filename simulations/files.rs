@@ -59,6 +59,20 @@ fn sample_of_every_file_meets_its_expectations() {
 }
 
 #[test]
+fn examples_of_the_manual_meet_their_expectations() {
+    let blocks = include_str!("README.md").split("```toml\n").skip(1);
+    let examples = blocks.filter_map(|block| block.split("```").next()).filter(|it| it.contains("[expect]"));
+    let files: Vec<_> =
+        examples.map(|text| parse("example.toml", text).unwrap_or_else(|error| panic!("{error}"))).collect();
+    assert!(files.len() >= 2, "the examples were found");
+    for file in files {
+        for (point, mode) in runs(&file).unwrap_or_else(|error| panic!("{error}")) {
+            file.scenario(&point, mode, 1).expect("it was checked").run(1).assert_met();
+        }
+    }
+}
+
+#[test]
 fn table_that_the_sample_cannot_exercise_is_an_error() {
     let text = r#"
         lasts = "5s"

@@ -308,6 +308,9 @@ fn summary_claims_only_what_was_checked() {
     assert!(code == 0 && out.ends_with("1 run met the expectations that apply; 1 had none\n"), "{out}");
     let (code, out, _) = run(&[&file, "--set", "n=3"]);
     assert!(code == 0 && out.contains("not checked in these runs: [expect.\"n=5\"]"), "{out}");
+    let json = outcome(&run(&[&file, "--set", "n=3", "--format", "json"]).1);
+    assert_eq!(json["not_checked"], serde_json::json!(["[expect.\"n=5\"]"]));
+    assert_eq!(json["runs_without_expectations"], 1);
     let (code, _, err) = run(&[&file, "--seed", &u64::MAX.to_string()]);
     assert!(code == 2 && err.contains("--seed"), "{err}");
     let (code, _, err) = run(&[&dir.file("typo.toml", &CRASH.replace("[expect]", "[expect.\"n=4\"]"))]);

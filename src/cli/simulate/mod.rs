@@ -250,7 +250,7 @@ impl SimulateSession<'_, '_> {
             let planned = &self.planned[self.reported];
             let wanted = results.is_written() || self.output.is_json();
             let outcome = wanted.then(|| outcome::of(planned, results));
-            let json = outcome.as_ref().map(report::json).unwrap_or_default();
+            let json = outcome.as_ref().map(|it| outcome::json(planned, it)).unwrap_or_default();
             if let Some(outcome) = outcome.filter(|_| results.is_written()) {
                 results.write(&json, &report::html(&outcome))?;
             }

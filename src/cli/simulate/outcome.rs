@@ -37,3 +37,12 @@ fn run(planned: &PlannedScenario, stored: &StoredRun) -> Run {
         report,
     }
 }
+
+/// The JSON report, with what the planned runs do not check.
+pub(super) fn json(planned: &PlannedScenario, outcome: &Outcome) -> String {
+    let mut document: serde_json::Value =
+        serde_json::from_str(&crate::sim::report::json(outcome)).expect("the report is JSON");
+    document["not_checked"] = planned.unchecked.clone().into();
+    document["runs_without_expectations"] = planned.runs_without_expectations().into();
+    format!("{document}\n")
+}

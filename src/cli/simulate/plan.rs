@@ -201,6 +201,14 @@ impl PlannedScenario {
         self.points.len() * self.modes.len() * usize::try_from(self.seeds.1).unwrap_or(usize::MAX)
     }
 
+    /// Number of planned runs to which no expectation applies.
+    pub(super) fn runs_without_expectations(&self) -> usize {
+        // All seeds of a point and mode have the same expectations.
+        let groups = || self.jobs(0).filter(|job| job.seed == self.seeds.0);
+        let has_none = |job: &RunIndex| !self.scenario(*job).is_ok_and(|it| it.has_expectations());
+        groups().filter(has_none).count() * (self.len() / groups().count())
+    }
+
     pub(super) fn scenario(&self, job: RunIndex) -> Result<crate::sim::Scenario, CliFailure> {
         let mode = Mode::named(&self.modes[job.mode]).expect("modes were checked when they were parsed");
         let point = &self.points[job.point];

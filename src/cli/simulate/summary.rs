@@ -91,10 +91,7 @@ pub(super) fn print(
 
 /// The last line if no run failed. It claims only what was checked.
 fn verdict(planned: &PlannedScenario, runs: usize) -> String {
-    // All seeds of a point and mode have the same expectations.
-    let groups = || planned.jobs(0).filter(|job| job.seed == planned.seeds.0);
-    let expects = |job: &_| planned.scenario(*job).is_ok_and(|scenario| scenario.has_expectations());
-    let judged = groups().filter(expects).count() * (runs / groups().count());
+    let judged = runs - planned.runs_without_expectations();
     match (judged, runs - judged) {
         (0, _) => format!("{} ended; the file has no expectations for them", count(runs, "run")),
         (_, 0) if planned.unchecked.is_empty() => format!("{} met all expectations", count(runs, "run")),

@@ -236,7 +236,7 @@ fn why_missing(name: &str) -> &'static str {
         ("silenced_failed", "no agent was paused, blocked or clogged"),
         ("silenced", "no paused, blocked or clogged agent was marked failed"),
         ("propagated", "nothing was written while another agent ran"),
-        ("linked", "nothing was registered that a linked cluster reads"),
+        ("linked", "nothing was registered that a linked cluster reads; loads register service0 to service4"),
         ("line_bytes", "nothing was sent between clusters"),
         ("probes", "no probe was sent"),
         ("members", "no agent is live at the end"),
