@@ -60,7 +60,7 @@ fn sample_of_every_file_meets_its_expectations() {
 
 #[test]
 fn examples_of_the_manual_meet_their_expectations() {
-    let blocks = include_str!("README.md").split("```toml\n").skip(1);
+    let blocks = include_str!("scenarios.md").split("```toml\n").skip(1);
     let examples = blocks.filter_map(|block| block.split("```").next()).filter(|it| it.contains("[expect]"));
     let files: Vec<_> =
         examples.map(|text| parse("example.toml", text).unwrap_or_else(|error| panic!("{error}"))).collect();

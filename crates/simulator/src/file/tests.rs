@@ -521,7 +521,7 @@ fn examples(text: &str, prefix: &str) -> Vec<String> {
 fn examples_in_the_documentation_are_valid() {
     let whole = [
         examples(include_str!("mod.rs"), "//!"),
-        examples(include_str!("../../../../simulations/README.md"), ""),
+        examples(include_str!("../../../../simulations/scenarios.md"), ""),
     ];
     for example in whole.iter().flatten() {
         parse("example.toml", example).unwrap_or_else(|error| panic!("{error}\n{example}"));
