@@ -17,10 +17,10 @@ struct Shoal {
 
 #[derive(Subcommand)]
 enum MainCommand {
-    /// Run the agent of this host
+    /// Run the agent on this host
     Agent(AgentArgs),
 
-    /// Run a small shop on five agents in one process, and cause failures
+    /// Run a demo shop on five agents in one process, and inject failures
     Demo(DemoArgs),
 
     /// Check the agent's configuration
@@ -33,9 +33,9 @@ enum MainCommand {
 
 #[derive(Subcommand)]
 enum ConfigCommand {
-    /// Validate the configuration and print the values in effect
+    /// Validate the configuration and print the effective values
     Check {
-        /// Files and directories, read like those of --config and --config-dir
+        /// Files and directories to read, as with --config and --config-dir
         #[arg(value_name = "PATH")]
         paths: Vec<PathBuf>,
 

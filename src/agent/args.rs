@@ -13,7 +13,8 @@ pub struct AgentArgs {
     #[arg(long = "config", value_name = "FILE")]
     pub config_files: Vec<PathBuf>,
 
-    /// Directory whose *.toml, *.json and *.hcl files are read after --config, sorted by name [env: SHOAL_CONFIG_DIR=]
+    /// Directory of *.toml, *.json and *.hcl files, read in name order after --config
+    /// [env: SHOAL_CONFIG_DIR=]
     #[arg(long = "config-dir", value_name = "DIR")]
     pub config_dirs: Vec<PathBuf>,
 
@@ -25,19 +26,20 @@ pub struct AgentArgs {
     #[arg(long, value_name = "NAME")]
     pub cluster: Option<String>,
 
-    /// Address on which gossip is received (UDP): an IP address, an interface, a network or private [default: 127.0.0.1:7946] [env: SHOAL_BIND=]
+    /// Address to listen on for gossip (UDP): an IP address, an interface, a network, or `private`
+    /// [default: 127.0.0.1:7946] [env: SHOAL_BIND=]
     #[arg(long, value_name = "ADDR[:PORT]")]
     pub bind: Option<String>,
 
-    /// Address that other agents send gossip to [default: the address of --bind] [env: SHOAL_ADVERTISE=]
+    /// Address that other agents send gossip to [default: the --bind address] [env: SHOAL_ADVERTISE=]
     #[arg(long, value_name = "ADDR[:PORT]")]
     pub advertise: Option<String>,
 
-    /// An agent of the cluster to join, by IP address or DNS name; repeatable [env: SHOAL_JOIN=]
+    /// IP address or DNS name of an agent in the cluster to join; repeatable [env: SHOAL_JOIN=]
     #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',')]
     pub join: Vec<String>,
 
-    /// Unix socket of the API [default: /run/shoal/agent.sock, or a directory of the user's own] [env: SHOAL_SOCKET=]
+    /// Unix socket for the API [default: /run/shoal/agent.sock, or a per-user path] [env: SHOAL_SOCKET=]
     #[arg(long, value_name = "PATH")]
     pub socket: Option<PathBuf>,
 
@@ -49,7 +51,7 @@ pub struct AgentArgs {
     #[arg(long)]
     pub http_allow_remote: bool,
 
-    /// File with the token that callers over TCP must send [env: SHOAL_HTTP_TOKEN_FILE=]
+    /// File containing the token that TCP clients must send [env: SHOAL_HTTP_TOKEN_FILE=]
     #[arg(long, value_name = "FILE")]
     pub http_token_file: Option<PathBuf>,
 
@@ -61,15 +63,15 @@ pub struct AgentArgs {
     #[arg(long, value_name = "ADDR:PORT")]
     pub dns: Option<String>,
 
-    /// Domain for which DNS is served [default: consul] [env: SHOAL_DNS_DOMAIN=]
+    /// DNS domain to serve [default: consul] [env: SHOAL_DNS_DOMAIN=]
     #[arg(long, value_name = "DOMAIN")]
     pub dns_domain: Option<String>,
 
-    /// Directory for the agent's state [default: the state directory of the system or the user] [env: SHOAL_DATA_DIR=]
+    /// Directory for the agent's state [default: the system or user state directory] [env: SHOAL_DATA_DIR=]
     #[arg(long, value_name = "DIR")]
     pub data_dir: Option<PathBuf>,
 
-    /// Keep the state in memory only; a restart loses it [env: SHOAL_NO_PERSIST=]
+    /// Keep state in memory only, so it is lost on restart [env: SHOAL_NO_PERSIST=]
     #[arg(long)]
     pub no_persist: bool,
 
@@ -77,7 +79,8 @@ pub struct AgentArgs {
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
 
-    /// File with the cluster's keys (base64, one per line, the primary key first); see `shoal keygen` [env: SHOAL_KEY_FILE=]
+    /// File containing the cluster's keys (base64, one per line, primary key first); see `shoal keygen`
+    /// [env: SHOAL_KEY_FILE=]
     #[arg(long, value_name = "FILE")]
     pub key_file: Option<PathBuf>,
 
@@ -85,19 +88,21 @@ pub struct AgentArgs {
     #[arg(long)]
     pub allow_plaintext: bool,
 
-    /// Allow callers of the API to register checks that run programs as the agent's user [env: SHOAL_ENABLE_SCRIPT_CHECKS=]
+    /// Allow API clients to register script checks, which run commands as the agent's user
+    /// [env: SHOAL_ENABLE_SCRIPT_CHECKS=]
     #[arg(long)]
     pub enable_script_checks: bool,
 
-    /// Allow configuration files to define checks that run programs [env: SHOAL_ENABLE_LOCAL_SCRIPT_CHECKS=]
+    /// Allow script checks that are defined in configuration files [env: SHOAL_ENABLE_LOCAL_SCRIPT_CHECKS=]
     #[arg(long)]
     pub enable_local_script_checks: bool,
 
-    /// Accept --enable-script-checks even if every user of this host can use the API [env: SHOAL_ALLOW_SCRIPTS_BY_ALL_USERS=]
+    /// Allow --enable-script-checks even if every user on this host can access the API
+    /// [env: SHOAL_ALLOW_SCRIPTS_BY_ALL_USERS=]
     #[arg(long)]
     pub allow_scripts_by_all_users: bool,
 
-    /// A tag of this node; repeatable [env: SHOAL_TAG=]
+    /// Tag for this node; repeatable [env: SHOAL_TAG=]
     #[arg(long = "tag", value_name = "K=V")]
     pub tags: Vec<String>,
 
@@ -105,7 +110,7 @@ pub struct AgentArgs {
     #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<String>,
 
-    /// Format of the log: text or json [default: text] [env: SHOAL_LOG_FORMAT=]
+    /// Log format: text or json [default: text] [env: SHOAL_LOG_FORMAT=]
     #[arg(long, value_name = "FORMAT")]
     pub log_format: Option<String>,
 

@@ -22,7 +22,7 @@ pub(super) struct Common {
     #[arg(long, value_name = "TOKEN", hide = true)]
     pub(super) http_token: Option<String>,
 
-    /// Output format [default: table]
+    /// Output format [default: table, but json for `shoal watch`]
     #[arg(long, value_enum, value_name = "FORMAT")]
     pub(super) format: Option<OutputFormat>,
 
@@ -80,7 +80,7 @@ pub(super) fn pair(text: &str) -> Result<(String, String), String> {
 /// Flags that describe a service instance.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct Definition {
-    /// Id, unique on this host [default: NAME]
+    /// Instance ID, unique on this host [default: NAME]
     #[arg(long)]
     pub(super) id: Option<String>,
 
@@ -104,20 +104,20 @@ pub(super) struct Definition {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) weight: Option<u16>,
 
-    /// Make it a standby: it is given out only if no instance with a lower number passes [default: 0]
+    /// Failover priority; the instance is a standby while one with a lower number is passing [default: 0]
     #[arg(long)]
     pub(super) priority: Option<u16>,
 
-    /// Give callers every instance of this service, whatever its zone and priority
+    /// Return every instance of this service in lookups, regardless of zone and priority
     #[arg(long)]
     pub(super) all_instances: bool,
 
-    /// Deregister the instance after a check was critical for this long, at least 1m [default: never]
+    /// Deregister the instance once a check has been critical for this long (minimum 1m) [default: never]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(super) deregister_after: Option<Duration>,
 
-    /// If the agent of this host fails, stay in use while the port accepts connections (verify), or become
-    /// critical [default: verify]
+    /// If this host's agent fails, keep the instance in use while its port accepts connections (verify), or
+    /// mark it critical [default: verify]
     #[arg(long, value_name = "ACTION", value_parser = on_agent_failure())]
     pub(super) on_agent_failure: Option<OnAgentFailure>,
 }
@@ -171,27 +171,28 @@ impl Definition {
 /// Flags for checks that the agent runs.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct CheckFlags {
-    /// Check by an HTTP GET, which passes with a 2xx status; repeatable
+    /// Add an HTTP health check, which passes if a GET returns a 2xx status; repeatable
     #[arg(long, value_name = "URL")]
     check_http: Vec<String>,
 
-    /// Check by a TCP connection; repeatable
+    /// Add a TCP health check, which passes if the port accepts a connection; repeatable
     #[arg(long, value_name = "HOST:PORT")]
     check_tcp: Vec<String>,
 
-    /// Check by the gRPC health protocol; repeatable
+    /// Add a health check that uses the gRPC health checking protocol; repeatable
     #[arg(long, value_name = "HOST:PORT[/SERVICE]")]
     check_grpc: Vec<String>,
 
-    /// Check by a shell command: exit code 0 is passing, 1 warning, others critical; repeatable
+    /// Add a health check that runs a shell command: exit status 0 is passing, 1 is warning, anything else is
+    /// critical; repeatable
     #[arg(long, value_name = "COMMAND")]
     check_script: Vec<String>,
 
-    /// Time between two runs of a check [default: 10s]
+    /// How often to run each check [default: 10s]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     interval: Option<Duration>,
 
-    /// Time limit for one run of a check
+    /// Timeout for each run of a check
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     timeout: Option<Duration>,
 }

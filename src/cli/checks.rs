@@ -12,17 +12,17 @@ use serde::Serialize;
 /// Flags of `shoal checks`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "JSON fields: node, id, name, service, service_id, status, type, notes, output,\n\
-    since_unix_ms (when it stopped passing; null while it passes).\n\
-    Exit code 1: service NAME is unknown, or a listed check has the status of --fail-on or a worse one.")]
+    since_unix_ms (when the check stopped passing; null while it is passing).\n\
+    Exit status 1: service NAME is unknown, or a listed check has the --fail-on status or worse.")]
 pub struct Checks {
-    /// Only checks of this service
+    /// Only checks for this service
     name: Option<String>,
 
     /// Only checks with this status
     #[arg(long, value_parser = args::status())]
     status: Option<CheckStatus>,
 
-    /// Exit with code 1 if a listed check has this status or a worse one
+    /// Exit with status 1 if any listed check has this status or worse
     #[arg(long, value_name = "STATUS", value_parser = args::status())]
     fail_on: Option<CheckStatus>,
 

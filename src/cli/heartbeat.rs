@@ -14,30 +14,31 @@ use tokio::time::MissedTickBehavior;
 /// Flags of `shoal heartbeat`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(
-    after_help = "ID-or-NAME is looked up as the id of an instance on this host, then as the id of a check, then\n\
-    as the name of a service. For a service, all its TTL checks on this host get the heartbeat.\n\n\
-    With -- CMD, this command runs CMD and sends heartbeats meanwhile. When CMD ends, it deregisters the\n\
-    instance and exits with CMD's exit code: 128+n if signal n ended CMD, 127 if CMD does not exist.\n\n\
-    With flags that describe an instance, such as --port or --check-http, CMD gets an instance of its\n\
-    own. The id is that of --id, otherwise NAME, or NAME-PORT if another instance has the id NAME.\n\
-    Callers get the instance when the given checks pass; without such checks, when its port accepts\n\
-    connections. The instance of a killed command stays critical. It is used again if the command is\n\
-    started again, and removed after an hour.\n\n\
-    Without such flags, CMD serves the registered instance, or a new one without a port.\n\n\
-    If the agent cannot save the registration, CMD runs all the same, and the registration is retried.\n\n\
+    after_help = "ID-or-NAME is tried as the ID of an instance on this host, then as a check ID, then as a\n\
+    service name. For a service, the heartbeat goes to all of its TTL checks on this host.\n\n\
+    With -- CMD, this command runs CMD and sends heartbeats for as long as it runs. When CMD exits, the\n\
+    instance is deregistered and the command exits with CMD's status: 128+n if signal n killed CMD, or\n\
+    127 if CMD does not exist.\n\n\
+    Flags that describe an instance, such as --port or --check-http, register a new instance for CMD.\n\
+    Its ID is the value of --id, otherwise NAME, or NAME-PORT if another instance already has the ID\n\
+    NAME. Lookups return the instance once the given checks pass or, if there are none, once its port\n\
+    accepts connections. If this command is killed, the instance stays registered as critical.\n\
+    Restarting the command reuses it; otherwise it is removed after an hour.\n\n\
+    Without such flags, CMD serves the instance that is already registered, or a new one with no port.\n\n\
+    If the agent cannot save the registration, CMD runs anyway and the registration is retried.\n\n\
     SIGINT, SIGTERM and SIGHUP are forwarded to CMD. The first SIGINT or SIGTERM puts the instance into\n\
-    maintenance, so callers no longer receive it. After the time of --drain the signal is forwarded. A\n\
-    second signal is forwarded at once. CMD runs in its own process group, so Ctrl-C does not reach it\n\
-    before that. Under systemd, set KillMode=mixed.\n\n\
-    If several commands hold one instance, it stays registered until the last of them ends. Only\n\
-    those with its present port count. An instance that `shoal deregister` removed is not\n\
+    maintenance, so that lookups stop returning it, and is forwarded after the --drain delay. A second\n\
+    signal is forwarded immediately. CMD runs in its own process group, so Ctrl-C does not reach it\n\
+    early. Under systemd, set KillMode=mixed.\n\n\
+    If several commands share an instance, it stays registered until the last one exits. Only commands\n\
+    that use the instance's current port count. An instance removed with `shoal deregister` is not\n\
     registered again.\n\n\
     Examples:\n  shoal heartbeat web\n  shoal heartbeat web --status warning --note 'disk 91% full'\n  \
     shoal heartbeat web --port 8080 -- python3 -m http.server 8080\n  \
     shoal heartbeat web --port 8080 --drain 5s -- ./serve"
 )]
 pub struct Heartbeat {
-    /// Instance, check or service of this host
+    /// Instance, check or service on this host
     #[arg(value_name = "ID-or-NAME")]
     pub(super) target: String,
 
@@ -45,7 +46,7 @@ pub struct Heartbeat {
     #[arg(long, value_parser = args::status(), default_value = "passing")]
     pub(super) status: CheckStatus,
 
-    /// Note for people, shown with the check
+    /// Human-readable note to show with the check
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true)]
     pub(super) note: String,
 
@@ -57,7 +58,7 @@ pub struct Heartbeat {
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) ttl: Option<Duration>,
 
-    /// With -- CMD: time between the start of maintenance and the signal to CMD [default: 0s]
+    /// With -- CMD: how long to wait between entering maintenance and signalling CMD [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) drain: Option<Duration>,
 

@@ -16,9 +16,9 @@ const KEY_INPUT_BYTES_MAX: u64 = 64 * 1024;
 /// Flags of `shoal keygen`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "With FILE, the key is written there and only its id is printed. Only the owner can read the file.\n\
-    Missing directories are created. An existing file is never overwritten.\n\
-    Never pass a key as an argument: every user of the host can read the arguments of a running command.\n\n\
+    after_help = "With FILE, the key is written to that file and only its ID is printed. The file is\n\
+    readable only by its owner. Missing directories are created. Existing files are never overwritten.\n\
+    Never pass a key as an argument, because any user on the host can read a process's arguments.\n\n\
     Example:\n  shoal keygen /etc/shoal/keys"
 )]
 pub struct Keygen {
@@ -79,13 +79,13 @@ fn write_new(path: &Path, key: &KeyMaterial) -> io::Result<()> {
 /// Flags of `shoal keyring`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "To rotate keys, run these steps on one host; the agents send the changes to each other:\n\
+    after_help = "To rotate keys, run these steps on one host; each change spreads to all the other agents:\n\
     1. Install the new key, and wait until `list` shows that all members have it.\n\
     2. Use the new key, and wait until `list` shows that all members use it.\n\
     3. Remove the old key.\n\n\
-    Only root and the user that the agent runs as can change keys. A key is read from standard input\n\
-    or from a file. It is not accepted as an argument, because every user of the host can read\n\
-    arguments.\n\n\
+    Only root and the user that the agent runs as can change keys. Keys are read from standard input\n\
+    or from a file. They are not accepted as arguments, because any user on the host can read a\n\
+    process's arguments.\n\n\
     Examples:\n  \
     shoal keygen new\n  \
     shoal keyring install --key-file new\n  \
@@ -99,7 +99,7 @@ pub struct Keyring {
 
 #[derive(Debug, clap::Subcommand)]
 enum KeyringSubcommand {
-    /// List the ids of the keys, and how many live members have and use each key
+    /// List the key IDs, and how many live members have and use each key
     #[command(
         after_help = "JSON fields: id, primary, have, use, alive, missing (names of members without it)."
     )]
@@ -122,7 +122,7 @@ enum KeyringSubcommand {
     },
     /// Make all agents encrypt with a key that they already accept
     Use {
-        /// The key's id, as `list` shows it; `-` reads the key from standard input
+        /// Key ID, as shown by `list`; `-` reads the key from standard input
         #[arg(value_name = "ID", required_unless_present = "key_file", conflicts_with = "key_file")]
         key: Option<String>,
 
@@ -139,7 +139,7 @@ enum KeyringSubcommand {
     },
     /// Make all agents stop accepting a key
     Remove {
-        /// The key's id, as `list` shows it; `-` reads the key from standard input
+        /// Key ID, as shown by `list`; `-` reads the key from standard input
         #[arg(value_name = "ID", required_unless_present = "key_file", conflicts_with = "key_file")]
         key: Option<String>,
 

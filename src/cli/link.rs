@@ -16,7 +16,7 @@ const ANY: &str = "any";
 /// The flag that selects a linked cluster.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub(super) struct ClusterFlag {
-    /// Read this linked cluster [default: the agent's own cluster]
+    /// Query this linked cluster [default: the agent's own cluster]
     #[arg(long, value_name = "NAME")]
     cluster: Option<String>,
 }
@@ -49,13 +49,13 @@ impl ClusterFlag {
 /// Flags of `shoal link`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Only a few hosts of each cluster exchange datagrams with another one. Run the command on one of those in\n\
-    the column THROUGH to see the traffic.\n\
-    JSON fields: cluster, is_heard, silent_since_unix_ms, is_stale, rtt_ms, members, services, speakers (the\n\
-    hosts there: node, address), through (the nodes here), here (null unless the link is configured on this\n\
-    host: speaks, datagrams_sent, bytes_sent, datagrams_received, bytes_received, dropped, refused,\n\
-    unanswered).\n\
-    Exit code 1: a linked cluster does not answer."
+    after_help = "Only a few hosts in each cluster act as gateways and exchange datagrams with the other\n\
+    cluster. To see the traffic, run this command on a host listed in the THROUGH column.\n\
+    JSON fields: cluster, is_heard, silent_since_unix_ms, is_stale, rtt_ms, members, services, speakers\n\
+    (the remote gateways: node, address), through (the local gateways), here (null unless the link is\n\
+    configured on this host: speaks, datagrams_sent, bytes_sent, datagrams_received, bytes_received,\n\
+    dropped, refused, unanswered).\n\
+    Exit status 1: a linked cluster is not responding."
 )]
 pub struct Link {
     #[command(flatten)]

@@ -11,18 +11,18 @@ use serde::Serialize;
 
 /// Flags of `shoal maintenance`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "An instance in maintenance stays registered, but callers no longer receive it.\n\
-    JSON fields of the list: id (null for the whole node), reason.")]
+#[command(after_help = "An instance in maintenance stays registered, but is excluded from lookups.\n\
+    JSON fields when listing: id (null for the whole node), reason.")]
 pub struct Maintenance {
-    /// Start or end maintenance [default: list what is in it on this host]
+    /// Turn maintenance on or off [default: list what is in maintenance on this host]
     #[arg(value_enum)]
     state: Option<Switch>,
 
-    /// Only this instance of the host [default: the whole node]
+    /// Apply only to this local instance [default: the whole node]
     #[arg(long, value_name = "ID")]
     service: Option<String>,
 
-    /// Reason, for people
+    /// Human-readable reason for the maintenance
     #[arg(long, value_name = "TEXT", default_value = "", hide_default_value = true, requires = "state")]
     reason: String,
 

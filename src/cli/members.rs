@@ -13,10 +13,11 @@ use std::time::Duration;
 
 /// Flags of `shoal members`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "The table names the versions of the members if they differ.\n\n\
-    JSON fields: name, address, status, tags, rtt_ms (null until measured), flapping (true if the member fails\n\
-    and returns again and again; answers prefer other members), restarting (true if its agent announced a\n\
-    restart; the status is then suspect), since_unix_ms (when the agent learned the status), version.")]
+#[command(after_help = "The table has a version column if live members run different versions.\n\n\
+    JSON fields: name, address, status, tags, rtt_ms (null until measured), flapping (true if the member\n\
+    keeps failing and recovering; lookups prefer other members), restarting (true if its agent announced\n\
+    a restart; the status is then suspect), since_unix_ms (when the agent learned of the status),\n\
+    version.")]
 pub struct Members {
     /// Only members with this status
     #[arg(long, value_parser = ["alive", "suspect", "restarting", "failed", "left"])]
@@ -107,7 +108,7 @@ pub(super) fn short_millis(millis: f64) -> String {
 
 /// Flags of `shoal join`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Exit code 1: no address answered.")]
+#[command(after_help = "Exit status 1: none of the addresses responded.")]
 pub struct Join {
     /// IP address or DNS name of an agent in the cluster
     #[arg(required = true, value_name = "ADDR[:PORT]")]
@@ -155,8 +156,8 @@ pub(super) async fn leave(args: Leave, output: &mut Output<'_>) -> Result<Exit, 
 /// Flags of `shoal stop`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Other hosts keep the services of this host in use for the agent's restart_grace (30 s by default) and\n\
-    show the node as restarting. To take the host out of the cluster, use shoal leave."
+    after_help = "Other hosts show the node as restarting, and keep using its services for the agent's\n\
+    restart_grace period (30 s by default). To remove the host from the cluster, use `shoal leave`."
 )]
 pub struct Stop {
     #[command(flatten)]
@@ -175,7 +176,7 @@ pub struct ForceLeave {
     /// Name of the failed node
     node: String,
 
-    /// Also remove the node from the list of members
+    /// Also remove the node from the member list
     #[arg(long)]
     prune: bool,
 

@@ -94,35 +94,35 @@ impl From<Exit> for ExitCode {
 pub enum Command {
     /// Register a service instance on this host
     Register(register::Register),
-    /// Deregister a service instance of this host
+    /// Deregister a service instance on this host
     Deregister(register::Deregister),
     /// Send a heartbeat for a TTL check, or keep a service registered while a command runs
     Heartbeat(heartbeat::Heartbeat),
-    /// Register the containers of this host
+    /// Register this host's containers as services
     Containers(containers::Containers),
-    /// Register the pods of this Kubernetes node
+    /// Register this Kubernetes node's pods as services
     Pods(Box<pods::Pods>),
-    /// Copy services between this host's Consul agent and Shoal, or compare both
+    /// Sync services between this host's Consul agent and Shoal, or compare the two
     Consul(Box<consul::ConsulCommand>),
     /// List all services, or the instances of one service
     Services(services::Services),
     /// Print the addresses of a service, nearest first
     Resolve(resolve::Resolve),
-    /// List the nodes of the cluster
+    /// List the nodes in the cluster
     Members(members::Members),
-    /// List the links with other clusters
+    /// List the links to other clusters
     Link(link::Link),
     /// Print the round-trip time to a node, or between two nodes
     Rtt(rtt::Rtt),
-    /// List the checks of the cluster, or of one service
+    /// List the health checks in the cluster, or for one service
     Checks(checks::Checks),
     /// Print changes as they happen, one JSON object per line
     Watch(watch::Watch),
     /// Show a live full-screen view of the cluster
     Top(top::Top),
-    /// Write files from templates, and update them when services change
+    /// Render files from templates, and update them when services change
     Render(render::Render),
-    /// Configure gRPC clients to find services through the agent
+    /// Configure gRPC clients to discover services through the agent
     #[command(subcommand)]
     Xds(xds::Xds),
     /// Join a cluster through one of its agents
@@ -133,25 +133,25 @@ pub enum Command {
     Stop(members::Stop),
     /// Mark a failed node as left
     ForceLeave(members::ForceLeave),
-    /// Turn maintenance of a node or an instance on or off, or list it
+    /// Turn maintenance mode on or off for this node or an instance, or show it
     Maintenance(maintenance::Maintenance),
-    /// Find problems and say how to fix them
+    /// Diagnose problems and suggest fixes
     Doctor(doctor::Doctor),
     /// Show the agent's state
     Info(node::Info),
     /// Print the agent's metrics in the Prometheus text format
     Metrics(node::Metrics),
-    /// Print the agent's log as it is written
+    /// Stream the agent's log
     Monitor(monitor::Monitor),
     /// Reload the agent's service files, tags, log level and keyring
     Reload(node::Reload),
-    /// Generate a key that encrypts the cluster's gossip
+    /// Generate a gossip encryption key
     Keygen(keyring::Keygen),
-    /// List and change the keys that encrypt the cluster's gossip
+    /// List and change the cluster's gossip encryption keys
     Keyring(keyring::Keyring),
     /// Simulate whole clusters in virtual time and report the results
     Simulate(simulate::Simulate),
-    /// Print a completion script for a shell
+    /// Print a shell completion script
     Completions(shell::Completions),
     /// Print the manual page
     Man(shell::Man),

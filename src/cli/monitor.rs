@@ -6,11 +6,12 @@ use super::output::Output;
 /// Flags of `shoal monitor`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Prints log lines until the agent or this command ends. --log-level is independent of the agent's own\n\
-    log level. If the reader is too slow, lines are left out and their number is printed."
+    after_help = "Prints log lines until the agent exits or you stop the command. The --log-level flag is\n\
+    independent of the agent's own log level. If the reader falls behind, lines are dropped and the\n\
+    number of dropped lines is printed."
 )]
 pub struct Monitor {
-    /// Minimum level of the lines to print: trace, debug, info, warn or error
+    /// Minimum log level to print: trace, debug, info, warn or error
     #[arg(long, value_name = "LEVEL", default_value = "info")]
     log_level: String,
 

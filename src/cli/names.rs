@@ -13,11 +13,11 @@ const ANSWER_MAX: Duration = Duration::from_secs(1);
 /// The kind of names to complete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum NameKind {
-    /// Services of the cluster.
+    /// Services in the cluster.
     Services,
     /// Nodes that have not left.
     Nodes,
-    /// Ids of the instances on this host.
+    /// IDs of the instances on this host.
     Instances,
 }
 

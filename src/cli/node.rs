@@ -8,7 +8,7 @@ use serde_json::Value;
 
 /// Flags of `shoal info`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "With --format json: the object of GET /v1/shoal/status.")]
+#[command(after_help = "With --format json, prints the response of GET /v1/shoal/status.")]
 pub struct Info {
     #[command(flatten)]
     common: Common,

@@ -8,9 +8,9 @@ use std::io::Write;
 /// The output format.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum OutputFormat {
-    /// Text in columns, for people.
+    /// Human-readable columns.
     Table,
-    /// JSON, for programs.
+    /// Machine-readable JSON.
     Json,
 }
 

@@ -16,9 +16,10 @@ const NAMED_MAX: usize = 10;
 /// Flags of `shoal register`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Prints the id. With --format json, prints an object with id, service and status. A registration\n\
-    replaces the instance with the same id. With --check-ttl, the registration counts as the first\n\
-    heartbeat, so the instance starts as passing. Send further heartbeats with `shoal heartbeat`.\n\n\
+    after_help = "Prints the instance ID or, with --format json, an object with id, service and status.\n\
+    Registering replaces any instance with the same ID. With --check-ttl, the registration counts\n\
+    as the first heartbeat, so the instance starts out passing. Send later heartbeats with\n\
+    `shoal heartbeat`.\n\n\
     Examples:\n  shoal register web 8080\n  \
     shoal register web http://10.0.0.7:8080 --check-http http://10.0.0.7:8080/health\n  \
     shoal register cart --port 7001 --tag v2 --check-ttl 10s"
@@ -34,7 +35,7 @@ pub struct Register {
     #[command(flatten)]
     definition: Definition,
 
-    /// Check by heartbeats: critical if none arrives for this long
+    /// Add a TTL health check, which turns critical if no heartbeat arrives for this long
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     check_ttl: Option<Duration>,
 
@@ -95,7 +96,7 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
 /// Flags of `shoal deregister`.
 #[derive(Debug, clap::Args)]
 pub struct Deregister {
-    /// Id of the instance, as `shoal register` printed it
+    /// Instance ID, as printed by `shoal register`
     id: String,
 
     #[command(flatten)]

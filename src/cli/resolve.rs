@@ -22,11 +22,14 @@ const FIRST_RUN_WITHIN: &str = "1s";
 /// Flags of `shoal resolve`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Prints address:port, one per line. Passing instances come before those with a warning, and near ones\n\
-    before distant ones. Instances that are critical, in maintenance or on failed nodes are left out.\n\
-    So are standbys, and instances in other zones or on silent hosts, while something better passes.\n\
+    after_help = "Prints address:port, one per line. Passing instances come before those with a warning,\n\
+    and nearer ones before more distant ones. Instances that are critical or in maintenance are\n\
+    excluded. So are standbys and instances in other zones or on silent hosts, as long as a better\n\
+    instance is passing.\n\
+    If an agent fails, its instances stay in use by default for a limited time, provided that their\n\
+    ports accept connections. See docs/services.md for details.\n\
     JSON fields: address, port, node, id, tags, meta, weight, status.\n\
-    Exit code 1: the service is unknown, or has no healthy instance; standard error says which."
+    Exit status 1: the service is unknown or has no healthy instance; standard error says which."
 )]
 pub struct Resolve {
     /// Name of the service
@@ -39,15 +42,15 @@ pub struct Resolve {
     #[arg(long)]
     one: bool,
 
-    /// Say on standard error which instances are left out, and why
+    /// Report on standard error which instances were excluded, and why
     #[arg(long)]
     explain: bool,
 
-    /// Sort by distance from this node [default: the node of the agent that answers]
+    /// Sort by distance from this node [default: the agent's own node]
     #[arg(long, value_name = "NODE", default_value = "_agent", hide_default_value = true)]
     near: String,
 
-    /// Print the port with this name, for instances with several ports [default: the default port]
+    /// Print this named port, for instances with several ports [default: the instance's default port]
     #[arg(long, value_name = "NAME")]
     port: Option<String>,
 

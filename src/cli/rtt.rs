@@ -10,16 +10,16 @@ use serde::Serialize;
 /// Flags of `shoal rtt`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The time is measured if the agent that answers is one of the two nodes and has probed the other.\n\
-    Otherwise it is estimated from the network coordinates of both nodes.\n\
+    after_help = "The time is measured if the agent runs on one of the two nodes and has probed the other.\n\
+    Otherwise it is estimated from the two nodes' network coordinates.\n\
     JSON fields: a, b, rtt_ms, source (measured or estimated).\n\
-    Exit code 1: a node is unknown, or there is no estimate yet."
+    Exit status 1: a node is unknown, or there is no estimate yet."
 )]
 pub struct Rtt {
     /// Name of a node
     node: String,
 
-    /// Name of the other node [default: the node of the agent that answers]
+    /// Name of the other node [default: the agent's own node]
     #[arg(value_name = "NODE", default_value = "_agent", hide_default_value = true)]
     other: String,
 

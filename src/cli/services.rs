@@ -16,7 +16,7 @@ pub(super) struct SelectionFlags {
     #[arg(long)]
     pub(super) passing: bool,
 
-    /// Only instances with this tag; if repeated, with all these tags
+    /// Only instances with this tag; repeat to require several tags
     #[arg(long = "tag", value_name = "TAG")]
     pub(super) tags: Vec<String>,
 
@@ -36,10 +36,10 @@ impl SelectionFlags {
 #[command(
     after_help = "JSON fields without NAME: service, instances, passing, warning, critical, last_resort, tags.\n\
     JSON fields with NAME: node, id, service, address, port, tags, meta, weight, status (passing,\n\
-    warning, critical or maintenance), in_use_because (null while the agent of the node answers),\n\
-    last_resort (true if nobody could check the instance), checks (each: id, name, status, output),\n\
-    reason (why it is critical or in maintenance, else null).\n\
-    Exit code 1: NAME has no instances, or none that matches the filters."
+    warning, critical or maintenance), in_use_because (null while the node's agent is responding),\n\
+    last_resort (true if no member could verify the instance), checks (each with id, name, status,\n\
+    output), reason (why the instance is critical or in maintenance, otherwise null).\n\
+    Exit status 1: NAME has no instances, or none that match the filters."
 )]
 pub struct Services {
     /// List the instances of this service
@@ -48,7 +48,7 @@ pub struct Services {
     #[command(flatten)]
     selection: SelectionFlags,
 
-    /// Sort by distance from this node; _agent is the node of the agent that answers
+    /// Sort by distance from this node; _agent means the agent's own node
     #[arg(long, value_name = "NODE", requires = "name")]
     near: Option<String>,
 

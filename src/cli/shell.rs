@@ -8,15 +8,15 @@ use std::path::PathBuf;
 /// Flags of `shoal completions`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The scripts for bash, zsh and fish ask the agent for the names of services, nodes and instances.\n\n\
+    after_help = "The bash, zsh and fish scripts query the agent for service, node and instance names.\n\n\
     Example:\n  shoal completions bash > ~/.local/share/bash-completion/completions/shoal"
 )]
 pub struct Completions {
-    /// The shell
+    /// Shell to generate the script for
     #[arg(value_enum, required_unless_present = "list")]
     shell: Option<Shell>,
 
-    /// Print names that the agent knows; the completion scripts use this
+    /// Print names known to the agent; used by the completion scripts
     #[arg(long, value_enum, value_name = "KIND", conflicts_with = "shell")]
     list: Option<NameKind>,
 }
@@ -44,7 +44,7 @@ pub(super) async fn completions(
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Example:\n  shoal man > shoal.1 && man ./shoal.1")]
 pub struct Man {
-    /// Print the page of this command
+    /// Print the page for this command
     #[arg(conflicts_with = "dir")]
     command: Option<String>,
 

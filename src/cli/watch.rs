@@ -27,21 +27,21 @@ const BATCH_BYTES_MAX: usize = 64 << 20;
 
 /// Flags of `shoal watch`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "Changes are printed as JSON, or with --format table as text.\n\n\
-    Each line has index and kind, and depending on the kind also member, instance or check:\n\
-    member-*    a node joined, changed its status or left: name, address, status, generation\n\
+#[command(after_help = "Prints changes as JSON by default, or as text with --format table.\n\n\
+    Each line has the fields index and kind, plus member, instance or check depending on the kind:\n\
+    member-*    a node joined, changed status or left: name, address, status, generation\n\
     instance-*  an instance was added, changed or removed: node, address, port, status, service, checks\n\
-    check-*     a check changed its status: id, status, output, service_id\n\
-    snapshot    the whole state (members, instances): at the start with --snapshot, and whenever\n\
-    \x20           changes were missed, as after a restart of the agent\n\n\
-    CMD runs in /bin/sh. It gets the lines of the batch on standard input, and these variables:\n\
-    SHOAL_SERVICE  NAME, if it was given\n\
+    check-*     a check changed status: id, status, output, service_id\n\
+    snapshot    the full state (members, instances): printed first with --snapshot, and whenever\n\
+    \x20           changes were missed, for example after an agent restart\n\n\
+    CMD runs in /bin/sh, with the batch's lines on standard input and these environment variables:\n\
+    SHOAL_SERVICE  NAME, if given\n\
     SHOAL_INDEX    the index of the last change in the batch\n\
-    SHOAL_CHANGES  the number of changes; standard input has at most the first 10,000\n\
-    SHOAL_SOCKET   the address of the agent\n\n\
-    CMD runs once at a time. Changes during a run form the next batch. If CMD fails, its exit code\n\
-    is printed and the watch continues. SIGINT, SIGTERM and SIGHUP are forwarded to a running CMD.\n\
-    The watch then waits for CMD and ends with exit code 0. A second signal kills CMD.\n\n\
+    SHOAL_CHANGES  the number of changes; standard input holds at most the first 10,000\n\
+    SHOAL_SOCKET   the agent's address\n\n\
+    Runs of CMD never overlap: changes that arrive during a run form the next batch. If CMD fails, its\n\
+    exit status is printed and the watch continues. SIGINT, SIGTERM and SIGHUP are forwarded to a\n\
+    running CMD; the watch then waits for it and exits with status 0. A second signal kills CMD.\n\n\
     Examples:\n  shoal watch web\n  shoal watch web -q --exec 'shoal resolve web >/etc/upstreams; nginx -s reload'\n  \
     shoal watch -q --debounce 1s --max-wait 10s --exec 'jq -r .kind | sort | uniq -c | mail -s changes ops'")]
 pub struct Watch {
@@ -52,11 +52,11 @@ pub struct Watch {
     #[arg(long, value_name = "CMD")]
     exec: Option<String>,
 
-    /// End a batch when nothing has changed for this long [default: 200ms]
+    /// Close a batch when nothing has changed for this long [default: 200ms]
     #[arg(long, value_name = "DURATION", value_parser = args::duration, requires = "exec")]
     debounce: Option<Duration>,
 
-    /// Maximum time from the first change of a batch to its end [default: 2s]
+    /// Close a batch at most this long after its first change [default: 2s]
     #[arg(long, value_name = "DURATION", value_parser = args::duration, requires = "exec")]
     max_wait: Option<Duration>,
 
@@ -64,7 +64,7 @@ pub struct Watch {
     #[arg(long)]
     snapshot: bool,
 
-    /// End after this many changes
+    /// Exit after this many changes
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     count: Option<u64>,
 

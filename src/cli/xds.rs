@@ -10,16 +10,16 @@ use serde_json::{Value, json};
 /// Commands of `shoal xds`.
 #[derive(Debug, clap::Subcommand)]
 pub enum Xds {
-    /// Print the bootstrap file of gRPC clients
+    /// Print a bootstrap file for gRPC clients
     Bootstrap(Bootstrap),
 }
 
 /// Flags of `shoal xds bootstrap`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The file tells gRPC clients where the agent is. They find it through the variable GRPC_XDS_BOOTSTRAP, and then\n\
-    connect to xds:///SERVICE. The command does not ask the agent. --socket selects another address, such as that of\n\
-    `shoal agent --xds`.\n\n\
+    after_help = "The bootstrap file tells gRPC clients where the agent is. Point GRPC_XDS_BOOTSTRAP at the\n\
+    file, and have clients connect to xds:///SERVICE. This command does not contact the agent.\n\
+    Use --socket to put a different address in the file, such as the one given to `shoal agent --xds`.\n\n\
     Example:\n  shoal xds bootstrap --socket tcp://127.0.0.1:8502 > /etc/grpc-xds.json"
 )]
 pub struct Bootstrap {

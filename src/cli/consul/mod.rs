@@ -26,10 +26,10 @@ use std::path::PathBuf;
 #[derive(Debug, clap::Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Copies have the id consul:ID or shoal:ID, and the checks of their original. An instance that is registered\n\
-    with both agents is not copied. When this command ends, copies stay in use for a minute, and are\n\
-    removed ten minutes later. docs/consul.md has the steps of a migration.\n\n\
-    Consul's own variables apply, also CONSUL_HTTP_TOKEN and CONSUL_HTTP_SSL.\n\n\
+    after_help = "Each copy has the ID consul:ID or shoal:ID, and mirrors the checks of the original. An\n\
+    instance that is registered with both agents is not copied. After this command exits, the copies\n\
+    stay in use for a minute, and are removed ten minutes later. To migrate, see docs/consul.md.\n\n\
+    Consul's own environment variables are honoured, including CONSUL_HTTP_TOKEN and CONSUL_HTTP_SSL.\n\n\
     Examples:\n  shoal consul\n  shoal consul --from --consul 127.0.0.1:8510\n  shoal consul diff"
 )]
 pub struct ConsulCommand {
@@ -44,7 +44,7 @@ pub struct ConsulCommand {
     #[arg(long)]
     to: bool,
 
-    /// Deregister the copies of this host, and end
+    /// Deregister the copies on this host and exit
     #[arg(long)]
     deregister: bool,
 
@@ -54,10 +54,10 @@ pub struct ConsulCommand {
 
 #[derive(Debug, clap::Subcommand)]
 enum ConsulComparison {
-    /// List the instances that only one directory has, or whose health differs
-    #[command(after_help = "Compares the whole cluster, by service, address and port.\n\
-        JSON fields: service, address, node, consul, shoal (the health there, or null).\n\
-        Exit code 1: there is a difference.")]
+    /// List instances that are missing from Consul or Shoal, or whose health differs
+    #[command(after_help = "Compares all instances in the cluster by service, address and port.\n\
+        JSON fields: service, address, node, consul, shoal (health in each, or null).\n\
+        Exit status 1: differences were found.")]
     Diff(BothAgents),
 }
 
@@ -68,23 +68,23 @@ struct BothAgents {
     #[arg(long, value_name = "URL", env = "CONSUL_HTTP_ADDR", hide_env_values = true, default_value = "127.0.0.1:8500", value_parser = server_url)]
     consul: ServerUrl,
 
-    /// File with Consul's ACL token
+    /// File containing the Consul ACL token
     #[arg(long, value_name = "FILE", env = "CONSUL_HTTP_TOKEN_FILE", hide_env_values = true)]
     token_file: Option<PathBuf>,
 
-    /// Authority of Consul's certificate [default: those that the host trusts]
+    /// CA certificate for verifying Consul [default: the host's trusted CAs]
     #[arg(long, value_name = "FILE", env = "CONSUL_CACERT", hide_env_values = true)]
     ca_file: Option<PathBuf>,
 
-    /// Certificate to show to Consul
+    /// Client certificate to present to Consul
     #[arg(long, value_name = "FILE", env = "CONSUL_CLIENT_CERT", hide_env_values = true)]
     cert_file: Option<PathBuf>,
 
-    /// Key of that certificate
+    /// Private key for the client certificate
     #[arg(long, value_name = "FILE", env = "CONSUL_CLIENT_KEY", hide_env_values = true)]
     key_file: Option<PathBuf>,
 
-    /// Name in Consul's certificate [default: the host of its URL]
+    /// Server name to expect in Consul's certificate [default: the host in the --consul URL]
     #[arg(long, value_name = "NAME", env = "CONSUL_TLS_SERVER_NAME", hide_env_values = true)]
     tls_server_name: Option<String>,
 

@@ -35,29 +35,30 @@ const SOCKETS_OF_USERS: [&str; 2] = ["docker.sock", "podman/podman.sock"];
 /// Flags of `shoal containers`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Each published port of a running container is an instance of a service. Its name is SERVICE_NAME or\n\
-    the label shoal.name, otherwise PROJECT-SERVICE of Compose, otherwise the name of the image. The\n\
-    container's own health check decides whether callers get it. It is drained at the stop signal.\n\
-    docs/containers.md lists all labels.\n\n\
-    While this command does not run, the registrations remain. SIGHUP reads all containers again.\n\n\
+    after_help = "Each published port of a running container becomes a service instance. The service name\n\
+    comes from SERVICE_NAME or the shoal.name label, falling back to PROJECT-SERVICE under Compose and\n\
+    then to the image name. The container's own health check decides whether lookups return the\n\
+    instance, which is drained when the container gets its stop signal. docs/containers.md lists all\n\
+    labels.\n\n\
+    Registrations remain in place while this command is not running. SIGHUP rescans all containers.\n\n\
     With --dry-run --format json, each row has container, image, port, and either service, id and\n\
     address, or left_out with the reason.\n\n\
     Examples:\n  shoal containers --dry-run\n  shoal containers --internal --tag docker"
 )]
 pub struct Containers {
-    /// Socket of Docker or Podman [default: $DOCKER_HOST, or the first one that exists]
+    /// Docker or Podman socket [default: $DOCKER_HOST, or the first standard socket that exists]
     #[arg(long, value_name = "PATH")]
     engine: Option<OsString>,
 
-    /// Register the addresses and ports of the containers themselves, for networks that reach them
+    /// Register the containers' own addresses and ports, for networks where these are routable
     #[arg(long)]
     internal: bool,
 
-    /// Register only containers that name a service
+    /// Register only containers that set a service name
     #[arg(long)]
     explicit: bool,
 
-    /// Address of all instances [default: the node's address]
+    /// Address to register for all instances [default: the node's address]
     #[arg(long, conflicts_with = "internal")]
     address: Option<String>,
 
@@ -65,15 +66,15 @@ pub struct Containers {
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
 
-    /// Let containers add checks that run programs on this host, as the agent's user
+    /// Let containers add script checks, which run commands on this host as the agent's user
     #[arg(long)]
     allow_scripts: bool,
 
-    /// Print what would be registered and what would be left out, and end
+    /// Print what would be registered and what would be skipped, then exit
     #[arg(long, conflicts_with = "deregister")]
     dry_run: bool,
 
-    /// Deregister all containers of this host, and end
+    /// Deregister all containers on this host and exit
     #[arg(long)]
     deregister: bool,
 

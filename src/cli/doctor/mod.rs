@@ -30,13 +30,13 @@ const MARGIN: usize = 9;
 /// Flags of `shoal doctor`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The agent examines itself, its host and the network paths to at most sixteen members, unhealthy ones\n\
-    first. This takes up to two seconds. Each finding says what was seen, what it means and what to do.\n\
-    docs/doctor.md has a section for each finding. If no agent answers, the command examines the socket,\n\
-    the port and the configuration.\n\n\
-    Exit code: 0 no problems (notes are possible); 1 problems found; 3 no agent at the socket.\n\n\
-    With --format json: an object with node, cluster, version, examined, well, findings (name, severity,\n\
-    about, seen, means, do) and passed (what, seen).\n\n\
+    after_help = "The agent examines itself, its host and the network paths to at most sixteen members,\n\
+    unhealthy ones first. This takes up to two seconds. Each finding says what was observed, what it\n\
+    means and what to do, and has its own section in docs/doctor.md. If no agent responds, the command\n\
+    examines the socket, the port and the configuration instead.\n\n\
+    Exit status: 0 no problems (there may be notes); 1 problems found; 3 no agent at the socket.\n\n\
+    With --format json, prints an object with node, cluster, version, examined, well, findings (name,\n\
+    severity, about, seen, means, do) and passed (what, seen).\n\n\
     Examples:\n  shoal doctor\n  shoal doctor --node n2\n  shoal doctor --format json | jq -r '.findings[].name'"
 )]
 pub struct Doctor {
@@ -44,7 +44,7 @@ pub struct Doctor {
     #[arg(long, value_name = "NAME")]
     node: Option<String>,
 
-    /// The agent's configuration file, which is checked if no agent answers; repeatable
+    /// Agent configuration file to check if no agent responds; repeatable
     #[arg(long = "config", value_name = "FILE")]
     config_files: Vec<PathBuf>,
 

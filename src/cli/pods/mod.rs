@@ -33,48 +33,49 @@ const RETRY_REFUSED_INTERVAL: Duration = Duration::from_secs(60);
 /// Flags of `shoal pods`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "A pod is registered if a Service selects it, or if it has an annotation such as shoal.name. Callers get\n\
-    it while it is ready, until its deletion begins. docs/containers.md lists the annotations.\n\n\
-    In a pod, the address of the API server and the credentials are those of that pod. While this command\n\
-    or the API server does not run, the registrations remain. SIGHUP reads everything again.\n\n\
+    after_help = "A pod is registered if a Kubernetes Service selects it, or if it has an annotation such\n\
+    as shoal.name. Lookups return it while it is ready and not terminating. For all annotations, see\n\
+    docs/containers.md.\n\n\
+    Inside a pod, this command uses the pod's own API server address and credentials. Registrations\n\
+    remain in place while this command or the API server is down. SIGHUP forces a full resync.\n\n\
     With --dry-run --format json, each row has pod, and either service, id and address, or left_out.\n\n\
     Examples:\n  shoal pods --server https://10.0.0.1:6443 --ca-file ca.crt --token-file token --dry-run\n  \
     shoal pods --namespace shop --reach host-port,node-port"
 )]
 pub struct Pods {
-    /// Name of this node in Kubernetes [default: that of the agent, in lower case]
+    /// Name of this node in Kubernetes [default: the agent's node name, in lower case]
     #[arg(long, value_name = "NAME", env = "NODE_NAME", hide_env_values = true)]
     node_name: Option<String>,
 
-    /// The API server [default: that of the pod in which this runs]
+    /// URL of the API server [default: the in-cluster address, when running in a pod]
     #[arg(long, value_name = "URL", value_parser = server_url)]
     server: Option<ServerUrl>,
 
-    /// File with a token for the API server
+    /// File containing a token for the API server
     #[arg(long, value_name = "FILE")]
     token_file: Option<PathBuf>,
 
-    /// Authority of the API server's certificate
+    /// CA certificate for verifying the API server
     #[arg(long, value_name = "FILE")]
     ca_file: Option<PathBuf>,
 
-    /// Certificate to show to the API server
+    /// Client certificate to present to the API server
     #[arg(long, value_name = "FILE")]
     cert_file: Option<PathBuf>,
 
-    /// Key of that certificate
+    /// Private key for the client certificate
     #[arg(long, value_name = "FILE")]
     key_file: Option<PathBuf>,
 
-    /// Register only pods of this namespace; repeatable [default: all]
+    /// Register only pods in this namespace; repeatable [default: all]
     #[arg(long = "namespace", value_name = "NAME")]
     namespaces: Vec<String>,
 
-    /// Register only what an annotation names
+    /// Register only services that are named in an annotation
     #[arg(long)]
     explicit: bool,
 
-    /// How callers reach a pod; the first way that it has counts
+    /// How clients reach a pod, in order of preference; the first that applies is used
     #[arg(
         long,
         value_enum,
@@ -84,7 +85,7 @@ pub struct Pods {
     )]
     reach: Vec<PodRoute>,
 
-    /// Address of host ports and node ports [default: the address of the agent's node]
+    /// Address to register for host ports and node ports [default: the address of the agent's node]
     #[arg(long)]
     address: Option<String>,
 
@@ -92,11 +93,11 @@ pub struct Pods {
     #[arg(long = "tag", value_name = "TAG")]
     tags: Vec<String>,
 
-    /// Print what would be registered and what would be left out, and end
+    /// Print what would be registered and what would be skipped, then exit
     #[arg(long, conflicts_with = "deregister")]
     dry_run: bool,
 
-    /// Deregister all pods of this node, and end
+    /// Deregister all pods on this node and exit
     #[arg(long)]
     deregister: bool,
 

@@ -19,11 +19,11 @@ const PORTS_MAX: usize = 32;
 /// A way to a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]
 pub(super) enum PodRoute {
-    /// Its hostPort, or its port if it uses the host's network
+    /// The pod's hostPort, or its port if it uses the host network
     HostPort,
-    /// The nodePort of its Service, if that has externalTrafficPolicy: Local
+    /// The nodePort of the pod's Service, if the Service has externalTrafficPolicy: Local
     NodePort,
-    /// The address of the pod
+    /// The pod's own address
     Pod,
 }
 

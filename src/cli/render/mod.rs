@@ -18,25 +18,26 @@ use tokio::sync::mpsc::UnboundedReceiver;
 /// Flags of `shoal render`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "TEMPLATE is a minijinja (Jinja2) template with these functions:\n\
-    service(\"web\")  passing and warning instances. all=true: also critical ones, passing=true: no warnings,\n\
-    \x20               tag=\"x\" or tag=[\"x\", \"y\"]: only with these tags, node=\"n1\": only on this node.\n\
+    service(\"web\")  passing and warning instances. all=true adds critical ones, passing=true drops\n\
+    \x20               warnings, tag=\"x\" or tag=[\"x\", \"y\"] requires tags, node=\"n1\" picks a node.\n\
     \x20               Fields: service, id, node, address, port, endpoint (address:port), tags, meta,\n\
     \x20               node_meta, weight and health\n\
     services()      all services: name, tags\n\
     nodes()         live nodes: name, address, status, tags\n\
-    members()       all nodes, also failed ones: name, address with port, status, tags, rtt_ms\n\
+    members()       all nodes, including failed ones: name, address with port, status, tags, rtt_ms\n\
     env(\"NAME\", \"default\")\n\n\
-    More filters: `host` ([::1] for ::1), `word` (a_b for a/b) and `ident` (a--2Fb for a/b,\n\
-    different for every text). More tests: `ip` and `hostname`. An OUT of - is standard output.\n\n\
-    Registered text is escaped for the format of OUT: haproxy, nginx, json, shell or plain (line\n\
-    breaks only). The names of OUT and TEMPLATE determine the format, unless --escape is given.\n\
-    {{ x|safe }} disables escaping.\n\n\
-    OUT is replaced atomically, keeps its mode and owner, and is left alone if its content does not\n\
-    change. With --verify, a shell command checks the new file first. {} and $SHOAL_FILE are the new\n\
-    file, and $SHOAL_OUT is the file to replace. If rendering or the command fails, the error is\n\
-    printed and the last good file stays. --exec runs after files were replaced.\n\
-    SIGHUP renders again. SIGINT and SIGTERM end the command with exit code 0.\n\
-    Exit code 1 with --once: a template or a command failed.\n\n\
+    Extra filters: `host` (::1 becomes [::1]), `word` (a/b becomes a_b) and `ident` (a/b becomes a--2Fb;\n\
+    different inputs never collide). Extra tests: `ip` and `hostname`.\n\n\
+    Catalog values are escaped for the format of OUT: haproxy, nginx, json, shell or plain (which\n\
+    escapes only line breaks). Unless you pass --escape, the format is inferred from the names of OUT\n\
+    and TEMPLATE. {{ x|safe }} disables escaping.\n\n\
+    If OUT is -, the result goes to standard output. Otherwise OUT is replaced atomically, keeping its\n\
+    mode and owner, and is left alone if its content is unchanged. With --verify, a shell command\n\
+    validates the new file first: {} and $SHOAL_FILE refer to the new file, and $SHOAL_OUT to the file\n\
+    being replaced. If rendering or validation fails, the error is printed and the last good file stays\n\
+    in place. The --exec command runs after files have been replaced.\n\
+    SIGHUP forces a new render. On SIGINT or SIGTERM, the command exits with status 0.\n\
+    Exit status 1 with --once: a template or a command failed.\n\n\
     Examples:\n  shoal render upstreams.conf.j2 - --once\n  \
     shoal render haproxy.cfg.j2 /etc/haproxy/haproxy.cfg --verify 'haproxy -c -f {}' \\\n      \
     --exec 'systemctl reload haproxy'\n  \
@@ -46,8 +47,8 @@ pub struct Render {
     #[arg(required = true, value_name = "TEMPLATE OUT|TEMPLATE:OUT")]
     files: Vec<String>,
 
-    /// Escape registered text for this format: haproxy, nginx, json, shell or plain [default: by the file
-    /// names]
+    /// Escape catalog values for this format: haproxy, nginx, json, shell or plain
+    /// [default: inferred from the file names]
     #[arg(long, value_name = "FORMAT", value_parser = format)]
     escape: Option<EscapeFormat>,
 
@@ -55,11 +56,11 @@ pub struct Render {
     #[arg(long, value_name = "CMD")]
     verify: Option<String>,
 
-    /// Run this command after files were replaced
+    /// Run this command after replacing any files
     #[arg(long, value_name = "CMD")]
     exec: Option<String>,
 
-    /// Render once and end
+    /// Render once and exit
     #[arg(long, conflicts_with_all = ["interval", "debounce", "max_wait"])]
     once: bool,
 
@@ -67,15 +68,15 @@ pub struct Render {
     #[arg(long, value_name = "DURATION", default_value = "200ms", value_parser = args::duration)]
     debounce: Duration,
 
-    /// Maximum time from a change to rendering
+    /// Maximum delay between a change and rendering
     #[arg(long, value_name = "DURATION", default_value = "2s", value_parser = args::duration)]
     max_wait: Duration,
 
-    /// Also render at this interval, for templates that are edited or show round-trip times
+    /// Also render at this interval, to pick up template edits and new round-trip times
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     interval: Option<Duration>,
 
-    /// Time limit for each run of a command
+    /// Timeout for each run of a command
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = args::duration)]
     timeout: Duration,
 

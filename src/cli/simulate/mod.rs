@@ -38,11 +38,11 @@ use workers::WorkerEvent;
 /// Flags of `shoal simulate`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "A scenario file describes the nodes, the faults and the expected results. A run depends only on the\n\
-    file, the parameters, the mode and the seed: the same input gives exactly the same run.\n\n\
-    Exit code 0: all expectations were met. 1: a run failed; the command that repeats it is printed.\n\
+    after_help = "A scenario file describes the nodes, the faults to inject and the expected results. Runs\n\
+    are deterministic: the same file, parameters, mode and seed always produce exactly the same run.\n\n\
+    Exit status 0: all expectations were met. 1: a run failed; the command to reproduce it is printed.\n\
     2: invalid arguments or an invalid file.\n\n\
-    With --out, each finished run is saved, and the same command continues where it was interrupted.\n\n\
+    With --out, each completed run is saved, so repeating an interrupted command resumes it.\n\n\
     Examples:\n  shoal simulate --from-cluster > mine.toml\n  \
     shoal simulate mine.toml --what zone-cut,upgrade=5%\n  \
     shoal simulate simulations/s09_mass_crash.toml --sample\n  \
@@ -54,11 +54,11 @@ pub struct Simulate {
     #[arg(required_unless_present = "from_cluster", value_name = "FILE")]
     files: Vec<PathBuf>,
 
-    /// Print the description of the running cluster, as a scenario file
+    /// Print a scenario file that describes the running cluster
     #[arg(long, conflicts_with_all = ["files", "what", "compare", "out", "format"])]
     from_cluster: bool,
 
-    /// With --from-cluster, the node tag that divides the hosts into groups [default: zone, or else rack]
+    /// With --from-cluster, the node tag to group hosts by [default: zone, otherwise rack]
     #[arg(long, value_name = "TAG", conflicts_with = "files")]
     by: Option<String>,
 
@@ -66,16 +66,16 @@ pub struct Simulate {
     #[arg(long, value_name = "PATH", conflicts_with = "files")]
     socket: Option<OsString>,
 
-    /// Answer questions about the cluster in FILE: host-dies, zone-cut=ZONE, power-loss=HOSTS, migration=PAUSE,
-    /// upgrade=STEP%, deployment=SERVICE, noisy-rack=LOSS%. Values are optional
+    /// Answer what-if questions about the cluster in FILE: host-dies, zone-cut=ZONE, power-loss=HOSTS,
+    /// migration=PAUSE, upgrade=STEP%, deployment=SERVICE, noisy-rack=LOSS%. The values are optional
     #[arg(long, value_name = "QUESTIONS", value_delimiter = ',', value_parser = question, conflicts_with_all = ["compare", "modes"])]
     what: Vec<(String, Question)>,
 
-    /// Also show the figures of all files side by side; with --out, write them to DIR/compare
+    /// Also show the metrics for all files side by side; with --out, write them to DIR/compare
     #[arg(long)]
     compare: bool,
 
-    /// Seed to run, or with --seeds the first seed [default: 1]
+    /// Seed to run, or the first seed with --seeds [default: 1]
     #[arg(long, value_name = "N")]
     seed: Option<u64>,
 
@@ -83,7 +83,7 @@ pub struct Simulate {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=10_000_000))]
     seeds: Option<u64>,
 
-    /// Write reports, the log of one run and the finished runs to DIR/<name of the file>
+    /// Write the reports, the completed runs and the log of one run to DIR/<name of the file>
     #[arg(long, value_name = "DIR")]
     out: Option<PathBuf>,
 
@@ -91,11 +91,11 @@ pub struct Simulate {
     #[arg(long = "mode", value_name = "MODE", value_parser = PossibleValuesParser::new(Mode::ALL.map(Mode::word)))]
     modes: Vec<String>,
 
-    /// Set a parameter of the file's grid to this value; repeatable
+    /// Fix a parameter in the file's grid at this value; repeatable
     #[arg(long, value_name = "NAME=VALUE", value_parser = args::pair)]
     set: Vec<(String, String)>,
 
-    /// Run only the small sample of points and seeds that the file defines
+    /// Run only the small sample of grid points and seeds that the file defines
     #[arg(long)]
     sample: bool,
 
@@ -103,11 +103,11 @@ pub struct Simulate {
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=1024))]
     jobs: Option<u16>,
 
-    /// Repeat all runs, also those that are saved under --out
+    /// Repeat all runs, including those already saved under --out
     #[arg(long, requires = "out")]
     fresh: bool,
 
-    /// Output format; JSON has one object for each file, on a line of its own
+    /// Output format; json prints one object per file, each on its own line
     #[arg(long, value_enum, value_name = "FORMAT", default_value_t = OutputFormat::Table)]
     format: OutputFormat,
 

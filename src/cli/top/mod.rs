@@ -37,22 +37,22 @@ const FRAME: Duration = Duration::from_millis(100);
 /// Flags of `shoal top`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Shows the members, services, checks and events of the cluster, the worst status first, and the\n\
-    agent's health and traffic.\n\n\
-    Keys: q or Ctrl-C quits. 1 to 4 or Tab selects the view. Arrows, PageUp, PageDown, Home and End\n\
-    select a row, and Enter shows its details, such as the whole output of a check. / searches, and\n\
-    Esc goes back. s sorts by the next column, and r reverses the order.\n\n\
-    The first lines show the number of members by status, the agent's local health from 0 (good) to\n\
-    2 (poor), and the agent's traffic in the last interval. An agent with poor health waits longer\n\
-    before it suspects a member.\n\n\
+    after_help = "Shows the cluster's members, services, checks and events, worst status first, along with\n\
+    the agent's health and traffic.\n\n\
+    Keys: q or Ctrl-C quits. 1 to 4 or Tab switches views. The arrow keys, PageUp, PageDown, Home\n\
+    and End select a row, and Enter shows its details, such as a check's full output. / searches,\n\
+    and Esc goes back. s sorts by the next column, and r reverses the order.\n\n\
+    The header shows member counts by status, the agent's local health from 0 (good) to 2 (poor),\n\
+    and the agent's traffic during the last interval. An agent in poor health waits longer before\n\
+    it suspects a member.\n\n\
     Examples:\n  shoal top\n  shoal top --interval 5s --socket /run/shoal/agent.sock\n  shoal top --once"
 )]
 pub struct Top {
-    /// Time between two requests to the agent
+    /// How often to poll the agent
     #[arg(long, value_name = "DURATION", default_value = "1s", value_parser = args::duration)]
     interval: Duration,
 
-    /// Print the view once as text of 80 by 24 characters, and end
+    /// Print the view once as plain text (80 columns by 24 lines) and exit
     #[arg(long)]
     once: bool,
 
