@@ -335,14 +335,14 @@ fn missing_tests(page: &str, section: &str) -> (Vec<String>, usize) {
 
 #[test]
 fn every_documented_bound_names_an_existing_test() {
-    let (missing, count) = missing_tests("docs/limits.md", "Bounds");
+    let (missing, count) = missing_tests("docs/internals/bounds.md", "Bounds");
     assert!(count > 40, "the table was found: {count}");
     assert!(missing.is_empty(), "{}", missing.join("\n"));
 }
 
 #[test]
 fn every_security_claim_names_an_existing_test() {
-    let (missing, count) = missing_tests("SECURITY.md", "What holds these promises");
+    let (missing, count) = missing_tests("docs/internals/security-tests.md", "Tests for these guarantees");
     assert!(count > 15, "the table was found: {count}");
     assert!(missing.is_empty(), "{}", missing.join("\n"));
 }

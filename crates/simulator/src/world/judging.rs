@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 
 impl World {
     /// From now on, the run ends when an agent gives out an instance that is gone, or keeps one back that serves. The
-    /// table in `simulations/README.md` has the limits.
+    /// table in `docs/internals/simulation-tests.md` has the limits.
     ///
     /// Call it before anything is registered: the judge takes what it finds for new.
     pub fn judge_answers(&mut self) {
