@@ -43,12 +43,14 @@ pub(crate) fn join_and_leave(cluster: &mut Cluster) -> Outcome {
 /// What an agent takes from the machine on average, in a minute in which nothing happens.
 pub(crate) fn idle(cluster: &mut Cluster) -> Outcome {
     cluster.watch_for(REST);
-    let pids = cluster.processes();
-    let cpu = || pids.iter().map(|pid| cpu_seconds(*pid)).sum::<f64>();
-    let (began, cpu_before, traffic_before) = (Instant::now(), cpu(), Traffic::now());
+    let (pids, servers) = (cluster.processes(), cluster.server_processes());
+    let cpu = |pids: &[u32]| pids.iter().map(|pid| cpu_seconds(*pid)).sum::<f64>();
+    let (began, traffic_before) = (Instant::now(), Traffic::now());
+    let (cpu_before, servers_before) = (cpu(&pids), cpu(&servers));
     cluster.watch_for(WATCHED);
     let traffic = Traffic::now().since(traffic_before);
-    let cpu = cpu() - cpu_before;
+    let servers_cpu = (cpu(&servers) - servers_before) / began.elapsed().as_secs_f64();
+    let cpu = cpu(&pids) - cpu_before;
     let agent_seconds = began.elapsed().as_secs_f64() * pids.len() as f64;
     let memory = |line| pids.iter().map(|pid| memory_mb(*pid, line)).sum::<f64>() / pids.len() as f64;
     let mut outcome = Outcome::default();
@@ -57,5 +59,9 @@ pub(crate) fn idle(cluster: &mut Cluster) -> Outcome {
     outcome.add(Measure::Proportional, Some(memory("Pss")));
     outcome.add(Measure::Packets, Some(traffic.packets as f64 / agent_seconds));
     outcome.add(Measure::Bytes, Some(traffic.bytes as f64 / agent_seconds));
+    if !servers.is_empty() {
+        outcome.add(Measure::ServersProcessor, Some(servers_cpu * 100.0));
+        outcome.add(Measure::ServersResident, Some(servers.iter().map(|pid| memory_mb(*pid, "Rss")).sum()));
+    }
     outcome
 }

@@ -1,5 +1,8 @@
 //! A cluster of real agents. Dropping it kills them.
 
+use crate::consul::Servers;
+use crate::http::Api;
+use crate::lookups::Lookups;
 use crate::ports;
 use crate::process::{self, Process, TICK};
 use crate::streams::Streams;
@@ -28,11 +31,13 @@ pub(crate) struct Cluster {
     started: Instant,
     /// By seat; `None` where no agent runs.
     agents: Vec<Option<Process>>,
+    servers: Option<Servers>,
     pub(crate) views: Views,
     events: Receiver<Event>,
     sender: Sender<Event>,
     /// Dropped after the agents, because the streams end with them.
     streams: Option<Streams>,
+    lookups: Option<Lookups>,
     _directory: tempfile::TempDir,
 }
 
@@ -66,11 +71,13 @@ impl Cluster {
             joined: 0,
             started: Instant::now(),
             agents: seats.iter().map(|_| None).collect(),
+            servers: (system == System::Consul).then(|| Servers::start(directory.path())),
             seats,
             views: Views::new(agents + SPARE),
             events,
             sender,
             streams: None,
+            lookups: None,
             _directory: directory,
         };
         cluster.start_all();
@@ -104,6 +111,22 @@ impl Cluster {
         self.agents.iter().flatten().map(Process::id).collect()
     }
 
+    /// The processes of the servers, which only Consul has.
+    pub(crate) fn server_processes(&self) -> Vec<u32> {
+        self.servers.as_ref().map(Servers::processes).unwrap_or_default()
+    }
+
+    /// Consul's HTTP API at an agent.
+    pub(crate) fn api(&self, number: usize) -> Api {
+        self.system.api(&self.seats[number]).expect("the scenario applies only to systems with a catalog")
+    }
+
+    /// The blocking queries of all hosts. The first call opens them.
+    pub(crate) fn lookups(&mut self) -> &mut Lookups {
+        let agents = (0..self.size).map(|number| self.api(number)).collect();
+        self.lookups.get_or_insert_with(|| Lookups::open(agents))
+    }
+
     /// Starts an agent on an unused seat. Returns its number, and when its start began.
     pub(crate) fn join_one(&mut self) -> (usize, Instant) {
         assert!(self.joined < SPARE, "a cluster has {SPARE} spare seats");
@@ -130,6 +153,7 @@ impl Cluster {
     pub(crate) fn start_agent(&mut self, number: usize) {
         let others_run = self.agents.iter().any(Option::is_some);
         let other = others_run.then(|| &self.seats[usize::from(number == 0)]);
+        let other = self.servers.as_ref().map(Servers::first).or(other);
         let command = self.system.command(&self.seats[number], other);
         let system = self.system;
         let ports: Vec<u16> = self.seats.iter().map(|s| s.port).collect();

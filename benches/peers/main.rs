@@ -1,12 +1,12 @@
 //! Compares Shoal with its peers: how long users wait, and what the agents take from the machine. It runs
-//! real agents of Shoal and of Serf, and programs around two libraries: one has an embedded Shoal node
+//! real agents of Shoal, Consul and Serf, and programs around two libraries: one has an embedded Shoal node
 //! (`shoal::Node`), the other Chitchat.
 //!
 //! Every cluster runs on loopback with the `lan` profile of its program, in a temporary directory, on ports
 //! below those that the system assigns. A scenario alternates between the systems in blocks of a few runs,
 //! and each block has a cluster of its own. Only one cluster runs at a time: the systems never compete, and
 //! other load on the machine affects all of them. Run number *n* has the same victims in each system. Gossip
-//! between Shoal's agents is sealed, as it is on any routable address; that of all others is plain. So the two
+//! between Shoal's agents is sealed, as it is on any routable address; Consul's is encrypted too, and that of the others is plain. So the two
 //! libraries do the same work: both have no key, and keep their values in memory only.
 //!
 //! - *start*: one agent starts, and all others start at once as soon as it accepts joins. Measured from the
@@ -28,6 +28,10 @@
 //! - *spread*: one change on one agent, each time on another, until the last agent shows it. On Shoal it is a
 //!   new service, by a call over its socket; on Serf a new value of a tag, by `serf tags`; on the two
 //!   libraries a new value of a key.
+//! - *register*: one registration, each time on another host, until the blocking query of the last host returns the
+//!   instance. Only for Shoal and Consul, like the next scenario.
+//! - *dead*: `SIGSTOP` of the agent of one of three instances, until the blocking queries of all other hosts have
+//!   dropped that instance. Then `SIGCONT`, until all return it again.
 //! - *reads*: how long a reader on one host waits; see `benches/reads`.
 //!
 //! Failures are counted from the agents' logs, with the time at which this program reads a line: `a member
@@ -60,12 +64,14 @@
 //! | variable | meaning | default |
 //! |---|---|---|
 //! | `AGENTS` | agents in a cluster | 50 |
-//! | `RUNS` | runs of each scenario | start 5, join 16, idle 3, kill 20, stop 7, flap3 and flap16 5, spread 100 (Serf and Chitchat 30) |
-//! | `SYSTEMS` | the systems to measure, of `shoal,node,serf,chitchat`; `node` is the embedded Shoal node | all; Serf is skipped when it is not installed |
+//! | `RUNS` | runs of each scenario | start 5, join 16, idle 3, kill 20, stop 7, flap3 and flap16 5, spread 100 (Serf and Chitchat 30), register 40, dead 12 |
+//! | `SYSTEMS` | the systems to measure, of `shoal,node,consul,serf,chitchat`; `node` is the embedded Shoal node | all that are installed |
+//! | `CONSUL` | Consul's binary | `consul` in `PATH` |
 //! | `SECONDS` | for each figure of *reads* | 5 |
 //! | `SEED` | chooses victims and moments | 1 |
 //!
 //! Serf comes with `apt-get install serf`; the binary of Debian's 0.9.4 calls itself 0.8.2-dev.
+//! `.ci/conda consul=1.7.3` installs Consul and prints its directory.
 //!
 //! `cargo test --all-targets` builds this bench and runs nothing: without cargo's `--bench` it exits at once.
 //!
@@ -81,6 +87,7 @@ mod chitchat_agent;
 #[path = "../reads/client.rs"]
 mod client;
 mod cluster;
+mod consul;
 #[path = "../reads/dns.rs"]
 mod dns;
 #[path = "../reads/etcd.rs"]
@@ -88,7 +95,9 @@ mod etcd;
 mod figures;
 #[path = "../reads/floor.rs"]
 mod floor;
+mod http;
 mod library_agent;
+mod lookups;
 mod machine;
 mod node_agent;
 mod ports;
@@ -184,7 +193,10 @@ fn scenarios() -> Vec<Scenario> {
 /// Measures one scenario in blocks of runs, alternating between the systems. A system with fewer runs has
 /// fewer in each block.
 fn measure(plan: &Plan, scenario: Scenario, results: &mut Results) {
-    let runs_of = |system: System| plan.runs.unwrap_or_else(|| scenario.default_runs(system));
+    let runs_of = |system: System| match scenario.applies_to(system) {
+        true => plan.runs.unwrap_or_else(|| scenario.default_runs(system)),
+        false => 0,
+    };
     let most = plan.systems.iter().map(|s| runs_of(*s)).max().unwrap_or_default();
     let blocks = most.div_ceil(scenario.runs_in_cluster());
     for block in 0..blocks {

@@ -1,14 +1,18 @@
-//! How long a reader on one host waits: for Shoal's socket and DNS, for the fastest possible server, and for
-//! etcd.
+//! How long a reader on one host waits: for Shoal's socket and DNS, for the fastest possible server, for Consul
+//! and for etcd.
 
 use crate::client::{self, CONNECTIONS, INSTANCES, Load, QUERY, Waits, us};
-use crate::{dns, etcd, floor};
+use crate::http::Api;
+use crate::process::Process;
+use crate::system::{Seat, System};
+use crate::{consul, dns, etcd, floor, ports};
 use std::fmt::Write as _;
+use std::path::Path;
 
 /// The results of one server: the times of one reader, and what it does for sixteen.
 pub(crate) type Read = (&'static str, Waits, Load);
 
-/// Measures each server for `seconds`, one after the other. etcd is left out if it is not installed.
+/// Measures each server for `seconds`, one after the other. Consul and etcd are skipped if they are not installed.
 pub(crate) fn measure(seconds: usize) -> Vec<Read> {
     let dir = tempfile::tempdir().expect("a directory");
     let (dns_at, http_at) = (client::free_udp_addr(), client::free_udp_addr());
@@ -33,6 +37,10 @@ pub(crate) fn measure(seconds: usize) -> Vec<Read> {
         of("Shoal, DNS over UDP", dns::dns(pid, dns_at, "web.service.consul", INSTANCES, seconds)),
     ];
     drop(agent);
+    match System::Consul.version() {
+        Some(_) => all.extend(read_consul(dir.path(), seconds)),
+        None => eprintln!("Consul is not installed: skipped"),
+    }
     // One instance of the agent's answer, so that the same amount of data is read.
     let instance = &body[..body.len() / INSTANCES];
     match etcd::etcd(dir.path(), instance, seconds) {
@@ -40,6 +48,34 @@ pub(crate) fn measure(seconds: usize) -> Vec<Read> {
         None => eprintln!("etcd is not installed: skipped"),
     }
     all
+}
+
+/// Reads from a client agent of Consul. The CPU time is the client agent's alone, without the servers'.
+fn read_consul(directory: &Path, seconds: usize) -> [Read; 3] {
+    const CACHED: &str = "GET /v1/health/service/web?passing&cached HTTP/1.1\r\nHost: localhost\r\n\r\n";
+    let servers = consul::Servers::start(directory);
+    let seat =
+        Seat { number: 0, port: ports::free(), rpc_port: ports::free(), directory: directory.to_owned() };
+    let dns_at = client::free_udp_addr();
+    let agent = Process::start(&consul::client(&seat, Some(servers.first()), Some(dns_at)), |_| ());
+    let api = Api::Tcp(seat.rpc_address());
+    client::poll("Consul's client agent", || api.get("/v1/catalog/services").ok());
+    for n in 0..INSTANCES {
+        api.put("/v1/agent/service/register", &client::registration("web", &format!("web-{n}"), 8_000 + n));
+    }
+    client::poll("the instances in Consul's catalog", || {
+        let response = api.get("/v1/health/service/web?passing").ok()?;
+        (response.body.matches("\"Service\":{").count() == INSTANCES).then_some(())
+    });
+    let http_at = seat.rpc_address().parse().expect("is an address");
+    let over_tcp =
+        |query: &'static str| client::read_over_tcp(agent.id(), http_at, query.as_bytes(), seconds);
+    let of = |name, (waits, load)| (name, waits, load);
+    [
+        of("Consul, TCP", over_tcp(QUERY)),
+        of("Consul, TCP, `?cached`", over_tcp(CACHED)),
+        of("Consul, DNS over UDP", dns::dns(agent.id(), dns_at, "web.service.consul", INSTANCES, seconds)),
+    ]
 }
 
 /// Formats the results as Markdown. Ratios are relative to the first one.

@@ -2,6 +2,7 @@
 
 use crate::calm::{idle, join_and_leave, start};
 use crate::cluster::{Cluster, SPARE};
+use crate::lookups::{dead_host, registration};
 use crate::process;
 use crate::spread::spread;
 use crate::system::System;
@@ -53,6 +54,8 @@ pub(crate) enum Scenario {
     Flap3,
     Flap16,
     Spread,
+    Register,
+    Dead,
 }
 
 /// One measurement of a run.
@@ -66,6 +69,8 @@ pub(crate) enum Measure {
     Proportional,
     Packets,
     Bytes,
+    ServersProcessor,
+    ServersResident,
     LastSurvivor,
     FirstSurvivor,
     Recovered,
@@ -77,6 +82,9 @@ pub(crate) enum Measure {
     FirstOtherShows,
     LastShowsAfterFirst,
     CallItself,
+    ReturnedByAll,
+    ExcludedByAll,
+    ReturnedAgain,
 }
 
 impl Measure {
@@ -90,6 +98,8 @@ impl Measure {
             Self::Proportional => "proportional memory, MB an agent",
             Self::Packets => "packets sent, /s an agent",
             Self::Bytes => "bytes sent without headers, /s an agent",
+            Self::ServersProcessor => "processor, % of a core for all servers",
+            Self::ServersResident => "resident memory, MB for all servers",
             Self::LastSurvivor => "last survivor shows it failed, s",
             Self::FirstSurvivor => "first survivor shows it failed, s",
             Self::Recovered => "all see all again, s after it runs",
@@ -101,18 +111,23 @@ impl Measure {
             Self::FirstOtherShows => "first other agent shows it, ms",
             Self::LastShowsAfterFirst => "last agent shows it, ms after the first",
             Self::CallItself => "the call itself, ms",
+            Self::ReturnedByAll => "last host returns the instance, ms",
+            Self::ExcludedByAll => "last host stops returning the instance, s",
+            Self::ReturnedAgain => "last host returns the instance again, s",
         }
     }
 
     /// The number of decimals worth printing.
     pub(crate) const fn digits(self) -> usize {
         match self {
-            Self::Processor => 3,
+            Self::Processor | Self::ServersProcessor => 3,
             Self::AllSeeAll
             | Self::Packets
             | Self::Proportional
             | Self::LastSurvivor
             | Self::FirstSurvivor
+            | Self::ExcludedByAll
+            | Self::ReturnedAgain
             | Self::Recovered => 2,
             Self::JoinedAtAll
             | Self::LeftAtAll
@@ -120,6 +135,8 @@ impl Measure {
             | Self::LastShows
             | Self::FirstOtherShows
             | Self::LastShowsAfterFirst
+            | Self::ServersResident
+            | Self::ReturnedByAll
             | Self::CallItself => 1,
             Self::Bytes
             | Self::FailedFlapping
@@ -167,7 +184,7 @@ impl fmt::Display for Scenario {
 }
 
 impl Scenario {
-    pub(crate) const ALL: [Self; 8] = [
+    pub(crate) const ALL: [Self; 10] = [
         Self::Start,
         Self::Join,
         Self::Idle,
@@ -176,6 +193,8 @@ impl Scenario {
         Self::Flap3,
         Self::Flap16,
         Self::Spread,
+        Self::Register,
+        Self::Dead,
     ];
 
     pub(crate) const fn name(self) -> &'static str {
@@ -188,6 +207,18 @@ impl Scenario {
             Self::Flap3 => "flap3",
             Self::Flap16 => "flap16",
             Self::Spread => "spread",
+            Self::Register => "register",
+            Self::Dead => "dead",
+        }
+    }
+
+    /// Only Shoal and Consul answer lookups. *Spread* needs an event for every change, which Consul's agents do not
+    /// have.
+    pub(crate) const fn applies_to(self, system: System) -> bool {
+        match self {
+            Self::Register | Self::Dead => matches!(system, System::Shoal | System::Consul),
+            Self::Spread => !matches!(system, System::Consul),
+            _ => true,
         }
     }
 
@@ -201,7 +232,9 @@ impl Scenario {
             (Self::Flap3 | Self::Flap16, _) => 5,
             (Self::Spread, System::Shoal | System::Node) => 100,
             // Each run takes half a second or more.
-            (Self::Spread, System::Serf | System::Chitchat) => 30,
+            (Self::Spread, _) => 30,
+            (Self::Register, _) => 40,
+            (Self::Dead, _) => 12,
         }
     }
 
@@ -210,10 +243,10 @@ impl Scenario {
     pub(crate) const fn runs_in_cluster(self) -> usize {
         match self {
             Self::Kill => 5,
-            Self::Stop => 4,
+            Self::Stop | Self::Dead => 4,
             Self::Join => SPARE,
             Self::Start | Self::Idle | Self::Flap3 | Self::Flap16 => 1,
-            Self::Spread => 20,
+            Self::Spread | Self::Register => 20,
         }
     }
 
@@ -227,8 +260,10 @@ impl Scenario {
     const fn pause(self) -> std::ops::Range<u64> {
         match self {
             Self::Start => 0..1,
-            Self::Join | Self::Idle | Self::Kill | Self::Stop | Self::Flap3 | Self::Flap16 => 500..2_500,
-            Self::Spread => 200..500,
+            Self::Join | Self::Idle | Self::Kill | Self::Stop | Self::Flap3 | Self::Flap16 | Self::Dead => {
+                500..2_500
+            }
+            Self::Spread | Self::Register => 200..500,
         }
     }
 
@@ -258,6 +293,8 @@ impl Scenario {
             Self::Flap3 => flap(cluster, &mut rng, FLAP3),
             Self::Flap16 => flap(cluster, &mut rng, FLAP16),
             Self::Spread => spread(cluster, seed, run),
+            Self::Register => registration(cluster, rng.random_range(0..cluster.size())),
+            Self::Dead => dead_host(cluster, rng.random_range(0..cluster.size())),
         }
     }
 }

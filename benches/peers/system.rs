@@ -1,12 +1,12 @@
 //! The measured systems: how an agent of each starts, what its log reports about members, and how something
 //! is changed on it.
 
+use crate::http::Api;
 use crate::views::Status;
-use crate::{chitchat_agent, library_agent, node_agent};
+use crate::{chitchat_agent, consul, library_agent, node_agent};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::fs::Permissions;
-use std::io::{Read as _, Write as _};
 use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt as _;
 use std::os::unix::net::UnixStream;
@@ -20,6 +20,8 @@ pub(crate) enum System {
     Shoal,
     /// Nodes of Shoal inside another program.
     Node,
+    /// Client agents of Consul. Their cluster also has three servers.
+    Consul,
     Serf,
     Chitchat,
 }
@@ -30,7 +32,7 @@ pub(crate) struct Seat {
     pub(crate) number: usize,
     /// Port for gossip.
     pub(crate) port: u16,
-    /// Port for the commands of Serf and of agents around libraries.
+    /// Port for Consul's HTTP API, and for the commands of Serf and of agents around libraries.
     pub(crate) rpc_port: u16,
     /// Directory of the cluster, with Shoal's sockets and data.
     pub(crate) directory: PathBuf,
@@ -63,13 +65,14 @@ pub(crate) enum Subject {
 }
 
 impl System {
-    pub(crate) const ALL: [Self; 4] = [Self::Shoal, Self::Node, Self::Serf, Self::Chitchat];
+    pub(crate) const ALL: [Self; 5] = [Self::Shoal, Self::Node, Self::Consul, Self::Serf, Self::Chitchat];
 
     /// The name in `SYSTEMS`.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Shoal => "shoal",
             Self::Node => "node",
+            Self::Consul => "consul",
             Self::Serf => "serf",
             Self::Chitchat => "chitchat",
         }
@@ -80,6 +83,7 @@ impl System {
         match self {
             Self::Shoal => "Shoal",
             Self::Node => "embedded Shoal node",
+            Self::Consul => "Consul",
             Self::Serf => "Serf",
             Self::Chitchat => "Chitchat",
         }
@@ -88,6 +92,7 @@ impl System {
     fn program(self) -> PathBuf {
         match self {
             Self::Shoal => env!("CARGO_BIN_EXE_shoal").into(),
+            Self::Consul => consul::program(),
             Self::Serf => "serf".into(),
             // These are libraries, so this program is their agent as well.
             Self::Node | Self::Chitchat => std::env::current_exe().expect("this program has a path"),
@@ -98,7 +103,7 @@ impl System {
     pub(crate) fn version(self) -> Option<String> {
         let argument = match self {
             Self::Shoal => "--version",
-            Self::Serf => "version",
+            Self::Consul | Self::Serf => "version",
             Self::Node => return Some(node_agent::VERSION.to_owned()),
             Self::Chitchat => return Some(chitchat_agent::VERSION.to_owned()),
         };
@@ -112,6 +117,7 @@ impl System {
         match self {
             Self::Shoal => shoal_flags(&mut command, seat, other),
             Self::Node => library_agent::flags(&mut command, node_agent::AGENT, seat, other),
+            Self::Consul => return consul::client(seat, other, None),
             Self::Serf => serf_flags(&mut command, seat, other),
             Self::Chitchat => library_agent::flags(&mut command, chitchat_agent::AGENT, seat, other),
         }
@@ -133,7 +139,7 @@ impl System {
     pub(crate) fn is_up(self, seat: &Seat) -> bool {
         match self {
             Self::Shoal => UnixStream::connect(seat.socket()).is_ok(),
-            Self::Serf => TcpStream::connect(seat.address()).is_ok(),
+            Self::Consul | Self::Serf => TcpStream::connect(seat.address()).is_ok(),
             Self::Node | Self::Chitchat => TcpStream::connect(seat.rpc_address()).is_ok(),
         }
     }
@@ -142,7 +148,7 @@ impl System {
     pub(crate) fn read_line(self, line: &str) -> Option<(Subject, Status)> {
         match self {
             Self::Shoal => shoal_line(line),
-            Self::Serf => serf_line(line),
+            Self::Consul | Self::Serf => serf_line(line),
             Self::Node | Self::Chitchat => library_agent::read_line(line),
         }
     }
@@ -151,9 +157,21 @@ impl System {
     /// is done. Two changes on one agent need different numbers.
     pub(crate) fn change(self, seat: &Seat, number: usize) {
         match self {
-            Self::Shoal => shoal_change(seat, number),
+            Self::Shoal | Self::Consul => {
+                let body = format!(r#"{{"Name": "spread-{number}", "Port": 80}}"#);
+                self.api(seat).expect("both have it").put("/v1/agent/service/register", &body);
+            }
             Self::Serf => serf_change(seat, number),
             Self::Node | Self::Chitchat => library_agent::change(seat, number),
+        }
+    }
+
+    /// Where the agent at `seat` serves Consul's HTTP API, if the system has a catalog.
+    pub(crate) fn api(self, seat: &Seat) -> Option<Api> {
+        match self {
+            Self::Shoal => Some(Api::Socket(seat.socket())),
+            Self::Consul => Some(Api::Tcp(seat.rpc_address())),
+            Self::Node | Self::Serf | Self::Chitchat => None,
         }
     }
 
@@ -161,14 +179,14 @@ impl System {
     /// been silent long enough.
     pub(crate) const fn leave_signal(self) -> Option<Signal> {
         match self {
-            Self::Shoal | Self::Node | Self::Serf => Some(Signal::SIGINT),
+            Self::Shoal | Self::Node | Self::Consul | Self::Serf => Some(Signal::SIGINT),
             Self::Chitchat => None,
         }
     }
 
     /// Whether the system's gossip is sealed in this bench.
     pub(crate) const fn is_sealed(self) -> bool {
-        matches!(self, Self::Shoal)
+        matches!(self, Self::Shoal | Self::Consul)
     }
 }
 
@@ -228,18 +246,6 @@ fn serf_line(line: &str) -> Option<(Subject, Status)> {
     // An update contains no address.
     let number = member.split(' ').next()?;
     Some((Subject::Number(number.parse().ok()?), status))
-}
-
-/// Registers a new service over the socket.
-fn shoal_change(seat: &Seat, number: usize) {
-    let body = format!(r#"{{"Name": "spread-{number}", "Port": 80}}"#);
-    // HTTP 1.0, so that the answer ends with the connection.
-    let head = format!("PUT /v1/agent/service/register HTTP/1.0\r\nContent-Length: {}\r\n\r\n", body.len());
-    let mut stream = UnixStream::connect(seat.socket()).expect("the agent answers");
-    stream.write_all(format!("{head}{body}").as_bytes()).expect("the agent listens");
-    let mut answer = String::new();
-    stream.read_to_string(&mut answer).expect("the agent answers");
-    assert!(answer.split(' ').nth(1) == Some("200"), "registering: {answer}");
 }
 
 /// Sets a new value of a tag.

@@ -113,13 +113,18 @@ pub(crate) fn call(socket: &Path, request: &str) -> String {
     String::from_utf8_lossy(&buffer[..length]).into_owned()
 }
 
-pub(crate) fn register(socket: &Path, name: &str, id: &str, port: usize) {
-    let body = format!(
+/// The body of a request that registers a typical instance.
+pub(crate) fn registration(name: &str, id: &str, port: usize) -> String {
+    format!(
         "{{\"Name\":\"{name}\",\"ID\":\"{id}\",\"Address\":\"10.0.0.{}\",\"Port\":{port},\"Tags\":[\"production\",\"v2\"],\
          \"Meta\":{{\"zone\":\"eu-1a\"}},\"Check\":{{\"TTL\":\"600s\",\"Status\":\"passing\"}}}}",
         // A different address for each instance, because DNS returns equal ones only once.
         1 + port % 250
-    );
+    )
+}
+
+pub(crate) fn register(socket: &Path, name: &str, id: &str, port: usize) {
+    let body = registration(name, id, port);
     let length = body.len();
     call(
         socket,
