@@ -179,6 +179,34 @@ fn flapping_check_is_announced_as_critical_until_it_is_stable() {
 }
 
 #[test]
+fn flapping_check_is_held_only_while_an_instance_with_the_same_tags_passes() {
+    let tag_sets: [&[&str]; 4] = [&[], &["primary"], &["Primary"], &["primary", "v2"]];
+    for (seed, (own, other)) in (0..).zip(tag_sets.iter().flat_map(|own| tag_sets.map(|other| (*own, other))))
+    {
+        let (mut world, hosts) =
+            settled("catalog::flapping_check_is_held_only", seed, 3, 0, Conditions::default());
+        for (host, tags) in hosts.iter().zip([own, other]) {
+            let mut definition = Box::new(service("pg", "pg"));
+            definition.service.tags = tags.iter().map(|tag| (*tag).to_owned()).collect();
+            let command = LocalCommand::RegisterService { definition, replace_existing_checks: true };
+            world.command(*host, &command).expect("accepted");
+        }
+        for word in [CheckStatus::Critical, CheckStatus::Passing].repeat(6) {
+            world.command(hosts[0], &update("service:pg", word, "")).expect("accepted");
+            world.run_for(ms(300));
+        }
+        world.run_for(secs(1));
+        let is_replaceable = own.concat().eq_ignore_ascii_case(&other.concat());
+        let expected = if is_replaceable { CheckStatus::Critical } else { CheckStatus::Passing };
+        assert_eq!(
+            status(&world, hosts[2], hosts[0], "service:pg"),
+            Some(expected),
+            "{own:?} beside {other:?}"
+        );
+    }
+}
+
+#[test]
 fn missing_heartbeat_turns_a_check_critical_at_all_agents() {
     each_seed(3, |seed| {
         let name = "catalog::missing_heartbeat_turns";

@@ -107,8 +107,8 @@ fn agent_that_hangs_or_restarts_keeps_its_host_in_use() {
 
 /// Cuts off a third of the cluster until both sides avoid each other, and heals the cut. Returns what the agents
 /// of each side show for the other side shortly afterwards.
-fn views_after_a_cut(name: &str, seed: u64) -> Vec<(HostId, Member)> {
-    let (mut world, hosts) = calm(name, seed, 0);
+fn views_after_a_cut(name: &str, seed: u64, services: usize) -> Vec<(HostId, Member)> {
+    let (mut world, hosts) = calm(name, seed, services);
     let (few, most) = hosts.split_at(hosts.len() / 3);
     world.partition(&[few, most]);
     let took = time_until(&mut world, |world| {
@@ -125,21 +125,71 @@ fn views_after_a_cut(name: &str, seed: u64) -> Vec<(HostId, Member)> {
 }
 
 #[test]
-fn third_of_the_cluster_that_is_cut_off_is_avoided_at_once_and_used_when_alive_again() {
+fn third_of_the_cluster_that_is_cut_off_is_avoided_at_once_and_used_again_after_the_heal() {
     each_seed(5, |seed| {
-        for (by, member) in views_after_a_cut("third_of_the_cluster", seed) {
-            let is_right = member.status == MemberStatus::Suspect || !is_avoided(&member);
-            assert!(is_right, "{by:?} shows {member:?}");
+        // With services, agents try the ports of the other side before they avoid it.
+        for services in [0, 1] {
+            for (by, member) in views_after_a_cut("third_of_the_cluster", seed, services) {
+                assert!(
+                    member.status == MemberStatus::Alive && !is_avoided(&member),
+                    "{by:?} shows {member:?}"
+                );
+            }
         }
     });
 }
 
 #[test]
-#[ignore = "fails because of a protocol bug: a few members stay suspect and avoided for up to 40 s after the heal"]
-fn no_member_stays_suspect_after_a_cut_has_healed() {
+fn host_that_reaches_two_segments_uses_both() {
+    each_seed(3, |seed| {
+        for size in [7, 24] {
+            let mut world =
+                World::new("silence::host_that_reaches_two_segments", seed, Conditions::default());
+            let hosts = add(&mut world, cluster(2 + 2 * size, &Config::default()), 1);
+            world.settle(&hosts);
+            let (central, segments) = hosts.split_at(2);
+            let (a, b) = segments.split_at(size);
+            for (from, to) in [(a, b), (b, a)] {
+                world.impair(&Links::OneWay(from.to_vec(), to.to_vec()), Impairment::CUT);
+            }
+            world.run_for(secs(5));
+            let mut incomplete = 0;
+            for _ in 0..2_000 {
+                world.run_for(ms(20));
+                incomplete += u32::from(opinions(&world, central, segments).any(|avoids| avoids));
+            }
+            println!("segments of {size}: {incomplete} of 2000 answers incomplete");
+            assert!(incomplete <= 10, "segments of {size}: {incomplete} of 2000");
+            // Doubts about reports only delay the true one.
+            world.power_off(a[0]);
+            time_until(&mut world, |world| world.status(central[0], a[0]) != Some(MemberStatus::Alive));
+            let took =
+                time_until(&mut world, |world| opinions(world, &central[..1], &a[..1]).all(|avoids| avoids));
+            assert!(took <= secs(1), "segments of {size}: avoided {took:?} after the suspicion");
+        }
+    });
+}
+
+#[test]
+fn hosts_whose_agents_crash_together_stay_in_use_without_icmp() {
     each_seed(5, |seed| {
-        for (by, member) in views_after_a_cut("no_member_stays_suspect", seed) {
-            assert!(member.status == MemberStatus::Alive && !is_avoided(&member), "{by:?} shows {member:?}");
+        for count in [12, 40] {
+            let conditions = Conditions { unreachable_reports: false, ..Conditions::default() };
+            let mut world = World::new("silence::hosts_whose_agents_crash_together", seed, conditions);
+            let hosts = add(&mut world, cluster(count, &Config::default()), 1);
+            world.settle(&hosts);
+            world.run_for(secs(150));
+            let (running, crashed) = hosts.split_at(count / 3);
+            crashed.iter().for_each(|host| world.crash(*host));
+            for _ in 0..2_000 {
+                world.run_for(ms(5));
+                for by in running {
+                    let silent = crashed.iter().filter(|host| {
+                        seen(&world, *by, **host).is_some_and(|it| it.silence == Some(Silence::Host))
+                    });
+                    assert!(silent.count() <= 2, "{count} hosts, {by:?} at {:?}", world.now());
+                }
+            }
         }
     });
 }

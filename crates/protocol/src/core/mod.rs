@@ -27,6 +27,7 @@
 
 mod agent;
 mod aliases;
+mod avoidance;
 mod bucket;
 mod catalog;
 mod check_outputs;

@@ -9,9 +9,12 @@ use super::check_outputs::OutdatedOutputs;
 use super::checks::Schedule;
 use super::config::Config;
 use super::damping::CheckDamping;
+use super::damping::InstanceRole;
 use super::local;
 use crate::core::deadline::earliest;
-use crate::model::{Alias, CheckId, CheckStatus, EntryKey, Instant, LocalCheck, LocalState, NodeKey};
+use crate::model::{
+    Alias, CheckId, CheckStatus, EntryKey, Instant, LocalCheck, LocalState, NodeKey, ServiceText,
+};
 use imbl::ordmap::DiffItem;
 use imbl::ordset;
 use rand::rngs::SmallRng;
@@ -70,12 +73,12 @@ impl Registrations {
 
     /// The checks that are reported as worse than they are, each with the lower-case names of the services whose instances
     /// here it concerns.
-    pub(super) fn held(&self) -> Vec<(CheckId, Vec<String>)> {
+    pub(super) fn held(&self) -> Vec<(CheckId, Vec<InstanceRole>)> {
         let concerned = |id: &CheckId| {
             let of = self.state.checks.get(id).and_then(|check| check.definition.service_id.as_ref());
             let services = self.state.services.values();
             let services = services.filter(|service| of.is_none_or(|of| service.id == *of));
-            services.map(|service| service.name.as_str().to_lowercase()).collect()
+            services.map(|service| InstanceRole::of(&ServiceText::of(service))).collect()
         };
         self.damping.held_checks().map(|id| (id.clone(), concerned(id))).collect()
     }

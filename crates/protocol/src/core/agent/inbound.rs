@@ -178,6 +178,7 @@ impl Agent {
                 Some(swim) => {
                     self.note_answer(swim);
                     self.details.headcount.handle_heard(swim.from);
+                    self.details.avoidance.handle_heard(swim.from, swim.from_epoch, &self.config, now);
                     self.swim.handle_frame(from, swim, &sorted.updates, now);
                     self.ask_to_refute_silence(swim.from);
                 }
@@ -339,6 +340,7 @@ impl Agent {
                 }
                 if output.spread {
                     self.gossip.rumours.restart(notice, sender, now);
+                    self.review_reports(notice.key, now);
                     self.events.push_back(Event::MemberChanged(notice.key));
                 }
             }

@@ -1,6 +1,7 @@
 //! What this agent believes about each member.
 
 use super::{Agent, Phase};
+use crate::core::avoidance::Avoidance;
 use crate::core::config::Config;
 use crate::core::coordinates::Coordinates;
 use crate::core::damping::Damping;
@@ -26,6 +27,7 @@ pub(super) struct MemberDetails {
     pub(super) port_checks: PortChecks,
     pub(super) notices: SilenceNotices,
     pub(super) headcount: Headcount,
+    pub(super) avoidance: Avoidance,
 }
 
 impl MemberDetails {
@@ -37,6 +39,7 @@ impl MemberDetails {
             port_checks: PortChecks::default(),
             notices: SilenceNotices::default(),
             headcount,
+            avoidance: Avoidance::new(),
         }
     }
 
@@ -52,6 +55,7 @@ impl MemberDetails {
         self.coordinates.forget(key);
         self.damping.forget(key);
         self.restarts.remove(key);
+        self.avoidance.forget(key);
     }
 
     fn describe(&self, key: NodeKey, peer: &Peer, replaced: bool, rtt: Option<Duration>) -> Member {
@@ -106,15 +110,10 @@ impl Agent {
         let replaced = self.swim.is_replaced(key);
         let (peer, details) = (peers.get(key)?, &self.details);
         let member = details.describe(key, peer, replaced, peers.rtt(key));
-        let is_silent = self.config.is_shoal()
-            && member.status.is_live()
-            && !member.restarting
-            && (peer.state == Liveness::Suspect
-                || details.notices.is_silent(key, peer)
-                || details.headcount.is_absent(key));
-        let host_runs = || self.swim.was_refused(key) || details.port_checks.is_reached(key, peer);
+        let is_reported = member.status.is_live() && self.is_reported_silent(key, peer);
+        let silence = is_reported.then(|| details.avoidance.silence(key)).flatten();
         Some(Member {
-            silence: is_silent.then(|| if host_runs() { Silence::Agent } else { Silence::Host }),
+            silence: silence.map(|it| if self.is_host_reached(key, peer) { Silence::Agent } else { it }),
             ..member
         })
     }
@@ -186,6 +185,7 @@ impl Agent {
             self.gossip.rumours.restart(notice, None, now);
         }
         self.with_port_checks(now, |checks, cx| checks.handle_member(key, cx));
+        self.review_reports(key, now);
         self.touch(key);
         self.events.push_back(Event::MemberChanged(key));
     }

@@ -24,6 +24,7 @@ mod pulls;
 mod records;
 mod sending;
 mod settled;
+mod silent_members;
 mod sole_instances;
 mod stats;
 mod timing;
@@ -312,6 +313,7 @@ impl Agent {
         if self.with_port_checks(now, |checks, cx| checks.handle_found(node, number, open, is_last, cx)) {
             if !open.is_empty() {
                 self.details.headcount.handle_heard(node);
+                self.details.avoidance.handle_reached(node);
             }
             self.process_outputs(None, now);
         }

@@ -18,6 +18,7 @@ impl Agent {
     pub(super) fn process_outputs(&mut self, from: Option<NodeKey>, now: Instant) {
         self.carry_out(from, now);
         self.carry_out_headcount(now);
+        self.carry_out_avoidance(now);
         self.follow_others(now);
         while let Some((by, entry)) = self.events.changed_report() {
             self.with_port_checks(now, |checks, cx| checks.handle_report(by, &entry, cx));
@@ -54,6 +55,9 @@ impl Agent {
                 SwimOutput::Accused(accusation) => {
                     self.gossip.rumours.accusation(accusation, from, now);
                     self.with_port_checks(now, |checks, cx| checks.handle_accusation(&accusation, cx));
+                    if accusation.accuser == self.own {
+                        self.details.avoidance.handle_unanswered(accusation.subject, now);
+                    }
                     if accusation.refused {
                         self.events.push_back(Event::MemberChanged(accusation.subject));
                     }
@@ -107,6 +111,7 @@ impl Agent {
         if !self.details.port_checks.was_reached_early(key, &self.config, now)
             && self.spread_silence(notice, None, now)
         {
+            self.details.avoidance.handle_unanswered(key, now);
             self.ask_to_refute_silence(key);
         }
     }
@@ -133,6 +138,7 @@ impl Agent {
             self.details.notices.handle_notice(notice, self.swim.peers(), self.config.probe_interval, now);
         if is_new {
             self.gossip.rumours.silence(notice, from, now);
+            self.review_reports(notice.key, now);
             self.events.push_back(Event::MemberChanged(notice.key));
         }
         is_new
@@ -141,7 +147,14 @@ impl Agent {
     fn carry_out_headcount(&mut self, now: Instant) {
         while let Some(output) = self.details.headcount.poll() {
             match output {
-                HeadcountOutput::Changed(key) => self.events.push_back(Event::MemberChanged(key)),
+                HeadcountOutput::Changed(key) => {
+                    self.review_reports(key, now);
+                    // This agent has verified a headcount before it shows it.
+                    if self.details.headcount.is_absent(key) {
+                        self.details.avoidance.handle_unanswered(key, now);
+                    }
+                    self.events.push_back(Event::MemberChanged(key));
+                }
                 HeadcountOutput::Ping { to, is_of_all } => {
                     let Some(peer) = self.swim.peers().get(to) else { continue };
                     let frames = [

@@ -1,15 +1,18 @@
 //! Ends the damping of checks whose instances nothing can replace. See [`crate::core::damping`].
 
 use super::Agent;
-use crate::model::{CheckStatus, EntryKey, Instant, Member, MemberStatus, NodeKey, PortToCheck, Version};
+use crate::core::damping::InstanceRole;
+use crate::model::{
+    CheckStatus, EntryKey, Instant, Member, MemberStatus, NodeKey, PortToCheck, Silence, Version,
+};
 use crate::wire::record;
 use std::collections::BTreeSet;
 
 impl Agent {
-    /// Reports the actual status of checks that are held, if no other instance of their service passes. Returns whether
+    /// Reports the actual status of checks that are held, if no other instance in their role passes. Returns whether
     /// there were any.
     ///
-    /// This reads the whole catalog until it has found an instance of each service, so [`CheckDamping`] limits how often
+    /// This reads the whole catalog until it has found an instance in each role, so [`CheckDamping`] limits how often
     /// that happens.
     ///
     /// [`CheckDamping`]: crate::core::damping::CheckDamping
@@ -18,15 +21,14 @@ impl Agent {
             return false;
         }
         let held = self.registrations.held();
-        let mut missing: BTreeSet<String> = held.iter().flat_map(|(_, services)| services).cloned().collect();
+        let mut missing: BTreeSet<InstanceRole> = held.iter().flat_map(|(_, roles)| roles).cloned().collect();
         for (key, _) in self.catalog.owners() {
             if missing.is_empty() {
                 return false;
             }
             self.remove_passing(key, &mut missing);
         }
-        let needless =
-            held.into_iter().filter(|(_, services)| services.iter().any(|it| missing.contains(it)));
+        let needless = held.into_iter().filter(|(_, roles)| roles.iter().any(|it| missing.contains(it)));
         let mut told = false;
         for (id, _) in needless {
             tracing::info!(
@@ -39,8 +41,8 @@ impl Agent {
         told
     }
 
-    /// Removes the services of which an instance on this node passes.
-    fn remove_passing(&self, key: NodeKey, services: &mut BTreeSet<String>) {
+    /// Removes the roles in which an instance on this node passes. One on a silent host replaces nothing.
+    fn remove_passing(&self, key: NodeKey, roles: &mut BTreeSet<InstanceRole>) {
         let (Some(owner), Some(member)) = (self.catalog.owner(key), self.member(key)) else { return };
         if !matches!(member.status, MemberStatus::Alive | MemberStatus::Suspect)
             && member.open_ports.is_none()
@@ -48,11 +50,13 @@ impl Agent {
             return;
         }
         let entries = || owner.after(Version(0)).map(|(_, entry)| entry);
-        let mut found: Vec<(String, String)> = Vec::new();
+        let mut found: Vec<(InstanceRole, String)> = Vec::new();
         for service in entries().filter_map(record::unpack_service) {
             let name = service.name().to_lowercase();
-            if services.contains(&name) && answers(&member, service.port_to_check(member.addr.ip())) {
-                found.push((name, service.id().to_owned()));
+            if roles.iter().any(|role| role.service == name)
+                && answers(&member, service.port_to_check(member.addr.ip()))
+            {
+                found.push((InstanceRole::of(&service.read()), service.id().to_owned()));
             }
         }
         if found.is_empty() {
@@ -65,8 +69,8 @@ impl Agent {
         if failing.contains(&None) {
             return;
         }
-        for (name, _) in found.into_iter().filter(|(_, id)| !failing.contains(&Some(id.clone()))) {
-            services.remove(&name);
+        for (role, _) in found.into_iter().filter(|(_, id)| !failing.contains(&Some(id.clone()))) {
+            roles.remove(&role);
         }
     }
 }
@@ -74,7 +78,7 @@ impl Agent {
 /// Whether an instance is in use as far as its node decides that.
 fn answers(member: &Member, port: PortToCheck) -> bool {
     match (&member.open_ports, port) {
-        _ if member.status.is_live() => true,
+        _ if member.status.is_live() => member.silence != Some(Silence::Host),
         (Some(open), PortToCheck::Port(port)) => open.contains_key(&port),
         _ => false,
     }

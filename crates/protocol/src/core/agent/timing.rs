@@ -41,15 +41,18 @@ impl Agent {
             }
             self.details.headcount.handle_timeout(self.swim.peers(), &self.config, now);
             while let Some(key) = self.details.notices.expire(now) {
+                self.review_reports(key, now);
                 self.events.push_back(Event::MemberChanged(key));
             }
             self.greet_members(now);
             self.run_pending_leaves(now);
             while let Some(key) = self.details.restarts.expire(now) {
                 self.with_port_checks(now, |checks, cx| checks.begin(key, cx));
+                self.review_reports(key, now);
                 self.events.push_back(Event::MemberChanged(key));
             }
             self.with_port_checks(now, |checks, cx| checks.handle_timeout(cx));
+            self.run_avoidance(now);
         }
         if self.serves_host() {
             self.release_held(now);
@@ -99,6 +102,7 @@ impl Agent {
                 greeting,
                 self.details.notices.next().map(|at| (at, "silence notice")),
                 self.details.headcount.next().map(|at| (at, "headcount")),
+                self.details.avoidance.next().map(|at| (at, "silent member")),
             ]);
         }
         next

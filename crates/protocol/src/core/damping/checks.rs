@@ -7,12 +7,12 @@
 //! must stay better before this is reported. A fall is always reported at once. This host's own agent shows
 //! the actual status (`/v1/agent/checks`).
 //!
-//! The delay chooses among several instances. If no other instance of the service passes, the owner ends it
+//! The delay chooses among several instances. If no other instance in the same [role](InstanceRole) passes, the owner ends it
 //! ([`CheckDamping::end_hold`]): callers would have nothing else.
 
 use super::{FORGIVEN_AFTER_HOLDS, hold};
 use crate::core::config::Config;
-use crate::model::{CheckId, CheckStatus, Instant};
+use crate::model::{CheckId, CheckStatus, Instant, ServiceText, named_ports};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -20,6 +20,25 @@ use std::time::Duration;
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Improvements that are reported at once.
 const RETURNS_FREE: u32 = 3;
+
+/// What callers select an instance by. Only an instance in the same role can replace another one: a replica with other
+/// tags is of no use to those who ask for the tag `primary`, or for everything without the tag `replica`.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct InstanceRole {
+    pub(crate) service: String,
+    tags: BTreeSet<String>,
+    ports: BTreeSet<String>,
+}
+
+impl InstanceRole {
+    pub(crate) fn of(instance: &ServiceText<'_>) -> Self {
+        Self {
+            service: instance.name.to_lowercase(),
+            tags: instance.tags.iter().map(|tag| tag.to_lowercase()).collect(),
+            ports: named_ports(&instance.extensions).iter().map(|port| port.name.to_lowercase()).collect(),
+        }
+    }
+}
 
 /// A check that has become worse before.
 #[derive(Debug, Clone, Copy)]

@@ -2,13 +2,13 @@
 //! The idea is that of route-flap damping (RFC 2439).
 //!
 //! [`members`] damps what this agent shows about other members. [`checks`] damps what this agent reports to
-//! others about its own checks. Both only choose among several instances: the only one that works is given out at
+//! others about its own checks. Both only choose among several instances: the only one that works is returned at
 //! once (`view::last_resort`). Neither affects membership or health, only what is shown or reported.
 
 mod checks;
 mod members;
 
-pub(crate) use checks::CheckDamping;
+pub(crate) use checks::{CheckDamping, InstanceRole};
 pub(crate) use members::Damping;
 
 use std::time::Duration;

@@ -16,6 +16,9 @@
 //!
 //! A prober begins its check when it asks for help. So it knows in time whether the host is silent, or only its agent.
 //!
+//! When many members are silent at once, each agent also tries a few ports for its own callers ([`super::avoidance`]). It
+//! does not report these.
+//!
 //! A check ends when the agent is back, when another member appears at the address, or after `verify_max`.
 //!
 //! This module decides who checks and reports. The caller connects, and writes the reports.
@@ -44,6 +47,9 @@ const ACCUSERS_TO_REPORT: usize = 2;
 /// Members that report open ports before others no longer check them. When many members fail together, most
 /// rumours go to dead ones, and a single report would not reach every agent in time.
 const REPORTERS: usize = 3;
+
+/// Ports that an agent tries when it only wants to know whether a host runs.
+const HOST_PORTS_MAX: usize = 4;
 
 /// What port checks read of the agent's other parts during one input.
 pub(super) struct PortCheckContext<'a> {
@@ -134,6 +140,22 @@ impl PortChecks {
                 self.results.begin_early(key, accused, (addr, ports), cx.now).map(PortCheckOutput::Connect),
             );
         }
+    }
+
+    /// Tries a few ports of a live member, to learn whether its host runs. Returns whether this agent does that, or `None`
+    /// if nobody would.
+    pub(super) fn try_host(&mut self, key: NodeKey, cx: &PortCheckContext<'_>) -> Option<bool> {
+        let peer =
+            cx.swim.peers().get(key).filter(|_| cx.config.on_agent_failure() == OnAgentFailure::Verify)?;
+        let mut ports = Self::ports_to_check(key, peer.addr.ip(), cx);
+        ports.truncate(HOST_PORTS_MAX);
+        if ports.is_empty() || cx.swim.is_replaced(key) {
+            return None;
+        }
+        let checkable = self.checkable(key, peer, cx);
+        let check =
+            checkable.and_then(|(accused, addr)| self.results.try_host(key, accused, (addr, ports), cx.now));
+        Some(check.map(|check| self.output.push_back(PortCheckOutput::Connect(check))).is_some())
     }
 
     /// A member is accused. The agents that accuse it themselves check its ports.

@@ -30,6 +30,8 @@ const STAND_IN_DELAY: Duration = Duration::from_millis(50);
 /// Nodes that this agent checks or has checked. A further one replaces the oldest check that is
 /// [`FORGOTTEN_AFTER`] old. If there is none, it is not checked.
 const CHECKS_MAX: usize = 256;
+/// Hosts that this agent tries for its own callers within [`AGAIN_AFTER`].
+const HOSTS_MAX: usize = 64;
 /// Longer than the time between two rounds.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
 /// Members whose reports about one node are kept.
@@ -87,6 +89,8 @@ pub(super) struct PortResults {
     runs: BTreeMap<NodeKey, PortCheckRun>,
     /// Checks that began during a probe, before any accusation.
     early: BTreeMap<NodeKey, PortCheckRun>,
+    /// Checks of a few ports, which only show this agent whether a host runs.
+    of_hosts: BTreeMap<NodeKey, PortCheckRun>,
     subjects: BTreeMap<NodeKey, Subject>,
     /// When [`PortCheckTimer::StandIn`] is due for a node.
     standing_in: BTreeMap<NodeKey, Instant>,
@@ -235,6 +239,23 @@ impl PortResults {
         Some(check)
     }
 
+    /// Begins a check of whether a host runs, unless there was a recent one or there were too many.
+    pub(super) fn try_host(
+        &mut self,
+        node: NodeKey,
+        accused: Accused,
+        target: (IpAddr, Vec<Port>),
+        now: Instant,
+    ) -> Option<PortCheck> {
+        self.of_hosts.retain(|_, run| now.since(run.began) < AGAIN_AFTER);
+        if self.of_hosts.len() >= HOSTS_MAX || self.of_hosts.contains_key(&node) {
+            return None;
+        }
+        let (run, check) = self.new_run(node, accused, 1, target, now);
+        self.of_hosts.insert(node, run);
+        Some(check)
+    }
+
     /// Whether an early check that is younger than `age` has found an open port.
     pub(super) fn was_reached_early(&self, node: NodeKey, age: Duration, now: Instant) -> bool {
         self.early.get(&node).is_some_and(|run| now.since(run.began) < age && !run.open.is_empty())
@@ -262,7 +283,8 @@ impl PortResults {
     /// Handles ports that accepted a connection. `is_last` ends the check. Returns whether this changed what
     /// the agent can report.
     pub(super) fn found(&mut self, node: NodeKey, number: u64, open: &[Port], is_last: bool) -> bool {
-        let mut runs = self.runs.get_mut(&node).into_iter().chain(self.early.get_mut(&node));
+        let tables = [&mut self.runs, &mut self.early, &mut self.of_hosts];
+        let mut runs = tables.into_iter().filter_map(|table| table.get_mut(&node));
         let Some(run) = runs.find(|run| run.number == number && !run.is_over) else {
             return false;
         };
@@ -411,6 +433,15 @@ mod tests {
 
     fn evaluated(reports: &[PortReport]) -> OpenPorts {
         open_ports(reports.iter(), ACCUSED)
+    }
+
+    #[test]
+    fn tries_a_limited_number_of_hosts() {
+        let mut results = PortResults::default();
+        let mut tries =
+            |n, now| results.try_host(NodeKey(n), ACCUSED, ([10, 0, 0, 1].into(), vec![80]), now).is_some();
+        assert_eq!((0..100).filter(|n| tries(*n, Instant::START)).count(), HOSTS_MAX);
+        assert!(tries(99, Instant::START + AGAIN_AFTER));
     }
 
     #[test]

@@ -301,6 +301,11 @@ impl Swim {
         self.suspicions.get(key).is_some_and(|suspicion| suspicion.refused > 0)
     }
 
+    /// Whether so many members accuse a suspect that further ones change nothing.
+    pub(crate) fn is_confirmed(&self, key: NodeKey) -> bool {
+        self.suspicions.get(key).is_some_and(Suspicion::is_crowd)
+    }
+
     /// How many members accuse a suspect themselves.
     pub(crate) fn accusers_of(&self, key: NodeKey) -> usize {
         self.suspicions.get(key).map_or(0, |suspicion| suspicion.accusers.len())
