@@ -4,6 +4,7 @@ use super::key_lines::key_of;
 use super::raw::RawConfig;
 use super::section::{self, ConfigSection};
 use super::{ConfigFault, Remark, read_keys};
+use crate::model::PreparedQuery;
 use crate::model::{DURATION_WANT, parse_duration, show_duration};
 use crate::node::address::{self, JoinAddress};
 use crate::node::links::{Bounds, Exports, LinkSetup, LinkSpec};
@@ -105,6 +106,23 @@ impl LinkConfig {
         })
     }
 
+    /// Says which clusters the prepared queries fail over to, although this host has links and none with them. A host
+    /// without links knows nothing about those of its cluster.
+    pub(super) fn unknown_clusters(&self, queries: &[PreparedQuery], own: &str) -> Vec<Remark> {
+        let linked: Vec<&str> = self.links.iter().map(|link| link.spec.cluster.as_str()).collect();
+        let named =
+            queries.iter().flat_map(|query| query.clusters.iter().map(move |name| (&query.name, name)));
+        let unknown =
+            named.filter(|(_, name)| !linked.is_empty() && *name != own && !linked.contains(&name.as_str()));
+        let text = |(query, name)| {
+            format!(
+                "query {query:?} fails over to {name:?}, with which this host has no link: expected one of {}",
+                linked.join(", ")
+            )
+        };
+        unknown.map(|it| Remark::new(text(it), false)).collect()
+    }
+
     pub(super) fn show(&self, table: &mut toml::Table) {
         if let Some(advertise) = self.advertise {
             table.insert("advertise_wan".to_owned(), advertise.to_string().into());
@@ -189,6 +207,10 @@ mod tests {
         config.show(&mut shown);
         assert_eq!(load(&shown.to_string()).as_ref(), Ok(&config));
         assert_eq!(config.remarks().count(), 0);
+        let clusters = vec![config.links[0].spec.cluster.clone(), "own".to_owned(), "typo".to_owned()];
+        let unknown =
+            config.unknown_clusters(&[PreparedQuery { clusters, ..PreparedQuery::default() }], "own");
+        assert!(matches!(&unknown[..], [one] if one.to_string().contains("\"typo\"")), "{unknown:?}");
         let odd = load("[[link]]\ncluster = \"a..b\"").expect("valid");
         assert!(odd.remarks().next().is_some_and(|it| it.to_string().contains("not in DNS")));
         let gateway = BTreeMap::from([("role".to_owned(), "gateway".to_owned())]);

@@ -14,6 +14,7 @@ mod hcl;
 mod join_command;
 mod key_lines;
 mod links;
+mod location;
 mod preference;
 mod queries;
 mod raw;
@@ -243,13 +244,15 @@ impl AgentConfig {
         let links = LinkConfig::from_raw(raw, &cluster, bind.port(), allow_plaintext)?;
         let of_dns = dns.addr().map(|_| definitions.faults_in_dns());
         let remarks = raw.remarks(&used).into_iter().chain(of_definitions).chain(links.remarks());
-        let remarks = remarks.chain(of_dns.into_iter().flatten()).collect();
+        let (tags, queries) = (tags(raw)?, queries::from_raw(raw)?);
+        let remarks = remarks.chain(links.unknown_clusters(&queries, &cluster));
+        let remarks = remarks.chain(of_dns.into_iter().flatten()).chain(location::remarks(&tags)).collect();
         let config = Self {
             args: args.clone(),
             node,
             cluster,
             links,
-            queries: queries::from_raw(raw)?,
+            queries,
             advertise: advertise(raw, &bind)?,
             bind,
             join: join(raw)?,
@@ -268,7 +271,7 @@ impl AgentConfig {
             remarks,
             scripts,
             templates,
-            tags: tags(raw)?,
+            tags,
             log_level: raw
                 .parsed("log_level", LOG_LEVEL_WANT, log_level)?
                 .unwrap_or_else(|| "info".to_owned()),
