@@ -1,8 +1,8 @@
 //! Reads linked clusters for the agent's servers, and chooses the one that answers a query.
 
-use crate::model::{ClusterPart, PreparedQuery};
+use crate::model::ClusterPart;
 use crate::request::{Request, RequestError};
-use crate::view::{LinkedCluster, View, ViewReader};
+use crate::view::{ClusterFailover, LinkedCluster, LookupRequest, View, ViewReader};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
@@ -51,18 +51,35 @@ impl ClusterReader {
         reader.await.map_err(|_| RequestError::ShuttingDown)?
     }
 
-    /// Chooses the first cluster with instances that match `query`: this one, or one of those that the query names.
-    /// If there is none, this one. `unix_ms` is the wall clock, in milliseconds since 1970.
-    pub(crate) async fn choose(&self, query: &PreparedQuery, unix_ms: u64) -> Chosen {
+    /// Reads a linked cluster, once it has sent all instances that `request` can depend on.
+    pub(crate) async fn read_for(
+        &self,
+        cluster: &str,
+        request: &LookupRequest,
+    ) -> Result<ViewReader, RequestError> {
+        let mut services = request.services();
+        let reader = self.read(cluster, services.next().map(ClusterPart::service)).await?;
+        for service in services {
+            // A link carries a limited number of whole services, and most readings of a dotted name are none.
+            if reader.load().service(service).is_some() {
+                self.read(cluster, Some(ClusterPart::service(service))).await?;
+            }
+        }
+        Ok(reader)
+    }
+
+    /// Chooses the first cluster with a usable instance for `request`: this one, or one of its failover. If there is
+    /// none, this one. `unix_ms` is the wall clock, in milliseconds since 1970.
+    pub(crate) async fn choose(&self, request: &LookupRequest, unix_ms: u64) -> Chosen {
         let own = self.view.load();
         let mut failovers = 0;
-        if own.matching(query).is_empty() {
-            for cluster in fallbacks(&own, query, unix_ms) {
+        let others = fallbacks(&own, &request.failover, unix_ms);
+        if !others.is_empty() && !own.lookup(request).has_usable {
+            for cluster in others {
                 failovers += 1;
-                let part = Some(ClusterPart::service(&query.service));
-                let Ok(reader) = self.read(&cluster, part).await else { continue };
+                let Ok(reader) = self.read_for(&cluster, request).await else { continue };
                 let view = reader.load();
-                if !view.matching(query).is_empty() {
+                if view.lookup(request).has_usable {
                     return Chosen { cluster: Some(cluster), view, failovers };
                 }
             }
@@ -80,26 +97,16 @@ pub(crate) fn usable(own: &View, unix_ms: u64) -> Vec<String> {
     own.nearest_clusters().into_iter().filter(is_usable).map(|cluster| cluster.name.clone()).collect()
 }
 
-/// The linked clusters that a query asks if this one has no matching instance, in order.
-fn fallbacks(own: &View, query: &PreparedQuery, unix_ms: u64) -> Vec<String> {
+/// The linked clusters that a request tries if this one has no matching instance, in order.
+fn fallbacks(own: &View, failover: &ClusterFailover, unix_ms: u64) -> Vec<String> {
     let usable = usable(own, unix_ms);
-    let mut names: Vec<String> = usable.iter().take(query.nearest_clusters as usize).cloned().collect();
-    for name in query.clusters.iter().filter(|name| usable.contains(name)) {
+    let mut names: Vec<String> = usable.iter().take(failover.nearest as usize).cloned().collect();
+    for name in failover.named.iter().filter(|name| usable.contains(name)) {
         if !names.contains(name) {
             names.push(name.clone());
         }
     }
     names
-}
-
-/// A query for the usable instances of a service in whichever cluster has some.
-pub(crate) fn anywhere(service: &str) -> PreparedQuery {
-    PreparedQuery {
-        name: ANY.to_owned(),
-        service: service.to_owned(),
-        nearest_clusters: u32::MAX,
-        ..PreparedQuery::default()
-    }
 }
 
 #[cfg(test)]
@@ -129,14 +136,16 @@ mod tests {
             linked("af", 90, Some(85_000)),
         ]);
         builder.publish();
-        let names = |query: &PreparedQuery| fallbacks(&reader.load(), query, 90_000);
-        assert_eq!(names(&anywhere("web")), ["eu", "ap", "af"], "a short silence may be a lost datagram");
-        let query = PreparedQuery {
-            nearest_clusters: 1,
-            clusters: ["ap", "eu", "sa", "mars"].map(str::to_owned).to_vec(),
-            ..anywhere("web")
-        };
-        assert_eq!(names(&query), ["eu", "ap"]);
-        assert_eq!(names(&PreparedQuery::default()), [""; 0]);
+        let names = |failover: &ClusterFailover| fallbacks(&reader.load(), failover, 90_000);
+        assert_eq!(
+            names(&ClusterFailover::ANY),
+            ["eu", "ap", "af"],
+            "a short silence may be a lost datagram"
+        );
+        let mut failover = ClusterFailover::default();
+        assert_eq!(names(&failover), [""; 0]);
+        failover.nearest = 1;
+        failover.named = ["ap", "eu", "sa", "mars"].map(str::to_owned).to_vec();
+        assert_eq!(names(&failover), ["eu", "ap"]);
     }
 }

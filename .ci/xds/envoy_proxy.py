@@ -24,6 +24,44 @@ HTTP2 = {
 }
 
 
+def address(port: int) -> dict[str, Any]:
+    """A port of loopback."""
+    return {"socket_address": {"address": "127.0.0.1", "port_value": port}}
+
+
+def listener(port: int, routes: list[dict[str, Any]]) -> dict[str, Any]:
+    """An HTTP proxy with these routes."""
+    manager = {
+        "@type": f"{FILTERS}.network.http_connection_manager.v3.HttpConnectionManager",
+        "stat_prefix": "site",
+        "route_config": {"virtual_hosts": [{"name": "site", "domains": ["*"], "routes": routes}]},
+        "http_filters": [
+            {
+                "name": "envoy.filters.http.router",
+                "typed_config": {"@type": f"{FILTERS}.http.router.v3.Router"},
+            }
+        ],
+    }
+    return {
+        "address": address(port),
+        "filter_chains": [
+            {"filters": [{"name": "envoy.filters.network.http_connection_manager", "typed_config": manager}]}
+        ],
+    }
+
+
+def responders(url: str) -> set[str]:
+    """The names of the servers that answer a few requests, and the errors."""
+    names = set()
+    for _ in range(24):
+        try:
+            with urllib.request.urlopen(url, timeout=PATIENCE_S) as answer:
+                names.add(answer.read().decode())
+        except OSError as error:
+            names.add(str(error))
+    return names
+
+
 def configuration(socket: Path, port: int, admin: int) -> dict[str, Any]:
     """`/` goes to a cluster with a stream of its own, and `/ads` to one on the aggregated, incremental stream."""
     of_its_own: dict[str, Any] = {
@@ -46,38 +84,17 @@ def configuration(socket: Path, port: int, admin: int) -> dict[str, Any]:
             "endpoints": [{"lb_endpoints": [{"endpoint": {"address": {"pipe": {"path": str(socket)}}}}]}],
         },
     }
-    routes = [
+    routes: list[dict[str, Any]] = [
         {"match": {"prefix": "/ads"}, "route": {"cluster": "aggregated"}},
         {"match": {"prefix": "/"}, "route": {"cluster": "own"}},
     ]
-    manager = {
-        "@type": f"{FILTERS}.network.http_connection_manager.v3.HttpConnectionManager",
-        "stat_prefix": "site",
-        "route_config": {"virtual_hosts": [{"name": "site", "domains": ["*"], "routes": routes}]},
-        "http_filters": [
-            {
-                "name": "envoy.filters.http.router",
-                "typed_config": {"@type": f"{FILTERS}.http.router.v3.Router"},
-            }
-        ],
-    }
-
-    def address(port: int) -> dict[str, Any]:
-        return {"socket_address": {"address": "127.0.0.1", "port_value": port}}
-
-    listener = {
-        "address": address(port),
-        "filter_chains": [
-            {"filters": [{"name": "envoy.filters.network.http_connection_manager", "typed_config": manager}]}
-        ],
-    }
     return {
         "node": {"id": "test", "cluster": "test"},
         "admin": {"address": address(admin)},
         "dynamic_resources": {
             "ads_config": {"api_type": "DELTA_GRPC", "transport_api_version": "V3", "grpc_services": [AGENT]}
         },
-        "static_resources": {"listeners": [listener], "clusters": [*clusters, agent]},
+        "static_resources": {"listeners": [listener(port, routes)], "clusters": [*clusters, agent]},
     }
 
 
@@ -111,21 +128,10 @@ class Envoy:
             command = [program, "-c", str(file), "--concurrency", "1", "--use-dynamic-base-id"]
             self._process = subprocess.Popen(command, stdout=log, stderr=log)
 
-    def servers(self, path: str) -> set[str]:
-        """The names of the servers that answer a few requests."""
-        names = set()
-        for _ in range(12):
-            try:
-                with urllib.request.urlopen(self.url + path, timeout=PATIENCE_S) as answer:
-                    names.add(answer.read().decode())
-            except OSError as error:
-                names.add(str(error))
-        return names
-
     def expect(self, servers: set[str]) -> None:
         """Waits until both clusters have exactly these servers."""
-        for path in ("/", "/ads"):
-            poll(f"Envoy sends {path} to {sorted(servers)}", lambda path=path: self.servers(path) == servers)  # type: ignore[misc]
+        for url in (self.url + "/", self.url + "/ads"):
+            poll(f"Envoy sends {url} to {sorted(servers)}", lambda url=url: responders(url) == servers)  # type: ignore[misc]
 
     def end(self) -> None:
         """Ends it."""
@@ -167,21 +173,26 @@ def test(cluster: Cluster, work: Path) -> str:
 
 
 def test_example(cluster: Cluster, work: Path) -> str:
-    """Envoy starts with the example of the documentation, and gets its endpoints."""
-    server = cluster.start("http", "web", "w")
-    (admin,) = free_ports(1)
+    """With the example of the documentation, Envoy avoids dead servers that the agent still returns."""
+    # Without checks, the agent never learns that a server has died.
+    for name, priority in (("first", 0), ("second", 0), ("standby", 1)):
+        cluster.start("http", "web", name, Check=None, Priority=priority)
+    (port,) = free_ports(1)
+    url = f"http://127.0.0.1:{port}/"
     file = work / "example.yaml"
     file.write_text(example("static_resources").replace("/run/shoal/agent.sock", str(cluster.near.socket)))
-    more = json.dumps({"admin": {"address": {"socket_address": {"address": "127.0.0.1", "port_value": admin}}}})
+    routes = [{"match": {"prefix": "/"}, "route": {"cluster": "web"}}]
+    more = json.dumps({"static_resources": {"listeners": [listener(port, routes)]}})
     command = ["envoy", "-c", str(file), "--config-yaml", more, "--log-level", "error", "--disable-hot-restart"]
-
-    def has_endpoint() -> bool:
-        with urllib.request.urlopen(f"http://127.0.0.1:{admin}/clusters", timeout=PATIENCE_S) as answer:
-            return f"web::127.0.0.1:{server.port}::health_flags::healthy" in answer.read().decode()
-
     with subprocess.Popen(command) as envoy:
         try:
-            poll("Envoy has the endpoint", lambda: listens(admin) and has_endpoint())
+            poll("Envoy uses both primaries", lambda: listens(port) and responders(url) == {"first", "second"})
+            for dies, remains in (("first", "second"), ("second", "standby")):
+                cluster.servers.pop(dies).end(signal.SIGKILL)
+                # These requests make Envoy eject the server.
+                responders(url)
+                if (found := responders(url)) != {remains}:
+                    raise Failure(f"after {dies} died, expected only {remains} to respond: {found}")
         finally:
             envoy.kill()
-    return "Envoy: the example of docs/xds.md works"
+    return "Envoy: the example of docs/xds.md avoids dead servers, and uses the standby only when no primary is left"

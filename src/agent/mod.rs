@@ -15,6 +15,8 @@ pub(crate) mod http;
 mod listeners;
 mod log_fields;
 mod logging;
+#[cfg(test)]
+mod lookup_model;
 mod passed;
 mod process;
 mod program;

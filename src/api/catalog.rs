@@ -1,19 +1,18 @@
 //! `catalog/*`: nodes and services, regardless of their health. Also contains what all blocking reads share.
 
 use super::filter::{self, Filter};
+use super::lookups;
 use super::query::{ReadOptions, WaitLimits};
 use super::rendered::{CachedResponse, key_for};
 use super::reply::{Failure, Freshness, HandlerResult, HttpReply, done, json, to_json};
 use super::route::Call;
 use super::shapes::{NodeJson, NodeService, ServiceNode};
 use super::topics::{IndexScope, Revision};
-use crate::model::Rtt;
 use crate::view::{self, View};
 use http::{HeaderMap, StatusCode};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The view to answer from, and the options of the caller.
 pub(super) struct CatalogRead {
@@ -147,40 +146,9 @@ impl CatalogRead {
             && wanted.iter().all(|(key, _)| node.record.tags.contains_key(key))
     }
 
-    /// Whether the instance has all tags that the caller asked for.
-    pub(super) fn matches_tags(&self, instance: &view::Instance) -> bool {
-        let has = |wanted: &str| instance.record.tags().any(|tag| tag.to_lowercase() == wanted);
-        self.options.tags.iter().all(|wanted| has(wanted))
-    }
-
-    /// The instances of a service that match the request, nearest first if the caller asked for that.
-    /// Instances on flapping nodes come last.
-    pub(super) fn instances(&self, name: &str) -> Vec<(&view::Node, &view::Instance)> {
-        let mut found: Vec<(&view::Node, &view::Instance)> = self
-            .view
-            .instances_of(name)
-            .filter(|(node, instance)| self.matches_node(node) && self.matches_tags(instance))
-            .map(|(node, instance)| (&**node, &**instance))
-            .collect();
-        self.sort_by_distance(&mut found, |(node, _)| node);
-        found.sort_by_key(|(node, _)| node.flapping);
-        found
-    }
-
-    /// Sorts by the measured or estimated round-trip time from the node that the caller named. Items without
-    /// a known time keep their order at the end. If the named node is unknown, all items keep their order.
+    /// Sorts by distance from the node that the caller named; see [`View::sort_by_distance`].
     pub(super) fn sort_by_distance<T>(&self, items: &mut [T], node: impl Fn(&T) -> &view::Node) {
-        let near = match self.options.near.as_str() {
-            "" => None,
-            "_agent" => self.view.own_member(),
-            name => self.view.member(name),
-        };
-        let Some(near) = near else { return };
-        items.sort_by_cached_key(|item| {
-            let member = self.view.member(node(item).record.name.as_str());
-            let rtt = member.and_then(|member| self.view.rtt_between(near, member));
-            rtt.map_or(Duration::MAX, Rtt::time)
-        });
+        self.view.sort_by_distance(&self.options.near, items, node);
     }
 }
 
@@ -242,12 +210,12 @@ pub(super) async fn services(call: &Call) -> HandlerResult {
 pub(super) async fn service(call: &Call) -> HandlerResult {
     let options = call.read_options()?;
     let name = call.id_or("Missing service name")?;
-    let filter = Filter::of_read(&options, filter::SERVICE_NODE)?;
+    let request = lookups::of_catalog(name, &options)?;
     let read = call.read_with(options, IndexScope::Service(name)).await?;
     let shapes = || {
-        let found = read.instances(name).into_iter();
-        let shapes = found.map(|(node, instance)| ServiceNode::new(node, instance, read.view.datacenter()));
-        (shapes.filter(|shape| filter.keeps(shape)).collect::<Vec<_>>(), HeaderMap::new())
+        let found = read.view.lookup(&request).instances.into_iter();
+        let shapes = found.map(|it| ServiceNode::new(it.node, it.instance, read.view.datacenter()));
+        (shapes.collect::<Vec<_>>(), HeaderMap::new())
     };
     read.share_service(call, shapes).await
 }

@@ -3,24 +3,29 @@
 //! A linked cluster has a view like this one. Its reads are answered by an [`App`] of its own around that view, so
 //! every endpoint, blocking query and event stream works for it without knowing.
 
-use super::query::{QueryString, WaitLimits, parse_blocking};
+use super::lookups::{self, HealthListing};
+use super::query::{QueryString, ReadOptions, WaitLimits};
 use super::reply::{Failure, HandlerResult, json};
 use super::route::{ApiEndpoint, Call};
 use super::topics::{IndexScope, TopicSubscription};
 use super::{App, StaticInfo};
-use crate::clusters::{ANY, anywhere, usable};
+use crate::clusters::{ANY, usable};
 use crate::model::{ClusterLink, ClusterPart, ClusterSpeaker};
 use crate::request::{Request, RequestError};
-use crate::view::View;
-use futures_util::future::select_all;
+use crate::view::{ClusterFailover, View};
+use futures_util::future::{select, select_all};
+use http::HeaderMap;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::time::{Instant, timeout_at};
 
-/// How often a waiting request chooses its cluster again even if its service does not change: links come and go.
+/// How often a waiting request chooses its cluster again even if nothing has changed. That keeps the other clusters
+/// sending its service.
 const CHOOSE_EVERY: Duration = Duration::from_secs(5);
+/// How often those who wait look whether a link has come or gone. Time alone makes a silent cluster unusable.
+const LINKS_EVERY: Duration = Duration::from_millis(500);
 
 /// What answers for each linked cluster that was read.
 #[derive(Default)]
@@ -86,11 +91,7 @@ impl App {
             && !is_linked
             && let Some(ClusterPart::Service(service)) = &part
         {
-            let scope = match endpoint {
-                ApiEndpoint::HealthService => super::health::index_scope(service, &query),
-                _ => IndexScope::Service(service),
-            };
-            let app = self.nearest(service, scope, &query).await?;
+            let app = self.nearest(endpoint, service, &query).await?;
             // The wait is over, and the index that it was for may be that of another cluster.
             let query = query.with("datacenter", &app.info.datacenter).with("index", "0");
             return Ok(AskedCluster { app, query, is_anywhere: true });
@@ -102,24 +103,37 @@ impl App {
         here(self.of_cluster(name, part).await?, query)
     }
 
-    /// What answers for the nearest cluster with usable instances of a service. A blocking query waits until its index
+    /// What answers for the nearest cluster with usable instances that match the request. A blocking query waits until its index
     /// is no longer that of the answer: the service changed in that cluster, or another cluster is chosen.
     async fn nearest(
         self: &Arc<Self>,
+        endpoint: ApiEndpoint,
         service: &str,
-        question: IndexScope<'_>,
         query: &QueryString,
     ) -> Result<Arc<Self>, Failure> {
         let limits = &self.info.limits;
         let limits = WaitLimits { default: limits.wait_default, max: limits.wait_max };
-        let (known, wait) = parse_blocking(query, limits)?;
+        // The handler checks the headers.
+        let options = ReadOptions::parse(query, &HeaderMap::new(), ANY, limits)?;
+        let (mut request, question) = match endpoint {
+            ApiEndpoint::HealthService => {
+                (lookups::of_health(service, query, &options)?, HealthListing::of(query).index_scope(service))
+            }
+            ApiEndpoint::CatalogService => {
+                (lookups::of_catalog(service, &options)?, IndexScope::Service(service))
+            }
+            _ => (lookups::of_options(service, &options), IndexScope::Service(service)),
+        };
+        request.failover = ClusterFailover::ANY;
+        let (known, wait) = (options.index, options.wait);
         let part = Some(ClusterPart::service(service));
         let deadline = Instant::now() + self.shorten(wait);
         let mut permit = None;
         loop {
             let unix_ms = u64::try_from(self.wall_clock().as_millisecond()).unwrap_or_default();
             let mut all = vec![Arc::clone(self)];
-            for name in usable(&self.view.load(), unix_ms).iter().filter(|_| known != 0) {
+            let linked = self.usable_clusters();
+            for name in linked.iter().filter(|_| known != 0) {
                 // A cluster that was silent until now is asked again later.
                 all.extend(self.of_cluster(name, part.clone()).await);
             }
@@ -130,7 +144,7 @@ impl App {
             for woken in &mut woken {
                 woken.as_mut().enable();
             }
-            let chosen = self.reader().choose(&anywhere(service), unix_ms).await;
+            let chosen = self.reader().choose(&request, unix_ms).await;
             let is_over = Instant::now() >= deadline || seats.iter().any(TopicSubscription::is_closed);
             if known == 0 || question.index(&chosen.view) != known || is_over {
                 return match &chosen.cluster {
@@ -142,7 +156,29 @@ impl App {
                 permit = Some(self.waiter_permit()?);
             }
             // An error means that the time is over.
-            drop(timeout_at(deadline.min(Instant::now() + CHOOSE_EVERY), select_all(woken)).await);
+            let changed = select(select_all(woken), Box::pin(self.links_differ_from(linked)));
+            drop(timeout_at(deadline.min(Instant::now() + CHOOSE_EVERY), changed).await);
+        }
+    }
+
+    /// The linked clusters that can be chosen now, the nearest first.
+    pub(super) fn usable_clusters(&self) -> Vec<String> {
+        usable(&self.view.load(), u64::try_from(self.wall_clock().as_millisecond()).unwrap_or_default())
+    }
+
+    /// Returns when [`Self::usable_clusters`] are others than `known`. Without any links it never does.
+    pub(super) async fn links_differ_from(&self, mut known: Vec<String>) {
+        if self.view.load().clusters().is_empty() {
+            return std::future::pending().await;
+        }
+        known.sort();
+        loop {
+            tokio::time::sleep(LINKS_EVERY).await;
+            let mut current = self.usable_clusters();
+            current.sort();
+            if current != known {
+                return;
+            }
         }
     }
 

@@ -2,13 +2,13 @@
 
 use super::catalog::CatalogRead;
 use super::filter::{self, Filter};
-use super::query::{QueryString, parse_passing};
+use super::lookups::{self, HealthListing};
 use super::reply::HandlerResult;
 use super::route::Call;
 use super::shapes::{HealthCheck, ServiceEntry};
 use super::topics::IndexScope;
 use crate::model::CheckStatus;
-use crate::view::{self, Candidate, PreferenceScope};
+use crate::view::{self, LookupResult};
 use http::{HeaderMap, Uri};
 
 /// Number of instances in an answer that are kept as a last resort.
@@ -25,61 +25,35 @@ pub(super) fn below_preferred(uri: &Uri) -> Option<Uri> {
     format!("{rest}{}preferred", if uri.query().is_some() { '&' } else { '?' }).parse().ok()
 }
 
-/// What the index of `health/service` covers for a request with these parameters.
-pub(super) fn index_scope<'a>(name: &'a str, query: &QueryString) -> IndexScope<'a> {
-    let is_ranked = query.has("ranked") || query.has("preferred") || parse_passing(query).unwrap_or(false);
-    if is_ranked { IndexScope::Ranks(name) } else { IndexScope::Service(name) }
-}
-
 pub(super) async fn service(call: &Call) -> HandlerResult {
     let options = call.read_options()?;
     let name = call.id_or("Missing service name")?;
-    let passing = parse_passing(&call.query)?;
-    let filter = Filter::of_read(&options, filter::SERVICE_ENTRY)?;
-    let read = call.read_with(options, index_scope(name, &call.query)).await?;
+    let mut request = lookups::of_health(name, &call.query, &options)?;
+    let listing = HealthListing::of(&call.query);
+    let read = call.read_with(options, listing.index_scope(name)).await?;
     let view = &*read.view;
-    let last_resort = view.is_last_resort(name);
+    request.scope = listing.scope(view, call.caller.ip());
     let shapes = || {
-        let mut found: Vec<(Candidate<'_>, ServiceEntry<'_>)> = read
-            .instances(name)
-            .into_iter()
-            .filter(|(node, instance)| !passing || node.is_usable(instance, last_resort))
-            .map(|(node, it)| (node, it, ServiceEntry::new(node, it, last_resort, view.datacenter())))
-            .filter(|(.., shape)| filter.keeps(shape))
-            .map(|(node, it, shape)| ((node, it, node.health_of(it, last_resort)), shape))
-            .collect();
-        let scope = view.scope_for(call.caller.ip());
-        if call.query.has("ranked") {
-            let fitting = found.iter_mut().filter(|(candidate, _)| competes(*candidate, &call.query));
-            let (candidates, shapes): (Vec<_>, Vec<_>) =
-                fitting.map(|(candidate, shape)| (*candidate, shape)).unzip();
-            shapes
-                .into_iter()
-                .zip(view.rank(&candidates, scope))
-                .for_each(|(shape, rank)| shape.set_rank(rank));
-        } else if call.query.has("preferred") {
-            found.retain(|((.., health), _)| health.is_usable());
-            view.keep_preferred(&mut found, scope, |(candidate, _)| *candidate);
-        } else if passing {
-            let scope = if view.preference().in_passing { scope } else { PreferenceScope::Silence };
-            view.keep_preferred(&mut found, scope, |(candidate, _)| *candidate);
-        }
-        let held = found.iter().filter(|((node, it, _), _)| last_resort && node.is_held(it)).count();
+        let LookupResult { mut instances, uses_last_resorts, .. } = view.lookup(&request);
+        instances.retain(|it| match listing {
+            HealthListing::All | HealthListing::Ranked => it.is_usable || !request.only_passing,
+            HealthListing::Passing | HealthListing::Preferred => it.is_preferred(),
+        });
+        let held = instances.iter().filter(|it| uses_last_resorts && it.node.is_held(it.instance)).count();
         let mut headers = HeaderMap::new();
         if held > 0 {
             headers.insert(LAST_RESORT_HEADER, held.into());
         }
-        (found.into_iter().map(|(_, shape)| shape).collect::<Vec<_>>(), headers)
+        let shapes = instances.into_iter().map(|it| {
+            let entry = ServiceEntry::new(it.node, it.instance, uses_last_resorts, view.datacenter());
+            match it.rank {
+                Some(rank) if listing == HealthListing::Ranked => entry.ranked(rank, it.weight),
+                _ => entry,
+            }
+        });
+        (shapes.collect::<Vec<_>>(), headers)
     };
     read.share_service(call, shapes).await
-}
-
-/// Whether an instance gets a rank: it is usable, and has the node and the named port that the caller asks for.
-fn competes((node, instance, health): Candidate<'_>, query: &QueryString) -> bool {
-    let (on, port) = (query.get("node"), query.get("port"));
-    health.is_usable()
-        && (on.is_empty() || node.record.name.as_str().eq_ignore_ascii_case(on))
-        && (port.is_empty() || instance.record.read().named_port(port).is_some())
 }
 
 pub(super) async fn checks(call: &Call) -> HandlerResult {

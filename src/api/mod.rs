@@ -27,12 +27,14 @@ mod holders;
 mod keyring;
 mod local_reads;
 mod local_writes;
+mod lookups;
 mod metrics;
 mod monitor;
 mod openapi;
 mod origin;
 mod queries;
 mod query;
+mod rank_watch;
 mod rendered;
 mod reply;
 mod route;
@@ -53,6 +55,8 @@ mod xds;
 pub use crate::request;
 pub(crate) use forward::ConsulServers;
 pub use monitor::{LogFeed, LogStyle};
+#[cfg(test)]
+pub(crate) use xds::tests::first_priority;
 
 use crate::clusters::ClusterReader;
 use crate::model::{NodeId, NodeName};

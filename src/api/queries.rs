@@ -7,7 +7,7 @@ use super::shapes::ServiceEntry;
 use super::topics::IndexScope;
 use crate::clusters::Chosen;
 use crate::model::{NodeId, PreparedQuery};
-use crate::view::View;
+use crate::view::{LookupRequest, View};
 use http::{Method, StatusCode};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -101,29 +101,27 @@ async fn execute(call: &Call, query: &PreparedQuery) -> HandlerResult {
             Err(_) => return Err(Failure::bad("Invalid value for ?limit")),
         },
     };
-    let query = PreparedQuery {
-        near: if near.is_empty() { query.near.clone() } else { near.to_owned() },
-        ..query.clone()
-    };
+    let mut request = LookupRequest::prepared(query, Some(call.app.view.load().scope_for(call.caller.ip())));
+    if !near.is_empty() {
+        near.clone_into(&mut request.near);
+    }
     let unix_ms = u64::try_from(call.app.wall_clock().as_millisecond()).unwrap_or_default();
-    let Chosen { view, failovers, .. } = call.app.reader().choose(&query, unix_ms).await;
-    let last_resort = view.is_last_resort(&query.service);
-    let mut found = view.matching(&query);
-    view.keep_preferred(&mut found, view.scope_for(call.caller.ip()), |&(node, it)| {
-        (node, it, node.health_of(it, last_resort))
-    });
-    if query.near.is_empty() {
+    let Chosen { view, failovers, .. } = call.app.reader().choose(&request, unix_ms).await;
+    let result = view.lookup(&request);
+    let last_resort = result.uses_last_resorts;
+    let mut found: Vec<_> = result.preferred().collect();
+    if request.near.is_empty() {
         // Another order for each request.
         let count = call.app.jitter.fetch_add(1, std::sync::atomic::Ordering::Relaxed);
         found.shuffle(&mut SmallRng::seed_from_u64(count));
     }
     found.truncate(limit);
     let nodes =
-        found.into_iter().map(|(node, it)| ServiceEntry::new(node, it, last_resort, view.datacenter()));
+        found.into_iter().map(|it| ServiceEntry::new(it.node, it.instance, last_resort, view.datacenter()));
     let answer = Executed {
         service: &query.service,
         nodes: nodes.collect(),
-        dns: ttl(&query),
+        dns: ttl(query),
         datacenter: view.datacenter(),
         failovers,
     };

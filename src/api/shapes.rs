@@ -405,14 +405,16 @@ pub(super) struct ServiceEntry<'a> {
     rank: Option<usize>,
     #[serde(skip_serializing_if = "Option::is_none")]
     left_out: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    weight: Option<u16>,
 }
 
 impl<'a> ServiceEntry<'a> {
-    pub(super) const fn set_rank(&mut self, rank: view::InstanceRank) {
-        (self.rank, self.left_out) = (Some(rank.group), rank.reason);
+    pub(super) fn ranked(self, rank: view::InstanceRank, weight: u16) -> Self {
+        Self { rank: Some(rank.group), left_out: rank.reason, weight: Some(weight), ..self }
     }
 
-    /// `last_resort` is the result of [`view::View::is_last_resort`] for the service.
+    /// `last_resort` says whether last resorts count as usable for the request.
     pub(super) fn new(
         node: &'a view::Node,
         instance: &'a view::Instance,
@@ -427,6 +429,7 @@ impl<'a> ServiceEntry<'a> {
             checks: of_node.chain(own).collect(),
             rank: None,
             left_out: None,
+            weight: None,
         }
     }
 }

@@ -6,6 +6,9 @@
 //! dropped some of them, it gets a snapshot. The numbers of an earlier run of the agent are lower than all
 //! numbers of this run.
 //!
+//! With `?service=` and `?ranks`, a `ranks-changed` event reports that lookups of the service return something else
+//! although no `change` was sent. It has no id, and a client that reconnects gets one in case it has missed any.
+//!
 //! With `?snapshot=members` the snapshot contains no instances. This is for clients without enough memory,
 //! since a million instances take a gigabyte.
 //!
@@ -14,6 +17,7 @@
 //! stream ends.
 
 use super::App;
+use super::rank_watch::RankWatch;
 use super::reply::{Failure, HandlerResult, HttpReply, json};
 use super::route::Call;
 use super::shapes::{AgentService, HealthCheck};
@@ -46,6 +50,8 @@ struct Watcher {
     seat: TopicSubscription,
     /// Only send changes of this service (in lower case).
     service: Option<Folded>,
+    /// The ranks of that service, with what wakes the stream when they may have changed.
+    ranks: Option<(RankWatch, TopicSubscription)>,
     /// Number of the last event.
     last: u64,
     /// The number that the newest change of all services had when this stream was last up to date.
@@ -67,7 +73,10 @@ pub(super) fn stream(call: &Call) -> HandlerResult {
     };
     let topic = service.as_deref().map_or(IndexScope::Changes, IndexScope::ChangesOf);
     let seat = call.app.topics.register(topic, &call.app.view);
+    let ranked = service.as_deref().filter(|_| call.query.has("ranks"));
+    let ranked = ranked.map(|name| (name, call.app.topics.register(IndexScope::Ranks(name), &call.app.view)));
     let view = call.app.view.load();
+    let ranks = ranked.map(|(name, seat)| (RankWatch::new(&view, name, call.caller.ip()), seat));
     let resume = call
         .headers
         .get("last-event-id")
@@ -78,6 +87,7 @@ pub(super) fn stream(call: &Call) -> HandlerResult {
         seat,
         last: newest(&view, service.as_deref()),
         service,
+        ranks,
         seen: view.log().last(),
         ready: VecDeque::new(),
         ended: false,
@@ -88,6 +98,9 @@ pub(super) fn stream(call: &Call) -> HandlerResult {
         (None, Some(name)) => Some(SnapshotBody::of_service(&view, name, watcher.last)),
         (None, None) => Some(SnapshotBody::of_cluster(&view, instances, watcher.last)),
     };
+    if watcher.ranks.is_some() && resume.as_ref().is_some_and(Vec::is_empty) {
+        watcher.ready.push_back(ranks_event(watcher.last, watcher.service.as_deref()));
+    }
     for change in resume.into_iter().flatten() {
         watcher.ready.push_back(change_event(&view, &change, watcher.service.is_some()));
     }
@@ -131,15 +144,24 @@ impl Watcher {
                 let woken = self.seat.woken();
                 tokio::pin!(woken);
                 woken.as_mut().enable();
+                let (ranks, seat) = self.ranks.as_mut().map(|(ranks, seat)| (ranks, &*seat)).unzip();
+                let reranked = seat.unwrap_or(&self.seat).woken();
+                tokio::pin!(reranked);
+                reranked.as_mut().enable();
                 let is_closed = self.seat.is_closed();
                 let view = self.app.view.load();
-                if newest(&view, self.service.as_deref()) == self.last {
+                let service = self.service.as_deref();
+                let has_new_ranks = ranks.zip(service).is_some_and(|(ranks, name)| ranks.update(&view, name));
+                if newest(&view, service) == self.last {
+                    if has_new_ranks {
+                        return Some(ranks_event(self.last, service));
+                    }
                     if is_closed {
                         // The agent has stopped, and the stream ends with it.
                         return None;
                     }
                     drop(view);
-                    woken.await;
+                    tokio::select! { () = woken => {}, () = reranked => {} }
                     continue;
                 }
                 view
@@ -243,6 +265,11 @@ fn instance_object(
         "service": AgentService::new(record, view.datacenter()),
         "checks": checks,
     })
+}
+
+/// `index` is that of the last change.
+fn ranks_event(index: u64, service: Option<&str>) -> Event {
+    Event::default().event("ranks-changed").data(object!({ "index": index, "service": service }).to_string())
 }
 
 fn change_event(view: &View, change: &Change, of_service: bool) -> Event {

@@ -112,6 +112,16 @@ pub(super) async fn checks(args: Checks, output: &mut Output<'_>) -> Result<Exit
         &empty,
         reason::one_line,
     )?;
+    let local = client.local_checks().await?;
+    for check in &checks {
+        let actual = local.get(&check.id).filter(|own| own.node == check.node && own.status < check.status);
+        if let Some(actual) = actual {
+            output.note(format_args!(
+                "{} is {} on this host, but is reported as {} until it stops flapping",
+                check.id, actual.status, check.status
+            ));
+        }
+    }
     let failed = args.fail_on.is_some_and(|bad| checks.iter().any(|check| check.status >= bad));
     Ok(if failed { Exit::No } else { Exit::Done })
 }

@@ -7,7 +7,7 @@ use super::members::short_millis;
 use super::output::Output;
 use super::since::ago;
 use super::suggest::did_you_mean;
-use crate::client::Client;
+use crate::client::{Client, Query};
 use crate::model::ClusterLink;
 
 /// Stands for the nearest cluster with usable instances.
@@ -22,12 +22,40 @@ pub(super) struct ClusterFlag {
 }
 
 impl ClusterFlag {
+    pub(super) fn is_any(&self) -> bool {
+        self.cluster.as_deref() == Some(ANY)
+    }
+
+    /// For a command that keeps running: a client that lets the agent choose the cluster for each lookup, if the flag is
+    /// `any`.
+    pub(super) fn failing_over(
+        &self,
+        common: &Common,
+        output: &mut Output<'_>,
+    ) -> Result<Option<Client>, CliFailure> {
+        if !self.is_any() {
+            return Ok(None);
+        }
+        Ok(Some(common.client(output)?.in_cluster(ANY)))
+    }
+
     /// Creates the client for the selected agent and cluster. `any` stands for the nearest cluster with usable
     /// instances of `service`, beginning with the agent's own.
     pub(super) async fn client(
         &self,
         common: &Common,
         service: Option<&str>,
+        output: &mut Output<'_>,
+    ) -> Result<Client, CliFailure> {
+        self.client_for(common, service, (&Query::default(), None), output).await
+    }
+
+    /// Like [`Self::client`]. For `any`, only the instances count that match the query and have the named port.
+    pub(super) async fn client_for(
+        &self,
+        common: &Common,
+        service: Option<&str>,
+        (query, port): (&Query, Option<&str>),
         output: &mut Output<'_>,
     ) -> Result<Client, CliFailure> {
         let client = common.client(output)?;
@@ -37,9 +65,16 @@ impl ClusterFlag {
             return Ok(client.in_cluster(name));
         }
         if let (ANY, Some(service)) = (name, service) {
-            let Some(nearest) = client.nearest_cluster(service).await? else { return Ok(client) };
+            let Some(nearest) = client.nearest_cluster_for(service, query, port).await? else {
+                return Ok(client);
+            };
             output.note(format_args!("from cluster {nearest}"));
             return Ok(client.in_cluster(&nearest));
+        }
+        if name == ANY {
+            return Err(CliFailure::no(
+                "--cluster any chooses the cluster by a service: expected the name of one",
+            ));
         }
         let near = did_you_mean(name, known.iter().map(String::as_str));
         Err(CliFailure::no(format!("no cluster {name:?} is linked with this one{near}")))

@@ -25,7 +25,7 @@ const FIRST_RUN_WITHIN: &str = "1s";
     after_help = "Prints address:port, one per line. Passing instances come before those with a warning,\n\
     and nearer ones before more distant ones. Instances that are critical or in maintenance are\n\
     excluded. So are standbys and instances in other zones or on silent hosts, as long as a better\n\
-    instance is passing.\n\
+    instance is usable.\n\
     If an agent fails, its instances stay in use by default for a limited time, provided that their\n\
     ports accept connections. See docs/services.md for details.\n\
     JSON fields: address, port, node, id, tags, meta, weight, status.\n\
@@ -74,8 +74,9 @@ struct EndpointRow<'a> {
 }
 
 pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = args.elsewhere.client(&args.common, Some(&args.name), output).await?;
     let query = args.selection.query(Some(args.near));
+    let wanted = (&query, args.port.as_deref());
+    let client = args.elsewhere.client_for(&args.common, Some(&args.name), wanted, output).await?;
     let mut found = client.ranked(&args.name, &query, args.port.as_deref()).await?;
     if let Some(name) = &args.port {
         choose_port(&args.name, &mut found, name)?;
@@ -110,7 +111,7 @@ pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Ex
             found.iter().filter(|_| args.explain).filter_map(|it| Some((&it.instance, why_left_out(it)?)))
         {
             output.note(format_args!(
-                "left out: {} ({} on {}): {why}",
+                "excluded: {} ({} on {}): {why}",
                 Endpoint::from(it),
                 it.service.id,
                 it.node.name
@@ -150,17 +151,19 @@ fn choose_port(service: &str, instances: &mut Vec<RankedInstance>, name: &str) -
     if instances.is_empty() && !is_empty { Err(refusal) } else { Ok(()) }
 }
 
-/// `None` if the instance is given out.
+/// `None` if the instance is returned.
 fn why_left_out(ranked: &RankedInstance) -> Option<String> {
     if !ranked.instance.health().is_usable() {
         return Some(why_unhealthy(&ranked.instance, Some(REASON_CHARS_MAX)));
     }
     let why = match ranked.left_out.as_deref()? {
-        "standby" => "it is a standby, and an instance with a lower priority number passes",
+        "standby" => "it is a standby, and an instance with a lower priority number is usable",
         "silent" => "its host does not answer",
         "flapping" => "its host keeps failing and returning",
         "zone" => "it is in another zone",
-        "overflow" => "this zone has too few instances for all its hosts, so this host is sent elsewhere",
+        "overflow" => {
+            "this zone has too few passing instances for all its hosts, so this host is sent elsewhere"
+        }
         other => other,
     };
     Some(why.to_owned())

@@ -60,8 +60,9 @@ pub struct Services {
 }
 
 pub(super) async fn services(args: Services, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = args.elsewhere.client(&args.common, args.name.as_deref(), output).await?;
     let query = args.selection.query(args.near);
+    let client =
+        args.elsewhere.client_for(&args.common, args.name.as_deref(), (&query, None), output).await?;
     match args.name {
         Some(name) => instances(&client, &name, &query, output).await,
         None => summary(&client, &query, output).await,

@@ -25,6 +25,11 @@ const BATCH_LINES_MAX: usize = 10_000;
 /// Maximum size of a waiting batch in bytes. The first line is kept even if it is larger.
 const BATCH_BYTES_MAX: usize = 64 << 20;
 
+/// Pause after a failed lookup.
+const RETRY_PAUSE: Duration = Duration::from_millis(500);
+/// The kind of line that says that lookups return something else, although no instance has changed.
+const RANKS_CHANGED: &str = "ranks-changed";
+
 /// Flags of `shoal watch`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Prints changes as JSON by default, or as text with --format table.\n\n\
@@ -32,6 +37,8 @@ const BATCH_BYTES_MAX: usize = 64 << 20;
     member-*    a node joined, changed status or left: name, address, status, generation\n\
     instance-*  an instance was added, changed or removed: node, address, port, status, service, checks\n\
     check-*     a check changed status: id, status, output, service_id\n\
+    ranks-changed  with NAME: `shoal resolve` prints something else although no instance has changed,\n\
+    \x20           for example because a host is silent or this host has another zone\n\
     snapshot    the full state (members, instances): printed first with --snapshot, and whenever\n\
     \x20           changes were missed, for example after an agent restart\n\n\
     CMD runs in /bin/sh, with the batch's lines on standard input and these environment variables:\n\
@@ -91,18 +98,41 @@ pub(super) async fn watch(args: Watch, output: &mut Output<'_>) -> Result<Exit, 
         Some(_) => Some(wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?),
         None => None,
     };
-    follow(args, &client, signals, output).await
+    let anywhere = args.elsewhere.failing_over(&args.common, output)?.zip(args.name.clone());
+    follow(args, (&client, anywhere.map(|(client, name)| failovers(client, name))), signals, output).await
+}
+
+/// Reports when the instances change that lookups in any cluster return. A stream of events stays with one cluster.
+fn failovers(anywhere: Client, service: String) -> mpsc::Receiver<WatchEvent> {
+    let (sender, events) = mpsc::channel(1);
+    tokio::spawn(async move {
+        let (mut last, mut known) = (None, 0);
+        while !sender.is_closed() {
+            let Ok((groups, index)) = anywhere.endpoints_after(known, &service).await else {
+                // The stream of events reports the outage.
+                tokio::time::sleep(RETRY_PAUSE).await;
+                continue;
+            };
+            known = index;
+            if last.replace(groups.clone()).is_some_and(|last| last != groups) {
+                let data = json!({"index": 0, "service": service});
+                // If the channel is full, the event in it stands for this one too.
+                drop(sender.try_send(WatchEvent::Other { event: RANKS_CHANGED.to_owned(), data }));
+            }
+        }
+    });
+    events
 }
 
 async fn follow(
     args: Watch,
-    client: &Client,
+    (client, mut failovers): (&Client, Option<mpsc::Receiver<WatchEvent>>),
     mut signals: Option<SignalReceiver>,
     output: &mut Output<'_>,
 ) -> Result<Exit, CliFailure> {
     let for_people = args.common.format == Some(OutputFormat::Table);
     let mut events = match &args.name {
-        Some(name) => client.watch(name).await?,
+        Some(name) => client.watch_with_ranks(name).await?,
         None => client.watch_all().await?,
     };
     let mut runner = args.exec.map(|command| {
@@ -123,6 +153,7 @@ async fn follow(
         }
         let event = tokio::select! {
             event = events.next(), if !ended => event,
+            Some(event) = async { failovers.as_mut()?.recv().await }, if !ended => Some(Ok(event)),
             status = step(&mut runner) => {
                 if let Some(status) = status.map_err(|e| CliFailure::no(format!("cannot run /bin/sh: {e}")))? {
                     report_failure(status, output);
@@ -146,6 +177,10 @@ async fn follow(
                 (snapshot.index, snapshot_line(snapshot.raw))
             }
             WatchEvent::Change(change) => (change.index, change.raw),
+            WatchEvent::Other { event, data } if event == RANKS_CHANGED => {
+                let index = data["index"].as_u64().unwrap_or(0);
+                (index, json!({"index": index, "kind": event, "service": data["service"]}))
+            }
             WatchEvent::Other { event, data } => {
                 let index = data["index"].as_u64().unwrap_or(0);
                 (index, json!({"kind": event, "data": data}))
@@ -178,6 +213,9 @@ fn as_text(line: &Value) -> String {
     let count = |key: &str| line[key].as_array().map_or(0, Vec::len);
     if line["kind"] == "snapshot" {
         return format!("snapshot: {} members, {} instances", count("members"), count("instances"));
+    }
+    if line["kind"] == RANKS_CHANGED {
+        return "lookups prefer other instances".to_owned();
     }
     let at = line["at_unix_ms"].as_i64().and_then(|ms| jiff::Timestamp::from_second(ms / 1_000).ok());
     at.map_or_else(String::new, |at| format!("{at}  ")) + &describe(line).0
@@ -319,7 +357,7 @@ mod tests {
         let mut output = Output::new(&mut out, &mut err);
         let args = Line::try_parse_from([&["watch"], line].concat()).expect("valid flags").watch;
         let client = Client::connect(agent.socket()).expect("a path");
-        let exit = follow(args, &client, signals, &mut output).await.expect("watches");
+        let exit = follow(args, (&client, None), signals, &mut output).await.expect("watches");
         (exit, String::from_utf8(err).expect("text"))
     }
 

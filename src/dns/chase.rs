@@ -1,6 +1,6 @@
 //! Resolves the host names that some instances have as their address.
 
-use super::endpoints::{ServiceRecords, WantedRecords};
+use super::endpoints::{ServiceRecords, WantedRecords, request_for};
 use super::lookup::{self, Lookup};
 use super::name::QueryName;
 use super::query::rtype;
@@ -74,10 +74,8 @@ fn in_zone(context: &DnsContext<'_>, host: &[u8], wanted: WantedRecords) -> Opti
     let mut found = ServiceRecords::default();
     found.ttl = options.node_ttl;
     if let Lookup::Service { service, tag } = &name {
-        return Some(
-            ServiceRecords::new(context.view, service, tag, (wanted, context.scope), options)
-                .unwrap_or(found),
-        );
+        let request = request_for(service, tag, context.scope, options);
+        return Some(ServiceRecords::new(context.view, request, wanted, options).unwrap_or(found));
     }
     found.ips.extend(address_of(context, &name).filter(|ip| wanted.accepts(*ip)));
     Some(found)

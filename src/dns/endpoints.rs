@@ -1,7 +1,7 @@
 //! Caches the addresses and SRV records of services.
 //!
-//! For each service this module selects the healthy instances, chooses an address for each of them, and
-//! removes duplicates. The result is cached as long as the service's change index stays the same; only the
+//! For each service this module formats the best group of a [lookup](View::lookup), and removes
+//! duplicates. The result is cached as long as the service's change index stays the same; only the
 //! order of the records is random for every response. The cache is limited to [`CACHED_MAX`] services and
 //! [`CACHED_ENDPOINTS_MAX`] endpoints. At the limit it is cleared.
 
@@ -11,7 +11,9 @@ use super::options::{Options, Zone};
 use super::packet::NameRef;
 use super::query::rtype;
 use crate::model::ServiceText;
-use crate::view::{Health, Instance, Node, PreferenceScope, View};
+use crate::view::{
+    AddressFamily, FoundInstance, InstanceAddress, LookupRequest, Node, PreferenceScope, View,
+};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use std::collections::{BTreeMap, BTreeSet};
@@ -59,15 +61,28 @@ impl WantedRecords {
         }
     }
 
-    /// The keys of tagged addresses that take precedence over the instance's address, the preferred one
-    /// first.
-    const fn tags(self) -> &'static [&'static str] {
+    const fn family(self) -> AddressFamily {
         match self {
-            Self::Ipv4 => &["lan_ipv4"],
-            Self::Ipv6 => &["lan_ipv6"],
-            Self::Any | Self::Srv => &["lan_ipv6", "lan_ipv4"],
+            Self::Ipv4 => AddressFamily::Ipv4,
+            Self::Ipv6 => AddressFamily::Ipv6,
+            Self::Any | Self::Srv => AddressFamily::Any,
         }
     }
+}
+
+/// The request for the name of a service. `tag` is what stands before it, if anything.
+pub(super) fn request_for(
+    service: &str,
+    tag: &str,
+    scope: PreferenceScope,
+    options: &Options,
+) -> LookupRequest {
+    let mut request = match tag {
+        "" => LookupRequest::new(service, Some(scope)),
+        tag => LookupRequest::dotted(&format!("{tag}.{service}"), scope),
+    };
+    request.only_passing = options.only_passing;
+    request
 }
 
 /// A name in a response.
@@ -113,7 +128,7 @@ pub(super) struct PreparedNode {
 #[derive(Debug, Default)]
 pub(super) struct ServiceRecords {
     view_index: u64,
-    service_index: u64,
+    lookup_index: u64,
     /// Whether there is a healthy instance, even if none of its addresses is in the response.
     pub(super) has_healthy: bool,
     pub(super) ttl: u32,
@@ -134,81 +149,39 @@ impl ServiceRecords {
     /// Prepares the data from the view. Returns `None` if there is no such service.
     pub(super) fn new(
         view: &View,
-        service: &str,
-        tag: &str,
-        (wanted, scope): (WantedRecords, PreferenceScope),
+        mut request: LookupRequest,
+        wanted: WantedRecords,
         options: &Options,
     ) -> Option<Self> {
-        view.service(service)?;
+        request.services().find_map(|service| view.service(service))?;
+        request.family = wanted.family();
+        let result = view.lookup(&request);
         let mut new = Self {
             view_index: view.index(),
-            service_index: view.ranks_index(service),
-            ttl: options.service_ttl.of(&service.to_lowercase()),
+            lookup_index: view.lookup_index(&request),
+            has_healthy: result.has_usable,
+            ttl: options.service_ttl.of(&result.service.to_lowercase()),
             ..Self::default()
         };
-        let worst = if options.only_passing { Health::Passing } else { Health::Warning };
-        // While no instance passes, the held ones are used. They are never better than warning.
-        let last_resort = view.is_last_resort(service);
-        let worst = if last_resort { Health::Warning } else { worst };
         let mut seen = UniqueValues::default();
-        let mut instances: Vec<_> = view.instances_of(service).collect();
-        instances.sort_by_key(|(node, _)| node.flapping);
-        // `http.port.api` selects the port named `http`, unless it is a tag.
-        let port_name = tag.strip_suffix(PORT_SUFFIX);
-        let mut fitting = Vec::new();
-        for (node, instance) in instances {
-            let tagged = || instance.record.tags().any(|t| t.eq_ignore_ascii_case(tag));
-            let port = port_name.and_then(|name| instance.record.read().named_port(name));
-            if !tag.is_empty() && port.is_none() && !tagged() {
-                continue;
+        for found in result.preferred() {
+            match RecordTarget::of(&found, wanted, view, options) {
+                Some(target) if wanted == WantedRecords::Srv => {
+                    new.add_endpoint(&mut seen, &found, target, options)
+                }
+                Some(RecordTarget::Node(ip) | RecordTarget::Ip(ip)) => new.add_ip(&mut seen, ip),
+                Some(RecordTarget::Host(host)) => {
+                    new.hosts.extend(seen.hosts.insert(host.clone()).then_some(host))
+                }
+                None => {}
             }
-            let health = node.health_of(instance, last_resort);
-            if health > worst {
-                continue;
-            }
-            new.has_healthy = true;
-            let mut record = instance.record.read();
-            record.port = port.unwrap_or(record.port);
-            if names_itself(&record, view, options) {
-                record.address = "";
-            }
-            if InstanceAddress::of(&record, wanted).fits(node, wanted) {
-                fitting.push((node, instance, health, record));
-            }
-        }
-        view.keep_preferred(&mut fitting, scope, |&(node, instance, health, _)| (node, instance, health));
-        for (node, instance, health, record) in fitting {
-            if wanted == WantedRecords::Srv {
-                new.add_endpoint(&mut seen, node, instance, &record, health, options);
-            } else {
-                new.add_address(&mut seen, node, &record, wanted);
-            }
-            if !node.flapping {
+            if !found.node.flapping {
                 new.not_flapping = new.ips.len().max(new.endpoints.len());
             }
         }
         let count = new.ips.len().max(new.endpoints.len());
         new.order = (0..u32::try_from(count).unwrap_or(u32::MAX)).collect();
         Some(new)
-    }
-
-    fn add_address(
-        &mut self,
-        seen: &mut UniqueValues,
-        node: &Arc<Node>,
-        record: &ServiceText<'_>,
-        wanted: WantedRecords,
-    ) {
-        match InstanceAddress::of(record, wanted) {
-            InstanceAddress::Node => self.add_ip(seen, node.record.addr.ip()),
-            InstanceAddress::Ip(ip) => self.add_ip(seen, ip),
-            InstanceAddress::Host(host) => {
-                if seen.hosts.insert(host.clone()) {
-                    self.hosts.push(host);
-                }
-            }
-            InstanceAddress::Invalid => {}
-        }
     }
 
     fn add_ip(&mut self, seen: &mut UniqueValues, ip: IpAddr) {
@@ -220,27 +193,21 @@ impl ServiceRecords {
     fn add_endpoint(
         &mut self,
         seen: &mut UniqueValues,
-        node: &Arc<Node>,
-        instance: &Arc<Instance>,
-        record: &ServiceText<'_>,
-        health: Health,
+        found: &FoundInstance<'_>,
+        target: RecordTarget,
         options: &Options,
     ) {
-        let node_ip = node.record.addr.ip();
-        let (name, ip) = match InstanceAddress::of(record, WantedRecords::Srv) {
-            InstanceAddress::Node => (node_name(node), Some(node_ip)),
-            InstanceAddress::Ip(ip) => (Name::InDatacenter(addr_labels(ip)), Some(ip)),
-            InstanceAddress::Host(host) => (Name::Whole(host), None),
-            InstanceAddress::Invalid => return,
+        let (name, ip) = match target {
+            RecordTarget::Node(ip) => (node_name(found.node), Some(ip)),
+            RecordTarget::Ip(ip) => (Name::InDatacenter(addr_labels(ip)), Some(ip)),
+            RecordTarget::Host(host) => (Name::Whole(host), None),
         };
-        let name = self.add_name(seen, name);
-        if !seen.endpoints.insert((Arc::clone(&instance.node), name, record.port)) {
+        let (name, port) = (self.add_name(seen, name), found.record.port);
+        if !seen.endpoints.insert((Arc::clone(&found.instance.node), name, port)) {
             return;
         }
-        let node = options.node_meta_txt.then(|| self.add_node(seen, node)).flatten();
-        let weights = record.weights;
-        let weight = if health == Health::Passing { weights.passing } else { weights.warning };
-        self.endpoints.push(SrvTarget { weight, port: record.port, name, ip, node });
+        let node = options.node_meta_txt.then(|| self.add_node(seen, found.node)).flatten();
+        self.endpoints.push(SrvTarget { weight: found.weight, port, name, ip, node });
     }
 
     fn add_name(&mut self, seen: &mut UniqueValues, name: Name) -> usize {
@@ -280,9 +247,6 @@ impl ServiceRecords {
     }
 }
 
-/// Follows the name of a port in a query.
-const PORT_SUFFIX: &str = ".port";
-
 /// The values that were already added, to remove duplicates.
 #[derive(Default)]
 struct UniqueValues {
@@ -293,52 +257,37 @@ struct UniqueValues {
     nodes: BTreeMap<usize, usize>,
 }
 
-/// The address of an instance.
-enum InstanceAddress {
-    /// The instance has no address and uses that of its node.
-    Node,
+/// Where the records of an instance lead.
+enum RecordTarget {
+    /// To the address of its node.
+    Node(IpAddr),
     Ip(IpAddr),
     Host(Box<[u8]>),
-    /// The address is neither an IP address nor a host name.
-    Invalid,
 }
 
-impl InstanceAddress {
-    fn of(record: &ServiceText<'_>, wanted: WantedRecords) -> Self {
-        let tagged = wanted.tags().iter().find_map(|tag| {
-            let found = record.tagged_addresses.iter().find(|(t, _)| t == tag);
-            found.map(|(_, (address, _))| *address).filter(|address| !address.is_empty())
-        });
-        Self::parse(tagged.unwrap_or(record.address))
-    }
-
-    fn fits(&self, node: &Node, wanted: WantedRecords) -> bool {
-        match self {
-            Self::Node => wanted.accepts(node.record.addr.ip()),
-            Self::Ip(ip) => wanted.accepts(*ip),
-            Self::Host(_) => true,
-            Self::Invalid => false,
-        }
-    }
-
-    fn parse(address: &str) -> Self {
-        if address.is_empty() {
-            return Self::Node;
-        }
-        let bare = address.strip_prefix('[').and_then(|a| a.strip_suffix(']')).unwrap_or(address);
-        match bare.parse() {
-            Ok(ip) => Self::Ip(ip),
-            Err(_) => name::host(address).map_or(Self::Invalid, Self::Host),
+impl RecordTarget {
+    /// `None` if the instance's address is neither an IP address of the wanted version nor a host name.
+    fn of(found: &FoundInstance<'_>, wanted: WantedRecords, view: &View, options: &Options) -> Option<Self> {
+        match found.address(wanted.family()) {
+            InstanceAddress::Node(ip) => Some(Self::Node(ip)),
+            InstanceAddress::Ip(ip) => Some(Self::Ip(ip)),
+            InstanceAddress::Name(name) => {
+                let (host, ip) = (name::host(name)?, found.node.record.addr.ip());
+                if names_itself(&host, &found.record, view, options) {
+                    wanted.accepts(ip).then_some(Self::Node(ip))
+                } else {
+                    Some(Self::Host(host))
+                }
+            }
         }
     }
 }
 
-/// Whether the address of an instance is a name under which DNS finds this instance. An alias would point to itself, so
-/// the address of the node stands for it.
-fn names_itself(record: &ServiceText<'_>, view: &View, options: &Options) -> bool {
-    let InstanceAddress::Host(host) = InstanceAddress::parse(record.address) else { return false };
+/// Whether `host` is a name under which DNS finds this instance. An alias would point to itself, so the address of the
+/// node stands for it.
+fn names_itself(host: &[u8], record: &ServiceText<'_>, view: &View, options: &Options) -> bool {
     let datacenter = DatacenterLabel::new(view.datacenter(), DATACENTER_BYTES_MAX);
-    let Some(Lookup::Service { service, tag }) = parse_host(&host, options, &datacenter) else {
+    let Some(Lookup::Service { service, tag }) = parse_host(host, options, &datacenter) else {
         return false;
     };
     let has_tag = tag.is_empty() || record.tags.iter().any(|own| own.eq_ignore_ascii_case(&tag));
@@ -403,6 +352,8 @@ fn text(key: &str, value: &str) -> Box<[u8]> {
 pub(super) struct DnsCache {
     known: BTreeMap<(WantedRecords, PreferenceScope, String), ServiceRecords>,
     endpoints: usize,
+    /// The data of the prepared query that was answered last.
+    pub(super) uncached: Option<ServiceRecords>,
 }
 
 impl DnsCache {
@@ -417,9 +368,10 @@ impl DnsCache {
     ) -> Option<&mut ServiceRecords> {
         // Neither part can contain a control character.
         let key = (wanted, scope, format!("{service}\n{tag}"));
+        let request = || request_for(service, tag, scope, options);
         let fresh = self.known.get_mut(&key).is_some_and(|known| {
             if known.view_index != view.index() {
-                if view.ranks_index(service) != known.service_index {
+                if view.lookup_index(&request()) != known.lookup_index {
                     return false;
                 }
                 known.view_index = view.index();
@@ -428,7 +380,7 @@ impl DnsCache {
         });
         if !fresh {
             self.remove(&key);
-            let prepared = ServiceRecords::new(view, service, tag, (wanted, scope), options)?;
+            let prepared = ServiceRecords::new(view, request(), wanted, options)?;
             if self.known.len() >= CACHED_MAX || self.endpoints >= CACHED_ENDPOINTS_MAX {
                 self.known.clear();
                 self.endpoints = 0;

@@ -3,7 +3,7 @@
 //! This module determines the limits of the response and the kind of name. [`super::service`] answers queries
 //! for services, and [`super::zone`] all others.
 
-use super::endpoints::{DATACENTER_BYTES_MAX, DnsCache};
+use super::endpoints::{DATACENTER_BYTES_MAX, DnsCache, request_for};
 use super::lookup::{self, DatacenterLabel, Lookup};
 use super::metrics::{Dropped, Outcome};
 use super::options::{Options, Zone};
@@ -12,7 +12,7 @@ use super::query::{self, DnsQuery, InvalidQuery, Rcode, rtype};
 use super::reverse::Reverse;
 use super::zone;
 use crate::model::{ClusterPart, PreparedQuery};
-use crate::view::{PreferenceScope, View};
+use crate::view::{LookupRequest, PreferenceScope, View};
 use domain::base::Message;
 use domain::base::iana;
 use rand::SeedableRng;
@@ -105,8 +105,8 @@ pub struct Responder {
     datacenter: DatacenterLabel,
     /// The name of the datacenter in queries, if it is another one.
     asked_as: Option<DatacenterLabel>,
-    /// The service to answer for, if the name in the query is that of a prepared query.
-    service: Option<String>,
+    /// What to answer, if the name in the query is that of a prepared query.
+    prepared: Option<LookupRequest>,
     cache: DnsCache,
     slots: Vec<NameSlot>,
 }
@@ -119,7 +119,7 @@ pub(super) struct DnsContext<'a> {
     pub(super) query: &'a DnsQuery,
     pub(super) zone: &'a Zone,
     pub(super) datacenter: &'a DatacenterLabel,
-    pub(super) service: Option<&'a str>,
+    pub(super) prepared: Option<&'a LookupRequest>,
     pub(super) resolved: Option<&'a [u8]>,
     pub(super) unix_seconds: u32,
     pub(super) limits: ResponseLimits,
@@ -139,7 +139,7 @@ impl Responder {
             options,
             datacenter,
             asked_as: None,
-            service: None,
+            prepared: None,
             cache: DnsCache::default(),
             slots: Vec::new(),
         }
@@ -155,7 +155,24 @@ impl Responder {
     /// `service`.
     #[must_use]
     pub fn for_query(self, service: &str) -> Self {
-        Self { service: Some(service.to_owned()), ..self }
+        let request = request_for(service, "", PreferenceScope::Zone, &self.options);
+        self.for_request(request)
+    }
+
+    /// The same responder for the name of a prepared query that stands for `request`.
+    pub(crate) fn for_request(self, request: LookupRequest) -> Self {
+        Self { prepared: Some(request), ..self }
+    }
+
+    /// The request in a message, if it asks for a service.
+    pub(crate) fn request_in(&self, message: &[u8]) -> Option<LookupRequest> {
+        let (query, _) = query::read(message).ok()?;
+        let (_, count) = zone_of(&self.options, &query)?;
+        let datacenter = self.asked_as.as_ref().unwrap_or(&self.datacenter);
+        let Lookup::Service { service, tag } = lookup::parse(&query.name, count, datacenter, true) else {
+            return None;
+        };
+        Some(request_for(&service, &tag, PreferenceScope::Zone, &self.options))
     }
 
     /// Answers a message from this host. Writes the response to `out`, or returns what else must be done.
@@ -176,12 +193,7 @@ impl Responder {
             Err(InvalidQuery::Dropped(why)) => return Reply::Drop(why),
         };
         let options = Arc::clone(&self.options);
-        let in_zone = options
-            .alt_zone
-            .iter()
-            .chain([&options.zone])
-            .filter_map(|zone| zone.left_of(&query.name).map(|count| (zone, count)))
-            .min_by_key(|(_, count)| *count);
+        let in_zone = zone_of(&options, &query);
         let limits = limits(&query, asked.transport, &options);
         let mut context = DnsContext {
             options: &options,
@@ -190,7 +202,7 @@ impl Responder {
             query: &query,
             zone: &options.zone,
             datacenter: self.asked_as.as_ref().unwrap_or(&self.datacenter),
-            service: self.service.as_deref(),
+            prepared: self.prepared.as_ref(),
             resolved: asked.resolved,
             unix_seconds: asked.unix_seconds,
             limits,
@@ -243,6 +255,12 @@ impl Responder {
     }
 }
 
+/// The agent's zone that contains the name of a query, and the number of labels before it.
+fn zone_of<'a>(options: &'a Options, query: &DnsQuery) -> Option<(&'a Zone, usize)> {
+    let zones = options.alt_zone.iter().chain([&options.zone]);
+    zones.filter_map(|zone| Some((zone, zone.left_of(&query.name)?))).min_by_key(|(_, count)| *count)
+}
+
 fn frame_of(options: &Options) -> ResponseBase<'_> {
     ResponseBase {
         zone: options.zone.wire(),
@@ -278,8 +296,8 @@ fn in_own_zone<'a>(
     }
     match asked {
         Lookup::Invalid => in_linked_cluster(context, count, srv),
-        Lookup::Query(name) => match (context.service, context.view.query(&name)) {
-            (Some(service), _) => super::service::answer(context, service, "", cache, text, rng),
+        Lookup::Query(name) => match (context.prepared, context.view.query(&name)) {
+            (Some(request), _) => super::service::answer_prepared(context, request, cache, text, rng),
             (None, Some(query)) => Resolution::Reply(Reply::Query(Arc::clone(query))),
             (None, None) => Resolution::Plan(zone::negative(context, Rcode::NxDomain)),
         },

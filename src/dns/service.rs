@@ -7,6 +7,7 @@ use super::packet::{Data, DnsRecord, NameRef, NodeTexts, ResponsePlan};
 use super::query::{Rcode, rtype};
 use super::responder::{DnsContext, Reply, Resolution};
 use super::zone::{self, Workspace};
+use crate::view::LookupRequest;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
@@ -20,25 +21,6 @@ pub(super) fn exists(context: &DnsContext<'_>, service: &str, tag: &str, cache: 
     prepared.is_some_and(|prepared| prepared.has_healthy)
 }
 
-/// Resolves the ambiguity of service names with dots. `shop.cart` is first read as service `cart` with the
-/// tag `shop`. If there is no such instance, it is read as the service `shop.cart`.
-fn with_dots(
-    context: &DnsContext<'_>,
-    service: &str,
-    tag: &str,
-    cache: &mut DnsCache,
-) -> Option<(String, String)> {
-    if tag.is_empty() || exists(context, service, tag, cache) {
-        return None;
-    }
-    let ends = tag.rmatch_indices('.').map(|(at, _)| (&tag[..at], &tag[at + 1..]));
-    let mut splits = ends.chain([("", tag)]).map(|(tag, more)| (format!("{more}.{service}"), tag));
-    let (service, tag) = splits.find(|(service, tag)| {
-        context.view.service(service).is_some() && exists(context, service, tag, cache)
-    })?;
-    Some((service, tag.to_owned()))
-}
-
 /// Answers a query for the instances of a service.
 pub(super) fn answer<'a>(
     context: &'a DnsContext<'a>,
@@ -48,17 +30,42 @@ pub(super) fn answer<'a>(
     work: &'a mut Workspace,
     rng: &mut SmallRng,
 ) -> Resolution<'a> {
-    let dotted = with_dots(context, service, tag, cache);
-    let (service, tag) = dotted.as_ref().map_or((service, tag), |(service, tag)| (service, tag));
     let wanted = WantedRecords::of(context.query.rtype);
-    let found = cache
-        .get(context.view, service, tag, (wanted, context.scope), context.options)
-        .filter(|found| found.has_healthy);
-    let Some(found) = found else {
-        let rcode =
-            if is_empty_non_terminal(context, service, tag) { Rcode::NoError } else { Rcode::NxDomain };
-        return Resolution::Plan(zone::negative(context, rcode));
-    };
+    let found = cache.get(context.view, service, tag, (wanted, context.scope), context.options);
+    match found.filter(|found| found.has_healthy) {
+        Some(found) => with_records(context, found, work, rng),
+        None if is_empty_non_terminal(context, service, tag) => {
+            Resolution::Plan(zone::negative(context, Rcode::NoError))
+        }
+        None => Resolution::Plan(zone::negative(context, Rcode::NxDomain)),
+    }
+}
+
+/// Answers the name of a prepared query.
+pub(super) fn answer_prepared<'a>(
+    context: &'a DnsContext<'a>,
+    request: &LookupRequest,
+    cache: &'a mut DnsCache,
+    work: &'a mut Workspace,
+    rng: &mut SmallRng,
+) -> Resolution<'a> {
+    let mut request = request.clone();
+    request.scope = Some(context.scope);
+    let found =
+        ServiceRecords::new(context.view, request, WantedRecords::of(context.query.rtype), context.options);
+    match found.filter(|found| found.has_healthy) {
+        Some(found) => with_records(context, cache.uncached.insert(found), work, rng),
+        None => Resolution::Plan(zone::negative(context, Rcode::NxDomain)),
+    }
+}
+
+fn with_records<'a>(
+    context: &'a DnsContext<'a>,
+    found: &'a mut ServiceRecords,
+    work: &'a mut Workspace,
+    rng: &mut SmallRng,
+) -> Resolution<'a> {
+    let wanted = WantedRecords::of(context.query.rtype);
     match context.query.rtype {
         rtype::SRV => Resolution::Plan(srv(context, found, rng)),
         rtype::A | rtype::AAAA | rtype::ANY if !found.ips.is_empty() => {

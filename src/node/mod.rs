@@ -20,7 +20,7 @@ pub mod checks;
 pub(crate) mod clock;
 mod commit_queue;
 mod driver;
-mod embed;
+pub(crate) mod embed;
 mod error;
 mod farewell;
 pub(crate) mod files;

@@ -3,6 +3,7 @@
 //! Changes are copied entry by entry and become visible once per turn of the driver loop, so a burst of
 //! changes creates a single new view.
 
+use super::host::HostNetwork;
 use super::keys;
 use super::udp::SocketStats;
 use crate::core::{Agent, Ages, Effective, Stats};
@@ -11,6 +12,9 @@ use crate::model::Instant;
 use crate::view::{AgentStatus, Counted, Durations, ViewBuilder};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// Time between two readings of this host's addresses. A host can have thousands.
+const ADDRESSES_EVERY: Duration = Duration::from_secs(10);
 
 /// Counters of the driver loop.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
@@ -28,12 +32,13 @@ pub(super) struct LoopStats {
 pub(super) struct Publisher {
     pub(super) mirror: Mirror,
     key_trouble: Option<String>,
+    addresses_due: Instant,
 }
 
 impl Publisher {
     pub(super) fn new(mut builder: ViewBuilder, withdraw_max: u8) -> Self {
         builder.set_withdraw_max(withdraw_max);
-        Self { mirror: Mirror::new(builder), key_trouble: None }
+        Self { mirror: Mirror::new(builder), key_trouble: None, addresses_due: Instant::START }
     }
 
     /// Updates the agent's own status.
@@ -48,6 +53,7 @@ impl Publisher {
         // The node's own coordinate changes with every probe. Copying it once per second is enough.
         self.mirror.member(agent, agent.identity().name.key());
         self.mirror.expire_held(now);
+        self.host_addresses(agent, now);
         let ago =
             |at: Option<Instant>| at.map(|at| u64::try_from(now.since(at).as_millis()).unwrap_or(u64::MAX));
         self.mirror.status(AgentStatus {
@@ -64,6 +70,15 @@ impl Publisher {
             loop_late: durations(&turns.late),
             counted: counted(&stats, socket, turns),
         });
+    }
+
+    /// Updates the addresses that tell local callers from remote ones. Only a host with a location treats them differently.
+    fn host_addresses(&mut self, agent: &Agent, now: Instant) {
+        let has_location = ["zone", "region"].iter().any(|key| agent.identity().tags.contains_key(*key));
+        if has_location && now >= self.addresses_due {
+            self.addresses_due = now + ADDRESSES_EVERY;
+            self.mirror.host_addresses(HostNetwork::read().addresses().collect());
+        }
     }
 
     /// Sets advice about keys that could not be saved, or removes it.

@@ -25,6 +25,15 @@ def test_resolve_lists_healthy_instances_and_those_with_a_warning_last() -> None
         assert statuses == {"a": "warning", "b": "passing", "c": "critical"}
 
 
+@pytest.mark.usefixtures("agent")
+def test_primary_with_a_warning_keeps_its_traffic() -> None:
+    warns = {"TTL": "60s", "Status": "warning"}
+    with shoal.register("db", id="a", port=1, checks=[warns]), shoal.register("db", id="b", port=2, priority=1):
+        assert [address.port for address in shoal.resolve("db")] == [shoal.choose("db").port] == [1]
+        with shoal.follow("db") as instances:
+            assert instances.choose().port == 1
+
+
 def test_nearest_instance_comes_first(agent: RealAgent, start_agent: StartAgent) -> None:
     other = start_agent("n2", "--join", agent.printed("gossip"))
     here, there = shoal.Client(agent.socket), shoal.Client(str(other.socket))

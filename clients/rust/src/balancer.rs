@@ -1,5 +1,6 @@
 //! A list of instances that follows a service, for programs that choose one for each request.
 
+use super::resolve::ChoiceGroups;
 use super::{Client, Endpoint, Error, random};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -20,7 +21,7 @@ type Avoided = BTreeMap<(String, u16), (Instant, Duration)>;
 /// ends the background task.
 #[derive(Debug, Clone)]
 pub struct Balancer {
-    groups: watch::Receiver<Vec<Vec<Endpoint>>>,
+    groups: watch::Receiver<ChoiceGroups>,
     avoided: Arc<Mutex<Avoided>>,
 }
 
@@ -39,7 +40,7 @@ impl Client {
         Ok(Balancer { groups, avoided: Arc::default() })
     }
 
-    async fn keep_current(&self, name: &str, mut known: u64, list: &watch::Sender<Vec<Vec<Endpoint>>>) {
+    async fn keep_current(&self, name: &str, mut known: u64, list: &watch::Sender<ChoiceGroups>) {
         loop {
             sleep(if known == 0 { RETRY_PAUSE } else { COALESCE }).await;
             match self.groups_after(known, name).await {
@@ -60,19 +61,20 @@ impl Client {
 impl Balancer {
     /// The instances that [`Client::resolve`] would return.
     pub fn endpoints(&self) -> Vec<Endpoint> {
-        self.groups.borrow().first().cloned().unwrap_or_default()
+        self.groups.borrow().preferred.clone()
     }
 
     /// Chooses an instance as [`Client::choose`] does. An avoided one is chosen only if there is no other, not even a standby
     /// or one in another zone.
     pub fn choose(&self) -> Option<Endpoint> {
-        let (groups, avoided) = (self.groups.borrow(), self.avoided());
+        let (current, avoided) = (self.groups.borrow(), self.avoided());
+        let groups = &current.groups;
         let is_other =
             |it: &&Endpoint| avoided.is_empty() || !avoided.contains_key(&(it.address.clone(), it.port));
         let other = groups
             .iter()
             .find_map(|group| Endpoint::choose_by(group.iter().filter(is_other).collect(), random::bits()));
-        other.or_else(|| Endpoint::choose(groups.first()?)).cloned()
+        other.or_else(|| Endpoint::choose_by_weight(groups.first()?)).cloned()
     }
 
     /// Leaves out an instance for some time, because a request to it has failed. Its checks may need seconds to notice.

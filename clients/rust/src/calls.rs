@@ -52,6 +52,17 @@ impl Query {
     }
 }
 
+fn ranked_path(name: &str, query: &Query) -> String {
+    let mut path =
+        format!("/v1/health/service/{}?ranked{}", encode(name), query.encoded().replacen('?', "&", 1));
+    path.extend(query.node.iter().map(|node| format!("&node={}", encode(node))));
+    path
+}
+
+fn port_parameter(port: Option<&str>) -> String {
+    port.map(|port| format!("&port={}", encode(port))).unwrap_or_default()
+}
+
 /// A client of one agent. Cloning is cheap, and clones share a connection.
 ///
 /// Creating a client does no I/O: the first call connects, and a later call reconnects if the connection
@@ -247,6 +258,17 @@ impl Client {
     /// The cluster to use a service in: the agent's own one if it has a usable instance, else the nearest linked one.
     /// `None` if no cluster has any.
     pub async fn nearest_cluster(&self, service: &str) -> Result<Option<String>, Error> {
+        self.nearest_cluster_for(service, &Query::default(), None).await
+    }
+
+    /// Like [`Self::nearest_cluster`], for the instances that [`Self::ranked`] compares.
+    #[doc(hidden)]
+    pub async fn nearest_cluster_for(
+        &self,
+        service: &str,
+        query: &Query,
+        port: Option<&str>,
+    ) -> Result<Option<String>, Error> {
         #[derive(serde::Deserialize)]
         struct Instance {
             #[serde(rename = "Node")]
@@ -257,8 +279,8 @@ impl Client {
             #[serde(rename = "Datacenter", default)]
             datacenter: String,
         }
-        let found: Vec<Instance> =
-            self.get(&format!("/v1/health/service/{}?dc=any", encode(service))).await?;
+        let path = format!("{}{}&dc=any", ranked_path(service, query), port_parameter(port));
+        let found: Vec<Instance> = self.get(&path).await?;
         Ok(found.into_iter().next().map(|instance| instance.node.datacenter))
     }
 
@@ -280,21 +302,19 @@ impl Client {
         query: &Query,
         port: Option<&str>,
     ) -> Result<Vec<RankedInstance>, Error> {
-        Ok(self.ranked_after(0, name, query, port).await?.0)
+        Ok(self.ranked_after(0, name, query, &port_parameter(port)).await?.0)
     }
 
-    /// Waits while the index of the answer is `known`, but not for ever. Returns the answer with its index.
+    /// Waits while the index of the answer is `known`, but not for ever. Returns the answer with its index. `more` are
+    /// further parameters.
     pub(super) async fn ranked_after(
         &self,
         known: u64,
         name: &str,
         query: &Query,
-        port: Option<&str>,
+        more: &str,
     ) -> Result<(Vec<RankedInstance>, u64), Error> {
-        let mut path =
-            format!("/v1/health/service/{}?ranked{}", encode(name), query.encoded().replacen('?', "&", 1));
-        path.extend(query.node.iter().map(|node| format!("&node={}", encode(node))));
-        path.extend(port.map(|port| format!("&port={}", encode(port))));
+        let mut path = ranked_path(name, query) + more;
         path.extend((known != 0).then(|| format!("&index={known}&wait={}s", CALL_TIMEOUT.as_secs() / 2)));
         let (mut found, index): (Vec<RankedInstance>, _) = self.get_with_index(&path).await?;
         found.retain(|it| {
@@ -320,12 +340,18 @@ impl Client {
 
     /// Watches one service. See [`Watch`].
     pub async fn watch(&self, service: &str) -> Result<Watch, Error> {
-        Watch::open(self.clone(), Some(service)).await
+        Watch::open(self.clone(), &format!("?service={}", encode(service))).await
+    }
+
+    /// Like [`Self::watch`], with an event `ranks-changed` when only the preference among the instances has changed.
+    #[doc(hidden)]
+    pub async fn watch_with_ranks(&self, service: &str) -> Result<Watch, Error> {
+        Watch::open(self.clone(), &format!("?service={}&ranks", encode(service))).await
     }
 
     /// Watches everything: members, instances and checks. See [`Watch`].
     pub async fn watch_all(&self) -> Result<Watch, Error> {
-        Watch::open(self.clone(), None).await
+        Watch::open(self.clone(), "").await
     }
 
     // ---- membership

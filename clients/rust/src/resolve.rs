@@ -13,9 +13,35 @@ pub struct RankedInstance {
     /// 0 if nothing better passes, or if it was not compared. Instances with higher numbers are fallbacks, in this order.
     #[serde(rename = "Rank", default)]
     pub rank: u32,
-    /// Why it is a fallback: `standby`, `silent`, `flapping`, `zone` or `overflow`.
+    /// Why it is a fallback: `standby`, `silent`, `flapping`, `zone`, `overflow` or `warning`.
     #[serde(rename = "LeftOut", default)]
     pub left_out: Option<String>,
+    /// Its share of the traffic within its group. `None` if it was not compared, or if the agent is older than 0.2.1.
+    #[serde(rename = "Weight", default)]
+    pub weight: Option<u32>,
+}
+
+/// The usable instances of a service, for a caller that chooses one for each request.
+#[derive(Debug)]
+pub(super) struct ChoiceGroups {
+    /// What [`Client::resolve`] returns.
+    pub(super) preferred: Vec<Endpoint>,
+    /// The instances to choose from, and those to fall back to, in this order.
+    pub(super) groups: Vec<Vec<Endpoint>>,
+}
+
+impl ChoiceGroups {
+    fn new(found: &[RankedInstance]) -> Self {
+        let is_preferred = |it: &&RankedInstance| it.left_out.as_deref().is_none_or(|why| why == "warning");
+        let preferred: Vec<_> = found.iter().filter(is_preferred).cloned().collect();
+        let mut groups = Endpoint::groups(found);
+        if found.iter().all(|it| it.weight.is_none()) {
+            // An older agent leaves it to its clients to prefer passing instances.
+            let parts = groups.iter().flat_map(|group| group.chunk_by(|a, b| a.health == b.health));
+            groups = parts.map(<[Endpoint]>::to_vec).collect();
+        }
+        Self { preferred: Endpoint::groups(&preferred).concat(), groups }
+    }
 }
 
 /// The address of one usable instance of a service. Displays as [`join`](Self::join) writes it.
@@ -62,6 +88,13 @@ impl From<&Instance> for Endpoint {
     }
 }
 
+impl From<&RankedInstance> for Endpoint {
+    fn from(ranked: &RankedInstance) -> Self {
+        let endpoint = Self::from(&ranked.instance);
+        Self { weight: ranked.weight.unwrap_or(endpoint.weight), ..endpoint }
+    }
+}
+
 impl Endpoint {
     /// `address:port`, with brackets around an IPv6 address; the address alone where there is no port.
     pub fn join(address: &str, port: u16) -> String {
@@ -83,18 +116,24 @@ impl Endpoint {
         usable.sort_by_key(|it| (it.rank, it.instance.health()));
         usable
             .chunk_by(|a, b| a.rank == b.rank)
-            .map(|group| group.iter().map(|it| Self::from(&it.instance)).collect())
+            .map(|group| group.iter().map(|it| Self::from(*it)).collect())
             .collect()
     }
 
-    /// Chooses one of `endpoints` as [`Client::choose`] does. Returns `None` only for an empty slice.
+    /// Chooses one of `endpoints` at random by weight, and one with a warning only if none is passing. Returns `None`
+    /// only for an empty slice.
     pub fn choose(endpoints: &[Self]) -> Option<&Self> {
+        let best = endpoints.iter().map(|endpoint| endpoint.health).min()?;
+        Self::choose_by(endpoints.iter().filter(|endpoint| endpoint.health == best).collect(), random::bits())
+    }
+
+    /// Chooses one of `endpoints` at random by weight, whatever their health.
+    #[doc(hidden)]
+    pub fn choose_by_weight(endpoints: &[Self]) -> Option<&Self> {
         Self::choose_by(endpoints.iter().collect(), random::bits())
     }
 
-    pub(super) fn choose_by(mut candidates: Vec<&Self>, random: u64) -> Option<&Self> {
-        let best = candidates.iter().map(|endpoint| endpoint.health).min()?;
-        candidates.retain(|endpoint| endpoint.health == best);
+    pub(super) fn choose_by(candidates: Vec<&Self>, random: u64) -> Option<&Self> {
         // If no instance has a share of traffic, all have the same one: callers need some instance.
         let is_weighted = candidates.iter().any(|endpoint| endpoint.weight > 0);
         let weight = |endpoint: &Self| if is_weighted { u64::from(endpoint.weight) } else { 1 };
@@ -112,29 +151,33 @@ impl Client {
     /// empty if the service is unknown, and also if all its instances are down; [`Client::health`]
     /// distinguishes the two.
     ///
-    /// Standbys, and instances in other zones or on silent hosts, are left out while something better passes.
+    /// Standbys, and instances in other zones or on silent hosts, are excluded while a better instance is usable.
     pub async fn resolve(&self, name: &str) -> Result<Vec<Endpoint>, Error> {
-        Ok(self.groups_after(0, name).await?.0.into_iter().next().unwrap_or_default())
+        Ok(self.groups_after(0, name).await?.0.preferred)
     }
 
-    pub(super) async fn groups_after(
-        &self,
-        known: u64,
-        name: &str,
-    ) -> Result<(Vec<Vec<Endpoint>>, u64), Error> {
-        let query = Query { near: Some("_agent".to_owned()), ..Query::default() };
-        let (found, index) = self.ranked_after(known, name, &query, None).await?;
+    /// Waits while the index of the service's ranks is `known`, but not for ever. Returns the groups with their index.
+    #[doc(hidden)]
+    pub async fn endpoints_after(&self, known: u64, name: &str) -> Result<(Vec<Vec<Endpoint>>, u64), Error> {
+        let (found, index) = self.ranked_after(known, name, &Query::default(), "").await?;
         Ok((Endpoint::groups(&found), index))
+    }
+
+    pub(super) async fn groups_after(&self, known: u64, name: &str) -> Result<(ChoiceGroups, u64), Error> {
+        let query = Query { near: Some("_agent".to_owned()), ..Query::default() };
+        let (found, index) = self.ranked_after(known, name, &query, "&prefer=passing").await?;
+        Ok((ChoiceGroups::new(&found), index))
     }
 
     /// Chooses one usable instance of a service at random by weight, or `None` if there is none.
     ///
-    /// An instance with a warning is chosen only if none is passing. For the nearest instance, take the first one of
+    /// An instance with a warning is chosen only if no preferred instance on a responding host is passing. For the nearest instance, take the first one of
     /// [`Client::resolve`].
     ///
     /// Each call asks the agent. To choose often without that, use [`Client::follow`].
     pub async fn choose(&self, name: &str) -> Result<Option<Endpoint>, Error> {
-        Ok(Endpoint::choose(&self.resolve(name).await?).cloned())
+        let (found, _) = self.groups_after(0, name).await?;
+        Ok(found.groups.first().and_then(|group| Endpoint::choose_by_weight(group)).cloned())
     }
 }
 
@@ -180,7 +223,7 @@ mod tests {
     fn chooses_a_warning_instance_only_if_none_is_passing() {
         let warning = endpoint("a", 1, Health::Warning);
         let both = [warning.clone(), endpoint("b", 1, Health::Passing)];
-        assert_eq!(shares(&both, 2), [0, 2]);
+        assert!((0..64).all(|_| Endpoint::choose(&both) == Some(&both[1])));
         assert_eq!(Endpoint::choose(std::slice::from_ref(&warning)), Some(&warning));
         assert_eq!(Endpoint::choose(&[]), None);
     }

@@ -69,6 +69,7 @@ fn parse(value: &toml::Value) -> Result<RenderPlan, String> {
     let duration =
         |key| table.parsed(key, &positive, |text| parse_duration(text).filter(|time| !time.is_zero()));
     Ok(RenderPlan {
+        fails_over: false,
         files: files(table)?,
         escape: table.parsed("escape", EscapeFormat::WANT, EscapeFormat::parse)?,
         verify: command("verify")?,

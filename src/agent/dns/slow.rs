@@ -2,11 +2,10 @@
 //! outdated index.
 
 use super::{DnsServerState, forward, system};
-use crate::clusters::{ANY, anywhere};
+use crate::clusters::ANY;
 use crate::dns::{Asked, Options, Outcome, Reply, Responder, ServiceTtl, Transport, fits};
-use crate::model::ClusterPart;
 use crate::node::clock;
-use crate::view::View;
+use crate::view::{ClusterFailover, LookupRequest, View};
 use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::OwnedSemaphorePermit;
@@ -62,21 +61,25 @@ impl SlowQuery {
     async fn elsewhere(&self, reply: &Reply) -> Option<RemoteLookup> {
         let shared = &self.shared;
         let options = Arc::clone(&shared.options);
-        let chosen = match reply {
-            Reply::Cluster { cluster, part: ClusterPart::Service(service) } if cluster == ANY => {
-                shared.clusters.choose(&anywhere(service), clock::unix_millis()).await
-            }
-            Reply::Query(query) => shared.clusters.choose(query, clock::unix_millis()).await,
+        match reply {
             Reply::Cluster { cluster, part } => {
-                let view = shared.clusters.read(cluster, Some(part.clone())).await.ok()?.load();
-                let responder = Responder::new(options, cluster);
-                return Some(RemoteLookup { view, responder });
+                let responder = Responder::new(Arc::clone(&options), cluster);
+                let view = match responder.request_in(&self.message) {
+                    Some(mut request) if cluster == ANY => {
+                        request.failover = ClusterFailover::ANY;
+                        let chosen = shared.clusters.choose(&request, clock::unix_millis()).await;
+                        let responder = Responder::new(options, chosen.view.datacenter()).asked_as(ANY);
+                        return Some(RemoteLookup { view: chosen.view, responder });
+                    }
+                    Some(request) => shared.clusters.read_for(cluster, &request).await,
+                    None => shared.clusters.read(cluster, Some(part.clone())).await,
+                };
+                Some(RemoteLookup { view: view.ok()?.load(), responder })
             }
-            _ => return None,
-        };
-        let cluster = chosen.cluster.as_deref().unwrap_or(&shared.datacenter);
-        Some(match reply {
             Reply::Query(query) => {
+                let mut request = LookupRequest::prepared(query, None);
+                request.only_passing |= options.only_passing;
+                let chosen = shared.clusters.choose(&request, clock::unix_millis()).await;
                 let options = match query.ttl_s {
                     Some(ttl) => Arc::new(Options {
                         service_ttl: ServiceTtl::new([("*".to_owned(), ttl)]),
@@ -85,17 +88,12 @@ impl SlowQuery {
                     None => options,
                 };
                 // The name of a query ends with that of this cluster, or with none.
-                let responder = Responder::new(options, cluster).asked_as(&shared.datacenter);
-                RemoteLookup {
-                    view: Arc::new(chosen.view.narrowed(query)),
-                    responder: responder.for_query(&query.service),
-                }
+                let responder =
+                    Responder::new(options, chosen.view.datacenter()).asked_as(&shared.datacenter);
+                Some(RemoteLookup { view: chosen.view, responder: responder.for_request(request) })
             }
-            _ => {
-                let responder = Responder::new(options, cluster).asked_as(ANY);
-                RemoteLookup { view: chosen.view, responder }
-            }
-        })
+            _ => None,
+        }
     }
 
     async fn steps(&self) -> Option<Vec<u8>> {

@@ -10,14 +10,14 @@ use crate::view::{PreferenceSettings, ZoneCallers};
 use std::time::Duration;
 
 /// Nodes n1, n2, ... in these zones. The agent runs on n1.
-fn hosts(zones: &[&str], settings: PreferenceSettings) -> World {
+pub(super) fn hosts(zones: &[&str], settings: PreferenceSettings) -> World {
     let world = World::new();
     world.edit(|view| view.set_preference(settings));
     (1..).zip(zones).for_each(|(number, zone)| place(&world, number, zone));
     world
 }
 
-fn place(world: &World, number: u8, zone: &str) {
+pub(super) fn place(world: &World, number: u8, zone: &str) {
     let name = format!("n{number}");
     let member = member(&name, number, MemberStatus::Alive);
     let mut record =
@@ -131,6 +131,20 @@ async fn zones_count_for_the_configured_callers_also_in_cached_answers() {
             request.extensions_mut().insert(Caller::Tcp(from.parse().unwrap()));
             assert_eq!(shown(&world.send(request).await), expected, "{from} with {zone_callers:?}");
         }
+    }
+}
+
+#[tokio::test]
+async fn caller_from_any_address_of_the_host_gets_its_zone() {
+    let world = two_zones(PreferenceSettings::default());
+    world.edit(|view| view.set_host_addresses(["172.17.0.1".parse().unwrap()].into()));
+    for (from, expected) in
+        [("172.17.0.1:1", "near"), ("[::ffff:172.17.0.1]:1", "near"), ("172.17.0.2:1", "near far")]
+    {
+        let mut request = World::request("GET", "/v1/health/service/web?preferred", "");
+        request.headers_mut().insert("host", "localhost".parse().unwrap());
+        request.extensions_mut().insert(Caller::Tcp(from.parse().unwrap()));
+        assert_eq!(shown(&world.send(request).await), expected, "{from}");
     }
 }
 

@@ -231,3 +231,22 @@ async fn silent_stream_sends_a_comment_after_15_seconds() {
     assert!(frame.starts_with(':'), "{frame}");
     assert_eq!(start.elapsed(), Duration::from_secs(15));
 }
+
+#[tokio::test(start_paused = true)]
+async fn stream_reports_new_ranks_only_if_they_differ() {
+    use super::preference::{hosts, place};
+    let world = hosts(&["", "a", "b", "a", "b"], Default::default());
+    world.service("n2", service_record("near", "web", &[], 80));
+    world.service("n3", service_record("far", "web", &[], 80));
+    let mut reader = Reader::open(&world, "/v1/shoal/watch?service=web&ranks", None).await;
+    let mut next = async || {
+        tokio::time::timeout(Duration::from_secs(5), reader.next()).await.ok().flatten().map(|it| it.event)
+    };
+    assert_eq!(next().await.as_deref(), Some("snapshot"));
+    place(&world, 1, "a");
+    assert_eq!(next().await.as_deref(), Some("ranks-changed"));
+    place(&world, 6, "b");
+    assert_eq!(next().await, None, "another host changes nothing for this one");
+    world.no_service("n2", "near");
+    assert_eq!((next().await.as_deref(), next().await), (Some("change"), None));
+}

@@ -1,6 +1,6 @@
 //! The endpoints of a service: its instances, ordered by where they are.
 //!
-//! Clients use the lowest priority that has reachable endpoints: the groups of [`View::rank`] in the agent's cluster,
+//! Clients use the lowest priority that has reachable endpoints: the groups of [`View::lookup`] in the agent's cluster,
 //! then those in the nearest linked cluster. Within a priority they choose among localities by weight,
 //! and then among the endpoints of one. Envoy respects the weights of endpoints, but gRPC clients ignore them. So
 //! instances with different weights are in localities of their own, which gives each its share in both.
@@ -10,55 +10,24 @@
 //! instance is usable, there are no endpoints at all, and requests fail at once.
 
 use super::messages::{
-    ClusterLoadAssignment, LbEndpoint, Locality, LocalityLbEndpoints, SocketAddress, UInt32Value, XdsAddress,
-    XdsEndpoint, health,
+    ClusterLoadAssignment, LbEndpoint, LoadPolicy, Locality, LocalityLbEndpoints, SocketAddress, UInt32Value,
+    XdsAddress, XdsEndpoint, health,
 };
 use super::resource::Resource;
-use crate::model::{ServiceLocality, ServiceText};
-use crate::view::{Health, Node, PreferenceScope, View};
+use crate::model::ServiceLocality;
+use crate::view::{AddressFamily, FoundInstance, Health, LookupRequest, PreferenceScope, View};
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 
-/// Tags that contain an IP address where the instance itself has a host name.
-const IP_TAGS: [&str; 2] = ["lan_ipv4", "lan_ipv6"];
-/// Maximum number of dots in a name at which a tag can end.
-const DOTS_MAX: usize = 8;
+/// Envoy sends requests to the next priority once the healthy share of a priority, times this percentage, is below
+/// 100 %. With its default of 140, a standby would get requests as soon as one of two primaries is ejected.
+const NEVER_SPILL_PERCENT: u32 = 1_000_000;
 
-/// The instances that a name stands for.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct XdsSelection {
-    pub(super) service: String,
-    /// Empty for all instances.
-    pub(super) tag: String,
-}
-
-impl XdsSelection {
-    /// The possible meanings of a name, in the order of precedence. `v2.web` is the service `web` with the tag `v2`,
-    /// or else the service `v2.web`. DNS resolves such names in the same way.
-    pub(super) fn readings(name: &str) -> Vec<Self> {
-        let dots = name.rmatch_indices('.').take(DOTS_MAX);
-        let splits = dots.map(|(at, _)| (&name[..at], &name[at + 1..]));
-        let splits = splits.filter(|(tag, service)| !tag.is_empty() && !service.is_empty());
-        let new = |(tag, service): (&str, &str)| Self { service: service.to_owned(), tag: tag.to_owned() };
-        splits.chain([("", name)]).map(new).collect()
-    }
-
-    /// The first reading with instances. If there are none, the first.
-    pub(super) fn find<'a>(readings: &'a [Self], view: &View) -> Option<&'a Self> {
-        let has_instance = |reading: &&Self| {
-            let mut instances = view.instances_of(&reading.service);
-            instances.any(|(_, instance)| reading.port_of(&instance.record.read()).is_some())
-        };
-        readings.iter().find(has_instance).or_else(|| readings.first())
-    }
-
-    /// The port of an instance, if it is selected. `http.port` selects the port named `http`.
-    fn port_of(&self, record: &ServiceText<'_>) -> Option<u16> {
-        let tag = self.tag.as_str();
-        let named = tag.strip_suffix(".port").and_then(|name| record.named_port(name));
-        let is_selected = || tag.is_empty() || record.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
-        named.or_else(|| is_selected().then_some(record.port))
-    }
+/// The request that the name of a resource stands for.
+pub(super) fn request_for(name: &str) -> LookupRequest {
+    let mut request = LookupRequest::dotted(name, PreferenceScope::Zone);
+    request.family = AddressFamily::Socket;
+    request
 }
 
 /// Endpoints with a lower rank are used first.
@@ -84,6 +53,7 @@ struct Collected {
     /// gRPC clients reject a list with duplicates.
     seen: BTreeSet<SocketAddr>,
     unusable: usize,
+    has_standby: bool,
 }
 
 /// The encoded endpoints of a name.
@@ -92,69 +62,59 @@ pub(super) struct Assignment {
     pub(super) resource: Resource,
     /// Instances that clients cannot connect to, because they have no IP address or no port.
     pub(super) unusable: usize,
+    /// Whether there are any endpoints.
+    pub(super) has_endpoints: bool,
 }
 
 impl Assignment {
-    /// Collects the endpoints from the agent's own cluster and, if there is one, from the linked cluster that comes
-    /// next.
-    pub(super) fn new(name: &str, selection: &XdsSelection, own: &View, next: Option<&View>) -> Self {
-        let mut collected = Collected::default();
-        collected.add(selection, own, false);
-        if let Some(next) = next {
-            collected.add(selection, next, true);
+    /// Collects the endpoints from the agent's own cluster, and from the first of the `linked` ones that has any.
+    pub(super) fn new<'a>(name: &str, own: &View, linked: impl IntoIterator<Item = &'a View>) -> Self {
+        let (request, mut collected) = (request_for(name), Collected::default());
+        collected.add(&request, own, false);
+        for view in linked {
+            if collected.add(&request, view, true) {
+                break;
+            }
         }
         let unusable = collected.unusable;
-        let assignment =
-            ClusterLoadAssignment { cluster_name: name.to_owned(), endpoints: collected.finish() };
-        Self { resource: Resource::new(&assignment), unusable }
-    }
-
-    /// Whether a cluster has a usable endpoint.
-    pub(super) fn has_usable(selection: &XdsSelection, view: &View) -> bool {
-        let mut collected = Collected::default();
-        collected.add(selection, view, true);
-        !collected.finish().is_empty()
+        let factor = Some(UInt32Value { value: NEVER_SPILL_PERCENT });
+        let policy = collected.has_standby.then_some(LoadPolicy { overprovisioning_factor: factor });
+        let endpoints = collected.finish();
+        let has_endpoints = !endpoints.is_empty();
+        let assignment = ClusterLoadAssignment { cluster_name: name.to_owned(), endpoints, policy };
+        Self { resource: Resource::new(&assignment), unusable, has_endpoints }
     }
 }
 
 impl Collected {
-    fn add(&mut self, selection: &XdsSelection, view: &View, is_linked: bool) {
-        let (mut candidates, mut endpoints) = (Vec::new(), Vec::new());
-        let last_resort = view.is_last_resort(&selection.service);
-        for (node, instance) in view.instances_of(&selection.service) {
-            let record = instance.record.read();
-            let Some(port) = selection.port_of(&record) else { continue };
-            let health = node.health_of(instance, last_resort);
-            let weight = match health {
-                Health::Passing | Health::Maintenance => record.weights.passing,
-                Health::Warning => record.weights.warning,
-                Health::Critical => continue,
-            };
-            let Some(ip) = ip_of(node, &record).filter(|_| port != 0) else {
-                self.unusable += 1;
-                continue;
-            };
-            // A weight of 0 means no requests.
-            if weight > 0 {
-                candidates.push((&**node, &**instance, health));
-                endpoints.push((SocketAddr::new(ip, port), weight));
-            }
-        }
-        let ranks = view.rank(&candidates, PreferenceScope::Zone);
-        let mut ranked: Vec<_> = ranks.into_iter().zip(candidates).zip(endpoints).collect();
+    /// Adds the endpoints of one cluster. Returns whether it has any.
+    fn add(&mut self, request: &LookupRequest, view: &View, is_linked: bool) -> bool {
+        let found = view.lookup(request).instances;
+        self.unusable += found.iter().filter(|it| it.is_usable && it.socket_addr().is_none()).count();
+        self.has_standby |= found.iter().any(|it| it.rank.is_some_and(|rank| rank.reason == Some("standby")));
+        let zone =
+            |it: &FoundInstance<'_>| ServiceLocality::of_instance(&it.instance.record, &it.node.record).zone;
+        let place = |it: &FoundInstance<'_>| (it.instance.record.priority(), zone(it));
+        // A weight of 0 means no requests.
+        let ranked = found.iter().filter(|it| it.weight > 0).filter_map(|it| Some((it.rank?.group, it)));
+        let mut endpoints: Vec<_> = ranked.collect();
         // Of two instances with one address, the better one counts.
-        ranked.sort_by_key(|((rank, (.., health)), _)| (!health.is_usable(), rank.group));
-        for ((rank, (node, instance, health)), (addr, weight)) in ranked {
+        endpoints.sort_by_key(|(group, _)| *group);
+        // An instance in maintenance drains next to its peers.
+        let groups: BTreeMap<_, _> = endpoints.iter().rev().map(|(group, it)| (place(it), *group)).collect();
+        let draining = found.iter().filter(|it| it.health == Health::Maintenance && it.weight > 0);
+        endpoints.extend(draining.filter_map(|it| Some((*groups.get(&place(it))?, it))));
+        for (group, it) in &endpoints {
+            let Some(addr) = it.socket_addr().filter(|addr| self.seen.insert(*addr)) else { continue };
             let place = LocalityGroup {
-                rank: LocalityRank { is_linked, group: rank.group },
+                rank: LocalityRank { is_linked, group: *group },
                 cluster: view.datacenter().to_owned(),
-                zone: ServiceLocality::of_instance(&instance.record, &node.record).zone,
-                weight: weight.into(),
+                zone: zone(it),
+                weight: it.weight.into(),
             };
-            if self.seen.insert(addr) {
-                self.places.entry(place).or_default().push((addr, health == Health::Maintenance));
-            }
+            self.places.entry(place).or_default().push((addr, !it.is_usable));
         }
+        !endpoints.is_empty()
     }
 
     /// Leaves out ranks without a usable endpoint. Clients want the others to be numbered without gaps.
@@ -195,20 +155,4 @@ fn endpoint((addr, is_draining): (SocketAddr, bool), weight: u32) -> LbEndpoint 
         health_status: if is_draining { health::DRAINING } else { health::HEALTHY },
         load_balancing_weight: Some(UInt32Value { value: weight }),
     }
-}
-
-/// The IP address of an instance. Clients of xDS do not resolve host names.
-fn ip_of(node: &Node, record: &ServiceText<'_>) -> Option<IpAddr> {
-    if record.address.is_empty() {
-        return Some(node.record.addr.ip());
-    }
-    let parse = |text: &str| {
-        let bare = text.strip_prefix('[').and_then(|text| text.strip_suffix(']')).unwrap_or(text);
-        bare.parse().ok()
-    };
-    let tagged = |tag: &str| {
-        let found = record.tagged_addresses.iter().find(|(known, _)| *known == tag);
-        found.and_then(|(_, (address, _))| parse(address))
-    };
-    parse(record.address).or_else(|| IP_TAGS.into_iter().find_map(tagged))
 }

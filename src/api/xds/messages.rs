@@ -234,6 +234,15 @@ pub(super) struct ClusterLoadAssignment {
     pub(super) cluster_name: String,
     #[prost(message, repeated, tag = "2")]
     pub(super) endpoints: Vec<LocalityLbEndpoints>,
+    #[prost(message, optional, tag = "4")]
+    pub(super) policy: Option<LoadPolicy>,
+}
+
+/// `ClusterLoadAssignment.Policy`.
+#[derive(Clone, PartialEq, Message)]
+pub(super) struct LoadPolicy {
+    #[prost(message, optional, tag = "3")]
+    pub(super) overprovisioning_factor: Option<UInt32Value>,
 }
 
 #[derive(Clone, PartialEq, Message)]

@@ -13,7 +13,7 @@ mod resource;
 mod session;
 mod table;
 #[cfg(test)]
-mod tests;
+pub(super) mod tests;
 
 use super::access::{Caller, Permission};
 use super::reply::{Failure, HttpReply, text};

@@ -6,12 +6,12 @@
 //! better than none. A client that connects again keeps the endpoints that it has, instead of losing those that the
 //! agent does not know yet.
 
-use super::endpoints::{Assignment, XdsSelection};
+use super::endpoints::{Assignment, request_for};
 use super::resource::Resource;
 use crate::api::App;
 use crate::api::topics::{IndexScope, TopicSubscription};
-use crate::model::ClusterPart;
-use futures_util::future::select_all;
+use crate::view::LookupRequest;
+use futures_util::future::{join_all, select_all};
 use std::collections::{BTreeMap, BTreeSet};
 use std::pin::Pin;
 use std::sync::atomic::{AtomicU64, Ordering};
@@ -23,9 +23,9 @@ use tokio_util::task::AbortOnDropHandle;
 
 /// Maximum number of names that all streams together can subscribe to.
 pub(super) const NAMES_MAX: usize = 16_384;
-/// Time between two searches for the next linked cluster.
+/// Time between two searches for linked clusters.
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
-/// How long the first endpoints wait for those of a linked cluster.
+/// How long the first endpoints wait for those of linked clusters.
 const FIRST_SEARCH_MAX: Duration = Duration::from_secs(2);
 /// How long usable endpoints stay provisional at most. A client that connects again may lack some names, and after 15 s it
 /// concludes that they do not exist (gRPC proposal A57).
@@ -139,10 +139,10 @@ impl XdsTable {
     }
 }
 
-/// The linked cluster whose endpoints follow those of the agent's own.
+/// A linked cluster whose endpoints can follow those of the agent's own.
 struct FailoverCluster {
     cluster: Arc<App>,
-    seat: TopicSubscription,
+    seats: Vec<TopicSubscription>,
 }
 
 /// Keeps the endpoints of a name up to date.
@@ -150,32 +150,31 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
     let provisional_until = Instant::now() + PROVISIONAL_MAX;
     let mut is_provisional = true;
     app.view.caught_up().await;
-    let readings = XdsSelection::readings(&name);
-    let seat = |reading: &XdsSelection| app.topics.register(IndexScope::Ranks(&reading.service), &app.view);
-    let seats: Vec<TopicSubscription> = readings.iter().map(seat).collect();
-    let search = || Box::pin(find_next(Arc::clone(&app), readings.clone()));
+    let request = request_for(&name);
+    let seats = subscribe(&app, &request);
+    let search = || Box::pin(find_linked(&app, &request));
+    let mut searched = app.usable_clusters();
     let mut next = tokio::time::timeout(FIRST_SEARCH_MAX, search()).await.unwrap_or_default();
     let mut searching: Option<Pin<Box<_>>> = None;
     let mut search_at = Instant::now() + SEARCH_EVERY;
     let mut warned = 0;
     loop {
         // Register for the wake-ups before loading the views.
-        let own_changes = woken(&seats);
-        let others_change = woken(next.as_ref().map_or(&[], |next| std::slice::from_ref(&next.seat)));
+        let own_changes = woken(seats.iter().collect());
+        let others_change = woken(next.iter().flat_map(|next| &next.seats).collect());
         let is_last = seats.iter().any(TopicSubscription::is_closed);
         let view = app.view.load();
-        let further = next.as_ref().map(|next| next.cluster.view.load());
-        let selection = XdsSelection::find(&readings, &view);
-        let Some(selection) = selection else { return };
-        let Assignment { resource, unusable } = Assignment::new(&name, selection, &view, further.as_deref());
+        let further: Vec<_> = next.iter().map(|next| next.cluster.view.load()).collect();
+        let Assignment { resource, unusable, .. } =
+            Assignment::new(&name, &view, further.iter().map(|it| &**it));
         let is_early = Instant::now() < provisional_until;
         is_provisional = is_provisional
             && view.status().catching_up
-            && (is_early || !Assignment::has_usable(selection, &view));
+            && (is_early || !Assignment::new(&name, &view, []).has_endpoints);
         drop((view, further));
         if unusable != warned && unusable > 0 {
             tracing::warn!(
-                service = selection.service,
+                service = &*name,
                 instances = unusable,
                 "clients of xDS cannot use instances without a port, or with a host name as their address"
             );
@@ -206,6 +205,7 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
             () = tokio::time::sleep_until(provisional_until), if is_provisional && is_early => continue,
             found = found => Some(found),
             () = tokio::time::sleep_until(search_at) => None,
+            () = app.links_differ_from(searched.clone()) => None,
         };
         match found {
             Some(found) => {
@@ -213,7 +213,7 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
                 search_at = Instant::now() + SEARCH_EVERY;
             }
             None => {
-                searching = Some(search());
+                (searching, searched) = (Some(search()), app.usable_clusters());
                 search_at = Instant::now() + SEARCH_EVERY;
             }
         }
@@ -221,8 +221,8 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
 }
 
 /// Returns when one of the topics was woken, from now on.
-fn woken(seats: &[TopicSubscription]) -> impl Future<Output = ()> {
-    let mut woken: Vec<_> = seats.iter().map(|seat| Box::pin(seat.woken())).collect();
+fn woken(seats: Vec<&TopicSubscription>) -> impl Future<Output = ()> {
+    let mut woken: Vec<_> = seats.into_iter().map(|seat| Box::pin(seat.woken())).collect();
     for woken in &mut woken {
         woken.as_mut().enable();
     }
@@ -234,21 +234,20 @@ fn woken(seats: &[TopicSubscription]) -> impl Future<Output = ()> {
     }
 }
 
-/// Finds the nearest linked cluster with usable instances.
-async fn find_next(app: Arc<App>, readings: Vec<XdsSelection>) -> Option<FailoverCluster> {
-    let view = app.view.load();
-    if view.clusters().is_empty() {
-        return None;
+fn subscribe(cluster: &App, request: &LookupRequest) -> Vec<TopicSubscription> {
+    request.services().map(|name| cluster.topics.register(IndexScope::Ranks(name), &cluster.view)).collect()
+}
+
+/// Subscribes to all linked clusters that can be used, the nearest first. Any of them can be the next one to have
+/// endpoints.
+async fn find_linked(app: &App, request: &LookupRequest) -> Vec<FailoverCluster> {
+    let mut reads = Vec::new();
+    for name in app.usable_clusters() {
+        reads.push(async move {
+            app.reader().read_for(&name, request).await.ok()?;
+            let cluster = app.of_cluster(&name, None).await.ok()?;
+            Some(FailoverCluster { seats: subscribe(&cluster, request), cluster })
+        });
     }
-    let selection = XdsSelection::find(&readings, &view)?;
-    let unix_ms = u64::try_from(app.wall_clock().as_millisecond()).unwrap_or_default();
-    for name in crate::clusters::usable(&view, unix_ms) {
-        let part = ClusterPart::service(&selection.service);
-        let Ok(cluster) = app.of_cluster(&name, Some(part)).await else { continue };
-        if Assignment::has_usable(selection, &cluster.view.load()) {
-            let seat = cluster.topics.register(IndexScope::Ranks(&selection.service), &cluster.view);
-            return Some(FailoverCluster { cluster, seat });
-        }
-    }
-    None
+    join_all(reads).await.into_iter().flatten().collect()
 }

@@ -1,4 +1,4 @@
-use super::endpoints::{Assignment, XdsSelection};
+use super::endpoints::Assignment;
 use super::messages::{
     Any, Cluster, ClusterLoadAssignment, DeltaDiscoveryRequest, DeltaDiscoveryResponse, DiscoveryRequest,
     DiscoveryResponse, Listener, RouteConfiguration, RpcStatus as Reason, XdsNode, health,
@@ -42,10 +42,7 @@ fn at(address: &str) -> (String, i32) {
 }
 
 fn endpoints_of(world: &World, name: &str) -> Shown {
-    let view = world.context.view.load();
-    let readings = XdsSelection::readings(name);
-    let selection = XdsSelection::find(&readings, &view).expect("has a reading");
-    shown(&Assignment::new(name, selection, &view, None).resource.body)
+    shown(&Assignment::new(name, &world.context.view.load(), []).resource.body)
 }
 
 fn weighing(record: ServiceRecord, passing: u16) -> ServiceRecord {
@@ -66,17 +63,6 @@ fn with_zones() -> World {
         });
     }
     world
-}
-
-#[test]
-fn names_are_read_as_in_dns() {
-    let read = |name: &str| -> Vec<String> {
-        XdsSelection::readings(name).iter().map(|it| format!("{}/{}", it.service, it.tag)).collect()
-    };
-    assert_eq!(read("web"), ["web/"]);
-    assert_eq!(read("v1.2.web"), ["web/v1.2", "2.web/v1", "v1.2.web/"]);
-    assert_eq!(read(".web."), [".web./", ".web./"][..1]);
-    assert_eq!(XdsSelection::readings(&"a.".repeat(100)).len(), 8);
 }
 
 #[tokio::test]
@@ -110,7 +96,7 @@ async fn unusable_instances_are_left_out() {
     world.service("n1", with("c", "10.0.0.9", 0));
     world.service("n1", with("same-as-a", "fd00::1", 80));
     let view = world.context.view.load();
-    let assignment = Assignment::new("web", &XdsSelection::readings("web")[0], &view, None);
+    let assignment = Assignment::new("web", &view, []);
     assert_eq!(assignment.unusable, 2);
     assert_eq!(shown(&assignment.resource.body), [(0, String::new(), 1, vec![at("fd00::1:80")])]);
 }
@@ -125,7 +111,10 @@ fn ask(kind: ResourceKind, names: &[&str], nonce: &str) -> DiscoveryRequest {
 }
 
 fn resource(text: &str) -> Resource {
-    Resource::new(&ClusterLoadAssignment { cluster_name: text.to_owned(), endpoints: Vec::new() })
+    Resource::new(&ClusterLoadAssignment {
+        cluster_name: text.to_owned(),
+        ..ClusterLoadAssignment::default()
+    })
 }
 
 #[test]
@@ -282,6 +271,19 @@ async fn send(world: &World, request: Request<Body>) -> http::Response<Body> {
 
 const STREAM: &str = "/envoy.service.discovery.v3.AggregatedDiscoveryService/StreamAggregatedResources";
 const DELTA: &str = "/envoy.service.endpoint.v3.EndpointDiscoveryService/DeltaEndpoints";
+
+/// The port and the weight of each endpoint that a client of this name sends requests to.
+pub(crate) async fn first_priority(world: &World, name: &str) -> Vec<(u32, u32)> {
+    let mut client = Client::open(world, STREAM).await;
+    client.ask(&ask(ResourceKind::Endpoints, &[name], "")).await;
+    let response: DiscoveryResponse = client.receive().await;
+    let assignment = ClusterLoadAssignment::decode(response.resources[0].value.clone()).expect("is valid");
+    let endpoints =
+        assignment.endpoints.into_iter().filter(|it| it.priority == 0).flat_map(|it| it.lb_endpoints);
+    let shown = endpoints
+        .map(|it| Some((it.endpoint?.address?.socket_address?.port_value, it.load_balancing_weight?.value)));
+    shown.map(|it| it.expect("has an address and a weight")).collect()
+}
 
 #[tokio::test]
 async fn streams_get_changes_and_release_what_they_held() {

@@ -90,6 +90,7 @@ pub struct Render {
 impl Render {
     fn plan(self) -> Result<RenderPlan, CliFailure> {
         let plan = RenderPlan {
+            fails_over: self.elsewhere.is_any(),
             files: pairs(&self.files)?,
             escape: self.escape,
             verify: self.verify,
@@ -133,7 +134,11 @@ fn pairs(files: &[String]) -> Result<Vec<TemplateFile>, CliFailure> {
 }
 
 pub(super) async fn render(args: Render, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = args.elsewhere.client(&args.common, None, output).await?;
+    let client = if args.elsewhere.is_any() {
+        args.common.client(output)?
+    } else {
+        args.elsewhere.client(&args.common, None, output).await?
+    };
     // Handle signals also with --once, so that an interrupted run leaves no temporary file.
     let signals = wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
     keep_rendered(args, client, signals, output).await

@@ -265,6 +265,25 @@ async fn renders_the_documented_examples() {
     }
 }
 
+#[tokio::test]
+async fn haproxy_example_keeps_the_proportions_of_weights() {
+    let example = format!("{}/docs/examples/haproxy.cfg.j2", env!("CARGO_MANIFEST_DIR"));
+    let world = World::new("");
+    for (weights, expected) in
+        [([900, 100], ["256", "28"]), ([200, 3], ["200", "3"]), ([65_535, 1], ["256", "1"])]
+    {
+        for (id, passing) in ["w0", "w1"].into_iter().zip(weights) {
+            let mut record = service_record(id, "web", &[], 80);
+            record.weights.passing = passing;
+            world.agent.world().checked_service("n2", record, CheckStatus::Passing);
+        }
+        let (_, printed) = world.run(&[&example, "-", "--once"], mpsc::unbounded_channel().1).await;
+        let written: Vec<_> =
+            printed.lines().filter_map(|line| Some(line.split_once(" check weight ")?.1)).collect();
+        assert_eq!(written, expected, "{printed}");
+    }
+}
+
 #[test]
 fn parses_files_as_two_arguments_or_as_pairs() {
     let printed = |words: &[&str]| {

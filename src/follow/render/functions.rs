@@ -2,8 +2,8 @@
 //! filters are replaced, because they must distinguish registered text from the template's own.
 
 use super::escape::{EscapeFormat, unmark};
-use super::rows::{InstanceValue, KnownRows, Rows, TemplateRow};
-use super::table::TemplateTopic;
+use super::rows::{KnownRows, Rows, TemplateRow};
+use super::table::{InstanceSelection, TemplateTopic};
 use super::template::{SharedRows, mark_strings};
 use minijinja::value::{Kwargs, Rest, StringInput, Value, from_args};
 use minijinja::{Environment, Error, ErrorKind, HtmlEscape, filters};
@@ -78,31 +78,13 @@ fn service(rows: &SharedRows, name: &str, args: &Kwargs) -> Result<Value, Error>
     let (tag, node): (Option<Value>, Option<String>) = (args.get("tag")?, args.get("node")?);
     args.assert_all_used()?;
     let tags = tag.map_or_else(|| Ok(Vec::new()), |tag| tags(&tag))?;
-    let wanted = |instance: &&InstanceValue| {
-        let health = match instance.health.as_str() {
-            "passing" => true,
-            "warning" => !passing,
-            _ => all && !passing,
-        };
-        health
-            && tags.iter().all(|tag| instance.tags.contains(tag))
-            && node.as_ref().is_none_or(|node| instance.node.eq_ignore_ascii_case(&unmark(node)))
-    };
-    let mut topic = TemplateTopic::Service(name.to_lowercase());
-    let has_ranks = matches!(rows.lock().known(&topic), Some(KnownRows::Instances(all)) if all.iter().any(|it| it.rank > 0));
-    if has_ranks && (node.is_some() || !tags.is_empty()) {
-        ask(rows, topic, |_, _| Vec::new())?;
-        topic = TemplateTopic::Selection(
-            name.to_lowercase(),
-            tags.clone(),
-            node.as_ref().map(|node| unmark(node).into_owned()),
-        );
-    }
+    let node = node.map(|node| unmark(&node).into_owned());
+    let topic = TemplateTopic::Service(name.to_lowercase(), InstanceSelection { tags, node, passing });
     ask(rows, topic, |rows, known| match known {
-        KnownRows::Instances(all) => {
-            let fitting = || all.iter().filter(wanted).filter(|it| rows.shows(&it.row));
-            let best = fitting().map(|it| it.rank).min();
-            fitting().filter(|it| backups || Some(it.rank) == best).map(|it| it.row.value()).collect()
+        KnownRows::Instances(found) => {
+            let listed = || found.iter().filter(|it| (all || it.is_usable) && rows.shows(&it.row));
+            let best = listed().map(|it| it.rank).min();
+            listed().filter(|it| backups || Some(it.rank) == best).map(|it| it.row.value()).collect()
         }
         KnownRows::Services(_) | KnownRows::Nodes(_) => Vec::new(),
     })

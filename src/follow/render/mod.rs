@@ -45,6 +45,8 @@ pub(crate) use process::run_worker;
 const ROUNDS_MAX: usize = 16;
 /// Pause before asking again an agent that has just started and is still catching up.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+/// How often lookups are repeated that may go to any cluster. The stream of changes covers only this one.
+const FAILOVER_POLL: Duration = Duration::from_secs(1);
 /// Pause before asking again an agent that did not answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// Pause before a failed `--exec` command runs again; doubled each time.
@@ -99,6 +101,8 @@ pub(crate) struct RenderPlan {
     /// Also render at this interval.
     pub(crate) interval: Option<Duration>,
     pub(crate) timeout: Duration,
+    /// Each lookup goes to the nearest cluster with usable instances.
+    pub(crate) fails_over: bool,
 }
 
 impl RenderPlan {
@@ -179,7 +183,7 @@ pub(crate) async fn keep<R: RenderReporter>(
     signals: UnboundedReceiver<Signal>,
     report: &mut R,
 ) -> Result<RenderEnd, R::Stop> {
-    let every = plan.interval;
+    let every = plan.interval.into_iter().chain(plan.fails_over.then_some(FAILOVER_POLL)).min();
     let mut debounce = Debounce::new(plan.debounce, plan.max_wait);
     let mut work = Work::new(plan, client, signals);
     let mut events = work.client.watch_all().await?;
@@ -447,7 +451,8 @@ impl Work {
                 Rendered::Missing(missing) => missing,
             };
             for topic in &missing {
-                match self.attention.or_stopped(table::fetch(&self.client, topic)).await {
+                match self.attention.or_stopped(table::fetch(&self.client, topic, self.plan.fails_over)).await
+                {
                     Some(Ok(answer)) => self.table.put(topic.clone(), answer),
                     Some(Err(error)) if is_transient(&error) => {
                         self.is_fresh = true;

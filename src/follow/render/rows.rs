@@ -17,10 +17,8 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// An instance, with the fields that select it.
 #[derive(Debug)]
 pub(super) struct InstanceValue {
-    pub(super) health: String,
+    pub(super) is_usable: bool,
     pub(super) rank: u32,
-    pub(super) node: String,
-    pub(super) tags: Vec<String>,
     pub(super) row: TemplateRow,
 }
 
@@ -156,7 +154,11 @@ impl Rows {
     fn instance(&mut self, row: TemplateInstance) -> InstanceValue {
         let name = format!("instance {:?} of {:?} on {:?}", row.id, row.service, row.node);
         let value = self.row(name, &row);
-        InstanceValue { health: row.health, rank: row.rank, node: row.node, tags: row.tags, row: value }
+        InstanceValue {
+            is_usable: matches!(row.health.as_str(), "passing" | "warning"),
+            rank: row.rank,
+            row: value,
+        }
     }
 
     fn service(&mut self, row: &TemplateService) -> TemplateRow {

@@ -11,14 +11,20 @@ pub(super) const TOPICS_MAX: usize = 10_000;
 /// One question to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum TemplateTopic {
-    /// The instances of a service, by its name in lower case.
-    Service(String),
-    /// Those of them with these tags and on this node, ranked among themselves.
-    Selection(String, Vec<String>, Option<String>),
+    /// Instances of a service, by its name in lower case.
+    Service(String, InstanceSelection),
     /// The names of all services.
     Services,
     /// The nodes of the cluster.
     Members,
+}
+
+/// The instances of a service that a template asks for. The agent selects them, and ranks them among themselves.
+#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(super) struct InstanceSelection {
+    pub(super) tags: Vec<String>,
+    pub(super) node: Option<String>,
+    pub(super) passing: bool,
 }
 
 /// An instance with the fields that templates see.
@@ -127,21 +133,16 @@ impl TemplateTable {
             self.forget_all();
             return !self.used.is_empty();
         };
-        // A template that uses a selection also uses its service.
-        let later = self
-            .known
-            .range(TemplateTopic::Selection(service.clone(), Vec::new(), None)..)
-            .map(|(topic, _)| topic);
-        let of_service =
-            later.take_while(|topic| matches!(topic, TemplateTopic::Selection(name, ..) if *name == service));
-        for topic in of_service.cloned().collect::<Vec<_>>() {
-            self.known.remove(&topic);
-        }
-        let topics = [TemplateTopic::Service(service), TemplateTopic::Services];
-        for topic in &topics {
+        let first = TemplateTopic::Service(service.clone(), InstanceSelection::default());
+        let is_of_service =
+            |topic: &&TemplateTopic| matches!(topic, TemplateTopic::Service(name, _) if *name == service);
+        let outdated: Vec<_> =
+            self.known.range(&first..).map(|(topic, _)| topic).take_while(is_of_service).cloned().collect();
+        for topic in outdated.iter().chain([&TemplateTopic::Services]) {
             self.known.remove(topic);
         }
-        topics.iter().any(|topic| self.used.contains(topic))
+        self.used.contains(&TemplateTopic::Services)
+            || self.used.range(&first..).next().filter(is_of_service).is_some()
     }
 }
 
@@ -150,13 +151,17 @@ pub(super) fn too_many() -> String {
     format!("templates ask about more than {TOPICS_MAX} services")
 }
 
-/// Asks the agent.
-pub(super) async fn fetch(client: &Client, topic: &TemplateTopic) -> Result<TemplateData, Error> {
+/// Asks the agent. With `fails_over`, instances come from the nearest cluster that has usable ones.
+pub(super) async fn fetch(
+    client: &Client,
+    topic: &TemplateTopic,
+    fails_over: bool,
+) -> Result<TemplateData, Error> {
     Ok(match topic {
-        TemplateTopic::Service(name) => instances(client, name, &Query::default()).await?,
-        TemplateTopic::Selection(name, tags, node) => {
-            instances(client, name, &Query { tags: tags.clone(), node: node.clone(), ..Query::default() })
-                .await?
+        TemplateTopic::Service(name, selection) => {
+            let InstanceSelection { tags, node, passing } = selection.clone();
+            let client = if fails_over { &client.in_cluster(crate::clusters::ANY) } else { client };
+            instances(client, name, &Query { tags, node, passing, near: None }).await?
         }
         TemplateTopic::Services => {
             let services = client.services().await?;
@@ -181,7 +186,7 @@ async fn instances(client: &Client, name: &str, query: &Query) -> Result<Templat
     Ok(TemplateData::Instances(rows))
 }
 
-fn instance_row(RankedInstance { instance, rank, .. }: RankedInstance) -> TemplateInstance {
+fn instance_row(RankedInstance { instance, rank, weight, .. }: RankedInstance) -> TemplateInstance {
     let (health, address) = (instance.health(), instance.address().to_owned());
     let (service, node) = (instance.service, instance.node);
     let weights = service.weights;
@@ -195,7 +200,7 @@ fn instance_row(RankedInstance { instance, rank, .. }: RankedInstance) -> Templa
         tags: service.tags,
         meta: service.meta,
         node_meta: node.meta,
-        weight: if health == Health::Warning { weights.warning } else { weights.passing },
+        weight: weight.unwrap_or(if health == Health::Warning { weights.warning } else { weights.passing }),
         health: health.as_str().to_owned(),
         rank,
     }

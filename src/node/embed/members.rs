@@ -1,11 +1,11 @@
 //! Snapshots of the members, and the instances that can be used.
 
 use crate::client::Endpoint;
-use crate::model::{Health, MemberStatus};
-use crate::view::{Instance, MemberView, Node, View};
+use crate::model::MemberStatus;
+use crate::view::{FoundInstance, LookupRequest, MemberView, View};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::net::{IpAddr, SocketAddr};
+use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -146,45 +146,32 @@ impl fmt::Debug for Member {
     }
 }
 
-/// The usable instances of a service, passing before warning and nearest first.
-pub(super) fn endpoints(view: &View, service: &str) -> Vec<Endpoint> {
-    let last_resort = view.is_last_resort(service);
-    let own = view.own_member();
-    let rank = |node: &Node| {
-        let rtt = own
-            .zip(view.member(node.record.name.as_str()))
-            .and_then(|(own, member)| view.rtt_between(own, member));
-        (node.flapping, rtt.map_or(Duration::MAX, |rtt| rtt.time()))
-    };
-    let all = view.instances_of(service).map(|(node, instance)| {
-        let health = node.health_of(instance, last_resort);
-        ((health, rank(node)), node, instance)
-    });
-    let mut usable: Vec<_> = all.filter(|((health, _), ..)| health.is_usable()).collect();
-    view.keep_preferred(&mut usable, view.scope_for(None), |&((health, _), node, instance)| {
-        (node, instance, health)
-    });
-    usable.sort_by_key(|(rank, ..)| *rank);
-    usable.into_iter().map(|((health, _), node, instance)| endpoint(node, instance, health)).collect()
+/// The best group of a service, passing before warning and nearest first; see [`LookupRequest::prefers_passing`].
+pub(crate) fn endpoints(view: &View, service: &str, prefers_passing: bool) -> Vec<Endpoint> {
+    let mut request = LookupRequest::new(service, Some(view.scope_for(None)));
+    request.near.push_str("_agent");
+    request.prefers_passing = prefers_passing;
+    let mut endpoints: Vec<_> = view.lookup(&request).preferred().map(|it| endpoint(&it)).collect();
+    endpoints.sort_by_key(|it| it.health);
+    endpoints
 }
 
-fn endpoint(node: &Node, instance: &Instance, health: Health) -> Endpoint {
-    let record = instance.record.unpack();
-    let weights = record.weights;
-    let address = if record.address.is_empty() {
-        let ip: IpAddr = node.record.addr.ip();
-        ip.to_string()
-    } else {
-        record.address
-    };
+/// One instance of the best group, at random by weight.
+pub(crate) fn choice(view: &View, service: &str) -> Option<Endpoint> {
+    Endpoint::choose_by_weight(&endpoints(view, service, true)).cloned()
+}
+
+fn endpoint(found: &FoundInstance<'_>) -> Endpoint {
+    let record = found.instance.record.unpack();
+    let node = &found.node.record;
     Endpoint {
-        address,
+        address: if record.address.is_empty() { node.addr.ip().to_string() } else { record.address },
         port: record.port,
-        node: node.record.name.to_string(),
+        node: node.name.to_string(),
         id: record.id.to_string(),
         tags: record.tags,
         meta: record.meta,
-        weight: u32::from(if health == Health::Passing { weights.passing } else { weights.warning }),
-        health,
+        weight: found.weight.into(),
+        health: found.health,
     }
 }

@@ -3,7 +3,7 @@
 mod builder;
 mod error;
 mod events;
-mod members;
+pub(crate) mod members;
 mod messages;
 mod reordering;
 #[cfg(test)]
@@ -305,10 +305,14 @@ impl Node {
         self.ask(|reply| Request::Local(command, reply)).await
     }
 
-    /// The usable instances of a service, passing before warning and nearest first. [`Endpoint::choose`] chooses
-    /// one of them by weight.
+    /// The preferred instances of a service, passing before warning and nearest first.
     pub fn resolve(&self, service: &str) -> Vec<Endpoint> {
-        members::endpoints(&self.view(), service)
+        members::endpoints(&self.view(), service, false)
+    }
+
+    /// Chooses one of the preferred instances at random by weight, as [`Client::choose`](crate::client::Client::choose) does.
+    pub fn choose(&self, service: &str) -> Option<Endpoint> {
+        members::choice(&self.view(), service)
     }
 
     // ---- the end

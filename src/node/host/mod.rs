@@ -81,6 +81,11 @@ pub struct NoAddress {
 }
 
 impl HostNetwork {
+    /// The addresses of all interfaces that are up.
+    pub(crate) fn addresses(&self) -> impl Iterator<Item = IpAddr> {
+        self.owned.iter().map(|owned| owned.ip)
+    }
+
     /// Reads the state of the system. Data that cannot be read is missing.
     pub(crate) fn read() -> Self {
         let found: Vec<InterfaceAddress> = getifaddrs().map(|all| all.collect()).unwrap_or_else(|error| {

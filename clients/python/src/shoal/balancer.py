@@ -9,7 +9,7 @@ import threading
 import time
 from collections.abc import Sequence
 
-from shoal.catalog import Address, Instance, parse_health, preferred
+from shoal.catalog import Address, Instance, parse_choices, preferred
 from shoal.errors import Error, NoHealthyInstanceError, UnknownServiceError
 from shoal.transport import Agent, Interrupter, quoted, seconds
 
@@ -24,12 +24,16 @@ def ranked_path(name: str, tag: str | None) -> str:
     return f"/v1/health/service/{quoted(name)}?ranked&near=_agent" + (f"&tag={quoted(tag)}" if tag else "")
 
 
+def choices_path(name: str, tag: str | None) -> str:
+    """Return the same request for a caller that chooses one instance, and so prefers passing ones."""
+    return ranked_path(name, tag) + "&prefer=passing"
+
+
 def choose_among(found: Sequence[Instance], name: str, tag: str | None) -> Address:
     """Return the address of one healthy instance, at random by weight."""
     if not found:
         raise UnknownServiceError(f"no instance of {name!r} is registered" + (f" with tag {tag!r}" if tag else ""))
-    usable = preferred(found)
-    best = [i for i in usable if i.status == "passing"] or usable
+    best = preferred(found)
     if not best:
         raise NoHealthyInstanceError(f"no instance of {name!r} is healthy: `shoal checks {name}` says why")
     weights = [instance.weight for instance in best]
@@ -56,9 +60,9 @@ class Balancer:
     def _read(self) -> None:
         """Wait until the list differs from the known one, or for half of the time that the agent may take."""
         wait = f"&index={self._index}&wait={int(self._agent.timeout * 500) + 1}ms"
-        path = ranked_path(self._name, self._tag) + wait
+        path = choices_path(self._name, self._tag) + wait
         with self._agent.open("GET", path, interrupter=self._interrupter) as answer:
-            self._instances = parse_health(json.load(answer))
+            self._instances = parse_choices(json.load(answer))
             self._index = int(answer.headers.get("X-Consul-Index", 0))
 
     def _follow(self) -> None:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Mapping
-from dataclasses import dataclass, field
+from dataclasses import dataclass, field, replace
 from typing import Any, NamedTuple
 
 
@@ -48,13 +48,13 @@ class Instance:
     tags: tuple[str, ...]
     meta: Mapping[str, str] = field(hash=False)
     weight: int
-    """Its share of traffic, relative to other instances."""
+    """Its share of traffic at its current status, relative to other instances."""
     status: str
     """`passing`, `warning`, `critical` or `maintenance`: the worst of its checks and those of its node."""
     checks: tuple[Check, ...] = ()
     """Its checks and those of its node. Empty in what `watch` returns."""
     rank: int = 0
-    """Above 0 if something better passes: it is a standby, in another zone, or on a silent host. 0 in `watch`."""
+    """Above 0 if a better instance is usable: it is a standby, in another zone, or on a silent host. 0 in `watch`."""
 
     @property
     def is_usable(self) -> bool:
@@ -78,12 +78,23 @@ def parse_health(entries: list[dict[str, Any]]) -> list[Instance]:
             host=entry["Service"]["Address"] or entry["Node"]["Address"],
             status=_worst(entry["Checks"]),
             rank=entry.get("Rank", 0),
+            weight=entry.get("Weight"),
             checks=tuple(
                 Check(check["CheckID"], check["Status"], check["Output"] or check["Notes"]) for check in entry["Checks"]
             ),
         )
         for entry in entries
     ]
+
+
+def parse_choices(entries: list[dict[str, Any]]) -> list[Instance]:
+    """Read an answer in which instances with a warning are to rank behind the passing ones of their group."""
+    found = parse_health(entries)
+    if any("Weight" in entry for entry in entries):
+        return found
+    # An agent before 0.2.1 leaves that to its clients.
+    order = sorted({(i.rank, i.status) for i in found if i.is_usable})
+    return [replace(i, rank=order.index((i.rank, i.status))) if i.is_usable else i for i in found]
 
 
 def parse_watched(entry: dict[str, Any]) -> Instance:
@@ -93,7 +104,14 @@ def parse_watched(entry: dict[str, Any]) -> Instance:
 
 
 def _instance(
-    service: dict[str, Any], *, node: str, host: str, status: str, checks: tuple[Check, ...] = (), rank: int = 0
+    service: dict[str, Any],
+    *,
+    node: str,
+    host: str,
+    status: str,
+    checks: tuple[Check, ...] = (),
+    rank: int = 0,
+    weight: int | None = None,
 ) -> Instance:
     return Instance(
         node=node,
@@ -101,7 +119,7 @@ def _instance(
         address=Address(host, service["Port"]),
         tags=tuple(service["Tags"]),
         meta=service["Meta"],
-        weight=service["Weights"]["Passing"],
+        weight=service["Weights"]["Warning" if status == "warning" else "Passing"] if weight is None else weight,
         status=status,
         checks=checks,
         rank=rank,

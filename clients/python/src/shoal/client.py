@@ -6,8 +6,8 @@ import os
 from collections.abc import Iterable, Mapping
 
 from shoal.address import AgentAddress, host_and_port
-from shoal.balancer import Balancer, choose_among, ranked_path
-from shoal.catalog import Address, Instance, parse_health, preferred
+from shoal.balancer import Balancer, choices_path, choose_among, ranked_path
+from shoal.catalog import Address, Instance, parse_choices, parse_health, preferred
 from shoal.errors import InvalidArgumentError, UnknownServiceError
 from shoal.registration import REMOVED_AFTER, Registration, put_heartbeat, put_service, ttl_check
 from shoal.transport import Agent, quoted, seconds
@@ -111,7 +111,7 @@ class Client:
     def resolve(self, name: str, *, tag: str | None = None) -> list[Address]:
         """Return the addresses of the healthy instances, the nearest first.
 
-        Standbys, and instances in other zones or on silent hosts, are left out while something better passes.
+        Standbys, and instances in other zones or on silent hosts, are excluded while a better one is usable.
         Instances with a warning come last. The list is empty if no instance is healthy or registered.
         """
         usable = preferred(self.instances(name, tag=tag))
@@ -119,7 +119,7 @@ class Client:
 
     def choose(self, name: str, *, tag: str | None = None) -> Address:
         """Return the address of one healthy instance, at random by weight."""
-        return choose_among(self.instances(name, tag=tag), name, tag)
+        return choose_among(self._agent.get(choices_path(name, tag), parse_choices), name, tag)
 
     def follow(self, name: str, *, tag: str | None = None) -> Balancer:
         """Return a list of instances that follows all changes, to choose one for each request."""

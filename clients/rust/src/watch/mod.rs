@@ -6,7 +6,6 @@ mod events;
 
 pub use events::{Change, ChangeKind, Snapshot, WatchEvent, WatchedCheck, WatchedInstance, WatchedMember};
 
-use super::calls::encode;
 use super::sse;
 use super::{Client, Error};
 use futures_core::Stream;
@@ -82,12 +81,8 @@ impl std::fmt::Debug for Watch {
 }
 
 impl Watch {
-    pub(super) async fn open(client: Client, service: Option<&str>) -> Result<Self, Error> {
-        let path = match service {
-            Some(service) => format!("/v1/shoal/watch?service={}", encode(service)),
-            None => "/v1/shoal/watch".to_owned(),
-        };
-        let path = client.located(&path);
+    pub(super) async fn open(client: Client, parameters: &str) -> Result<Self, Error> {
+        let path = client.located(&format!("/v1/shoal/watch{parameters}"));
         let body = client.transport.open_stream(path.clone(), None, OPEN_TIMEOUT).await?;
         Ok(Self {
             client,

@@ -77,8 +77,8 @@ pub(super) fn service(view: &View, name: &str) -> Option<LinkedService> {
             Health::Warning => described.warning += 1,
             Health::Critical | Health::Maintenance => described.critical += 1,
         }
-        let rank =
-            (health, instance.record.priority(), node.flapping, u16::MAX - weight, place(node, instance));
+        let usability = (!health.is_usable(), instance.record.priority(), health);
+        let rank = (usability, node.flapping, u16::MAX - weight, place(node, instance));
         let at = first.partition_point(|(other, _, _)| *other < rank);
         if at < SAMPLE_MAX {
             first.insert(at, (rank, node, instance));

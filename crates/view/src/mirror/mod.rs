@@ -10,6 +10,8 @@ use crate::model::{EntryKey, InstanceId, Instant, LocalChecks, NodeKey, PackedCh
 use crate::view::{AgentStatus, LinkedCluster, Value, ViewBuilder};
 use crate::wire::{large, query, record, value};
 use imbl::ordmap::DiffItem;
+use std::collections::BTreeSet;
+use std::net::IpAddr;
 use std::sync::Arc;
 
 /// Keeps a view equal to the state of one agent.
@@ -137,6 +139,13 @@ impl Mirror {
     /// Sets the status of the agent itself.
     pub fn status(&mut self, status: AgentStatus) {
         self.builder.set_status(status);
+        self.dirty = true;
+    }
+
+    /// Sets the addresses of this host.
+    #[doc(hidden)]
+    pub fn host_addresses(&mut self, addresses: BTreeSet<IpAddr>) {
+        self.builder.set_host_addresses(addresses);
         self.dirty = true;
     }
 

@@ -26,6 +26,7 @@ pub(super) use agents::AgentState;
 use arc_swap::ArcSwap;
 use known::OwnerState;
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::sync::watch;
 use values::OwnerValues;
@@ -93,6 +94,13 @@ impl ViewBuilder {
     /// Sets for which answers the preference rule holds. Call this before the first publication.
     pub fn set_preference(&mut self, settings: PreferenceSettings) {
         self.next.preference = settings;
+        self.dirty = true;
+    }
+
+    /// Sets the addresses of this host, so that callers from any of them get its zone.
+    #[doc(hidden)]
+    pub fn set_host_addresses(&mut self, addresses: BTreeSet<IpAddr>) {
+        self.next.host_addresses = Arc::new(addresses);
         self.dirty = true;
     }
 

@@ -1,20 +1,30 @@
-//! Last resorts: instances that are given out only if nothing better passes.
+//! Last resorts: instances that are returned only if nothing better passes.
 //!
 //! An agent may doubt an instance that works: nobody can check it while its agent is down, or its agent keeps failing.
 //! Doubts choose among several instances. They never take the only one away, because callers then have nothing, and a
-//! doubtful instance is better than that. So such an instance is *held*: [`Node::is_usable`] includes it while
-//! [`View::is_last_resort`] says that its service has no passing instance. All answers follow these two.
+//! doubtful instance is better than that. So such an instance is *held*, and [`needs_last_resort`] decides for each
+//! request whether it counts as usable.
 //!
 //! The doubts themselves are in [`super::builder`]. An agent also doubts its own checks that keep changing, and tells the
 //! cluster their worst status; it stops that when nothing else passes (`core::damping`).
 
 use super::View;
+use super::lookup::FoundInstance;
 use super::table::{Check, Instance, Node, Substitute};
 use crate::model::Health;
 
+/// Whether a request needs the held ones among the instances that could serve it. It does if none of the others passes,
+/// unless a standby has taken over: a doubtful primary must not get its traffic back because the standby has a warning.
+pub(super) fn needs_last_resort<'a>(competing: impl Iterator<Item = &'a FoundInstance<'a>>) -> bool {
+    let (held, others): (Vec<_>, Vec<_>) = competing.partition(|it| it.node.is_held(it.instance));
+    let priority = |all: &[&FoundInstance<'_>]| all.iter().map(|it| it.instance.record.priority()).min();
+    !held.is_empty()
+        && others.iter().all(|it| it.health != Health::Passing)
+        && priority(&others) <= priority(&held)
+}
+
 impl View {
-    /// Whether the held instances of a service are to be used: it has no passing instance. See
-    /// [`Substitute::is_held`].
+    /// Whether a service has held instances and no passing one. See [`Substitute::is_held`].
     pub fn is_last_resort(&self, service: &str) -> bool {
         let mut any_held = false;
         for (node, instance) in self.instances_of(service) {

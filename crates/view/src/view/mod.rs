@@ -33,6 +33,7 @@ mod keyed;
 mod last_resort;
 mod linked;
 mod log;
+mod lookup;
 pub mod metrics;
 mod preference;
 mod queries;
@@ -49,6 +50,11 @@ pub use builder::{ViewBuilder, WITHDRAW_MAX};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
 pub use linked::LinkedCluster;
 pub use log::{CHANGES_MAX, Change, ChangeKind, ChangeLog};
+#[doc(hidden)]
+pub use lookup::{
+    AddressFamily, ClusterFailover, FoundInstance, InstanceAddress, InstanceFilter, LookupRequest,
+    LookupResult,
+};
 pub use metrics::Exposition;
 pub use preference::{Candidate, InstanceRank, PreferenceScope, PreferenceSettings, ZoneCallers};
 pub use reader::{Closed, FIRST_ANSWERS_WITHIN, ViewReader, ViewWaiter};
@@ -63,7 +69,8 @@ use crate::model::{CheckStatus, LocalState, MemberStatus, NodeKey, Rtt, UserEven
 use gone::Gone;
 use imbl::OrdMap;
 use std::borrow::Cow;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::net::IpAddr;
 use std::sync::Arc;
 use touched::TouchLog;
 use values::ValueSet;
@@ -198,6 +205,8 @@ pub struct View {
     /// thousands, so it counts for every service.
     node_outputs_revision: u64,
     preference: PreferenceSettings,
+    /// The addresses of this host. Callers from them are local.
+    host_addresses: Arc<BTreeSet<IpAddr>>,
     /// `None` if this host has neither zone nor region.
     zones: Option<Arc<zones::ZoneCensus>>,
     /// The share of the live hosts that are not silent, in [`preference::SHARE_STEPS`].
@@ -245,6 +254,7 @@ impl View {
             outputs_revision: 0,
             node_outputs_revision: 0,
             preference: PreferenceSettings::default(),
+            host_addresses: Arc::default(),
             zones: None,
             answering_share: preference::SHARE_STEPS,
             census_index: 0,

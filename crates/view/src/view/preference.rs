@@ -1,17 +1,19 @@
-//! The preference rule: an instance is given out only if nothing better passes.
+//! The preference rule: lookups return only the best usable instances.
 //!
 //! Better means, in this order: a lower priority, a host that is neither silent nor flapping, and a zone that
-//! [`super::zones`] has chosen. Every kind of answer selects the instances that fit its request, and then asks
-//! [`View::rank`]. Most leave out the worse groups, because resolvers and proxies reorder what they get.
+//! [`super::zones`] has chosen. Each priority is ranked on its own, so its groups are those that callers will get once
+//! the lower priorities are gone. [`super::lookup`] decides which instances compete. Most responses omit the worse
+//! groups, because resolvers and proxies reorder what they get.
 //!
-//! A silent host may only be late. So doubts about hosts do not count if leaving them out would more than double the load of
-//! the remaining instances. Callers on silent hosts do not add to that load: the smaller side of a partition can leave out
-//! most of a service.
+//! A silent host may only be late. So doubts about hosts do not count if excluding them would more than double the load of
+//! the remaining instances. Callers on silent hosts do not add to that load: the smaller side of a partition can exclude
+//! most of a service. When silent hosts are kept, zones do not count either, because the caller's zone may have no others.
 
 use super::View;
 use super::table::{Instance, Node};
-use crate::model::{ALL_INSTANCES_KEY, Health, PortToCheck, ServiceLocality, Silence};
-use std::collections::{BTreeMap, BTreeSet};
+use super::zones::ZoneCensus;
+use crate::model::{Health, PortToCheck, ServiceLocality, Silence, Weights};
+use std::collections::BTreeMap;
 use std::net::IpAddr;
 
 /// The share of the live hosts that answer is rounded up to this many steps, so that it rarely changes.
@@ -36,7 +38,7 @@ pub enum ZoneCallers {
 /// The agent's settings for the preference rule.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct PreferenceSettings {
-    /// All usable instances are given out.
+    /// Lookups return all usable instances.
     pub is_off: bool,
     /// The whole rule also holds for `?passing`. Otherwise these answers only leave out silent hosts.
     pub in_passing: bool,
@@ -63,7 +65,8 @@ pub type Candidate<'a> = (&'a Node, &'a Instance, Health);
 pub struct InstanceRank {
     /// 0 if nothing better passes. Groups with higher numbers follow in this order.
     pub group: usize,
-    /// Why it is in a later group: `standby`, `silent`, `flapping`, `zone`, or `overflow` if it is in the caller's own zone.
+    /// Why it is in a later group: `standby`, `silent`, `flapping`, `zone`, `overflow` if it is in the caller's own zone,
+    /// `warning` for a caller that prefers passing instances, or `unhealthy`.
     pub reason: Option<&'static str>,
 }
 
@@ -87,31 +90,65 @@ enum ZoneDistance {
 /// Less is better.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 struct PreferenceKey {
+    is_unhealthy: bool,
     priority: u16,
     doubt: HostDoubt,
     distance: ZoneDistance,
+    /// It has a warning, and the caller prefers the passing instances of its group.
+    yields_to_passing: bool,
 }
 
 impl PreferenceKey {
-    fn of(node: &Node, instance: &Instance, scope: PreferenceScope) -> Self {
-        let is_whole = scope >= PreferenceScope::Priority;
-        let doubt = if node.is_silent_for(instance) {
-            HostDoubt::Silent
-        } else if is_whole && node.flapping {
-            HostDoubt::Flapping
-        } else {
-            HostDoubt::None
-        };
-        Self { priority: if is_whole { instance.record.priority() } else { 0 }, doubt, ..Self::default() }
+    fn reason(self, best: Self) -> &'static str {
+        match self {
+            _ if self.is_unhealthy != best.is_unhealthy => "unhealthy",
+            _ if self.priority != best.priority => "standby",
+            Self { doubt: HostDoubt::Silent, .. } if self.doubt != best.doubt => "silent",
+            _ if self.doubt != best.doubt => "flapping",
+            _ if self.distance == best.distance => "warning",
+            Self { distance: ZoneDistance::OwnZone, .. } => "overflow",
+            _ => "zone",
+        }
+    }
+}
+
+/// An instance that competes with others, and the result of the ranking.
+pub(super) struct RankedCandidate<'a> {
+    node: &'a Node,
+    instance: &'a Instance,
+    health: Health,
+    /// What the instance can serve when it passes.
+    capacity: u64,
+    is_silent: bool,
+    key: PreferenceKey,
+    pub(super) rank: InstanceRank,
+    /// Its share of the traffic within its group.
+    pub(super) weight: u16,
+}
+
+impl<'a> RankedCandidate<'a> {
+    pub(super) fn new((node, instance, health): Candidate<'a>, weights: Weights) -> Self {
+        Self {
+            node,
+            instance,
+            health,
+            capacity: weights.passing.max(1).into(),
+            is_silent: node.is_silent_for(instance),
+            key: PreferenceKey { is_unhealthy: !health.is_usable(), ..PreferenceKey::default() },
+            rank: InstanceRank::default(),
+            weight: if health == Health::Warning { weights.warning } else { weights.passing },
+        }
     }
 
-    const fn reason(self, best: Self) -> &'static str {
-        match (self.doubt, best.doubt, self.distance) {
-            _ if self.priority > best.priority => "standby",
-            (HostDoubt::Silent, HostDoubt::None | HostDoubt::Flapping, _) => "silent",
-            (HostDoubt::Flapping, HostDoubt::None, _) => "flapping",
-            (_, _, ZoneDistance::OwnZone) => "overflow",
-            _ => "zone",
+    fn note_priority_and_doubt(&mut self, scope: PreferenceScope) {
+        if scope >= PreferenceScope::Priority {
+            self.key.priority = self.instance.record.priority();
+            if self.node.flapping {
+                self.key.doubt = HostDoubt::Flapping;
+            }
+        }
+        if self.is_silent {
+            self.key.doubt = HostDoubt::Silent;
         }
     }
 }
@@ -134,8 +171,11 @@ impl View {
     /// How much of the rule holds for a caller at this address; `None` stands for a program on this host. If the host has no
     /// zone, all callers have the same scope.
     pub fn scope_for(&self, caller: Option<IpAddr>) -> PreferenceScope {
-        let is_local =
-            |ip: IpAddr| ip.is_loopback() || self.own_member().is_some_and(|own| own.member.addr.ip() == ip);
+        let is_local = |ip: IpAddr| {
+            ip.is_loopback()
+                || self.host_addresses.contains(&ip)
+                || self.own_member().is_some_and(|own| own.member.addr.ip() == ip)
+        };
         let has_zones = self.zones.is_none()
             || match self.preference.zone_callers {
                 ZoneCallers::Local => caller.is_none_or(|ip| is_local(ip.to_canonical())),
@@ -164,64 +204,109 @@ impl View {
         items.retain(|_| ranks.next().is_some_and(|rank| rank.group == 0));
     }
 
-    /// The rank of each candidate. If none passes, those with the best health take the place of passing ones.
+    /// The rank of each candidate, all of which belong to one service. Those that are not usable come last.
     pub fn rank(&self, candidates: &[Candidate<'_>], scope: PreferenceScope) -> Vec<InstanceRank> {
-        let mut keys: Vec<_> =
-            candidates.iter().map(|(node, it, _)| PreferenceKey::of(node, it, scope)).collect();
-        let census = self.zones.as_ref().filter(|_| scope == PreferenceScope::Zone);
-        if self.preference.is_off
-            || (census.is_none() && keys.iter().all(|key| *key == keys[0]))
-            || candidates.iter().any(|(_, it, _)| it.record.meta(ALL_INSTANCES_KEY) == Some("true"))
-        {
-            return vec![InstanceRank::default(); candidates.len()];
+        let applies = candidates.iter().all(|(_, it, _)| self.applies_preference(it.record.name()));
+        let ranked = candidates.iter().map(|it| RankedCandidate::new(*it, it.1.record.read().weights));
+        let mut ranked: Vec<_> = ranked.collect();
+        if applies {
+            self.rank_candidates(&mut ranked, Some(scope), false);
         }
-        let health = candidates.iter().map(|(.., health)| *health).min();
-        // Their positions among the candidates, with their weights.
-        let serving = candidates.iter().enumerate().filter(|(_, it)| Some(it.2) == health);
-        let serving: Vec<(usize, u64)> =
-            serving.map(|(at, it)| (at, it.1.record.read().weights.passing.max(1).into())).collect();
-        let best = |keys: &[PreferenceKey]| serving.iter().map(|(at, _)| keys[*at]).min().unwrap_or_default();
+        ranked.into_iter().map(|it| it.rank).collect()
+    }
 
-        let priority = best(&keys).priority;
+    /// Whether the rule is on, for this agent and for the service. One instance turns it off for the whole service,
+    /// whatever its health and its tags are.
+    pub(super) fn applies_preference(&self, service: &str) -> bool {
+        !self.preference.is_off && self.service(service).is_none_or(|service| service.asking_for_all == 0)
+    }
+
+    /// Sets the rank and the weight of each candidate. Without a `scope`, only `prefers_passing` separates them.
+    pub(super) fn rank_candidates(
+        &self,
+        candidates: &mut [RankedCandidate<'_>],
+        scope: Option<PreferenceScope>,
+        prefers_passing: bool,
+    ) {
+        let mut sorted: Vec<_> = candidates.iter_mut().collect();
+        if let Some(scope) = scope {
+            sorted.iter_mut().for_each(|it| it.note_priority_and_doubt(scope));
+            sorted.sort_by_key(|it| it.key);
+            let tier_of = |it: &RankedCandidate<'_>| (it.key.is_unhealthy, it.key.priority);
+            for tier in sorted.chunk_by_mut(|a, b| tier_of(a) == tier_of(b)) {
+                let tolerated = self.tolerate_doubts(tier);
+                let mixes_silent = tolerated == HostDoubt::Silent && tier.iter().any(|it| !it.is_silent);
+                if let Some(census) = &self.zones
+                    && scope == PreferenceScope::Zone
+                    && !mixes_silent
+                {
+                    choose_zones(census, tier, tolerated);
+                }
+            }
+            sorted.sort_by_key(|it| it.key);
+        }
+        for group in sorted.chunk_by_mut(|a, b| a.key == b.key) {
+            share_traffic(group, prefers_passing);
+        }
+        sorted.sort_by_key(|it| it.key);
+        let Some(best) = sorted.first().map(|it| it.key) else { return };
+        for (number, group) in sorted.chunk_by_mut(|a, b| a.key == b.key).enumerate().skip(1) {
+            let rank = InstanceRank { group: number.min(GROUP_MAX), reason: Some(group[0].key.reason(best)) };
+            group.iter_mut().for_each(|it| it.rank = rank);
+        }
+    }
+
+    /// Ignores the doubts about the instances of one priority that would overload the others. Returns the worst doubt
+    /// that is ignored.
+    fn tolerate_doubts(&self, tier: &mut [&mut RankedCandidate<'_>]) -> HostDoubt {
         let weight_up_to = |doubt| -> u64 {
-            serving
-                .iter()
-                .filter(|(at, _)| keys[*at].priority == priority && keys[*at].doubt <= doubt)
-                .map(|(_, weight)| weight)
-                .sum()
+            tier.iter().filter(|it| it.key.doubt <= doubt).map(|it| u64::from(it.weight.max(1))).sum()
         };
         let needed = weight_up_to(HostDoubt::Silent) * self.answering_share as u64;
         let is_enough =
             |doubt: &HostDoubt| weight_up_to(*doubt) * DOUBT_LOAD_MAX * SHARE_STEPS as u64 >= needed;
         let tolerated =
             [HostDoubt::None, HostDoubt::Flapping].into_iter().find(is_enough).unwrap_or(HostDoubt::Silent);
-        keys.iter_mut().for_each(|key| key.doubt = key.doubt.max(tolerated));
+        tier.iter_mut().for_each(|it| it.key.doubt = it.key.doubt.max(tolerated));
+        tolerated
+    }
+}
 
-        if let Some(census) = census {
-            let zones: Vec<_> = candidates
-                .iter()
-                .map(|(node, it, _)| ServiceLocality::of_instance(&it.record, &node.record))
-                .collect();
-            let (first, mut weights) = (best(&keys), BTreeMap::new());
-            for (at, weight) in serving.iter().filter(|(at, _)| keys[*at] == first) {
-                *weights.entry(&zones[*at]).or_default() += weight;
-            }
-            let chosen = census.choose(&weights);
-            for (key, zone) in keys.iter_mut().zip(&zones) {
-                key.distance = match zone {
-                    _ if *key == first && chosen.contains(&zone) => ZoneDistance::Chosen,
-                    _ if *zone == census.own => ZoneDistance::OwnZone,
-                    _ if zone.region == census.own.region => ZoneDistance::OwnRegion,
-                    _ => ZoneDistance::Elsewhere,
-                };
-            }
-        }
-        let best = best(&keys);
-        let worse: BTreeSet<PreferenceKey> = keys.iter().copied().filter(|key| *key > best).collect();
-        let rank = |key: PreferenceKey| InstanceRank {
-            group: worse.range(..=key).take(GROUP_MAX).count(),
-            reason: (key > best).then(|| key.reason(best)),
+/// Sets the distances of the instances of one priority. Instances with a warning count as a zone's capacity only if
+/// none passes, so callers prefer another zone to an own one that has nothing but warnings.
+fn choose_zones(census: &ZoneCensus, tier: &mut [&mut RankedCandidate<'_>], tolerated: HostDoubt) {
+    let zone_of = |it: &&mut RankedCandidate<'_>| {
+        census.zone_of(ServiceLocality::of_instance(&it.instance.record, &it.node.record))
+    };
+    let zones: Vec<ServiceLocality> = tier.iter().map(zone_of).collect();
+    let trusted = || tier.iter().zip(&zones).filter(|(it, _)| it.key.doubt == tolerated);
+    let health = trusted().map(|(it, _)| it.health).min();
+    let mut capacities = BTreeMap::new();
+    for (it, zone) in trusted().filter(|(it, _)| Some(it.health) == health) {
+        *capacities.entry(zone).or_default() += it.capacity;
+    }
+    let chosen = census.choose(&capacities);
+    for (it, zone) in tier.iter_mut().zip(&zones) {
+        it.key.distance = match zone {
+            _ if it.key.doubt == tolerated && chosen.contains(&zone) => ZoneDistance::Chosen,
+            _ if *zone == census.own => ZoneDistance::OwnZone,
+            _ if zone.region == census.own.region => ZoneDistance::OwnRegion,
+            _ => ZoneDistance::Elsewhere,
         };
-        keys.into_iter().map(rank).collect()
+    }
+}
+
+/// Decides how the instances of one group share its traffic. Neither weights nor warnings may send all of it to silent
+/// hosts, or to nobody.
+fn share_traffic(group: &mut [&mut RankedCandidate<'_>], prefers_passing: bool) {
+    let any_responds = group.iter().any(|it| !it.is_silent);
+    let is_reliable = |it: &RankedCandidate<'_>| !it.is_silent || !any_responds;
+    let has_weight = group.iter().any(|it| is_reliable(it) && it.weight > 0);
+    let has_passing = group.iter().any(|it| is_reliable(it) && it.health == Health::Passing);
+    for it in group {
+        if !has_weight && is_reliable(it) {
+            it.weight = 1;
+        }
+        it.key.yields_to_passing = prefers_passing && has_passing && it.health != Health::Passing;
     }
 }

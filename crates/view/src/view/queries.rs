@@ -1,10 +1,10 @@
 //! Prepared queries in the view, and the instances that match them.
 
+use super::lookup::{FoundInstance, LookupRequest};
 use super::table::{Instance, Node};
 use super::{View, folded};
-use crate::model::{Health, NodeKey, PreparedQuery, Rtt};
+use crate::model::{NodeKey, PreparedQuery};
 use std::sync::Arc;
-use std::time::Duration;
 
 /// The queries that nodes have defined under one name, ordered by node. All agents use the first.
 pub(super) type QueryDefinitions = Arc<[(NodeKey, Arc<PreparedQuery>)]>;
@@ -27,40 +27,14 @@ impl View {
 
     /// The instances that match a query, the nearest first if it asks for that.
     pub fn matching(&self, query: &PreparedQuery) -> Vec<(&Arc<Node>, &Arc<Instance>)> {
-        let last_resort = self.is_last_resort(&query.service);
-        let matches = |node: &Node, instance: &Instance| {
-            let is_usable = match node.health_of(instance, last_resort) {
-                Health::Passing => true,
-                Health::Warning => !query.only_passing || last_resort,
-                Health::Critical | Health::Maintenance => false,
-            };
-            let text = instance.record.read();
-            let has_tag = |tag: &str| text.tags.iter().any(|own| own.eq_ignore_ascii_case(tag));
-            is_usable
-                && query.tags.iter().all(|tag| match tag.strip_prefix('!') {
-                    Some(tag) => !has_tag(tag),
-                    None => has_tag(tag),
-                })
-                && query.node_meta.iter().all(|(key, value)| node.record.tags.get(key) == Some(value))
-                && query
-                    .service_meta
-                    .iter()
-                    .all(|(key, value)| text.meta.contains(&(key.as_str(), value.as_str())))
+        let request = LookupRequest::prepared(query, None);
+        let usable = self.lookup(&request).instances.into_iter().filter(|it| it.is_usable);
+        // The result borrows from the request, so find its instances in the view again.
+        let in_view = |it: FoundInstance<'_>| {
+            let node = self.nodes.get(&**it.instance.node)?;
+            Some((node, node.instances.get(it.record.id)?))
         };
-        let found = self.instances_of(&query.service);
-        let mut found: Vec<_> = found.filter(|(node, instance)| matches(node, instance)).collect();
-        let near = match query.near.as_str() {
-            "" => None,
-            "_agent" => self.own_member(),
-            name => self.member(name),
-        };
-        if let Some(near) = near {
-            found.sort_by_cached_key(|(node, _)| {
-                let member = self.member(node.record.name.as_str());
-                member.and_then(|member| self.rtt_between(near, member)).map_or(Duration::MAX, Rtt::time)
-            });
-        }
-        found
+        usable.filter_map(in_view).collect()
     }
 
     /// The same view with only those instances of the query's service that match it.

@@ -6,8 +6,8 @@
 use super::builder::AgentState;
 use super::keyed::{Checks, IdSet, PlaceSet};
 use crate::model::{
-    CheckId, CheckRecord, CheckStatus, Health, Member, NodeKey, NodeRecord, PackedCheck, PackedService,
-    ServiceName,
+    ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Health, Member, NodeKey, NodeRecord, PackedCheck,
+    PackedService, ServiceName,
 };
 use imbl::OrdMap;
 use std::collections::BTreeMap;
@@ -97,7 +97,7 @@ pub struct Instance {
 pub struct Substitute {
     /// The check.
     pub check: Check,
-    /// Nobody can check the instance. It is a last resort: to be used while its service has no passing
+    /// Nobody can check the instance. It is a last resort: to be used by requests that match no passing
     /// instance.
     pub is_held: bool,
 }
@@ -165,6 +165,8 @@ pub struct Service {
     pub(super) outputs_revision: u64,
     /// Index at which the node of an instance last fell silent or answered again.
     pub(super) silence_index: u64,
+    /// Number of instances that ask for all instances to be returned.
+    pub(super) asking_for_all: usize,
 }
 
 impl Service {
@@ -177,6 +179,7 @@ impl Service {
             sequence,
             outputs_revision: 0,
             silence_index: 0,
+            asking_for_all: 0,
         }
     }
 
@@ -185,8 +188,9 @@ impl Service {
         self.index = stamp;
     }
 
-    /// Adds the tags of `record` to the counts. Returns whether one of them is new.
-    pub(super) fn count_tags(&mut self, record: &PackedService) -> bool {
+    /// Adds `record` to the counts. Returns whether one of its tags is new.
+    pub(super) fn count(&mut self, record: &PackedService) -> bool {
+        self.asking_for_all += usize::from(asks_for_all(record));
         let mut new = false;
         for tag in record.tags() {
             match self.tags.get_mut(tag) {
@@ -200,8 +204,9 @@ impl Service {
         new
     }
 
-    /// Removes the tags of `record` from the counts. Returns whether one of them is gone.
-    pub(super) fn discount_tags(&mut self, record: &PackedService) -> bool {
+    /// Removes `record` from the counts. Returns whether one of its tags is gone.
+    pub(super) fn discount(&mut self, record: &PackedService) -> bool {
+        self.asking_for_all -= usize::from(asks_for_all(record));
         let mut gone = false;
         for tag in record.tags() {
             let Some(count) = self.tags.get_mut(tag) else { continue };
@@ -213,4 +218,8 @@ impl Service {
         }
         gone
     }
+}
+
+fn asks_for_all(record: &PackedService) -> bool {
+    record.meta(ALL_INSTANCES_KEY) == Some("true")
 }

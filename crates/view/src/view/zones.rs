@@ -8,6 +8,9 @@
 //! When that has reached the load of the second zone, further ones get both, and so on. Hosts take their turns in the order
 //! of their keys, which are hashes of their names. So all agents compute the same plan without a message, and the answers
 //! of a host stay the same.
+//!
+//! A zone without a region is the same as a zone of that name with one. Hosts often have only a `zone` tag while
+//! registrations name both, and a `region` tag is rolled out one host at a time.
 
 use super::table::MemberView;
 use crate::model::{NodeKey, ServiceLocality};
@@ -21,7 +24,10 @@ const EPSILON: f64 = 1e-9;
 /// Where the live hosts are. Those without a zone or region are not counted, since they use all instances alike.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct ZoneCensus {
+    /// The zone of this host, as [`Self::zone_of`] names it.
     pub(super) own: ServiceLocality,
+    /// What the tags of this host say.
+    tagged: ServiceLocality,
     /// Hosts of the own zone that have their turn before this one.
     position: usize,
     hosts: BTreeMap<ServiceLocality, usize>,
@@ -47,12 +53,35 @@ impl ZoneCensus {
         (key, own): (NodeKey, ServiceLocality),
         live: impl Iterator<Item = (NodeKey, ServiceLocality)>,
     ) -> Option<Self> {
-        let mut census = own.is_known().then_some(Self { own, position: 0, hosts: BTreeMap::new() })?;
-        for (other, zone) in live.filter(|(_, zone)| zone.is_known()) {
-            census.position += usize::from(other < key && zone == census.own);
+        let live: Vec<_> = own.is_known().then_some(live)?.filter(|(_, zone)| zone.is_known()).collect();
+        // The region of each zone, if all hosts that name one agree.
+        let mut regions: BTreeMap<&str, Option<&str>> = BTreeMap::new();
+        for (_, it) in live.iter().filter(|(_, it)| !it.zone.is_empty() && !it.region.is_empty()) {
+            let known = regions.entry(&it.zone).or_insert(Some(&it.region));
+            *known = known.filter(|region| *region == it.region);
+        }
+        let completed = |it: &ServiceLocality| match regions.get(it.zone.as_str()) {
+            Some(Some(region)) => ServiceLocality { region: (*region).to_owned(), zone: it.zone.clone() },
+            _ => it.clone(),
+        };
+        let mut census = Self { own: completed(&own), tagged: own, position: 0, hosts: BTreeMap::new() };
+        for (other, zone) in &live {
+            let zone = completed(zone);
+            census.position += usize::from(*other < key && zone == census.own);
             *census.hosts.entry(zone).or_default() += 1;
         }
         Some(census)
+    }
+
+    /// The zone that an instance at this place counts for.
+    pub(super) fn zone_of(&self, place: ServiceLocality) -> ServiceLocality {
+        if is_same_zone(&place, &self.tagged) {
+            return self.own.clone();
+        }
+        if self.hosts.contains_key(&place) {
+            return place;
+        }
+        self.hosts.keys().find(|zone| is_same_zone(&place, zone)).cloned().unwrap_or(place)
     }
 
     /// The zones for this host, given the sum of the weights of the serving instances in each.
@@ -100,6 +129,11 @@ impl ZoneCensus {
         }
         lowest(&mut zones, before + turn)
     }
+}
+
+fn is_same_zone(a: &ServiceLocality, b: &ServiceLocality) -> bool {
+    let lacks_region = a.region.is_empty() || b.region.is_empty();
+    a.zone == b.zone && (a.region == b.region || (lacks_region && !a.zone.is_empty()))
 }
 
 fn whole(hosts: f64) -> usize {

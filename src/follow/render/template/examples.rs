@@ -2,7 +2,7 @@
 //! lines, and each of them must have a form that the proxy accepts. `.ci/registered_text.py` tests this with
 //! the proxies themselves.
 
-use super::super::table::{TemplateInstance, TemplateService};
+use super::super::table::{InstanceSelection, TemplateInstance, TemplateService};
 use super::*;
 use proptest::prelude::*;
 use regex::Regex;
@@ -105,7 +105,9 @@ fn lines(example: &str, format: EscapeFormat, more: Option<(&str, &[TemplateInst
         .map(|(name, _)| TemplateService { name: (*name).to_owned(), tags: Vec::new() })
         .collect();
     let mut answers = vec![(TemplateTopic::Services, TemplateData::Services(names))];
-    let topic = |name: &str| TemplateTopic::Service(escape::without_marks(name).to_lowercase());
+    let topic = |name: &str| {
+        TemplateTopic::Service(escape::without_marks(name).to_lowercase(), InstanceSelection::default())
+    };
     answers.extend(services.into_iter().map(|(name, rows)| (topic(name), TemplateData::Instances(rows))));
     let mut renderer = Renderer::new(RenderJob { name: example.to_owned(), source, format });
     renderer.add_answers(&serde_json::to_vec(&answers).expect("is JSON")).expect("are answers");

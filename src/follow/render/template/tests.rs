@@ -1,4 +1,4 @@
-use super::super::table::{TemplateInstance, TemplateService};
+use super::super::table::{InstanceSelection, TemplateInstance, TemplateService};
 use super::*;
 
 fn row(node: &str, health: &str, tags: &[&str]) -> TemplateInstance {
@@ -29,7 +29,10 @@ fn render_rows(
     let mut renderer = Renderer::new(RenderJob { name: name.to_owned(), source: source.to_owned(), format });
     let services = vec![TemplateService { name: "web".to_owned(), tags: Vec::new() }];
     let answers = vec![
-        (TemplateTopic::Service("web".to_owned()), TemplateData::Instances(rows)),
+        (
+            TemplateTopic::Service("web".to_owned(), InstanceSelection::default()),
+            TemplateData::Instances(rows),
+        ),
         (TemplateTopic::Services, TemplateData::Services(services)),
     ];
     renderer.add_answers(&serde_json::to_vec(&answers).expect("is JSON")).expect("are answers");
@@ -55,19 +58,26 @@ fn render(name: &str, source: &str) -> Result<String, String> {
 }
 
 #[test]
-fn selects_instances_by_health_tag_and_node() {
-    for (call, want) in [
-        ("service('web')", "n1 n2"),
-        ("service('WEB')", "n1 n2"),
-        ("service('web', all=true)", "n1 n2 n3"),
-        ("service('web', passing=true)", "n1"),
-        ("service('web', tag='v1')", "n1 n2"),
-        ("service('web', tag=['v1', 'edge'])", "n2"),
-        ("service('web', node='N2')", "n2"),
-    ] {
+fn lists_unusable_instances_only_on_request() {
+    for (call, want) in
+        [("service('web')", "n1 n2"), ("service('WEB')", "n1 n2"), ("service('web', all=true)", "n1 n2 n3")]
+    {
         let source = format!("{{{{ {call}|map(attribute='node')|join(' ') }}}}");
         assert_eq!(render("t", &source).as_deref(), Ok(want), "{call}");
     }
+}
+
+#[test]
+fn agent_selects_instances_by_health_tag_and_node() {
+    let source = "{{ service('web', passing=true, tag=['v1', 'edge'], node='N2')|length }}";
+    let (reply, _) = render_rows(EscapeFormat::Plain, "t", source, instances());
+    let selection =
+        InstanceSelection { tags: vec!["v1".into(), "edge".into()], node: Some("N2".into()), passing: true };
+    assert!(
+        reply.asked.iter().eq(&[TemplateTopic::Service("web".to_owned(), selection)]),
+        "{:?}",
+        reply.asked
+    );
 }
 
 #[test]
@@ -75,7 +85,8 @@ fn reports_questions_without_an_answer() {
     let source = "{% for i in service('Db') %}x{% endfor %}{{ nodes()|length }}";
     let (reply, text) = render_rows(EscapeFormat::Plain, "t", source, instances());
     let WorkerOutcome::Missing(missing) = reply.outcome else { panic!("{text:?}") };
-    let wanted = [TemplateTopic::Service("db".to_owned()), TemplateTopic::Members];
+    let wanted =
+        [TemplateTopic::Service("db".to_owned(), InstanceSelection::default()), TemplateTopic::Members];
     assert!(missing.iter().eq(&wanted) && reply.asked.iter().eq(&wanted), "{missing:?}");
 }
 

@@ -36,7 +36,9 @@ impl ViewBuilder {
         let share = if silent == 0 { SHARE_STEPS } else { ((live - silent) * SHARE_STEPS).div_ceil(live) };
         let mut is_new = std::mem::replace(&mut self.next.answering_share, share) != share;
         if std::mem::take(&mut self.hosts.zones_changed) {
-            let live = self.next.members().map(|it| &**it).filter(|it| it.member.status.is_live());
+            // A host that is leaving still has its callers.
+            let has_callers = |it: &&MemberView| it.member.status.is_live() || it.member.key == self.next.own;
+            let live = self.next.members().map(|it| &**it).filter(has_callers);
             let own = self.next.own_member();
             let zones = own.and_then(|own| ZoneCensus::of(own, live)).map(Arc::new);
             is_new |= zones != self.next.zones;

@@ -54,7 +54,7 @@ impl ViewBuilder {
         self.store_on_node(name, &instance, stamp);
         let listed = self.edit_service(&folded, |service| {
             service.put(&instance, stamp);
-            let new_tags = service.count_tags(&instance.record);
+            let new_tags = service.count(&instance.record);
             update_spelling(service) || new_tags
         });
         if listed {
@@ -78,8 +78,8 @@ impl ViewBuilder {
         let listed = self.edit_service(&folded, |service| {
             service.put(&instance, stamp);
             // Count the new tags first. A tag in both records then never disappears in between.
-            let new_tags = service.count_tags(&instance.record);
-            let gone_tags = service.discount_tags(&shown.record);
+            let new_tags = service.count(&instance.record);
+            let gone_tags = service.discount(&shown.record);
             update_spelling(service) || new_tags || gone_tags
         });
         if listed {
@@ -122,7 +122,7 @@ impl ViewBuilder {
         let (listed, empty, sequence) = self.edit_service(&folded, |service| {
             service.instances.remove((name, id));
             service.index = stamp;
-            let gone_tags = service.discount_tags(&shown.record);
+            let gone_tags = service.discount(&shown.record);
             (update_spelling(service) || gone_tags, service.instances.is_empty(), service.sequence)
         });
         if empty {

@@ -190,12 +190,15 @@ impl ViewBuilder {
         }
     }
 
-    /// Logs a change for each instance of a node whose health is another than `before`.
+    /// Logs a change for each instance of a node whose health differs from `before`, or that became or ceased to be a
+    /// last resort.
     pub(super) fn log_affected_instances(&mut self, before: &Node) {
         let Some(node) = self.next.nodes.get(&**before.folded).cloned() else { return };
         for instance in node.instances.values() {
             let health = node.instance_health(instance);
-            if health != before.instance_health(instance) {
+            if health != before.instance_health(instance)
+                || node.is_held(instance) != before.is_held(instance)
+            {
                 self.log_health(&node, instance, health);
             }
         }

@@ -1,0 +1,182 @@
+//! The lookup behind every answer: which instances a request gets, in which order of preference, and why.
+//!
+//! The HTTP API, DNS, xDS, prepared queries, embedded nodes and the simulator describe what their caller wants in a
+//! [`LookupRequest`], and only format the [`LookupResult`]. Commands, templates and client libraries get the same result
+//! over HTTP. The order of the steps matters, which is why no interface selects instances itself:
+//!
+//! 1. *Match*: tags, port, node, metadata and filter.
+//! 2. *Health*: which of the matching instances are usable, and whether last resorts are needed ([`super::last_resort`]).
+//! 3. *Address family*, but never so that a standby replaces a primary. Applications ask for A and AAAA records together.
+//! 4. *Rank* ([`super::preference`]).
+//!
+//! `docs/preference.md` states the rule for users, and `src/agent/lookup_model` tests every interface against that page.
+
+mod address;
+mod request;
+
+pub use address::{AddressFamily, InstanceAddress};
+pub use request::{ClusterFailover, InstanceFilter, LookupRequest};
+
+use super::View;
+use super::last_resort::needs_last_resort;
+use super::preference::{InstanceRank, PreferenceScope, RankedCandidate};
+use super::table::{Instance, Node};
+use crate::model::{Health, Port, Rtt, ServiceText};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// An instance that has the tags and metadata of a request, and passes its filter.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct FoundInstance<'a> {
+    /// The node that it runs on.
+    pub node: &'a Arc<Node>,
+    /// The instance.
+    pub instance: &'a Arc<Instance>,
+    /// Its fields. `port` is the port that the request names.
+    pub record: ServiceText<'a>,
+    /// Its health for this request: a last resort has a warning if it is needed, and is critical otherwise.
+    pub health: Health,
+    /// Whether its health is good enough for the request.
+    pub is_usable: bool,
+    /// `None` unless it is usable, and has the node, the port and the address family of the request.
+    pub rank: Option<InstanceRank>,
+    /// Its share of the traffic within its group.
+    pub weight: u16,
+}
+
+/// What a request gets.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct LookupResult<'a> {
+    /// The name of the service. For a dotted name this is the reading that applies.
+    pub service: &'a str,
+    /// Nearest first if the request asks for that, and otherwise by node and ID. Those on flapping nodes come last.
+    pub instances: Vec<FoundInstance<'a>>,
+    /// Whether last resorts count as usable.
+    pub uses_last_resorts: bool,
+    /// Whether the request has a usable instance in any address family. If so, it needs no other cluster.
+    pub has_usable: bool,
+}
+
+impl<'a> LookupResult<'a> {
+    /// The instances of the best group.
+    pub fn preferred(self) -> impl Iterator<Item = FoundInstance<'a>> {
+        self.instances.into_iter().filter(FoundInstance::is_preferred)
+    }
+}
+
+impl FoundInstance<'_> {
+    /// Whether it belongs to the best group.
+    pub fn is_preferred(&self) -> bool {
+        self.rank.is_some_and(|rank| rank.group == 0)
+    }
+}
+
+impl View {
+    /// Answers a request from this cluster. See the [module documentation](self).
+    #[doc(hidden)]
+    pub fn lookup<'a>(&'a self, request: &'a LookupRequest) -> LookupResult<'a> {
+        let (label, service) = self.reading_of(request);
+        let matching = |last_resort: bool| {
+            let all = self.instances_of(service);
+            let found = all.filter_map(|(node, it)| self.matched(request, label, node, it, last_resort));
+            found.collect::<Vec<_>>()
+        };
+        let mut instances = matching(false);
+        let mut uses_last_resorts = false;
+        if self.instances_of(service).any(|(node, it)| node.is_held(it)) {
+            // A filter can read the checks, which differ for a last resort. So it has to run again.
+            let with_held = matching(true);
+            uses_last_resorts = needs_last_resort(with_held.iter().filter(|it| request.competes(it)));
+            if uses_last_resorts {
+                instances = with_held;
+            }
+        }
+        self.sort_by_distance(&request.near, &mut instances, |it| it.node);
+        instances.sort_by_key(|it| it.node.flapping);
+        let has_usable = instances.iter().any(|it| request.competes(it));
+        self.rank_found(request, service, &mut instances);
+        LookupResult { service, instances, uses_last_resorts, has_usable }
+    }
+
+    /// An index that rises whenever the result of the request may have changed, except for the order by distance.
+    #[doc(hidden)]
+    pub fn lookup_index(&self, request: &LookupRequest) -> u64 {
+        request.services().map(|service| self.ranks_index(service)).max().unwrap_or_default()
+    }
+
+    /// The label and the service that the name of a request stands for: the first reading that has an instance, healthy
+    /// or not. Otherwise a name would mean another service during an outage.
+    fn reading_of<'r>(&self, request: &'r LookupRequest) -> (&'r str, &'r str) {
+        let has_instance = |(label, service): &(&str, &str)| {
+            self.instances_of(service).any(|(_, it)| request::labelled(it, label).is_some())
+        };
+        let found = request.readings().find(has_instance);
+        found.or_else(|| request.readings().next()).expect("a name has at least one reading")
+    }
+
+    fn matched<'a>(
+        &self,
+        request: &LookupRequest,
+        label: &str,
+        node: &'a Arc<Node>,
+        instance: &'a Arc<Instance>,
+        last_resort: bool,
+    ) -> Option<FoundInstance<'a>> {
+        let port_of_label: Option<Port> = request::labelled(instance, label)?;
+        let passes_filter = |filter: &InstanceFilter| filter(self, node, instance, last_resort);
+        if !request.matches(node, instance) || !request.filter.as_ref().is_none_or(passes_filter) {
+            return None;
+        }
+        let mut record = instance.record.read();
+        let named = port_of_label.or_else(|| record.named_port(request.port.as_deref()?));
+        record.port = named.unwrap_or(record.port);
+        let health = node.health_of(instance, last_resort);
+        let is_usable = match health {
+            Health::Passing => true,
+            Health::Warning => !request.only_passing || (last_resort && node.is_held(instance)),
+            Health::Critical | Health::Maintenance => false,
+        };
+        let weight = if health == Health::Warning { record.weights.warning } else { record.weights.passing };
+        Some(FoundInstance { node, instance, record, health, is_usable, rank: None, weight })
+    }
+
+    fn rank_found(&self, request: &LookupRequest, service: &str, found: &mut [FoundInstance<'_>]) {
+        let scope = request.scope.filter(|_| self.applies_preference(service));
+        let priority = |it: &FoundInstance<'_>| match scope {
+            Some(PreferenceScope::Priority | PreferenceScope::Zone) => it.instance.record.priority(),
+            Some(PreferenceScope::Silence) | None => 0,
+        };
+        let mut competing: Vec<_> = found.iter_mut().filter(|it| request.competes(it)).collect();
+        let best = competing.iter().map(|it| priority(it)).min();
+        competing.retain(|it| request.family.includes(it));
+        if competing.iter().map(|it| priority(it)).min() != best {
+            return;
+        }
+        let mut candidates: Vec<_> = competing
+            .iter()
+            .map(|it| RankedCandidate::new((it.node, it.instance, it.health), it.record.weights))
+            .collect();
+        self.rank_candidates(&mut candidates, scope, request.prefers_passing);
+        for (found, ranked) in competing.into_iter().zip(candidates) {
+            (found.rank, found.weight) = (Some(ranked.rank), ranked.weight);
+        }
+    }
+
+    /// Sorts by the measured or estimated round-trip time from the node `near`; `_agent` is this node. Items without a
+    /// known time keep their order at the end. If `near` is empty or unknown, all items keep their order.
+    #[doc(hidden)]
+    pub fn sort_by_distance<T>(&self, near: &str, items: &mut [T], node: impl Fn(&T) -> &Node) {
+        let near = match near {
+            "" => None,
+            "_agent" => self.own_member(),
+            name => self.member(name),
+        };
+        let Some(near) = near else { return };
+        items.sort_by_cached_key(|item| {
+            let member = self.member(node(item).record.name.as_str());
+            member.and_then(|member| self.rtt_between(near, member)).map_or(Duration::MAX, Rtt::time)
+        });
+    }
+}

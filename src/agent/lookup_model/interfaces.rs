@@ -1,0 +1,392 @@
+//! Asks an agent through each of its interfaces, and puts the responses into a form that can be compared.
+
+use super::catalog::{AddressKind, Catalog, pick};
+use super::rule::{AskedAddress, AskedClusters, Group, ModelRequest};
+use crate::agent::dns::{self, DnsServer};
+use crate::api::access::Caller;
+use crate::api::testing::{World, key};
+use crate::client::testing::TestAgent;
+use crate::client::{Balancer, Client, Endpoint};
+use crate::clusters::ClusterReader;
+use crate::dns::Options;
+use crate::model::{NodeKey, PreparedQuery};
+use crate::view::{LinkedCluster, ViewBuilder, ZoneCallers};
+use domain::base::iana::Rtype;
+use domain::base::{Message, MessageBuilder, Name};
+use domain::rdata::AllRecordData;
+use rand::RngExt as _;
+use rand::rngs::SmallRng;
+use serde_json::Value;
+use std::collections::BTreeSet;
+use std::io::{Read as _, Write as _};
+use std::net::{SocketAddr, TcpStream};
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::runtime::Runtime;
+
+/// The instances of a response. Each is its port, with its weight if the interface has one, or its IP address.
+pub(super) type Shown = BTreeSet<String>;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Interface {
+    /// `?passing`, `?preferred` or `?ranked`, and whether the caller is on another host.
+    Http(&'static str, bool),
+    /// The record type, and whether the name is that of a prepared query.
+    Dns(Rtype, bool),
+    PreparedQuery,
+    Xds,
+    Client,
+    ClientChoice,
+    Embedded,
+    EmbeddedChoice,
+    Resolve,
+    Template,
+}
+
+impl Interface {
+    pub(super) fn draw(rng: &mut SmallRng) -> Self {
+        match rng.random_range(0..40) {
+            0..12 => Self::Http(pick(rng, &["passing", "preferred", "ranked"]), rng.random()),
+            12..24 => Self::Dns(pick(rng, &[Rtype::A, Rtype::AAAA, Rtype::SRV]), rng.random_bool(0.3)),
+            24..28 => Self::PreparedQuery,
+            28..32 => Self::Xds,
+            32..38 => pick(rng, &[Self::Client, Self::ClientChoice, Self::Embedded, Self::EmbeddedChoice]),
+            _ => pick(rng, &[Self::Resolve, Self::Template]),
+        }
+    }
+
+    /// A request that this interface can express.
+    pub(super) fn draw_request(self, catalog: &Catalog, rng: &mut SmallRng) -> ModelRequest {
+        let local = ModelRequest::of_local_caller(catalog);
+        let any = ModelRequest {
+            tags: pick(rng, &[vec![], vec![], vec!["x"], vec!["Y"], vec!["x", "y"]]),
+            named_port: rng.random_bool(0.2),
+            node: rng.random_bool(0.1).then(|| pick(rng, &catalog.own.hosts).name()),
+            only_blue: rng.random_bool(0.2),
+            only_passing: rng.random_bool(0.3),
+            clusters: pick(
+                rng,
+                &[AskedClusters::Own, AskedClusters::Own, AskedClusters::Any, AskedClusters::Linked],
+            ),
+            ..local.clone()
+        };
+        let by_name = ModelRequest {
+            tags: any.tags.iter().copied().take(usize::from(!any.named_port)).collect(),
+            named_port: any.named_port,
+            clusters: any.clusters,
+            ..local.clone()
+        };
+        let prepared = ModelRequest {
+            without_tag: rng.random_bool(0.2).then_some("y"),
+            named_port: false,
+            node: None,
+            clusters: pick(rng, &[AskedClusters::Own, AskedClusters::Any]),
+            ..any.clone()
+        };
+        match self {
+            Self::Http(listing, is_remote) => {
+                let has_zone_preference = if is_remote {
+                    catalog.settings.zone_callers == ZoneCallers::All
+                } else {
+                    any.has_zone_preference
+                };
+                let any = ModelRequest { has_zone_preference, ..any };
+                if listing != "passing" {
+                    return ModelRequest { chooses_one: rng.random_bool(0.3), ..any };
+                }
+                ModelRequest {
+                    only_passing: true,
+                    only_silence: !catalog.settings.in_passing,
+                    named_port: false,
+                    node: None,
+                    ..any
+                }
+            }
+            Self::Dns(rtype, is_prepared) => {
+                let request = if is_prepared { prepared } else { by_name };
+                let address = match rtype {
+                    Rtype::A => AskedAddress::Ipv4,
+                    Rtype::AAAA => AskedAddress::Ipv6,
+                    _ => AskedAddress::Any,
+                };
+                ModelRequest {
+                    address,
+                    only_passing: request.only_passing || catalog.dns_only_passing,
+                    ..request
+                }
+            }
+            Self::PreparedQuery => prepared,
+            Self::Xds => ModelRequest {
+                address: AskedAddress::NoName,
+                clusters: AskedClusters::Any,
+                has_zone_preference: true,
+                ..by_name
+            },
+            Self::Client => ModelRequest { clusters: any.clusters, ..local },
+            Self::ClientChoice => ModelRequest { clusters: any.clusters, chooses_one: true, ..local },
+            Self::Embedded => local,
+            Self::EmbeddedChoice => ModelRequest { chooses_one: true, ..local },
+            Self::Resolve => ModelRequest { only_blue: false, ..any },
+            Self::Template => ModelRequest { only_blue: false, named_port: false, ..any },
+        }
+    }
+
+    /// What this interface makes of a group.
+    pub(super) fn show(self, group: &Group, request: &ModelRequest) -> Shown {
+        let with_weights = |least: u16| {
+            let found = group.iter().filter(|(_, weight)| *weight >= least);
+            found.map(|(it, weight)| format!("{} x{weight}", it.port(request.named_port))).collect()
+        };
+        match self {
+            Self::Dns(Rtype::SRV, _) | Self::Client | Self::Embedded | Self::Resolve | Self::Template => {
+                with_weights(0)
+            }
+            Self::Xds | Self::ClientChoice | Self::EmbeddedChoice => with_weights(1),
+            Self::Http("ranked", _) => {
+                group.iter().map(|(it, weight)| format!("{} x{weight}", it.port(false))).collect()
+            }
+            Self::Http(..) | Self::PreparedQuery => {
+                group.iter().map(|(it, _)| it.port(false).to_string()).collect()
+            }
+            Self::Dns(rtype, _) => {
+                let ips: Shown = group
+                    .iter()
+                    .filter_map(|(it, _)| if rtype == Rtype::A { it.ipv4() } else { it.ipv6() })
+                    .collect();
+                let has_name = group.iter().any(|(it, _)| it.address == AddressKind::Name);
+                if ips.is_empty() && has_name { ["alias".to_owned()].into() } else { ips }
+            }
+        }
+    }
+
+    pub(super) fn accepts(self, expected: &Shown, got: &Shown) -> bool {
+        match self {
+            Self::ClientChoice | Self::EmbeddedChoice => {
+                got.is_subset(expected) && got.is_empty() == expected.is_empty()
+            }
+            _ => got == expected,
+        }
+    }
+}
+
+/// The agent's servers on real sockets, with a catalog that does not come from gossip.
+pub(super) struct ServingAgent {
+    agent: TestAgent,
+    linked: ViewBuilder,
+    dns: (SocketAddr, DnsServer),
+    client: Client,
+    follower: Balancer,
+    runtime: Runtime,
+}
+
+impl ServingAgent {
+    pub(super) fn start(catalog: &Catalog) -> Self {
+        let (agent, runtime) = (TestAgent::start(), Runtime::new().unwrap());
+        let world = agent.world();
+        let (mut linked, reader) = ViewBuilder::new("far".to_owned(), NodeKey(0), 1_000_000);
+        linked.set_preference(catalog.settings);
+        world.clusters.lock().unwrap().insert("far".to_owned(), reader);
+        let link = LinkedCluster {
+            name: "far".to_owned(),
+            silent_since_unix_ms: None,
+            rtt: None,
+            live: 1,
+            services: 1,
+            speakers: Vec::new(),
+            through: Vec::new(),
+            is_stale: false,
+        };
+        world.edit(|builder| {
+            builder.set_preference(catalog.settings);
+            builder.set_clusters(vec![link]);
+        });
+        let sockets = dns::bind("127.0.0.1:0".parse().unwrap()).unwrap();
+        let options = Options { only_passing: catalog.dns_only_passing, ..Options::default() };
+        let clusters = ClusterReader::new(world.context.view.clone(), world.context.requests.clone());
+        let dns = (
+            sockets.addr().unwrap(),
+            DnsServer::start(runtime.handle(), sockets, options, clusters, Arc::default()).unwrap(),
+        );
+        let client = Client::connect(agent.socket()).unwrap();
+        let follower = runtime.block_on(client.follow("web")).unwrap();
+        let mut agent = Self { agent, linked, dns, client, follower, runtime };
+        agent.show(catalog);
+        agent
+    }
+
+    pub(super) fn show(&mut self, catalog: &Catalog) {
+        self.agent.world().edit(|builder| catalog.own.show(builder));
+        catalog.linked.show(&mut self.linked);
+        self.linked.publish();
+    }
+
+    /// What a client has that follows the service, as soon as that `is_right`, or after ten seconds.
+    pub(super) fn followed_until(&self, is_right: impl Fn(&Shown) -> bool) -> Shown {
+        let current = || shown(self.follower.endpoints());
+        let poll = async {
+            while !is_right(&current()) {
+                tokio::time::sleep(Duration::from_millis(2)).await;
+            }
+        };
+        drop(self.runtime.block_on(async { tokio::time::timeout(Duration::from_secs(10), poll).await }));
+        current()
+    }
+
+    pub(super) fn ask(&self, interface: Interface, request: &ModelRequest) -> Shown {
+        let world = self.agent.world();
+        let cluster = match request.clusters {
+            AskedClusters::Own => "dc1",
+            AskedClusters::Linked => "far",
+            AskedClusters::Any => "any",
+        };
+        let label = if request.named_port { Some("http.port") } else { request.tags.first().copied() };
+        let name = label.map_or_else(|| "web".to_owned(), |label| format!("{label}.web"));
+        let (client, view) = (self.client.in_cluster(cluster), world.context.view.load());
+        match interface {
+            Interface::Http(listing, is_remote) => {
+                self.runtime.block_on(health(&world, listing, is_remote, cluster, request))
+            }
+            Interface::Dns(rtype, false) => self.dig(&format!("{name}.service.{cluster}.consul"), rtype),
+            Interface::Dns(rtype, true) => {
+                prepare(&world, request);
+                self.dig("q.query.consul", rtype)
+            }
+            Interface::PreparedQuery => {
+                prepare(&world, request);
+                let response = self.runtime.block_on(world.get("/v1/query/q/execute")).json();
+                response["Nodes"]
+                    .as_array()
+                    .unwrap()
+                    .iter()
+                    .map(|it| it["Service"]["Port"].to_string())
+                    .collect()
+            }
+            Interface::Xds => {
+                let endpoints = self.runtime.block_on(crate::api::first_priority(&world, &name));
+                endpoints.into_iter().map(|(port, weight)| format!("{port} x{weight}")).collect()
+            }
+            Interface::Client => shown(self.runtime.block_on(client.resolve("web")).unwrap()),
+            Interface::ClientChoice => {
+                shown((0..4).filter_map(|_| self.runtime.block_on(client.choose("web")).unwrap()))
+            }
+            Interface::Embedded => shown(crate::node::embed::members::endpoints(&view, "web", false)),
+            Interface::EmbeddedChoice => {
+                shown((0..16).filter_map(|_| crate::node::embed::members::choice(&view, "web")))
+            }
+            Interface::Resolve => self.resolve(cluster, request),
+            Interface::Template => self.render(cluster, request),
+        }
+    }
+
+    fn dig(&self, name: &str, rtype: Rtype) -> Shown {
+        let mut query = MessageBuilder::new_vec().question();
+        query.push((Name::vec_from_str(name).unwrap(), rtype)).unwrap();
+        let query = query.finish();
+        let mut stream = TcpStream::connect(self.dns.0).unwrap();
+        stream.write_all(&[&u16::try_from(query.len()).unwrap().to_be_bytes(), &query[..]].concat()).unwrap();
+        let mut length = [0; 2];
+        stream.read_exact(&mut length).unwrap();
+        let mut response = vec![0; u16::from_be_bytes(length).into()];
+        stream.read_exact(&mut response).unwrap();
+        let response = Message::from_octets(response).unwrap();
+        let records = response.answer().unwrap().limit_to::<AllRecordData<_, _>>();
+        let shown: Shown = records
+            .map(|record| match record.unwrap().into_data() {
+                AllRecordData::Srv(it) => format!("{} x{}", it.port(), it.weight()),
+                AllRecordData::Cname(_) => "alias".to_owned(),
+                other => other.to_string(),
+            })
+            .collect();
+        // Records after an alias are those of its target.
+        if shown.contains("alias") { ["alias".to_owned()].into() } else { shown }
+    }
+
+    fn resolve(&self, cluster: &str, request: &ModelRequest) -> Shown {
+        let mut line = vec!["resolve", "web", "--format", "json", "--cluster", cluster];
+        line.extend(request.tags.iter().flat_map(|tag| ["--tag", tag]));
+        line.extend(request.node.iter().flat_map(|node| ["--node", node]));
+        line.extend(request.named_port.then_some("--port=http"));
+        line.extend(request.only_passing.then_some("--passing"));
+        let rows: Vec<Value> = serde_json::from_str(&self.command(&line)).unwrap_or_default();
+        rows.iter().map(|it| format!("{} x{}", it["port"], it["weight"])).collect()
+    }
+
+    fn render(&self, cluster: &str, request: &ModelRequest) -> Shown {
+        let node = request.node.as_ref().map(|node| format!(", node={node:?}")).unwrap_or_default();
+        let call = format!("service('web', tag={:?}, passing={}{node})", request.tags, request.only_passing);
+        let file = self.agent.socket().with_file_name("template");
+        std::fs::write(
+            &file,
+            format!("{{% for i in {call} %}}{{{{ i.port }}}} x{{{{ i.weight }}}},{{% endfor %}}"),
+        )
+        .unwrap();
+        let text = self.command(&["render", file.to_str().unwrap(), "-", "--once", "--cluster", cluster]);
+        text.trim().split_terminator(',').map(str::to_owned).collect()
+    }
+
+    fn command(&self, line: &[&str]) -> String {
+        let (socket, mut out) = (self.agent.socket(), Vec::new());
+        crate::cli::run(
+            [&["shoal"], line, &["--socket", socket.to_str().unwrap()]].concat(),
+            &mut out,
+            &mut Vec::new(),
+        );
+        String::from_utf8(out).unwrap()
+    }
+}
+
+fn shown(endpoints: impl IntoIterator<Item = Endpoint>) -> Shown {
+    endpoints.into_iter().map(|it| format!("{} x{}", it.port, it.weight)).collect()
+}
+
+async fn health(
+    world: &World,
+    listing: &str,
+    is_remote: bool,
+    cluster: &str,
+    request: &ModelRequest,
+) -> Shown {
+    let mut parameters = vec![listing.to_owned(), format!("dc={cluster}")];
+    parameters.extend(request.tags.iter().map(|tag| format!("tag={tag}")));
+    parameters.extend(request.node.iter().map(|node| format!("node={node}")));
+    let flags = [
+        (request.named_port, "port=http"),
+        (request.only_blue, "filter=Service.Meta.colour==blue"),
+        (request.only_passing, "passing"),
+        (request.chooses_one, "prefer=passing"),
+    ];
+    parameters.extend(flags.iter().filter(|(is_set, _)| *is_set).map(|(_, text)| (*text).to_owned()));
+    let mut asked = World::request("GET", &format!("/v1/health/service/web?{}", parameters.join("&")), "");
+    asked.headers_mut().insert("host", "localhost".parse().unwrap());
+    asked
+        .extensions_mut()
+        .insert(Caller::Tcp(if is_remote { "10.9.9.9:1" } else { "127.0.0.1:1" }.parse().unwrap()));
+    let entries = world.send(asked).await.json();
+    let entries = entries.as_array().unwrap().iter();
+    if listing == "ranked" {
+        return entries
+            .filter(|it| it["Rank"] == 0)
+            .map(|it| format!("{} x{}", it["Service"]["Port"], it["Weight"]))
+            .collect();
+    }
+    entries.map(|it| it["Service"]["Port"].to_string()).collect()
+}
+
+/// Defines the prepared query `q`.
+fn prepare(world: &World, request: &ModelRequest) {
+    let tags = request.tags.iter().map(|tag| (*tag).to_owned());
+    let query = PreparedQuery {
+        name: "q".to_owned(),
+        service: "web".to_owned(),
+        tags: tags.chain(request.without_tag.map(|tag| format!("!{tag}"))).collect(),
+        service_meta: request
+            .only_blue
+            .then(|| ("colour".to_owned(), "blue".to_owned()))
+            .into_iter()
+            .collect(),
+        only_passing: request.only_passing,
+        nearest_clusters: (request.clusters == AskedClusters::Any).into(),
+        ..PreparedQuery::default()
+    };
+    world.edit(|builder| builder.set_query(key("n1"), "q", Some(query)));
+}
