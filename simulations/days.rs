@@ -3,12 +3,13 @@
 //! The other tests ask whether agents agree. Here the judge of the simulator reads what every agent gives out, and
 //! compares it with the programs that listen and with what was defined for them. The network has no faults.
 
-use crate::{each_seed, ms, secs, settled};
+use crate::{add, each_seed, ms, secs, settled};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
-use shoal::model::{CheckId, CheckStatus, FileDefinitions, LocalCommand, ServiceDefinition};
-use shoal::sim::scenario::service;
-use shoal::sim::{Conditions, Contact, HostId, NodeSpec, World};
+use shoal::core::Config;
+use shoal::model::{CheckId, CheckStatus, FileDefinitions, LocalCommand, OnAgentFailure, ServiceDefinition};
+use shoal::sim::scenario::{cluster, service};
+use shoal::sim::{Conditions, Contact, HostId, Impairment, Links, NodeSpec, World};
 use std::sync::Arc;
 
 const SERVICES: [&str; 4] = ["web", "cart", "db", WORKER];
@@ -460,4 +461,38 @@ fn hosts_of_a_small_cluster_that_lose_their_power_together_are_withdrawn_in_time
     // One agent misses an accusation, and learns of its accusers only from their verdicts.
     lose_power(3_474);
     each_seed(4, lose_power);
+}
+
+/// Runs a cluster whose agents withdraw the instances of a crashed agent, although these still serve.
+fn run_with_hasty_agents(disturb: impl Fn(&mut World, &[HostId])) {
+    let config = Config::default().with_on_agent_failure(OnAgentFailure::Critical);
+    let mut world = World::new("days::judge_catches", 1, Conditions::default());
+    let hosts = add(&mut world, cluster(6, &config), 1);
+    world.judge_answers();
+    world.settle(&hosts);
+    world.run_for(secs(15));
+    world.crash(hosts[0]);
+    for _ in 0..40 {
+        disturb(&mut world, &hosts);
+        world.run_for(secs(1));
+    }
+}
+
+#[test]
+#[should_panic = "takes web at 10.0.0.0:8080 for silent"]
+fn judge_catches_an_avoided_instance_while_other_things_keep_changing() {
+    run_with_hasty_agents(|world, hosts| {
+        let id = format!("job{}", world.now().since_start().as_secs());
+        let definition = Box::new(service(&id, &id));
+        let command = LocalCommand::RegisterService { definition, replace_existing_checks: true };
+        world.command(hosts[1], &command).expect("the agent runs");
+    });
+}
+
+#[test]
+#[should_panic = "0 times instead of once"]
+fn judge_catches_a_missing_instance_while_other_hosts_are_cut_off_from_each_other() {
+    run_with_hasty_agents(|world, hosts| {
+        world.impair(&Links::OneWay(vec![hosts[4]], vec![hosts[5]]), Impairment::CUT);
+    });
 }

@@ -9,6 +9,13 @@ fn swarm_keeps_invariants_and_converges() {
 }
 
 #[test]
+fn callers_get_what_is_true_in_the_swarm() {
+    each_seed(40, |seed| {
+        swarm("swarm::callers_get_what_is_true_in_the_swarm", seed).judged().run(seed).assert_met()
+    });
+}
+
+#[test]
 fn runs_are_deterministic() {
     each_seed(3, |seed| {
         let run = |seed| swarm("swarm::runs_are_deterministic", seed).run(seed);

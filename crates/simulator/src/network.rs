@@ -307,6 +307,11 @@ impl SimNetwork {
         self.active.is_empty()
     }
 
+    /// Is the link between two hosts impaired, in either direction?
+    pub(crate) fn is_impaired(&self, a: HostId, b: HostId) -> bool {
+        a != b && self.active.iter().any(|it| it.links.covers(a, b) || it.links.covers(b, a))
+    }
+
     /// Are all datagrams from `from` to `to` lost?
     pub(crate) fn is_cut(&self, from: HostId, to: HostId) -> bool {
         self.active.iter().any(|a| a.impairment.loss >= 1.0 && a.links.covers(from, to))

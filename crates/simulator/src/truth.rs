@@ -15,6 +15,10 @@ use std::time::Duration;
 /// This is what `withdraw_max` promises.
 const LAST_RESORT: Duration = Duration::from_secs(5 * 60);
 
+/// How soon agents return an instance that begins to serve, and one whose host was gone. That host may count as flapping.
+const KNOWN_AFTER: Duration = Duration::from_secs(2);
+const BACK_AFTER: Duration = Duration::from_secs(10);
+
 /// What callers ask for, and where they are sent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct ServedAddress {
@@ -91,6 +95,8 @@ struct Fact {
     since: Instant,
     /// Until when agents may give it out although it does not serve. One that never served may never be given out.
     tolerated_until: Instant,
+    /// From when on agents must return it, if it serves.
+    expected_from: Instant,
 }
 
 impl Fact {
@@ -106,6 +112,11 @@ impl Fact {
                 InstanceState::Gone(_) => self.tolerated_until.min(until),
             };
         }
+        if let InstanceState::Gone(was) = self.standing {
+            let host_was_gone = matches!(was, GoneReason::Silent | GoneReason::Replaced);
+            self.expected_from =
+                self.expected_from.max(now + if host_was_gone { BACK_AFTER } else { KNOWN_AFTER });
+        }
         (self.standing, self.since) = (standing, now);
     }
 }
@@ -118,16 +129,26 @@ pub(crate) struct TrueInstances {
 }
 
 impl TrueInstances {
-    /// Takes over how all defined instances stand. `undefined` tells that of one which is not defined any more. Returns
+    /// Takes over how all defined instances stand. `undefined` tells that of one which is not defined any more,
+    /// given how it stood. Returns
     /// a line for each change.
     pub(crate) fn update(
         &mut self,
         current: Vec<DefinedInstance>,
-        undefined: impl Fn(HostId) -> InstanceState,
+        undefined: impl Fn(&ServedAddress, HostId, InstanceState) -> InstanceState,
         now: Instant,
     ) -> Vec<String> {
-        let mut seen: BTreeMap<(ServedAddress, HostId), (InstanceState, bool)> =
-            current.into_iter().map(|it| ((it.place, it.host), (it.standing, it.is_checked))).collect();
+        let mut seen: BTreeMap<(ServedAddress, HostId), (InstanceState, bool)> = BTreeMap::new();
+        for it in current {
+            // Of several instances at one address, the best one counts.
+            let (standing, is_checked) = seen.entry((it.place, it.host)).or_insert((it.standing, true));
+            if matches!(standing, InstanceState::Gone(_))
+                || it.standing == (InstanceState::Serves { doubt: false })
+            {
+                *standing = it.standing;
+            }
+            *is_checked &= it.is_checked;
+        }
         let mut changes = Vec::new();
         let mut note = |place: &ServedAddress, host: HostId, standing: InstanceState| {
             changes.push(format!("{} at {} ({host:?}) {standing}", place.service, place.addr));
@@ -135,7 +156,8 @@ impl TrueInstances {
         for (place, hosts) in &mut self.facts {
             for (host, fact) in hosts {
                 let found = seen.remove(&(place.clone(), *host));
-                let (standing, is_checked) = found.unwrap_or_else(|| (undefined(*host), fact.is_checked));
+                let (standing, is_checked) =
+                    found.unwrap_or_else(|| (undefined(place, *host, fact.standing), fact.is_checked));
                 fact.is_checked &= is_checked;
                 if standing != fact.standing {
                     fact.becomes(standing, now);
@@ -145,21 +167,21 @@ impl TrueInstances {
         }
         for ((place, host), (standing, is_checked)) in seen {
             note(&place, host, standing);
-            let fact = Fact { standing, is_checked, since: now, tolerated_until: Instant::START };
+            let fact = Fact {
+                standing,
+                is_checked,
+                since: now,
+                tolerated_until: Instant::START,
+                expected_from: now + KNOWN_AFTER,
+            };
             self.facts.entry(place).or_default().insert(host, fact);
         }
         changes
     }
 
-    /// Gives agents the whole time again in which they may give out what does not serve.
-    pub(crate) fn tolerate_again(&mut self, now: Instant) {
-        for fact in self.facts.values_mut().flat_map(BTreeMap::values_mut) {
-            if let InstanceState::Gone(gone) = fact.standing
-                && fact.tolerated_until > Instant::START
-            {
-                fact.tolerated_until = fact.tolerated_until.max(now + gone.within());
-            }
-        }
+    /// The hosts that have defined an instance at this address.
+    pub(crate) fn owners(&self, place: &ServedAddress) -> impl Iterator<Item = HostId> {
+        self.facts.get(place).into_iter().flat_map(|hosts| hosts.keys().copied())
     }
 
     /// Whether each agent that knows the instance at this address also knows a check of it.
@@ -167,12 +189,21 @@ impl TrueInstances {
         self.facts.get(place).is_some_and(|hosts| hosts.values().all(|fact| fact.is_checked))
     }
 
-    /// Whether an agent may give out this address now. The error says how it stands.
-    pub(crate) fn may_give_out(&self, place: &ServedAddress, now: Instant) -> Result<(), String> {
+    /// Whether an agent may return this address now, if news takes `delay` longer than usual. The error says how it stands.
+    pub(crate) fn may_give_out(
+        &self,
+        place: &ServedAddress,
+        delay: Duration,
+        now: Instant,
+    ) -> Result<(), String> {
         let Some(hosts) = self.facts.get(place) else { return Err("which never existed".to_owned()) };
         let tolerated = |fact: &Fact| match fact.standing {
             InstanceState::Serves { .. } => true,
-            InstanceState::Gone(_) if fact.tolerated_until >= now => true,
+            InstanceState::Gone(_)
+                if fact.tolerated_until > Instant::START && fact.tolerated_until + delay >= now =>
+            {
+                true
+            }
             InstanceState::Gone(GoneReason::Silent | GoneReason::Unnoticed) => {
                 place.addr.port() == 0 && now <= fact.since + LAST_RESORT && !self.has_other(place, now)
             }
@@ -202,15 +233,26 @@ impl TrueInstances {
         others.flat_map(|(_, hosts)| hosts.values()).any(is_known)
     }
 
-    /// The places in a cluster whose instance serves, with whether agents may doubt it.
-    pub(crate) fn serving<'a>(&'a self, cluster: &'a str) -> impl Iterator<Item = (&'a ServedAddress, bool)> {
-        self.facts.iter().filter(move |(place, _)| place.cluster == cluster).filter_map(|(place, hosts)| {
-            let doubt = hosts.values().filter_map(|fact| match fact.standing {
-                InstanceState::Serves { doubt } => Some(doubt),
-                InstanceState::Gone(_) => None,
-            });
-            doubt.min().map(|doubt| (place, doubt))
-        })
+    /// The places in a cluster that agents must return by now, each with its host and whether agents may doubt it.
+    pub(crate) fn serving<'a>(
+        &'a self,
+        cluster: &'a str,
+        now: Instant,
+    ) -> impl Iterator<Item = (&'a ServedAddress, HostId, bool)> {
+        self.facts.iter().filter(move |(place, _)| place.cluster == cluster).filter_map(
+            move |(place, hosts)| {
+                // The instance that another host had at this address may still be returned as well.
+                let is_contested = |own: &HostId| {
+                    hosts.iter().any(|(host, fact)| host != own && fact.tolerated_until >= now)
+                };
+                hosts.iter().find_map(|(host, fact)| match fact.standing {
+                    InstanceState::Serves { doubt } if now >= fact.expected_from && !is_contested(host) => {
+                        Some((place, *host, doubt))
+                    }
+                    _ => None,
+                })
+            },
+        )
     }
 }
 
@@ -247,9 +289,10 @@ mod tests {
             let defined =
                 |standing| DefinedInstance { place: place(), host: HostId(0), standing, is_checked: true };
             let current = standing.map(defined);
-            let undefined = |_| InstanceState::Gone(GoneReason::Withdrawn);
+            let undefined = |_: &ServedAddress, _, _| InstanceState::Gone(GoneReason::Withdrawn);
             self.0.update(current.into_iter().collect(), undefined, at(ms));
-            [1_000, 5_000, 8_000].map(|after| self.0.may_give_out(&place(), at(ms + after)).is_ok())
+            [1_000, 5_000, 8_000]
+                .map(|after| self.0.may_give_out(&place(), Duration::ZERO, at(ms + after)).is_ok())
         }
     }
 
@@ -272,8 +315,8 @@ mod tests {
     #[test]
     fn instance_that_never_served_may_never_be_given_out() {
         let mut told = Told(TrueInstances::default());
-        assert!(told.0.may_give_out(&place(), at(0)).is_err(), "it does not exist");
+        assert!(told.0.may_give_out(&place(), Duration::ZERO, at(0)).is_err(), "it does not exist");
         assert_eq!(told.becomes(Some(InstanceState::Gone(GoneReason::Withdrawn)), 1), [false; 3]);
-        assert!(told.0.may_give_out(&place(), at(1)).is_err());
+        assert!(told.0.may_give_out(&place(), Duration::ZERO, at(1)).is_err());
     }
 }

@@ -10,7 +10,7 @@ use crate::HostId;
 use crate::core::{Agent, Event};
 use crate::judge::GivenOut;
 use crate::model::{Instant, ServiceLocality};
-use crate::view::{Candidate, Instance, Node, PreferenceScope, View};
+use crate::view::{FoundInstance, LookupRequest, PreferenceScope, View};
 use crate::window::AgentView;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -107,14 +107,13 @@ impl CallerViews {
                     let passing = usable(&view, name);
                     self.withdrawals.note(host, &mut last.changes, (&last.passing, &passing), now, world);
                     (last.index, last.passing) = (index, passing);
-                    let chosen = preferred(&view, name, PreferenceScope::Zone);
+                    let request = passing_request(name, PreferenceScope::Zone);
+                    let chosen: Vec<_> = view.lookup(&request).preferred().collect();
                     let own = own_zone(&view);
-                    let remote = chosen.iter().filter(|(node, it, _)| {
-                        own.is_known() && ServiceLocality::of_instance(&it.record, &node.record) != own
-                    });
-                    last.remote = remote.map(|(node, it, _)| addr_of(node, it)).collect();
-                    last.usable = chosen.iter().map(|(node, it, _)| addr_of(node, it)).collect();
-                    last.is_standby = chosen.iter().all(|(_, it, _)| it.record.priority() > 0);
+                    let remote = chosen.iter().filter(|it| own.is_known() && zone_of(it) != own);
+                    last.remote = remote.map(addr_of).collect();
+                    last.usable = chosen.iter().map(addr_of).collect();
+                    last.is_standby = chosen.iter().all(|it| it.instance.record.priority() > 0);
                 }
             }
         }
@@ -185,47 +184,48 @@ impl CallerViews {
 
 /// The addresses that an agent with this view lists as passing for a service.
 pub(crate) fn usable(view: &View, service: &str) -> Vec<SocketAddr> {
-    preferred(view, service, PreferenceScope::Silence).iter().map(|(node, it, _)| addr_of(node, it)).collect()
+    view.lookup(&passing_request(service, PreferenceScope::Silence))
+        .preferred()
+        .map(|it| addr_of(&it))
+        .collect()
 }
 
-fn preferred<'a>(view: &'a View, service: &'a str, scope: PreferenceScope) -> Vec<Candidate<'a>> {
-    let mut found = candidates(view, service);
-    view.keep_preferred(&mut found, scope, |it| *it);
-    found
+fn passing_request(service: &str, scope: PreferenceScope) -> LookupRequest {
+    let mut request = LookupRequest::new(service, Some(scope));
+    request.only_passing = true;
+    request
 }
 
-fn candidates<'a>(view: &'a View, service: &'a str) -> Vec<Candidate<'a>> {
-    let last_resort = view.is_last_resort(service);
-    let usable = view.instances_of(service).filter(|(node, instance)| node.is_usable(instance, last_resort));
-    usable.map(|(node, it)| (&**node, &**it, node.health_of(it, last_resort))).collect()
-}
-
-fn own_zone(view: &View) -> ServiceLocality {
+pub(crate) fn own_zone(view: &View) -> ServiceLocality {
     view.own_member().map(|own| ServiceLocality::of_node(&own.record)).unwrap_or_default()
 }
 
-fn addr_of(node: &Node, instance: &Instance) -> SocketAddr {
-    let record = instance.record.read();
-    // A name leads to the node, as an entry in a hosts file would.
-    let ip = record.address.parse().unwrap_or_else(|_| node.record.addr.ip());
-    SocketAddr::new(ip, record.port)
+fn zone_of(found: &FoundInstance<'_>) -> ServiceLocality {
+    ServiceLocality::of_instance(&found.instance.record, &found.node.record)
 }
 
-/// Everything that an agent with this view gives out to some caller.
+fn addr_of(found: &FoundInstance<'_>) -> SocketAddr {
+    // A name leads to the node, as an entry in a hosts file would.
+    let ip = found.record.address.parse().unwrap_or_else(|_| found.node.record.addr.ip());
+    SocketAddr::new(ip, found.record.port)
+}
+
+/// Everything that an agent with this view returns to some caller, ordered by service.
 pub(crate) fn given_out(view: &View) -> Vec<GivenOut> {
-    let (mut all, own) = (Vec::new(), own_zone(view));
+    let mut all = Vec::new();
     for service in view.services().map(|service| service.name.as_str()) {
-        let found = candidates(view, service);
-        let ranks = view.rank(&found, PreferenceScope::Zone);
-        all.extend(found.into_iter().zip(ranks).map(|((node, instance, _), rank)| GivenOut {
+        let request = passing_request(service, PreferenceScope::Zone);
+        let found = view.lookup(&request).instances;
+        all.extend(found.iter().filter(|it| it.is_usable).map(|it| GivenOut {
             service: service.to_owned(),
-            addr: addr_of(node, instance),
-            owner: node.key,
-            id: instance.record.id().to_owned(),
-            priority: instance.record.priority(),
-            is_flapping: node.flapping,
-            is_in_zone: ServiceLocality::of_instance(&instance.record, &node.record) == own,
-            is_preferred: rank.group == 0,
+            addr: addr_of(it),
+            owner: it.node.key,
+            id: it.record.id.to_owned(),
+            priority: it.instance.record.priority(),
+            is_flapping: it.node.flapping,
+            is_silent: it.node.is_silent_for(it.instance),
+            zone: zone_of(it),
+            is_preferred: it.is_preferred(),
         }));
     }
     all

@@ -29,7 +29,7 @@ use super::seed;
 use crate::HostId;
 use crate::model::Instant;
 use answers::CallerViews;
-pub(crate) use answers::{Agents, given_out, usable};
+pub(crate) use answers::{Agents, given_out, own_zone, usable};
 use caches::{CacheLookup, HashRing};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;

@@ -1,22 +1,28 @@
-//! A judge for what agents answer: it compares the instances that they give out with what is true.
+//! A judge for what agents answer: it compares the instances that they return with what is true.
 //!
 //! The oracle asks whether agents agree with each other. They can agree on something wrong, and callers then fail. So
-//! the judge reads the view that programs read, after each change and four times a second, and ends the run if
+//! the judge reads the view that applications read, after each change and four times a second, and ends the run if an agent
 //!
-//! - an agent gives out an instance for longer than [`GoneReason`](crate::truth::GoneReason) allows,
-//! - an agent gives out an instance without its checks, or although it knows that one is critical,
-//! - [`COMPLETE_AFTER`] the last change an agent does not give out each serving instance exactly once,
-//! - an agent prefers nothing, or a standby while a primary passes, or, after that time, another zone although its own has
-//!   enough instances.
+//! - returns an instance for longer than [`GoneReason`](crate::truth::GoneReason) allows,
+//! - returns an instance without its checks, or although it knows that one is critical,
+//! - does not return a serving instance exactly once, or takes its host for silent for longer than [`SILENT_MAX`],
+//! - prefers other instances than the rule says ([`preference`]).
 //!
-//! It suspends judgement while links are cut or processes are held, because agents cannot know better then.
+//! Each instance has deadlines of its own, so changes elsewhere excuse nothing. A fault excuses only the hosts that it
+//! separates, and gives all others a bounded delay ([`faults`]).
+
+mod faults;
+mod preference;
+
+pub(crate) use faults::RecentFaults;
 
 use super::HostId;
 use super::calls::given_out;
 use super::truth::{DefinedInstance, InstanceState, ServedAddress, TrueInstances};
 use super::window::AgentView;
 use crate::core::{Agent, Event};
-use crate::model::{CheckStatus, Entry, InstanceId, Instant, NodeKey};
+use crate::model::{CheckStatus, Entry, InstanceId, Instant, NodeKey, ServiceLocality};
+use preference::{CallerZone, follows_preference};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::{self, Write as _};
 use std::net::SocketAddr;
@@ -24,8 +30,10 @@ use std::time::Duration;
 
 /// Time between two regular looks.
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
-/// How soon after the last change agents give out every serving instance.
-const COMPLETE_AFTER: Duration = Duration::from_secs(10);
+/// How long an agent that has started may lack instances.
+const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+/// How long callers may avoid a host that runs. Its agent may be down, and a port check has to show the difference.
+const SILENT_MAX: Duration = Duration::from_secs(2);
 
 /// An instance that an agent gives out.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -36,8 +44,8 @@ pub(crate) struct GivenOut {
     pub(crate) id: String,
     pub(crate) priority: u16,
     pub(crate) is_flapping: bool,
-    /// Whether it is in the agent's zone.
-    pub(crate) is_in_zone: bool,
+    pub(crate) is_silent: bool,
+    pub(crate) zone: ServiceLocality,
     /// Whether programs on the agent's host get it by the preference rule.
     pub(crate) is_preferred: bool,
 }
@@ -58,7 +66,11 @@ impl fmt::Display for GivenOut {
 struct AgentAnswers {
     /// The number of the process that answers.
     run: u64,
+    started: Instant,
     window: AgentView,
+    zone: Option<CallerZone>,
+    /// Since when each serving instance has been missing or taken for silent.
+    wronged: BTreeMap<ServedAddress, Instant>,
     /// The index of the view when it was read last. It is the same while no answer changes.
     read_at: u64,
     /// The answers before the last change, until they have been compared.
@@ -84,16 +96,14 @@ pub(crate) struct Judge {
     touched: BTreeSet<HostId>,
     /// Hosts whose views have changed since they were compared.
     changed_views: BTreeSet<HostId>,
-    /// When anything changed last.
-    changed: Instant,
+    pub(crate) faults: RecentFaults,
     /// What happened, line by line.
     story: Vec<String>,
 }
 
 impl Judge {
-    /// Adds a line to the story. What follows may take a while until all agents know it.
+    /// Adds a line to the story.
     pub(crate) fn tell(&mut self, what: &str, now: Instant) {
-        self.changed = now;
         self.story.push(format!("  {:?}: {what}", now.since_start()));
     }
 
@@ -101,18 +111,12 @@ impl Judge {
     pub(crate) fn learn(
         &mut self,
         current: Vec<DefinedInstance>,
-        undefined: impl Fn(HostId) -> InstanceState,
+        undefined: impl Fn(&ServedAddress, HostId, InstanceState) -> InstanceState,
         now: Instant,
     ) {
         for change in self.truth.update(current, undefined, now) {
             self.tell(&change, now);
         }
-    }
-
-    /// Agents cannot know the truth at this moment.
-    pub(crate) fn suspend(&mut self, now: Instant) {
-        self.changed = now;
-        self.truth.tolerate_again(now);
     }
 
     /// An agent has reported a change.
@@ -139,8 +143,16 @@ impl Judge {
             let Some(agent) = asked.agent else { continue };
             if self.readers.get(&asked.host).is_none_or(|reader| reader.run != asked.run) {
                 let window = AgentView::of(agent, asked.withdraw_max, now);
-                let reader =
-                    AgentAnswers { run: asked.run, window, read_at: 0, before: vec![], answers: vec![] };
+                let reader = AgentAnswers {
+                    run: asked.run,
+                    started: now,
+                    window,
+                    zone: None,
+                    wronged: BTreeMap::new(),
+                    read_at: 0,
+                    before: Vec::new(),
+                    answers: Vec::new(),
+                };
                 self.readers.insert(asked.host, reader);
             }
             let reader = self.readers.get_mut(&asked.host).expect("it was inserted");
@@ -148,6 +160,7 @@ impl Judge {
             let index = view.index();
             if index != reader.read_at {
                 reader.read_at = index;
+                reader.zone = CallerZone::of(&view);
                 reader.before = std::mem::replace(&mut reader.answers, given_out(&view));
                 self.changed_views.insert(asked.host);
             }
@@ -170,60 +183,87 @@ impl Judge {
             if !is_changed && !all {
                 continue;
             }
+            let wronged = std::mem::take(&mut reader.wronged);
             let reader = &self.readers[&asked.host];
             let mut verdict = Ok(());
             if is_changed {
-                verdict = reader.answers.iter().try_for_each(|given| {
-                    knows_its_checks(agent, given, self.truth.is_checked(&given.place(asked.cluster)))
-                });
+                let mut services = reader.answers.chunk_by(|a, b| a.service == b.service);
+                verdict = services
+                    .try_for_each(|all| follows_preference(all, reader.zone.as_ref()))
+                    .and_then(|()| {
+                        reader.answers.iter().try_for_each(|given| {
+                            knows_its_checks(agent, given, self.truth.is_checked(&given.place(asked.cluster)))
+                        })
+                    });
             }
-            // Those that are missing now were given out until this moment.
-            verdict
-                .and_then(|()| self.compare_gone(asked.cluster, before.iter().chain(&reader.answers), now))
-                .and_then(|()| self.compare_serving(asked.cluster, &reader.answers, now))
-                .and_then(|()| {
-                    let is_calm =
-                        now > self.changed + COMPLETE_AFTER && !doubts_a_crashed_agent(agent, hosts);
-                    let share = is_calm.then(|| zone_share(agent, hosts));
-                    reader
-                        .answers
-                        .chunk_by(|a, b| a.service == b.service)
-                        .try_for_each(|all| follows_preference(all, share))
-                })
+            // Those that are missing now were returned until this moment.
+            let wronged = verdict
+                .and_then(|()| self.compare_gone(asked, before.iter().chain(&reader.answers), now))
+                .and_then(|()| self.compare_serving(asked, reader, &wronged, now))
                 .map_err(|what| (asked.host, self.report(asked.host, &what)))?;
+            self.readers.entry(asked.host).and_modify(|reader| reader.wronged = wronged);
         }
         Ok(())
     }
 
     fn compare_gone<'a>(
         &self,
-        cluster: &str,
+        asked: &JudgedHost<'_>,
         mut answers: impl Iterator<Item = &'a GivenOut>,
         now: Instant,
     ) -> Result<(), String> {
         answers.try_for_each(|given| {
-            let allowed = self.truth.may_give_out(&given.place(cluster), now);
-            allowed.map_err(|why| format!("gives out {given}, {why}"))
+            let place = given.place(asked.cluster);
+            if self.truth.owners(&place).any(|owner| self.faults.separate(asked.host, owner, now)) {
+                return Ok(());
+            }
+            let allowed = self.truth.may_give_out(&place, self.faults.delay(now), now);
+            allowed.map_err(|why| format!("returns {given}, {why}"))
         })
     }
 
-    fn compare_serving(&self, cluster: &str, answers: &[GivenOut], now: Instant) -> Result<(), String> {
-        if now <= self.changed + COMPLETE_AFTER {
-            return Ok(());
-        }
-        for (ServedAddress { service, addr, .. }, doubt) in self.truth.serving(cluster) {
-            let of_service = || answers.iter().filter(|given| given.service == *service);
-            let found = of_service().filter(|given| given.addr == *addr).count();
-            let others_pass = doubt && of_service().any(|given| given.addr != *addr);
-            if found != 1 && !(found == 0 && others_pass) {
-                return Err(format!("gives out {service} at {addr} {found} times: expected once"));
+    /// Returns since when each serving instance has been missing or taken for silent, as long as that is tolerable.
+    fn compare_serving(
+        &self,
+        asked: &JudgedHost<'_>,
+        reader: &AgentAnswers,
+        before: &BTreeMap<ServedAddress, Instant>,
+        now: Instant,
+    ) -> Result<BTreeMap<ServedAddress, Instant>, String> {
+        let mut wronged = BTreeMap::new();
+        let is_known = |owner| {
+            now > reader.started + CATCH_UP_MAX
+                && !self.faults.separate(asked.host, owner, now)
+                && !self.faults.unchecked.contains(&owner)
+        };
+        for (place, _, doubt) in
+            self.truth.serving(asked.cluster, now).filter(|(_, owner, _)| is_known(*owner))
+        {
+            let ServedAddress { service, addr, .. } = place;
+            let of_service = || reader.answers.iter().filter(|given| given.service == *service);
+            let mut found: Vec<_> = of_service().filter(|given| given.addr == *addr).collect();
+            // A host may register one address several times.
+            found.dedup_by_key(|given| given.owner);
+            let (problem, tolerated) = match found[..] {
+                [] | [_] if doubt && of_service().next().is_some() => continue,
+                [one] if !one.is_silent => continue,
+                [_] => (format!("takes {service} at {addr} for silent"), SILENT_MAX),
+                _ => (
+                    format!("returns {service} at {addr} {} times instead of once", found.len()),
+                    Duration::ZERO,
+                ),
+            };
+            let since = before.get(place).copied().unwrap_or(now);
+            if now.since(since) >= tolerated + self.faults.delay(now) {
+                return Err(format!("{problem} since {:?}", since.since_start()));
             }
+            wronged.insert(place.clone(), since);
         }
-        Ok(())
+        Ok(wronged)
     }
 
     fn report(&self, host: HostId, what: &str) -> String {
-        let mut text = format!("{what}\nwhat happened:\n{}\ngiven out there:\n", self.story.join("\n"));
+        let mut text = format!("{what}\nwhat happened:\n{}\nreturned there:\n", self.story.join("\n"));
         for given in self.readers.get(&host).iter().flat_map(|reader| &reader.answers) {
             writeln!(text, "  {given}").expect("a string takes everything");
         }
@@ -241,51 +281,10 @@ fn knows_its_checks(agent: &Agent, given: &GivenOut, is_checked: bool) -> Result
     let is_of = |of: &Option<InstanceId>| of.as_ref().is_none_or(|of| of.as_str() == given.id);
     let checks: Vec<_> = checks.filter(|check| is_of(&check.service_id)).collect();
     if let Some(failed) = checks.iter().find(|check| check.status == CheckStatus::Critical) {
-        return Err(format!("gives out {given}, but knows that its check {} is critical", failed.id));
+        return Err(format!("returns {given}, but knows that its check {} is critical", failed.id));
     }
     if is_checked && checks.iter().all(|check| check.service_id.is_none()) {
-        return Err(format!("gives out {given}, but does not know its checks yet"));
+        return Err(format!("returns {given}, but does not know its checks yet"));
     }
     Ok(())
-}
-
-/// Whether the agent shows a member as silent whose agent is really down. Other hosts are then preferred, until a port check
-/// shows that the host runs.
-fn doubts_a_crashed_agent(agent: &Agent, hosts: &[JudgedHost<'_>]) -> bool {
-    let runs = |key| hosts.iter().filter_map(|host| host.agent).any(|it| it.identity().name.key() == key);
-    agent.members().any(|member| member.silence.is_some() && !runs(member.key))
-}
-
-/// The share of the hosts in the agent's zone, among those that have a zone. `None` if the agent has none. A member whose agent
-/// is down counts as long as it is shown as live, and for the agent's zone: that gives the largest share.
-fn zone_share(agent: &Agent, hosts: &[JudgedHost<'_>]) -> Option<f64> {
-    let own = agent.identity().tags.get("zone")?;
-    let running = hosts.iter().filter_map(|host| host.agent).map(Agent::identity);
-    let running: Vec<_> = running.filter(|it| it.cluster == agent.identity().cluster).collect();
-    let runs = |key| running.iter().any(|it| it.name.key() == key);
-    let down = agent.members().filter(|it| it.status.is_live() && !runs(it.key)).map(|_| own);
-    let zones: Vec<_> = running.iter().filter_map(|it| it.tags.get("zone")).chain(down).collect();
-    Some(zones.iter().filter(|zone| **zone == own).count() as f64 / zones.len() as f64)
-}
-
-/// Fails if an agent prefers the wrong ones among `all` instances of a service. `calm` is the result of [`zone_share`], once
-/// nothing has changed for a while.
-fn follows_preference(all: &[GivenOut], calm: Option<Option<f64>>) -> Result<(), String> {
-    let best = all.iter().map(|it| it.priority).min();
-    let (primaries, standbys): (Vec<_>, Vec<_>) = all.iter().partition(|it| Some(it.priority) == best);
-    if let Some(standby) = standbys.iter().find(|it| it.is_preferred) {
-        return Err(format!("prefers the standby {standby}, although {} passes", primaries[0]));
-    }
-    if !primaries.iter().any(|it| it.is_preferred) {
-        return Err(format!("prefers no instance, although {} passes", primaries[0]));
-    }
-    let Some(hosts) = calm.filter(|_| !primaries.iter().any(|it| it.is_flapping)) else { return Ok(()) };
-    let instances = primaries.iter().filter(|it| it.is_in_zone).count() as f64 / primaries.len() as f64;
-    let is_wrong = |it: &&GivenOut| match hosts {
-        None => !it.is_preferred,
-        Some(hosts) => hosts <= instances && it.is_preferred != it.is_in_zone,
-    };
-    primaries.into_iter().find(is_wrong).map_or(Ok(()), |it| {
-        Err(format!("ranks {it} wrongly for a zone with {hosts:?} of the hosts: {it:?}"))
-    })
 }

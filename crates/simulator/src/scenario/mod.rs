@@ -94,6 +94,7 @@ pub struct Scenario {
     sample_every: Option<Duration>,
     batches_from: Option<Duration>,
     logged: bool,
+    is_judged: bool,
     pub(crate) conditions: Conditions,
     lines: Vec<Line>,
     pub(crate) latencies: Vec<GroupLatency>,
@@ -122,6 +123,7 @@ impl Scenario {
             sample_every: None,
             batches_from: None,
             logged: false,
+            is_judged: false,
             conditions: Conditions::default(),
             lines: Vec::new(),
             latencies: Vec::new(),
@@ -381,6 +383,9 @@ impl Scenario {
         for spec in &self.nodes {
             world.add_host(spec.clone());
         }
+        if self.is_judged {
+            world.judge_answers();
+        }
         world.settle(&self.settled);
         // Foca alone has no catalog that programs could ask.
         if self.mode.membership().is_some() {
@@ -414,6 +419,14 @@ impl Scenario {
             world.verify();
         }
         Report::new(self, world, &actions, converged)
+    }
+
+    /// Ends a run when an agent returns wrong instances; see [`World::judge_answers`].
+    #[doc(hidden)]
+    #[must_use]
+    pub const fn judged(mut self) -> Self {
+        self.is_judged = true;
+        self
     }
 
     /// The time from which convergence is measured.

@@ -3,13 +3,17 @@
 use super::{PlannedEvent, World};
 use crate::HostId;
 use crate::calls::Agents as _;
-use crate::judge::{JudgedHost, LOOK_EVERY};
+use crate::judge::{JudgedHost, LOOK_EVERY, RecentFaults};
 use crate::node::ProcessStage;
 use crate::truth::{DefinedInstance, GoneReason, InstanceState, ServedAddress};
 use std::net::SocketAddr;
+use std::time::Duration;
+
+/// A network with a longer mean latency counts as a fault, because the judge's deadlines are for a LAN.
+const LATENCY_MAX: Duration = Duration::from_millis(10);
 
 impl World {
-    /// From now on, the run ends when an agent gives out an instance that is gone, or keeps one back that serves. The
+    /// From now on, the run ends when an agent returns an instance that is gone, or excludes one that serves. The
     /// table in `docs/internals/simulation-tests.md` has the limits.
     ///
     /// Call it before anything is registered: the judge takes what it finds for new.
@@ -54,18 +58,9 @@ impl World {
             self.judge = Some(judge);
             return;
         }
-        let undefined = |host| {
-            InstanceState::Gone(if self.node(host).changes_cluster {
-                GoneReason::Replaced
-            } else {
-                GoneReason::Withdrawn
-            })
-        };
+        let undefined = |place: &ServedAddress, host, before| self.undefined(place, host, before);
         judge.learn(self.hosts().flat_map(|host| self.defined(host)).collect(), undefined, now);
-        let is_hindered = self.hosts().any(|host| self.engine.host(host).is_hindered());
-        if is_hindered || !self.engine.network.is_whole() {
-            judge.suspend(now);
-        }
+        self.note_faults(&mut judge.faults);
         let verdict = judge.compare(&asked, all, now);
         self.judge = Some(judge);
         if let Err((host, what)) = verdict {
@@ -73,17 +68,61 @@ impl World {
         }
     }
 
+    fn note_faults(&self, faults: &mut RecentFaults) {
+        let (network, conditions) = (&self.engine.network, self.engine.network.conditions());
+        let is_lossy =
+            conditions.loss > 0.0 || conditions.reorder > 0.0 || conditions.latency.mean() > LATENCY_MAX;
+        // Of two agents with one name, one serves only its own host.
+        let has_twin =
+            |host| self.hosts().any(|other| other != host && self.name_of(other) == self.name_of(host));
+        let hindered: Vec<_> =
+            self.hosts().filter(|host| self.engine.host(*host).is_hindered() || has_twin(*host)).collect();
+        faults.unchecked.retain(|host| self.agent(*host).is_none());
+        if hindered.is_empty() && network.is_whole() && !is_lossy {
+            return;
+        }
+        let are_separated = |&(a, b): &(HostId, HostId)| {
+            hindered.contains(&a) || hindered.contains(&b) || network.is_impaired(a, b)
+        };
+        let pairs = || self.hosts().flat_map(|a| self.hosts().map(move |b| (a, b)));
+        faults.note(pairs().filter(are_separated), self.now());
+        let disturbed = pairs().filter(|pair| is_lossy || are_separated(pair)).map(|(_, host)| host);
+        faults.unchecked.extend(disturbed.filter(|host| self.agent(*host).is_none()));
+    }
+
+    fn has_left(&self, host: HostId) -> bool {
+        let node = self.node(host);
+        node.stage == ProcessStage::Leaving || node.stage == ProcessStage::Down && node.left_in == node.runs
+    }
+
+    /// How an instance stands that a host no longer defines at this place. A host can lose its disk or its address while
+    /// its agent is down, and then nobody announces that.
+    fn undefined(&self, place: &ServedAddress, host: HostId, before: InstanceState) -> InstanceState {
+        let node = self.node(host);
+        let was_announced =
+            matches!(before, InstanceState::Gone(GoneReason::Withdrawn | GoneReason::Replaced));
+        if node.changes_cluster {
+            InstanceState::Gone(GoneReason::Replaced)
+        } else if was_announced || self.agent(host).is_some() || self.has_left(host) {
+            InstanceState::Gone(GoneReason::Withdrawn)
+        } else if self.addr(host).ip() == place.addr.ip()
+            && node.programs.listening_since(place.addr.port()).is_some()
+        {
+            InstanceState::Serves { doubt: true }
+        } else {
+            InstanceState::Gone(GoneReason::Unnoticed)
+        }
+    }
+
     /// How the instances stand that are defined on a host.
     fn defined(&self, host: HostId) -> Vec<DefinedInstance> {
         let (node, addr) = (self.node(host), self.addr(host));
-        let has_left = node.stage == ProcessStage::Leaving
-            || node.stage == ProcessStage::Down && node.left_in == node.runs;
         let of_host = if self.engine.host_at(addr) != Some(host) || node.changes_cluster {
             Some(GoneReason::Replaced)
         } else if !node.programs.has_power() {
             Some(GoneReason::Silent)
         } else {
-            has_left.then_some(GoneReason::Withdrawn)
+            self.has_left(host).then_some(GoneReason::Withdrawn)
         };
         let standing = |port, is_healthy: bool, flaps| match of_host {
             Some(gone) => InstanceState::Gone(gone),
