@@ -15,8 +15,6 @@ pub(crate) mod http;
 mod listeners;
 mod log_fields;
 mod logging;
-#[cfg(test)]
-mod lookup_model;
 mod passed;
 mod process;
 mod program;
@@ -26,6 +24,8 @@ mod servers;
 mod shell;
 mod systemd;
 mod templates;
+#[cfg(test)]
+mod tests;
 mod trial;
 mod unix_socket;
 

@@ -8,6 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// Maximum number of services that all templates together may ask about.
 pub(super) const TOPICS_MAX: usize = 10_000;
 
+/// Lets the agent choose the nearest cluster with usable instances.
+const ANY_CLUSTER: &str = "any";
+
 /// One question to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) enum TemplateTopic {
@@ -160,7 +163,7 @@ pub(super) async fn fetch(
     Ok(match topic {
         TemplateTopic::Service(name, selection) => {
             let InstanceSelection { tags, node, passing } = selection.clone();
-            let client = if fails_over { &client.in_cluster(crate::clusters::ANY) } else { client };
+            let client = if fails_over { &client.in_cluster(ANY_CLUSTER) } else { client };
             instances(client, name, &Query { tags, node, passing, near: None }).await?
         }
         TemplateTopic::Services => {

@@ -1,0 +1,3 @@
+//! Tests that use several of the agent's servers together.
+
+mod lookup_model;
