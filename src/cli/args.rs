@@ -104,7 +104,7 @@ pub(super) struct Definition {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) weight: Option<u16>,
 
-    /// Failover priority; the instance is a standby while one with a lower number is passing [default: 0]
+    /// Failover priority; the instance is a standby while one with a lower number is usable [default: 0]
     #[arg(long)]
     pub(super) priority: Option<u16>,
 

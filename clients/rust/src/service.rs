@@ -110,7 +110,7 @@ impl Service {
         self
     }
 
-    /// Makes the instance a standby: it is given out only if none with a lower number passes. The default is 0.
+    /// Makes the instance a standby: it is returned only if none with a lower number is usable. The default is 0.
     #[must_use]
     pub fn priority(self, priority: u16) -> Self {
         self.meta(shoal_types::PRIORITY_KEY, priority.to_string())

@@ -135,6 +135,19 @@ async fn zones_count_for_the_configured_callers_also_in_cached_answers() {
 }
 
 #[tokio::test]
+async fn zone_whose_agents_have_crashed_attracts_no_traffic() {
+    let world = hosts(&["a", "b", "b"], PreferenceSettings::default());
+    (1..=3).for_each(|n| world.service(&format!("n{n}"), web(&n.to_string())));
+    for n in [2, 3] {
+        let open_ports = Some(std::sync::Arc::new([(80, 1)].into()));
+        world.edit(|view| {
+            view.set_member(Member { open_ports, ..member(&format!("n{n}"), n, MemberStatus::Failed) })
+        });
+    }
+    assert_eq!(ask(&world, "ranked").await, "1 2:1:zone 3:1:zone");
+}
+
+#[tokio::test]
 async fn caller_from_any_address_of_the_host_gets_its_zone() {
     let world = two_zones(PreferenceSettings::default());
     world.edit(|view| view.set_host_addresses(["172.17.0.1".parse().unwrap()].into()));

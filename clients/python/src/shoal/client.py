@@ -60,7 +60,7 @@ class Client:
         - `address`: IP address or host name. By default that of this host.
         - `id`: unique on this host. By default the name, so a second instance on this host needs one.
         - `weight`: share of traffic, relative to other instances.
-        - `priority`: above 0 for a standby, which is given out only if no instance with a lower number passes.
+        - `priority`: above 0 for a standby, which is returned only if no instance with a lower number is usable.
         - `all_instances`: callers get every instance of the service, whatever its zone and priority.
         - `ttl`: the instance is critical after this time without a heartbeat, in seconds.
         - `checks`: further checks, which the agent runs, with the fields of `RegisterCheck` in docs/api.md:

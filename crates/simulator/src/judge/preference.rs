@@ -5,7 +5,7 @@
 
 use super::GivenOut;
 use crate::calls::own_zone;
-use crate::model::ServiceLocality;
+use crate::model::{Member, ServiceLocality};
 use crate::view::View;
 
 /// The load of a zone's instances, over the mean, up to which its hosts stay in it.
@@ -23,7 +23,10 @@ impl CallerZone {
     pub(super) fn of(view: &View) -> Option<Self> {
         let zone = Some(own_zone(view)).filter(ServiceLocality::is_known)?;
         let own = view.own_member()?.member.key;
-        let live = view.members().filter(|it| it.member.status.is_live() || it.member.key == own);
+        let runs = |it: &Member| {
+            it.status.is_live() || it.open_ports.as_ref().is_some_and(|ports| !ports.is_empty())
+        };
+        let live = view.members().filter(|it| runs(&it.member) || it.member.key == own);
         let zones: Vec<_> =
             live.map(|it| ServiceLocality::of_node(&it.record)).filter(ServiceLocality::is_known).collect();
         let share = zones.iter().filter(|it| **it == zone).count() as f64 / zones.len() as f64;

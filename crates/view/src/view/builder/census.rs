@@ -13,19 +13,27 @@ use std::sync::Arc;
 pub(super) struct HostCounts {
     live: usize,
     silent: usize,
-    /// Which members are live, or their tags, changed since the zones were counted.
+    /// Which members have callers, or their tags, changed since the zones were counted.
     zones_changed: bool,
+}
+
+/// Whether the applications on a host run. Those next to a crashed agent keep calling their last instances. If they did
+/// not count while the host's instances do, its zone would look idle and attract the traffic of the others.
+fn has_callers(host: &MemberView) -> bool {
+    host.member.status.is_live() || host.member.open_ports.as_ref().is_some_and(|ports| !ports.is_empty())
 }
 
 impl HostCounts {
     pub(super) fn replace(&mut self, before: Option<&MemberView>, after: Option<&MemberView>) {
+        let [located_before, located] =
+            [before, after].map(|it| it.filter(|it| has_callers(it)).map(|it| &it.record.tags));
+        self.zones_changed |= located_before != located;
         let [before, after] = [before, after].map(|it| it.filter(|it| it.member.status.is_live()));
         let silent = |it: Option<&MemberView>| {
             usize::from(it.is_some_and(|it| it.member.silence == Some(Silence::Host)))
         };
         self.live = self.live + usize::from(after.is_some()) - usize::from(before.is_some());
         self.silent = self.silent + silent(after) - silent(before);
-        self.zones_changed |= before.map(|it| &it.record.tags) != after.map(|it| &it.record.tags);
     }
 }
 
@@ -37,8 +45,8 @@ impl ViewBuilder {
         let mut is_new = std::mem::replace(&mut self.next.answering_share, share) != share;
         if std::mem::take(&mut self.hosts.zones_changed) {
             // A host that is leaving still has its callers.
-            let has_callers = |it: &&MemberView| it.member.status.is_live() || it.member.key == self.next.own;
-            let live = self.next.members().map(|it| &**it).filter(has_callers);
+            let counts = |it: &&MemberView| has_callers(it) || it.member.key == self.next.own;
+            let live = self.next.members().map(|it| &**it).filter(counts);
             let own = self.next.own_member();
             let zones = own.and_then(|own| ZoneCensus::of(own, live)).map(Arc::new);
             is_new |= zones != self.next.zones;
