@@ -81,6 +81,8 @@ struct AgentAnswers {
 /// What the judge has to know of a host.
 pub(crate) struct JudgedHost<'a> {
     pub(crate) host: HostId,
+    pub(crate) key: NodeKey,
+    pub(crate) addr: SocketAddr,
     pub(crate) cluster: &'a str,
     pub(crate) run: u64,
     pub(crate) withdraw_max: u8,
@@ -199,7 +201,7 @@ impl Judge {
             // Those that are missing now were returned until this moment.
             let wronged = verdict
                 .and_then(|()| self.compare_gone(asked, before.iter().chain(&reader.answers), now))
-                .and_then(|()| self.compare_serving(asked, reader, &wronged, now))
+                .and_then(|()| self.compare_serving((asked, hosts), reader, &wronged, now))
                 .map_err(|what| (asked.host, self.report(asked.host, &what)))?;
             self.readers.entry(asked.host).and_modify(|reader| reader.wronged = wronged);
         }
@@ -225,16 +227,26 @@ impl Judge {
     /// Returns since when each serving instance has been missing or taken for silent, as long as that is tolerable.
     fn compare_serving(
         &self,
-        asked: &JudgedHost<'_>,
+        (asked, hosts): (&JudgedHost<'_>, &[JudgedHost<'_>]),
         reader: &AgentAnswers,
         before: &BTreeMap<ServedAddress, Instant>,
         now: Instant,
     ) -> Result<BTreeMap<ServedAddress, Instant>, String> {
         let mut wronged = BTreeMap::new();
+        // A host whose contacts are down cannot join, and an agent that is down cannot announce a new address. The oracle
+        // checks that all agents meet after the faults.
+        let may_be_stranger = |owner: HostId| {
+            let owner = &hosts[owner.index()];
+            let has_met = || {
+                asked.agent.and_then(|agent| agent.member(owner.key)).is_some_and(|it| it.addr == owner.addr)
+            };
+            (owner.agent.is_none() || !self.faults.delay(now).is_zero()) && !has_met()
+        };
         let is_known = |owner| {
             now > reader.started + CATCH_UP_MAX
                 && !self.faults.separate(asked.host, owner, now)
                 && !self.faults.unchecked.contains(&owner)
+                && !may_be_stranger(owner)
         };
         for (place, _, doubt) in
             self.truth.serving(asked.cluster, now).filter(|(_, owner, _)| is_known(*owner))

@@ -48,6 +48,8 @@ impl World {
         let now = self.now();
         let asked = self.hosts().map(|host| JudgedHost {
             host,
+            key: self.name_of(host).key(),
+            addr: self.addr(host),
             cluster: &self.node(host).spec.cluster,
             run: self.node(host).runs,
             withdraw_max: self.withdraw_max(host),
