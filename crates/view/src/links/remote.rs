@@ -47,6 +47,8 @@ impl Remote {
         // No node has this key, so readers are on none of the nodes.
         let (mut builder, reader) = ViewBuilder::new(cluster.to_owned(), NodeKey(0), seed);
         builder.set_preference(preference);
+        // Last resorts would never expire here, and would depend on whether this view existed when their node failed.
+        builder.set_withdraw_max(100);
         Self {
             builder,
             reader,
@@ -249,6 +251,16 @@ mod tests {
         let service =
             LinkedService { name, passing: total, warning: 0, critical: 0, weight, tags, instances };
         crate::wire::linked::encode(&service)
+    }
+
+    #[test]
+    fn failed_nodes_leave_no_last_resorts() {
+        let mut remote = Remote::new("eu", PreferenceSettings::default(), 1, Instant::START);
+        let instances = ["n1", "n2", "n3"].map(|node| instance(node, "a", CheckStatus::Passing));
+        remote.apply(&LinkedKey::Service("eu".into(), "web".into()), Some(&service(3, instances.to_vec())));
+        remote.set_stale(true);
+        assert_eq!(seen(&mut remote).len(), 3);
+        assert!(!remote.view().is_last_resort("web"));
     }
 
     fn seen(remote: &mut Remote) -> Vec<(String, String, Health)> {

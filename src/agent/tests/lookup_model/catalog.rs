@@ -233,6 +233,8 @@ impl ModelCluster {
     }
 
     pub(super) fn show(&self, builder: &mut ViewBuilder) {
+        // The only last resorts are those of hosts that have just come back.
+        builder.set_withdraw_max(100);
         self.hosts.iter().for_each(|host| host.show(builder));
         self.instances.iter().for_each(|instance| instance.show(builder));
     }
