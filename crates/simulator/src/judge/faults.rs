@@ -17,6 +17,8 @@ pub(crate) struct RecentFaults {
     between: BTreeMap<(HostId, HostId), Instant>,
     /// Hosts whose agent is down, and whose ports a fault may have kept from being checked. That is tried only once.
     pub(crate) unchecked: BTreeSet<HostId>,
+    /// Hosts that were cut off while they were leaving. Others may take them for crashed.
+    pub(crate) unheard: BTreeSet<HostId>,
 }
 
 impl RecentFaults {
@@ -28,7 +30,8 @@ impl RecentFaults {
 
     /// Whether `host` may know nothing about `owner`.
     pub(super) fn separate(&self, host: HostId, owner: HostId, now: Instant) -> bool {
-        self.between.get(&(host, owner)).is_some_and(|at| now.since(*at) <= RECOVERY)
+        self.unheard.contains(&owner)
+            || self.between.get(&(host, owner)).is_some_and(|at| now.since(*at) <= RECOVERY)
     }
 
     /// How much later than usual hosts may learn of each other that no fault separates. Rumours and accusations pass through

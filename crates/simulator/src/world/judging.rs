@@ -80,6 +80,7 @@ impl World {
         let hindered: Vec<_> =
             self.hosts().filter(|host| self.engine.host(*host).is_hindered() || has_twin(*host)).collect();
         faults.unchecked.retain(|host| self.agent(*host).is_none());
+        faults.unheard.retain(|host| self.has_left(*host));
         if hindered.is_empty() && network.is_whole() && !is_lossy {
             return;
         }
@@ -89,6 +90,10 @@ impl World {
         let pairs = || self.hosts().flat_map(|a| self.hosts().map(move |b| (a, b)));
         faults.note(pairs().filter(are_separated), self.now());
         let disturbed = pairs().filter(|pair| is_lossy || are_separated(pair)).map(|(_, host)| host);
+        let is_cut_off =
+            |host: &HostId| self.hosts().all(|other| other == *host || are_separated(&(other, *host)));
+        let leaving = self.hosts().filter(|host| self.node(*host).stage == ProcessStage::Leaving);
+        faults.unheard.extend(leaving.filter(is_cut_off));
         faults.unchecked.extend(disturbed.filter(|host| self.agent(*host).is_none()));
     }
 
