@@ -203,7 +203,9 @@ impl ModelInstance {
         record.meta.insert("colour".to_owned(), if self.is_blue { "blue" } else { "red" }.to_owned());
         record.meta.insert(PRIORITY_KEY.to_owned(), self.priority.to_string());
         record.meta.insert(ALL_INSTANCES_KEY.to_owned(), self.asks_for_all.to_string());
-        record.set_locality(&self.location.map(Location::locality).unwrap_or_default());
+        // Without a region of its own, an instance would be in that of its host, which has no such zone.
+        let location = self.location.map(|it| Location(it.0, it.1 || self.host.location.0 == "c"));
+        record.set_locality(&location.map(Location::locality).unwrap_or_default());
         let check =
             CheckRecord::new(CheckId::new(record.id.as_str()).unwrap(), Some(record.id.clone()), self.status);
         builder.put_service(key(&self.host.name()), PackedService::new(&record));

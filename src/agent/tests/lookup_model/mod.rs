@@ -4,7 +4,7 @@
 //! the page written a second time, slowly and obviously. Between rounds of requests the catalog changes, so a cache that
 //! outlives a change or a waiter that is not woken shows as a difference too.
 //!
-//! `LOOKUP_SEEDS=250 cargo test -p shoal --lib lookup_model` makes 100,000 requests.
+//! `LOOKUP_SEEDS=250 cargo test -p shoal --lib lookup_model` makes 100,000 requests. `LOOKUP_SEED` is the first seed.
 
 mod catalog;
 mod interfaces;
@@ -22,9 +22,9 @@ const REQUESTS_PER_ROUND: usize = 40;
 
 #[test]
 fn every_interface_returns_what_the_rule_says() {
-    let seeds =
-        std::env::var("LOOKUP_SEEDS").map_or(12, |text| text.parse().expect("LOOKUP_SEEDS is a number"));
-    (0..seeds).for_each(compare);
+    let number = |name: &str| std::env::var(name).ok().map(|text| text.parse::<u64>().expect("is a number"));
+    let first = number("LOOKUP_SEED").unwrap_or(0);
+    (first..first + number("LOOKUP_SEEDS").unwrap_or(12)).for_each(compare);
 }
 
 fn compare(seed: u64) {
