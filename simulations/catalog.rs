@@ -201,7 +201,7 @@ fn flapping_check_is_held_only_while_an_instance_with_the_same_tags_passes() {
         assert_eq!(
             status(&world, hosts[2], hosts[0], "service:pg"),
             Some(expected),
-            "{own:?} beside {other:?}"
+            "{own:?} alongside {other:?}"
         );
     }
 }

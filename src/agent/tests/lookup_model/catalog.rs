@@ -70,7 +70,7 @@ pub(super) struct ModelCluster {
 }
 
 #[derive(Debug)]
-pub(super) struct Catalog {
+pub(super) struct ModelCatalog {
     pub(super) settings: PreferenceSettings,
     pub(super) dns_only_passing: bool,
     pub(super) own: ModelCluster,
@@ -242,7 +242,7 @@ impl ModelCluster {
     }
 }
 
-impl Catalog {
+impl ModelCatalog {
     pub(super) fn draw(rng: &mut SmallRng) -> Self {
         let zone_callers =
             pick(rng, &[ZoneCallers::Local, ZoneCallers::Local, ZoneCallers::All, ZoneCallers::Xds]);
@@ -264,7 +264,7 @@ impl Catalog {
     }
 }
 
-impl fmt::Display for Catalog {
+impl fmt::Display for ModelCatalog {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         writeln!(
             f,

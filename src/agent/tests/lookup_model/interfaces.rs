@@ -1,6 +1,6 @@
 //! Asks an agent through each of its interfaces, and puts the responses into a form that can be compared.
 
-use super::catalog::{AddressKind, Catalog, pick};
+use super::catalog::{AddressKind, ModelCatalog, pick};
 use super::rule::{AskedAddress, AskedClusters, Group, ModelRequest};
 use crate::agent::dns::{self, DnsServer};
 use crate::api::access::Caller;
@@ -56,7 +56,7 @@ impl Interface {
     }
 
     /// A request that this interface can express.
-    pub(super) fn draw_request(self, catalog: &Catalog, rng: &mut SmallRng) -> ModelRequest {
+    pub(super) fn draw_request(self, catalog: &ModelCatalog, rng: &mut SmallRng) -> ModelRequest {
         let local = ModelRequest::of_local_caller(catalog);
         let any = ModelRequest {
             tags: pick(rng, &[vec![], vec![], vec!["x"], vec!["Y"], vec!["x", "y"]]),
@@ -180,7 +180,7 @@ pub(super) struct ServingAgent {
 }
 
 impl ServingAgent {
-    pub(super) fn start(catalog: &Catalog) -> Self {
+    pub(super) fn start(catalog: &ModelCatalog) -> Self {
         let (agent, runtime) = (TestAgent::start(), Runtime::new().unwrap());
         let world = agent.world();
         let (mut linked, reader) = ViewBuilder::new("far".to_owned(), NodeKey(0), 1_000_000);
@@ -214,7 +214,7 @@ impl ServingAgent {
         agent
     }
 
-    pub(super) fn show(&mut self, catalog: &Catalog) {
+    pub(super) fn show(&mut self, catalog: &ModelCatalog) {
         self.agent.world().edit(|builder| catalog.own.show(builder));
         catalog.linked.show(&mut self.linked);
         self.linked.publish();

@@ -10,7 +10,7 @@ mod catalog;
 mod interfaces;
 mod rule;
 
-use catalog::Catalog;
+use catalog::ModelCatalog;
 use interfaces::{Interface, ServingAgent};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -29,7 +29,7 @@ fn every_interface_returns_what_the_rule_says() {
 
 fn compare(seed: u64) {
     let mut rng = SmallRng::seed_from_u64(seed);
-    let mut catalog = Catalog::draw(&mut rng);
+    let mut catalog = ModelCatalog::draw(&mut rng);
     let mut agent = ServingAgent::start(&catalog);
     for round in 0..ROUNDS {
         // The page leaves open which zones a host overflows to, but all interfaces have to agree on them.

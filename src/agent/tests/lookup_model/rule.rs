@@ -1,6 +1,6 @@
 //! The rule of `docs/preference.md`, step by step as the page numbers them. It shares no code with the agent.
 
-use super::catalog::{AddressKind, Catalog, HostState, ModelCluster, ModelInstance};
+use super::catalog::{AddressKind, HostState, ModelCatalog, ModelCluster, ModelInstance};
 use crate::model::CheckStatus;
 use crate::view::ZoneCallers;
 use std::collections::BTreeSet;
@@ -40,7 +40,7 @@ pub(super) struct ModelRequest {
 }
 
 impl ModelRequest {
-    pub(super) fn of_local_caller(catalog: &Catalog) -> Self {
+    pub(super) fn of_local_caller(catalog: &ModelCatalog) -> Self {
         Self { has_zone_preference: catalog.settings.zone_callers != ZoneCallers::Xds, ..Self::default() }
     }
 }
@@ -51,7 +51,7 @@ pub(super) type Group = Vec<(ModelInstance, u16)>;
 type Instances<'a> = Vec<&'a ModelInstance>;
 
 /// The best group. There are several if the caller's zone overflows.
-pub(super) fn groups(catalog: &Catalog, request: &ModelRequest) -> Vec<Group> {
+pub(super) fn groups(catalog: &ModelCatalog, request: &ModelRequest) -> Vec<Group> {
     let of = |cluster| in_cluster(catalog, cluster, request);
     let stays = match request.address {
         AskedAddress::NoName => of(&catalog.own).iter().any(|group| !group.is_empty()),
@@ -90,7 +90,7 @@ fn usable<'a>(cluster: &'a ModelCluster, request: &ModelRequest) -> Instances<'a
     others
 }
 
-fn in_cluster(catalog: &Catalog, cluster: &ModelCluster, request: &ModelRequest) -> Vec<Group> {
+fn in_cluster(catalog: &ModelCatalog, cluster: &ModelCluster, request: &ModelRequest) -> Vec<Group> {
     let applies = !catalog.settings.is_off && !cluster.instances.iter().any(|it| it.asks_for_all);
     let is_whole = applies && !request.only_silence;
     let mut found = usable(cluster, request);
