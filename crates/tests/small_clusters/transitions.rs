@@ -129,3 +129,23 @@ fn old_keyring_does_not_bring_a_replaced_key_back() {
     assert!(!new.merge(&old) && old.merge(&new));
     assert_eq!(old.ids(), [material(2).id()]);
 }
+
+#[test]
+fn key_rotation_waits_for_a_member_that_is_restarting() {
+    use shoal_protocol::model::{KeyringCommand, KeyringError};
+    let mut net = Net::of(0);
+    (1..=3).for_each(|n| start(&mut net, n, ("a", Some(1)), None));
+    net.until(10 * SECOND, Net::see_each_other);
+    net.with(3, |agent, now| agent.announce_restart(now));
+    net.run(SECOND / 10);
+    net.agents.remove(&addr(3));
+    let new = material(2);
+    net.with(1, |agent, now| {
+        agent.change_keyring(&KeyringCommand::Install(new.clone()), now).expect("installs")
+    });
+    net.run(10 * SECOND);
+    net.with(1, |agent, now| {
+        let refused = agent.change_keyring(&KeyringCommand::Use { id: new.id(), force: false }, now);
+        assert!(matches!(refused, Err(KeyringError::Missing { count: 1, .. })), "{refused:?}");
+    });
+}

@@ -7,7 +7,7 @@ use crate::core::keyring::Keyring;
 use crate::core::sealing::Sealing;
 use crate::core::transition::{FormerEnvelope, Transition};
 use crate::model::{
-    EntryKey, Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, NodeKey, NodeRecord,
+    EntryKey, Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, Member, NodeKey, NodeRecord,
 };
 use crate::wire::datagram::frames_of_plain;
 use crate::wire::frame::Digest;
@@ -122,8 +122,9 @@ impl Agent {
     fn members_where(&self, wrong: impl Fn(&[KeyId]) -> bool) -> (usize, String) {
         let mut names = Vec::new();
         let mut count = 0;
-        for key in self.swim.peers().live() {
-            let node = self.node_record(*key);
+        // Unlike SWIM's peers, these include members that have announced a restart. They return with their old keys.
+        for Member { key, .. } in self.members().filter(|it| it.status.is_live() && it.key != self.own) {
+            let node = self.node_record(key);
             let keys = node.as_ref().and_then(NodeRecord::keys).unwrap_or_default();
             if wrong(&keys) {
                 count += 1;
