@@ -266,6 +266,17 @@ async fn renders_the_documented_examples() {
 }
 
 #[tokio::test]
+async fn nginx_example_defines_a_required_upstream_once_with_or_without_instances() {
+    let example = format!("{}/docs/examples/nginx-upstreams.conf.j2", env!("CARGO_MANIFEST_DIR"));
+    for addresses in [&[][..], &["10.0.0.5"]] {
+        let world = World::new("");
+        world.web(addresses);
+        let (_, printed) = world.run(&[&example, "-", "--once"], mpsc::unbounded_channel().1).await;
+        assert_eq!(printed.matches("upstream web {").count(), 1, "{printed}");
+    }
+}
+
+#[tokio::test]
 async fn haproxy_example_keeps_the_proportions_of_weights() {
     let example = format!("{}/docs/examples/haproxy.cfg.j2", env!("CARGO_MANIFEST_DIR"));
     let world = World::new("");
