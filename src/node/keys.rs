@@ -106,9 +106,10 @@ pub(crate) fn advice(missing: &MissingKey, primary: KeyId) -> String {
         );
     }
     format!(
-        "{from} encrypts with key {id}, which this agent does not have: if that host belongs to this cluster, the two \
-         have different key files, or keys were rotated while one was away; on this host, run `shoal keyring \
-         install --key-file FILE` with key {id} in FILE, or add the key to --key-file and run `shoal reload`"
+        "{from} encrypts with key {id}, which this agent does not have: one of the two hosts has the wrong key file, \
+         missed a rotation, or belongs to another cluster; compare `shoal keyring list` with a healthy member, and on \
+         the host that lacks the cluster's key, run `shoal keyring install --key-file FILE`, or add the key to \
+         --key-file and run `shoal reload`; never install an outsider's key in your cluster"
     )
 }
 
