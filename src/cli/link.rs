@@ -66,6 +66,9 @@ impl ClusterFlag {
         }
         if let (ANY, Some(service)) = (name, service) {
             let Some(nearest) = client.nearest_cluster_for(service, query, port).await? else {
+                for link in client.links().await?.iter().filter(|link| !link.is_heard) {
+                    output.note(format_args!("cluster {} is not responding ({})", link.cluster, state(link)));
+                }
                 return Ok(client);
             };
             output.note(format_args!("from cluster {nearest}"));
