@@ -2,16 +2,19 @@
 //!
 //! This module keeps no state. It works on a [`LocalState`] that the caller owns. So the caller can try a
 //! command on a copy, and save the result before the agent applies it. The module does not know gossip;
-//! [`super::Agent`] turns the differences into catalog entries.
+//! [`super::Agent`] turns the differences into catalog entries. The module `holders` has the rules for instances that
+//! processes hold.
 
 mod files;
+#[doc(hidden)]
+pub mod holders;
 
 pub use crate::model::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 pub use files::taken_from_callers;
 
 use crate::model::{
-    CheckDefinition, CheckId, CheckKind, CheckStatus, EntryKey, InstanceId, Instant, LocalCheck,
-    LocalCommand, LocalError, LocalState, OUTPUT_BYTES_MAX, ServiceDefinition, captured_output,
+    CheckDefinition, CheckId, CheckKind, CheckStatus, DismissalCause, EntryKey, InstanceId, Instant,
+    LocalCheck, LocalCommand, LocalError, LocalState, OUTPUT_BYTES_MAX, ServiceDefinition, captured_output,
     shorten_output,
 };
 use std::sync::Arc;
@@ -26,6 +29,11 @@ const SERVICE_REASON: &str = "The service is in maintenance; no reason was given
 /// Applies `command` to `state`. On an error `state` is unchanged. Record sizes and entry counts are not
 /// checked here, but by [`super::Agent::check`].
 pub fn apply(state: &mut LocalState, command: &LocalCommand, now: Instant) -> Result<(), LocalError> {
+    holders::apply_to_held(state, command, now).unwrap_or_else(|| apply_to_unheld(state, command, now))
+}
+
+/// Applies `command` without regard to holders.
+fn apply_to_unheld(state: &mut LocalState, command: &LocalCommand, now: Instant) -> Result<(), LocalError> {
     match command {
         LocalCommand::RegisterService { definition, replace_existing_checks } => {
             definition.checks.iter().try_for_each(|check| may_have(state, check))?;
@@ -46,9 +54,8 @@ pub fn apply(state: &mut LocalState, command: &LocalCommand, now: Instant) -> Re
             if !state.services.contains_key(id) {
                 return Err(LocalError::UnknownService(id.to_string()));
             }
-            let check = format!("{SERVICE_MAINTENANCE_PREFIX}{id}");
             let reason = if reason.is_empty() { SERVICE_REASON } else { reason };
-            maintenance(state, &check, "Service Maintenance Mode", Some(id.clone()), *enable, reason, now);
+            service_maintenance(state, id, enable.then_some(reason), now);
             Ok(())
         }
         LocalCommand::NodeMaintenance { enable, reason } => {
@@ -193,6 +200,7 @@ pub(super) fn finding(
         let output = shorten_output(output, FINDING_BYTES_MAX);
         let updated = with_status(check, status, Arc::from(output), None, now);
         state.checks.put(updated);
+        holders::after_result(state, id, now);
     }
 }
 
@@ -211,6 +219,15 @@ fn with_status(
 ) -> LocalCheck {
     let critical_since = (status == CheckStatus::Critical).then(|| check.critical_since.unwrap_or(now));
     LocalCheck { definition: Arc::clone(&check.definition), status, output, deadline, critical_since }
+}
+
+/// Puts an instance into maintenance for a reason, or takes it out with `None`.
+fn service_maintenance(state: &mut LocalState, id: &InstanceId, reason: Option<&str>, now: Instant) {
+    let check = format!("{SERVICE_MAINTENANCE_PREFIX}{id}");
+    if state.checks.get(check.as_str()).map(|known| known.definition.notes.as_str()) != reason {
+        let (name, owner) = ("Service Maintenance Mode", Some(id.clone()));
+        maintenance(state, &check, name, owner, reason.is_some(), reason.unwrap_or_default(), now);
+    }
 }
 
 fn maintenance(
@@ -250,14 +267,27 @@ fn ttl_of(definition: &CheckDefinition) -> Option<Duration> {
 
 /// When [`expire`] next has something to do.
 pub fn next_deadline(state: &LocalState) -> Option<Instant> {
-    state.checks.next_due().map(|(at, _)| at)
+    let lapse = state.holdings().next_lapse().map(|(at, _)| *at);
+    state.checks.next_due().map(|(at, _)| at).into_iter().chain(lapse).min()
+}
+
+/// Lets no TTL expire for the time `grace`, or for the TTL itself if that is shorter.
+pub(super) fn postpone_expiry(state: &mut LocalState, grace: Duration, now: Instant) {
+    holders::postpone(state, grace, now);
+    let postponed = |check: &Arc<LocalCheck>| {
+        let earliest = now + grace.min(ttl_of(&check.definition)?);
+        (check.deadline? < earliest).then(|| LocalCheck { deadline: Some(earliest), ..(**check).clone() })
+    };
+    for check in state.checks.values().filter_map(postponed).collect::<Vec<_>>() {
+        state.checks.put(check);
+    }
 }
 
 /// Marks expired TTL checks critical, and removes instances that have been critical for as long as their
 /// checks allow. An instance of a definition file is only suspended: its checks go on, and it returns when they
 /// pass. Returns whether anything changed.
 pub fn expire(state: &mut LocalState, now: Instant) -> bool {
-    let mut changed = false;
+    let mut changed = holders::expire(state, now);
     // Each iteration removes a deadline: an expired check has none, and a removed check is gone.
     while let Some((_, check)) = state.checks.next_due().filter(|(at, _)| *at <= now) {
         let check = Arc::clone(check);
@@ -276,6 +306,7 @@ pub fn expire(state: &mut LocalState, now: Instant) -> bool {
             if is_in_file {
                 state.checks.suspend(instance);
             } else {
+                holders::dismiss(state, instance, DismissalCause::CriticalTooLong, now);
                 // The instance exists, so its checks are removed with it.
                 deregister_service(state, instance).ok();
                 remove_check(state, &check.definition.id);

@@ -44,6 +44,8 @@ pub(super) struct RegistrationDelta {
     pub(super) follows: Vec<Follows>,
     /// What alias checks of this host have to look at.
     pub(super) for_aliases: Changed,
+    /// Whether facts about holders have changed, which no entry may show.
+    pub(super) has_new_facts: bool,
 }
 
 impl Registrations {
@@ -100,7 +102,9 @@ impl Registrations {
     pub(super) fn replace(&mut self, after: LocalState, config: &Config, now: Instant) -> RegistrationDelta {
         let before = std::mem::replace(&mut self.state, after);
         self.expires_at = local::next_deadline(&self.state);
-        let mut changes = RegistrationDelta::default();
+        let (old, new) = (before.holdings(), self.state.holdings());
+        let has_new_facts = old.lacks_facts_of(new) || old.ended_in(new).next().is_some();
+        let mut changes = RegistrationDelta { has_new_facts, ..RegistrationDelta::default() };
         let of = &mut changes.for_aliases.of;
         for item in before.services.diff(&self.state.services) {
             changes.entries.push(EntryKey::Service(changed_key(&item).clone()));
@@ -120,7 +124,14 @@ impl Registrations {
                     if old.status != new.status || old.counts() != new.counts() || retold {
                         of.insert(new.definition.service_id.clone());
                     }
-                    self.damping.note(id, old.status, new.status, config, now);
+                    // A deployment is no flap: the history of a check is that of one process.
+                    let owner = new.definition.service_id.as_ref();
+                    let holder = |state: &LocalState| state.holdings().get(owner?.as_str())?.shown;
+                    if holder(&before) == holder(&self.state) {
+                        self.damping.note(id, old.status, new.status, config, now);
+                    } else {
+                        self.damping.forget(id);
+                    }
                     if self.schedule.put(new, now) {
                         changes.ended_runs.push((*id).clone());
                     }

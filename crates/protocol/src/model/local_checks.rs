@@ -1,4 +1,4 @@
-use super::{CheckId, CheckStatus, InstanceId, Instant, LocalCheck};
+use super::{CheckId, CheckStatus, Holdings, InstanceId, Instant, LocalCheck};
 use imbl::{OrdMap, OrdSet};
 use std::ops::Deref;
 use std::sync::Arc;
@@ -12,6 +12,8 @@ pub struct LocalChecks {
     by_owner: OrdMap<Option<InstanceId>, OrdSet<CheckId>>,
     /// Instances that other nodes do not see until their checks pass; see [`Self::suspend`].
     suspended: OrdSet<InstanceId>,
+    /// The facts from which some checks are derived. They are here because [`super::LocalState`] cannot get a field.
+    pub(super) holdings: Holdings,
 }
 
 impl Deref for LocalChecks {
@@ -107,7 +109,9 @@ impl LocalChecks {
 
     /// Whether `self` is a clone of `other`, without comparing the contents.
     pub(crate) fn is_clone_of(&self, other: &Self) -> bool {
-        self.table.ptr_eq(&other.table) && self.suspended.ptr_eq(&other.suspended)
+        self.table.ptr_eq(&other.table)
+            && self.suspended.ptr_eq(&other.suspended)
+            && self.holdings.is_clone_of(&other.holdings)
     }
 
     /// The next time at which a check changes without a new result. A check of a suspended instance does not remove it

@@ -1,8 +1,8 @@
 //! The registrations of this host: their state, and the commands that change them.
 
 use super::{
-    CheckDefinition, CheckId, CheckKind, CheckStatus, EntryKey, InstanceId, Instant, LocalChecks,
-    ServiceDefinition, ServiceRecord,
+    CheckDefinition, CheckId, CheckKind, CheckStatus, EntryKey, Holdings, InstanceId, Instant, LocalChecks,
+    ServiceDefinition, ServiceName, ServiceRecord,
 };
 use imbl::{OrdMap, OrdSet};
 use std::sync::Arc;
@@ -77,6 +77,36 @@ pub struct LocalState {
 }
 
 impl LocalState {
+    /// The definitions, holders and orders from which held instances are derived.
+    #[doc(hidden)]
+    pub const fn holdings(&self) -> &Holdings {
+        &self.checks.holdings
+    }
+
+    pub(crate) const fn holdings_mut(&mut self) -> &mut Holdings {
+        &mut self.checks.holdings
+    }
+
+    /// The service to which an id belongs, also while it has no instance.
+    #[doc(hidden)]
+    pub fn service_of(&self, id: &str) -> Option<&ServiceName> {
+        let held = || self.holdings().get(id).map(|holding| &*holding.last);
+        let in_files =
+            || self.holdings().file_services().iter().map(|it| &it.service).find(|it| it.id.as_str() == id);
+        self.services
+            .get(id)
+            .map(|record| &**record)
+            .or_else(held)
+            .or_else(in_files)
+            .map(|record| &record.name)
+    }
+
+    /// Whether a check belongs to the node or to an instance, and not to a holder in reserve.
+    #[doc(hidden)]
+    pub fn is_listed(&self, check: &LocalCheck) -> bool {
+        check.definition.service_id.as_ref().is_none_or(|id| self.services.contains_key(id))
+    }
+
     /// Whether `self` is a clone of `other`, without comparing the contents.
     pub fn is_clone_of(&self, other: &Self) -> bool {
         self.services.ptr_eq(&other.services)

@@ -9,6 +9,8 @@ mod cluster_part;
 mod coordinate;
 mod duration;
 mod encoding;
+mod holder_commands;
+mod holdings;
 #[cfg(feature = "http-checks")]
 mod http_url;
 mod ids;
@@ -37,6 +39,15 @@ pub use cluster_part::ClusterPart;
 pub use coordinate::{COORDINATE_DIMENSIONS, Coordinate, Rtt};
 pub use duration::{DURATION_WANT, parse_duration, show_duration};
 pub use encoding::{EncodingError, read_text};
+#[doc(hidden)]
+pub use holder_commands::{
+    HolderClaim, HolderCommand, HolderError, HolderReceipt, HolderRole, HolderStanding,
+};
+#[doc(hidden)]
+pub use holdings::{
+    DefinedCheck, DerivedCheck, Dismissal, DismissalCause, Holder, HolderPhase, HolderTraits, Holding,
+    Holdings,
+};
 #[cfg(feature = "http-checks")]
 pub use http_url::parse_http_url;
 pub use ids::{

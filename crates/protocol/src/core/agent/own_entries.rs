@@ -10,8 +10,9 @@ use crate::core::gossip::rumours::Age;
 use crate::core::local;
 use crate::core::registrations::Follows;
 use crate::model::{
-    CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Extensions, Instant, LocalCheck, LocalCommand,
-    LocalError, LocalState, NodeRecord, ServiceRecord, Version, shorten_output, without_passwords,
+    CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Extensions, HolderCommand, HolderError, Instant,
+    LocalCheck, LocalCommand, LocalError, LocalState, NodeRecord, ServiceRecord, Version, shorten_output,
+    without_passwords,
 };
 use crate::wire::frame::{Head, Record};
 use crate::wire::large::{self, Split};
@@ -20,6 +21,7 @@ use bytes::Bytes;
 use imbl::ordmap::DiffItem;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// Bytes of a check's output that are sent with a change of its status.
 const OUTPUT_BYTES_SPREAD: usize = 512;
@@ -42,10 +44,31 @@ impl Agent {
         }
         let mut after = state.clone();
         local::apply(&mut after, command, now)?;
-        let more_parts = self.validate_sizes(state, &after)?;
-        let (have, max) = (self.entries_with(state), self.config.max_entries_per_node);
-        if self.entries_with(&after) + more_parts > max.max(have) {
-            return Err(LocalError::TooManyEntries { have, max });
+        self.validate_limits(state, &after)?;
+        Ok(after)
+    }
+
+    /// Like [`Self::dry_run`], for the command of a holder.
+    #[doc(hidden)]
+    pub fn dry_run_holder(
+        &self,
+        state: &LocalState,
+        command: &HolderCommand,
+        now: Instant,
+    ) -> Result<LocalState, HolderError> {
+        if !self.serves_host() {
+            return Err(LocalError::Leaving.into());
+        }
+        let mut after = state.clone();
+        local::holders::apply(&mut after, command, now)?;
+        match command {
+            // A holder is validated once, in the state in which it takes the most. Its later steps must not fail.
+            HolderCommand::Claim(claim) if state.holdings().of_holder(claim.number).is_none() => {
+                self.validate_limits(state, &after)?;
+                self.validate_limits(state, &local::holders::showing(&after, claim.number, now))?;
+            }
+            HolderCommand::Earlier(_) => self.validate_limits(state, &after)?,
+            HolderCommand::Claim(_) | HolderCommand::Release(_) => {}
         }
         Ok(after)
     }
@@ -65,7 +88,7 @@ impl Agent {
     /// large services count as well.
     pub(super) fn entries_with(&self, state: &LocalState) -> usize {
         let other = self.catalog.owner(self.own).map_or(0, Owner::other_count);
-        state.services.len() + state.checks.len() + other
+        state.services.len() + state.checks.len() + state.holdings().entries() + other
     }
 
     /// Applies a command to this host's registrations.
@@ -121,6 +144,14 @@ impl Agent {
     }
 
     // ---- time
+
+    /// The process did not run for the time `stall`. Heartbeats that were sent meanwhile get as long to arrive.
+    #[doc(hidden)]
+    pub fn handle_stall(&mut self, stall: Duration, now: Instant) {
+        let mut after = self.registrations.state().clone();
+        local::postpone_expiry(&mut after, stall, now);
+        self.set_local(after, now);
+    }
 
     pub(super) fn run_local(&mut self, now: Instant) {
         let mut told = false;
@@ -190,13 +221,13 @@ impl Agent {
         for id in changes.ended_runs {
             self.events.push_back(Event::ProbeEnded(id));
         }
-        if changes.entries.is_empty() {
+        if changes.entries.is_empty() && !changes.has_new_facts {
             return;
         }
         self.watch_others(changes.follows);
         // A heartbeat that only moves its deadline does not concern other nodes, and is not worth a write to
         // disk.
-        let mut told = false;
+        let mut told = changes.has_new_facts;
         for key in changes.entries {
             told |= self.publish(&key, now);
             if let EntryKey::Check(id) = &key {
@@ -349,8 +380,9 @@ impl Agent {
 
     /// A check of this host, unless it is not to be published.
     fn shown_check(&self, id: &CheckId) -> Option<&LocalCheck> {
-        let checks = &self.registrations.state().checks;
-        let check = checks.get(id).filter(|check| check.counts())?;
+        let state = self.registrations.state();
+        let checks = &state.checks;
+        let check = checks.get(id).filter(|check| check.counts() && state.is_listed(check))?;
         let instance = check.definition.service_id.as_ref();
         instance.is_none_or(|id| !checks.suspended().contains(id)).then_some(&**check)
     }
@@ -385,6 +417,15 @@ impl Agent {
     }
 
     // ---- limits
+
+    fn validate_limits(&self, before: &LocalState, after: &LocalState) -> Result<(), LocalError> {
+        let more_parts = self.validate_sizes(before, after)?;
+        let (have, max) = (self.entries_with(before), self.config.max_entries_per_node);
+        if self.entries_with(after) + more_parts > max.max(have) {
+            return Err(LocalError::TooManyEntries { have, max });
+        }
+        Ok(())
+    }
 
     /// Checks the sizes of new and changed records. Returns how many parts of large services they add.
     fn validate_sizes(&self, before: &LocalState, after: &LocalState) -> Result<usize, LocalError> {

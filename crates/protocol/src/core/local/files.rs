@@ -3,10 +3,10 @@
 //! The state remembers which entries came from files, also across restarts, so a later reading knows what it
 //! may remove. All files are one command: it is tried as a whole before anything changes.
 
-use super::{checks_of, deregister_service, put_check, remove_check};
+use super::{checks_of, deregister_service, may_have, put_check, remove_check};
 use crate::model::{
-    CheckDefinition, CheckId, CheckStatus, EntryKey, FileDefinitions, InstanceId, Instant, LocalCheck,
-    LocalError, LocalState, ServiceDefinition,
+    CheckDefinition, CheckId, CheckStatus, EntryKey, FileDefinitions, Holding, InstanceId, Instant,
+    LocalCheck, LocalError, LocalState, ServiceDefinition,
 };
 use imbl::OrdSet;
 use std::sync::Arc;
@@ -53,6 +53,22 @@ pub(super) fn take(state: &mut LocalState, files: &FileDefinitions, now: Instant
     after.from_files = wanted;
     *state = after;
     Ok(())
+}
+
+/// Registers an instance of the files again that an operator has deregistered.
+pub(super) fn revive(state: &mut LocalState, id: &InstanceId, now: Instant) {
+    let defined = state.holdings().file_services().iter().find(|it| it.service.id == *id);
+    let is_possible = |it: &&ServiceDefinition| it.checks.iter().all(|check| may_have(state, check).is_ok());
+    let Some(definition) = defined.filter(|_| !state.services.contains_key(id)).filter(is_possible) else {
+        return;
+    };
+    let files = FileDefinitions { services: vec![definition.clone()], checks: Vec::new() };
+    take_service(state, &files.services[0], false, now);
+    state.from_files.extend(keys_of(&files));
+    if let Some(holding) = state.holdings().get(id.as_str()).cloned() {
+        let definition = state.services.get(id).cloned();
+        state.holdings_mut().set(id, Some(Holding { definition, ..holding }));
+    }
 }
 
 /// Finds a check that callers registered for another instance than the files do. Returns it with that

@@ -1,0 +1,109 @@
+//! Chooses the instance of a holder that names no id.
+//!
+//! The same command finds its instance again by address and port. Otherwise it gets the id NAME, or NAME-PORT if
+//! another instance needs that one.
+
+use super::earlier::holding_of;
+use crate::core::local::ttl_of;
+use crate::model::{
+    HolderClaim, HolderError, HolderPhase, Holding, InstanceId, LocalState, ServiceName, ServiceRecord,
+};
+use std::collections::BTreeSet;
+
+/// The instance for a holder.
+pub(super) struct InstanceChoice {
+    pub(super) id: InstanceId,
+    /// The id to which its present holders have to move first.
+    pub(super) displaces_to: Option<InstanceId>,
+}
+
+pub(super) fn choose(state: &LocalState, claim: &HolderClaim) -> Result<InstanceChoice, HolderError> {
+    let service = &claim.service.service;
+    let plain = |id: &InstanceId| Ok(InstanceChoice { id: id.clone(), displaces_to: None });
+    let is_own = |id: &InstanceId| holding_of(state, id).is_some_and(|it| has_place(state, id, &it, service));
+    if let Some(receipt) = &claim.receipt {
+        // While the agent did not know the holder, it may have given the id to another port.
+        if !claim.chooses_id || claim.attaches || is_free(state, &receipt.id) || is_own(&receipt.id) {
+            return plain(&receipt.id);
+        }
+    }
+    if !claim.chooses_id {
+        return plain(&service.id);
+    }
+    let named = instances_of(state, &service.name);
+    if claim.attaches {
+        let mut defined = named.into_iter().filter(|id| is_described(state, id));
+        return match (defined.next(), defined.next()) {
+            _ if is_described(state, &service.id) => plain(&service.id),
+            (Some(_), Some(_)) => Err(HolderError::Ambiguous(service.name.clone())),
+            (only, _) => plain(only.unwrap_or(&service.id)),
+        };
+    }
+    if let Some(id) = named.into_iter().find(|id| is_own(id)) {
+        return plain(id);
+    }
+    for id in std::iter::once(service.id.clone()).chain(with_port(service)) {
+        if is_free(state, &id) {
+            return plain(&id);
+        }
+        if let Some(choice) = take_over(state, id, service) {
+            return Ok(choice);
+        }
+    }
+    Err(HolderError::NoFreeId(service.name.clone()))
+}
+
+pub(super) fn is_same_name(one: &ServiceName, other: &ServiceName) -> bool {
+    one.as_str().eq_ignore_ascii_case(other.as_str())
+}
+
+/// The ids that belong to a service, including those without an instance at the moment.
+fn instances_of<'a>(state: &'a LocalState, name: &ServiceName) -> BTreeSet<&'a InstanceId> {
+    let held = state.holdings().iter().map(|(id, holding)| (id, &*holding.last));
+    let in_files = state.holdings().file_services().iter().map(|it| (&it.service.id, &it.service));
+    let all = state.services.iter().map(|(id, record)| (id, &**record)).chain(held).chain(in_files);
+    all.filter(|(_, record)| is_same_name(&record.name, name)).map(|(id, _)| id).collect()
+}
+
+/// Whether there is an instance with this id, or a file has one.
+fn is_described(state: &LocalState, id: &InstanceId) -> bool {
+    state.services.contains_key(id) || state.holdings().file_services().iter().any(|it| it.service.id == *id)
+}
+
+fn is_free(state: &LocalState, id: &InstanceId) -> bool {
+    !is_described(state, id) && state.holdings().get(id.as_str()).is_none()
+}
+
+/// Whether a holder that describes `service` belongs to this instance. A definition has to expect heartbeats for that.
+fn has_place(state: &LocalState, id: &InstanceId, holding: &Holding, service: &ServiceRecord) -> bool {
+    let place = (service.address.as_str(), service.port);
+    let expects_heartbeats = || state.checks.of(Some(id)).any(|check| ttl_of(&check.definition).is_some());
+    is_same_name(&holding.last.name, &service.name)
+        && match &holding.definition {
+            Some(defined) => (defined.address.as_str(), defined.port) == place && expects_heartbeats(),
+            None if holding.holders.is_empty() => (holding.last.address.as_str(), holding.last.port) == place,
+            None => holding.holders.iter().any(|holder| holding.place_of(holder) == place),
+        }
+}
+
+fn with_port(service: &ServiceRecord) -> Option<InstanceId> {
+    InstanceId::new(format!("{}-{}", service.name, service.port)).ok().filter(|_| service.port != 0)
+}
+
+/// An instance that serves nobody leaves its id to the next holder, unless an operator's order refers to the id.
+fn take_over(state: &LocalState, id: InstanceId, service: &ServiceRecord) -> Option<InstanceChoice> {
+    let holding = holding_of(state, &id)?;
+    let mut live = holding.holders.iter().filter(|holder| holder.is_live()).peekable();
+    if holding.definition.is_some()
+        || holding.maintenance.is_some()
+        || !is_same_name(&holding.last.name, &service.name)
+    {
+        return None;
+    }
+    if live.peek().is_none() {
+        return Some(InstanceChoice { id, displaces_to: None });
+    }
+    let can_move = live.all(|holder| holder.phase == HolderPhase::Starting && holder.traits.has_chosen_id);
+    let other = with_port(&holding.last).filter(|other| can_move && is_free(state, other))?;
+    Some(InstanceChoice { id, displaces_to: Some(other) })
+}
