@@ -4,7 +4,7 @@
 //! every endpoint, blocking query and event stream works for it without knowing.
 
 use super::lookups::{self, HealthListing};
-use super::query::{QueryString, ReadOptions, WaitLimits};
+use super::query::{QueryString, ReadOptions, WaitLimits, check_datacenter};
 use super::reply::{Failure, HandlerResult, json};
 use super::route::{ApiEndpoint, Call};
 use super::topics::{IndexScope, TopicSubscription};
@@ -60,6 +60,11 @@ fn part_of(endpoint: ApiEndpoint, id: &str) -> Option<Option<ClusterPart>> {
     }
 }
 
+const fn is_shoals_own(endpoint: ApiEndpoint) -> bool {
+    use ApiEndpoint::{ShoalChanges, ShoalMembers, ShoalTroubles, ShoalWatch};
+    matches!(endpoint, ShoalChanges | ShoalMembers | ShoalTroubles | ShoalWatch)
+}
+
 /// What answers a request.
 pub(super) struct AskedCluster {
     pub(super) app: Arc<App>,
@@ -96,8 +101,11 @@ impl App {
             let query = query.with("datacenter", &app.info.datacenter).with("index", "0");
             return Ok(AskedCluster { app, query, is_anywhere: true });
         }
-        // The handler refuses names of unknown clusters.
         if !is_linked {
+            // Consul's endpoints refuse unknown clusters themselves, after their other parameters.
+            if name != ANY && is_shoals_own(endpoint) {
+                check_datacenter(&query, &self.info.datacenter)?;
+            }
             return here(self, query);
         }
         here(self.of_cluster(name, part).await?, query)

@@ -114,6 +114,11 @@ impl NodeLinks {
                     let error = RequestError::UnknownCluster(waiting.cluster);
                     answered.push((waiting.reply, Err(error)));
                 }
+                Some(_) if self.links.awaits_first_contact(&waiting.cluster, now) => {
+                    let error =
+                        RequestError::Busy("the linked cluster has not responded since this agent started");
+                    answered.push((waiting.reply, Err(error)));
+                }
                 Some((reader, is_whole)) if is_whole || waiting.until <= now => {
                     answered.push((waiting.reply, Ok(reader)));
                 }

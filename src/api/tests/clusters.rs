@@ -49,6 +49,15 @@ fn world() -> (World, ViewBuilder) {
 }
 
 #[tokio::test]
+async fn no_read_of_an_unknown_cluster_is_answered_from_this_one() {
+    let (world, _eu) = world();
+    for path in ["watch", "changes", "members", "troubles"] {
+        let answer = world.get(&format!("/v1/shoal/{path}?dc=mars")).await;
+        assert_eq!((answer.status, answer.body.as_str()), (500, "No path to datacenter"), "{path}");
+    }
+}
+
+#[tokio::test]
 async fn reads_with_dc_come_from_the_linked_cluster() {
     let (world, _eu) = world();
     let found = world.get("/v1/health/service/web?dc=eu").await;

@@ -57,6 +57,8 @@ use std::time::Duration;
 
 /// How long after its start a host waits for the others of its cluster before it speaks for it.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
+/// How long after its start an agent takes a linked cluster without content for one that has not been imported yet.
+const FIRST_IMPORT_MAX: Duration = Duration::from_secs(30);
 /// Time between two looks at everything that depends on time alone.
 const TICK: Duration = Duration::from_secs(1);
 /// Time after which all members know that a host can speak.
@@ -353,7 +355,19 @@ impl Links {
                 self.members_changed |= self.reads.insert(read, now).is_none();
             }
         }
+        // A restarted speaker hears the other cluster a moment before it has its services.
+        is_whole &= !remote.is_empty() || now.since(self.started) >= FIRST_IMPORT_MAX;
         Some((remote.reader(), is_whole))
+    }
+
+    /// Whether this agent has just started and knows nothing about the linked `cluster` yet. An empty answer would then
+    /// make callers drop instances that they had before the restart.
+    #[doc(hidden)]
+    pub fn awaits_first_contact(&self, cluster: &str, now: Instant) -> bool {
+        let is_unheard = |it: &LinkedCluster| it.name == cluster && it.silent_since_unix_ms.is_some();
+        now.since(self.started) < FIRST_IMPORT_MAX
+            && self.clusters.iter().any(is_unheard)
+            && self.remotes.get(cluster).is_none_or(Remote::is_empty)
     }
 
     // ---- keeping everything in step

@@ -82,6 +82,11 @@ impl Remote {
         self.builder.publish();
     }
 
+    /// Whether nothing about the cluster has arrived.
+    pub(super) fn is_empty(&self) -> bool {
+        self.entries.is_empty()
+    }
+
     /// Whether the published view has all of `part` that the cluster has.
     pub(super) fn has_whole(&self, part: &ClusterPart) -> bool {
         match part {
