@@ -49,7 +49,8 @@ const RANKS_CHANGED: &str = "ranks-changed";
     Runs of CMD never overlap: changes that arrive during a run form the next batch. If CMD fails, its\n\
     exit status is printed and the watch continues. SIGINT, SIGTERM and SIGHUP are forwarded to a\n\
     running CMD; the watch then waits for it and exits with status 0. A second signal kills CMD.\n\n\
-    Examples:\n  shoal watch web\n  shoal watch web -q --exec 'shoal resolve web >peers.new && mv peers.new peers'\n  \
+    To keep a file up to date, use `shoal render` instead.\n\n\
+    Examples:\n  shoal watch web\n  shoal watch web -q --exec 'systemctl reload my-app'\n  \
     shoal watch -q --debounce 1s --max-wait 10s --exec 'jq -r .kind | sort | uniq -c | mail -s changes ops'")]
 pub struct Watch {
     /// Watch only this service

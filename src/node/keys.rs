@@ -106,10 +106,10 @@ pub(crate) fn advice(missing: &MissingKey, primary: KeyId) -> String {
         );
     }
     format!(
-        "{from} encrypts with key {id}, which this agent does not have: one of the two hosts has the wrong key file, \
-         missed a rotation, or belongs to another cluster; compare `shoal keyring list` with a healthy member, and on \
-         the host that lacks the cluster's key, run `shoal keyring install --key-file FILE`, or add the key to \
-         --key-file and run `shoal reload`; never install an outsider's key in your cluster"
+        "{from} encrypts with key {id}, which this agent does not have: compare `shoal keyring list` on both hosts with \
+         a healthy member; on a host that missed a rotation, run `shoal keyring install --key-file FILE` with the \
+         cluster's key; for a host that started with the wrong key file, follow docs/troubleshooting.md; never install \
+         an outsider's key in your cluster"
     )
 }
 
