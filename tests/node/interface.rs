@@ -253,6 +253,30 @@ async fn node_is_a_member_like_an_agent() {
     assert_eq!(soon("the node's service", found).await.node, "node");
 }
 
+#[tokio::test]
+async fn every_message_that_broadcast_accepts_reaches_the_sender() {
+    let cluster = Cluster::start(1).await.unwrap();
+    let (node, mut lines) = (cluster.node(0), cluster.node(0).subscribe("line"));
+    for number in 0..4_096 {
+        node.broadcast("line", "").unwrap();
+        let message = soon("the message", lines.next()).await.unwrap();
+        assert_eq!((message.number, message.is_after_gap), (Some(number), false));
+    }
+    let refusal = node.broadcast("line", "").expect_err("is over the limit").to_string();
+    assert!(refusal.contains("more than 4096 user events within a minute"), "{refusal}");
+}
+
+#[tokio::test]
+async fn messages_that_were_accepted_just_before_a_leave_arrive() {
+    let cluster = Cluster::start(2).await.unwrap();
+    let mut lines = cluster.node(1).subscribe("line");
+    (0..100).for_each(|_| cluster.node(0).broadcast("line", "").unwrap());
+    cluster.node(0).leave(PATIENCE).await.unwrap();
+    for number in 0..100 {
+        assert_eq!(soon("the message", lines.next()).await.unwrap().number, Some(number));
+    }
+}
+
 #[tokio::test(flavor = "multi_thread")]
 async fn paused_node_refuses_further_messages() {
     let cluster = Cluster::start(2).await.unwrap();

@@ -320,7 +320,14 @@ impl Driver {
                 self.ended = Some(Ended::Aborted);
                 return;
             }
-            Woken::Graceful => self.begin_leaving(now),
+            Woken::Graceful => {
+                // A message that an embedded node has accepted must not be refused because its leave overtook it.
+                for _ in 0..if self.is_embedded { self.requests.len() } else { 0 } {
+                    let Ok(request) = self.requests.try_recv() else { break };
+                    self.request(request, now);
+                }
+                self.begin_leaving(now);
+            }
             Woken::ForRestart => self.begin_restarting(now),
             Woken::Written(result) => self.written(result, now),
             Woken::Background(done) => self.background_done(done, now),

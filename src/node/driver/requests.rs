@@ -1,6 +1,7 @@
 //! Handles requests from callers, and the background jobs that they need.
 
 use super::{Background, Driver, answer_later};
+use crate::core::Agent;
 use crate::model::{Instant, KeyringCommand, LocalCommand};
 use crate::node::commit_queue::{CommitResult, PendingCommand, is_withdrawal, warn_of_loopback};
 use crate::node::join::ResolveJob;
@@ -45,7 +46,9 @@ impl Driver {
                 self.answers.push(answer_later(reply, result));
             }
             Request::Fire(content, reply) => {
-                let result = self.agent.fire(*content, now).map_err(RequestError::Fire);
+                // The handle of an embedded node has applied the limit, and has reported success.
+                let fire = if self.is_embedded { Agent::fire_unlimited } else { Agent::fire };
+                let result = fire(&mut self.agent, *content, now).map_err(RequestError::Fire);
                 if let Err(error) = &result {
                     tracing::debug!(%error, "a user event was refused");
                 }

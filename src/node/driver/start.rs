@@ -411,6 +411,11 @@ impl RunningNode {
         self.shutdown.graceful.cancel();
     }
 
+    /// Whether [`stop`](Self::stop) was called.
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.shutdown.graceful.is_cancelled()
+    }
+
     /// Ends the node for a restart: other members keep its instances in use for `restart_grace`.
     pub(crate) fn stop_for_restart(&self) {
         self.shutdown.for_restart.cancel();

@@ -1,5 +1,6 @@
 //! A node inside another program. [`Node`] is the handle; [`Builder`] starts it.
 
+mod allowance;
 mod builder;
 mod error;
 mod events;
@@ -24,14 +25,16 @@ use crate::model::{
     CheckId, CheckKind, CheckStatus, InstanceId, KEY_WANT, KeyMaterial, KeyringCommand, LocalCommand,
     UserEventContent, ValueKey, truncate_output,
 };
-use crate::request::{Reply, Request};
+use crate::request::{Reply, Request, RequestError};
 use crate::view::{View, ViewReader};
+use allowance::MessageAllowance;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Mutex, oneshot};
+use tokio::time::Instant;
 
 /// A member of a Shoal cluster inside this program: a node to embed.
 ///
@@ -83,6 +86,7 @@ struct NodeInner {
     steps: Steps,
     /// Held while the tags are changed, so that changes of single ones do not undo each other.
     tags: Mutex<()>,
+    allowance: std::sync::Mutex<MessageAllowance>,
 }
 
 impl Node {
@@ -92,7 +96,15 @@ impl Node {
     }
 
     fn new(running: start::RunningNode, view: ViewReader, steps: Steps) -> Self {
-        Self { inner: Arc::new(NodeInner { running, view, steps, tags: Mutex::default() }) }
+        Self {
+            inner: Arc::new(NodeInner {
+                running,
+                view,
+                steps,
+                tags: Mutex::default(),
+                allowance: Default::default(),
+            }),
+        }
     }
 
     fn view(&self) -> Arc<View> {
@@ -245,8 +257,12 @@ impl Node {
 
     /// Sends a message to all members, this one included. Name and payload have up to 512 bytes together.
     ///
-    /// Delivery is not guaranteed: a member that is cut off at this time never gets the message. Use
-    /// [`put`](Self::put) for what has to arrive. Returns at once.
+    /// Returns at once. If it returns `Ok`, this node's own subscribers get the message, and the node gossips it. It fails
+    /// with [`Error::Refused`] after 4,096 messages within a minute, with [`Error::Busy`] while 1,024 requests are
+    /// waiting, and with [`Error::Ended`] once the node is leaving.
+    ///
+    /// Delivery to other members is not guaranteed; [`Message::is_after_gap`] marks losses. A member that is cut off may
+    /// miss the message, or get it up to 30 seconds late. Use [`put`](Self::put) for what has to arrive.
     pub fn broadcast(&self, name: impl Into<String>, payload: impl Into<Vec<u8>>) -> Result<(), Error> {
         let content = UserEventContent {
             name: name.into(),
@@ -255,10 +271,15 @@ impl Node {
             service_filter: String::new(),
             tag_filter: String::new(),
         };
-        content.check().map_err(crate::request::RequestError::Fire)?;
-        // The loop logs an event that it refuses, because too many were sent.
+        content.check().map_err(RequestError::Fire)?;
+        let (running, now) = (&self.inner.running, Instant::now());
+        let mut allowance = self.inner.allowance.lock().unwrap_or_else(PoisonError::into_inner);
+        allowance.check(now).map_err(RequestError::Fire)?;
         let request = Request::Fire(Box::new(content), oneshot::channel().0);
-        self.inner.running.requests.try_send(request).map_err(Error::not_sent)
+        running.requests.try_send(request).map_err(Error::not_sent)?;
+        allowance.spend(now);
+        // The loop takes every request that was queued before the leave began.
+        if running.is_stopping() { Err(Error::Ended) } else { Ok(()) }
     }
 
     /// Receives the messages with this name that arrive from now on, those of one sender in their order.

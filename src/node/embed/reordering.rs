@@ -60,8 +60,13 @@ impl Reordering {
         for ((sender, number), (event, until)) in std::mem::take(&mut self.early) {
             let expected = self.expected.get(&sender).copied();
             if number <= expected.max(last_overdue.get(&sender).copied()).unwrap_or(0) {
+                // The last messages of a sender's previous run may be lost, too.
+                let has_restarted =
+                    || self.expected.range((sender.0, 0)..=(sender.0, u64::MAX)).next().is_some();
+                let is_after_gap =
+                    expected.map_or_else(|| number > 0 || has_restarted(), |expected| number > expected);
                 self.skip(&event);
-                released.push((event, expected.is_some_and(|expected| number > expected)));
+                released.push((event, is_after_gap));
             } else {
                 self.early.insert((sender, number), (event, until));
             }

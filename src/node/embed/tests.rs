@@ -216,6 +216,34 @@ async fn message_waits_for_earlier_ones_of_its_sender_but_not_for_lost_ones() {
     }
 }
 
+/// Loses the messages of a sender that restarts, the first ones included.
+#[tokio::test(start_paused = true)]
+async fn every_loss_is_marked_by_the_next_message() {
+    use rand::{RngExt as _, SeedableRng as _};
+    for seed in 0..500 {
+        let mut rng = rand::rngs::SmallRng::seed_from_u64(seed);
+        let (mut builder, reader) = view();
+        let mut messages = Messages::new(reader.waiter(), "m".to_owned());
+        let (mut id, mut is_missing, mut has_read) = (UserEventId::from_random(rng.random()), false, false);
+        let mut has_restarted = false;
+        for _ in 0..20 {
+            // Nothing can reveal a run of which no message has arrived, unless an earlier one is known.
+            if has_read && rng.random_bool(0.1) {
+                (id, has_restarted) = (UserEventId::from_random(rng.random()), true);
+            }
+            id = id.successor();
+            if rng.random_bool(0.3) {
+                is_missing = true;
+                continue;
+            }
+            push_with(&mut builder, id, "m");
+            let message = messages.next().await.expect("the view lives");
+            assert_eq!(message.is_after_gap, is_missing || has_restarted, "seed {seed}");
+            (is_missing, has_restarted, has_read) = (false, false, true);
+        }
+    }
+}
+
 #[tokio::test]
 async fn events_begin_when_the_reader_is_created() {
     let (mut builder, reader) = view();

@@ -5,14 +5,14 @@
 //! events within a minute are dropped, which limits the cost of a flood. The caller decides which events
 //! concern this node.
 
-use crate::model::{Instant, UserEventId};
+use crate::model::{Instant, USER_EVENTS_PER_MINUTE_MAX, UserEventId};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Event ids that are remembered at a time.
-pub(crate) const KNOWN_MAX: usize = 4_096;
+pub(crate) const KNOWN_MAX: usize = USER_EVENTS_PER_MINUTE_MAX;
 /// Older events are refused.
 const AGE_MAX: Duration = Duration::from_secs(30);
 /// How long the id of an event is remembered. Reported ages are too low by the time that datagrams spend in
@@ -56,14 +56,26 @@ impl SeenEvents {
         UserEventId::from_random(self.rng.random())
     }
 
-    /// Accepts an event of this node and returns its id. Only events for all nodes are numbered, because receivers
-    /// would wait for the others.
-    pub(crate) fn admit_own(&mut self, is_for_all: bool, now: Instant) -> Result<UserEventId, EventRefusal> {
+    /// Whether no further event can be accepted.
+    pub(crate) fn is_full(&mut self, now: Instant) -> bool {
+        while let Some((at, oldest)) = self.order.front()
+            && now.since(*at) > REMEMBERED
+        {
+            self.known.remove(oldest);
+            self.order.pop_front();
+        }
+        self.known.len() >= KNOWN_MAX
+    }
+
+    /// Remembers an event of this node, even beyond the limit, and returns its id. Only events for all nodes are
+    /// numbered, because receivers would wait for the others.
+    pub(crate) fn add_own(&mut self, is_for_all: bool, now: Instant) -> UserEventId {
         let random = self.next_id();
         let id = if is_for_all { self.last.unwrap_or(random).successor() } else { random };
-        self.admit(id, Some(Duration::ZERO), now)?;
         self.last = is_for_all.then_some(id).or(self.last);
-        Ok(id)
+        self.known.insert(id);
+        self.order.push_back((now, id));
+        id
     }
 
     /// Accepts an event if it is new, and remembers it.
@@ -73,19 +85,14 @@ impl SeenEvents {
         age: Option<Duration>,
         now: Instant,
     ) -> Result<(), EventRefusal> {
-        while let Some((at, oldest)) = self.order.front()
-            && now.since(*at) > REMEMBERED
-        {
-            self.known.remove(oldest);
-            self.order.pop_front();
-        }
+        let is_full = self.is_full(now);
         if age.is_none_or(|age| age > AGE_MAX) {
             return Err(EventRefusal::Old);
         }
         if self.known.contains(&id) {
             return Err(EventRefusal::Known);
         }
-        if self.known.len() >= KNOWN_MAX {
+        if is_full {
             return Err(EventRefusal::Flood);
         }
         self.known.insert(id);

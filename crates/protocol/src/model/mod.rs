@@ -73,8 +73,8 @@ pub use text::{is_hidden, visible, visible_json, visible_line};
 pub use text_rules::{TextError, fault_in_dns, is_host, is_line, is_loopback};
 pub use time::Instant;
 pub use user_event::{
-    USER_EVENT_BYTES_MAX, USER_EVENT_FILTER_BYTES_MAX, USER_EVENT_REGEX_BYTES_MAX, UserEvent,
-    UserEventContent, UserEventError, UserEventId,
+    USER_EVENT_BYTES_MAX, USER_EVENT_FILTER_BYTES_MAX, USER_EVENT_REGEX_BYTES_MAX,
+    USER_EVENTS_PER_MINUTE_MAX, UserEvent, UserEventContent, UserEventError, UserEventId,
 };
 
 // Clients of the agent use these types as well.

@@ -10,6 +10,10 @@ pub const USER_EVENT_BYTES_MAX: usize = 512;
 /// Maximum total length of an event's three filters in bytes.
 pub const USER_EVENT_FILTER_BYTES_MAX: usize = 256;
 
+/// Maximum number of events that a node sends, or accepts from others, within a minute.
+#[doc(hidden)]
+pub const USER_EVENTS_PER_MINUTE_MAX: usize = 4_096;
+
 /// Maximum size of one compiled filter in bytes.
 pub const USER_EVENT_REGEX_BYTES_MAX: usize = 256 << 10;
 

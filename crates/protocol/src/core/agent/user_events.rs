@@ -16,18 +16,36 @@ impl Agent {
         content: UserEventContent,
         now: Instant,
     ) -> Result<Arc<UserEvent>, UserEventError> {
+        self.fire_within(content, true, now)
+    }
+
+    /// Like [`Self::fire`], for a caller that limits the rate of its events itself.
+    #[doc(hidden)]
+    pub fn fire_unlimited(
+        &mut self,
+        content: UserEventContent,
+        now: Instant,
+    ) -> Result<Arc<UserEvent>, UserEventError> {
+        self.fire_within(content, false, now)
+    }
+
+    fn fire_within(
+        &mut self,
+        content: UserEventContent,
+        is_limited: bool,
+        now: Instant,
+    ) -> Result<Arc<UserEvent>, UserEventError> {
         if !self.serves_host() {
             return Err(UserEventError::Leaving);
         }
         content.check()?;
+        if self.gossip.user_events.is_full(now) && is_limited {
+            return Err(UserEventError::TooMany { known: KNOWN_MAX });
+        }
         let is_for_all = [&content.node_filter, &content.service_filter, &content.tag_filter]
             .iter()
             .all(|it| it.is_empty());
-        let id = self
-            .gossip
-            .user_events
-            .admit_own(is_for_all, now)
-            .map_err(|_| UserEventError::TooMany { known: KNOWN_MAX })?;
+        let id = self.gossip.user_events.add_own(is_for_all, now);
         let event = Arc::new(UserEvent { id, from: self.identity.name.clone(), content });
         self.gossip.rumours.user_event(Arc::clone(&event), Age::none(now), None, now);
         self.events.push_back(Event::UserEventHeard(Arc::clone(&event)));
