@@ -1,8 +1,8 @@
 //! Requests to the loop of a running agent or node. Reads are answered from the view instead.
 
 use crate::model::{
-    ClusterPart, Examination, KeyringCommand, KeyringError, LinkCounts, LocalCommand, LocalError, NodeName,
-    UserEvent, UserEventContent, UserEventError, ValueKey,
+    ClusterPart, Examination, HolderCommand, HolderError, HolderStanding, KeyringCommand, KeyringError,
+    LinkCounts, LocalCommand, LocalError, NodeName, UserEvent, UserEventContent, UserEventError, ValueKey,
 };
 use crate::view::ViewReader;
 use bytes::Bytes;
@@ -91,4 +91,27 @@ pub enum Request {
     Links(Reply<Vec<LinkCounts>>),
     /// Reloads the configuration files.
     Reload(Reply<()>),
+}
+
+/// The request of a holder. These have a queue of their own, because [`Request`] cannot get a variant.
+#[derive(Debug)]
+pub(crate) struct HolderRequest {
+    pub(crate) command: HolderCommand,
+    pub(crate) reply: oneshot::Sender<Result<HolderResponse, HolderRefusal>>,
+}
+
+/// The answer to a holder's request that was applied.
+#[derive(Debug)]
+pub(crate) struct HolderResponse {
+    /// For a claim, unless its holder has been released since.
+    pub(crate) standing: Option<HolderStanding>,
+    /// Why the change is not on disk, if it should be.
+    pub(crate) unsaved: Option<String>,
+}
+
+/// Why a holder's request was not applied.
+#[derive(Debug)]
+pub(crate) enum HolderRefusal {
+    Rules(HolderError),
+    Request(RequestError),
 }

@@ -218,6 +218,7 @@ pub(super) fn needed_permission(endpoint: ApiEndpoint, method: &Method) -> Permi
         | ApiEndpoint::WarnCheck
         | ApiEndpoint::FailCheck
         | ApiEndpoint::UpdateCheck
+        | ApiEndpoint::Holder
         | ApiEndpoint::CatalogRegister
         | ApiEndpoint::CatalogDeregister => Permission::Later,
         ApiEndpoint::Keyring => Permission::Administer,
@@ -433,6 +434,19 @@ impl Access {
         let (own, others): (Vec<_>, Vec<_>) =
             sent.partition(|text| terms.token.as_ref().is_some_and(|own| own.is(text)));
         others.first().copied().or(replacement.filter(|_| !own.is_empty()).map(|token| token.0.as_bytes()))
+    }
+
+    /// Checks that `caller` may register at least one service, for requests that do not always name one.
+    pub(super) fn permits_some_registration(&self, caller: Caller) -> Result<(), Failure> {
+        let names = &self.terms.load().rules.register;
+        if names.as_ref().is_none_or(|names| names.iter().any(|(_, allowed)| allowed.allows(caller))) {
+            return Ok(());
+        }
+        Err(refuse(
+            &self.by_rule,
+            caller,
+            format!("Permission denied: no rule of access.register names {caller}"),
+        ))
     }
 
     /// Whether there are rules for the names of services.

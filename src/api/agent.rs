@@ -26,7 +26,7 @@ pub(super) fn own(call: &Call) -> HandlerResult {
         if info.config.is_object() { info.config.clone() } else { object!({ "Config": info.config }) };
     let local = view.local();
     let ttl_checks =
-        local.checks.values().filter(|c| matches!(c.definition.kind, CheckKind::Ttl { .. })).count();
+        local.listed_checks().filter(|c| matches!(c.definition.kind, CheckKind::Ttl { .. })).count();
     let answer = object!({
         "Config": {
             "Datacenter": info.datacenter,
@@ -45,7 +45,7 @@ pub(super) fn own(call: &Call) -> HandlerResult {
             "agent": {
                 "check_monitors": "0",
                 "check_ttls": ttl_checks.to_string(),
-                "checks": local.checks.len().to_string(),
+                "checks": local.listed_checks().count().to_string(),
                 "services": local.services.len().to_string(),
             },
             "build": {

@@ -213,6 +213,7 @@ impl App {
             started: self.started,
             waiters: Arc::clone(&self.waiters),
             rendered: super::rendered::Rendered::default(),
+            holder_requests: Default::default(),
             holders: super::holders::Holders::default(),
             clusters: Clusters::default(),
             needs_restart: self.needs_restart.clone(),

@@ -1,4 +1,4 @@
-//! Tracks which commands send heartbeats for an instance of this host.
+//! Tracks which clients of earlier releases send heartbeats for an instance of this host. Later ones use `claims`.
 //!
 //! When a program is replaced, the old process often ends after the new one has started. Each of them runs
 //! under a command that deregisters the instance when the program ends. So these commands send a random

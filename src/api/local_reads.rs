@@ -77,9 +77,8 @@ pub(super) fn checks(call: &Call) -> HandlerResult {
     let view = call.app.view.load();
     let list: BTreeMap<&str, HealthCheck<'_>> = view
         .local()
-        .checks
-        .iter()
-        .map(|(id, check)| (id.as_str(), shape(call, view.local(), check)))
+        .listed_checks()
+        .map(|check| (check.definition.id.as_str(), shape(call, view.local(), check)))
         .filter(|(_, shape)| filter.keeps(shape))
         .collect();
     json(&list, call.pretty())

@@ -12,7 +12,7 @@ use super::route::Call;
 use crate::definition::file::is_script;
 use crate::definition::{Invalid, check_registration, check_update, make_ids_unique, service_registration};
 use crate::model::{
-    CheckDefinition, CheckId, CheckStatus, InstanceId, KeyringError, LocalCommand, LocalError,
+    CheckDefinition, CheckId, CheckStatus, HolderCommand, InstanceId, KeyringError, LocalCommand, LocalError,
     ServiceDefinition, ServiceRecord, fault_in_dns,
 };
 use crate::request::{Reply, Request, RequestError};
@@ -72,12 +72,17 @@ impl App {
         &self,
         make: impl FnOnce(Reply<T>) -> Request,
     ) -> Result<Result<T, RequestError>, Failure> {
-        let patience = self.info.limits.request_timeout;
         let (reply, answer) = oneshot::channel();
         let exchange = async {
             self.requests.send(make(reply)).await.map_err(|_| RequestError::ShuttingDown)?;
             answer.await.map_err(|_| RequestError::ShuttingDown)?
         };
+        self.within_timeout(exchange).await
+    }
+
+    /// Limits the time of an exchange with the agent's loop.
+    pub(super) async fn within_timeout<T>(&self, exchange: impl Future<Output = T>) -> Result<T, Failure> {
+        let patience = self.info.limits.request_timeout;
         tokio::time::timeout(patience, exchange).await.map_err(|_| {
             let seconds = patience.as_secs();
             let text =
@@ -89,6 +94,10 @@ impl App {
 
 impl Call {
     async fn command(&self, command: LocalCommand) -> HandlerResult {
+        if self.app.holder_requests.get().is_some() && self.holder()?.is_some() {
+            let response = self.ask_for_holder(HolderCommand::Earlier(command)).await?;
+            return Ok(with_warning(done(), response.unsaved.as_deref().map(not_saved)));
+        }
         match self.app.ask(|reply| Request::Local(command, reply)).await? {
             Ok(()) => Ok(done()),
             Err(RequestError::NotKept(reason)) => Ok(with_warning(done(), Some(not_saved(&reason)))),
@@ -110,8 +119,8 @@ impl Call {
     /// Checks that the caller may change the instance with this id, if there is one.
     pub(super) fn may_change(&self, id: &InstanceId) -> Result<(), Failure> {
         let view = self.app.view.load();
-        match view.local().services.get(id) {
-            Some(service) => self.permits(Permission::Register(service.name.as_str())),
+        match view.local().service_of(id.as_str()) {
+            Some(name) => self.permits(Permission::Register(name.as_str())),
             None => Ok(()),
         }
     }
@@ -120,6 +129,7 @@ impl Call {
     pub(super) fn may_change_check(&self, id: &CheckId) -> Result<(), Failure> {
         let view = self.app.view.load();
         match view.local().checks.get(id) {
+            Some(check) if !view.local().is_listed(check) => self.permits(Permission::Administer),
             Some(check) => self.may_change_checks_of(check.definition.service_id.as_ref()),
             None => Ok(()),
         }
@@ -184,7 +194,7 @@ impl Call {
         // could register it before the loop executes the command, and this caller's permission would not be
         // checked.
         let guarded = self.app.access.has_name_rules();
-        if guarded && !self.app.view.load().local().services.contains_key(&id) {
+        if guarded && self.app.view.load().local().service_of(id.as_str()).is_none() {
             return Err(unknown_service(&self.id));
         }
         Ok(id)
@@ -236,7 +246,7 @@ impl Call {
 impl Call {
     /// Rejects script checks unless the configuration enables them. A caller that may register a script can
     /// run any program as the agent's user.
-    fn admits(&self, check: &CheckDefinition) -> Result<(), Failure> {
+    pub(super) fn admits(&self, check: &CheckDefinition) -> Result<(), Failure> {
         if is_script(check) && !self.app.info.script_checks {
             return Err(Failure::internal(
                 "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' \

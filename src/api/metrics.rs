@@ -16,7 +16,7 @@ fn values(call: &Call, view: &View) -> Vec<(String, u64)> {
     let limits = &call.app.info.limits;
     let waiting = limits.waiters_max.saturating_sub(call.app.waiters.available_permits());
     let MemberCounts { alive, suspect, failed, left } = view.member_counts();
-    let checks = |status| view.local().checks.values().filter(|check| check.status == status).count();
+    let checks = |status| view.local().listed_checks().filter(|check| check.status == status).count();
     let (verified, held) = view.substitute_counts();
     let heard = view.clusters().iter().filter(|cluster| cluster.silent_since_unix_ms.is_none()).count();
     let own = [

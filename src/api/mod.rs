@@ -14,6 +14,7 @@ mod agent;
 mod blocking;
 mod catalog;
 mod catalog_writes;
+mod claims;
 mod clusters;
 mod coordinate;
 mod counts;
@@ -65,10 +66,10 @@ use access::{Access, Caller};
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use futures_util::future::{Either, Ready, ready};
-use request::Request;
+use request::{HolderRequest, Request};
 use std::convert::Infallible;
 use std::pin::Pin;
-use std::sync::Arc;
+use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::sync::{Semaphore, mpsc};
 
@@ -192,8 +193,10 @@ struct App {
     topics: topics::Topics,
     /// Cache of rendered answers.
     rendered: rendered::Rendered,
-    /// The commands that keep instances of this host alive.
+    /// The holders of earlier releases.
     holders: holders::Holders,
+    /// The loop's queue for holders. Without one, the API behaves like that of an earlier release.
+    holder_requests: OnceLock<mpsc::Sender<HolderRequest>>,
     /// What answers for linked clusters.
     clusters: clusters::Clusters,
     /// The streams of gRPC clients and Envoy.
@@ -250,6 +253,7 @@ impl Api {
             waiters,
             rendered: rendered::Rendered::default(),
             holders: holders::Holders::default(),
+            holder_requests: OnceLock::new(),
             clusters: clusters::Clusters::default(),
             xds: xds::XdsState::default(),
             needs_restart: ChangedKeys::default(),
@@ -260,6 +264,11 @@ impl Api {
     /// Where a reload notes what it could not apply.
     pub(crate) fn needs_restart(&self) -> ChangedKeys {
         Arc::clone(&self.0.needs_restart)
+    }
+
+    /// Enables the endpoints for holders. [`Context`] cannot get a field for their queue.
+    pub(crate) fn connect_holders(&self, requests: mpsc::Sender<HolderRequest>) {
+        self.0.holder_requests.get_or_init(|| requests);
     }
 
     /// Answers a request.

@@ -9,8 +9,9 @@ use super::query::{QueryString, decode};
 use super::reply::{Failure, HandlerResult, HttpReply, set_header, text};
 use super::unread::UnreadBody;
 use super::{
-    App, agent, catalog, catalog_writes, clusters, coordinate, diagnostics, event, forward, health, keyring,
-    local_reads, local_writes, metrics, monitor, openapi, origin, queries, shoal, ui, unsupported, watch,
+    App, agent, catalog, catalog_writes, claims, clusters, coordinate, diagnostics, event, forward, health,
+    keyring, local_reads, local_writes, metrics, monitor, openapi, origin, queries, shoal, ui, unsupported,
+    watch,
 };
 use axum::body::Body;
 use http::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue, IF_NONE_MATCH};
@@ -71,6 +72,8 @@ pub(super) enum ApiEndpoint {
     ShoalRtt,
     ShoalLinks,
     ShoalDoctor,
+    ShoalHolders,
+    Holder,
     Keyring,
     InstallKey,
     UseKey,
@@ -99,6 +102,7 @@ const PUT: &[Method] = &[Method::PUT];
 /// Some clients fire events with POST, which Consul's server rejects.
 const PUT_POST: &[Method] = &[Method::PUT, Method::POST];
 const GET_PUT: &[Method] = &[Method::GET, Method::PUT];
+const PUT_DELETE: &[Method] = &[Method::PUT, Method::DELETE];
 const GET_POST: &[Method] = &[Method::GET, Method::POST];
 const KEY_VALUE: &[Method] = &[Method::GET, Method::PUT, Method::DELETE];
 const ANY: &[Method] = &[Method::GET, Method::PUT, Method::POST, Method::DELETE, Method::PATCH];
@@ -140,6 +144,7 @@ const EXACT: &[(&str, &[Method], ApiEndpoint)] = &[
     ("/v1/shoal/rtt", GET, ApiEndpoint::ShoalRtt),
     ("/v1/shoal/links", GET, ApiEndpoint::ShoalLinks),
     ("/v1/shoal/doctor", GET, ApiEndpoint::ShoalDoctor),
+    ("/v1/shoal/holders", GET, ApiEndpoint::ShoalHolders),
     ("/v1/shoal/keyring", GET, ApiEndpoint::Keyring),
     ("/v1/shoal/keyring/install", PUT, ApiEndpoint::InstallKey),
     ("/v1/shoal/openapi.json", GET, ApiEndpoint::OpenApi),
@@ -181,6 +186,7 @@ const WITH_ID: &[(&str, &[Method], ApiEndpoint)] = &[
     ("/v1/health/node/", GET, ApiEndpoint::HealthNode),
     ("/v1/health/checks/", GET, ApiEndpoint::HealthChecks),
     ("/v1/health/state/", GET, ApiEndpoint::HealthState),
+    ("/v1/shoal/holders/", PUT_DELETE, ApiEndpoint::Holder),
     ("/v1/shoal/keyring/use/", PUT, ApiEndpoint::UseKey),
     ("/v1/shoal/keyring/remove/", PUT, ApiEndpoint::RemoveKey),
     ("/v1/kv/", KEY_VALUE, ApiEndpoint::KeyValue),
@@ -499,6 +505,9 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::ShoalRtt => coordinate::rtt(&call),
         ApiEndpoint::ShoalLinks => clusters::links(&call).await,
         ApiEndpoint::ShoalDoctor => diagnostics::collect(call).await,
+        ApiEndpoint::ShoalHolders => claims::list(&call),
+        ApiEndpoint::Holder if call.method == Method::DELETE => claims::release(call).await,
+        ApiEndpoint::Holder => claims::claim(call).await,
         ApiEndpoint::Keyring => keyring::list(&call),
         ApiEndpoint::InstallKey => keyring::install(call).await,
         ApiEndpoint::UseKey => keyring::use_key(call).await,

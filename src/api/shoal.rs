@@ -48,7 +48,7 @@ pub(super) fn status(call: &Call) -> HandlerResult {
         },
         "local": {
             "services": view.local().services.len(),
-            "checks": view.local().checks.len(),
+            "checks": view.local().listed_checks().count(),
         },
         "convergence": {
             "root_digest": format!("{:016x}", status.root_digest),

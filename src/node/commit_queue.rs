@@ -10,9 +10,10 @@
 
 use super::clock::Clock;
 use super::former::FormerName;
+use super::pending::{DeferredReply, DiskNeed, PendingCommand, answer_later};
 use super::persist::{Content, StateWriter, WriteRequest};
 use crate::core::{Agent, Keyring};
-use crate::model::{Instant, KeyId, KeyMaterial, LocalCommand, LocalState, ServiceRecord, is_loopback};
+use crate::model::{Instant, KeyId, KeyMaterial, LocalState, ServiceRecord, is_loopback};
 use crate::request::{Reply, RequestError};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::SocketAddr;
@@ -35,19 +36,6 @@ const RETRY: Duration = Duration::from_secs(1);
 const HANGS_AFTER: Duration = Duration::from_secs(2);
 /// After this time no change waits for it. A busy disk can take seconds.
 const WRITE_MAX: Duration = Duration::from_secs(10);
-
-/// Whether a command only takes instances out of use.
-pub(super) const fn is_withdrawal(command: &LocalCommand) -> bool {
-    matches!(
-        command,
-        LocalCommand::DeregisterService(_)
-            | LocalCommand::ServiceMaintenance { enable: true, .. }
-            | LocalCommand::NodeMaintenance { enable: true, .. }
-    )
-}
-
-/// A change and the caller to answer.
-pub(super) type PendingCommand = (LocalCommand, Reply<()>);
 
 /// The result of all changes of a write, tried on a copy of the agent's state.
 #[derive(Debug)]
@@ -147,9 +135,13 @@ impl CommitQueue {
         if self.writer.is_none() {
             return Some(change);
         }
-        if matches!(change.0, LocalCommand::UpdateCheck { .. }) {
-            self.write_by(now + REFRESH);
-            return Some(change);
+        match change.disk_need() {
+            DiskNeed::Never => return Some(change),
+            DiskNeed::Later => {
+                self.write_by(now + REFRESH);
+                return Some(change);
+            }
+            DiskNeed::IfPossible | DiskNeed::Always => {}
         }
         self.waiting.push_back(change);
         None
@@ -224,7 +216,7 @@ impl CommitQueue {
             tracing::warn!(data_dir = %path, "the disk hangs: a write has not returned");
         }
         let is_urgent =
-            || self.in_flight.iter().chain(&self.waiting).any(|(command, _)| is_withdrawal(command));
+            || self.in_flight.iter().chain(&self.waiting).any(|it| it.disk_need() == DiskNeed::IfPossible);
         if !self.has_callers() || (time < WRITE_MAX && !is_urgent()) {
             return None;
         }
@@ -251,22 +243,22 @@ impl CommitQueue {
         wanted.filter(|_| idle).map(|at| at.max(self.not_before))
     }
 
-    /// Starts the next write if one is due. Returns the changes that the agent rejects.
-    pub(super) fn advance(&mut self, agent: &Agent, clock: &Clock) -> Vec<(Reply<()>, RequestError)> {
+    /// Starts the next write if one is due. Returns the answers to the changes that the agent rejects.
+    pub(super) fn advance(&mut self, agent: &Agent, clock: &Clock) -> Vec<DeferredReply> {
         let moment = clock.moment();
         let due = self.next_write().is_some_and(|at| at <= moment.now);
         let Some(writer) = self.writer.as_mut().filter(|_| due) else { return Vec::new() };
         let mut refused = Vec::new();
         let mut state = agent.local().clone();
         while self.in_flight.len() < BATCH_MAX
-            && let Some((command, reply)) = self.waiting.pop_front()
+            && let Some(change) = self.waiting.pop_front()
         {
-            match agent.dry_run(&state, &command, moment.now) {
-                Ok(changed) => {
+            match change.dry_run(agent, &state, moment.now) {
+                Ok((change, changed)) => {
                     state = changed;
-                    self.in_flight.push((command, reply));
+                    self.in_flight.push(change);
                 }
-                Err(error) => refused.push((reply, RequestError::Local(error))),
+                Err(refusal) => refused.push(refusal),
             }
         }
         if self.in_flight.is_empty() && self.write_at.is_none_or(|at| at > moment.now) {
@@ -326,16 +318,16 @@ impl CommitQueue {
     }
 
     /// Rejects all waiting changes, and writes the agent's final state.
-    pub(super) async fn close(mut self, agent: &Agent, clock: &Clock) -> Vec<(Reply<()>, RequestError)> {
+    pub(super) async fn close(mut self, agent: &Agent, clock: &Clock) -> Vec<DeferredReply> {
         let mut refused = Vec::new();
         let Some(writer) = &mut self.writer else { return refused };
         if let Some(began) = writer.began() {
             finish_at_shutdown(writer, WRITE_MAX.saturating_sub(clock.now().since(began))).await;
-            refused.extend(self.in_flight.drain(..).map(|(_, reply)| (reply, RequestError::ShuttingDown)));
+            refused.extend(self.in_flight.drain(..).map(|it| it.refuse(RequestError::ShuttingDown)));
         }
         let promises = self.promised.drain(..).chain(self.promises.drain(..));
-        refused.extend(promises.map(|reply| (reply, RequestError::ShuttingDown)));
-        refused.extend(self.waiting.drain(..).map(|(_, reply)| (reply, RequestError::ShuttingDown)));
+        refused.extend(promises.map(|reply| answer_later(reply, Err(RequestError::ShuttingDown))));
+        refused.extend(self.waiting.drain(..).map(|it| it.refuse(RequestError::ShuttingDown)));
         if writer.is_busy() {
             return refused;
         }
@@ -383,7 +375,8 @@ mod tests {
     use super::*;
     use crate::core::{Config, Identity};
     use crate::model::{
-        CheckDefinition, CheckId, CheckKind, CheckStatus, Generation, InstanceId, NodeId, NodeName,
+        CheckDefinition, CheckId, CheckKind, CheckStatus, Generation, InstanceId, LocalCommand, NodeId,
+        NodeName,
     };
     use crate::node::persist::DataDir;
     use tokio::sync::oneshot;
@@ -391,19 +384,27 @@ mod tests {
     const NOW: Instant = Instant::from_nanos(5_000_000_000);
 
     fn change() -> PendingCommand {
-        (LocalCommand::DeregisterService(InstanceId::new("web").expect("valid")), oneshot::channel().0)
+        PendingCommand::Local(
+            LocalCommand::DeregisterService(InstanceId::new("web").expect("valid")),
+            oneshot::channel().0,
+        )
     }
 
     fn heartbeat() -> PendingCommand {
         let id = CheckId::new("web").expect("valid");
         let command = LocalCommand::UpdateCheck { id, status: CheckStatus::Passing, output: String::new() };
-        (command, oneshot::channel().0)
+        PendingCommand::Local(command, oneshot::channel().0)
     }
 
     fn on_disk() -> (tempfile::TempDir, CommitQueue) {
         let dir = tempfile::tempdir().expect("a directory");
-        let writer =
-            StateWriter::start(DataDir::open(dir.path()).expect("opens"), None, Vec::new()).expect("starts");
+        let writer = StateWriter::start(
+            DataDir::open(dir.path()).expect("opens"),
+            None,
+            Vec::new(),
+            Default::default(),
+        )
+        .expect("starts");
         (dir, CommitQueue::new(Some(writer), &[], Vec::new()))
     }
 
@@ -518,15 +519,22 @@ mod tests {
     #[test]
     fn hanging_write_holds_a_withdrawal_for_less_time_than_other_changes() {
         let (_dir, mut r) = on_disk();
-        let other =
-            || (LocalCommand::NodeMaintenance { enable: false, reason: String::new() }, oneshot::channel().0);
+        let other = || {
+            PendingCommand::Local(
+                LocalCommand::NodeMaintenance { enable: false, reason: String::new() },
+                oneshot::channel().0,
+            )
+        };
         assert!(r.take(other(), Instant::START).is_none());
         assert!(r.advance(&agent(), &Clock::start()).is_empty());
         let hangs = r.next_wake().expect("the write is watched");
         assert!(r.overdue(hangs).is_none());
         assert!(r.take(change(), hangs).is_none());
         let (changes, reason) = r.overdue(hangs).expect("a withdrawal waits");
-        assert_eq!(changes.iter().map(|(it, _)| is_withdrawal(it)).collect::<Vec<_>>(), [false, true]);
+        assert_eq!(
+            changes.iter().map(PendingCommand::disk_need).collect::<Vec<_>>(),
+            [DiskNeed::Always, DiskNeed::IfPossible]
+        );
         assert!(reason.ends_with("hangs, a write has not returned for 2 s"), "{reason}");
         assert_eq!(r.next_wake(), None);
         assert!(r.take(other(), hangs).is_none());

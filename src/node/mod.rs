@@ -32,6 +32,7 @@ mod join;
 pub(crate) mod keys;
 pub(crate) mod links;
 mod member_log;
+mod pending;
 pub(crate) mod persist;
 pub(crate) mod place;
 mod port_checks;

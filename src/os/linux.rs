@@ -18,6 +18,7 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
+use std::time::Duration;
 
 fn read(path: &str) -> Option<String> {
     fs::read_to_string(path).ok()
@@ -137,6 +138,32 @@ pub(crate) fn has_udp_socket(port: u16) -> bool {
     !udp_sockets(|socket| socket.port == port).is_empty()
 }
 
+/// Whether a process or one of its descendants listens at a TCP port.
+pub(crate) fn listens_below(root: Pid, port: u16) -> bool {
+    let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].into_iter().filter_map(read);
+    let links: Vec<String> = tables.flat_map(|table| parse_listeners(&table, port)).collect();
+    let all: Vec<RunningProcess> = processes().collect();
+    let mut family = vec![root];
+    while let Some(process) = family.pop() {
+        if has_open(Path::new(&format!("/proc/{process}")), &links) {
+            return true;
+        }
+        family.extend(all.iter().filter(|it| it.parent == process && it.id != root).map(|it| it.id));
+    }
+    false
+}
+
+/// The listening sockets at a port (proc_net_tcp), as they appear among the open files of a process.
+fn parse_listeners(table: &str, port: u16) -> Vec<String> {
+    let end = format!(":{port:04X}");
+    let parse = |line: &str| {
+        let columns: Vec<&str> = line.split_whitespace().collect();
+        let (own, state, inode) = (columns.get(1)?, columns.get(3)?, columns.get(9)?);
+        (own.ends_with(&end) && *state == "0A").then(|| format!("socket:[{inode}]"))
+    };
+    table.lines().skip(1).filter_map(parse).collect()
+}
+
 /// Describes the process that uses a UDP port.
 pub(crate) fn udp_port_holder(port: u16) -> String {
     let sockets = udp_sockets(|socket| socket.port == port);
@@ -149,11 +176,16 @@ fn owner_of(links: &[String]) -> Option<u32> {
     let processes = fs::read_dir("/proc").ok()?.filter_map(Result::ok);
     processes.map(|entry| entry.path()).find_map(|process| {
         let id = process.file_name()?.to_str()?.parse().ok()?;
-        let has = |entry: fs::DirEntry| {
-            fs::read_link(entry.path()).is_ok_and(|to| links.iter().any(|link| to == Path::new(link)))
-        };
-        fs::read_dir(process.join("fd")).ok()?.filter_map(Result::ok).any(has).then_some(id)
+        has_open(&process, links).then_some(id)
     })
+}
+
+/// Whether the process with this directory in `/proc` has one of the sockets open.
+fn has_open(process: &Path, links: &[String]) -> bool {
+    let is_wanted = |entry: fs::DirEntry| {
+        fs::read_link(entry.path()).is_ok_and(|to| links.iter().any(|link| to == Path::new(link)))
+    };
+    fs::read_dir(process.join("fd")).into_iter().flatten().filter_map(Result::ok).any(is_wanted)
 }
 
 /// Names a process by its number and program.
@@ -253,6 +285,11 @@ pub(crate) fn environment(process: Pid) -> Vec<u8> {
 /// This executable, even if a package has replaced its file.
 pub(crate) fn own_program() -> io::Result<PathBuf> {
     Ok(PathBuf::from("/proc/self/exe"))
+}
+
+/// The time since the host booted, rounded up.
+pub(crate) fn uptime() -> Option<Duration> {
+    nix::sys::sysinfo::sysinfo().ok().map(|info| info.uptime() + Duration::from_secs(1))
 }
 
 /// The load average of the last minute, in thousandths.

@@ -50,6 +50,11 @@ pub(crate) fn has_udp_socket(port: u16) -> bool {
     is_taken(Ipv4Addr::UNSPECIFIED.into()) || is_taken(Ipv6Addr::UNSPECIFIED.into())
 }
 
+/// Not known, so it is denied.
+pub(crate) const fn listens_below(_root: Pid, _port: u16) -> bool {
+    false
+}
+
 /// Says how to find the process that uses a UDP port.
 pub(crate) fn udp_port_holder(port: u16) -> String {
     format!("another process (see `lsof -nP -iUDP:{port}`)")
@@ -131,6 +136,11 @@ pub(crate) const fn environment(_process: Pid) -> Vec<u8> {
 /// This executable.
 pub(crate) fn own_program() -> io::Result<PathBuf> {
     std::env::current_exe()
+}
+
+/// Not known.
+pub(crate) const fn uptime() -> Option<std::time::Duration> {
+    None
 }
 
 /// Not known.

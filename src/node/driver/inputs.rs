@@ -33,6 +33,7 @@ impl Driver {
                 self.stats.stall_longest_ms = self.stats.stall_longest_ms.max(late_ms);
                 tracing::warn!(late_ms, timer = why, "this agent did not run for a while");
                 self.datagrams(AFTER_STALL_MAX, now);
+                self.agent.handle_stall(late, now);
             }
             tracing::trace!(timer = why, "a timer fired");
             self.agent.handle_timeout(now);

@@ -1,10 +1,11 @@
 //! The driver loop, which owns [`core::Agent`](crate::core::Agent) and the gossip socket.
 //!
 //! Each turn handles shutdown, one event that ended the wait, due timers, at most 64 datagrams and at most 64
-//! requests. After each input the loop collects the protocol's output. At the end of a turn it publishes the
+//! requests from each queue. After each input the loop collects the protocol's output. At the end of a turn it publishes the
 //! new view first and answers callers afterwards, so a caller can always see the change that was confirmed to
 //! it. The loop never waits for a disk, a name server or a reader.
 
+mod changes;
 mod diagnostics;
 mod forcing;
 mod host;
@@ -24,6 +25,7 @@ use super::interference::Interference;
 use super::join::{Joiner, Resolved};
 use super::links::NodeLinks;
 use super::member_log::MemberLog;
+use super::pending::{DeferredReply, answer_later};
 use super::port_checks;
 use super::program::NodeProgram;
 use super::publish::{LoopStats, Publisher};
@@ -31,7 +33,7 @@ use super::udp::GossipSocket;
 use super::user_events::{Evaluated, PendingEvents};
 use crate::core::Agent;
 use crate::model::{Instant, KeyId, KeyMaterial, NodeName};
-use crate::request::{Reply, Request, RequestError};
+use crate::request::{HolderRequest, Reply, Request, RequestError};
 use diagnostics::DiagnosticQueue;
 use std::net::SocketAddr;
 use std::path::PathBuf;
@@ -106,6 +108,7 @@ enum Woken {
     Timer,
     Written(Result<(), String>),
     Request(Option<Request>),
+    Holder(HolderRequest),
     Background(Background),
     Checked(Outcome),
     Socket,
@@ -152,9 +155,6 @@ impl Steps {
     }
 }
 
-/// An answer that is sent at the end of the turn.
-type DeferredReply = Box<dyn FnOnce() + Send>;
-
 /// The loop and its state.
 pub(crate) struct Driver {
     agent: Agent,
@@ -168,6 +168,7 @@ pub(crate) struct Driver {
     pending_events: PendingEvents,
     requests: mpsc::Receiver<Request>,
     requests_open: bool,
+    holder_requests: mpsc::Receiver<HolderRequest>,
     background: mpsc::Receiver<Background>,
     to_background: mpsc::Sender<Background>,
     /// Runs this host's health checks.
@@ -214,11 +215,6 @@ pub(crate) struct Driver {
     /// Keys that are not on disk and would be missing after a restart.
     keys_at_risk: Vec<KeyId>,
     buffer: Vec<u8>,
-}
-
-fn answer_later<T: Send + 'static>(reply: Reply<T>, result: Result<T, RequestError>) -> DeferredReply {
-    // Ignore callers that no longer wait.
-    Box::new(move || drop(reply.send(result)))
 }
 
 impl Driver {
@@ -307,6 +303,7 @@ impl Driver {
             Some(outcome) = self.outcomes.recv() => Woken::Checked(outcome),
             () = timer => Woken::Timer,
             request = self.requests.recv(), if take_requests => Woken::Request(request),
+            Some(request) = self.holder_requests.recv(), if self.commits.has_room() => Woken::Holder(request),
             () = self.socket.ready() => Woken::Socket,
         }
     }
@@ -334,6 +331,7 @@ impl Driver {
             Woken::Checked(outcome) => self.checked(outcome, now),
             Woken::Request(Some(request)) => self.request(request, now),
             Woken::Request(None) => self.requests_open = false,
+            Woken::Holder(request) => self.holder_request(request, now),
             Woken::Timer | Woken::Socket => {}
         }
         self.timers(now);
@@ -350,6 +348,13 @@ impl Driver {
             }
             let Ok(request) = self.requests.try_recv() else { break };
             self.request(request, now);
+        }
+        for _ in 0..PER_TURN_MAX {
+            if !self.commits.has_room() {
+                break;
+            }
+            let Ok(request) = self.holder_requests.try_recv() else { break };
+            self.holder_request(request, now);
         }
     }
 
@@ -383,9 +388,7 @@ impl Driver {
         if std::mem::take(&mut self.members_changed) {
             self.count_members(now);
         }
-        for (reply, error) in self.commits.advance(&self.agent, &self.clock) {
-            self.answers.push(answer_later(reply, Err(error)));
-        }
+        self.answers.extend(self.commits.advance(&self.agent, &self.clock));
         let was_catching_up = self.catch_up_by.is_some();
         let catching_up = self.is_catching_up(now);
         if was_catching_up && !catching_up {
@@ -441,13 +444,12 @@ impl Driver {
     async fn finish(mut self, ended: Ended, program: impl NodeProgram) -> Ended {
         // A reader of the last view can tell that the node has ended.
         self.requests.close();
+        self.holder_requests.close();
         if ended == Ended::Aborted {
             // Behave as if the process had been killed: callers see a closed connection.
             return ended;
         }
-        for (reply, error) in self.commits.close(&self.agent, &self.clock).await {
-            self.answers.push(answer_later(reply, Err(error)));
-        }
+        self.answers.extend(self.commits.close(&self.agent, &self.clock).await);
         for (reply, result) in self.joiner.close() {
             self.answers.push(answer_later(reply, result));
         }
@@ -461,7 +463,7 @@ impl Driver {
             answer();
         }
         // Callers whose requests are still queued get no answer.
-        drop(self.requests);
+        drop((self.requests, self.holder_requests));
         program.ended().await;
         ended
     }

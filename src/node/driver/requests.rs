@@ -2,10 +2,11 @@
 
 use super::{Background, Driver, answer_later};
 use crate::core::Agent;
-use crate::model::{Instant, KeyringCommand, LocalCommand};
-use crate::node::commit_queue::{CommitResult, PendingCommand, is_withdrawal, warn_of_loopback};
+use crate::model::{Instant, KeyringCommand};
+use crate::node::commit_queue::CommitResult;
 use crate::node::join::ResolveJob;
 use crate::node::keys;
+use crate::node::pending::PendingCommand;
 use crate::node::port_checks;
 use crate::request::{Reply, Request, RequestError};
 
@@ -16,11 +17,7 @@ impl Driver {
             return;
         }
         match request {
-            Request::Local(command, reply) => {
-                if let Some((command, reply)) = self.commits.take((command, reply), now) {
-                    self.apply(&command, reply, now);
-                }
-            }
+            Request::Local(command, reply) => self.take_change(PendingCommand::Local(command, reply), now),
             Request::Join(addrs, reply) => match self.joiner.ask(&addrs, reply, now) {
                 Ok(resolve) => self.resolve(resolve),
                 Err((reply, result)) => self.answers.push(answer_later(reply, result)),
@@ -89,21 +86,6 @@ impl Driver {
         self.answers.push(answer);
     }
 
-    pub(super) fn apply(&mut self, command: &LocalCommand, reply: Reply<()>, now: Instant) {
-        let result = self.apply_command(command, now);
-        self.answers.push(answer_later(reply, result));
-    }
-
-    fn apply_command(&mut self, command: &LocalCommand, now: Instant) -> Result<(), RequestError> {
-        let result = self.agent.apply(command, now);
-        self.drain(now);
-        if result.is_ok() {
-            self.publisher.mirror.local(&self.agent);
-            self.log_applied(command);
-        }
-        result.map_err(RequestError::Local)
-    }
-
     /// Answers the callers that have waited too long for the disk.
     pub(super) fn pass_hanging_disk(&mut self, now: Instant) {
         let Some((changes, reason)) = self.commits.overdue(now) else { return };
@@ -111,42 +93,6 @@ impl Driver {
             self.answers.push(answer_later(reply, Err(RequestError::NotKept(reason.clone()))));
         }
         self.answer_unsaved(changes, &reason, now);
-    }
-
-    /// Applies the withdrawals among changes that could not be saved, and refuses the others.
-    fn answer_unsaved(&mut self, changes: Vec<PendingCommand>, reason: &str, now: Instant) {
-        for (command, reply) in changes {
-            let result = if is_withdrawal(&command) {
-                self.apply_command(&command, now).and(Err(RequestError::NotKept(reason.to_owned())))
-            } else {
-                Err(RequestError::NotDurable(reason.to_owned()))
-            };
-            self.answers.push(answer_later(reply, result));
-        }
-    }
-
-    fn log_applied(&self, command: &LocalCommand) {
-        match command {
-            LocalCommand::RegisterService { definition, .. } => {
-                tracing::info!(service = %definition.service.name, id = %definition.service.id, "registered");
-                warn_of_loopback(&self.agent, &definition.service);
-            }
-            LocalCommand::TakeFiles(files) => tracing::info!(
-                services = files.services.len(),
-                checks = files.checks.len(),
-                "applied the definition files"
-            ),
-            LocalCommand::DeregisterService(id) => tracing::info!(%id, "deregistered"),
-            LocalCommand::ServiceMaintenance { id, enable, .. } => {
-                tracing::info!(%id, enable, "maintenance")
-            }
-            LocalCommand::NodeMaintenance { enable, .. } => {
-                tracing::info!(enable, "maintenance of this node")
-            }
-            LocalCommand::RegisterCheck(_)
-            | LocalCommand::DeregisterCheck(_)
-            | LocalCommand::UpdateCheck { .. } => tracing::debug!(?command, "applied"),
-        }
     }
 
     fn change_keyring(&mut self, command: &KeyringCommand, reply: Reply<()>, now: Instant) {
@@ -171,20 +117,7 @@ impl Driver {
             self.answers.push(answer_later(reply, result));
         }
         match self.commits.settle(result, now) {
-            CommitResult::Durable(changes, tried) => {
-                if tried.is_some_and(|tried| tried.apply(&mut self.agent, now)) {
-                    self.drain(now);
-                    self.publisher.mirror.local(&self.agent);
-                    for (command, reply) in changes {
-                        self.log_applied(&command);
-                        self.answers.push(answer_later(reply, Ok(())));
-                    }
-                } else {
-                    for (command, reply) in changes {
-                        self.apply(&command, reply, now);
-                    }
-                }
-            }
+            CommitResult::Durable(changes, tried) => self.apply_durable(changes, tried, now),
             CommitResult::Failed(changes, error) => {
                 self.stats.state_writes_failed += 1;
                 self.answer_unsaved(changes, &error, now);

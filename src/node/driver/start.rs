@@ -27,12 +27,12 @@ use crate::node::join::Joiner;
 use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
 use crate::node::member_log::MemberLog;
-use crate::node::persist::{DataDir, Saved, StateAuthor, StateWriter};
+use crate::node::persist::{DataDir, FoundHoldings, HoldersFile, Saved, StateAuthor, StateWriter};
 use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
 use crate::node::transition::TransitionPlan;
 use crate::node::udp::{self, GossipSocket, without_zone};
-use crate::request::Request;
+use crate::request::{HolderRequest, Request};
 use crate::view::{PreferenceSettings, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -83,6 +83,7 @@ pub(crate) struct BoundNode {
     clock: Clock,
     data_dir: Option<DataDir>,
     saved: Option<Saved>,
+    holdings: Option<FoundHoldings>,
     former: Vec<FormerName>,
     /// The cluster to which this host belonged before, as far as that is known.
     cluster_on_disk: Option<String>,
@@ -98,6 +99,7 @@ impl BoundNode {
         let clock = Clock::start();
         let data_dir = setup.data_dir.as_deref().map(DataDir::open).transpose()?;
         let saved = data_dir.as_ref().map(DataDir::load).transpose()?.flatten();
+        let holdings = data_dir.as_ref().map(DataDir::load_holdings).transpose()?.flatten();
         // Asked before a damaged keyring is set aside.
         let was_plain = saved.as_ref().is_some_and(|saved| !saved.address_book.is_empty())
             && !setup.data_dir.as_deref().is_some_and(DataDir::has_keyring);
@@ -131,6 +133,7 @@ impl BoundNode {
             clock,
             data_dir,
             saved,
+            holdings,
             former,
             cluster_on_disk,
             keyring_on_disk,
@@ -146,7 +149,7 @@ impl BoundNode {
         let Self { setup, clock, data_dir, saved, former, cluster_on_disk, keyring, socket, addr, .. } = self;
         let mut keyring_on_disk = self.keyring_on_disk;
         let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
-        let mut run = InitialState::new(setup.node.clone(), saved, former.clone(), clock);
+        let mut run = InitialState::new(setup.node.clone(), (saved, self.holdings), former.clone(), clock);
         let advertise = without_zone(advertised(setup.addresses.advertise, addr));
         let has_moved = setup.moves_from(cluster_on_disk.as_deref());
         // Members of the former cluster do not answer in this one.
@@ -174,8 +177,9 @@ impl BoundNode {
                 Some(known) if *known == setup.cluster => Ok(()),
                 _ => dir.save_cluster(&setup.cluster),
             };
+            let (state, holdings) = (run.saved(clock), (run.local.holdings(), run.generation));
             match names()
-                .and_then(|()| dir.save(&run.saved(clock)))
+                .and_then(|()| run.holders.around(dir, holdings, || dir.save(&state)))
                 .and_then(|()| ring())
                 .and_then(|()| cluster())
             {
@@ -220,10 +224,11 @@ impl BoundNode {
         let mut publisher = Publisher::new(builder, setup.withdraw_max);
         publisher.mirror.set_clock(index_seed / 1_000);
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
+        let (holder_requests, holder_inbox) = mpsc::channel(REQUESTS_MAX);
         let (to_background, background) = mpsc::channel(BACKGROUND_MAX);
         let context = Context::new().with_udp_needs_answer(setup.check_rules.udp_needs_answer);
         let (runner, outcomes) = Runner::new(runtime.clone(), context, Runner::RUNS_MAX);
-        let start_writer = |dir| StateWriter::start(dir, keyring_on_disk, run.former.clone());
+        let start_writer = |dir| StateWriter::start(dir, keyring_on_disk, run.former.clone(), run.holders);
         let writer = data_dir.map(start_writer).transpose()?;
         let mut links = NodeLinks::new(setup.links, &identity, view.clone(), now);
         links.links.set_preference(setup.preference);
@@ -242,6 +247,7 @@ impl BoundNode {
             pending_events: Default::default(),
             requests: inbox,
             requests_open: true,
+            holder_requests: holder_inbox,
             background,
             to_background,
             runner,
@@ -281,6 +287,7 @@ impl BoundNode {
             identity,
             view,
             requests,
+            holder_requests,
             started_unix_ms: index_seed / 1_000,
             addr,
             driver,
@@ -316,6 +323,7 @@ pub(crate) struct ReadyNode {
     pub(crate) view: ViewReader,
     /// Sends requests to the loop.
     pub(crate) requests: mpsc::Sender<Request>,
+    pub(crate) holder_requests: mpsc::Sender<HolderRequest>,
     /// When the node started, in milliseconds since 1970.
     pub(crate) started_unix_ms: u64,
     /// The bound gossip address.
@@ -452,12 +460,18 @@ struct InitialState {
     /// The version in the node's first record: that of the last run, which other members know.
     version: String,
     local: LocalState,
+    holders: HoldersFile,
     address_book: Vec<SocketAddr>,
     former: Vec<FormerName>,
 }
 
 impl InitialState {
-    fn new(node: NodeName, saved: Option<Saved>, former: Vec<FormerName>, clock: Clock) -> Self {
+    fn new(
+        node: NodeName,
+        (saved, holdings): (Option<Saved>, Option<FoundHoldings>),
+        former: Vec<FormerName>,
+        clock: Clock,
+    ) -> Self {
         let moment = clock.moment();
         // The host was cloned or renamed. Two nodes must not share an identifier.
         let stranger =
@@ -475,6 +489,8 @@ impl InitialState {
         let former = former::with_last(former, stranger.map(|s| (s.node.as_str(), s.generation)), &node);
         let last = saved.as_ref().map(|s| s.generation);
         let generation = Generation::for_new_run(last, moment.unix_ms);
+        let restore = |saved| HoldersFile::restore(saved, holdings.as_ref(), moment);
+        let (local, holders) = saved.as_ref().map(restore).unwrap_or_default();
         match saved {
             Some(saved) => Self {
                 node,
@@ -482,7 +498,8 @@ impl InitialState {
                 generation,
                 node_id: if renamed { NodeId::from_random(rand::random()) } else { saved.node_id },
                 version: if renamed { crate::VERSION } else { saved.agent_version() }.to_owned(),
-                local: saved.restore(moment),
+                local,
+                holders,
                 address_book: saved.address_book,
                 former,
             },
@@ -492,7 +509,8 @@ impl InitialState {
                 generation,
                 node_id: NodeId::from_random(rand::random()),
                 version: crate::VERSION.to_owned(),
-                local: LocalState::default(),
+                local,
+                holders,
                 address_book: Vec::new(),
                 former,
             },

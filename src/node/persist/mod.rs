@@ -1,11 +1,13 @@
 //! The data directory: everything that an agent keeps across restarts.
 //!
-//! It contains a lock, the state file with its journal, the keyring, this host's former names, the name of its
-//! cluster, and damaged files that were set aside. The journal holds the changes since the state file was written ([`journal`]). Each other
-//! file is replaced as a whole: the new content is written to a second file, synced and renamed. After a crash at
-//! any byte either the old or the new content is there. A file that cannot be read is renamed and never deleted.
+//! It contains a lock, the state file with its journal, the holders of instances, the keyring, this host's former names,
+//! the name of its cluster, and damaged files that were set aside. The journal holds the changes since the state file was
+//! written ([`journal`]). Each other file is replaced as a whole: the new content is written to a second file, synced and
+//! renamed. After a crash at any byte either the old or the new content is there. A file that cannot be read is renamed
+//! and never deleted.
 
 mod format;
+mod holders;
 mod journal;
 mod saved;
 mod store;
@@ -13,6 +15,7 @@ mod store;
 mod tests;
 mod writer;
 
+pub(crate) use holders::{FoundHoldings, HoldersFile};
 pub(crate) use saved::{Content, Saved, StateAuthor};
 pub(crate) use writer::{StateWriter, WriteRequest};
 
@@ -42,6 +45,8 @@ const KEYRING: &str = "keyring";
 const FORMER: &str = "former-names";
 /// Earlier releases ignore a file with this name.
 const CLUSTER: &str = "cluster";
+/// Earlier releases ignore a file with this name.
+const HOLDERS: &str = "holders";
 const LOCK: &str = "lock";
 
 /// Why a data directory cannot be used.

@@ -2,15 +2,17 @@
 //! without changing files on disk. A change here needs a new format version.
 
 mod changes;
+mod holders;
 
 pub(crate) use changes::Content;
 pub(super) use changes::StateDelta;
+pub(super) use holders::SavedHoldings;
 
-use super::format;
+use super::{FoundHoldings, format};
 use crate::core::config::FIRST_VERSION;
 use crate::core::{Agent, local};
 use crate::model::{
-    CheckDefinition, CheckId, CheckKind, CheckStatus, EntryKey, Extensions, Generation, InstanceId,
+    CheckDefinition, CheckId, CheckKind, CheckStatus, EntryKey, Extensions, Generation, Holdings, InstanceId,
     LocalCheck, LocalState, NameError, NodeId, NodeName, OUTPUT_BYTES_MAX, ServiceName, ServiceRecord,
     TaggedAddress, Weights,
 };
@@ -142,6 +144,15 @@ impl Saved {
     /// Restores the registrations at `moment`. A TTL check continues with its remaining time, and is critical
     /// if that has run out. Entries that are no longer valid are skipped and logged.
     pub(crate) fn restore(&self, moment: ClockReading) -> LocalState {
+        self.restore_with(None, moment).0
+    }
+
+    /// Like [`Self::restore`], and derives held instances from their holdings. Also returns those that fit this state.
+    pub(super) fn restore_with(
+        &self,
+        found: Option<&FoundHoldings>,
+        moment: ClockReading,
+    ) -> (LocalState, Holdings) {
         let mut state = LocalState::default();
         for saved in &self.services {
             match restore_service(saved) {
@@ -179,8 +190,12 @@ impl Saved {
         for id in self.services_from_files.iter().filter_map(|text| text.strip_prefix(MARK)) {
             InstanceId::new(id).iter().for_each(|id| state.checks.suspend(id));
         }
+        let restore =
+            |it: &FoundHoldings| it.saved.restore((&state, self.generation), it.has_rebooted, moment.now);
+        let holdings = found.map(restore).unwrap_or_default();
+        local::holders::restore(&mut state, &holdings, moment.now);
         local::expire(&mut state, moment.now);
-        state
+        (state, holdings)
     }
 }
 

@@ -33,7 +33,7 @@ pub(super) struct StateStore {
 
 #[derive(Debug)]
 struct Files {
-    dir: DataDir,
+    dir: Arc<DataDir>,
     /// `None` if the next write has to replace the state file.
     journal: Mutex<Option<JournalFile>>,
 }
@@ -86,11 +86,11 @@ enum Appended {
 
 impl StateStore {
     pub(super) fn new(dir: DataDir) -> Self {
-        Self { files: Arc::new(Files { dir, journal: Mutex::new(None) }), merging: None }
+        Self { files: Arc::new(Files { dir: Arc::new(dir), journal: Mutex::new(None) }), merging: None }
     }
 
-    pub(super) fn dir(&self) -> &DataDir {
-        &self.files.dir
+    pub(super) fn dir(&self) -> Arc<DataDir> {
+        Arc::clone(&self.files.dir)
     }
 
     /// Saves a state, which is durable when this returns. After an error either the last or the new state is there,

@@ -4,7 +4,7 @@
 //! collects the changes that arrive meanwhile and includes them in the next write.
 
 use super::store::StateStore;
-use super::{Content, DataDir};
+use super::{Content, DataDir, HoldersFile};
 use crate::core::Keyring;
 use crate::model::Instant;
 use crate::node::clock::ClockReading;
@@ -47,6 +47,7 @@ impl StateWriter {
         dir: DataDir,
         keyring: Option<Keyring>,
         mut former_names: Vec<FormerName>,
+        mut holders: HoldersFile,
     ) -> std::io::Result<Self> {
         let path = dir.path.clone();
         let mut kept = keyring.clone();
@@ -67,7 +68,11 @@ impl StateWriter {
                     }
                     Ok(())
                 });
-                let result = saved.and_then(|()| store.write(request));
+                let (holdings, generation) =
+                    (request.content.local.holdings().clone(), request.content.author.generation);
+                let result = saved.and_then(|()| {
+                    holders.around(&store.dir(), (&holdings, generation), || store.write(request))
+                });
                 if outbox.blocking_send((result.map_err(|e| e.to_string()), kept.clone())).is_err() {
                     return;
                 }

@@ -103,7 +103,7 @@ impl Registrations {
         let before = std::mem::replace(&mut self.state, after);
         self.expires_at = local::next_deadline(&self.state);
         let (old, new) = (before.holdings(), self.state.holdings());
-        let has_new_facts = old.lacks_facts_of(new) || old.ended_in(new).next().is_some();
+        let has_new_facts = old.lacks_facts_of(new) || old.changed_in(new).any(|(.., later)| later.is_none());
         let mut changes = RegistrationDelta { has_new_facts, ..RegistrationDelta::default() };
         let of = &mut changes.for_aliases.of;
         for item in before.services.diff(&self.state.services) {

@@ -319,11 +319,15 @@ impl Holdings {
         self.dismissals != later.dismissals || self.table.diff(&later.table).any(is_new)
     }
 
-    /// The holdings that `later` no longer has.
-    pub fn ended_in<'a>(&'a self, later: &'a Self) -> impl Iterator<Item = (&'a InstanceId, &'a Holding)> {
+    /// The holdings that differ in `later`, each with its later form if it still exists.
+    pub fn changed_in<'a>(
+        &'a self,
+        later: &'a Self,
+    ) -> impl Iterator<Item = (&'a InstanceId, &'a Holding, Option<&'a Holding>)> {
         self.table.diff(&later.table).filter_map(|item| match item {
-            DiffItem::Remove(id, holding) => Some((id, &**holding)),
-            DiffItem::Add(..) | DiffItem::Update { .. } => None,
+            DiffItem::Remove(id, old) => Some((id, &**old, None)),
+            DiffItem::Update { old: (id, old), new: (_, new) } => Some((id, &**old, Some(&**new))),
+            DiffItem::Add(..) => None,
         })
     }
 

@@ -107,6 +107,12 @@ impl LocalState {
         check.definition.service_id.as_ref().is_none_or(|id| self.services.contains_key(id))
     }
 
+    /// The checks for which [`Self::is_listed`] holds.
+    #[doc(hidden)]
+    pub fn listed_checks(&self) -> impl Iterator<Item = &LocalCheck> {
+        self.checks.values().map(|check| &**check).filter(|check| self.is_listed(check))
+    }
+
     /// Whether `self` is a clone of `other`, without comparing the contents.
     pub fn is_clone_of(&self, other: &Self) -> bool {
         self.services.ptr_eq(&other.services)

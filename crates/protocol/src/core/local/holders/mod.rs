@@ -22,7 +22,7 @@ use super::{checks_of, files, may_have, ttl_of};
 use crate::model::{
     CheckDefinition, DismissalCause, Holder, HolderClaim, HolderCommand, HolderError, HolderPhase,
     HolderReceipt, HolderRole, HolderStanding, HolderTraits, Holding, Holdings, InstanceId, Instant,
-    LocalCommand, LocalState, ServiceDefinition, truncate_output,
+    LocalState, ServiceDefinition, truncate_output,
 };
 use derive::settle;
 use std::sync::Arc;
@@ -51,19 +51,15 @@ pub fn apply(state: &mut LocalState, command: &HolderCommand, now: Instant) -> R
     Ok(())
 }
 
-/// Whether a command changes nothing that has to be on disk before it is answered.
-pub fn is_heartbeat(state: &LocalState, command: &HolderCommand) -> bool {
-    match command {
-        HolderCommand::Claim(claim) => match find(state, claim.number) {
-            Some((_, _, holder)) => claim.phase <= holder.phase,
-            None => dismissal_of(state, claim).is_some(),
-        },
-        HolderCommand::Earlier(command) => matches!(command, LocalCommand::UpdateCheck { .. }),
-        HolderCommand::Release(_) => false,
+/// Whether a claim changes nothing that has to be on disk before it is answered.
+pub fn is_heartbeat(state: &LocalState, claim: &HolderClaim) -> bool {
+    match find(state, claim.number) {
+        Some((_, _, holder)) => claim.phase <= holder.phase,
+        None => dismissal_of(state, claim).is_some(),
     }
 }
 
-/// Whether a command concerns an instance that is registered already.
+/// Whether a claim concerns an instance that is registered already.
 pub fn is_for_known_instance(state: &LocalState, claim: &HolderClaim) -> bool {
     find(state, claim.number).is_some()
         || choice::choose(state, claim).is_ok_and(|choice| state.services.contains_key(&choice.id))

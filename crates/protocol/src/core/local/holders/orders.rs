@@ -7,8 +7,9 @@ use super::derive::{CheckResults, RESERVE_PREFIX, own_checks, results_of, settle
 use super::{DRAIN_REASON, START_PREFIX, earlier};
 use crate::core::local::{SERVICE_REASON, apply_to_unheld, put_check, remove_check, ttl_of};
 use crate::model::{
-    CheckId, CheckStatus, Dismissal, DismissalCause, EntryKey, HolderPhase, Holding, InstanceId, Instant,
-    LocalCommand, LocalError, LocalState, SERVICE_MAINTENANCE_PREFIX, truncate_output,
+    CheckId, CheckKind, CheckStatus, Dismissal, DismissalCause, EntryKey, FileDefinitions, HolderPhase,
+    Holding, InstanceId, Instant, LocalCommand, LocalError, LocalState, SERVICE_MAINTENANCE_PREFIX,
+    truncate_output,
 };
 use std::sync::Arc;
 
@@ -25,7 +26,8 @@ pub(in crate::core::local) fn apply_to_held(
             redefine(state, held, command, now)
         }
         LocalCommand::TakeFiles(files) => {
-            let held = state.holdings().iter().map(|(id, holding)| (id.clone(), holding.clone())).collect();
+            let held = state.holdings().iter().map(|(id, holding)| (id.clone(), holding.clone()));
+            let held = held.chain(maintenance_missing_from(state, files)).collect();
             redefine(state, held, command, now).map(|()| state.holdings_mut().set_files(files))
         }
         LocalCommand::DeregisterService(id) => {
@@ -78,6 +80,18 @@ pub(in crate::core::local) fn apply_to_held(
         }
         LocalCommand::NodeMaintenance { .. } => return None,
     })
+}
+
+/// New holdings for the instances in maintenance that the files no longer define. A typo must not end an order.
+fn maintenance_missing_from(state: &LocalState, files: &FileDefinitions) -> Vec<(InstanceId, Holding)> {
+    let in_maintenance = state.checks.values().filter(|it| it.definition.kind == CheckKind::Maintenance);
+    in_maintenance
+        .filter_map(|check| check.definition.service_id.clone())
+        .filter(|id| state.from_files.contains(&EntryKey::Service(id.clone())))
+        .filter(|id| state.holdings().get(id.as_str()).is_none())
+        .filter(|id| files.services.iter().all(|it| it.service.id != *id))
+        .filter_map(|id| earlier::holding_of(state, &id).map(|holding| (id, holding)))
+        .collect()
 }
 
 /// Removes an instance with its definition, and tells its live holders why.

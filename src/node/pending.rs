@@ -1,0 +1,93 @@
+//! A change of this host's registrations on its way through the loop, with the caller who waits for it.
+
+use crate::core::Agent;
+use crate::core::local::holders;
+use crate::model::{HolderCommand, Instant, LocalCommand, LocalState};
+use crate::request::{HolderRefusal, HolderRequest, Reply, RequestError};
+use tokio::sync::oneshot;
+
+/// An answer that is sent at the end of the turn.
+pub(super) type DeferredReply = Box<dyn FnOnce() + Send>;
+
+pub(super) fn answer_later<T: Send + 'static>(reply: oneshot::Sender<T>, result: T) -> DeferredReply {
+    // Ignore callers that no longer wait.
+    Box::new(move || drop(reply.send(result)))
+}
+
+/// A change and the caller to answer.
+#[derive(Debug)]
+pub(super) enum PendingCommand {
+    Local(LocalCommand, Reply<()>),
+    Holder(HolderRequest, DiskNeed),
+}
+
+/// How much a change depends on the disk.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum DiskNeed {
+    /// A holder's heartbeat is applied at once, and never written.
+    Never,
+    /// Any other heartbeat is applied at once, and written later.
+    Later,
+    /// The change waits for the disk, but is also applied if the disk fails or hangs.
+    IfPossible,
+    /// The change is rejected unless it is durable.
+    Always,
+}
+
+impl DiskNeed {
+    const fn of(command: &LocalCommand) -> Self {
+        match command {
+            LocalCommand::UpdateCheck { .. } => Self::Later,
+            LocalCommand::DeregisterService(_)
+            | LocalCommand::ServiceMaintenance { enable: true, .. }
+            | LocalCommand::NodeMaintenance { enable: true, .. } => Self::IfPossible,
+            _ => Self::Always,
+        }
+    }
+}
+
+impl PendingCommand {
+    pub(super) fn of_holder(request: HolderRequest, state: &LocalState) -> Self {
+        let need = match &request.command {
+            HolderCommand::Earlier(command) => DiskNeed::of(command),
+            HolderCommand::Claim(claim) if holders::is_heartbeat(state, claim) => DiskNeed::Never,
+            // A server has to be able to restart on a host whose disk is full.
+            HolderCommand::Claim(claim) if !holders::is_for_known_instance(state, claim) => DiskNeed::Always,
+            HolderCommand::Claim(_) | HolderCommand::Release(_) => DiskNeed::IfPossible,
+        };
+        Self::Holder(request, need)
+    }
+
+    pub(super) const fn disk_need(&self) -> DiskNeed {
+        match self {
+            Self::Local(command, _) => DiskNeed::of(command),
+            Self::Holder(_, need) => *need,
+        }
+    }
+
+    /// Tries the change on `state`. Returns the change with the resulting state, or else its refusal.
+    pub(super) fn dry_run(
+        self,
+        agent: &Agent,
+        state: &LocalState,
+        now: Instant,
+    ) -> Result<(Self, LocalState), DeferredReply> {
+        match self {
+            Self::Local(command, reply) => match agent.dry_run(state, &command, now) {
+                Ok(after) => Ok((Self::Local(command, reply), after)),
+                Err(error) => Err(answer_later(reply, Err(RequestError::Local(error)))),
+            },
+            Self::Holder(request, need) => match agent.dry_run_holder(state, &request.command, now) {
+                Ok(after) => Ok((Self::Holder(request, need), after)),
+                Err(error) => Err(answer_later(request.reply, Err(HolderRefusal::Rules(error)))),
+            },
+        }
+    }
+
+    pub(super) fn refuse(self, error: RequestError) -> DeferredReply {
+        match self {
+            Self::Local(_, reply) => answer_later(reply, Err(error)),
+            Self::Holder(request, _) => answer_later(request.reply, Err(HolderRefusal::Request(error))),
+        }
+    }
+}

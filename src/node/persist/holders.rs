@@ -1,0 +1,118 @@
+//! Keeps the file `holders` consistent with the state, although no write can replace both at once.
+//!
+//! A held instance in the state must never be without its holding, because it would be mistaken for its own definition.
+//! So new facts are written before the state, and old ones are removed after it. A crash in between leaves a file that
+//! fits both the old and the new state.
+
+use super::saved::{Saved, SavedHoldings};
+use super::{DataDir, DataDirError, HOLDERS};
+use crate::model::{Generation, Holdings, LocalState};
+use crate::node::clock::ClockReading;
+use crate::os;
+
+/// What a start finds in the file.
+#[derive(Debug)]
+pub(crate) struct FoundHoldings {
+    pub(super) saved: SavedHoldings,
+    /// Whether the file was written before the host last booted.
+    pub(super) has_rebooted: bool,
+}
+
+impl DataDir {
+    /// Reads the saved holdings. Returns `None` as [`Self::load`] does.
+    pub(crate) fn load_holdings(&self) -> Result<Option<FoundHoldings>, DataDirError> {
+        let lost =
+            "the file of holders is damaged; it was set aside, and holders return with their next heartbeat";
+        let Some((text, _)) = self.read::<String>(HOLDERS, lost)? else { return Ok(None) };
+        let Ok(saved) = serde_json::from_str(&text) else {
+            let aside = self.set_aside(HOLDERS)?;
+            tracing::error!(set_aside = %aside.display(), "{lost}");
+            return Ok(None);
+        };
+        let written = std::fs::metadata(self.path.join(HOLDERS)).and_then(|about| about.modified());
+        let age = written.ok().and_then(|written| written.elapsed().ok());
+        let has_rebooted = age.zip(os::uptime()).is_some_and(|(age, uptime)| age > uptime);
+        Ok(Some(FoundHoldings { saved, has_rebooted }))
+    }
+}
+
+/// What the file holds, as far as this run knows.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct HoldersFile {
+    /// The holdings that fit the state on disk.
+    holdings: Holdings,
+    /// The generations that the state on disk can have. There are several after a failed write.
+    generations: Vec<Generation>,
+    /// Whether the file has exactly these holdings.
+    is_exact: bool,
+}
+
+impl HoldersFile {
+    /// Restores this host's registrations from the state and the holdings that a start has found.
+    pub(crate) fn restore(
+        saved: &Saved,
+        found: Option<&FoundHoldings>,
+        moment: ClockReading,
+    ) -> (LocalState, Self) {
+        let (state, holdings) = saved.restore_with(found, moment);
+        (state, Self { holdings, generations: vec![saved.generation], is_exact: false })
+    }
+
+    /// Saves `holdings` around `write_state`, which saves the state that they belong to.
+    pub(crate) fn around(
+        &mut self,
+        dir: &DataDir,
+        (holdings, generation): (&Holdings, Generation),
+        write_state: impl FnOnce() -> Result<(), DataDirError>,
+    ) -> Result<(), DataDirError> {
+        let is_new_run = !self.generations.contains(&generation);
+        if is_new_run {
+            self.generations.push(generation);
+        }
+        let has_more = is_new_run || !self.is_exact || self.holdings.lacks_facts_of(holdings);
+        let (both, has_less) = union(&self.holdings, holdings);
+        if has_more {
+            self.is_exact = false;
+            self.write(dir, &both)?;
+        }
+        // If the next write fails, either state may be on disk.
+        (self.holdings, self.is_exact) = (both, !has_less);
+        write_state()?;
+        self.generations = vec![generation];
+        if has_less {
+            self.write(dir, holdings)?;
+        }
+        (self.holdings, self.is_exact) = (holdings.clone(), true);
+        Ok(())
+    }
+
+    fn write(&self, dir: &DataDir, holdings: &Holdings) -> Result<(), DataDirError> {
+        if holdings.is_empty() {
+            return dir.remove(HOLDERS);
+        }
+        let text = serde_json::to_string(&SavedHoldings::new(holdings, self.generations.clone()));
+        dir.replace(HOLDERS, &text.map_err(|error| dir.not_encoded(HOLDERS, error.to_string()))?)
+    }
+}
+
+/// Returns `new` with what `old` says about the checks and instances of its own state, and whether that adds anything.
+pub(super) fn union(old: &Holdings, new: &Holdings) -> (Holdings, bool) {
+    let (mut both, mut has_added) = (new.clone(), false);
+    for (id, old, new) in old.changed_in(new) {
+        let mut holding = new.unwrap_or(old).clone();
+        let derived = old.derived.iter().filter(|it| holding.derived.iter().all(|own| own.id != it.id));
+        let set_aside = old.set_aside.iter().filter(|it| !holding.set_aside.contains(it));
+        let (derived, set_aside): (Vec<_>, Vec<_>) =
+            (derived.cloned().collect(), set_aside.cloned().collect());
+        // The old state still shows a holder that has gone, and the start has to take its definition out of use.
+        let has_vacancy = holding.shown.is_none() && old.shown.is_some();
+        if new.is_none() || has_vacancy || !derived.is_empty() || !set_aside.is_empty() {
+            holding.shown = holding.shown.or(old.shown);
+            holding.derived.extend(derived);
+            holding.set_aside.extend(set_aside);
+            both.set(id, Some(holding));
+            has_added = true;
+        }
+    }
+    (both, has_added)
+}

@@ -1,0 +1,192 @@
+//! The types of the file `holders`: the definitions, holders and orders from which held instances are derived.
+//!
+//! The state file has only the derived instances, in a format that earlier releases read. Those releases neither read
+//! nor update this file, so it names the runs of the agent whose state it belongs to. Its payload is JSON, so that later
+//! versions can add fields. It has no deadlines, because a heartbeat writes nothing.
+
+use super::{SavedCheck, SavedService, restore_check, restore_service, save_check, save_service};
+use crate::model::{
+    CheckDefinition, CheckId, CheckStatus, DefinedCheck, DerivedCheck, Dismissal, Generation, Holder,
+    HolderPhase, HolderTraits, Holding, Holdings, InstanceId, Instant, LocalCheck, LocalState, NameError,
+    ServiceDefinition,
+};
+use crate::node::clock::ClockReading;
+use serde::{Deserialize, Serialize};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Definitions have no times, so any moment converts them.
+const ANY_MOMENT: ClockReading = ClockReading { now: Instant::START, unix_ms: 0 };
+
+/// The content of the file.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct SavedHoldings {
+    /// The generations of the state files that it belongs to: the one on disk, and the one that is written next.
+    generations: Vec<Generation>,
+    holdings: Vec<SavedHolding>,
+    dismissals: Vec<Dismissal>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedHolding {
+    id: InstanceId,
+    definition: Option<SavedService>,
+    /// Each with whether it is from a definition file.
+    set_aside: Vec<(SavedCheckDefinition, bool)>,
+    holders: Vec<SavedHolder>,
+    maintenance: Option<String>,
+    newest: u64,
+    last: SavedService,
+    shown: Option<(u64, HolderPhase)>,
+    derived: Vec<(CheckId, Option<SavedCheckDefinition>)>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedHolder {
+    number: u64,
+    order: u64,
+    description: Option<(SavedService, Vec<SavedCheckDefinition>)>,
+    traits: HolderTraits,
+    ttl: Duration,
+    removed_after: Duration,
+    phase: HolderPhase,
+    owns_port: bool,
+    status: CheckStatus,
+    is_live: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+struct SavedCheckDefinition {
+    check: SavedCheck,
+    output_bytes_max: usize,
+}
+
+impl SavedHoldings {
+    pub(in crate::node::persist) fn new(holdings: &Holdings, generations: Vec<Generation>) -> Self {
+        Self {
+            generations,
+            holdings: holdings.iter().map(|(id, holding)| save_holding(id, holding)).collect(),
+            dismissals: holdings.dismissals().cloned().collect(),
+        }
+    }
+
+    /// Restores the holdings for `state`, which was read from a state file of this generation.
+    ///
+    /// A holder that was live gets a whole TTL from `now` on, because it could not send heartbeats while the agent was
+    /// down. `has_rebooted` says that no holder can be left.
+    pub(super) fn restore(
+        &self,
+        (state, generation): (&LocalState, Generation),
+        has_rebooted: bool,
+        now: Instant,
+    ) -> Holdings {
+        let mut holdings = Holdings::default();
+        self.dismissals.iter().for_each(|dismissal| holdings.add_dismissal(dismissal.clone()));
+        let is_stale = !self.generations.contains(&generation);
+        for saved in &self.holdings {
+            match restore_holding(saved, (!has_rebooted).then_some(now)) {
+                Ok(holding) if !is_stale => holdings.set(&saved.id, Some(holding)),
+                // An earlier release has run since. Its state is right about every instance that it has.
+                Ok(Holding { maintenance: maintenance @ Some(_), last, .. })
+                    if !state.services.contains_key(&saved.id) =>
+                {
+                    holdings.set(&saved.id, Some(Holding { maintenance, ..Holding::new(last) }));
+                }
+                Ok(_) => {}
+                Err(error) => {
+                    tracing::warn!(id = %saved.id, %error, "skipped saved holders that are no longer valid")
+                }
+            }
+        }
+        holdings
+    }
+}
+
+fn save_holding(id: &InstanceId, holding: &Holding) -> SavedHolding {
+    let set_aside = holding.set_aside.iter().map(|it| (save_definition(&it.definition), it.is_from_file));
+    let derived = holding.derived.iter().map(|it| (it.id.clone(), it.source.as_deref().map(save_definition)));
+    SavedHolding {
+        id: id.clone(),
+        definition: holding.definition.as_deref().map(save_service),
+        set_aside: set_aside.collect(),
+        holders: holding.holders.iter().map(save_holder).collect(),
+        maintenance: holding.maintenance.clone(),
+        newest: holding.newest,
+        last: save_service(&holding.last),
+        shown: holding.shown,
+        derived: derived.collect(),
+    }
+}
+
+fn restore_holding(saved: &SavedHolding, live_from: Option<Instant>) -> Result<Holding, NameError> {
+    let set_aside = saved.set_aside.iter().map(|(check, is_from_file)| {
+        Ok(DefinedCheck { definition: restore_definition(check)?, is_from_file: *is_from_file })
+    });
+    let derived = saved.derived.iter().map(|(id, source)| {
+        Ok(DerivedCheck { id: id.clone(), source: source.as_ref().map(restore_definition).transpose()? })
+    });
+    Ok(Holding {
+        definition: saved.definition.as_ref().map(restore_service).transpose()?.map(Arc::new),
+        set_aside: set_aside.collect::<Result<_, NameError>>()?,
+        holders: saved.holders.iter().map(|it| restore_holder(it, live_from)).collect::<Result<_, _>>()?,
+        maintenance: saved.maintenance.clone(),
+        newest: saved.newest,
+        last: Arc::new(restore_service(&saved.last)?),
+        shown: saved.shown,
+        derived: derived.collect::<Result<_, NameError>>()?,
+    })
+}
+
+fn save_holder(holder: &Holder) -> SavedHolder {
+    let describe =
+        |it: &ServiceDefinition| (save_service(&it.service), it.checks.iter().map(save_definition).collect());
+    SavedHolder {
+        number: holder.number,
+        order: holder.order,
+        description: holder.description.as_deref().map(describe),
+        traits: holder.traits,
+        ttl: holder.ttl,
+        removed_after: holder.removed_after,
+        phase: holder.phase,
+        owns_port: holder.owns_port,
+        status: holder.status,
+        is_live: holder.is_live(),
+    }
+}
+
+fn restore_holder(saved: &SavedHolder, live_from: Option<Instant>) -> Result<Holder, NameError> {
+    let describe = |(service, checks): &(SavedService, Vec<SavedCheckDefinition>)| {
+        let checks = checks.iter().map(|check| restore_definition(check).map(Arc::unwrap_or_clone));
+        let checks = checks.collect::<Result<_, _>>()?;
+        Ok::<_, NameError>(Arc::new(ServiceDefinition { service: restore_service(service)?, checks }))
+    };
+    Ok(Holder {
+        number: saved.number,
+        order: saved.order,
+        description: saved.description.as_ref().map(describe).transpose()?,
+        traits: saved.traits,
+        ttl: saved.ttl,
+        removed_after: saved.removed_after,
+        phase: saved.phase,
+        owns_port: saved.owns_port,
+        status: saved.status,
+        note: Arc::from(""),
+        deadline: live_from.filter(|_| saved.is_live).map(|now| now + saved.ttl),
+    })
+}
+
+fn save_definition(definition: &CheckDefinition) -> SavedCheckDefinition {
+    let without_result = LocalCheck {
+        definition: Arc::new(definition.clone()),
+        status: CheckStatus::Critical,
+        output: Arc::from(""),
+        deadline: None,
+        critical_since: None,
+    };
+    let check = save_check(&without_result, ANY_MOMENT);
+    SavedCheckDefinition { check, output_bytes_max: definition.output_bytes_max }
+}
+
+fn restore_definition(saved: &SavedCheckDefinition) -> Result<Arc<CheckDefinition>, NameError> {
+    Ok(restore_check(&saved.check, saved.output_bytes_max, ANY_MOMENT)?.definition)
+}
