@@ -16,23 +16,24 @@ use tokio::time::MissedTickBehavior;
 #[command(
     after_help = "ID-or-NAME is tried as the ID of an instance on this host, then as a check ID, then as a\n\
     service name. For a service, the heartbeat goes to all of its TTL checks on this host.\n\n\
-    With -- CMD, this command runs CMD and sends heartbeats for as long as it runs. When CMD exits, the\n\
-    instance is deregistered and the command exits with CMD's status: 128+n if signal n killed CMD, or\n\
-    127 if CMD does not exist.\n\n\
+    With -- CMD, this command runs CMD and holds an instance for as long as CMD runs. It exits with CMD's\n\
+    status: 128+n if signal n killed CMD, or 127 if CMD does not exist.\n\n\
     Flags that describe an instance, such as --port or --check-http, register a new instance for CMD.\n\
     Its ID is the value of --id, otherwise NAME, or NAME-PORT if another instance already has the ID\n\
     NAME. Lookups return the instance once the given checks pass or, if there are none, once its port\n\
-    accepts connections. If this command is killed, the instance stays registered as critical.\n\
-    Restarting the command reuses it; otherwise it is removed after an hour.\n\n\
-    Without such flags, CMD serves the instance that is already registered, or a new one with no port.\n\n\
+    accepts connections. The instance is deregistered when CMD exits. If this command is killed, the\n\
+    instance stays registered as critical. Restarting the command reuses it; otherwise it is removed\n\
+    after an hour.\n\n\
+    Without such flags, CMD serves the instance that is already registered, or a new one with no port.\n\
+    An instance from a definition file or `shoal register` stays registered, as critical, when CMD exits.\n\n\
     If the agent cannot save the registration, CMD runs anyway and the registration is retried.\n\n\
-    SIGINT, SIGTERM and SIGHUP are forwarded to CMD. The first SIGINT or SIGTERM puts the instance into\n\
-    maintenance, so that lookups stop returning it, and is forwarded after the --drain delay. A second\n\
-    signal is forwarded immediately. CMD runs in its own process group, so Ctrl-C does not reach it\n\
-    early. Under systemd, set KillMode=mixed.\n\n\
-    If several commands share an instance, it stays registered until the last one exits. Only commands\n\
-    that use the instance's current port count. An instance removed with `shoal deregister` is not\n\
-    registered again.\n\n\
+    SIGINT, SIGTERM and SIGHUP are forwarded to CMD. The first SIGINT or SIGTERM drains CMD, so that\n\
+    lookups stop returning it, and is forwarded after the --drain delay. A second signal is forwarded\n\
+    immediately. CMD runs in its own process group, so Ctrl-C does not reach it early. Under systemd,\n\
+    set KillMode=mixed.\n\n\
+    If several commands share an instance, lookups return the port of the newest one that is ready and\n\
+    not draining. Maintenance outlasts restarts of this command. `shoal deregister` dismisses the\n\
+    commands that are running, but a new one is accepted.\n\n\
     Examples:\n  shoal heartbeat web\n  shoal heartbeat web --status warning --note 'disk 91% full'\n  \
     shoal heartbeat web --port 8080 -- python3 -m http.server 8080\n  \
     shoal heartbeat web --port 8080 --drain 5s -- ./serve"
@@ -58,7 +59,7 @@ pub struct Heartbeat {
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) ttl: Option<Duration>,
 
-    /// With -- CMD: how long to wait between entering maintenance and signalling CMD [default: 0s]
+    /// With -- CMD: how long to wait between draining CMD and signalling it [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) drain: Option<Duration>,
 

@@ -84,5 +84,12 @@ async fn in_maintenance(client: &Client, instance: Option<&str>) -> Result<Vec<M
         id: Some(check.service_id).filter(|id| !id.is_empty()),
         reason: check.notes,
     });
-    Ok(rows.filter(|row| instance.is_none() || row.id.is_none() || row.id.as_deref() == instance).collect())
+    let mut rows: Vec<MaintenanceRow> = rows.collect();
+    // Maintenance outlasts an instance that its holders have left.
+    for held in client.held_ids().await? {
+        let id = Some(held.id).filter(|id| rows.iter().all(|row| row.id.as_ref() != Some(id)));
+        rows.extend(id.zip(held.maintenance).map(|(id, reason)| MaintenanceRow { id: Some(id), reason }));
+    }
+    rows.retain(|row| instance.is_none() || row.id.is_none() || row.id.as_deref() == instance);
+    Ok(rows)
 }

@@ -460,7 +460,12 @@ impl Client {
 
     pub(super) async fn put(&self, path: &str, body: Option<&serde_json::Value>) -> Result<(), Error> {
         let body = body.map_or_else(Bytes::new, |body| Bytes::from(body.to_string()));
-        self.send(Method::PUT, path, body, true, CALL_TIMEOUT).await.map(drop)
+        self.exchange(Method::PUT, path, body).await.map(drop)
+    }
+
+    /// Sends a request that may be repeated, and returns the body of the answer.
+    pub(super) async fn exchange(&self, method: Method, path: &str, body: Bytes) -> Result<Bytes, Error> {
+        self.send(method, path, body, true, CALL_TIMEOUT).await
     }
 
     async fn put_slow(&self, path: &str, repeatable: bool) -> Result<(), Error> {

@@ -1,4 +1,4 @@
-//! Keeps an instance registered for one of its holders.
+//! Keeps an instance registered with an agent of an earlier release, which does not know [`super::claim`].
 //!
 //! A holder registers the instance and sends heartbeats. If an agent restarted and lost the instance, the holder
 //! registers it again. If somebody deregistered the instance, the holder leaves it alone. Both times the agent
@@ -18,7 +18,7 @@ use std::time::Duration;
 /// Heartbeats per TTL. One may be late and another may be lost.
 pub const HEARTBEATS_PER_TTL: u32 = 3;
 /// Maximum pause after a failed heartbeat, so that the holder notices a restarted agent soon.
-const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
+pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_secs(1);
 /// The maintenance reason of instances that a holder drains.
 const DRAIN_REASON: &str = "the command is being stopped";
 /// The agent removes the instance of a process that was killed when it got no heartbeat for this time.
@@ -80,8 +80,16 @@ pub enum HeartbeatChange<'a> {
     Registered(&'a str),
     /// Another registration gave the instance another address or port.
     Moved(&'a str),
-    /// Somebody deregistered the instance. Heartbeats go on, in case that somebody registers it again.
+    /// Somebody deregistered the instance.
     Deregistered(&'a str),
+    /// The agent deregistered the instance, because a check was critical for as long as it may be.
+    CriticalTooLong(&'a str),
+    /// The definition that the holder serves is gone.
+    Undefined(&'a str),
+    /// An operator has put the instance into maintenance, for this reason.
+    InMaintenance(&'a str, &'a str),
+    /// The agent has moved the holder from the first id to the second.
+    Renamed(&'a str, &'a str),
 }
 
 impl fmt::Display for HeartbeatChange<'_> {
@@ -92,6 +100,18 @@ impl fmt::Display for HeartbeatChange<'_> {
             Self::Registered(id) => write!(f, "{id} is registered now"),
             Self::Moved(id) => write!(f, "another registration of {id} replaced that of this command"),
             Self::Deregistered(id) => write!(f, "{id} was deregistered, and stays so"),
+            Self::CriticalTooLong(id) => {
+                write!(f, "{id} was deregistered because a check was critical for too long")
+            }
+            Self::Undefined(id) => {
+                write!(f, "{id} is no longer defined; it returns when its definition does")
+            }
+            Self::InMaintenance(id, reason) => {
+                write!(f, "{id} is in maintenance until an operator turns it off: {reason:?}")
+            }
+            Self::Renamed(from, to) => {
+                write!(f, "{from} belongs to another command now; this one continues as {to}")
+            }
         }
     }
 }

@@ -1,5 +1,7 @@
+use super::claim::{ClaimPhase, ClaimTerms, Claimant};
 use super::held::{HEARTBEATS_PER_TTL, HeartbeatChange, HeldInstance, REMOVED_AFTER};
 use super::{Client, Error, Service};
+use crate::model::CheckStatus;
 use std::time::Duration;
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -32,9 +34,9 @@ impl Client {
     /// registers the instance again if a restarted agent has lost it, but not if somebody deregistered it. It logs
     /// such events with `tracing`.
     ///
-    /// Several processes can keep the same instance alive, for example while a new one replaces an old one. The
-    /// agent deregisters the instance when the last of them closes it. Only those that gave the instance's present port
-    /// count.
+    /// Several processes can keep the same instance alive, for example while a new one replaces an old one. Lookups
+    /// return the port of the newest one, and the previous one again when that closes or crashes. The agent deregisters
+    /// the instance with the last of them, unless a definition file or [`Client::register`] has defined it.
     ///
     /// ```no_run
     /// # async fn example() -> Result<(), shoal_client::Error> {
@@ -49,17 +51,28 @@ impl Client {
     /// ```
     pub async fn keep_alive(&self, service: Service) -> Result<KeepAlive, Error> {
         let (service, ttl) = service.with_ttl(TTL, REMOVED_AFTER)?;
-        let mut held = HeldInstance::new(self.clone(), service, String::new());
-        held.begin().await?;
-        let id = held.id().to_owned();
+        let id = service.instance_id().to_owned();
+        let terms = ClaimTerms {
+            service: service.clone(),
+            chooses_id: false,
+            attaches: false,
+            phase: ClaimPhase::Ready,
+            status: service.first_heartbeat().unwrap_or(CheckStatus::Passing),
+            note: String::new(),
+        };
+        let claimant = Claimant::new(self.clone(), terms);
+        let mut earlier = HeldInstance::new(self.clone(), service, String::new());
+        let claimant = match claimant.claim().await {
+            Err(error) if error.is_unknown() => earlier.begin().await.map(|()| None)?,
+            claimed => claimed.map(|()| Some(claimant))?,
+        };
         let (closing, closed) = oneshot::channel();
         let task = tokio::spawn(async move {
-            let is_awaited = held.send_heartbeats(ttl / HEARTBEATS_PER_TTL, closed, log).await.is_ok();
-            let released = held.release().await;
+            let (is_awaited, released) = hold(claimant, &earlier, ttl, closed).await;
             if let (Err(error), false) = (&released, is_awaited) {
                 tracing::warn!(
                     "{} is not deregistered, and becomes critical after its TTL: {error}",
-                    held.id()
+                    earlier.id()
                 );
             }
             released
@@ -68,12 +81,28 @@ impl Client {
     }
 }
 
+/// Sends heartbeats until `closed` completes, and releases the instance. `earlier` takes over if the agent is too old for
+/// `claimant`. Also returns whether somebody waits for the result.
+async fn hold(
+    claimant: Option<Claimant>,
+    earlier: &HeldInstance,
+    ttl: Duration,
+    mut closed: oneshot::Receiver<()>,
+) -> (bool, Result<(), Error>) {
+    if let Some(claimant) = claimant {
+        tokio::select! {
+            closed = &mut closed => return (closed.is_ok(), claimant.release().await),
+            () = claimant.send_heartbeats(None, log) => {}
+        }
+    }
+    let is_awaited = earlier.send_heartbeats(ttl / HEARTBEATS_PER_TTL, closed, log).await.is_ok();
+    (is_awaited, earlier.release().await)
+}
+
 fn log(change: HeartbeatChange<'_>) {
     match change {
         HeartbeatChange::Recovered(_) | HeartbeatChange::Registered(_) => tracing::info!("{change}"),
-        HeartbeatChange::Failing(..) | HeartbeatChange::Moved(_) | HeartbeatChange::Deregistered(_) => {
-            tracing::warn!("{change}")
-        }
+        _ => tracing::warn!("{change}"),
     }
 }
 

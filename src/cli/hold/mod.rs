@@ -1,0 +1,164 @@
+//! The instance that a command holds while it runs.
+//!
+//! The agent chooses the instance and derives it from its holders. This module only reports how far the command has
+//! come: [`readiness`] finds out when it can serve. With an agent of an earlier release, [`earlier`] takes over.
+
+mod earlier;
+mod readiness;
+
+use super::failure::CliFailure;
+use super::heartbeat::Heartbeat;
+use super::output::Output;
+use crate::client::{ClaimPhase, ClaimTerms, Claimant, Client, Error, Service};
+use earlier::EarlierHold;
+use readiness::Readiness;
+use std::sync::OnceLock;
+use std::time::Duration;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::timeout;
+
+/// Default TTL of the registration.
+const TTL: Duration = Duration::from_secs(10);
+/// Time limit for the call that starts draining, so that an unresponsive agent does not delay the signal.
+/// It is longer than the agent waits for a hanging disk.
+const DRAIN_CALL_MAX: Duration = Duration::from_secs(3);
+/// Time limit for the first registration, so that an agent that waits for its disk does not delay the command.
+const REGISTER_MAX: Duration = Duration::from_secs(5);
+const NOT_IN_TIME: &str = "the agent has not saved it in time; its disk may hang";
+/// Pause after a failed attempt to find the instance again.
+const RETRY: Duration = Duration::from_secs(1);
+
+/// The instance that this command keeps registered.
+pub(super) struct Hold {
+    client: Client,
+    args: Heartbeat,
+    claimant: Claimant,
+    has_checks: bool,
+    /// Replaces `claimant` for good once the agent has turned out to be too old for it.
+    earlier: OnceLock<EarlierHold>,
+    /// The time between the start of the drain and the signal to the command.
+    pub(super) drain: Duration,
+}
+
+impl Hold {
+    /// Claims the instance. If the agent cannot save that at the moment, a note says so, and [`keep`](Self::keep) tries
+    /// it again.
+    pub(super) async fn start(
+        args: Heartbeat,
+        client: Client,
+        output: &mut Output<'_>,
+    ) -> Result<Self, CliFailure> {
+        let checks = args.checks.specs()?;
+        let has_checks = !checks.is_empty();
+        let attaches = !args.definition.is_given() && !has_checks;
+        let mut service =
+            checks.into_iter().fold(args.definition.clone().service(&args.target), Service::check);
+        // Without a TTL of its own, the holder gets that of the definition.
+        if let Some(ttl) = args.ttl.or((!attaches).then_some(TTL)) {
+            service = service.ttl(ttl);
+        }
+        let (chooses_id, status, note) = (args.definition.id.is_none(), args.status, args.note.clone());
+        let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };
+        let (claimant, drain) = (Claimant::new(client.clone(), terms), args.drain.unwrap_or_default());
+        let hold = Self { client, args, claimant, has_checks, earlier: OnceLock::new(), drain };
+        let refused = match timeout(REGISTER_MAX, hold.first_claim()).await {
+            Ok(Ok(())) => None,
+            Ok(Err(error)) if error.is_unknown() => hold.fall_back().await?,
+            Ok(Err(error)) if is_temporary(&error) => Some(error.to_string()),
+            Ok(Err(Error::Api { status: 409, message })) => return Err(CliFailure::usage(message)),
+            Ok(Err(error)) => return Err(error.into()),
+            Err(_) => Some(NOT_IN_TIME.to_owned()),
+        };
+        if let Some(why) = refused.filter(|_| hold.claimant.standing().is_none()) {
+            output.note(format_args!("{} is not registered yet: {why}; retrying", hold.id()));
+        }
+        Ok(hold)
+    }
+
+    async fn first_claim(&self) -> Result<(), Error> {
+        self.claimant.claim().await?;
+        if self.readiness().is_ready_before_start().await {
+            self.claimant.claim().await?;
+        }
+        Ok(())
+    }
+
+    fn readiness(&self) -> Readiness<'_> {
+        Readiness::new(&self.client, &self.claimant, self.has_checks)
+    }
+
+    /// Registers the instance with an agent of an earlier release. Returns why it cannot save that at the moment.
+    async fn fall_back(&self) -> Result<Option<String>, CliFailure> {
+        let (earlier, refused) = EarlierHold::start(self.args.clone(), self.client.clone()).await?;
+        self.earlier.get_or_init(|| earlier);
+        Ok(refused)
+    }
+
+    fn id(&self) -> String {
+        self.earlier.get().map_or_else(|| self.claimant.id(), |earlier| earlier.instance().id().to_owned())
+    }
+
+    /// Sends heartbeats until `stop` is sent, and reports when the command is ready.
+    pub(super) async fn keep(&self, mut stop: oneshot::Receiver<()>, notes: mpsc::UnboundedSender<String>) {
+        if self.earlier.get().is_none() {
+            tokio::select! {
+                _ = &mut stop => return,
+                () = self.keep_until_downgrade(&notes) => {}
+            }
+        }
+        if let Some(earlier) = self.earlier.get() {
+            earlier.keep(stop, notes).await;
+        }
+    }
+
+    async fn keep_until_downgrade(&self, notes: &mpsc::UnboundedSender<String>) {
+        let note = |text: String| drop(notes.send(text));
+        tokio::select! {
+            () = self.claimant.send_heartbeats(self.args.every, |change| note(change.to_string())) => {}
+            never = self.readiness().watch(note) => match never {},
+        }
+        // Registering again would undo a drain.
+        while self.claimant.phase() == ClaimPhase::Draining || self.fall_back().await.is_err() {
+            tokio::time::sleep(RETRY).await;
+        }
+    }
+
+    /// Takes the command out of lookups. An agent that does not answer delays this only by a time limit.
+    pub(super) async fn begin_drain(&self, output: &mut Output<'_>) {
+        self.claimant.advance(ClaimPhase::Draining, false);
+        let drain = async {
+            match self.earlier.get() {
+                Some(earlier) => earlier.instance().drain().await,
+                None => self.claimant.claim().await,
+            }
+        };
+        match timeout(DRAIN_CALL_MAX, drain).await {
+            Ok(Ok(())) => {}
+            Ok(Err(e)) => output.note(format_args!("cannot drain {}: {e}", self.id())),
+            Err(_) => output.note(format_args!("cannot drain {}: the agent does not answer", self.id())),
+        }
+    }
+
+    pub(super) async fn release(&self, output: &mut Output<'_>) {
+        let released = match self.earlier.get() {
+            Some(earlier) => earlier.instance().release().await,
+            None => self.claimant.release().await,
+        };
+        if let Err(e) = released {
+            output.note(format_args!(
+                "cannot deregister {}, which turns critical after its TTL: {e}",
+                self.id()
+            ));
+        }
+    }
+}
+
+/// Whether the agent refuses a registration only at the moment: it cannot save it, or is too busy.
+fn is_temporary(error: &Error) -> bool {
+    match error {
+        Error::Timeout { .. } | Error::Api { status: 503, .. } => true,
+        // Other errors with this status are final.
+        Error::Api { status: 500, message } => message.contains("could not save"),
+        _ => false,
+    }
+}

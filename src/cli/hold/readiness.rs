@@ -1,0 +1,115 @@
+//! Finds out when a command can serve requests.
+//!
+//! Usually that is when its port accepts connections. But during a restart on the same port, the previous server still
+//! accepts them. The agent says when that can be the case, and the command is then ready only once one of its own
+//! processes listens, or the other holder is gone.
+
+use crate::client::{ClaimPhase, ClaimStanding, Claimant, Client, Endpoint};
+use crate::os;
+use nix::unistd::Pid;
+use std::convert::Infallible;
+use std::io;
+use std::time::Duration;
+use tokio::time::{Instant, timeout};
+
+/// Time limit for a connection to the port.
+const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// Limits of the pause between two connections to a port that does not answer. It grows with the time so far.
+const PAUSE_MIN: Duration = Duration::from_millis(20);
+const PAUSE_MAX: Duration = Duration::from_secs(1);
+/// After this time without a connection, a UDP socket at the port is enough.
+pub(super) const TCP_MAX: Duration = Duration::from_secs(5);
+/// After this time a note says that the port does not answer.
+pub(super) const SILENT_MAX: Duration = Duration::from_secs(10);
+
+/// The wait for one command.
+pub(super) struct Readiness<'a> {
+    client: &'a Client,
+    claimant: &'a Claimant,
+    /// Whether checks decide the instance's health, so that the port does not have to answer.
+    has_checks: bool,
+    began: Instant,
+}
+
+impl<'a> Readiness<'a> {
+    pub(super) fn new(client: &'a Client, claimant: &'a Claimant, has_checks: bool) -> Self {
+        Self { client, claimant, has_checks, began: Instant::now() }
+    }
+
+    /// Reports a command as ready that has nothing to wait for. Returns whether it is.
+    pub(super) async fn is_ready_before_start(&self) -> bool {
+        // A holder that was killed must stop vouching for the port before the command can open it again.
+        let is_worth_it = |it: &ClaimStanding| it.port == 0 || self.has_checks || it.is_in_reserve();
+        let Some(standing) = self.claimant.standing().filter(is_worth_it) else { return false };
+        self.probe(&standing).await.is_ok()
+    }
+
+    /// Reports the command as ready once it is.
+    pub(super) async fn watch(self, note: impl Fn(String)) -> Infallible {
+        let mut is_noted = false;
+        while self.claimant.phase() == ClaimPhase::Starting {
+            if let Some(standing) = self.claimant.standing()
+                && let Err(error) = self.probe(&standing).await
+                && self.began.elapsed() > SILENT_MAX
+                && !std::mem::replace(&mut is_noted, true)
+            {
+                note(silent_port(&self.claimant.id(), &error));
+            }
+            tokio::time::sleep(pause_after(self.began.elapsed())).await;
+        }
+        std::future::pending().await
+    }
+
+    /// Reports the command as ready, or returns why it is not.
+    async fn probe(&self, standing: &ClaimStanding) -> io::Result<()> {
+        let ClaimStanding { address, port, port_taken, .. } = standing;
+        let has_rival = *port_taken || standing.is_in_reserve();
+        let mut owns_port = false;
+        if *port != 0 && (has_rival || !self.has_checks) {
+            let connected = connect(self.client, address, *port).await;
+            let is_refused =
+                connected.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
+            owns_port = connected.is_ok() && os::listens_below(Pid::this(), *port);
+            // The heartbeats report errors.
+            if has_rival && is_refused && !os::has_udp_socket(*port) {
+                self.claimant.report_closed_port().await.ok();
+            } else if *port_taken && !owns_port {
+                self.claimant.claim().await.ok();
+            }
+            if *port_taken && !owns_port {
+                return connected
+                    .and(Err(io::Error::other(format!("another command still serves port {port}"))));
+            }
+            let is_udp = || self.began.elapsed() > TCP_MAX && os::has_udp_socket(*port);
+            connected.or_else(|error| if self.has_checks || is_udp() { Ok(()) } else { Err(error) })?;
+        }
+        self.claimant.advance(ClaimPhase::Ready, owns_port);
+        Ok(())
+    }
+}
+
+/// The pause before the next connection to a port that has not answered for the time `waited`.
+pub(super) fn pause_after(waited: Duration) -> Duration {
+    (waited / 20).clamp(PAUSE_MIN, PAUSE_MAX)
+}
+
+pub(super) fn silent_port(id: &str, error: &io::Error) -> String {
+    format!("callers do not get {id} until its port answers: {error}")
+}
+
+/// Connects to an instance as callers do. An empty address is that of the node.
+pub(super) async fn connect(client: &Client, address: &str, port: u16) -> io::Result<()> {
+    let node = match address {
+        "" => {
+            let agent = client.agent_self().await.map_err(io::Error::other)?;
+            agent["Member"]["Addr"].as_str().unwrap_or_default().to_owned()
+        }
+        address => address.to_owned(),
+    };
+    let place = Endpoint::join(&node, port);
+    match timeout(CONNECT_MAX, os::connect::connect((node.as_str(), port))).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(error)) => Err(io::Error::new(error.kind(), format!("{place}: {error}"))),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("{place}: no answer"))),
+    }
+}
