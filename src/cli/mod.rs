@@ -43,6 +43,7 @@ mod target;
 #[cfg(test)]
 mod tests;
 mod top;
+mod wait;
 mod watch;
 mod wrap;
 mod xds;
@@ -157,6 +158,22 @@ pub enum Command {
     Man(shell::Man),
 }
 
+/// Further commands. [`Command`] is exhaustive, so it cannot get them.
+#[derive(Debug, Subcommand)]
+#[non_exhaustive]
+pub enum ExtraCommand {
+    /// Wait until an instance on this host is healthy
+    Wait(wait::Wait),
+}
+
+#[derive(Subcommand)]
+enum AnyCommand {
+    #[command(flatten)]
+    Basic(Box<Command>),
+    #[command(flatten)]
+    Extra(ExtraCommand),
+}
+
 /// Renders a template if this process was started as a template worker. Call this first in `main`, and exit
 /// with the code if it returns one:
 ///
@@ -181,7 +198,7 @@ pub fn run_worker() -> Option<ExitCode> {
 #[command(name = "shoal", version = crate::VERSION, about = "A service directory with no servers", propagate_version = true)]
 struct Commands {
     #[command(subcommand)]
-    command: Command,
+    command: AnyCommand,
 }
 
 /// Parses `args`, which begin with the program's name, and executes the command.
@@ -190,8 +207,9 @@ where
     I: IntoIterator<Item = T>,
     T: Into<OsString> + Clone,
 {
-    match Commands::try_parse_from(args) {
-        Ok(parsed) => execute(parsed.command, Commands::command(), out, err),
+    match Commands::try_parse_from(args).map(|parsed| parsed.command) {
+        Ok(AnyCommand::Basic(command)) => execute(*command, Commands::command(), out, err),
+        Ok(AnyCommand::Extra(command)) => execute_extra(command, out, err),
         Err(error) => report_parse_error(&error, out, err),
     }
 }
@@ -207,6 +225,22 @@ pub fn report_parse_error<'a>(error: &clap::Error, out: &'a mut dyn Write, err: 
 
 /// Executes a command. `program` describes the whole program, for completions and the manual.
 pub fn execute(command: Command, program: clap::Command, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
+    run_to_end(async |output| dispatch(command, program, output).await, out, err)
+}
+
+/// Executes one of the further commands.
+pub fn execute_extra(command: ExtraCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
+    let dispatch = async |output: &mut Output<'_>| match command {
+        ExtraCommand::Wait(args) => wait::wait(args, output).await,
+    };
+    run_to_end(dispatch, out, err)
+}
+
+fn run_to_end(
+    command: impl AsyncFnOnce(&mut Output<'_>) -> Result<Exit, CliFailure>,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> Exit {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => {
@@ -215,7 +249,7 @@ pub fn execute(command: Command, program: clap::Command, out: &mut dyn Write, er
         }
     };
     let mut output = Output::new(out, err).on_terminal(crate::screen::width());
-    let done = runtime.block_on(dispatch(command, program, &mut output));
+    let done = runtime.block_on(command(&mut output));
     // Do not wait for a call that is still resolving a host name.
     runtime.shutdown_background();
     match done.and_then(|exit| output.flush().map(|()| exit)) {

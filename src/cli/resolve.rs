@@ -169,7 +169,7 @@ fn why_left_out(ranked: &RankedInstance) -> Option<String> {
     Some(why.to_owned())
 }
 
-fn why_unhealthy(instance: &Instance, room: Option<usize>) -> String {
+pub(super) fn why_unhealthy(instance: &Instance, room: Option<usize>) -> String {
     let critical = instance.checks.iter().filter(|check| check.status == CheckStatus::Critical);
     critical.map(|check| reason(check, room)).collect::<Vec<_>>().join(", ")
 }

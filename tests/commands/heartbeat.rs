@@ -167,7 +167,7 @@ fn poll_given_out(agent: &Agent, wanted: &[(&str, u16)]) {
 }
 
 /// Ports that refuse connections until [`listen`]. They stay bound, so the kernel gives them to no other test.
-fn free_ports<const N: usize>() -> [u16; N] {
+pub(super) fn free_ports<const N: usize>() -> [u16; N] {
     [(); N].map(|()| {
         let socket = Box::leak(Box::new(tokio::net::TcpSocket::new_v4().expect("a socket")));
         socket.set_reuseaddr(true).expect("is set");

@@ -9,6 +9,7 @@ mod containers;
 mod demo;
 mod doctor;
 mod heartbeat;
+mod holders;
 mod live_views;
 mod manual_pages;
 mod other_directories;

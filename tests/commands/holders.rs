@@ -1,0 +1,342 @@
+//! Holders as real processes: random days with each of the three clients, and what only real sockets and signals show.
+//!
+//! `src/node/persist/tests/holders.rs` draws many more days in virtual time, where it can also judge deadlines.
+
+use super::heartbeat::free_ports;
+use crate::support::terminal::Running;
+use crate::support::{self, Agent, PATIENCE, Place, shoal};
+use nix::sys::signal::Signal;
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+use serde_json::{Value, json};
+use std::fs;
+use std::net::{Ipv4Addr, TcpListener};
+use std::path::{Path, PathBuf};
+use std::process::{Command, Stdio};
+use std::time::Duration;
+
+const PASSING: &str = "/v1/health/service/web?passing";
+const HOLDERS: &str = "/v1/shoal/holders";
+
+/// Does the same as [`server_process`].
+const PYTHON_SERVER: &str = r#"
+import os, pathlib, shoal, signal, sys, time
+signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+control = pathlib.Path(os.environ["SERVER_CONTROL"])
+while control.read_text() != "go":
+    time.sleep(0.01)
+with shoal.register("web", port=int(os.environ["SERVER_PORT"]), ttl=3):
+    while control.exists():
+        time.sleep(0.01)
+"#;
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum ClientKind {
+    Command,
+    Rust,
+    Python,
+}
+
+/// Listens at a port once its control file says "go", and exits when that file is gone. Does nothing as a test.
+#[test]
+fn server_process() {
+    let (Ok(control), Ok(port)) = (std::env::var("SERVER_CONTROL"), std::env::var("SERVER_PORT")) else {
+        return;
+    };
+    let (control, port) = (Path::new(&control), port.parse::<u16>().expect("a port"));
+    let until = async |holds: &dyn Fn(Option<String>) -> bool| {
+        while !holds(fs::read_to_string(control).ok()) {
+            tokio::time::sleep(Duration::from_millis(10)).await;
+        }
+    };
+    tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime").block_on(async {
+        until(&|text| text.is_none_or(|text| text == "go")).await;
+        let _listener = TcpListener::bind((Ipv4Addr::LOCALHOST, port)).expect("the port is free");
+        if std::env::var_os("SERVER_HOLDS").is_none() {
+            return until(&|text| text.is_none()).await;
+        }
+        let mut terminate =
+            tokio::signal::unix::signal(tokio::signal::unix::SignalKind::terminate()).expect("listens");
+        let client = shoal::Client::connect_default().expect("a path");
+        let held =
+            client.keep_alive(shoal::Service::new("web").port(port).ttl("3s")).await.expect("registers");
+        tokio::select! {
+            _ = terminate.recv() => held.close().await.expect("closes"),
+            () = until(&|text| text.is_none()) => {}
+        }
+    });
+}
+
+/// A server with its holder.
+struct HeldServer {
+    process: Running,
+    control: PathBuf,
+    port: u16,
+    is_ready: bool,
+}
+
+impl HeldServer {
+    /// `flags` are those of `shoal heartbeat`.
+    fn start(kind: ClientKind, place: &Place, port: u16, flags: &[&str]) -> Self {
+        let control = place.path(&format!("control-{}", rand::random::<u64>()));
+        fs::write(&control, "").expect("is written");
+        let program = std::env::current_exe().expect("the test program has a path");
+        let arguments = ["--exact", "holders::server_process"];
+        let mut command = match kind {
+            ClientKind::Command => shoal(),
+            ClientKind::Rust => Command::new(&program),
+            ClientKind::Python => Command::new("python3"),
+        };
+        match kind {
+            ClientKind::Command => {
+                command.args(["heartbeat", "web"]).args(flags).arg("--").arg(program).args(arguments)
+            }
+            ClientKind::Rust => command.args(arguments).env("SERVER_HOLDS", "1"),
+            ClientKind::Python => command
+                .args(["-B", "-c", PYTHON_SERVER])
+                .env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/clients/python/src")),
+        };
+        command.env("SHOAL_SOCKET", place.path("agent.sock")).stdout(Stdio::null());
+        command.env("SERVER_CONTROL", &control).env("SERVER_PORT", port.to_string());
+        Self { process: Running::start(&mut command), control, port, is_ready: false }
+    }
+
+    fn open_port(&mut self) {
+        fs::write(&self.control, "go").expect("is written");
+        self.is_ready = true;
+    }
+
+    fn stop(mut self) {
+        self.process.signal(Signal::SIGTERM);
+        self.process.code();
+    }
+}
+
+impl Drop for HeldServer {
+    /// Also ends a server that its killed command has left behind.
+    fn drop(&mut self) {
+        fs::remove_file(&self.control).ok();
+    }
+}
+
+fn run(place: &Place, args: &[&str]) -> support::Finished {
+    let socket = ["--socket".to_owned(), place.path("agent.sock").display().to_string()];
+    support::finish(&args.iter().map(|arg| (*arg).to_owned()).chain(socket).collect::<Vec<_>>())
+}
+
+/// Starts an agent whose file defines `web` as a standby with this port and tag.
+fn start_defined(place: &Place, port: u16, tag: &str) -> Agent {
+    define(place, port, tag);
+    place.start("one", &["--config", &place.path("web.toml").display().to_string()])
+}
+
+fn define(place: &Place, port: u16, tag: &str) {
+    let text = format!("[[service]]\nname = \"web\"\nport = {port}\ntags = [{tag:?}]\npriority = 1\n");
+    fs::write(place.path("web.toml"), text + "[[service.checks]]\nttl = \"3s\"\n").expect("is written");
+}
+
+fn holders_of(agent: &Agent) -> Vec<Value> {
+    agent.get(HOLDERS).json()[0]["Holders"].as_array().cloned().unwrap_or_default()
+}
+
+fn wait_for_holder(agent: &Agent, port: u16, phase: &str) {
+    let is_there =
+        || holders_of(agent).iter().any(|it| it["Port"] == port && it["Phase"] == phase).then_some(());
+    support::poll(PATIENCE, is_there)
+        .unwrap_or_else(|| panic!("{port} is not {phase}: {:?}", holders_of(agent)));
+}
+
+fn ports(agent: &Agent) -> Vec<Value> {
+    let found = agent.get(PASSING).json();
+    found.as_array().expect("a list").iter().map(|it| it["Service"]["Port"].clone()).collect()
+}
+
+fn random_day(kind: ClientKind, seed: u64) {
+    let (mut rng, place) = (SmallRng::seed_from_u64(seed), Place::new());
+    let mut unused: Vec<u16> = free_ports::<20>().to_vec();
+    let (mut tag, mut is_in_maintenance, defined_port) = ("v1", false, 1);
+    let mut agent = start_defined(&place, defined_port, tag);
+    // The oldest holder first.
+    let mut servers: Vec<HeldServer> = Vec::new();
+    let mut log = Vec::new();
+    for _ in 0..unused.len() {
+        let (step, chosen) = (rng.random_range(0..11), rng.random_range(0..servers.len().max(1)));
+        // A server that is being stopped or was killed is among these.
+        let mut possible: Vec<u16> = servers.iter().filter(|it| it.is_ready).map(|it| it.port).collect();
+        log.push((step, chosen));
+        match step {
+            0..4 => {
+                let port = unused.pop().expect("each step has one");
+                let flags = ["--id", "web", "--port", &port.to_string(), "--ttl", "3s", "--drain", "200ms"];
+                let mut server = HeldServer::start(kind, &place, port, &flags);
+                // A program with a library becomes a holder only when it is ready.
+                if kind == ClientKind::Command && step == 0 {
+                    wait_for_holder(&agent, port, "starting");
+                } else {
+                    server.open_port();
+                    wait_for_holder(&agent, port, "ready");
+                }
+                servers.push(server);
+            }
+            4 if !servers.is_empty() => {
+                servers[chosen].open_port();
+                wait_for_holder(&agent, servers[chosen].port, "ready");
+            }
+            5 if !servers.is_empty() => servers.remove(chosen).stop(),
+            6 => servers.pop().into_iter().for_each(HeldServer::stop),
+            7 => drop(servers.pop()),
+            8 => {
+                tag = if tag == "v1" { "v2" } else { "v1" };
+                define(&place, defined_port, tag);
+                assert_eq!(run(&place, &["reload"]).code, Some(0));
+            }
+            9 => {
+                is_in_maintenance = !is_in_maintenance;
+                let switch = if is_in_maintenance { "on" } else { "off" };
+                assert_eq!(run(&place, &["maintenance", switch, "--service", "web"]).code, Some(0));
+            }
+            _ => {
+                agent.kill();
+                agent = start_defined(&place, defined_port, tag);
+            }
+        }
+        let ready = servers.iter().filter(|it| it.is_ready).map(|it| it.port);
+        possible.extend(ready.clone());
+        let expected = ready.clone().next_back().filter(|_| !is_in_maintenance);
+        agent.get_until(PASSING, |found| {
+            let service = &found[0]["Service"];
+            let port = service["Port"].as_u64().map(|port| u16::try_from(port).expect("a port"));
+            let is_defined = service["Tags"] == json!([tag]) && service["Meta"]["shoal-priority"] == "1";
+            let is_possible = |port| possible.contains(&port) && is_defined && !is_in_maintenance;
+            assert!(port.is_none_or(is_possible), "{kind:?}, seed {seed}, steps {log:?}: {found}");
+            port == expected
+        });
+    }
+}
+
+#[test]
+fn random_days_of_the_command() {
+    (0..3).for_each(|seed| random_day(ClientKind::Command, seed));
+}
+
+#[test]
+fn random_days_of_the_rust_client() {
+    (3..6).for_each(|seed| random_day(ClientKind::Rust, seed));
+}
+
+#[test]
+#[ignore = "needs python3; the step python-holders of .ci/run runs it"]
+fn random_days_of_the_python_client() {
+    (6..9).for_each(|seed| random_day(ClientKind::Python, seed));
+}
+
+#[test]
+fn successor_on_the_same_port_is_not_ready_because_of_the_draining_server() {
+    let (place, [port]) = (Place::new(), free_ports());
+    let agent = place.start("one", &[]);
+    let flags = ["--port", &port.to_string(), "--drain", "1h"];
+    let mut old = HeldServer::start(ClientKind::Command, &place, port, &flags);
+    old.open_port();
+    wait_for_holder(&agent, port, "ready");
+    old.process.signal(Signal::SIGTERM);
+    wait_for_holder(&agent, port, "draining");
+    let mut new = HeldServer::start(ClientKind::Command, &place, port, &flags);
+    wait_for_holder(&agent, port, "starting");
+    let waited = run(&place, &["wait", "web", "--timeout", "1s"]);
+    assert!(waited.code == Some(1) && waited.err.contains("does not answer yet"), "{}", waited.err);
+    old.stop();
+    assert_eq!(ports(&agent), [0; 0]);
+    new.open_port();
+    assert_eq!(run(&place, &["wait", "web"]).out, format!("127.0.0.1:{port}\n"));
+}
+
+#[test]
+fn definition_waits_for_the_port_of_its_command_and_outlives_it() {
+    let (place, [port]) = (Place::new(), free_ports());
+    let agent = start_defined(&place, port, "v1");
+    let defined = agent.get("/v1/agent/services").body;
+    for _ in 0..2 {
+        let mut server = HeldServer::start(ClientKind::Command, &place, port, &[]);
+        wait_for_holder(&agent, port, "starting");
+        assert_eq!(ports(&agent), [0; 0]);
+        server.open_port();
+        agent.get_until(PASSING, |found| found[0]["Service"]["Port"] == port);
+        server.stop();
+        assert_eq!((ports(&agent), agent.get("/v1/agent/services").body), (Vec::new(), defined.clone()));
+    }
+}
+
+#[test]
+fn maintenance_without_an_instance_is_listed_survives_a_crash_and_can_be_ended() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    assert_eq!(agent.put("/v1/shoal/holders/1", r#"{"Service": {"Name": "web"}}"#).status, 200);
+    assert_eq!(run(&place, &["maintenance", "on", "--service", "web", "--reason", "bad data"]).code, Some(0));
+    assert_eq!(support::Answer::read(agent.send("DELETE", "/v1/shoal/holders/1", "")).status, 200);
+    agent.kill();
+    let agent = place.start("one", &[]);
+    assert_eq!(agent.get("/v1/agent/services").body, "{}");
+    assert!(run(&place, &["maintenance"]).out.contains("bad data"));
+    assert_eq!(run(&place, &["maintenance", "off", "--service", "web"]).code, Some(0));
+    assert_eq!(agent.get(HOLDERS).body, "[]");
+}
+
+#[test]
+fn frozen_agent_does_not_blame_its_holders() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    let claim = r#"{"Service": {"Name": "web", "Port": 80, "Check": {"TTL": "2s"}}}"#;
+    assert_eq!(agent.put("/v1/shoal/holders/1", claim).status, 200);
+    agent.signal(Signal::SIGSTOP);
+    std::thread::sleep(Duration::from_secs(4));
+    agent.signal(Signal::SIGCONT);
+    support::poll(PATIENCE, || agent.log().contains("did not run").then_some(())).expect("it notices");
+    assert_eq!(ports(&agent), [80]);
+    agent.get_until(PASSING, |found| *found == json!([]));
+}
+
+#[test]
+fn invalid_claims_are_refused_with_a_reason_and_never_with_404() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    assert_eq!(agent.put("/v1/agent/service/register", r#"{"Name": "db", "ID": "main"}"#).status, 200);
+    for (holder, body, status, reason) in [
+        ("0", r#"{"Service": {"Name": "web"}}"#, 400, "expected a whole number above 0"),
+        ("1", "{}", 400, "missing field `Service`"),
+        ("1", r#"{"Service": {}}"#, 400, "Missing service name"),
+        (
+            "1",
+            r#"{"Service": {"Name": "web"}, "Status": "ok"}"#,
+            400,
+            "expected passing, warning or critical",
+        ),
+        ("1", r#"{"Service": {"Name": "web"}, "Phase": "up"}"#, 400, "expected one of `starting`"),
+        ("1", r#"{"Service": {"Name": "web", "ID": "main"}}"#, 409, "main is an instance of db, not of web"),
+        ("1", r#"{"Service": {"Name": "db"}, "Attach": true, "ChooseID": true}"#, 409, "without a TTL check"),
+    ] {
+        let answer = agent.put(&format!("{HOLDERS}/{holder}"), body);
+        assert!(answer.status == status && answer.body.contains(reason), "{body}: {answer:?}");
+    }
+}
+
+#[test]
+fn wait_ignores_other_hosts_accepts_a_standby_and_fails_with_its_process() {
+    let (here, there) = (Place::new(), Place::new());
+    let other = there.start("two", &[]);
+    let agent = here.start("one", &["--join", &other.gossip()]);
+    assert_eq!(run(&there, &["register", "web", "8081"]).code, Some(0));
+    agent.get_until(PASSING, |found| found[0]["Service"]["Port"] == 8081);
+    let waited = run(&here, &["wait", "web", "--port", "8081", "--timeout", "1s"]);
+    assert!(
+        waited.code == Some(1) && waited.err.contains("this host has no such instance"),
+        "{}",
+        waited.err
+    );
+    // Nobody reaps it while the command waits.
+    let mut green = Command::new("true").spawn().expect("starts");
+    let waited = run(&here, &["wait", "web", "--timeout", "1h", "--pid", &green.id().to_string()]);
+    assert!(waited.code == Some(1) && waited.err.contains("exited before web was healthy"), "{}", waited.err);
+    green.wait().expect("has exited");
+    assert_eq!(run(&here, &["register", "web", "8081", "--priority", "1"]).code, Some(0));
+    assert_eq!(run(&here, &["wait", "web", "--port", "8081"]).out, "127.0.0.1:8081\n");
+}
