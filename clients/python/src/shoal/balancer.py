@@ -4,10 +4,13 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import random
 import threading
 import time
+import weakref
 from collections.abc import Sequence
+from contextlib import suppress
 
 from shoal.catalog import Address, Instance, parse_choices, preferred
 from shoal.errors import Error, NoHealthyInstanceError, UnknownServiceError
@@ -43,8 +46,8 @@ def choose_among(found: Sequence[Instance], name: str, tag: str | None) -> Addre
 class Balancer:
     """The instances of one service, which a thread keeps up to date until `close` or the end of a `with` block.
 
-    Its methods read from memory, so threads and asyncio can use them. While the agent is away, the last list stays. A
-    process that was forked needs its own.
+    Its methods read from memory, so threads and asyncio can use them. While the agent is away, the last list stays. In
+    a forked process, the first call waits for a fresh list and starts a new thread.
     """
 
     def __init__(self, agent: Agent, name: str, tag: str | None) -> None:
@@ -54,8 +57,27 @@ class Balancer:
         self._index = 0
         self._read()
         self._avoided_until: dict[Address, float] = {}
-        self._avoiding = threading.Lock()
+        self._lock = threading.Lock()
+        self._start()
+        _balancers.add(self)
+
+    def _start(self) -> None:
         threading.Thread(target=self._follow, name="shoal-follow", daemon=True).start()
+        self._has_lost_thread = False
+
+    def _after_fork(self) -> None:
+        """Replace what the parent's threads may have been using. Most children never need a thread of their own."""
+        if not self._interrupter.interrupted.is_set():
+            self._interrupter, self._has_lost_thread = Interrupter(), True
+        self._lock = threading.Lock()
+
+    def _resume(self) -> None:
+        with self._lock:
+            if self._has_lost_thread:
+                self._index = 0
+                with suppress(Error):  # The thread tries again.
+                    self._read()
+                self._start()
 
     def _read(self) -> None:
         """Wait until the list differs from the known one, or for half of the time that the agent may take."""
@@ -78,6 +100,8 @@ class Balancer:
     @property
     def instances(self) -> list[Instance]:
         """All instances, healthy or not."""
+        if self._has_lost_thread:
+            self._resume()
         return list(self._instances)
 
     def choose(self) -> Address:
@@ -89,7 +113,7 @@ class Balancer:
     def avoid(self, address: Address, duration: float = 10.0) -> None:
         """Leave out an instance for some seconds, because a request to it has failed."""
         now = time.monotonic()
-        with self._avoiding:
+        with self._lock:
             current = {known: until for known, until in self._avoided_until.items() if until > now}
             self._avoided_until = {**current, address: now + seconds("duration", duration, 0)}
 
@@ -104,3 +128,14 @@ class Balancer:
     def __exit__(self, *_: object) -> None:
         """Stop following the service."""
         self.close()
+
+
+_balancers: weakref.WeakSet[Balancer] = weakref.WeakSet()
+
+
+def _after_fork() -> None:
+    for balancer in _balancers:
+        balancer._after_fork()  # noqa: SLF001 - this is the class's own hook
+
+
+os.register_at_fork(after_in_child=_after_fork)

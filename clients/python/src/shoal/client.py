@@ -9,7 +9,8 @@ from shoal.address import AgentAddress, host_and_port
 from shoal.balancer import Balancer, choices_path, choose_among, ranked_path
 from shoal.catalog import Address, Instance, parse_choices, parse_health, preferred
 from shoal.errors import InvalidArgumentError, UnknownServiceError
-from shoal.registration import REMOVED_AFTER, Registration, put_heartbeat, put_service, ttl_check
+from shoal.holding import put_heartbeat, put_service
+from shoal.registration import REMOVED_AFTER, Registration, ttl_check
 from shoal.transport import Agent, quoted, seconds
 from shoal.watching import Watch
 

@@ -7,6 +7,7 @@ agent affects only the requests that it interrupts.
 from __future__ import annotations
 
 import json
+import os
 import socket
 import threading
 from collections.abc import Iterator, Mapping
@@ -32,7 +33,7 @@ T = TypeVar("T")
 
 
 class ConflictError(Error):
-    """The agent keeps an instance, because another process holds it too."""
+    """The request does not fit the other holders of an instance."""
 
 
 _REFUSALS = {400: InvalidArgumentError, 403: AccessDeniedError, 404: UnknownServiceError, 409: ConflictError}
@@ -52,6 +53,14 @@ def quoted(text: str) -> str:
     return quote(text, safe="", errors="replace")
 
 
+def as_json(body: Mapping[str, object]) -> str:
+    """Encode a request body that contains arguments of the caller."""
+    try:
+        return json.dumps(body)
+    except (TypeError, ValueError) as error:
+        raise InvalidArgumentError(str(error)) from error
+
+
 class Interrupter:
     """Ends the requests of a thread from another one."""
 
@@ -59,17 +68,19 @@ class Interrupter:
         """Begin without a request."""
         self.interrupted = threading.Event()
         self._socket: socket.socket | None = None
+        self._process = 0
 
     def attach(self, connected: socket.socket) -> None:
         """Name the connection of the current request."""
-        self._socket = connected
+        self._socket, self._process = connected, os.getpid()
         if self.interrupted.is_set():
             self.interrupt()
 
     def interrupt(self) -> None:
         """End the current request and all later ones."""
         self.interrupted.set()
-        if self._socket:
+        # A forked process shares the connection, and must not end it for its parent.
+        if self._socket and self._process == os.getpid():
             with suppress(OSError):  # The request has ended already.
                 self._socket.shutdown(socket.SHUT_RDWR)
 
@@ -95,11 +106,7 @@ class Agent:
     ) -> None:
         """Change something, and return when the agent has done it. Parameters that are `None` are left out."""
         given = {name: value for name, value in (query or {}).items() if value is not None}
-        try:
-            text = json.dumps(body) if body else None
-        except (TypeError, ValueError) as error:
-            raise InvalidArgumentError(str(error)) from error
-        with self.open("PUT", f"{path}?{urlencode(given)}", text):
+        with self.open("PUT", f"{path}?{urlencode(given)}", as_json(body) if body else None):
             pass
 
     @contextmanager

@@ -3,24 +3,36 @@
 from __future__ import annotations
 
 import asyncio
+import os
 import threading
 import weakref
 from concurrent.futures import Future
 from contextlib import suppress
 
 from shoal.changes import Change, follow
+from shoal.errors import Error
 from shoal.transport import Agent, Interrupter
 
 
 class Watch:
-    """The changes of a service, for `for` and `async for`. `close` or the end of a `with` block ends them."""
+    """The changes of a service, for `for` and `async for`. `close` or the end of a `with` block ends them.
+
+    Once the iteration has begun, a forked process cannot continue it.
+    """
 
     def __init__(self, agent: Agent, path: str) -> None:
         """Prepare the stream, without connecting yet."""
         self._interrupter = Interrupter()
         self._changes = follow(agent, path, self._interrupter)
         self._pending: Future[Change | None] | None = None
+        self._process: int | None = None
         weakref.finalize(self, self._interrupter.interrupt)
+
+    def _require_own_process(self) -> None:
+        """Refuse to read a connection that the parent reads too, since each would get half of the changes."""
+        self._process = self._process or os.getpid()
+        if self._process != os.getpid():
+            raise Error("this watch began before the process forked: call watch() again in this process")
 
     def end_with_task(self) -> Watch:
         """Close this watch if the current asyncio task is cancelled: `asyncio.run` waits for threads in `next`."""
@@ -56,6 +68,7 @@ class Watch:
 
     def __next__(self) -> Change:
         """Wait for the next change."""
+        self._require_own_process()
         return next(self._changes)
 
     def __aiter__(self) -> Watch:
@@ -64,6 +77,7 @@ class Watch:
 
     async def __anext__(self) -> Change:
         """Wait for the next change. If the wait is cancelled, the next one gets that change."""
+        self._require_own_process()
         if not self._pending:
             future: Future[Change | None] = Future()
             future.set_running_or_notify_cancel()

@@ -1,0 +1,113 @@
+"""The two ways to hold an instance: a claim, and the calls that agents of earlier releases know."""
+
+from __future__ import annotations
+
+import json
+import logging
+import secrets
+from collections.abc import Mapping
+from contextlib import suppress
+
+from shoal.errors import InvalidArgumentError, UnknownServiceError
+from shoal.transport import Agent, ConflictError, as_json, quoted
+
+_log = logging.getLogger("shoal")
+
+_DEREGISTERED = "somebody deregistered %s: it stays so"
+
+
+def put_service(agent: Agent, definition: Mapping[str, object], holder: int | None = None) -> None:
+    """Register an instance that has a TTL check, or replace the one with the same id."""
+    agent.put("/v1/agent/service/register", definition, {"replace-existing-checks": "true", "holder": holder})
+    # A check that was registered before still has its old status.
+    put_heartbeat(agent, str(definition["ID"]), holder)
+
+
+def put_heartbeat(agent: Agent, instance: str, holder: int | None = None) -> None:
+    """Report that an instance is alive."""
+    agent.put(f"/v1/agent/check/update/{quoted(f'service:{instance}')}", {"Status": "passing"}, {"holder": holder})
+
+
+class Claim:
+    """Holds an instance by repeating a claim. The agent decides whether it counts, and says why not."""
+
+    def __init__(self, agent: Agent, definition: Mapping[str, object]) -> None:
+        """Prepare the claim, without sending it yet."""
+        self._agent, self._definition = agent, definition
+        self._id = str(definition["ID"])
+        self._path = f"/v1/shoal/holders/{secrets.randbits(63) + 1}"
+        self._receipt: object = None
+        self._dismissed: str | None = None
+        self._maintenance: str | None = None
+        self._earlier: EarlierHolder | None = None
+
+    def send_heartbeat(self) -> None:
+        """Send the claim. With an agent that is too old for it, continue in the earlier way for good."""
+        if not self._earlier:
+            try:
+                self._send()
+            except UnknownServiceError:
+                self._earlier = None if self._dismissed else EarlierHolder(self._agent, self._definition)
+            except ConflictError as error:
+                raise InvalidArgumentError(str(error)) from None
+        if self._earlier:
+            self._earlier.send_heartbeat()
+
+    def _send(self) -> None:
+        body = as_json({"Service": self._definition, "Receipt": self._receipt})
+        with self._agent.open("PUT", self._path, body) as response:
+            standing = json.load(response)
+            self._receipt = standing["Receipt"]
+            dismissed, maintenance = standing["Receipt"]["Dismissed"], standing["Maintenance"]
+        if dismissed == "critical-too-long" and not self._dismissed:
+            _log.warning("%s was deregistered because a check was critical for too long", self._id)
+        elif dismissed and not self._dismissed:
+            _log.warning(_DEREGISTERED, self._id)
+        if maintenance and maintenance != self._maintenance:
+            _log.warning("%s is in maintenance until an operator turns it off: %r", self._id, maintenance)
+        self._dismissed, self._maintenance = dismissed, maintenance
+
+    def release(self) -> None:
+        """End the claim. The instance falls back to an earlier holder or to its definition, or is deregistered."""
+        if self._earlier:
+            self._earlier.release()
+        else:
+            with self._agent.open("DELETE", self._path):
+                pass
+
+
+class EarlierHolder:
+    """Holds an instance with an agent of an earlier release.
+
+    Such an agent responds with 404 both if it has lost the instance and if somebody deregistered it. So the holder
+    remembers in which run of the agent the instance last existed.
+    """
+
+    def __init__(self, agent: Agent, definition: Mapping[str, object]) -> None:
+        """Prepare the holder. Its first heartbeat registers the instance."""
+        self._agent, self._definition = agent, definition
+        self._id = str(definition["ID"])
+        self._number = secrets.randbits(63)
+        self._known_in: object = None
+        self._is_deregistered = False
+
+    def send_heartbeat(self) -> None:
+        """Send a heartbeat, and register the instance if this run of the agent has never had it."""
+        run = self._agent.get("/v1/agent/self", lambda answer: answer["Stats"]["shoal"]["started_unix_ms"])
+        if self._known_in is None:
+            put_service(self._agent, self._definition, self._number)
+        try:
+            put_heartbeat(self._agent, self._id, self._number)
+            self._is_deregistered = False
+        except UnknownServiceError:
+            if self._known_in != run and not self._is_deregistered:
+                put_service(self._agent, self._definition, self._number)
+            elif not self._is_deregistered:
+                _log.warning(_DEREGISTERED, self._id)
+                self._is_deregistered = True
+        self._known_in = run
+
+    def release(self) -> None:
+        """Deregister the instance, unless somebody else has done so or still holds it."""
+        with suppress(UnknownServiceError, ConflictError):
+            self._agent.put(f"/v1/agent/service/deregister/{quoted(self._id)}", query={"holder": self._number})

@@ -1,0 +1,117 @@
+"""Objects that a process creates before it forks, and gunicorn, which does just that."""
+
+from __future__ import annotations
+
+import os
+import shutil
+import signal
+import socket
+import subprocess
+import sys
+from http.client import HTTPConnection
+from pathlib import Path
+
+import pytest
+from conftest import PATIENCE, program, read_line, result, until
+
+import shoal
+
+pytestmark = pytest.mark.usefixtures("agent")
+
+APPLICATION = """
+import os, shoal
+
+stock = shoal.follow("stock")
+
+def app(_environ, start_response):
+    start_response("200 OK", [])
+    return [f"{os.getpid()} {stock.choose().port}".encode()]
+"""
+
+
+def move_stock(port: int) -> None:
+    """Register the service that the programs follow."""
+    shoal.register_service("stock", f"http://127.0.0.1:{port}", ttl=600)
+
+
+def test_forked_process_follows_a_service_without_disturbing_its_parent() -> None:
+    move_stock(1)
+    forks = program("""if True:
+        import os, shoal, time
+        stock = shoal.follow("stock")
+        child = os.fork()
+        if child:
+            os.wait()
+            print("parent", flush=True)
+        else:
+            print(stock.choose().port, flush=True)
+        while stock.choose().port != (3 if child else 2):
+            time.sleep(0.01)
+        stock.close()
+    """)
+    assert read_line(forks) == "1\n"
+    move_stock(2)
+    assert read_line(forks) == "parent\n"
+    move_stock(3)
+    code, _, errors = result(forks)
+    assert (code, "cannot follow" in errors) == (0, False)
+
+
+def test_watch_that_has_begun_raises_in_a_forked_process_and_goes_on_in_its_parent() -> None:
+    forks = program("""if True:
+        import os, shoal
+        begun, fresh = shoal.watch("stock"), shoal.watch("stock")
+        next(begun)
+        if os.fork() == 0:
+            assert next(fresh).instances == ()
+            try:
+                next(begun)
+            except shoal.Error as error:
+                print(error, flush=True)
+            begun.close()
+            os._exit(0)
+        os.wait()
+        shoal.register_service("stock", "http://127.0.0.1:1")
+        print(len(next(begun).added))
+    """)
+    code, out, errors = result(forks)
+    assert (code, "interrupted" in errors) == (0, False)
+    assert out == "this watch began before the process forked: call watch() again in this process\n1\n"
+
+
+def ask(port: int) -> tuple[int, int]:
+    """Return the worker that responds, and the port that it chooses."""
+    connection = HTTPConnection("127.0.0.1", port, timeout=PATIENCE)
+    try:
+        connection.request("GET", "/")
+        worker, chosen = connection.getresponse().read().split()
+        return int(worker), int(chosen)
+    finally:
+        connection.close()
+
+
+@pytest.mark.parametrize("preload", [[], ["--preload"]])
+@pytest.mark.parametrize("recipe", ["heartbeat", "hooks"])
+def test_gunicorn_recipes(request: pytest.FixtureRequest, tmp_path: Path, recipe: str, preload: list[str]) -> None:
+    move_stock(1)
+    (tmp_path / "shop.py").write_text(APPLICATION)
+    with socket.create_server(("127.0.0.1", 0)) as free:
+        port = free.getsockname()[1]
+    command = [sys.executable, "-m", "gunicorn", "--bind", f"127.0.0.1:{port}", "--workers", "2", *preload, "shop:app"]
+    if recipe == "hooks":
+        shutil.copy(Path(__file__).parents[1] / "examples/gunicorn.conf.py", tmp_path)
+    else:
+        flags = ["--port", str(port), "--check-http", f"http://127.0.0.1:{port}/"]
+        command = [request.config.getoption("--shoal"), "heartbeat", "web", *flags, "--", *command]
+    with subprocess.Popen(command, cwd=tmp_path) as server:
+        try:
+            until(lambda: shoal.resolve("web") == [("127.0.0.1", port)])
+            worker, _ = ask(port)
+            move_stock(2)
+            until(lambda: all(ask(port)[1] == 2 for _ in range(20)))
+            os.kill(worker, signal.SIGTERM)
+            until(lambda: not Path(f"/proc/{worker}").exists())
+            until(lambda: shoal.resolve("web") == [("127.0.0.1", port)] and ask(port)[1] == 2)
+        finally:
+            server.terminate()
+    assert shoal.instances("web") == []
