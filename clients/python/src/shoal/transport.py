@@ -127,7 +127,8 @@ class Agent:
         address = self._address.text
         connection = self._address.connection(self.timeout)
         try:
-            connection.request(method, path, body, {**self._headers, **(headers or {})})
+            with suppress(BrokenPipeError):  # An agent can refuse a request and close before the body is sent.
+                connection.request(method, path, body, {**self._headers, **(headers or {})})
             if interrupter:
                 interrupter.attach(connection.sock)
             response = connection.getresponse()
