@@ -35,6 +35,12 @@ def healthy(agent: Agent, names: list[str]) -> list[str]:
     return [name for name in names if agent.get(f"/v1/health/service/{name}?passing")]
 
 
+def claiming(agent: Agent) -> list[str]:
+    """The instances whose only holder is a client of this version."""
+    held = agent.get("/v1/shoal/holders")
+    return [it["ID"] for it in held if [holder["PID"] > 0 for holder in it["Holders"]] == [True]]
+
+
 def hold_through(programs: list[Path], new: Path, old: Path, home: Path) -> None:
     """Starts the holders under the first of the programs, and replaces the agent by each of the others."""
     agent = Agent(home, "one", free_network(1)[0], [])
@@ -64,6 +70,7 @@ def hold_through(programs: list[Path], new: Path, old: Path, home: Path) -> None
             # Until then, heartbeats from before the restart could keep the instances healthy.
             time.sleep(TTL_S)
             poll(f"all holders are healthy under {program}", lambda: healthy(agent, names) == names)
+        poll("today's clients send claims again", lambda: claiming(agent) == ["new", "python"])
         for holder in holders:
             holder.terminate()
             holder.wait(PATIENCE_S)

@@ -34,6 +34,10 @@ struct ClaimBody {
     owns_port: bool,
     #[serde(default)]
     port_closed: bool,
+    #[serde(default)]
+    port_foreign: bool,
+    #[serde(default, rename = "PID")]
+    pid: u32,
     receipt: Option<HolderReceipt>,
 }
 
@@ -83,6 +87,9 @@ struct HolderJson<'a> {
     phase: HolderPhase,
     role: HolderRole,
     live: bool,
+    port_foreign: bool,
+    #[serde(rename = "PID")]
+    pid: u32,
 }
 
 impl Call {
@@ -167,6 +174,8 @@ fn parse(number: u64, body: &[u8], local: &LocalState, unix_us: u64) -> Result<H
         status,
         note: body.note,
         owns_port: body.owns_port,
+        has_foreign_port: body.port_foreign,
+        pid: body.pid,
         found_port_closed: body.port_closed,
         receipt: body.receipt,
         unix_us,
@@ -215,6 +224,8 @@ fn shape<'a>(id: &'a InstanceId, holding: &'a Holding) -> HoldingJson<'a> {
             phase: holder.phase,
             role: holding.role_of(holder),
             live: holder.is_live(),
+            port_foreign: holder.traits.has_foreign_port,
+            pid: holder.traits.pid,
         }
     });
     HoldingJson {

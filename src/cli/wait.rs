@@ -8,8 +8,9 @@ use super::args::{self, Common};
 use super::failure::CliFailure;
 use super::output::Output;
 use super::resolve::why_unhealthy;
-use crate::client::{Client, Endpoint, Error, Instance, Query, format_duration};
+use crate::client::{Client, Endpoint, Error, HeldId, Instance, Query, ServiceInstance, format_duration};
 use crate::os;
+use nix::unistd::Pid;
 use std::time::Duration;
 use tokio::time::{Instant, sleep, timeout_at};
 
@@ -21,7 +22,9 @@ const PAUSE: Duration = Duration::from_millis(50);
 #[command(
     after_help = "Waits until a matching instance on this host is passing or warning, then prints its address.\n\
     Instances on other hosts are ignored, and a standby counts like any other instance. The command\n\
-    keeps waiting while the agent restarts.\n\
+    keeps waiting while the agent restarts.\n\n\
+    With --pid, that process or one of its descendants must be the holder that the instance shows, or\n\
+    listen on its port. A server that had the port open before does not count.\n\n\
     JSON fields: id, address, port, status.\n\
     Exit status 1: the timeout has expired, or the process given with --pid has exited.\n\n\
     Examples:\n  shoal wait web\n  \
@@ -39,7 +42,7 @@ pub struct Wait {
     #[arg(long)]
     id: Option<String>,
 
-    /// Fail as soon as this process exits
+    /// Wait until this process serves the instance, and fail as soon as it exits
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pid: Option<i32>,
 
@@ -59,12 +62,43 @@ impl Wait {
         format!("{}{}{}", self.name, id.unwrap_or_default(), port.unwrap_or_default())
     }
 
-    async fn matching(&self, client: &Client) -> Result<Vec<Instance>, Error> {
+    /// Returns the instance if it is healthy, or else why none is.
+    async fn look(&self, client: &Client) -> Result<Result<Instance, String>, Error> {
+        // Read on both sides of the health, which must not be that of another holder.
+        let before = if self.pid.is_some() { client.held_ids().await? } else { None };
         let query = Query { node: client.status().await?.node, ..Query::default() };
-        let mut found = client.health(&self.name, &query).await?;
-        found.retain(|it| self.port.is_none_or(|port| it.service.port == port));
-        found.retain(|it| self.id.as_ref().is_none_or(|id| it.service.id == *id));
-        Ok(found)
+        let found = client.health(&self.name, &query).await?;
+        let after = if self.pid.is_some() { client.held_ids().await? } else { None };
+        let mut why = "this host has no such instance".to_owned();
+        for instance in found {
+            let service = &instance.service;
+            if self.port.is_some_and(|port| service.port != port)
+                || self.id.as_ref().is_some_and(|id| service.id != *id)
+            {
+                continue;
+            }
+            let is_served = |pid| before.iter().chain(&after).all(|held| serves(pid, service, held));
+            why = match self.pid {
+                _ if !instance.health().is_usable() => why_unhealthy(&instance, None),
+                Some(pid) if !is_served(Pid::from_raw(pid)) => {
+                    format!("{} is healthy, but not because of process {pid}", service.id)
+                }
+                _ => return Ok(Ok(instance)),
+            };
+        }
+        Ok(Err(why))
+    }
+}
+
+/// Whether an instance's health is that of a process or of one of its descendants.
+fn serves(pid: Pid, service: &ServiceInstance, held: &[HeldId]) -> bool {
+    let holders = held.iter().filter(|it| it.id == service.id).flat_map(|it| &it.holders);
+    let family = os::family_of(pid);
+    let own = holders.filter(|holder| family.iter().any(|it| i64::from(it.as_raw()) == holder.pid));
+    match own.min_by_key(|holder| holder.role != "current") {
+        Some(holder) if holder.role != "current" => false,
+        Some(holder) if !holder.port_foreign => true,
+        _ => os::listens_below(pid, service.port),
     }
 }
 
@@ -72,30 +106,24 @@ pub(super) async fn wait(args: Wait, output: &mut Output<'_>) -> Result<Exit, Cl
     let client = args.common.client(output)?;
     // Some platforms cannot represent later instants.
     let deadline = Instant::now() + args.timeout.min(Duration::from_secs(365 * 24 * 3_600));
-    let mut last = Err(CliFailure::no("the agent does not respond"));
-    while let Ok(found) = timeout_at(deadline, args.matching(&client)).await {
-        if let Some(pid) = args.pid.filter(|pid| os::processes().all(|it| it.id.as_raw() != *pid)) {
+    let mut why = Ok("the agent does not respond".to_owned());
+    while let Ok(found) = timeout_at(deadline, args.look(&client)).await {
+        if let Some(pid) = args.pid.filter(|pid| os::family_of(Pid::from_raw(*pid)).is_empty()) {
             return Err(CliFailure::no(format!(
                 "process {pid} exited before {} was healthy",
                 args.subject()
             )));
         }
-        last = match found {
-            Ok(found) => match found.iter().find(|it| it.health().is_usable()) {
-                Some(instance) => return print(instance, output),
-                None => Ok(found),
-            },
-            Err(error) if error.is_unreachable() => Err(error.into()),
+        why = match found {
+            Ok(Ok(instance)) => return print(&instance, output),
+            Ok(Err(why)) => Ok(why),
+            Err(error) if error.is_unreachable() => Err(error),
             Err(error) => return Err(error.into()),
         };
         sleep(PAUSE).await;
     }
-    let why = last?.first().map_or("this host has no such instance".to_owned(), |it| why_unhealthy(it, None));
-    Err(CliFailure::no(format!(
-        "{} is not healthy after {}: {why}",
-        args.subject(),
-        format_duration(args.timeout)
-    )))
+    let (subject, timeout) = (args.subject(), format_duration(args.timeout));
+    Err(CliFailure::no(format!("gave up on {subject} after {timeout}: {}", why?)))
 }
 
 fn print(instance: &Instance, output: &mut Output<'_>) -> Result<Exit, CliFailure> {

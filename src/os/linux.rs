@@ -142,15 +142,7 @@ pub(crate) fn has_udp_socket(port: u16) -> bool {
 pub(crate) fn listens_below(root: Pid, port: u16) -> bool {
     let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].into_iter().filter_map(read);
     let links: Vec<String> = tables.flat_map(|table| parse_listeners(&table, port)).collect();
-    let all: Vec<RunningProcess> = processes().collect();
-    let mut family = vec![root];
-    while let Some(process) = family.pop() {
-        if has_open(Path::new(&format!("/proc/{process}")), &links) {
-            return true;
-        }
-        family.extend(all.iter().filter(|it| it.parent == process && it.id != root).map(|it| it.id));
-    }
-    false
+    super::family_of(root).iter().any(|process| has_open(Path::new(&format!("/proc/{process}")), &links))
 }
 
 /// The listening sockets at a port (proc_net_tcp), as they appear among the open files of a process.

@@ -29,6 +29,18 @@ pub(crate) struct RunningProcess {
     pub(crate) group: Pid,
 }
 
+/// A process and its descendants. Empty if it has exited.
+pub(crate) fn family_of(root: Pid) -> Vec<Pid> {
+    let mut others: Vec<RunningProcess> = processes().collect();
+    let mut family: Vec<Pid> = others.extract_if(.., |it| it.id == root).map(|it| it.id).collect();
+    let mut next = 0;
+    while let Some(parent) = family.get(next).copied() {
+        family.extend(others.extract_if(.., |it| it.parent == parent).map(|it| it.id));
+        next += 1;
+    }
+    family
+}
+
 /// Returns whether a child process has changed its state as `changes` say, without waiting for it.
 pub(crate) fn child_status(child: Pid, changes: WaitIdOptions) -> io::Result<Option<WaitIdStatus>> {
     // nix has `waitid` on Linux only.

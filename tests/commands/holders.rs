@@ -320,6 +320,32 @@ fn invalid_claims_are_refused_with_a_reason_and_never_with_404() {
 }
 
 #[test]
+fn wait_does_not_credit_a_process_with_the_health_of_another() {
+    let (place, [blue_port, open_port]) = (Place::new(), free_ports());
+    let agent = place.start("one", &[]);
+    let start =
+        |port: u16| HeldServer::start(ClientKind::Command, &place, port, &["--port", &port.to_string()]);
+    let wait = |server: &HeldServer, timeout: &str| {
+        let (port, pid) = (server.port.to_string(), server.process.id().to_string());
+        run(&place, &["wait", "web", "--port", &port, "--pid", &pid, "--timeout", timeout])
+    };
+    let mut blue = start(blue_port);
+    blue.open_port();
+    assert_eq!(wait(&blue, "1m").code, Some(0));
+    let _stranger = TcpListener::bind((Ipv4Addr::LOCALHOST, open_port)).expect("the port is free");
+    for (port, phase) in [(blue_port, "starting"), (open_port, "ready")] {
+        let green = start(port);
+        agent.get_until(HOLDERS, |all| {
+            let holders =
+                all.as_array().into_iter().flatten().flat_map(|it| it["Holders"].as_array()).flatten();
+            holders.into_iter().any(|it| it["PID"] == green.process.id() && it["Phase"] == phase)
+        });
+        let waited = wait(&green, "2s");
+        assert!(waited.code == Some(1) && waited.err.contains("not because of process"), "{}", waited.err);
+    }
+}
+
+#[test]
 fn wait_ignores_other_hosts_accepts_a_standby_and_fails_with_its_process() {
     let (here, there) = (Place::new(), Place::new());
     let other = there.start("two", &[]);

@@ -23,6 +23,10 @@ impl Running {
         Self(child)
     }
 
+    pub(crate) fn id(&self) -> u32 {
+        self.0.id()
+    }
+
     pub(crate) fn signal(&self, number: Signal) {
         signal::kill(Pid::from_raw(self.0.id().cast_signed()), number)
             .expect("the process exists until it is waited for");

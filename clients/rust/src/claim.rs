@@ -2,17 +2,18 @@
 //!
 //! The agent decides everything: which instance the holder belongs to, whether it counts, and why not. The client only
 //! returns the agent's last receipt with each claim. Agents of earlier releases respond with 404, and the caller then
-//! continues with [`super::held`].
+//! continues with [`super::held`] until the agent is upgraded.
 
-use super::held::{HEARTBEATS_PER_TTL, HeartbeatChange, RETRY_PAUSE_MAX};
+use super::held::{HEARTBEATS_PER_TTL, HeartbeatChange, HeldInstance, RETRY_PAUSE_MAX};
 use super::{Client, Error, Service};
 use crate::model::CheckStatus;
 use bytes::Bytes;
 use http::Method;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};
+use std::ops::Deref;
 use std::sync::{Mutex, MutexGuard, PoisonError};
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 use tokio::sync::Notify;
 
 /// What a holder asks for.
@@ -42,6 +43,17 @@ pub enum ClaimPhase {
     Ready,
     /// It must get no new ones.
     Draining,
+}
+
+/// What a holder knows about the socket that listens at its port.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum ListenerOwner {
+    /// Nothing.
+    Unknown,
+    /// One of its own processes has it open.
+    Holder,
+    /// It was there before the holder.
+    Stranger,
 }
 
 /// The agent's response to a claim.
@@ -94,6 +106,7 @@ pub struct Claimant {
     client: Client,
     path: String,
     terms: ClaimTerms,
+    started: SystemTime,
     progress: Mutex<ClaimProgress>,
     /// Makes the next heartbeat happen at once.
     changed: Notify,
@@ -102,16 +115,23 @@ pub struct Claimant {
 #[derive(Debug)]
 struct ClaimProgress {
     phase: ClaimPhase,
-    owns_port: bool,
+    listener: ListenerOwner,
     standing: Option<ClaimStanding>,
+    receipt: Option<Value>,
 }
 
 impl Claimant {
     /// A holder that the agent does not know yet.
+    #[expect(clippy::disallowed_methods, reason = "agents order holders by the wall clock")]
     pub fn new(client: Client, terms: ClaimTerms) -> Self {
         let path = format!("/v1/shoal/holders/{}", super::random::bits().max(1));
-        let progress = Mutex::new(ClaimProgress { phase: terms.phase, owns_port: false, standing: None });
-        Self { client, path, terms, progress, changed: Notify::new() }
+        let progress = Mutex::new(ClaimProgress {
+            phase: terms.phase,
+            listener: ListenerOwner::Unknown,
+            standing: None,
+            receipt: None,
+        });
+        Self { client, path, terms, started: SystemTime::now(), progress, changed: Notify::new() }
     }
 
     fn progress(&self) -> MutexGuard<'_, ClaimProgress> {
@@ -137,12 +157,13 @@ impl Claimant {
         self.progress().phase
     }
 
-    /// Moves on to a later phase, which the heartbeats report at once. `owns_port` says that the socket that listens at
-    /// the port is known to be the holder's.
-    pub fn advance(&self, phase: ClaimPhase, owns_port: bool) {
+    /// Moves on to a later phase, which the heartbeats report at once.
+    pub fn advance(&self, phase: ClaimPhase, listener: ListenerOwner) {
         let mut progress = self.progress();
         progress.phase = progress.phase.max(phase);
-        progress.owns_port |= owns_port;
+        if listener != ListenerOwner::Unknown {
+            progress.listener = listener;
+        }
         self.changed.notify_one();
     }
 
@@ -167,20 +188,22 @@ impl Claimant {
                 "Phase": progress.phase,
                 "Status": status.as_str(),
                 "Note": note,
-                "OwnsPort": progress.owns_port,
+                "PID": std::process::id(),
+                "OwnsPort": progress.listener == ListenerOwner::Holder,
+                "PortForeign": progress.listener == ListenerOwner::Stranger,
                 "PortClosed": is_port_closed,
-                "Receipt": progress.standing.as_ref().map(|standing| &standing.receipt),
+                "Receipt": progress.receipt,
             })
         };
         let answer = self.client.exchange(Method::PUT, &self.path, Bytes::from(body.to_string())).await?;
-        let standing = serde_json::from_slice(&answer).map_err(|error| Error::Protocol {
+        let standing: ClaimStanding = serde_json::from_slice(&answer).map_err(|error| Error::Protocol {
             request: format!("PUT {}", self.path),
             problem: error.to_string(),
         })?;
-        let known = &mut self.progress().standing;
+        let mut progress = self.progress();
         // An earlier response can arrive later.
-        if !known.as_ref().is_some_and(ClaimStanding::is_dismissed) {
-            *known = Some(standing);
+        if !progress.standing.as_ref().is_some_and(ClaimStanding::is_dismissed) {
+            (progress.receipt, progress.standing) = (Some(standing.receipt.clone()), Some(standing));
         }
         Ok(())
     }
@@ -225,6 +248,38 @@ impl Claimant {
         }
     }
 
+    /// Returns once an upgraded agent has accepted the claim in place of `earlier`, which holds the instance until then.
+    pub async fn take_over_from<T: Deref<Target = HeldInstance>>(&self, earlier: impl Fn() -> T) {
+        // An upgrade ends the agent's connections.
+        let mut refused_at = None;
+        loop {
+            tokio::time::sleep(RETRY_PAUSE_MAX).await;
+            let earlier = earlier();
+            if refused_at == Some(self.client.connections()) || earlier.is_deregistered() {
+                continue;
+            }
+            if earlier.has_started() {
+                self.advance(ClaimPhase::Ready, ListenerOwner::Unknown);
+            }
+            // With a receipt, the agent knows that the instance's holder of an earlier release is this one.
+            let order = self
+                .started
+                .duration_since(UNIX_EPOCH)
+                .ok()
+                .and_then(|it| u64::try_from(it.as_micros()).ok());
+            let name = self.terms.service.name();
+            let attached = !earlier.registers(name);
+            let receipt =
+                json!({"ID": earlier.id(), "Name": name, "Order": order.unwrap_or(0), "Attached": attached});
+            self.progress().receipt = Some(receipt);
+            match self.claim().await {
+                Ok(()) => return,
+                Err(Error::Api { status: 400..500, .. }) => refused_at = Some(self.client.connections()),
+                Err(_) => {}
+            }
+        }
+    }
+
     /// Ends the claim. The instance falls back to an earlier holder or to its definition, or is deregistered.
     pub async fn release(&self) -> Result<(), Error> {
         self.client.exchange(Method::DELETE, &self.path, Bytes::new()).await.map(drop)
@@ -240,15 +295,30 @@ pub struct HeldId {
     pub id: String,
     /// The reason of the operator's maintenance.
     pub maintenance: Option<String>,
+    /// Its holders.
+    pub holders: Vec<ListedHolder>,
+}
+
+/// One of the holders of a [`HeldId`].
+#[derive(Debug, Clone, Deserialize)]
+#[serde(rename_all = "PascalCase")]
+pub struct ListedHolder {
+    /// Its process id; 0 if that is unknown.
+    #[serde(rename = "PID")]
+    pub pid: i64,
+    /// `current` if the instance shows this holder.
+    pub role: String,
+    /// Whether something else listened at its port before it started.
+    pub port_foreign: bool,
 }
 
 impl Client {
-    /// The ids of this host that have holders or orders. An agent of an earlier release has none.
+    /// The ids of this host that have holders or orders. `None` if the agent is too old to know.
     #[doc(hidden)]
-    pub async fn held_ids(&self) -> Result<Vec<HeldId>, Error> {
+    pub async fn held_ids(&self) -> Result<Option<Vec<HeldId>>, Error> {
         match self.get("/v1/shoal/holders").await {
-            Err(error) if error.is_unknown() => Ok(Vec::new()),
-            answer => answer,
+            Err(error) if error.is_unknown() => Ok(None),
+            answer => answer.map(Some),
         }
     }
 }

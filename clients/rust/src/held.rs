@@ -13,6 +13,7 @@ use super::{Client, Error, Service};
 use crate::model::CheckStatus;
 use std::fmt;
 use std::pin::pin;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Heartbeats per TTL. One may be late and another may be lost.
@@ -47,6 +48,8 @@ pub struct HeldInstance {
     ttl: Option<Duration>,
     /// Whether and where [`begin`](Self::begin) registered the instance.
     begun: Registered,
+    /// Whether the last heartbeat that was answered found it deregistered.
+    is_deregistered: AtomicBool,
 }
 
 /// What a holder knows about its registration.
@@ -139,6 +142,7 @@ impl HeldInstance {
             takes_over: false,
             ttl: None,
             begun: Registered::NotYet,
+            is_deregistered: AtomicBool::new(false),
         }
     }
 
@@ -176,6 +180,7 @@ impl HeldInstance {
             takes_over: false,
             ttl,
             begun: Registered::NotYet,
+            is_deregistered: AtomicBool::new(false),
         }
     }
 
@@ -195,6 +200,14 @@ impl HeldInstance {
     /// Whether this process registers an instance of this service.
     pub fn registers(&self, name: &str) -> bool {
         self.service.as_ref().is_some_and(|service| service.name().eq_ignore_ascii_case(name))
+    }
+
+    pub(super) fn is_deregistered(&self) -> bool {
+        self.is_deregistered.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn has_started(&self) -> bool {
+        self.start.as_ref().is_none_or(|start| start.status() == CheckStatus::Passing)
     }
 
     /// The command serves callers, who get the instance from now on.
@@ -285,6 +298,9 @@ impl HeldInstance {
                 Ok(outcome) => (outcome, HeartbeatChange::Recovered(&self.id)),
                 Err(error) => (HeartbeatOutcome::Failed, HeartbeatChange::Failing(&self.id, error)),
             };
+            if outcome != HeartbeatOutcome::Failed {
+                self.is_deregistered.store(outcome == HeartbeatOutcome::Deregistered, Ordering::Relaxed);
+            }
             let before = std::mem::replace(&mut last, outcome);
             if before != outcome
                 && !(before == HeartbeatOutcome::Moved && outcome == HeartbeatOutcome::Accepted)

@@ -62,13 +62,13 @@ impl Client {
         };
         let claimant = Claimant::new(self.clone(), terms);
         let mut earlier = HeldInstance::new(self.clone(), service, String::new());
-        let claimant = match claimant.claim().await {
-            Err(error) if error.is_unknown() => earlier.begin().await.map(|()| None)?,
-            claimed => claimed.map(|()| Some(claimant))?,
+        let is_agent_old = match claimant.claim().await {
+            Err(error) if error.is_unknown() => earlier.begin().await.map(|()| true)?,
+            claimed => claimed.map(|()| false)?,
         };
         let (closing, closed) = oneshot::channel();
         let task = tokio::spawn(async move {
-            let (is_awaited, released) = hold(claimant, &earlier, ttl, closed).await;
+            let (is_awaited, released) = hold((&claimant, &earlier), is_agent_old, ttl, closed).await;
             if let (Err(error), false) = (&released, is_awaited) {
                 tracing::warn!(
                     "{} is not deregistered, and becomes critical after its TTL: {error}",
@@ -81,22 +81,30 @@ impl Client {
     }
 }
 
-/// Sends heartbeats until `closed` completes, and releases the instance. `earlier` takes over if the agent is too old for
+/// Sends heartbeats until `closed` completes, and releases the instance. `earlier` takes over while the agent is too old for
 /// `claimant`. Also returns whether somebody waits for the result.
 async fn hold(
-    claimant: Option<Claimant>,
-    earlier: &HeldInstance,
+    (claimant, earlier): (&Claimant, &HeldInstance),
+    mut is_agent_old: bool,
     ttl: Duration,
     mut closed: oneshot::Receiver<()>,
 ) -> (bool, Result<(), Error>) {
-    if let Some(claimant) = claimant {
-        tokio::select! {
-            closed = &mut closed => return (closed.is_ok(), claimant.release().await),
-            () = claimant.send_heartbeats(None, log) => {}
+    loop {
+        if is_agent_old {
+            tokio::select! {
+                closed = earlier.send_heartbeats(ttl / HEARTBEATS_PER_TTL, &mut closed, log) => {
+                    return (closed.is_ok(), earlier.release().await);
+                }
+                () = claimant.take_over_from(|| earlier) => {}
+            }
+        } else {
+            tokio::select! {
+                closed = &mut closed => return (closed.is_ok(), claimant.release().await),
+                () = claimant.send_heartbeats(None, log) => {}
+            }
         }
+        is_agent_old = !is_agent_old;
     }
-    let is_awaited = earlier.send_heartbeats(ttl / HEARTBEATS_PER_TTL, closed, log).await.is_ok();
-    (is_awaited, earlier.release().await)
 }
 
 fn log(change: HeartbeatChange<'_>) {

@@ -78,7 +78,9 @@ pub use watch::{
 /// For the commands of the package `shoal`. These items can change in every version.
 #[doc(hidden)]
 pub mod internal {
-    pub use super::claim::{ClaimPhase, ClaimStanding, ClaimTerms, Claimant, HeldId};
+    pub use super::claim::{
+        ClaimPhase, ClaimStanding, ClaimTerms, Claimant, HeldId, ListedHolder, ListenerOwner,
+    };
     pub use super::held::{HEARTBEATS_PER_TTL, HeartbeatChange, HeldInstance};
     pub use super::service::registration_body;
     pub use super::start_check::is_start_check;

@@ -45,7 +45,7 @@ impl StartCheck {
         json!({"CheckID": self.id, "Name": "start of the command", "TTL": TTL, "Status": self.status().as_str()})
     }
 
-    fn status(&self) -> CheckStatus {
+    pub(super) fn status(&self) -> CheckStatus {
         if self.has_started.load(Ordering::Relaxed) { CheckStatus::Passing } else { CheckStatus::Critical }
     }
 

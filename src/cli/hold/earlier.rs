@@ -68,7 +68,7 @@ impl EarlierHold {
     }
 
     /// Sends heartbeats until `stop` is sent, and gives the instance to callers when its port answers.
-    pub(super) async fn keep(&self, mut stop: oneshot::Receiver<()>, notes: mpsc::UnboundedSender<String>) {
+    pub(super) async fn keep(&self, stop: &mut oneshot::Receiver<()>, notes: &mpsc::UnboundedSender<String>) {
         loop {
             let instance = self.instance();
             // Otherwise the user chose the id, and commands with other ports can share it.
@@ -83,13 +83,13 @@ impl EarlierHold {
             };
             let ends = async {
                 tokio::select! {
-                    _ = &mut stop => true,
+                    _ = &mut *stop => true,
                     () = moved.notified() => false,
                 }
             };
             let is_over = tokio::select! {
                 is_over = instance.send_heartbeats(self.every, ends, report) => is_over,
-                never = self.watch_port(&instance, &notes) => match never {},
+                never = self.watch_port(&instance, notes) => match never {},
             };
             if is_over {
                 return;
@@ -100,7 +100,7 @@ impl EarlierHold {
                 match finder.register(false).await {
                     Ok((found, _)) => break found,
                     Err(_) => tokio::select! {
-                        _ = &mut stop => return,
+                        _ = &mut *stop => return,
                         () = tokio::time::sleep(RETRY) => {}
                     },
                 }

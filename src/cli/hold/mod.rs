@@ -9,10 +9,11 @@ mod readiness;
 use super::failure::CliFailure;
 use super::heartbeat::Heartbeat;
 use super::output::Output;
-use crate::client::{ClaimPhase, ClaimTerms, Claimant, Client, Error, Service};
+use super::register::print_warning;
+use crate::client::{ClaimPhase, ClaimTerms, Claimant, Client, Error, HeldInstance, ListenerOwner, Service};
 use earlier::EarlierHold;
 use readiness::Readiness;
-use std::sync::OnceLock;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::timeout;
@@ -33,9 +34,9 @@ pub(super) struct Hold {
     client: Client,
     args: Heartbeat,
     claimant: Claimant,
-    has_checks: bool,
-    /// Replaces `claimant` for good once the agent has turned out to be too old for it.
-    earlier: OnceLock<EarlierHold>,
+    readiness: Readiness,
+    /// Replaces `claimant` while the agent is too old for it.
+    earlier: Mutex<Option<Arc<EarlierHold>>>,
     /// The time between the start of the drain and the signal to the command.
     pub(super) drain: Duration,
 }
@@ -60,7 +61,8 @@ impl Hold {
         let (chooses_id, status, note) = (args.definition.id.is_none(), args.status, args.note.clone());
         let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };
         let (claimant, drain) = (Claimant::new(client.clone(), terms), args.drain.unwrap_or_default());
-        let hold = Self { client, args, claimant, has_checks, earlier: OnceLock::new(), drain };
+        let readiness = Readiness::new(client.clone(), has_checks);
+        let hold = Self { client, args, claimant, readiness, earlier: Mutex::default(), drain };
         let refused = match timeout(REGISTER_MAX, hold.first_claim()).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) if error.is_unknown() => hold.fall_back().await?,
@@ -77,37 +79,45 @@ impl Hold {
 
     async fn first_claim(&self) -> Result<(), Error> {
         self.claimant.claim().await?;
-        if self.readiness().is_ready_before_start().await {
+        if self.readiness.is_ready_before_start(&self.claimant).await {
             self.claimant.claim().await?;
         }
         Ok(())
     }
 
-    fn readiness(&self) -> Readiness<'_> {
-        Readiness::new(&self.client, &self.claimant, self.has_checks)
-    }
-
     /// Registers the instance with an agent of an earlier release. Returns why it cannot save that at the moment.
     async fn fall_back(&self) -> Result<Option<String>, CliFailure> {
         let (earlier, refused) = EarlierHold::start(self.args.clone(), self.client.clone()).await?;
-        self.earlier.get_or_init(|| earlier);
+        *self.earlier() = Some(Arc::new(earlier));
         Ok(refused)
     }
 
+    fn earlier(&self) -> MutexGuard<'_, Option<Arc<EarlierHold>>> {
+        self.earlier.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn earlier_instance(&self) -> Option<Arc<HeldInstance>> {
+        self.earlier().as_ref().map(|earlier| earlier.instance())
+    }
+
     fn id(&self) -> String {
-        self.earlier.get().map_or_else(|| self.claimant.id(), |earlier| earlier.instance().id().to_owned())
+        self.earlier_instance().map_or_else(|| self.claimant.id(), |instance| instance.id().to_owned())
     }
 
     /// Sends heartbeats until `stop` is sent, and reports when the command is ready.
     pub(super) async fn keep(&self, mut stop: oneshot::Receiver<()>, notes: mpsc::UnboundedSender<String>) {
-        if self.earlier.get().is_none() {
-            tokio::select! {
-                _ = &mut stop => return,
-                () = self.keep_until_downgrade(&notes) => {}
+        loop {
+            let earlier = self.earlier().clone();
+            match earlier {
+                None => tokio::select! {
+                    _ = &mut stop => return,
+                    () = self.keep_until_downgrade(&notes) => {}
+                },
+                Some(earlier) => tokio::select! {
+                    () = earlier.keep(&mut stop, &notes) => return,
+                    () = self.claimant.take_over_from(|| earlier.instance()) => *self.earlier() = None,
+                },
             }
-        }
-        if let Some(earlier) = self.earlier.get() {
-            earlier.keep(stop, notes).await;
         }
     }
 
@@ -115,7 +125,7 @@ impl Hold {
         let note = |text: String| drop(notes.send(text));
         tokio::select! {
             () = self.claimant.send_heartbeats(self.args.every, |change| note(change.to_string())) => {}
-            never = self.readiness().watch(note) => match never {},
+            never = self.readiness.watch(&self.claimant, note) => match never {},
         }
         // Registering again would undo a drain.
         while self.claimant.phase() == ClaimPhase::Draining || self.fall_back().await.is_err() {
@@ -125,10 +135,10 @@ impl Hold {
 
     /// Takes the command out of lookups. An agent that does not answer delays this only by a time limit.
     pub(super) async fn begin_drain(&self, output: &mut Output<'_>) {
-        self.claimant.advance(ClaimPhase::Draining, false);
+        self.claimant.advance(ClaimPhase::Draining, ListenerOwner::Unknown);
         let drain = async {
-            match self.earlier.get() {
-                Some(earlier) => earlier.instance().drain().await,
+            match self.earlier_instance() {
+                Some(instance) => instance.drain().await,
                 None => self.claimant.claim().await,
             }
         };
@@ -140,10 +150,13 @@ impl Hold {
     }
 
     pub(super) async fn release(&self, output: &mut Output<'_>) {
-        let released = match self.earlier.get() {
-            Some(earlier) => earlier.instance().release().await,
+        // An earlier response may have left one.
+        self.client.take_warning();
+        let released = match self.earlier_instance() {
+            Some(instance) => instance.release().await,
             None => self.claimant.release().await,
         };
+        print_warning(&self.client, output);
         if let Err(e) = released {
             output.note(format_args!(
                 "cannot deregister {}, which turns critical after its TTL: {e}",

@@ -4,11 +4,12 @@
 //! accepts them. The agent says when that can be the case, and the command is then ready only once one of its own
 //! processes listens, or the other holder is gone.
 
-use crate::client::{ClaimPhase, ClaimStanding, Claimant, Client, Endpoint};
+use crate::client::{ClaimPhase, ClaimStanding, Claimant, Client, Endpoint, ListenerOwner};
 use crate::os;
 use nix::unistd::Pid;
 use std::convert::Infallible;
 use std::io;
+use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
 use tokio::time::{Instant, timeout};
 
@@ -23,67 +24,83 @@ pub(super) const TCP_MAX: Duration = Duration::from_secs(5);
 pub(super) const SILENT_MAX: Duration = Duration::from_secs(10);
 
 /// The wait for one command.
-pub(super) struct Readiness<'a> {
-    client: &'a Client,
-    claimant: &'a Claimant,
+pub(super) struct Readiness {
+    client: Client,
     /// Whether checks decide the instance's health, so that the port does not have to answer.
     has_checks: bool,
     began: Instant,
+    /// Whether the port was ever found closed. Whatever listens there afterwards is taken for the command's server.
+    was_closed: AtomicBool,
+    /// The port, if it was open before the command started and no note has said so yet.
+    foreign_port: AtomicU16,
 }
 
-impl<'a> Readiness<'a> {
-    pub(super) fn new(client: &'a Client, claimant: &'a Claimant, has_checks: bool) -> Self {
-        Self { client, claimant, has_checks, began: Instant::now() }
+impl Readiness {
+    pub(super) fn new(client: Client, has_checks: bool) -> Self {
+        Self { client, has_checks, began: Instant::now(), was_closed: false.into(), foreign_port: 0.into() }
     }
 
-    /// Reports a command as ready that has nothing to wait for. Returns whether it is.
-    pub(super) async fn is_ready_before_start(&self) -> bool {
-        // A holder that was killed must stop vouching for the port before the command can open it again.
-        let is_worth_it = |it: &ClaimStanding| it.port == 0 || self.has_checks || it.is_in_reserve();
-        let Some(standing) = self.claimant.standing().filter(is_worth_it) else { return false };
-        self.probe(&standing).await.is_ok()
+    /// Looks at the port before the command can open it, and reports a command as ready that has nothing to wait for.
+    /// Returns whether it is.
+    pub(super) async fn is_ready_before_start(&self, claimant: &Claimant) -> bool {
+        let Some(standing) = claimant.standing() else { return false };
+        self.probe(claimant, &standing).await.is_ok()
     }
 
     /// Reports the command as ready once it is.
-    pub(super) async fn watch(self, note: impl Fn(String)) -> Infallible {
+    pub(super) async fn watch(&self, claimant: &Claimant, note: impl Fn(String)) -> Infallible {
         let mut is_noted = false;
-        while self.claimant.phase() == ClaimPhase::Starting {
-            if let Some(standing) = self.claimant.standing()
-                && let Err(error) = self.probe(&standing).await
+        while claimant.phase() == ClaimPhase::Starting {
+            if let Some(standing) = claimant.standing()
+                && let Err(error) = self.probe(claimant, &standing).await
                 && self.began.elapsed() > SILENT_MAX
                 && !std::mem::replace(&mut is_noted, true)
             {
-                note(silent_port(&self.claimant.id(), &error));
+                note(silent_port(&claimant.id(), &error));
             }
             tokio::time::sleep(pause_after(self.began.elapsed())).await;
+        }
+        if let port @ 1.. = self.foreign_port.swap(0, Ordering::Relaxed) {
+            note(format!(
+                "another process already listens on port {port}, and gets the requests for {}",
+                claimant.id()
+            ));
         }
         std::future::pending().await
     }
 
     /// Reports the command as ready, or returns why it is not.
-    async fn probe(&self, standing: &ClaimStanding) -> io::Result<()> {
+    async fn probe(&self, claimant: &Claimant, standing: &ClaimStanding) -> io::Result<()> {
         let ClaimStanding { address, port, port_taken, .. } = standing;
-        let has_rival = *port_taken || standing.is_in_reserve();
-        let mut owns_port = false;
-        if *port != 0 && (has_rival || !self.has_checks) {
-            let connected = connect(self.client, address, *port).await;
+        let mut listener = ListenerOwner::Unknown;
+        if *port != 0 {
+            let connected = connect(&self.client, address, *port).await;
+            let was_closed = self.was_closed.fetch_or(connected.is_err(), Ordering::Relaxed);
             let is_refused =
                 connected.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
-            owns_port = connected.is_ok() && os::listens_below(Pid::this(), *port);
-            // The heartbeats report errors.
-            if has_rival && is_refused && !os::has_udp_socket(*port) {
-                self.claimant.report_closed_port().await.ok();
-            } else if *port_taken && !owns_port {
-                self.claimant.claim().await.ok();
+            listener = match connected {
+                Ok(()) if os::listens_below(Pid::this(), *port) => ListenerOwner::Holder,
+                Ok(()) if !was_closed => ListenerOwner::Stranger,
+                _ => ListenerOwner::Unknown,
+            };
+            let must_wait = *port_taken && listener != ListenerOwner::Holder;
+            // A holder that was killed must stop vouching for the port. The heartbeats report errors.
+            if (*port_taken || standing.is_in_reserve()) && is_refused && !os::has_udp_socket(*port) {
+                claimant.report_closed_port().await.ok();
+            } else if must_wait {
+                claimant.claim().await.ok();
             }
-            if *port_taken && !owns_port {
+            if must_wait {
                 return connected
                     .and(Err(io::Error::other(format!("another command still serves port {port}"))));
             }
             let is_udp = || self.began.elapsed() > TCP_MAX && os::has_udp_socket(*port);
             connected.or_else(|error| if self.has_checks || is_udp() { Ok(()) } else { Err(error) })?;
         }
-        self.claimant.advance(ClaimPhase::Ready, owns_port);
+        if listener == ListenerOwner::Stranger {
+            self.foreign_port.store(*port, Ordering::Relaxed);
+        }
+        claimant.advance(ClaimPhase::Ready, listener);
         Ok(())
     }
 }

@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import json
 import logging
+import os
 import secrets
+import time
 from collections.abc import Mapping
 from contextlib import suppress
 
@@ -36,25 +38,31 @@ class Claim:
         self._agent, self._definition = agent, definition
         self._id = str(definition["ID"])
         self._path = f"/v1/shoal/holders/{secrets.randbits(63) + 1}"
+        self._started_us = time.time_ns() // 1000
         self._receipt: object = None
         self._dismissed: str | None = None
         self._maintenance: str | None = None
         self._earlier: EarlierHolder | None = None
 
     def send_heartbeat(self) -> None:
-        """Send the claim. With an agent that is too old for it, continue in the earlier way for good."""
-        if not self._earlier:
+        """Send the claim, or use the earlier calls while the agent is too old for it."""
+        if not (self._earlier and self._earlier.is_deregistered):
             try:
                 self._send()
+                self._earlier = None
             except UnknownServiceError:
-                self._earlier = None if self._dismissed else EarlierHolder(self._agent, self._definition)
+                if not (self._earlier or self._dismissed):
+                    self._earlier = EarlierHolder(self._agent, self._definition)
+                    # With a receipt, an upgraded agent knows that the holder of an earlier release is this one.
+                    name = self._definition["Name"]
+                    self._receipt = {"ID": self._id, "Name": name, "Order": self._started_us, "Attached": False}
             except ConflictError as error:
                 raise InvalidArgumentError(str(error)) from None
         if self._earlier:
             self._earlier.send_heartbeat()
 
     def _send(self) -> None:
-        body = as_json({"Service": self._definition, "Receipt": self._receipt})
+        body = as_json({"Service": self._definition, "PID": os.getpid(), "Receipt": self._receipt})
         with self._agent.open("PUT", self._path, body) as response:
             standing = json.load(response)
             self._receipt = standing["Receipt"]
@@ -89,7 +97,7 @@ class EarlierHolder:
         self._id = str(definition["ID"])
         self._number = secrets.randbits(63)
         self._known_in: object = None
-        self._is_deregistered = False
+        self.is_deregistered = False
 
     def send_heartbeat(self) -> None:
         """Send a heartbeat, and register the instance if this run of the agent has never had it."""
@@ -98,13 +106,13 @@ class EarlierHolder:
             put_service(self._agent, self._definition, self._number)
         try:
             put_heartbeat(self._agent, self._id, self._number)
-            self._is_deregistered = False
+            self.is_deregistered = False
         except UnknownServiceError:
-            if self._known_in != run and not self._is_deregistered:
+            if self._known_in != run and not self.is_deregistered:
                 put_service(self._agent, self._definition, self._number)
-            elif not self._is_deregistered:
+            elif not self.is_deregistered:
                 _log.warning(_DEREGISTERED, self._id)
-                self._is_deregistered = True
+                self.is_deregistered = True
         self._known_in = run
 
     def release(self) -> None:

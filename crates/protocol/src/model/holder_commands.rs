@@ -37,6 +37,10 @@ pub struct HolderClaim {
     pub note: String,
     /// Whether the socket that listens at its port is its own.
     pub owns_port: bool,
+    /// See [`HolderTraits::has_foreign_port`](super::HolderTraits::has_foreign_port).
+    pub has_foreign_port: bool,
+    /// See [`HolderTraits::pid`](super::HolderTraits::pid).
+    pub pid: u32,
     /// It has just found its port closed, so earlier holders of that port are gone.
     pub found_port_closed: bool,
     /// From the agent's last response.

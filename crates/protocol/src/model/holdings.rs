@@ -66,6 +66,10 @@ pub struct HolderTraits {
     pub has_chosen_id: bool,
     /// It registered before it was ready.
     pub reports_start: bool,
+    /// Its process id, as it sees it; 0 if it has not said.
+    pub pid: u32,
+    /// Something else listened at its port before it started, and may still do so.
+    pub has_foreign_port: bool,
 }
 
 impl Holder {

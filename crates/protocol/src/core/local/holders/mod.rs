@@ -172,6 +172,7 @@ fn take_claim(state: &mut LocalState, claim: &HolderClaim, now: Instant) -> Resu
     holder.description = holder.description.take().or(described);
     holder.phase = holder.phase.max(claim.phase);
     holder.owns_port |= claim.owns_port;
+    holder.traits.has_foreign_port |= claim.has_foreign_port;
     holder.status = claim.status;
     holder.note = Arc::from(truncate_output(&claim.note));
     holder.deadline = Some(now + holder.ttl);
@@ -238,6 +239,8 @@ fn admit(
         is_attached,
         has_chosen_id: claim.chooses_id,
         reports_start: claim.phase == HolderPhase::Starting || claim.chooses_id,
+        pid: claim.pid,
+        has_foreign_port: false,
     };
     let mut holder = new_holder(claim.number, order, &claim.service, ttl, traits);
     if is_attached {
