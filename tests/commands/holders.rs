@@ -158,7 +158,7 @@ fn random_day(kind: ClientKind, seed: u64) {
     let mut agent = start_defined(&place, defined_port, tag);
     // The oldest holder first.
     let mut servers: Vec<HeldServer> = Vec::new();
-    let mut log = Vec::new();
+    let (mut log, mut killed) = (Vec::new(), Vec::new());
     for _ in 0..unused.len() {
         let (step, chosen) = (rng.random_range(0..11), rng.random_range(0..servers.len().max(1)));
         // A server that is being stopped or was killed is among these.
@@ -184,7 +184,7 @@ fn random_day(kind: ClientKind, seed: u64) {
             }
             5 if !servers.is_empty() => servers.remove(chosen).stop(),
             6 => servers.pop().into_iter().for_each(HeldServer::stop),
-            7 => drop(servers.pop()),
+            7 => killed.extend(servers.pop().filter(|it| it.is_ready).map(|it| it.port)),
             8 => {
                 tag = if tag == "v1" { "v2" } else { "v1" };
                 define(&place, defined_port, tag);
@@ -198,6 +198,8 @@ fn random_day(kind: ClientKind, seed: u64) {
             _ => {
                 agent.kill();
                 agent = start_defined(&place, defined_port, tag);
+                // The agent may not have saved that their TTL was over, and gives them another one.
+                possible.append(&mut killed);
             }
         }
         let ready = servers.iter().filter(|it| it.is_ready).map(|it| it.port);

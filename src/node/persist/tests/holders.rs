@@ -294,7 +294,7 @@ impl HolderDay {
         for process in self.processes.iter_mut().filter(|it| self.now < it.counts_until) {
             process.counts_until = self.now + down + TTL;
         }
-        self.now = self.now + down;
+        self.now += down;
         let (local, _) =
             HoldersFile::restore(&file_value(&file).expect("decodes"), found.as_ref(), moment(self.now));
         self.agent = agent_with(local, self.now);
