@@ -191,3 +191,16 @@ def test_program_that_handles_sigterm_deregisters() -> None:
     serves.terminate()
     assert result(serves) == (0, "", "")
     assert statuses() == []
+
+
+def test_signal_during_the_registration_deregisters() -> None:
+    interrupted = program("""if True:
+        import json, shoal, signal, sys
+        signal.signal(signal.SIGTERM, lambda *_: sys.exit())
+        load = json.load
+        json.load = lambda response: (load(response), signal.raise_signal(signal.SIGTERM))
+        shoal.register("web")
+        print("not interrupted")
+    """)
+    assert result(interrupted) == (0, "", "")
+    assert statuses() == []

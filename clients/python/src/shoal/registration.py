@@ -52,9 +52,17 @@ class Registration:
         self._is_closing = threading.Event()
         # This thread makes all further calls, so that no heartbeat can overtake the deregistration.
         self._thread = threading.Thread(target=self._run, name=f"shoal {self.id}", daemon=True)
-        self._claim.send_heartbeat()
-        self._thread.start()
-        atexit.register(self.close)
+        try:
+            self._claim.send_heartbeat()
+            self._thread.start()
+            atexit.register(self.close)
+        except (KeyboardInterrupt, SystemExit):
+            # A signal arrived. The agent may have accepted the claim, and the caller gets nothing to close.
+            self._is_closing.set()
+            self._thread = threading.Thread(target=self._run, daemon=True)
+            self._thread.start()
+            self.close()
+            raise
 
     def close(self) -> None:
         """Deregister the instance. Errors are logged, since the instance becomes critical without heartbeats."""
