@@ -36,6 +36,10 @@ impl Driver {
                 self.agent.handle_stall(late, now);
             }
             tracing::trace!(timer = why, "a timer fired");
+            // A start gives each saved holder a whole TTL, so one that has lapsed must not stay on disk as live.
+            if self.agent.local().holdings().next_lapse().is_some_and(|(at, _)| *at <= now) {
+                self.commits.changed_for_good(now);
+            }
             self.agent.handle_timeout(now);
             self.drain(now);
         }
