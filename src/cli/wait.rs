@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(50);
     Instances on other hosts are ignored, and a standby counts like any other instance. The command\n\
     keeps waiting while the agent restarts.\n\n\
     With --pid, that process or one of its descendants must be the holder that the instance shows, or\n\
-    listen on its port. A server that had the port open before does not count.\n\n\
+    listen on its port. The port must be open, and a server that had it open before does not count.\n\n\
     JSON fields: id, address, port, status.\n\
     Exit status 1: the timeout has expired, or the process given with --pid has exited.\n\n\
     Examples:\n  shoal wait web\n  \
@@ -83,6 +83,10 @@ impl Wait {
                 Some(pid) if !is_served(Pid::from_raw(pid)) => {
                     format!("{} is healthy, but not because of process {pid}", service.id)
                 }
+                // A check that was copied from another instance can pass before this one listens.
+                Some(pid) if !is_open(client, Pid::from_raw(pid), &instance).await => {
+                    format!("{} is healthy, but nothing listens at {}", service.id, Endpoint::from(&instance))
+                }
                 _ => return Ok(Ok(instance)),
             };
         }
@@ -100,6 +104,14 @@ fn serves(pid: Pid, service: &ServiceInstance, held: &[HeldId]) -> bool {
         Some(holder) if !holder.port_foreign => true,
         _ => os::listens_below(pid, service.port),
     }
+}
+
+async fn is_open(client: &Client, pid: Pid, instance: &Instance) -> bool {
+    let port = instance.service.port;
+    port == 0
+        || os::listens_below(pid, port)
+        || os::has_udp_socket(port)
+        || super::hold::connect(client, instance.address(), port).await.is_ok()
 }
 
 pub(super) async fn wait(args: Wait, output: &mut Output<'_>) -> Result<Exit, CliFailure> {

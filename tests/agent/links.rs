@@ -7,8 +7,11 @@ use std::fs;
 fn restarted_gateway_returns_an_error_until_it_has_the_linked_services() {
     let (us, eu) = (Place::new(), Place::new());
     let flags = |place: &Place, own: &str, link: String| {
-        fs::write(place.path("link.toml"), format!("allow_plaintext = true\n[[link]]\nexport = [\"db\"]\n{link}"))
-            .expect("is written");
+        fs::write(
+            place.path("link.toml"),
+            format!("allow_plaintext = true\n[[link]]\nexport = [\"db\"]\n{link}"),
+        )
+        .expect("is written");
         ["--cluster", own, "--config", &place.path("link.toml").display().to_string()].map(str::to_owned)
     };
     let far_flags = flags(&eu, "eu", "cluster = \"us\"".to_owned());

@@ -158,7 +158,7 @@ fn random_day(kind: ClientKind, seed: u64) {
     let mut agent = start_defined(&place, defined_port, tag);
     // The oldest holder first.
     let mut servers: Vec<HeldServer> = Vec::new();
-    let (mut log, mut killed) = (Vec::new(), Vec::new());
+    let (mut log, mut killed) = (Vec::new(), Vec::<u16>::new());
     for _ in 0..unused.len() {
         let (step, chosen) = (rng.random_range(0..11), rng.random_range(0..servers.len().max(1)));
         // A server that is being stopped or was killed is among these.
@@ -198,8 +198,8 @@ fn random_day(kind: ClientKind, seed: u64) {
             _ => {
                 agent.kill();
                 agent = start_defined(&place, defined_port, tag);
-                // The agent may not have saved that their TTL was over, and gives them another one.
-                possible.append(&mut killed);
+                // The agent may have been killed before it saved that their TTL was over, and gives them another one.
+                possible.extend(&killed);
             }
         }
         let ready = servers.iter().filter(|it| it.is_ready).map(|it| it.port);
@@ -323,7 +323,7 @@ fn invalid_claims_are_refused_with_a_reason_and_never_with_404() {
 
 #[test]
 fn wait_does_not_credit_a_process_with_the_health_of_another() {
-    let (place, [blue_port, open_port]) = (Place::new(), free_ports());
+    let (place, [blue_port, open_port, closed_port]) = (Place::new(), free_ports());
     let agent = place.start("one", &[]);
     let start =
         |port: u16| HeldServer::start(ClientKind::Command, &place, port, &["--port", &port.to_string()]);
@@ -345,6 +345,10 @@ fn wait_does_not_credit_a_process_with_the_health_of_another() {
         let waited = wait(&green, "2s");
         assert!(waited.code == Some(1) && waited.err.contains("not because of process"), "{}", waited.err);
     }
+    let flags = ["--port", &closed_port.to_string(), "--check-tcp", &format!("127.0.0.1:{blue_port}")];
+    let green = HeldServer::start(ClientKind::Command, &place, closed_port, &flags);
+    agent.get_until(PASSING, |_| ports(&agent).contains(&closed_port.into()));
+    assert!(wait(&green, "2s").err.contains("is healthy, but nothing listens at"));
 }
 
 #[test]

@@ -13,6 +13,7 @@ use super::register::print_warning;
 use crate::client::{ClaimPhase, ClaimTerms, Claimant, Client, Error, HeldInstance, ListenerOwner, Service};
 use earlier::EarlierHold;
 use readiness::Readiness;
+pub(super) use readiness::connect;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};

@@ -115,7 +115,7 @@ pub(super) fn silent_port(id: &str, error: &io::Error) -> String {
 }
 
 /// Connects to an instance as callers do. An empty address is that of the node.
-pub(super) async fn connect(client: &Client, address: &str, port: u16) -> io::Result<()> {
+pub(in crate::cli) async fn connect(client: &Client, address: &str, port: u16) -> io::Result<()> {
     let node = match address {
         "" => {
             let agent = client.agent_self().await.map_err(io::Error::other)?;
