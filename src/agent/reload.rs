@@ -8,7 +8,7 @@ use super::config::{AgentConfig, Definitions, Remark};
 use super::logging::LogControl;
 use crate::api::access::Access;
 use crate::api::request::RequestError;
-use crate::core::{Agent, local};
+use crate::core::{Agent, Keyring, local};
 use crate::model::{InstanceId, Instant, LocalCommand, LocalError, PreparedQuery};
 use crate::node::{keys, warn_of_loopback};
 use std::sync::Arc;
@@ -82,7 +82,10 @@ pub(super) fn apply(
     }
     // A key that replaces a leaked one must not be announced under that one.
     let begins_transition = new.transition().is_some_and(|plan| Some(plan) != current.transition());
-    if !new.keys().is_empty() && !begins_transition && agent.keyring().is_some() {
+    // Nor must the key of a cluster to which this host moves at its next start.
+    let moves = differing.iter().any(|key| key == "cluster" || key == "join");
+    let may_add = |ring: &Keyring| !moves || ring.is_related_to(new.keys());
+    if !new.keys().is_empty() && !begins_transition && agent.keyring().is_some_and(may_add) {
         keys::log_left_out(&agent.add_file_keys(new.keys(), now));
     }
     warn_of_definitions(agent, new.definitions());

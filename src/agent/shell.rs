@@ -118,7 +118,7 @@ impl Shell {
             access: Arc::clone(&access),
         });
         let needs_restart = api.needs_restart();
-        api.connect_holders(ready.holder_requests.clone());
+        api.connect(ready.holder_requests.clone(), Arc::clone(&ready.key_status));
         let mut api = ApiServer::start(wiring.runtime, api, listeners.api, listeners.http)?;
         if let Some(xds) = listeners.xds {
             api.move_xds(xds)?;

@@ -214,6 +214,7 @@ impl App {
             waiters: Arc::clone(&self.waiters),
             rendered: super::rendered::Rendered::default(),
             holder_requests: Default::default(),
+            key_status: Default::default(),
             holders: super::holders::Holders::default(),
             clusters: Clusters::default(),
             needs_restart: self.needs_restart.clone(),

@@ -93,6 +93,11 @@ pub(super) async fn install(mut call: Call) -> HandlerResult {
     let key =
         KeyMaterial::parse(text).ok_or_else(|| Failure::bad(format!("Invalid Key: expected {KEY_WANT}")))?;
     let id = key.id();
+    if call.app.key_status().leaked.contains(&id) {
+        let text =
+            format!("key {id} was replaced because it had leaked: expected a new key from `shoal keygen`");
+        return Err(Failure::new(StatusCode::CONFLICT, text));
+    }
     change(&call, KeyringCommand::Install(key)).await?;
     json(&object!({ "id": id.to_string() }), call.pretty())
 }

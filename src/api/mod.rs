@@ -30,6 +30,7 @@ mod local_reads;
 mod local_writes;
 mod lookups;
 mod metrics;
+mod migration;
 mod monitor;
 mod openapi;
 mod origin;
@@ -66,7 +67,7 @@ use access::{Access, Caller};
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use futures_util::future::{Either, Ready, ready};
-use request::{HolderRequest, Request};
+use request::{HolderRequest, KeyStatus, Request, SharedKeyStatus};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -197,6 +198,7 @@ struct App {
     holders: holders::Holders,
     /// The loop's queue for holders. Without one, the API behaves like that of an earlier release.
     holder_requests: OnceLock<mpsc::Sender<HolderRequest>>,
+    key_status: OnceLock<SharedKeyStatus>,
     /// What answers for linked clusters.
     clusters: clusters::Clusters,
     /// The streams of gRPC clients and Envoy.
@@ -209,6 +211,10 @@ struct App {
 impl App {
     fn reader(&self) -> ClusterReader {
         ClusterReader::new(self.view.clone(), self.requests.clone())
+    }
+
+    fn key_status(&self) -> Arc<KeyStatus> {
+        self.key_status.get().map(|status| status.load_full()).unwrap_or_default()
     }
 
     /// The current time, computed from the wall clock at the start.
@@ -254,6 +260,7 @@ impl Api {
             rendered: rendered::Rendered::default(),
             holders: holders::Holders::default(),
             holder_requests: OnceLock::new(),
+            key_status: OnceLock::new(),
             clusters: clusters::Clusters::default(),
             xds: xds::XdsState::default(),
             needs_restart: ChangedKeys::default(),
@@ -266,9 +273,10 @@ impl Api {
         Arc::clone(&self.0.needs_restart)
     }
 
-    /// Enables the endpoints for holders. [`Context`] cannot get a field for their queue.
-    pub(crate) fn connect_holders(&self, requests: mpsc::Sender<HolderRequest>) {
-        self.0.holder_requests.get_or_init(|| requests);
+    /// Adds the connections to the loop for which [`Context`] cannot get fields.
+    pub(crate) fn connect(&self, holder_requests: mpsc::Sender<HolderRequest>, key_status: SharedKeyStatus) {
+        self.0.holder_requests.get_or_init(|| holder_requests);
+        self.0.key_status.get_or_init(|| key_status);
     }
 
     /// Answers a request.

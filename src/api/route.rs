@@ -10,8 +10,8 @@ use super::reply::{Failure, HandlerResult, HttpReply, set_header, text};
 use super::unread::UnreadBody;
 use super::{
     App, agent, catalog, catalog_writes, claims, clusters, coordinate, diagnostics, event, forward, health,
-    keyring, local_reads, local_writes, metrics, monitor, openapi, origin, queries, shoal, ui, unsupported,
-    watch,
+    keyring, local_reads, local_writes, metrics, migration, monitor, openapi, origin, queries, shoal, ui,
+    unsupported, watch,
 };
 use axum::body::Body;
 use http::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue, IF_NONE_MATCH};
@@ -73,6 +73,7 @@ pub(super) enum ApiEndpoint {
     ShoalLinks,
     ShoalDoctor,
     ShoalHolders,
+    ShoalMigration,
     Holder,
     Keyring,
     InstallKey,
@@ -145,6 +146,7 @@ const EXACT: &[(&str, &[Method], ApiEndpoint)] = &[
     ("/v1/shoal/links", GET, ApiEndpoint::ShoalLinks),
     ("/v1/shoal/doctor", GET, ApiEndpoint::ShoalDoctor),
     ("/v1/shoal/holders", GET, ApiEndpoint::ShoalHolders),
+    ("/v1/shoal/migration", GET, ApiEndpoint::ShoalMigration),
     ("/v1/shoal/keyring", GET, ApiEndpoint::Keyring),
     ("/v1/shoal/keyring/install", PUT, ApiEndpoint::InstallKey),
     ("/v1/shoal/openapi.json", GET, ApiEndpoint::OpenApi),
@@ -505,6 +507,7 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::ShoalRtt => coordinate::rtt(&call),
         ApiEndpoint::ShoalLinks => clusters::links(&call).await,
         ApiEndpoint::ShoalDoctor => diagnostics::collect(call).await,
+        ApiEndpoint::ShoalMigration => migration::report(&call),
         ApiEndpoint::ShoalHolders => claims::list(&call),
         ApiEndpoint::Holder if call.method == Method::DELETE => claims::release(call).await,
         ApiEndpoint::Holder => claims::claim(call).await,

@@ -21,6 +21,7 @@ mod keyring;
 mod link;
 mod maintenance;
 mod members;
+mod migration;
 mod monitor;
 mod names;
 mod node;
@@ -164,6 +165,8 @@ pub enum Command {
 pub enum ExtraCommand {
     /// Wait until an instance on this host is healthy
     Wait(wait::Wait),
+    /// Show which hosts have the cluster's new name or key, and how much time is left
+    Migration(migration::Migration),
 }
 
 #[derive(Subcommand)]
@@ -231,6 +234,7 @@ pub fn execute(command: Command, program: clap::Command, out: &mut dyn Write, er
 /// Executes one of the further commands.
 pub fn execute_extra(command: ExtraCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
     let dispatch = async |output: &mut Output<'_>| match command {
+        ExtraCommand::Migration(args) => migration::migration(args, output).await,
         ExtraCommand::Wait(args) => wait::wait(args, output).await,
     };
     run_to_end(dispatch, out, err)

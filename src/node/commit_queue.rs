@@ -275,6 +275,7 @@ impl CommitQueue {
             content: Content { author: agent.into(), local: state, address_book },
             moment,
             keyring: agent.keyring().cloned(),
+            passed_deadline: agent.passed_deadline(),
             former_names: self.former_names.clone(),
             is_last: false,
         });
@@ -339,6 +340,7 @@ impl CommitQueue {
             },
             moment: clock.moment(),
             keyring: agent.keyring().cloned(),
+            passed_deadline: agent.passed_deadline(),
             former_names: self.former_names.clone(),
             is_last: true,
         });
@@ -400,7 +402,7 @@ mod tests {
         let dir = tempfile::tempdir().expect("a directory");
         let writer = StateWriter::start(
             DataDir::open(dir.path()).expect("opens"),
-            None,
+            Default::default(),
             Vec::new(),
             Default::default(),
         )

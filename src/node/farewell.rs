@@ -1,23 +1,30 @@
 //! Ends the membership in the cluster that this host belonged to before.
 //!
-//! A host that gets another `cluster` is silent in the former one, but its programs go on. Members there find its ports
-//! open and keep its services in use, as for any host whose agent has crashed. What it sends in its new cluster must not
-//! end that: anybody can send datagrams of another cluster. So the agent joins the former cluster once more when it
-//! starts, without registrations, and leaves at once. This runs beside its new membership, on the same socket.
+//! A host that moves is silent in the former cluster, but its programs go on. Members there find its ports open and keep
+//! its services in use, as for any host whose agent has crashed. What it sends in its new cluster must not end that:
+//! anybody can send datagrams of another cluster. So the agent joins the former cluster once more, without
+//! registrations, and leaves at once. This runs beside its new membership, on the same socket.
+//!
+//! A host also changes its name or keys when it catches up with a migration, or goes back from one. Both clusters are the
+//! same then, and it must not leave. So the farewell waits a moment for signs of that.
 
 use crate::core::{Agent, Config, Event, Identity, Keyring, Outgoing};
-use crate::model::{Instant, LocalState};
+use crate::model::{Instant, KeyMaterial, LocalState};
 use crate::wire::{ClusterHash, datagram};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How long the agent tries to reach a member of the former cluster.
+/// How long the agent looks for signs that the former cluster is its present one.
+const AFTER: Duration = Duration::from_secs(2);
+/// How long it then tries to reach a member of the former cluster.
 const WITHIN: Duration = Duration::from_secs(30);
 
 pub(super) struct Farewell {
     agent: Agent,
     hash: ClusterHash,
-    until: Instant,
+    /// The former members, until the farewell begins. Empty if it is called off.
+    waiting: Option<Vec<SocketAddr>>,
+    begins: Instant,
 }
 
 impl Farewell {
@@ -29,44 +36,79 @@ impl Farewell {
         keyring: Option<Keyring>,
         now: Instant,
     ) -> Self {
-        tracing::info!(
-            cluster = identity.cluster,
-            "this host belongs to another cluster now; leaving the former one"
-        );
         let (hash, seed) = (ClusterHash::of(&identity.cluster), rand::random());
         let local = LocalState::default();
         let mut agent = match keyring {
-            Some(ring) => Agent::sealed(identity, config, local, book, (ring, rand::random()), seed, now),
-            None => Agent::new(identity, config, local, book, seed, now),
+            Some(ring) => {
+                Agent::sealed(identity, config, local, Vec::new(), (ring, rand::random()), seed, now)
+            }
+            None => Agent::new(identity, config, local, Vec::new(), seed, now),
         };
         agent.leave_once_joined();
-        Self { agent, hash, until: now + WITHIN }
+        Self { agent, hash, waiting: Some(book), begins: now + AFTER }
     }
 
     pub(super) fn next_wake(&self) -> Option<Instant> {
-        self.agent.poll_timeout().map(|(at, _)| at).into_iter().chain([self.until]).min()
+        let end = if self.waiting.is_some() { self.begins } else { self.begins + WITHIN };
+        self.agent.poll_timeout().map(|(at, _)| at).into_iter().chain([end]).min()
     }
 
-    /// Handles a datagram if it belongs to the former cluster.
-    pub(super) fn handle_datagram(&mut self, from: SocketAddr, bytes: &[u8], now: Instant) -> bool {
-        let is_former = datagram::cluster_of(bytes) == Some(self.hash);
-        if is_former {
+    /// Handles a datagram if it belongs to the former cluster, which may differ from the `present` one in its keys alone.
+    pub(super) fn handle_datagram(
+        &mut self,
+        from: SocketAddr,
+        bytes: &[u8],
+        present: &Agent,
+        now: Instant,
+    ) -> bool {
+        let Ok((header, _)) = datagram::read(bytes, self.hash, bytes.len()) else { return false };
+        let has_key = |agent: &Agent| {
+            agent.keyring().zip(header.key).is_some_and(|(ring, id)| ring.ids().contains(&id))
+        };
+        let is_former = !self.has_name_of(present) || (has_key(&self.agent) && !has_key(present));
+        if is_former && self.waiting.is_none() {
             self.agent.handle_datagram(from, bytes, now);
         }
         is_former
     }
 
-    pub(super) fn handle_timeout(&mut self, now: Instant) {
+    fn has_name_of(&self, present: &Agent) -> bool {
+        self.agent.identity().cluster == present.identity().cluster
+    }
+
+    pub(super) fn handle_timeout(&mut self, present: &Agent, now: Instant) {
+        if now >= self.begins
+            && let Some(book) = self.waiting.take()
+        {
+            if self.is_same_cluster(&book, present) {
+                return self.waiting = Some(Vec::new());
+            }
+            let cluster = &self.agent.identity().cluster;
+            tracing::info!(cluster, "this host belongs to another cluster now; leaving the former one");
+            self.agent.join(&book, now);
+        }
         self.agent.handle_timeout(now);
+    }
+
+    fn is_same_cluster(&self, book: &[SocketAddr], present: &Agent) -> bool {
+        if self.has_name_of(present) {
+            let former: Vec<KeyMaterial> =
+                self.agent.keyring().into_iter().flat_map(|it| it.accepted().into_values()).collect();
+            return present.keyring().is_some_and(|ring| ring.is_related_to(&former));
+        }
+        let own = present.identity().addr;
+        present
+            .members()
+            .any(|member| member.status.is_live() && member.addr != own && book.contains(&member.addr))
     }
 
     pub(super) fn poll_datagram(&mut self) -> Option<Outgoing> {
         self.agent.poll_datagram()
     }
 
-    /// Whether this host has left, or no member has answered in time.
+    /// Whether this host has left, had nothing to leave, or no member has answered in time.
     pub(super) fn is_over(&mut self, now: Instant) -> bool {
-        let mut is_over = now >= self.until;
+        let mut is_over = now >= self.begins + WITHIN || self.waiting.as_ref().is_some_and(Vec::is_empty);
         while let Some(event) = self.agent.poll_event() {
             if let Event::Left { acknowledged_by } = event {
                 tracing::info!(

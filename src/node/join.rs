@@ -336,6 +336,12 @@ impl Joiner {
         known.map(|c| (c.reply, Ok(live.len()))).collect()
     }
 
+    /// Hands the configured addresses to the protocol again, because it has forgotten them.
+    pub(super) fn start_over(&mut self, now: Instant) {
+        self.handed.clear();
+        (self.tries, self.next_try) = (0, (!self.names.is_empty()).then_some(now));
+    }
+
     /// Returns the answers to all waiting callers when the agent ends.
     pub(super) fn close(self) -> Vec<JoinAnswer> {
         self.callers.into_iter().map(|c| (c.reply, Err(RequestError::ShuttingDown))).collect()

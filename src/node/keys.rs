@@ -1,12 +1,14 @@
-//! Reads the key file, builds the keyring at the start, and advises operators about missing keys.
+//! Reads the key file, and advises operators about keys that are missing or not in use.
 //!
 //! A key file that every user of the host can read is rejected, not only warned about. The key is the only
 //! protection against forged datagrams, and if the agent started anyway, the file would never be corrected.
 //! Read access for a group is permitted, because secrets are often mounted into containers that way.
 
 use super::files;
-use crate::core::{Keyring, MissingKey};
+use crate::core::MissingKey;
+use crate::core::start::{StartDecision, StartNote};
 use crate::model::{KEY_WANT, KEYS_MAX, KeyId, KeyMaterial, KeyringError};
+use crate::request::KeyWarning;
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 
@@ -55,21 +57,79 @@ pub(crate) fn read(path: &Path) -> Result<Vec<KeyMaterial>, KeyFileError> {
     Ok(keys)
 }
 
-/// Returns the keyring for a new run: the saved keyring, and those keys of the file that were not removed
-/// since.
-pub(crate) fn at_start(kept: Option<Keyring>, file: &[KeyMaterial]) -> Option<Keyring> {
-    let Some(mut ring) = kept else { return Keyring::new(file) };
-    log_left_out(&ring.install_from_file(file));
-    if let Some(first) = file.first()
-        && first != ring.primary()
+/// Logs what a start has decided about the keys, as far as it differs from the configuration.
+pub(super) fn log_start(decision: &StartDecision, file: &[KeyMaterial], data_dir: Option<&Path>) {
+    let primary = decision.keyring.as_ref().map(|ring| ring.primary().id());
+    let awaited: Vec<KeyId> = decision.awaited().iter().map(KeyMaterial::id).collect();
+    let unused = primary.and_then(|primary| unused_file(&awaited, primary, data_dir));
+    for KeyWarning { seen, remedy, .. } in
+        decision.notes.iter().filter_map(|it| warning(it, data_dir)).chain(unused)
+    {
+        tracing::warn!(advice = %remedy, "{seen}");
+    }
+    for note in &decision.notes {
+        if let StartNote::KeyRefused(id, error) = note {
+            log_left_out(&[(*id, error.clone())]);
+        }
+    }
+    if let (Some(first), Some(primary)) = (file.first(), primary)
+        && first.id() != primary
+        && awaited.is_empty()
     {
         tracing::info!(
-            primary = %ring.primary().id(),
+            %primary,
             first = %first.id(),
             "the key file does not begin with the primary key: the saved keyring takes precedence"
         );
     }
-    Some(ring)
+}
+
+/// How to get the saved keyring out of the way.
+fn setting_aside(data_dir: Option<&Path>) -> String {
+    let file = data_dir.unwrap_or(Path::new("DATA")).join("keyring");
+    format!("stop the agent, run `mv {0} {0}.old`, and start it again", file.display())
+}
+
+/// The warning while the agent waits for a member that uses the `awaited` keys of its file.
+pub(super) fn unused_file(awaited: &[KeyId], primary: KeyId, data_dir: Option<&Path>) -> Option<KeyWarning> {
+    let first = awaited.first()?;
+    Some(KeyWarning {
+        name: "key_file_unused",
+        seen: format!(
+            "key {first} of the key file is unrelated to the saved keyring, and no member has responded to it: this agent \
+             keeps encrypting with key {primary}, and switches as soon as one does"
+        ),
+        remedy: format!(
+            "to join a cluster that uses key {first}, check `join` and `cluster`; to replace this cluster's key, follow \
+             docs/transitions.md; if the key file is wrong, correct it and restart the agent; to start a new cluster, {}",
+            setting_aside(data_dir)
+        ),
+    })
+}
+
+/// The warning for a note of the start. A key file that only lags behind a rotation is normal.
+pub(super) fn warning(note: &StartNote, data_dir: Option<&Path>) -> Option<KeyWarning> {
+    let (name, seen, remedy) = match note {
+        StartNote::KeyRefused(..) => return None,
+        StartNote::KeyringWithoutFile => (
+            "keyring_without_file",
+            "the configuration has no key_file, but this agent encrypts with its saved keyring".to_owned(),
+            format!("if the cluster encrypts, set key_file; to gossip without encryption, {}", setting_aside(data_dir)),
+        ),
+        StartNote::KeyLeaked(id) => (
+            "key_leaked",
+            format!("key {id} of the key file was replaced because it had leaked, and is not accepted"),
+            "point key_file to a file with only the cluster's current key, and restart the agent; docs/transitions.md \
+             says how to call off a replacement before its deadline"
+                .to_owned(),
+        ),
+        StartNote::NewKeyExposed => (
+            "key_exposed",
+            "the new key was in one keyring with the former one, so a holder of that one may know it".to_owned(),
+            "generate another key, and replace this one as a leaked key (docs/transitions.md)".to_owned(),
+        ),
+    };
+    Some(KeyWarning { name, seen, remedy })
 }
 
 /// Logs which keys of the file are not accepted, and why.
@@ -100,22 +160,24 @@ pub(crate) fn advice(missing: &MissingKey, primary: KeyId) -> String {
     let MissingKey { id, from, removed, .. } = missing;
     if *removed {
         return format!(
-            "{from} encrypts with key {id}, which was removed from this cluster's keyring: that host was away during \
-             a rotation; on that host, run `shoal keyring install --key-file FILE` with key {primary} in FILE, or add \
-             the key to its --key-file and run `shoal reload`; but if key {id} has leaked, follow docs/transitions.md"
+            "{from} encrypts with key {id}, which was removed from this cluster's keyring: that host missed a rotation or \
+             was locked out; only if you trust that host, make key {primary} the only key in its key file, and restart \
+             its agent"
         );
     }
     format!(
-        "{from} encrypts with key {id}, which this agent does not have: compare `shoal keyring list` on both hosts with \
-         a healthy member; on a host that missed a rotation, run `shoal keyring install --key-file FILE` with the \
-         cluster's key; for a host that started with the wrong key file, follow docs/troubleshooting.md; never install \
-         an outsider's key in your cluster"
+        "{from} encrypts with key {id}, which this agent does not have: one of the two hosts missed a new key, has the \
+         wrong key file, or belongs to another cluster; on the host that lacks its cluster's current key, make that key \
+         the only one in the key file, and restart the agent; do not reload, which would send the key to every holder of \
+         the old one"
     )
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::core::Keyring;
+    use crate::core::start::{SavedMembership, WantedMembership};
     use std::os::unix::fs::PermissionsExt;
 
     fn file(text: &str, mode: u32) -> (tempfile::TempDir, std::path::PathBuf) {
@@ -170,6 +232,10 @@ mod tests {
         let mut kept = Keyring::new(&[key(1), key(2)]).expect("has keys");
         kept.choose(key(2).id(), crate::model::NodeKey(1)).expect("is there");
         kept.remove(key(1).id(), crate::model::NodeKey(1)).expect("is not the primary one");
+        let at_start = |keyring, keys: &[KeyMaterial]| {
+            let wanted = WantedMembership { cluster: "shoal".to_owned(), keys: keys.to_vec(), former: None };
+            StartDecision::new(&SavedMembership { keyring, ..SavedMembership::default() }, &wanted, 0).keyring
+        };
         let ring = at_start(Some(kept), &[key(1), key(3)]).expect("has keys");
         assert_eq!(ring.primary(), &key(2));
         let mut want = [key(2).id(), key(3).id()];

@@ -1,11 +1,9 @@
-//! What a node starts with while its cluster changes its name or its key; see [`FormerEnvelope`].
+//! The `former_` settings, with which a cluster changes its name or its key; see [`crate::core::start`].
 
-use super::clock::{self, ClockReading};
-use super::keys;
-use crate::core::{FormerEnvelope, Keyring};
+use super::clock;
+use crate::core::start::FormerSettings;
 use crate::model::KeyMaterial;
 use jiff::Timestamp;
-use std::time::Duration;
 
 /// How long a host that gets its first key accepts unencrypted gossip, if the configuration states no time.
 const FIRST_KEY_MS: u64 = 3_600_000;
@@ -28,48 +26,16 @@ impl TransitionPlan {
         Self { cluster: None, keys: Some(Vec::new()), until }
     }
 
-    fn until_unix_ms(&self) -> u64 {
+    pub(crate) fn until_unix_ms(&self) -> u64 {
         u64::try_from(self.until.as_millisecond()).unwrap_or(0)
     }
 
-    /// Returns the keyring of this run and the former one, given the `saved` one and the keys of the key file.
-    pub(super) fn keyrings(
-        &self,
-        saved: Option<Keyring>,
-        file: &[KeyMaterial],
-    ) -> (Option<Keyring>, Option<Keyring>) {
-        let Some(former) = self.keys.as_deref().filter(|keys| !keys.is_empty()) else {
-            let ring = keys::at_start(saved, file);
-            return (ring.clone(), ring.filter(|_| self.keys.is_none()));
-        };
-        let accepts =
-            |ring: &Keyring, keys: &[KeyMaterial]| keys.iter().any(|key| ring.ids().contains(&key.id()));
-        let knows_new =
-            |ring: &Keyring| accepts(ring, file) || file.iter().any(|key| ring.was_removed(key.id()));
-        if let Some(ring) = saved.as_ref().filter(|ring| knows_new(ring)) {
-            if !accepts(ring, former) {
-                // An earlier run has replaced it.
-                return (keys::at_start(saved, file), Keyring::new(former));
-            }
-            tracing::error!(
-                "the new key was in one keyring with the former one, so a holder of that one may know it"
-            );
+    pub(super) fn settings(&self) -> FormerSettings {
+        FormerSettings {
+            cluster: self.cluster.clone(),
+            keys: self.keys.clone(),
+            until_unix_ms: self.until_unix_ms(),
         }
-        // Any key of the saved keyring may have travelled under a former one.
-        (Keyring::replacing(former, file, self.until_unix_ms().max(1)), keys::at_start(saved, former))
-    }
-
-    /// `None` if the time is over.
-    pub(super) fn envelope(
-        &self,
-        cluster: &str,
-        keyring: Option<Keyring>,
-        moment: ClockReading,
-    ) -> Option<FormerEnvelope> {
-        let left = self.until_unix_ms().checked_sub(moment.unix_ms)?;
-        tracing::warn!(former = self.describe(), until = %self.until, "datagrams of the former kind are accepted");
-        let cluster = self.cluster.as_deref().unwrap_or(cluster).to_owned();
-        Some(FormerEnvelope { cluster, keyring, until: moment.now + Duration::from_millis(left) })
     }
 
     /// The former datagrams, in words.

@@ -86,7 +86,7 @@ fn names_a_host_with_an_unknown_key_and_the_remedy() {
     assert_eq!((code, &unknown["about"]), (Some(1), &second.gossip().into()));
     assert_eq!(unknown["severity"], "warning");
     assert!(
-        unknown["do"].as_str().is_some_and(|text| text.contains("shoal keyring install --key-file FILE")),
+        unknown["do"].as_str().is_some_and(|text| text.contains("the only one in the key file")),
         "{unknown}"
     );
 }

@@ -142,9 +142,12 @@ fn agent_without_a_common_key_gets_advice_and_can_join() {
     let lost = away.start("away", &["--key-file", &old_file, "--profile", "local", "--join", &gossip]);
     let status = first.get_until("/v1/shoal/status", |s| s["encryption"]["advice"].is_string());
     let advice = status["encryption"]["advice"].as_str().expect("a text").to_owned();
-    assert!(advice.contains("shoal keyring install") && advice.contains(&lost.gossip()), "{advice}");
-    assert!(first.log().contains("shoal keyring install"), "{}", first.log());
-    out(&keyring(&lost, &["install", "-"], &present));
+    assert!(advice.contains("key file, and restart") && advice.contains(&lost.gossip()), "{advice}");
+    assert!(first.log().contains("key file, and restart"), "{}", first.log());
+    // Follow the advice.
+    lost.kill();
+    key_file(&away, 0o600, &present);
+    let lost = away.start("away", &["--key-file", &old_file, "--profile", "local", "--join", &gossip]);
     alive(&lost, 2);
     alive(&first, 2);
 }

@@ -10,4 +10,5 @@ mod fuzz_corpus;
 mod hostile;
 mod insider;
 mod keyring;
+mod moving;
 mod strangers;

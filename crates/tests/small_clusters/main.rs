@@ -15,6 +15,7 @@ mod records;
 mod restarts;
 mod successors;
 mod transitions;
+mod two_clusters;
 mod values;
 
 use shoal_protocol::core::*;
@@ -150,6 +151,7 @@ impl Net {
                     let lost = (self.lost)(from, out.to, out.bytes.len());
                     if let Some(agent) = self.agents.get_mut(&to).filter(|_| !lost) {
                         agent.handle_datagram(from, &out.bytes, now);
+                        agent.switch_keys(now);
                     }
                     self.drain(to);
                 }

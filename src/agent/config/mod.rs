@@ -239,12 +239,14 @@ impl AgentConfig {
         let mut used: Vec<&Path> = pairs.flat_map(|pair| [pair.template.as_path(), &pair.out]).collect();
         used.extend(key_file.as_deref().into_iter().chain(access.used_files()));
         let cluster = cluster(raw)?;
-        let transition = TransitionConfig::from_raw(raw, &cluster, &keys)?;
+        let transition = TransitionConfig::from_raw(raw, &cluster, &keys, allow_plaintext)?;
         used.extend(transition.as_ref().and_then(|transition| transition.key_file.as_deref()));
         let links = LinkConfig::from_raw(raw, &cluster, bind.port(), allow_plaintext)?;
         let of_dns = dns.addr().map(|_| definitions.faults_in_dns());
         let remarks = raw.remarks(&used).into_iter().chain(of_definitions).chain(links.remarks());
         let (tags, queries) = (tags(raw)?, queries::from_raw(raw)?);
+        let remarks =
+            remarks.chain(transition.as_ref().and_then(|it| it.remark(crate::node::clock::unix_millis())));
         let remarks = remarks.chain(links.unknown_clusters(&queries, &cluster));
         let remarks = remarks.chain(of_dns.into_iter().flatten()).chain(location::remarks(&tags)).collect();
         let config = Self {

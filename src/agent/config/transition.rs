@@ -1,7 +1,7 @@
 //! The settings with which a running cluster changes its name or its key.
 
-use super::{ConfigFault, RawConfig, key_file, read_keys};
-use crate::model::KeyMaterial;
+use super::{ConfigFault, RawConfig, Remark, key_file, read_keys};
+use crate::model::{KeyMaterial, MIGRATION_MS_MAX};
 use crate::node::rules::{CLUSTER_WANT, is_cluster};
 use crate::node::transition::TransitionPlan;
 use std::path::PathBuf;
@@ -23,6 +23,7 @@ impl TransitionConfig {
         raw: &RawConfig,
         own_cluster: &str,
         own_keys: &[KeyMaterial],
+        allows_plaintext: bool,
     ) -> Result<Option<Self>, ConfigFault> {
         let cluster = raw.parsed("former_cluster", CLUSTER_WANT, |s| is_cluster(s).then(|| s.to_owned()))?;
         if cluster.as_deref() == Some(own_cluster) {
@@ -34,10 +35,9 @@ impl TransitionConfig {
             (Some(path), false) => ("former_key_file", Some(read_keys(path)?)),
             (None, was_plain) => ("former_plaintext", was_plain.then(Vec::new)),
         };
-        if keys
-            .as_ref()
-            .is_some_and(|former| own_keys.is_empty() || former.iter().any(|key| own_keys.contains(key)))
-        {
+        // Encryption is never turned off because somebody forgot key_file.
+        let lacks_keys = own_keys.is_empty() && !(allows_plaintext && key_file.is_some());
+        if keys.as_ref().is_some_and(|former| lacks_keys || former.iter().any(|key| own_keys.contains(key))) {
             return Err(raw.fault(setting, "key_file beside it, with new keys only"));
         }
         match (raw.time("former_until", UNTIL_WANT)?, cluster.is_some() || keys.is_some()) {
@@ -49,6 +49,23 @@ impl TransitionConfig {
             }
             (None, false) => Ok(None),
         }
+    }
+
+    /// Says so if the deadline is past, or so far away that it is probably a typo.
+    pub(super) fn remark(&self, unix_ms: u64) -> Option<Remark> {
+        let until = self.plan.until;
+        let text = match self.plan.until_unix_ms().checked_sub(unix_ms) {
+            None => format!(
+                "former_until = {until} has passed, so hosts that still have the former settings are cut off: expected a \
+                 later time if the migration is still going on; otherwise remove the former_ settings"
+            ),
+            Some(left) if left > MIGRATION_MS_MAX => format!(
+                "former_until = {until} is more than 30 days away, and the former name or key is accepted until then: \
+                 expected the time by which all hosts will have changed"
+            ),
+            Some(_) => return None,
+        };
+        Some(Remark::new(text, false))
     }
 
     pub(super) fn show(&self, table: &mut toml::Table) {

@@ -40,6 +40,8 @@ pub(super) struct Facts {
     pub(super) members: Vec<Member>,
     /// The cluster's keys. Empty if gossip is not encrypted or the agent did not send the keys.
     pub(super) keys: Vec<Key>,
+    /// The migration, and the agent's own warnings about its keys.
+    pub(super) key_report: crate::cli::migration::KeyReport,
     /// Links with other clusters.
     pub(super) links: Vec<ClusterLink>,
     /// Clients of xDS.

@@ -73,7 +73,8 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         // The agent does not send the keys over TCP or to users without administrator rights. The other facts
         // do not depend on them.
         keys: client.keyring().await.unwrap_or_default(),
-        // An agent of an earlier version has no links.
+        // An agent of an earlier version has neither of these.
+        key_report: super::migration::KeyReport::fetch(&client).await.unwrap_or_default(),
         links: client.links().await.unwrap_or_default(),
         xds: client.metrics().await.map(|metrics| XdsFacts::of(&metrics)).unwrap_or_default(),
         unix_ms: super::since::unix_ms(),

@@ -109,6 +109,13 @@ impl Driver {
         self.next_diagnostic(now);
     }
 
+    /// Answers the caller of a diagnostic that the protocol will not finish.
+    pub(super) fn abandon_diagnostic(&mut self, now: Instant) {
+        if self.diagnostics.under_way {
+            self.finish_diagnostic(&[], now);
+        }
+    }
+
     fn own_facts(&self, links: &[Link], now: Instant) -> Examination {
         let identity = self.agent.identity();
         let stats = self.agent.stats();

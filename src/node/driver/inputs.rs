@@ -45,7 +45,7 @@ impl Driver {
         }
         self.link_timers(now);
         if let Some(farewell) = &mut self.farewell {
-            farewell.handle_timeout(now);
+            farewell.handle_timeout(&self.agent, now);
             self.drain(now);
         }
         if let Some(resolve) = self.joiner.due(now) {
@@ -65,9 +65,11 @@ impl Driver {
             let Some((length, from)) = self.socket.receive(&mut self.buffer) else { break };
             tracing::trace!(%from, bytes = length, "received a datagram");
             let bytes = &self.buffer[..length];
-            let is_of_former = self.farewell.as_mut().is_some_and(|it| it.handle_datagram(from, bytes, now));
+            let is_of_former =
+                self.farewell.as_mut().is_some_and(|it| it.handle_datagram(from, bytes, &self.agent, now));
             if !is_of_former && !self.links.links.handle_datagram(from, bytes, now) {
                 self.agent.handle_datagram(from, bytes, now);
+                self.switch_keys(now);
             }
             self.drain(now);
         }
@@ -241,7 +243,10 @@ impl Driver {
                 );
                 self.commits.changed_for_good(now);
             }
-            Event::KeyringChanged => self.commits.changed_for_good(now),
+            Event::KeyringChanged => {
+                self.commits.changed_for_good(now);
+                (self.status_stale, self.status_at) = (true, now);
+            }
             Event::KeyMissing(missing) => {
                 self.status_stale = true;
                 self.status_at = now;

@@ -10,6 +10,7 @@ mod diagnostics;
 mod forcing;
 mod host;
 mod inputs;
+mod keys;
 mod links;
 mod requests;
 pub(crate) mod start;
@@ -214,6 +215,7 @@ pub(crate) struct Driver {
     stats: LoopStats,
     /// Keys that are not on disk and would be missing after a restart.
     keys_at_risk: Vec<KeyId>,
+    key_watch: keys::KeyWatch,
     buffer: Vec<u8>,
 }
 
@@ -312,6 +314,7 @@ impl Driver {
     /// wait.
     fn turn(&mut self, woken: Woken, now: Instant) {
         self.publisher.mirror.set_clock(clock::unix_millis());
+        self.watch_deadline(now);
         match woken {
             Woken::AtOnce => {
                 self.ended = Some(Ended::Aborted);
@@ -384,6 +387,7 @@ impl Driver {
 
     /// Ends a turn: starts the next write, publishes the view, and sends the answers.
     fn end_turn(&mut self, now: Instant) {
+        self.watch_deadline(now);
         self.pass_hanging_disk(now);
         if std::mem::take(&mut self.members_changed) {
             self.count_members(now);
@@ -397,6 +401,7 @@ impl Driver {
         }
         if self.status_at <= now && self.wants_status() {
             self.publisher.status(&self.agent, now, (self.socket.stats(), self.stats), catching_up);
+            self.publish_key_status();
             let moment = self.clock.moment();
             self.clock_watch.observe(moment);
             self.agent.set_wall_clock(moment.unix_ms, moment.now);

@@ -8,11 +8,13 @@
 //!
 //! A failure in any step leaves nothing behind except directories.
 
+use super::keys::KeyWatch;
 use super::{
     BACKGROUND_MAX, CATCH_UP_MAX, CheckRules, DATAGRAM_BYTES_MAX, DiagnosticQueue, Driver, Ended, Shutdown,
     Steps, VERSION_AFTER,
 };
-use crate::core::{Agent, Config, Identity, Keyring};
+use crate::core::start::{AgentParts, SavedMembership, StartDecision, WantedMembership};
+use crate::core::{Agent, Config, Identity};
 use crate::model::{Generation, KeyMaterial, LocalState, NodeId, NodeName};
 use crate::node::StartError;
 use crate::node::address::JoinAddress;
@@ -32,7 +34,7 @@ use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
 use crate::node::transition::TransitionPlan;
 use crate::node::udp::{self, GossipSocket, without_zone};
-use crate::request::{HolderRequest, Request};
+use crate::request::{HolderRequest, Request, SharedKeyStatus};
 use crate::view::{PreferenceSettings, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -68,14 +70,6 @@ pub(crate) struct NodeSetup {
     pub(crate) links: LinkSetup,
 }
 
-impl NodeSetup {
-    /// Whether the host leaves the cluster of its last run. It stays in one that gets another name.
-    fn moves_from(&self, last: Option<&str>) -> bool {
-        let renamed = self.transition.as_ref().and_then(|plan| plan.cluster.as_deref());
-        last.is_some_and(|last| last != self.cluster && Some(last) != renamed)
-    }
-}
-
 /// A node whose gossip socket is bound.
 #[derive(Debug)]
 pub(crate) struct BoundNode {
@@ -85,11 +79,8 @@ pub(crate) struct BoundNode {
     saved: Option<Saved>,
     holdings: Option<FoundHoldings>,
     former: Vec<FormerName>,
-    /// The cluster to which this host belonged before, as far as that is known.
-    cluster_on_disk: Option<String>,
-    keyring_on_disk: Option<Keyring>,
-    keyring: Option<Keyring>,
-    former_keyring: Option<Keyring>,
+    on_disk: SavedMembership,
+    decision: StartDecision,
     socket: std::net::UdpSocket,
     addr: SocketAddr,
 }
@@ -103,87 +94,64 @@ impl BoundNode {
         // Asked before a damaged keyring is set aside.
         let was_plain = saved.as_ref().is_some_and(|saved| !saved.address_book.is_empty())
             && !setup.data_dir.as_deref().is_some_and(DataDir::has_keyring);
+        let on_disk = data_dir.as_ref().map(DataDir::load_membership).transpose()?.unwrap_or_default();
+        let has_same_name = on_disk.cluster.as_ref().is_none_or(|name| *name == setup.cluster);
         // With links, `allow_plaintext` may be meant for them alone.
-        if was_plain && setup.allow_plaintext && !setup.keys.is_empty() && setup.links.links.is_empty() {
+        if was_plain
+            && has_same_name
+            && setup.allow_plaintext
+            && !setup.keys.is_empty()
+            && setup.links.links.is_empty()
+        {
             setup.transition.get_or_insert_with(TransitionPlan::for_first_key);
         }
-        let keyring_on_disk = data_dir.as_ref().map(DataDir::load_keyring).transpose()?.flatten();
-        let cluster_on_disk = data_dir.as_ref().map(DataDir::load_cluster).transpose()?.flatten();
-        // A host that moves must not bring the keys of its former cluster into one that has others.
-        let is_foreign = |ring: &Keyring| {
-            let is_known = |key: &KeyMaterial| ring.ids().contains(&key.id()) || ring.was_removed(key.id());
-            setup.moves_from(cluster_on_disk.as_deref())
-                && !setup.keys.is_empty()
-                && !setup.keys.iter().any(is_known)
-        };
-        let kept = keyring_on_disk.clone().filter(|ring| !is_foreign(ring));
-        let (keyring, former_keyring) = match &setup.transition {
-            Some(plan) => plan.keyrings(kept, &setup.keys),
-            None => (keys::at_start(kept, &setup.keys), None),
-        };
+        let former = setup.transition.as_ref().map(TransitionPlan::settings);
+        let wanted = WantedMembership { cluster: setup.cluster.clone(), keys: setup.keys.clone(), former };
+        let decision = StartDecision::new(&on_disk, &wanted, clock::unix_millis());
+        keys::log_start(&decision, &setup.keys, setup.data_dir.as_deref());
         let bind = setup.addresses.bind;
-        if keyring.is_none() && !bind.ip().is_loopback() && !setup.allow_plaintext {
+        if decision.keyring.is_none() && !bind.ip().is_loopback() && !setup.allow_plaintext {
             return Err(StartError::Plaintext(bind));
         }
         let socket = udp::bind(bind, setup.addresses.is_dual())?;
         let addr = socket.local_addr()?;
         let former = data_dir.as_ref().map(DataDir::load_former_names).transpose()?.unwrap_or_default();
-        Ok(Self {
-            setup,
-            clock,
-            data_dir,
-            saved,
-            holdings,
-            former,
-            cluster_on_disk,
-            keyring_on_disk,
-            keyring,
-            former_keyring,
-            socket,
-            addr,
-        })
+        Ok(Self { setup, clock, data_dir, saved, holdings, former, on_disk, decision, socket, addr })
     }
 
     /// Builds the loop from the saved state. `runtime` runs health checks.
     pub(crate) fn restore(self, runtime: &Handle) -> Result<ReadyNode, StartError> {
-        let Self { setup, clock, data_dir, saved, former, cluster_on_disk, keyring, socket, addr, .. } = self;
-        let mut keyring_on_disk = self.keyring_on_disk;
+        let Self { setup, clock, data_dir, saved, former, on_disk: mut kept, decision, socket, addr, .. } =
+            self;
         let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
         let mut run = InitialState::new(setup.node.clone(), (saved, self.holdings), former.clone(), clock);
         let advertise = without_zone(advertised(setup.addresses.advertise, addr));
-        let has_moved = setup.moves_from(cluster_on_disk.as_deref());
+        let has_moved = decision.has_moved;
         // Members of the former cluster do not answer in this one.
-        let former_book = if has_moved { std::mem::take(&mut run.address_book) } else { Vec::new() };
-        let farewell = cluster_on_disk.clone().filter(|_| !former_book.is_empty()).and_then(|cluster| {
+        let former_book =
+            if decision.keeps_address_book { Vec::new() } else { std::mem::take(&mut run.address_book) };
+        let farewell = kept.cluster.clone().filter(|_| !former_book.is_empty()).and_then(|cluster| {
             let (name, id) = former_node?;
             let name = NodeName::new(&name).ok()?;
             let (generation, tags) = (run.generation, BTreeMap::new());
             let identity = Identity { cluster, name, id, addr: advertise, generation, tags };
-            Some(Farewell::new(
-                identity,
-                setup.core.clone(),
-                former_book,
-                keyring_on_disk.clone(),
-                clock.now(),
-            ))
+            Some(Farewell::new(identity, setup.core.clone(), former_book, kept.keyring.clone(), clock.now()))
         });
+        let moved_from = kept.cluster.clone().filter(|_| has_moved);
         if let Some(dir) = &data_dir {
             // Save the state before the first datagram is sent. If peers knew a generation that is not on
             // disk, the next run could choose the same one.
-            let ring = || keyring.as_ref().map_or(Ok(()), |ring| dir.save_keyring(ring));
+            let (keyring, passed_deadline) = (decision.keyring.clone(), decision.passed_deadline());
+            let membership =
+                SavedMembership { keyring, cluster: Some(setup.cluster.clone()), passed_deadline };
             // Write former names first: the state file is the only place that holds the latest one.
             let names = || if run.former == former { Ok(()) } else { dir.save_former_names(&run.former) };
-            let cluster = || match &cluster_on_disk {
-                Some(known) if *known == setup.cluster => Ok(()),
-                _ => dir.save_cluster(&setup.cluster),
-            };
             let (state, holdings) = (run.saved(clock), (run.local.holdings(), run.generation));
             match names()
                 .and_then(|()| run.holders.around(dir, holdings, || dir.save(&state)))
-                .and_then(|()| ring())
-                .and_then(|()| cluster())
+                .and_then(|()| dir.save_membership(&mut kept, &membership))
             {
-                Ok(()) => keyring_on_disk.clone_from(&keyring),
+                Ok(()) => {}
                 // A returning node starts anyway. Its generation also follows the clock, and its
                 // registrations are needed now.
                 Err(error) if run.is_return => tracing::error!(
@@ -208,19 +176,18 @@ impl BoundNode {
         let (local, book) = (run.local, run.address_book);
         let has_peers = !setup.join.is_empty() || !book.is_empty();
         let on_disk = book.clone();
-        let (id, seed, now) = (identity.clone(), rand::random(), clock.now());
+        let (id, now) = (identity.clone(), clock.now());
         let core = setup.core.with_agent_version(&run.version);
-        let mut agent = match keyring {
-            Some(ring) => Agent::sealed(id, core, local, book, (ring, rand::random()), seed, now),
-            None => Agent::new(id, core, local, book, seed, now),
-        };
+        let parts =
+            AgentParts { identity: id, config: core, local, address_book: book, secret: rand::random() };
+        let key_watch = KeyWatch { notes: decision.notes.clone(), ..KeyWatch::default() };
+        let key_status = Arc::clone(&key_watch.status);
+        let agent = decision.build(parts, clock::unix_millis(), now);
         let plan = setup.transition.as_ref();
-        if let Some(former) =
-            plan.and_then(|it| it.envelope(&identity.cluster, self.former_keyring, clock.moment()))
-        {
-            agent.accept_former(former, rand::random(), now);
+        if let Some(plan) = plan.filter(|_| agent.accepts_former_until().is_some()) {
+            tracing::warn!(former = plan.describe(), until = %plan.until, "datagrams of the former kind are accepted");
         }
-        let diagnostics = DiagnosticQueue::new(cluster_on_disk.filter(|_| has_moved), plan);
+        let diagnostics = DiagnosticQueue::new(moved_from, plan);
         let mut publisher = Publisher::new(builder, setup.withdraw_max);
         publisher.mirror.set_clock(index_seed / 1_000);
         let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
@@ -228,7 +195,7 @@ impl BoundNode {
         let (to_background, background) = mpsc::channel(BACKGROUND_MAX);
         let context = Context::new().with_udp_needs_answer(setup.check_rules.udp_needs_answer);
         let (runner, outcomes) = Runner::new(runtime.clone(), context, Runner::RUNS_MAX);
-        let start_writer = |dir| StateWriter::start(dir, keyring_on_disk, run.former.clone(), run.holders);
+        let start_writer = |dir| StateWriter::start(dir, kept, run.former.clone(), run.holders);
         let writer = data_dir.map(start_writer).transpose()?;
         let mut links = NodeLinks::new(setup.links, &identity, view.clone(), now);
         links.links.set_preference(setup.preference);
@@ -281,6 +248,7 @@ impl BoundNode {
             status_stale: true,
             stats: Default::default(),
             keys_at_risk: Vec::new(),
+            key_watch,
             buffer: vec![0; DATAGRAM_BYTES_MAX],
         };
         Ok(ReadyNode {
@@ -288,6 +256,7 @@ impl BoundNode {
             view,
             requests,
             holder_requests,
+            key_status,
             started_unix_ms: index_seed / 1_000,
             addr,
             driver,
@@ -324,6 +293,7 @@ pub(crate) struct ReadyNode {
     /// Sends requests to the loop.
     pub(crate) requests: mpsc::Sender<Request>,
     pub(crate) holder_requests: mpsc::Sender<HolderRequest>,
+    pub(crate) key_status: SharedKeyStatus,
     /// When the node started, in milliseconds since 1970.
     pub(crate) started_unix_ms: u64,
     /// The bound gossip address.
@@ -361,6 +331,7 @@ impl ReadyNode {
         publisher.mirror.everything(agent);
         publisher.status(agent, clock.now(), Default::default(), catch_up_by.is_some());
         publisher.mirror.publish();
+        self.driver.publish_key_status();
     }
 
     /// A handle for jobs of the program that need the protocol's state.
@@ -488,7 +459,7 @@ impl InitialState {
         let renamed = stranger.is_some();
         let former = former::with_last(former, stranger.map(|s| (s.node.as_str(), s.generation)), &node);
         let last = saved.as_ref().map(|s| s.generation);
-        let generation = Generation::for_new_run(last, moment.unix_ms);
+        let generation = Generation::plausible_for_new_run(last, moment.unix_ms);
         let restore = |saved| HoldersFile::restore(saved, holdings.as_ref(), moment);
         let (local, holders) = saved.as_ref().map(restore).unwrap_or_default();
         match saved {

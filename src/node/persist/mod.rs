@@ -1,14 +1,15 @@
 //! The data directory: everything that an agent keeps across restarts.
 //!
 //! It contains a lock, the state file with its journal, the holders of instances, the keyring, this host's former names,
-//! the name of its cluster, and damaged files that were set aside. The journal holds the changes since the state file was
-//! written ([`journal`]). Each other file is replaced as a whole: the new content is written to a second file, synced and
-//! renamed. After a crash at any byte either the old or the new content is there. A file that cannot be read is renamed
-//! and never deleted.
+//! the name of its cluster, the last deadline of a migration, and files that were set aside. The journal holds the changes
+//! since the state file was written ([`journal`]). Each other file is replaced as a whole: the new content is written to a
+//! second file, synced and renamed. After a crash at any byte either the old or the new content is there. A file that
+//! cannot be read is renamed and never deleted.
 
 mod format;
 mod holders;
 mod journal;
+mod membership;
 mod saved;
 mod store;
 #[cfg(test)]
@@ -24,7 +25,6 @@ use super::files::{self, NO_WAITING};
 use super::former::FormerName;
 use crate::core::Keyring;
 use crate::os;
-use crate::wire::keyring::SharedKeyring;
 use format::Damage;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
@@ -47,6 +47,8 @@ const FORMER: &str = "former-names";
 const CLUSTER: &str = "cluster";
 /// Earlier releases ignore a file with this name.
 const HOLDERS: &str = "holders";
+/// Earlier releases ignore a file with this name.
+const DEADLINE: &str = "passed-deadline";
 const LOCK: &str = "lock";
 
 /// Why a data directory cannot be used.
@@ -227,14 +229,6 @@ impl DataDir {
         Ok(Some(saved))
     }
 
-    /// Reads the saved keyring. Returns `None` as [`Self::load`] does.
-    pub(crate) fn load_keyring(&self) -> Result<Option<Keyring>, DataDirError> {
-        let lost = "the file of the keyring is damaged; it was set aside and this agent starts with the keys of its \
-                    key file";
-        let shared: Option<(SharedKeyring, _)> = self.read(KEYRING, lost)?;
-        Ok(shared.and_then(|(shared, _)| Keyring::from_shared(&shared)))
-    }
-
     /// Reads this host's former names. Returns an empty list where [`Self::load`] returns `None`.
     pub(crate) fn load_former_names(&self) -> Result<Vec<FormerName>, DataDirError> {
         let lost = "the file of this host's former names is damaged; it was set aside, and members of those names \
@@ -293,26 +287,9 @@ impl DataDir {
         self.remove(JOURNAL)
     }
 
-    /// Replaces the saved keyring.
-    pub(crate) fn save_keyring(&self, ring: &Keyring) -> Result<(), DataDirError> {
-        self.replace(KEYRING, &ring.to_shared())
-    }
-
     /// Replaces the saved list of former names.
     pub(crate) fn save_former_names(&self, names: &[FormerName]) -> Result<(), DataDirError> {
         self.replace(FORMER, &names)
-    }
-
-    /// Reads the name of the cluster to which this host belonged when it last started. `None` as for [`Self::load`], or if
-    /// a release without this file wrote the state.
-    pub(crate) fn load_cluster(&self) -> Result<Option<String>, DataDirError> {
-        let lost = "the file with the name of this host's cluster is damaged; it was set aside";
-        Ok(self.read(CLUSTER, lost)?.map(|(name, _)| name))
-    }
-
-    /// Replaces the saved name of the cluster.
-    pub(crate) fn save_cluster(&self, name: &str) -> Result<(), DataDirError> {
-        self.replace(CLUSTER, &name)
     }
 
     fn replace(&self, name: &str, value: &impl Serialize) -> Result<(), DataDirError> {

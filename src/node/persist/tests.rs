@@ -84,7 +84,14 @@ pub(super) fn saved(content: &Content) -> Saved {
 }
 
 pub(super) fn request(content: Content) -> WriteRequest {
-    WriteRequest { content, moment: MOMENT, keyring: None, former_names: Vec::new(), is_last: false }
+    WriteRequest {
+        content,
+        moment: MOMENT,
+        keyring: None,
+        passed_deadline: 0,
+        former_names: Vec::new(),
+        is_last: false,
+    }
 }
 
 /// Adds a service that takes more than this many bytes on disk.

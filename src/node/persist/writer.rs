@@ -6,6 +6,7 @@
 use super::store::StateStore;
 use super::{Content, DataDir, HoldersFile};
 use crate::core::Keyring;
+use crate::core::start::SavedMembership;
 use crate::model::Instant;
 use crate::node::clock::ClockReading;
 use crate::node::former::FormerName;
@@ -19,6 +20,7 @@ pub(crate) struct WriteRequest {
     pub(crate) content: Content,
     pub(crate) moment: ClockReading,
     pub(crate) keyring: Option<Keyring>,
+    pub(crate) passed_deadline: u64,
     pub(crate) former_names: Vec<FormerName>,
     /// Whether the agent ends after this write. Then everything is in the state file, which all releases read.
     pub(crate) is_last: bool,
@@ -42,25 +44,23 @@ pub(crate) struct StateWriter {
 }
 
 impl StateWriter {
-    /// Starts the thread. `keyring` and `former_names` must already be on disk.
+    /// Starts the thread. `kept` and `former_names` must already be on disk.
     pub(crate) fn start(
         dir: DataDir,
-        keyring: Option<Keyring>,
+        mut kept: SavedMembership,
         mut former_names: Vec<FormerName>,
         mut holders: HoldersFile,
     ) -> std::io::Result<Self> {
         let path = dir.path.clone();
-        let mut kept = keyring.clone();
+        let (keyring, cluster) = (kept.keyring.clone(), kept.cluster.clone());
         let (requests, inbox) = std::sync::mpsc::sync_channel::<WriteRequest>(1);
         let (outbox, results) = mpsc::channel(1);
         let thread = std::thread::Builder::new().name("shoal-state".to_owned()).spawn(move || {
             let mut store = StateStore::new(dir);
             while let Ok(request) = inbox.recv() {
-                let ring = request.keyring.clone().filter(|ring| kept.as_ref() != Some(ring));
-                let saved = ring.as_ref().map_or(Ok(()), |ring| store.dir().save_keyring(ring));
-                if saved.is_ok() && ring.is_some() {
-                    kept = ring;
-                }
+                let (keyring, passed_deadline) = (request.keyring.clone(), request.passed_deadline);
+                let membership = SavedMembership { keyring, cluster: cluster.clone(), passed_deadline };
+                let saved = store.dir().save_membership(&mut kept, &membership);
                 let saved = saved.and_then(|()| {
                     if former_names != request.former_names {
                         store.dir().save_former_names(&request.former_names)?;
@@ -73,7 +73,7 @@ impl StateWriter {
                 let result = saved.and_then(|()| {
                     holders.around(&store.dir(), (&holdings, generation), || store.write(request))
                 });
-                if outbox.blocking_send((result.map_err(|e| e.to_string()), kept.clone())).is_err() {
+                if outbox.blocking_send((result.map_err(|e| e.to_string()), kept.keyring.clone())).is_err() {
                     return;
                 }
             }

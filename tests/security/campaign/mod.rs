@@ -302,13 +302,11 @@ fn host_absent_during_two_key_changes_returns_or_gets_advice() {
     };
     let shown = advice(&cluster.agents[0]);
     let (id, host) = (fifth.id().to_string(), cluster.agents[3].gossip());
-    assert!(
-        shown.contains(&host) && shown.contains("on that host, run `shoal keyring install --key-file FILE`"),
-        "{shown}"
-    );
-    assert!(shown.contains(&format!("with key {id}")), "{shown}");
+    assert!(shown.contains(&host) && shown.contains("the only key in its key file"), "{shown}");
+    assert!(shown.contains(&format!("make key {id}")), "{shown}");
     // Follow the advice on that host.
-    cluster.change_keys(3, "/v1/shoal/keyring/install", &format!("{{\"Key\": \"{}\"}}", fifth.to_base64()));
+    std::fs::write(cluster.places[3].path("keys"), fifth.to_base64()).expect("is written");
+    cluster.restart(3);
     cluster.settle();
     cluster.all_have(&[&fifth]);
 }

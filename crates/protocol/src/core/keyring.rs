@@ -16,6 +16,9 @@
 //!   and an agent whose keyring lacks something receives all of it.
 //! - Each node lists the ids of its keys in its own record, the primary one first. Operators see how far a
 //!   replacement is, and the agent can refuse a step that would cut a member off.
+//! - A removal with the stamp of a file means that the key has *leaked*, and its counter is the deadline of the
+//!   replacement. An agent that merges a keyring in which such a key is back removes it again with a higher counter, so
+//!   earlier releases follow.
 //! - An agent answers a peer with the key that the peer used, which may have no other. Join requests to an
 //!   address that does not answer try all keys in turn.
 
@@ -60,7 +63,34 @@ impl Keyring {
         Some(Self { keys: removed.chain(installed).collect(), primary, floor })
     }
 
+    /// Like [`Self::new`], for an agent that joins a cluster with these keys: the cluster's choice of the primary key wins.
+    pub(crate) fn joining(keys: &[KeyMaterial]) -> Option<Self> {
+        let mut ring = Self::new(keys)?;
+        ring.primary.0.counter = 0;
+        Some(ring)
+    }
+
     // ---- getters
+
+    /// Whether it accepts one of these keys.
+    #[doc(hidden)]
+    pub fn accepts_any(&self, keys: &[KeyMaterial]) -> bool {
+        let accepted = self.accepted();
+        keys.iter().any(|key| accepted.get(&key.id()) == Some(key))
+    }
+
+    /// Whether it accepts one of these keys, or has removed one.
+    #[doc(hidden)]
+    pub fn is_related_to(&self, keys: &[KeyMaterial]) -> bool {
+        self.accepts_any(keys) || keys.iter().any(|key| self.was_removed(key.id()))
+    }
+
+    /// The keys that were replaced because they had leaked, each with the deadline in milliseconds since 1970.
+    #[doc(hidden)]
+    pub fn leaked(&self) -> impl Iterator<Item = (KeyId, u64)> {
+        let leaked = self.keys.iter().filter(|(id, (stamp, _))| stamp.node == FILE && self.was_removed(**id));
+        leaked.map(|(id, (stamp, _))| (*id, stamp.counter))
+    }
 
     /// The key that seals datagrams.
     pub fn primary(&self) -> &KeyMaterial {
@@ -110,7 +140,20 @@ impl Keyring {
         Stamp { counter: highest.saturating_add(1), node }
     }
 
-    /// Accepts `key` from now on. Returns whether this is new.
+    /// Removes keys as leaked, with the deadline `until` or a later one. The primary key stays.
+    pub(crate) fn mark_leaked(&mut self, ids: impl Iterator<Item = KeyId>, until: u64) {
+        for id in ids {
+            if id != self.primary.1.id()
+                && !self.leaked().any(|(known, deadline)| known == id && deadline >= until)
+            {
+                let stamp = Stamp { counter: self.next(FILE).counter.max(until), node: FILE };
+                self.keys.insert(id, (stamp, None));
+            }
+        }
+        self.forget_old_removals();
+    }
+
+    /// Accepts `key` from now on. Returns whether this is new. The id of a leaked key stays taken.
     pub fn install(&mut self, key: &KeyMaterial, node: NodeKey) -> Result<bool, KeyringError> {
         let accepted = self.accepted();
         match accepted.get(&key.id()) {
@@ -122,6 +165,9 @@ impl Keyring {
                 }
             }
             Some(_) => return Err(KeyringError::SameId(key.id())),
+            None if self.leaked().any(|(id, _)| id == key.id()) => {
+                return Err(KeyringError::SameId(key.id()));
+            }
             None if accepted.len() >= KEYS_MAX => return Err(KeyringError::Full),
             None => {}
         }
@@ -187,7 +233,15 @@ impl Keyring {
         let newer = choice(other) > choice(self);
         let primary = if newer { other.primary.clone() } else { self.primary.clone() };
         let mut merged = Self { keys, primary, floor: self.floor.max(other.floor) };
-        merged.forget_old_removals();
+        for ring in [&*self, other] {
+            if ring.leaked().any(|(id, _)| id == merged.primary.1.id()) {
+                merged.primary = (merged.next(FILE), ring.primary.1.clone());
+            }
+        }
+        let is_back = |id: &KeyId| merged.keys.contains_key(id);
+        let leaked: Vec<KeyId> =
+            self.leaked().chain(other.leaked()).map(|(id, _)| id).filter(is_back).collect();
+        merged.mark_leaked(leaked.into_iter(), 0);
         if merged.keys.values().filter(|(_, key)| key.is_some()).count() > INSTALLED_MAX || merged == *self {
             return false;
         }

@@ -43,6 +43,7 @@ pub mod event;
 mod gossip;
 mod headcount;
 mod join;
+mod key_scout;
 mod keyring;
 mod leave;
 pub mod local;
@@ -57,12 +58,16 @@ mod restarts;
 mod sealing;
 mod seen;
 mod silence;
+#[doc(hidden)]
+pub mod start;
 pub mod stats;
 mod swim;
 mod transition;
 mod unknown_senders;
 mod user_events;
 
+#[doc(hidden)]
+pub use agent::KeySwitch;
 pub use agent::{Agent, ForceLeaveError, Identity, Knowledge, Outgoing};
 pub use catalog::ServiceState;
 pub use config::{Config, ConfigError, Effective, Membership, SettingValue, Settings};

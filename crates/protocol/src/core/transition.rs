@@ -28,6 +28,7 @@ pub struct FormerEnvelope {
 }
 
 pub(crate) struct Transition {
+    name: String,
     cluster: ClusterHash,
     sealing: Option<Sealing>,
     keys: Vec<KeyId>,
@@ -44,6 +45,7 @@ impl Transition {
             cluster: ClusterHash::of(&former.cluster),
             keys: former.keyring.as_ref().map(Keyring::ids).unwrap_or_default(),
             sealing: former.keyring.map(|ring| Sealing::new(ring, &former.cluster, nonces)),
+            name: former.cluster,
             until: former.until,
             is_sending: true,
             changed: BTreeSet::new(),
@@ -53,6 +55,29 @@ impl Transition {
 
     pub(crate) const fn until(&self) -> Instant {
         self.until
+    }
+
+    /// The former name of the cluster.
+    pub(crate) fn name(&self) -> &str {
+        &self.name
+    }
+
+    pub(crate) const fn is_sealed(&self) -> bool {
+        self.sealing.is_some()
+    }
+
+    /// Whether the former envelope is still used for peers that have not changed.
+    pub(crate) const fn is_sending(&self) -> bool {
+        self.is_sending
+    }
+
+    pub(crate) fn changed(&self) -> impl Iterator<Item = SocketAddr> {
+        self.changed.iter().copied()
+    }
+
+    /// Ends the transition at this time at the latest.
+    pub(crate) fn end_by(&mut self, at: Instant) {
+        self.until = self.until.min(at);
     }
 
     pub(crate) fn next_deadline(&self) -> Instant {

@@ -186,6 +186,10 @@ impl fmt::Debug for NodeId {
     }
 }
 
+const YEAR_MS: u64 = 365 * 24 * 3_600_000;
+/// A wall clock beyond the year 2470 is taken to show that year.
+const CLOCK_MAX_MS: u64 = 500 * YEAR_MS;
+
 /// Distinguishes two runs of one node: `max(persisted + 1, unix milliseconds at start)`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default, Serialize, Deserialize)]
 pub struct Generation(pub u64);
@@ -199,6 +203,20 @@ impl Generation {
     pub fn for_new_run(persisted: Option<Self>, unix_millis: u64) -> Self {
         let next = persisted.map_or(1, |g| g.0.saturating_add(1));
         Self(next.max(unix_millis).min(Self::MAX.0))
+    }
+
+    /// The highest generation that an agent accepts when its wall clock shows this time: a thousand years ahead. With a
+    /// fixed limit, whoever reached it would block the name for good. This one rises, so the node can always overtake.
+    #[doc(hidden)]
+    pub fn max_at(unix_millis: u64) -> Self {
+        Self(unix_millis.min(CLOCK_MAX_MS) + 1_000 * YEAR_MS)
+    }
+
+    /// Like [`Self::for_new_run`], but never a generation that others would reject.
+    #[doc(hidden)]
+    pub fn plausible_for_new_run(persisted: Option<Self>, unix_millis: u64) -> Self {
+        let unix_millis = unix_millis.min(CLOCK_MAX_MS);
+        Self::for_new_run(persisted.filter(|last| *last < Self::max_at(unix_millis)), unix_millis)
     }
 }
 

@@ -19,6 +19,7 @@ mod local_checks;
 mod local_state;
 mod locality;
 mod member;
+mod migration;
 mod node;
 mod output;
 mod packed;
@@ -59,6 +60,8 @@ pub use local_state::{FileDefinitions, LocalCheck, LocalCommand, LocalError, Loc
 pub use locality::ServiceLocality;
 pub use member::Silence;
 pub use member::{Incarnation, Member};
+#[doc(hidden)]
+pub use migration::{MIGRATION_MS_MAX, MigrationNotice};
 pub use node::NodeRecord;
 pub use output::{OUTPUT_BYTES_MAX, captured_output, shorten_output, truncate_output};
 pub use packed::{CheckText, PackedCheck, PackedEntry, PackedService, ServiceText};

@@ -2,13 +2,18 @@
 
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count};
+use crate::model::MIGRATION_MS_MAX;
 use std::net::SocketAddr;
+
+/// Members that a finding names.
+const NAMES_MAX: usize = 20;
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     let e = &facts.examination;
     let routable = e.bound.parse::<SocketAddr>().is_ok_and(|addr| !addr.ip().is_loopback());
-    if !e.sealed && routable {
+    let is_open = facts.key_report.migration.as_ref().is_some_and(|it| it.is_open);
+    if !e.sealed && routable && !is_open {
         report.add(
             DoctorFinding::new("gossip_in_plain", Severity::Warning, &e.node)
                 .seen(format!("gossip at {} is not encrypted", e.bound))
@@ -19,17 +24,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 ),
         );
     }
-    if let Some(former) = &e.accepts_former {
-        let lacking = facts.keys.iter().find(|key| key.primary && key.have < key.alive);
-        let lacking = lacking
-            .map_or(String::new(), |key| format!("; the new key is missing on {}", key.missing.join(", ")));
-        report.add(
-            DoctorFinding::new("transition_open", Severity::Warning, &e.node)
-                .seen(format!("this agent also accepts datagrams {former}{lacking}"))
-                .means("until then everybody who can send such datagrams can be a member; afterwards hosts that have not changed are cut off")
-                .remedy("restart all agents with the new configuration before that time (docs/transitions.md)"),
-        );
-    }
+    let is_migrating = judge_migration(facts, report);
+    judge_start(facts, report);
     if let Some(disk) = e.disk.as_ref().filter(|disk| !disk.keys_unsaved.is_empty()) {
         let keys = disk.keys_unsaved.join(", ");
         report.add(
@@ -43,7 +39,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 )),
         );
     }
-    for key in facts.keys.iter().filter(|key| key.have < key.alive && e.accepts_former.is_none()) {
+    for key in facts.keys.iter().filter(|key| key.have < key.alive && !is_migrating) {
         let missing = if key.missing.is_empty() { "some".to_owned() } else { key.missing.join(", ") };
         let (severity, then) = match key.primary {
             true => (Severity::Critical, "those members cannot decrypt this agent's datagrams"),
@@ -54,15 +50,14 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 .seen(format!("key {} is on {} of {} live members", key.id, key.have, key.alive))
                 .means(format!("a rotation has just started, or did not reach {missing}: {then}"))
                 .remedy(format!(
-                    "wait a minute; if the key is still missing, run on {missing} `shoal keyring install --key-file FILE` \
-                     with key {} in FILE, or add the key to the key file and run `shoal reload`",
-                    key.id
+                    "wait a minute; if the key is still missing, run `shoal doctor` on {missing}; if a leaked key is being \
+                     replaced, finish that instead of copying keys between hosts (docs/transitions.md)"
                 )),
         );
     }
     let mixed: Vec<&str> =
         facts.keys.iter().filter(|k| !k.primary && k.used > 0).map(|k| k.id.as_str()).collect();
-    if !mixed.is_empty() && e.accepts_former.is_none() {
+    if !mixed.is_empty() && !is_migrating {
         report.add(
             DoctorFinding::new("keys_mixed", Severity::Note, mixed.join(", "))
                 .seen(format!("some members still encrypt with {}", mixed.join(", ")))
@@ -76,6 +71,70 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         (true, n) => format!("gossip is encrypted, {} on all live members", count(n, "key")),
     };
     report.pass_since(before, "keys", seen);
+}
+
+/// Reports on a change of the cluster's name or keys. Returns whether one is going on.
+fn judge_migration(facts: &Facts, report: &mut DoctorReport) -> bool {
+    let (e, migration) = (&facts.examination, facts.key_report.migration.as_ref());
+    let accepted =
+        e.accepts_former.as_ref().map(|former| format!("this agent also accepts datagrams {former}"));
+    let unchanged = migration.map(|it| it.unchanged()).filter(|names| !names.is_empty());
+    let unchanged =
+        unchanged.map(|names| format!("not changed: {}", names[..names.len().min(NAMES_MAX)].join(", ")));
+    // An agent of version 0.2.0 reports on its keys alone.
+    let lacking =
+        facts.keys.iter().find(|key| key.primary && key.have < key.alive && e.accepts_former.is_some());
+    let lacking = lacking.map(|key| format!("the new key is missing on {}", key.missing.join(", ")));
+    let summary = migration.map(|it| it.summary(facts.unix_ms));
+    let seen =
+        [accepted, summary, unchanged.or(lacking)].into_iter().flatten().collect::<Vec<_>>().join("; ");
+    let is_open = migration.map_or(e.accepts_former.is_some(), |it| it.is_open);
+    if is_open {
+        report.add(
+            DoctorFinding::new("transition_open", Severity::Warning, &e.node)
+                .seen(seen)
+                .means("until the deadline, the former name or key is enough to be a member; afterwards hosts that have not changed are cut off")
+                .remedy("restart all agents with the new configuration before that time (docs/transitions.md); `shoal migration` lists them"),
+        );
+    } else if let Some(migration) = migration {
+        let severity = if migration.unchanged().is_empty() { Severity::Note } else { Severity::Warning };
+        report.add(
+            DoctorFinding::new("deadline_passed", severity, &e.node)
+                .seen(seen)
+                .means("former_until has passed, so hosts that have not changed are cut off")
+                .remedy("give those that you trust the new configuration and restart their agents; then remove the former_ settings"),
+        );
+    }
+    if migration
+        .is_some_and(|it| it.is_open && it.until_unix_ms > facts.unix_ms.saturating_add(MIGRATION_MS_MAX))
+    {
+        report.add(
+            DoctorFinding::new("deadline_far", Severity::Warning, &e.node)
+                .seen("former_until is more than 30 days away")
+                .means("the former name or key stays valid until then, even if the key has leaked")
+                .remedy("set former_until to the time by which all hosts will have changed, and restart the agents that have it"),
+        );
+    }
+    is_open
+}
+
+/// Reports where the agent's keys differ from its configuration.
+fn judge_start(facts: &Facts, report: &mut DoctorReport) {
+    for warning in &facts.key_report.warnings {
+        let (node, severity) = (&facts.examination.node, Severity::Warning);
+        let finding = match warning.name.as_str() {
+            "key_file_unused" => DoctorFinding::new("key_file_unused", severity, node)
+                .means("this host is still in the cluster that it belonged to before, and the key has not been replaced"),
+            "keyring_without_file" => DoctorFinding::new("keyring_without_file", severity, node)
+                .means("this agent cannot communicate with hosts that do not encrypt"),
+            "key_leaked" => DoctorFinding::new("key_leaked", severity, node)
+                .means("this agent cannot communicate with hosts that have only that key"),
+            "key_exposed" => DoctorFinding::new("key_exposed", Severity::Critical, node)
+                .means("the replacement may not lock anybody out"),
+            _ => continue,
+        };
+        report.add(finding.seen(&warning.seen).remedy(&warning.remedy));
+    }
 }
 
 #[cfg(test)]
@@ -103,9 +162,7 @@ mod tests {
     fn names_members_without_a_key() {
         let primary = found(judge, |facts| facts.keys = vec![key(2, 2, true)]);
         assert_eq!((primary[0].name, primary[0].severity), ("key_missing", Severity::Critical));
-        assert!(
-            primary[0].remedy.contains("on n3 `shoal keyring install --key-file FILE` with key 0a0b0c0d")
-        );
+        assert!(primary[0].remedy.contains("`shoal doctor` on n3") && !primary[0].remedy.contains("install"));
         let unsaved = found(judge, |facts| {
             facts.examination.disk.as_mut().expect("has one").keys_unsaved = vec!["0a0b0c0d".to_owned()];
         });

@@ -57,21 +57,22 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
         "unknown_key" if !e.sealed => (
             "sealed_elsewhere",
             text("that host encrypts its gossip, but this agent has no key: the two cannot communicate"),
-            text("start this agent with the cluster's key file (--key-file FILE, mode 0600)"),
+            text("start this agent with the cluster's key file (--key-file FILE, mode 0600), and without allow_plaintext"),
         ),
         "unknown_key" => (
             "unknown_key",
             text("that host encrypts with a key that this agent does not have: it belongs to another cluster, or one of \
                 the two missed a key rotation"),
             e.key_advice.clone().filter(|advice| advice.starts_with(addr.as_str())).unwrap_or_else(|| {
-                format!("compare `shoal keyring list` on this host and at {addr}; on the one that lacks a key, run \
-                    `shoal keyring install --key-file FILE`, or add the key to the key file and run `shoal reload`")
+                format!("compare `shoal keyring list` on this host and at {addr}; on the one that lacks its cluster's \
+                    current key, make that key the only one in the key file, and restart the agent; do not reload, which \
+                    would send the key to every holder of the old one")
             }),
         ),
         "unsealed" => (
             "unsealed",
             text("that host does not encrypt its gossip, but this cluster does: the host cannot join"),
-            format!("start the agent at {addr} with the cluster's key file (--key-file FILE)"),
+            format!("start the agent at {addr} with the cluster's key file (--key-file FILE), and without allow_plaintext"),
         ),
         "forged" => (
             "forged",
@@ -141,7 +142,7 @@ mod tests {
     #[test]
     fn each_reason_has_a_finding_with_a_remedy() {
         for (why, name, to_do) in [
-            ("unknown_key", "unknown_key", "shoal keyring install --key-file FILE"),
+            ("unknown_key", "unknown_key", "the only one in the key file"),
             ("unsealed", "unsealed", "start the agent at 10.0.0.9:7946"),
             ("forged", "forged", "ip saddr 10.0.0.9 drop"),
             ("other_cluster", "other_cluster", "cluster = \"shoal\""),

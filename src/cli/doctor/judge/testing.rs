@@ -69,6 +69,7 @@ pub(super) fn healthy() -> Facts {
         examination,
         members: (1..=3).map(|n| member(n, "alive")).collect(),
         keys: Vec::new(),
+        key_report: Default::default(),
         links: Vec::new(),
         xds: super::XdsFacts::default(),
         unix_ms: 1_800_000_000_000,

@@ -4,7 +4,7 @@ use super::Agent;
 use crate::core::diagnostics::{DiagnosticStep, LinkTests};
 use crate::core::event::Event;
 use crate::core::unknown_senders::{UnknownSender, UnknownSenders};
-use crate::model::{Instant, NodeKey};
+use crate::model::{Generation, Instant, NodeKey};
 use crate::wire::exam::Exam;
 use crate::wire::frame::{FRAME_OVERHEAD_BYTES, Frame};
 use crate::wire::seal::SEAL_BYTES;
@@ -52,9 +52,11 @@ impl Agent {
 
     // ---- commands
 
-    /// Sets the wall clock time. Other agents compare it with theirs.
+    /// Sets the wall clock time. Other agents compare it with theirs, and it limits generations and ends a migration.
     pub fn set_wall_clock(&mut self, unix_ms: u64, now: Instant) {
         self.diagnostics.link_tests.set_wall(unix_ms, now);
+        self.set_generation_max(Generation::max_at(unix_ms));
+        self.follow_wall_clock(unix_ms, now);
     }
 
     /// Tests whether datagrams reach these members and come back. [`Event::Examined`] reports the result.

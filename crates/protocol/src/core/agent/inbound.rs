@@ -67,7 +67,7 @@ impl Agent {
     pub fn handle_datagram(&mut self, from: SocketAddr, bytes: &[u8], now: Instant) {
         self.stats.datagrams_received += 1;
         self.stats.bytes_received += bytes.len() as u64;
-        if self.phase == Phase::Stopped {
+        if self.phase == Phase::Stopped || self.scout_takes(from, bytes, now) {
             return;
         }
         let mut received = std::mem::take(&mut self.datagrams.received);

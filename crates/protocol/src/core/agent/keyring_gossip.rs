@@ -3,13 +3,14 @@
 use super::Agent;
 use crate::core::event::Event;
 use crate::core::gossip::rumours::Age;
+use crate::core::key_scout::KeyScout;
 use crate::core::keyring::Keyring;
 use crate::core::sealing::Sealing;
-use crate::core::transition::{FormerEnvelope, Transition};
+use crate::core::transition::Transition;
 use crate::model::{
-    EntryKey, Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, Member, NodeKey, NodeRecord,
+    EntryKey, Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, Member, MigrationNotice, NodeKey,
+    NodeRecord,
 };
-use crate::wire::datagram::frames_of_plain;
 use crate::wire::frame::Digest;
 use crate::wire::keyring::SharedKeyring;
 use crate::wire::{Frame, record};
@@ -29,6 +30,12 @@ pub(super) struct Keys {
     /// `None` if datagrams are not encrypted.
     pub(super) sealing: Option<Sealing>,
     pub(super) transition: Option<Box<Transition>>,
+    /// The migration for which this agent is configured, even after its deadline.
+    pub(super) migration: Option<MigrationNotice>,
+    /// See [`Agent::passed_deadline`].
+    pub(super) passed_deadline: u64,
+    /// `Some` while the key file is unrelated to the keyring.
+    pub(super) scout: Option<Box<KeyScout>>,
     round: usize,
     round_due: Option<Instant>,
     /// When a keyring was last sent because of a differing digest.
@@ -37,12 +44,22 @@ pub(super) struct Keys {
 
 impl Keys {
     pub(super) const fn new(sealing: Option<Sealing>) -> Self {
-        Self { sealing, transition: None, round: 0, round_due: None, sent_at: None }
+        Self {
+            sealing,
+            transition: None,
+            migration: None,
+            passed_deadline: 0,
+            scout: None,
+            round: 0,
+            round_due: None,
+            sent_at: None,
+        }
     }
 
     pub(super) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
         let transition = self.transition.as_ref().map(|it| (it.next_deadline(), "transition"));
-        self.round_due.map(|at| (at, "keyring")).into_iter().chain(transition).min()
+        let scout = self.scout.as_ref().map(|scout| (scout.due(), "key file"));
+        self.round_due.map(|at| (at, "keyring")).into_iter().chain(transition).chain(scout).min()
     }
 }
 
@@ -58,19 +75,7 @@ impl Agent {
         self.keyring().map(Keyring::ids).unwrap_or_default()
     }
 
-    /// Until when the cluster's former name or keys are accepted, if they still are.
-    pub fn accepts_former_until(&self) -> Option<Instant> {
-        self.keys.transition.as_ref().map(|transition| transition.until())
-    }
-
     // ---- commands
-
-    /// Keeps in touch with members that still have the cluster's former name or keys. Call this before the first
-    /// datagram is sent. `nonces` are 32 unpredictable bytes.
-    pub fn accept_former(&mut self, former: FormerEnvelope, nonces: [u8; 32], now: Instant) {
-        self.keys.transition = Some(Box::new(Transition::new(former, nonces, self.config.max_members)));
-        self.run_transition(now);
-    }
 
     /// Changes the cluster's keyring. Refuses a change that would cut off live members, unless it is forced.
     pub fn change_keyring(&mut self, command: &KeyringCommand, now: Instant) -> Result<(), KeyringError> {
@@ -110,6 +115,14 @@ impl Agent {
         now: Instant,
     ) -> Vec<(KeyId, Option<KeyringError>)> {
         let Some(mut ring) = self.keyring().cloned() else { return Vec::new() };
+        // What the start kept apart must not be merged by reading the same file again.
+        if let Some(secret) = self.keys.scout.as_mut().map(|scout| scout.secret()) {
+            let is_related = ring.is_related_to(keys);
+            self.await_keys(if is_related { &[] } else { keys }, secret, now);
+            if !is_related {
+                return Vec::new();
+            }
+        }
         let left_out = ring.install_from_file(keys);
         self.adopt_keyring(ring, now);
         left_out
@@ -150,6 +163,7 @@ impl Agent {
             return;
         }
         let before = sealing.ring().ids();
+        self.keys.scout.take_if(|scout| ring.accepts_any(scout.keys()));
         sealing.set_ring(ring, now);
         self.events.push_back(Event::KeyringChanged);
         if before != self.key_ids() && self.serves_host() {
@@ -225,29 +239,6 @@ impl Agent {
         {
             self.send_keyring(from, now);
         }
-    }
-
-    pub(super) fn run_transition(&mut self, now: Instant) {
-        if self.keys.transition.take_if(|transition| transition.is_over(now)).is_some() {
-            tracing::info!(target: "shoal::core::agent", "datagrams of the former kind are no longer accepted");
-        }
-    }
-
-    /// Whether a plain datagram to `to` gets the former envelope.
-    fn needs_former(&self, to: SocketAddr, bytes: &[u8]) -> bool {
-        let Some(transition) = self.keys.transition.as_ref().filter(|it| it.applies_to(to)) else {
-            return false;
-        };
-        let has_new_key = || {
-            let new = self.keyring().map(|ring| ring.primary().id()).filter(|id| !transition.has_key(*id))?;
-            let key = self.swim.peers().live_at(to)?;
-            // The record of an earlier run says nothing: the member may have gone back.
-            let (generation, ..) = self.catalog.packed(key, &EntryKey::Node)?;
-            let is_current = generation == self.swim.peers().get(key)?.epoch.generation();
-            Some(is_current && self.node_record(key)?.keys()?.contains(&new))
-        };
-        has_new_key() != Some(true)
-            && !frames_of_plain(bytes).any(|frame| matches!(frame, Ok(Frame::Keyring(_))))
     }
 
     /// Seals a datagram with a key that the receiver has, as far as this agent knows.

@@ -15,6 +15,7 @@ mod inbound;
 mod keyring_gossip;
 mod location;
 mod members;
+mod migration;
 mod moving;
 mod naming;
 mod other_entries;
@@ -27,6 +28,7 @@ mod settled;
 mod silent_members;
 mod sole_instances;
 mod stats;
+mod switching;
 mod timing;
 mod user_events;
 mod values;
@@ -68,6 +70,7 @@ use std::net::SocketAddr;
 
 pub use force_leave::ForceLeaveError;
 pub use settled::Knowledge;
+pub use switching::KeySwitch;
 
 /// The identity of this agent's node.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -276,6 +279,7 @@ impl Agent {
     pub fn join(&mut self, addrs: &[SocketAddr], now: Instant) {
         for addr in addrs.iter().filter(|a| **a != self.identity.addr) {
             self.join.add(*addr, now);
+            self.keys.scout.iter_mut().for_each(|scout| scout.hurry(now));
         }
     }
 

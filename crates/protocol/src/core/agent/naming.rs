@@ -77,10 +77,15 @@ impl Naming {
 }
 
 impl Agent {
+    /// Rejects higher generations from now on; see [`Generation::max_at`].
+    pub(super) const fn set_generation_max(&mut self, max: Generation) {
+        (self.swim.generation_max, self.catalog.generation_max) = (max, max);
+    }
+
     /// Starts an epoch after `epoch`, which other members remember for this node. Does nothing if the current
     /// epoch is later, `epoch` is implausible, or new epochs are over their rate limit.
     pub(super) fn renew_after(&mut self, epoch: Epoch, now: Instant) {
-        let late = epoch < self.swim.epoch() || !epoch.is_plausible();
+        let late = epoch < self.swim.epoch() || !self.swim.is_plausible(epoch);
         if late || self.phase != Phase::Running || !self.swim.may_renew(now) {
             return;
         }

@@ -137,7 +137,7 @@ impl Agent {
         }
     }
 
-    fn announce_own_node(&mut self, now: Instant) {
+    pub(super) fn announce_own_node(&mut self, now: Instant) {
         let record = self.write_own_node(false);
         self.gossip.rumours.record(record, EntryKey::Node, Age::none(now), None, now);
         self.process_outputs(None, now);
@@ -366,6 +366,7 @@ impl Agent {
         node.set_keys(&self.key_ids());
         node.set_on_agent_failure(self.config.on_agent_failure());
         node.set_suspicion_min(self.config.suspicion_min);
+        self.keys.migration.iter().for_each(|notice| notice.add_to(&mut node));
         node
     }
 
@@ -470,7 +471,7 @@ impl Agent {
         }
         let ahead = head.generation > self.identity.generation
             || (head.generation == self.identity.generation && head.version > self.own_version());
-        if ahead && head.generation <= crate::model::Generation::MAX {
+        if ahead && head.generation <= self.catalog.generation_max {
             self.renew_after(crate::wire::frame::Epoch((head.generation.0 << 16) | 0xffff), now);
         }
     }

@@ -11,7 +11,7 @@ use std::net::SocketAddr;
 impl Agent {
     /// Returns the next datagram to send.
     pub fn poll_datagram(&mut self) -> Option<Outgoing> {
-        let mut out = self.datagrams.pop()?;
+        let Some(mut out) = self.datagrams.pop() else { return self.keys.scout.as_mut()?.poll_datagram() };
         self.proofs.note_contact(out.to);
         self.stats.frames_sent.add(frames_of_plain(&out.bytes).sizes());
         self.seal(out.to, &mut out.bytes);

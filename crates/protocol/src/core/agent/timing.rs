@@ -59,6 +59,7 @@ impl Agent {
             self.run_local(now);
             self.run_keyring_rounds(now);
             self.run_transition(now);
+            self.run_scout(now);
             self.run_link_tests(now);
         }
         self.run_displaced(now);

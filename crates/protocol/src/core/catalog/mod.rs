@@ -125,13 +125,23 @@ pub(crate) struct Catalog {
     bytes_max: usize,
     config: Config,
     pub(crate) refused: u64,
+    /// Tables of higher generations are refused.
+    pub(crate) generation_max: Generation,
 }
 
 impl Catalog {
     pub(crate) fn new(config: Config) -> Self {
         let bytes_max = CATALOG_BYTES_MAX;
         let totals = Totals::default();
-        Self { owners: OrdMap::new(), dropped: BTreeMap::new(), totals, bytes_max, config, refused: 0 }
+        Self {
+            owners: OrdMap::new(),
+            dropped: BTreeMap::new(),
+            totals,
+            bytes_max,
+            config,
+            refused: 0,
+            generation_max: Generation::MAX,
+        }
     }
 
     // ---- getters
@@ -241,7 +251,7 @@ impl Catalog {
 
     /// Whether a peer's table in this state holds something that is missing here.
     pub(crate) fn wants(&self, owner: NodeKey, table: &RowTable) -> bool {
-        if table.generation > Generation::MAX || self.was_dropped(owner, table.generation) {
+        if table.generation > self.generation_max || self.was_dropped(owner, table.generation) {
             return false;
         }
         let Some(known) = self.owners.get(&owner) else { return true };
@@ -374,7 +384,7 @@ impl Catalog {
     fn adopt_same(&mut self, head: &Head) -> Option<Vec<EntryKey>> {
         let same = self.owners.get(&head.owner).is_some_and(|owner| {
             head.generation > owner.generation()
-                && head.generation <= Generation::MAX
+                && head.generation <= self.generation_max
                 && owner.would_adopt(head.owner, head.version, head.digest)
         });
         same.then(|| self.with_owner(head.owner, |o| o.adopt(head.owner, head.generation)))?
@@ -511,7 +521,7 @@ impl Catalog {
         key: NodeKey,
         generation: Generation,
     ) -> Result<Option<Vec<EntryKey>>, MergeRefusal> {
-        if generation > Generation::MAX || generation.0 == 0 {
+        if generation > self.generation_max || generation.0 == 0 {
             return self.refuse(MergeRefusal::Malformed);
         }
         if self.was_dropped(key, generation) {

@@ -21,7 +21,7 @@ impl Swim {
 
     fn handle_accusation(&mut self, a: &Accusation, now: Instant) {
         let known = |key| key == self.id.key || self.peers.get(key).is_some();
-        if !a.epoch.is_plausible() || !known(a.subject) || !known(a.accuser) || a.subject == a.accuser {
+        if !self.is_plausible(a.epoch) || !known(a.subject) || !known(a.accuser) || a.subject == a.accuser {
             self.counters.accusations_refused += 1;
             return;
         }

@@ -127,6 +127,8 @@ pub(crate) struct Swim {
     incarnation: Incarnation,
     /// When that incarnation began with a refutation.
     refuted_at: Option<Instant>,
+    /// Epochs of higher generations are ignored.
+    pub(crate) generation_max: Generation,
     addr: SocketAddr,
     probing: Probing,
     suspicions: Suspicions,
@@ -190,6 +192,7 @@ impl Swim {
         Self {
             foca,
             updates,
+            generation_max: Generation::MAX,
             runtime: FocaRuntime::new(LocalHealth::new(config.health_max()), now),
             peers: Peers::default(),
             config,
@@ -276,7 +279,7 @@ impl Swim {
     ) {
         let sender_addr = frame.from_addr.unwrap_or(from);
         let by = Some(frame.from);
-        if !frame.from_epoch.is_plausible() {
+        if !self.is_plausible(frame.from_epoch) {
             self.counters.members_refused += 1;
             return;
         }
@@ -344,7 +347,7 @@ impl Swim {
         by: Option<NodeKey>,
         now: Instant,
     ) {
-        if !u.epoch.is_plausible() {
+        if !self.is_plausible(u.epoch) {
             self.counters.members_refused += 1;
             return;
         }
@@ -368,10 +371,14 @@ impl Swim {
         }
     }
 
+    pub(crate) fn is_plausible(&self, epoch: Epoch) -> bool {
+        epoch.generation() <= self.generation_max
+    }
+
     /// Handles a notice that another member has marked `epoch` of this node failed.
     pub(crate) fn handle_notice(&mut self, epoch: Epoch, now: Instant) {
         let u = MemberUpdate { epoch, state: Liveness::Down, ..self.own_update() };
-        if epoch.is_plausible() {
+        if self.is_plausible(epoch) {
             self.handle_own(&u, now);
         }
     }
@@ -404,7 +411,7 @@ impl Swim {
     /// Accepts a joining node as alive. Returns whether it is live in that epoch afterwards; it is not if the
     /// table is full or a newer state is known.
     pub(crate) fn welcome(&mut self, u: &MemberUpdate, now: Instant) -> bool {
-        if !u.epoch.is_plausible() || !self.has_room_for(u.key, now) {
+        if !self.is_plausible(u.epoch) || !self.has_room_for(u.key, now) {
             return false;
         }
         if self.peers.compare(u) == UpdateOrder::Newer {

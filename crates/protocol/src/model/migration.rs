@@ -1,0 +1,45 @@
+//! What a node tells the others about the migration for which it is configured.
+
+use super::NodeRecord;
+
+/// A deadline that is further away than this, 30 days, is reported as a likely mistake.
+pub const MIGRATION_MS_MAX: u64 = 30 * 24 * 3_600_000;
+
+/// The extension field of a node's record: the deadline (u64, little endian), a byte of flags, and the name.
+const MIGRATION_FIELD: u16 = 4;
+const CHANGES_KEYS: u8 = 1;
+const CHANGES_NAME: u8 = 2;
+
+/// A node's `former_` settings, without the keys.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct MigrationNotice {
+    /// The name of the cluster after the migration.
+    pub cluster: String,
+    /// Whether it had another name before.
+    pub changes_name: bool,
+    /// Whether it had other keys before, or none.
+    pub changes_keys: bool,
+    /// The deadline, in milliseconds since 1970.
+    pub until_unix_ms: u64,
+}
+
+impl MigrationNotice {
+    /// Reads the notice of a node, if it has a valid one.
+    pub fn of(node: &NodeRecord) -> Option<Self> {
+        let (until, rest) = node.extensions.get(&MIGRATION_FIELD)?.split_first_chunk()?;
+        let (flags, name) = rest.split_first()?;
+        Some(Self {
+            cluster: String::from_utf8(name.to_vec()).ok()?,
+            changes_name: flags & CHANGES_NAME != 0,
+            changes_keys: flags & CHANGES_KEYS != 0,
+            until_unix_ms: u64::from_le_bytes(*until),
+        })
+    }
+
+    /// Adds the notice to a node's record.
+    pub fn add_to(&self, node: &mut NodeRecord) {
+        let flags = u8::from(self.changes_keys) * CHANGES_KEYS + u8::from(self.changes_name) * CHANGES_NAME;
+        let bytes = [&self.until_unix_ms.to_le_bytes()[..], &[flags], self.cluster.as_bytes()].concat();
+        node.extensions.insert(MIGRATION_FIELD, bytes);
+    }
+}

@@ -1,0 +1,87 @@
+//! `GET /v1/shoal/migration`: how far a change of the cluster's name or keys has come, and what is wrong with this host's
+//! keys.
+//!
+//! Members that are configured for a migration say so in their records. So a host that has not changed yet can report on
+//! it too.
+
+use super::reply::{HandlerResult, json};
+use super::route::Call;
+use crate::model::{KeyId, MemberStatus, MigrationNotice, NodeRecord};
+use crate::request::KeyStatus;
+use crate::view::View;
+use serde_json::{Value, json as object};
+
+/// What members look like once they have changed.
+struct MigrationGoal {
+    notice: MigrationNotice,
+    /// Empty if the cluster stops encrypting.
+    keys: Vec<KeyId>,
+    is_own: bool,
+}
+
+impl MigrationGoal {
+    fn of(record: &NodeRecord, is_own: bool) -> Option<Self> {
+        Some(Self { notice: MigrationNotice::of(record)?, keys: record.keys().unwrap_or_default(), is_own })
+    }
+
+    /// This agent's migration if that is open, or else another live member's, or else this agent's finished one.
+    fn find(view: &View, status: &KeyStatus, unix_ms: u64) -> Option<Self> {
+        let own = view.own_member().and_then(|own| Self::of(&own.record, true));
+        if status.is_migration_open {
+            return own;
+        }
+        let finished = own.as_ref().map_or(0, |own| own.notice.until_unix_ms);
+        let live = view.members().filter(|it| it.member.status.is_live());
+        let open = live
+            .filter_map(|it| Self::of(&it.record, false))
+            .filter(|it| it.notice.until_unix_ms > unix_ms.max(finished));
+        open.max_by_key(|it| it.notice.until_unix_ms).or(own)
+    }
+
+    /// `has_new_name` is what is known about a member that publishes no notice.
+    fn is_reached_by(&self, record: &NodeRecord, has_new_name: bool) -> bool {
+        let keys = record.keys().unwrap_or_default();
+        let has_keys =
+            if self.keys.is_empty() { keys.is_empty() } else { self.keys.iter().any(|id| keys.contains(id)) };
+        let has_name =
+            MigrationNotice::of(record).map_or(has_new_name, |it| it.cluster == self.notice.cluster);
+        (has_keys || !self.notice.changes_keys) && (has_name || !self.notice.changes_name)
+    }
+}
+
+pub(super) fn report(call: &Call) -> HandlerResult {
+    let (view, status) = (call.app.view.load(), call.app.key_status());
+    #[expect(
+        clippy::disallowed_methods,
+        reason = "the deadline follows the wall clock, also after that has stepped"
+    )]
+    let unix_ms = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0);
+    let migration = MigrationGoal::find(&view, &status, unix_ms).map(|goal| progress(&view, &goal, &status));
+    json(&object!({ "migration": migration, "warnings": status.warnings }), call.pretty())
+}
+
+fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus) -> Value {
+    let is_open = status.is_migration_open || !goal.is_own;
+    let members = view.members().filter(|it| it.member.status != MemberStatus::Left).map(|it| {
+        // Once this agent accepts only the new name, every live member must be using it.
+        let is_heard = if is_open {
+            status.heard_as_changed.contains(&it.member.addr)
+        } else {
+            it.member.status.is_live()
+        };
+        let has_new_name = is_heard || (!goal.is_own && goal.notice.cluster == view.datacenter());
+        object!({
+            "node": it.record.name.as_str(),
+            "status": it.member.status.as_str(),
+            "has_changed": goal.is_reached_by(&it.record, has_new_name),
+        })
+    });
+    object!({
+        "cluster": goal.notice.changes_name.then_some(&goal.notice.cluster),
+        "changes_keys": goal.notice.changes_keys,
+        "key": goal.keys.first().filter(|_| goal.notice.changes_keys).map(ToString::to_string),
+        "until_unix_ms": goal.notice.until_unix_ms,
+        "is_open": is_open,
+        "members": members.collect::<Vec<_>>(),
+    })
+}

@@ -1,0 +1,107 @@
+//! `shoal migration`: which hosts have the cluster's new name or key, and how much time is left.
+
+use super::Exit;
+use super::args::Common;
+use super::failure::CliFailure;
+use super::output::Output;
+use super::since::{short_age, unix_ms};
+use crate::client::{Client, Error};
+use serde::{Deserialize, Serialize};
+use std::time::Duration;
+
+/// Flags of `shoal migration`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "Shows a migration that was started with the former_ settings. It works on any member, whether or\n\
+    not that member has changed. Failed members are listed too, because they are locked out if they\n\
+    return with their old settings.\n\
+    JSON fields: cluster (the new name, or null), changes_keys, key (the new key, or null), until_unix_ms,\n\
+    is_open, members (node, status, has_changed). The output is null if there is no migration.\n\
+    Exit status 1: some members have not changed."
+)]
+pub struct Migration {
+    #[command(flatten)]
+    common: Common,
+}
+
+/// The agent's report on its keys.
+#[derive(Debug, Clone, Default, Deserialize)]
+pub(super) struct KeyReport {
+    pub(super) migration: Option<MigrationProgress>,
+    pub(super) warnings: Vec<ReportedWarning>,
+}
+
+/// Something that is wrong with the agent's keys.
+#[derive(Debug, Clone, Deserialize)]
+pub(super) struct ReportedWarning {
+    pub(super) name: String,
+    pub(super) seen: String,
+    pub(super) remedy: String,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+pub(super) struct MigrationProgress {
+    cluster: Option<String>,
+    changes_keys: bool,
+    key: Option<String>,
+    pub(super) until_unix_ms: u64,
+    pub(super) is_open: bool,
+    members: Vec<MigratingMember>,
+}
+
+#[derive(Debug, Clone, Serialize, Deserialize)]
+struct MigratingMember {
+    node: String,
+    status: String,
+    has_changed: bool,
+}
+
+impl KeyReport {
+    pub(super) async fn fetch(client: &Client) -> Result<Self, Error> {
+        Ok(client.get_with_index("/v1/shoal/migration").await?.0)
+    }
+}
+
+impl MigrationProgress {
+    pub(super) fn unchanged(&self) -> Vec<&str> {
+        self.members.iter().filter(|it| !it.has_changed).map(|it| it.node.as_str()).collect()
+    }
+
+    /// Says where the migration leads, how far it has come, and when it ends.
+    pub(super) fn summary(&self, unix_ms: u64) -> String {
+        let name = self.cluster.as_ref().map(|name| format!("the name {name}"));
+        let key = self.key.as_ref().map_or("unencrypted gossip".to_owned(), |id| format!("key {id}"));
+        let goal: Vec<String> = name.into_iter().chain(self.changes_keys.then_some(key)).collect();
+        let span = Duration::from_millis(self.until_unix_ms.abs_diff(unix_ms));
+        let time = match span.as_secs() {
+            _ if !self.is_open && self.until_unix_ms > unix_ms => {
+                "the deadline has passed on this host".to_owned()
+            }
+            _ if !self.is_open => format!("the deadline passed {} ago", short_age(span)),
+            seconds @ 60..3_600 => format!("{}m{}s left", seconds / 60, seconds % 60),
+            seconds @ 3_600..86_400 => format!("{}h{}m left", seconds / 3_600, seconds / 60 % 60),
+            _ => format!("{} left", short_age(span)),
+        };
+        let (all, goal) = (self.members.len(), goal.join(" and "));
+        format!("{} of {all} members have changed to {goal}; {time}", all - self.unchanged().len())
+    }
+}
+
+pub(super) async fn migration(args: Migration, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+    let report = KeyReport::fetch(&args.common.client(output)?).await?;
+    for warning in &report.warnings {
+        output.note(format_args!("{}; {}", warning.seen, warning.remedy));
+    }
+    match &report.migration {
+        migration if output.is_json() => output.json(migration)?,
+        None => output.line("no live member is configured for a migration")?,
+        Some(migration) => {
+            output.line(super::table::on_one_line(&migration.summary(unix_ms())))?;
+            let cells = |it: &MigratingMember| {
+                vec![it.node.clone(), it.status.clone(), if it.has_changed { "yes" } else { "no" }.to_owned()]
+            };
+            output.list(&migration.members, &["NODE", "STATUS", "CHANGED"], cells, "there are no members")?;
+        }
+    }
+    Ok(if report.migration.is_some_and(|it| !it.unchanged().is_empty()) { Exit::No } else { Exit::Done })
+}

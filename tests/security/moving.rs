@@ -1,0 +1,124 @@
+//! Real agents whose data directory belongs to other keys than their configuration.
+
+use crate::support::{self, Agent, PATIENCE, Place};
+use shoal::model::KeyMaterial;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+
+fn key(byte: u8) -> KeyMaterial {
+    KeyMaterial::from_bytes([byte; 32])
+}
+
+/// Writes a key file, and returns its path.
+fn key_file(place: &Place, byte: u8) -> String {
+    let path = place.path(&format!("key-{byte}"));
+    fs::write(&path, key(byte).to_base64()).expect("is written");
+    fs::set_permissions(&path, fs::Permissions::from_mode(0o600)).expect("the file is ours");
+    path.display().to_string()
+}
+
+/// Starts an agent with these lines in its configuration, at the address of its last run if there was one.
+fn start(place: &Place, node: &str, last: Option<Agent>, lines: &[&str]) -> Agent {
+    let gossip = last.as_ref().map_or("127.0.0.1:0".to_owned(), Agent::gossip);
+    last.into_iter().for_each(Agent::kill);
+    fs::write(place.path("agent.toml"), lines.join("\n")).expect("is written");
+    place.start_at(node, &gossip, &["--config", &place.path("agent.toml").display().to_string()])
+}
+
+fn keyed(place: &Place, byte: u8) -> String {
+    format!("key_file = {:?}", key_file(place, byte))
+}
+
+fn joins(agent: &Agent) -> String {
+    format!("join = [{:?}]", agent.gossip())
+}
+
+fn run(agent: &Agent, args: &[&str]) -> support::Finished {
+    let socket = ["--socket".to_owned(), agent.socket().display().to_string()];
+    support::finish(&args.iter().map(|arg| (*arg).to_owned()).chain(socket).collect::<Vec<_>>())
+}
+
+fn until_members(agent: &Agent, expected: &[(&str, &str)]) {
+    agent.get_until("/v1/shoal/members", |members| {
+        let all = members.as_array().into_iter().flatten();
+        let mut found: Vec<_> = all.filter_map(|it| it["name"].as_str().zip(it["status"].as_str())).collect();
+        found.sort_unstable();
+        found == expected
+    });
+}
+
+fn key_ids(agent: &Agent) -> Vec<serde_json::Value> {
+    agent.get("/v1/shoal/keyring").json()["keys"]
+        .as_array()
+        .into_iter()
+        .flatten()
+        .map(|it| it["id"].clone())
+        .collect()
+}
+
+#[test]
+fn host_stays_in_its_cluster_until_the_new_one_responds_and_then_takes_nothing_along() {
+    let places = [Place::new(), Place::new(), Place::new()];
+    let staging = start(&places[0], "staging", None, &[&keyed(&places[0], 1)]);
+    let host = start(&places[1], "host", None, &[&keyed(&places[1], 1), &joins(&staging)]);
+    assert_eq!(run(&staging, &["register", "db", "5432"]).code, Some(0));
+    assert_eq!(run(&host, &["register", "web", "80"]).code, Some(0));
+    let production = start(&places[2], "production", None, &[&keyed(&places[2], 2)]);
+    production.signal(nix::sys::signal::Signal::SIGSTOP);
+    host.get_until("/v1/catalog/services", |services| services.get("db").is_some());
+    // The address book is saved with the next registration.
+    assert_eq!(run(&host, &["register", "web", "80"]).code, Some(0));
+
+    let host = start(&places[1], "host", Some(host), &[&keyed(&places[1], 2), &joins(&production)]);
+    host.get_until("/v1/catalog/services", |services| services.get("db").is_some());
+    assert!(run(&host, &["doctor"]).out.contains("key_file_unused"));
+    assert_eq!(run(&host, &["reload"]).code, Some(0));
+
+    production.signal(nix::sys::signal::Signal::SIGCONT);
+    until_members(&staging, &[("host", "left"), ("staging", "alive")]);
+    for agent in [&host, &production] {
+        until_members(agent, &[("host", "alive"), ("production", "alive")]);
+        agent.get_until("/v1/catalog/services", |it| it.get("web").is_some() && it.get("db").is_none());
+        assert_eq!(key_ids(agent), [key(2).id().to_string()]);
+    }
+    assert_eq!(key_ids(&staging), [key(1).id().to_string()]);
+    assert!(places[1].path(&format!("data/keyring.former-{}", key(1).id())).exists());
+    let host = start(&places[1], "host", Some(host), &[&keyed(&places[1], 2)]);
+    assert_eq!(key_ids(&host), [key(2).id().to_string()]);
+}
+
+#[test]
+fn saved_keyring_without_a_key_file_is_named_with_the_command_that_removes_it() {
+    let place = Place::new();
+    let agent = start(&place, "one", None, &[&keyed(&place, 1)]);
+    let agent = start(&place, "one", Some(agent), &["allow_plaintext = true"]);
+    let command = format!("mv {0} {0}.old", place.path("data/keyring").display());
+    let report = agent.get("/v1/shoal/migration").json();
+    assert!(report["warnings"][0]["remedy"].as_str().is_some_and(|it| it.contains(&command)), "{report}");
+    assert!(agent.log().contains(&command) && key_ids(&agent).len() == 1, "{}", agent.log());
+}
+
+#[test]
+fn any_member_shows_who_has_changed_and_the_leaked_key_cannot_be_installed() {
+    let places = [Place::new(), Place::new()];
+    let first = start(&places[0], "first", None, &[&keyed(&places[0], 1)]);
+    let second = start(&places[1], "second", None, &[&keyed(&places[1], 1), &joins(&first)]);
+    until_members(&first, &[("first", "alive"), ("second", "alive")]);
+    assert_eq!(run(&first, &["migration"]).out, "no live member is configured for a migration\n");
+    let former =
+        format!("former_key_file = {:?}\nformer_until = 2100-01-01T00:00:00Z", key_file(&places[1], 1));
+    let second = start(&places[1], "second", Some(second), &[&keyed(&places[1], 2), &joins(&first), &former]);
+    assert!(second.log().contains("is more than 30 days away"), "{}", second.log());
+    for agent in [&first, &second] {
+        let is_half = |it: &support::Finished| {
+            it.out.starts_with(&format!("1 of 2 members have changed to key {}", key(2).id()))
+        };
+        let shown =
+            support::poll(PATIENCE, || Some(run(agent, &["migration"])).filter(is_half)).expect("is shown");
+        assert!(shown.code == Some(1) && shown.out.contains("first   alive   no"), "{}", shown.out);
+        let doctor = run(agent, &["doctor"]).out;
+        assert!(doctor.contains("deadline_far") && !doctor.contains("key_missing"), "{doctor}");
+    }
+    let refused = run(&second, &["keyring", "install", "--key-file", &key_file(&places[1], 1)]);
+    assert!(refused.code == Some(1) && refused.err.contains("because it had leaked"), "{}", refused.err);
+}
