@@ -10,6 +10,7 @@ use crate::model::{KeyId, MemberStatus, MigrationNotice, NodeRecord};
 use crate::request::KeyStatus;
 use crate::view::View;
 use serde_json::{Value, json as object};
+use std::time::{SystemTime, UNIX_EPOCH};
 
 /// What members look like once they have changed.
 struct MigrationGoal {
@@ -55,7 +56,8 @@ pub(super) fn report(call: &Call) -> HandlerResult {
         clippy::disallowed_methods,
         reason = "the deadline follows the wall clock, also after that has stepped"
     )]
-    let unix_ms = u64::try_from(jiff::Timestamp::now().as_millisecond()).unwrap_or(0);
+    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
+    let unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
     let migration = MigrationGoal::find(&view, &status, unix_ms).map(|goal| progress(&view, &goal, &status));
     json(&object!({ "migration": migration, "warnings": status.warnings }), call.pretty())
 }
