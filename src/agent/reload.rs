@@ -86,7 +86,14 @@ pub(super) fn apply(
     let moves = differing.iter().any(|key| key == "cluster" || key == "join");
     let may_add = |ring: &Keyring| !moves || ring.is_related_to(new.keys());
     if !new.keys().is_empty() && !begins_transition && agent.keyring().is_some_and(may_add) {
-        keys::log_left_out(&agent.add_file_keys(new.keys(), now));
+        match new.keys().iter().find(|key| agent.is_replacement_key(key.id())) {
+            Some(key) => tracing::warn!(
+                key = %key.id(),
+                advice = "set the former_ settings too, and restart this agent (docs/transitions.md)",
+                "the key file is not reloaded: other members have replaced this agent's key with that key"
+            ),
+            None => keys::log_left_out(&agent.add_file_keys(new.keys(), now)),
+        }
     }
     warn_of_definitions(agent, new.definitions());
     take_queries(agent, new.queries(), now);

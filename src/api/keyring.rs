@@ -8,7 +8,7 @@ use super::access::Caller;
 use super::local_writes::refused;
 use super::reply::{Failure, HandlerResult, done, json};
 use super::route::Call;
-use crate::model::{KEY_WANT, KeyId, KeyMaterial, KeyringCommand};
+use crate::model::{KEY_WANT, KeyId, KeyMaterial, KeyringCommand, MigrationNotice};
 use crate::request::Request;
 use crate::view::View;
 use http::StatusCode;
@@ -98,8 +98,21 @@ pub(super) async fn install(mut call: Call) -> HandlerResult {
             format!("key {id} was replaced because it had leaked: expected a new key from `shoal keygen`");
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }
+    if let Some(member) = member_that_migrated_to(&call.app.view.load(), id) {
+        let text = format!(
+            "key {id} has replaced this host's key on {member}, and installing it would send it under the old one: \
+             expected a restart with key_file and the former_ settings (docs/transitions.md)"
+        );
+        return Err(Failure::new(StatusCode::CONFLICT, text));
+    }
     change(&call, KeyringCommand::Install(key)).await?;
     json(&object!({ "id": id.to_string() }), call.pretty())
+}
+
+fn member_that_migrated_to(view: &View, key: KeyId) -> Option<String> {
+    let (own, mut live) = (own_keys(view), view.members().filter(|it| it.member.status.is_live()));
+    live.find(|it| MigrationNotice::is_replacement(&it.record, &own, key))
+        .map(|it| it.record.name.to_string())
 }
 
 pub(super) async fn use_key(call: Call) -> HandlerResult {

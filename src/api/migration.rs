@@ -44,9 +44,11 @@ impl MigrationGoal {
         let keys = record.keys().unwrap_or_default();
         let has_keys =
             if self.keys.is_empty() { keys.is_empty() } else { self.keys.iter().any(|id| keys.contains(id)) };
-        let has_name =
-            MigrationNotice::of(record).map_or(has_new_name, |it| it.cluster == self.notice.cluster);
-        (has_keys || !self.notice.changes_keys) && (has_name || !self.notice.changes_name)
+        let notice = MigrationNotice::of(record);
+        let has_name = notice.as_ref().map_or(has_new_name, |it| it.cluster == self.notice.cluster);
+        notice.is_none_or(|it| !it.is_mismatched)
+            && (has_keys || !self.notice.changes_keys)
+            && (has_name || !self.notice.changes_name)
     }
 }
 

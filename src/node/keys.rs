@@ -16,6 +16,9 @@ use std::path::Path;
 const FILE_BYTES_MAX: usize = 64 * 1024;
 /// The permission bits that are not allowed: write access for the group, and any access for others.
 const LAX_MODE: u32 = 0o027;
+/// The end of the advice about `former_` settings that do not match the data directory.
+const IF_INTENDED: &str =
+    "if the settings are right, as after a move or a restore, another restart clears this warning";
 
 /// Why a key file was rejected. The text never contains any content of the file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -127,6 +130,19 @@ pub(super) fn warning(note: &StartNote, data_dir: Option<&Path>) -> Option<KeyWa
             "key_exposed",
             "the new key was in one keyring with the former one, so a holder of that one may know it".to_owned(),
             "generate another key, and replace this one as a leaked key (docs/transitions.md)".to_owned(),
+        ),
+        StartNote::FormerKeyMismatch(id) => (
+            "former_mismatch",
+            format!("this host encrypted with key {id}, but former_key_file does not have that key"),
+            format!(
+                "if the cluster uses key {id}, make it the first key in former_key_file, put only new keys in key_file, \
+                 and restart the agent before the deadline; {IF_INTENDED}"
+            ),
+        ),
+        StartNote::FormerNameMismatch(name) => (
+            "former_mismatch",
+            format!("this host was in cluster {name}, but former_cluster has another name"),
+            format!("to rename that cluster, set `former_cluster = \"{name}\"` and restart the agent; {IF_INTENDED}"),
         ),
     };
     Some(KeyWarning { name, seen, remedy })

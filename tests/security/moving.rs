@@ -5,6 +5,8 @@ use shoal::model::KeyMaterial;
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
 
+const DEADLINE: &str = "former_until = 2100-01-01T00:00:00Z";
+
 fn key(byte: u8) -> KeyMaterial {
     KeyMaterial::from_bytes([byte; 32])
 }
@@ -105,8 +107,7 @@ fn any_member_shows_who_has_changed_and_the_leaked_key_cannot_be_installed() {
     let second = start(&places[1], "second", None, &[&keyed(&places[1], 1), &joins(&first)]);
     until_members(&first, &[("first", "alive"), ("second", "alive")]);
     assert_eq!(run(&first, &["migration"]).out, "no live member is configured for a migration\n");
-    let former =
-        format!("former_key_file = {:?}\nformer_until = 2100-01-01T00:00:00Z", key_file(&places[1], 1));
+    let former = format!("former_key_file = {:?}\n{DEADLINE}", key_file(&places[1], 1));
     let second = start(&places[1], "second", Some(second), &[&keyed(&places[1], 2), &joins(&first), &former]);
     assert!(second.log().contains("is more than 30 days away"), "{}", second.log());
     for agent in [&first, &second] {
@@ -121,4 +122,38 @@ fn any_member_shows_who_has_changed_and_the_leaked_key_cannot_be_installed() {
     }
     let refused = run(&second, &["keyring", "install", "--key-file", &key_file(&places[1], 1)]);
     assert!(refused.code == Some(1) && refused.err.contains("because it had leaked"), "{}", refused.err);
+}
+
+#[test]
+fn unchanged_host_refuses_to_spread_the_new_key() {
+    let places = [Place::new(), Place::new()];
+    let first = start(&places[0], "first", None, &[&keyed(&places[0], 1)]);
+    let former = format!("former_key_file = {:?}\n{DEADLINE}", key_file(&places[1], 1));
+    let _second = start(&places[1], "second", None, &[&keyed(&places[1], 2), &joins(&first), &former]);
+    first.get_until("/v1/shoal/migration", |report| report["migration"].is_object());
+    let refused = run(&first, &["keyring", "install", "--key-file", &key_file(&places[0], 2)]);
+    assert!(refused.code == Some(1) && refused.err.contains("this host's key on second"), "{}", refused.err);
+    fs::write(places[0].path("key-1"), key(2).to_base64()).expect("is written");
+    assert_eq!(run(&first, &["reload"]).code, Some(0));
+    support::poll(PATIENCE, || first.log().contains("the key file is not reloaded").then_some(()))
+        .expect("is logged");
+    assert_eq!(key_ids(&first), [key(1).id().to_string()]);
+}
+
+#[test]
+fn former_settings_that_do_not_match_the_host_are_no_finished_migration() {
+    for is_rename in [false, true] {
+        let place = Place::new();
+        let agent = start(&place, "one", None, &[&keyed(&place, 1)]);
+        let mistake = if is_rename {
+            "cluster = \"prod\"\nformer_cluster = \"shaol\"".to_owned()
+        } else {
+            format!("former_key_file = {:?}", key_file(&place, 2))
+        };
+        let agent = start(&place, "one", Some(agent), &[&keyed(&place, 1), &mistake, DEADLINE]);
+        agent.get_until("/v1/shoal/migration", |report| report["warnings"][0]["name"] == "former_mismatch");
+        let shown = run(&agent, &["migration"]);
+        assert!(shown.code == Some(1) && shown.out.starts_with("0 of 1 members"), "{}", shown.out);
+        assert!(run(&agent, &["doctor"]).out.contains("former_mismatch"));
+    }
 }

@@ -5,7 +5,7 @@ use super::*;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use shoal_protocol::core::start::{
-    AgentParts, FormerSettings, SavedMembership, StartDecision, WantedMembership,
+    AgentParts, FormerSettings, SavedMembership, StartDecision, StartNote, WantedMembership,
 };
 use shoal_protocol::model::{KeyId, KeyringCommand};
 
@@ -327,14 +327,45 @@ fn unused_key_file_causes_no_outage_and_is_never_sent() {
     );
 }
 
+/// The settings that replace the key `former` with `new`.
+fn wanted(new: &KeyMaterial, former: &KeyMaterial, until_unix_ms: u64) -> WantedMembership {
+    WantedMembership {
+        cluster: "shoal".to_owned(),
+        keys: vec![new.clone()],
+        former: Some(FormerSettings { cluster: None, keys: Some(vec![former.clone()]), until_unix_ms }),
+    }
+}
+
+#[test]
+fn key_that_the_former_key_file_lacks_is_reported_and_counts_as_leaked() {
+    let [stale, used, new] = [1, 2, 3].map(|byte| KeyMaterial::from_bytes([byte; 32]));
+    let mut rotated = Keyring::new(&[used.clone(), stale.clone()]).expect("has keys");
+    rotated.remove(stale.id(), identity(1, 1).name.key()).expect("is not the primary key");
+    let saved = SavedMembership { keyring: Some(rotated), ..SavedMembership::default() };
+    let decision = StartDecision::new(&saved, &wanted(&new, &stale, 5_000), 0);
+    assert_eq!(decision.notes, [StartNote::FormerKeyMismatch(used.id())]);
+    assert!(decision.keyring.as_ref().expect("has one").leaked().any(|(id, _)| id == used.id()));
+    let saved = SavedMembership { keyring: decision.keyring, ..saved };
+    assert_eq!(StartDecision::new(&saved, &wanted(&new, &used, 5_000), 0).notes, []);
+}
+
+#[test]
+fn host_whose_new_key_was_corrected_still_reaches_unchanged_hosts() {
+    let mut world = TwoClusters::new(0);
+    let (old, wrong) = (world.configs[0].keys[0].clone(), world.new_key(0));
+    let (right, until) = (world.new_key(0), world.true_ms() + 3_600_000);
+    for new in [wrong, right] {
+        world.configs[0] = wanted(&new, &old, until);
+        world.start(3);
+        world.pass(20);
+        let is_alive = |n| world.net.agents[&addr(3)].member(key(n)).is_some_and(|it| it.status.is_live());
+        assert!([1, 5].into_iter().all(is_alive), "with key {}", new.id());
+    }
+}
+
 #[test]
 fn replacement_can_be_called_off_only_before_its_deadline() {
     let [old, new] = [1, 2].map(|byte| KeyMaterial::from_bytes([byte; 32]));
-    let wanted = |keys: &KeyMaterial, former: &KeyMaterial, until_unix_ms| WantedMembership {
-        cluster: "shoal".to_owned(),
-        keys: vec![keys.clone()],
-        former: Some(FormerSettings { cluster: None, keys: Some(vec![former.clone()]), until_unix_ms }),
-    };
     let keyring = StartDecision::new(&SavedMembership::default(), &wanted(&new, &old, 5_000), 0).keyring;
     for (unix_ms, passed_deadline, key) in [(4_999, 0, &old), (5_000, 0, &new), (0, 5_000, &new)] {
         let saved = SavedMembership { keyring: keyring.clone(), cluster: None, passed_deadline };

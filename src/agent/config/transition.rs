@@ -37,8 +37,11 @@ impl TransitionConfig {
         };
         // Encryption is never turned off because somebody forgot key_file.
         let lacks_keys = own_keys.is_empty() && !(allows_plaintext && key_file.is_some());
-        if keys.as_ref().is_some_and(|former| lacks_keys || former.iter().any(|key| own_keys.contains(key))) {
+        if keys.is_some() && lacks_keys {
             return Err(raw.fault(setting, "key_file beside it, with new keys only"));
+        }
+        if keys.iter().flatten().any(|key| own_keys.contains(key)) {
+            return Err(raw.fault(setting, "no key that is also in key_file, which must have new keys only"));
         }
         match (raw.time("former_until", UNTIL_WANT)?, cluster.is_some() || keys.is_some()) {
             (Some(until), true) => Ok(Some(Self { plan: TransitionPlan { cluster, keys, until }, key_file })),

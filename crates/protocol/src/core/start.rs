@@ -59,6 +59,10 @@ pub enum StartNote {
     KeyLeaked(KeyId),
     /// The key that replaces a leaked one was in one keyring with it.
     NewKeyExposed,
+    /// The host encrypted with this key, which the `former_` settings do not have.
+    FormerKeyMismatch(KeyId),
+    /// The host was in the cluster with this name, which is neither `cluster` nor `former_cluster`.
+    FormerNameMismatch(String),
 }
 
 /// How an agent starts.
@@ -109,19 +113,21 @@ impl StartDecision {
         // A clock that has stepped back must not reopen a migration.
         let unix_ms = unix_ms.max(saved.passed_deadline);
         let passed = former.map(|former| former.until_unix_ms).filter(|until| *until <= unix_ms);
+        let mismatches = find_mismatches(saved, wanted, has_moved);
         let mut decision = Self {
             keyring: None,
             keeps_address_book: !has_moved,
             has_moved,
-            notes: Vec::new(),
             awaited: Vec::new(),
             open: None,
             notice: former.map(|former| MigrationNotice {
                 cluster: wanted.cluster.clone(),
                 changes_name: former.cluster.is_some(),
                 changes_keys: former.keys.is_some(),
+                is_mismatched: !mismatches.is_empty(),
                 until_unix_ms: former.until_unix_ms,
             }),
+            notes: mismatches,
             passed_deadline: saved.passed_deadline.max(passed.unwrap_or(0)),
         };
         let former_ring = match (former_keys, &saved.keyring) {
@@ -186,7 +192,8 @@ impl StartDecision {
         }
         let is_going_back = leaked.iter().any(|(id, _)| in_file(*id));
         let knows_new = related.is_some_and(|ring| ring.is_related_to(file)) && !is_going_back;
-        let unreplaced = related.filter(|ring| !knows_new || ring.accepts_any(former));
+        let is_first_start = related.is_none_or(|ring| !has_replaced(ring, former, until));
+        let unreplaced = related.filter(|ring| (!knows_new && is_first_start) || ring.accepts_any(former));
         if knows_new && unreplaced.is_none() {
             // An earlier run has replaced the keys.
             self.take_file(related, file);
@@ -197,7 +204,14 @@ impl StartDecision {
         }
         if let Some(ring) = &mut self.keyring {
             let earlier = leaked.iter().map(|(id, _)| *id).filter(|id| !in_file(*id));
-            ring.mark_leaked(former.iter().map(KeyMaterial::id), until);
+            // The former key file may lag behind a rotation, and then lacks the key that has leaked. Settings that were
+            // left over from an earlier migration say nothing about later keys.
+            let is_current = |ring: &&Keyring| until > unix_ms || ring.accepts_any(former);
+            let saved = unreplaced.filter(is_current).into_iter().flat_map(Keyring::ids);
+            ring.mark_leaked(
+                former.iter().map(KeyMaterial::id).chain(saved.filter(|id| !in_file(*id))),
+                until,
+            );
             ring.mark_leaked(earlier, 0);
         }
         let Some(mut ring) = unreplaced.cloned() else { return Some(Keyring::new(former)) };
@@ -235,4 +249,25 @@ impl StartDecision {
         agent.set_wall_clock(unix_ms, now);
         agent
     }
+}
+
+/// Whether an earlier run has replaced these keys, with the deadline `until` or a later one.
+fn has_replaced(ring: &Keyring, former: &[KeyMaterial], until: u64) -> bool {
+    ring.leaked().any(|(id, deadline)| deadline >= until && former.iter().any(|key| key.id() == id))
+}
+
+/// Compares the `former_` settings with what the host really was. With a typo, or with swapped or outdated key files, a
+/// migration would otherwise look finished although it has replaced nothing.
+fn find_mismatches(saved: &SavedMembership, wanted: &WantedMembership, has_moved: bool) -> Vec<StartNote> {
+    let Some(former) = wanted.former.as_ref().filter(|former| former.until_unix_ms > saved.passed_deadline)
+    else {
+        return Vec::new();
+    };
+    let name = saved.cluster.clone().filter(|_| has_moved && former.cluster.is_some());
+    let key = saved.keyring.as_ref().zip(former.keys.as_deref()).filter(|(ring, keys)| {
+        let has_changed = ring.is_related_to(&wanted.keys) && (keys.is_empty() || ring.is_related_to(keys));
+        !keys.contains(ring.primary()) && !has_changed && !has_replaced(ring, keys, former.until_unix_ms)
+    });
+    let key = key.map(|(ring, _)| StartNote::FormerKeyMismatch(ring.primary().id()));
+    name.map(StartNote::FormerNameMismatch).into_iter().chain(key).collect()
 }

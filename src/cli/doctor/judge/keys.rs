@@ -90,11 +90,16 @@ fn judge_migration(facts: &Facts, report: &mut DoctorReport) -> bool {
         [accepted, summary, unchanged.or(lacking)].into_iter().flatten().collect::<Vec<_>>().join("; ");
     let is_open = migration.map_or(e.accepts_former.is_some(), |it| it.is_open);
     if is_open {
+        let remedy = if migration.is_some_and(|it| it.unchanged().is_empty()) {
+            "all members have changed: wait for the deadline, and then remove the former_ settings"
+        } else {
+            "restart all agents with the new configuration before that time (docs/transitions.md); `shoal migration` lists them"
+        };
         report.add(
             DoctorFinding::new("transition_open", Severity::Warning, &e.node)
                 .seen(seen)
                 .means("until the deadline, the former name or key is enough to be a member; afterwards hosts that have not changed are cut off")
-                .remedy("restart all agents with the new configuration before that time (docs/transitions.md); `shoal migration` lists them"),
+                .remedy(remedy),
         );
     } else if let Some(migration) = migration {
         let severity = if migration.unchanged().is_empty() { Severity::Note } else { Severity::Warning };
@@ -131,6 +136,8 @@ fn judge_start(facts: &Facts, report: &mut DoctorReport) {
                 .means("this agent cannot communicate with hosts that have only that key"),
             "key_exposed" => DoctorFinding::new("key_exposed", Severity::Critical, node)
                 .means("the replacement may not lock anybody out"),
+            "former_mismatch" => DoctorFinding::new("former_mismatch", Severity::Critical, node)
+                .means("the migration may not replace what it should, or may cut this host off from its cluster"),
             _ => continue,
         };
         report.add(finding.seen(&warning.seen).remedy(&warning.remedy));

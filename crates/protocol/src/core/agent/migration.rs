@@ -3,7 +3,7 @@
 
 use super::Agent;
 use crate::core::transition::{FormerEnvelope, Transition};
-use crate::model::{EntryKey, Instant, MigrationNotice};
+use crate::model::{EntryKey, Instant, KeyId, MigrationNotice};
 use crate::wire::Frame;
 use crate::wire::datagram::frames_of_plain;
 use std::net::SocketAddr;
@@ -26,6 +26,14 @@ impl Agent {
     #[doc(hidden)]
     pub fn heard_as_changed(&self) -> Vec<SocketAddr> {
         self.keys.transition.iter().flat_map(|transition| transition.changed()).collect()
+    }
+
+    /// Whether a live member has replaced this agent's keys with `key`; see [`MigrationNotice::is_replacement`].
+    #[doc(hidden)]
+    pub fn is_replacement_key(&self, key: KeyId) -> bool {
+        let (own, live) = (self.key_ids(), self.members().filter(|member| member.status.is_live()));
+        let mut records = live.filter_map(|member| self.node_record(member.key));
+        records.any(|node| MigrationNotice::is_replacement(&node, &own, key))
     }
 
     /// Keeps in touch with members that still have the cluster's former name or keys. Call this before the first
