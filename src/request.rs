@@ -129,6 +129,8 @@ pub(crate) struct KeyStatus {
     pub(crate) is_migration_open: bool,
     /// The members that it has heard with the new ones.
     pub(crate) heard_as_changed: Vec<SocketAddr>,
+    /// The peers of its last run that have not been members in this one.
+    pub(crate) unreached: Vec<SocketAddr>,
     pub(crate) warnings: Vec<KeyWarning>,
 }
 

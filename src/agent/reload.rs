@@ -68,6 +68,16 @@ pub(super) fn apply(
     live: &LiveParts<'_>,
     now: Instant,
 ) -> Result<Vec<String>, RequestError> {
+    // A key that replaces a leaked one must not be announced under that one.
+    let begins_transition = new.transition().is_some_and(|plan| Some(plan) != current.transition());
+    if !begins_transition && let Some(key) = new.keys().iter().find(|key| agent.is_replacement_key(key.id()))
+    {
+        return Err(RequestError::Reload(format!(
+            "key_file: key {} has replaced this host's key on other members, and a reload would send it under the old \
+             one: expected a restart with key_file and the former_ settings (docs/transitions.md)",
+            key.id()
+        )));
+    }
     let differing = current.differences(&new);
     if differing.iter().any(|key| key == "tag") {
         let refused = |e| RequestError::Reload(format!("tag: {e}"));
@@ -80,20 +90,11 @@ pub(super) fn apply(
         log.set(new.log_level());
         tracing::info!(log_level = new.log_level(), "the log level changed");
     }
-    // A key that replaces a leaked one must not be announced under that one.
-    let begins_transition = new.transition().is_some_and(|plan| Some(plan) != current.transition());
-    // Nor must the key of a cluster to which this host moves at its next start.
+    // The key of a cluster to which this host moves at its next start must not be announced in this one.
     let moves = differing.iter().any(|key| key == "cluster" || key == "join");
     let may_add = |ring: &Keyring| !moves || ring.is_related_to(new.keys());
     if !new.keys().is_empty() && !begins_transition && agent.keyring().is_some_and(may_add) {
-        match new.keys().iter().find(|key| agent.is_replacement_key(key.id())) {
-            Some(key) => tracing::warn!(
-                key = %key.id(),
-                advice = "set the former_ settings too, and restart this agent (docs/transitions.md)",
-                "the key file is not reloaded: other members have replaced this agent's key with that key"
-            ),
-            None => keys::log_left_out(&agent.add_file_keys(new.keys(), now)),
-        }
+        keys::log_left_out(&agent.add_file_keys(new.keys(), now));
     }
     warn_of_definitions(agent, new.definitions());
     take_queries(agent, new.queries(), now);

@@ -12,6 +12,9 @@ use crate::view::View;
 use serde_json::{Value, json as object};
 use std::time::{SystemTime, UNIX_EPOCH};
 
+/// Hosts that have not changed are cut off this long before the deadline, because clocks differ.
+const CUT_OFF_MS: u64 = 30_000;
+
 /// What members look like once they have changed.
 struct MigrationGoal {
     notice: MigrationNotice,
@@ -60,11 +63,12 @@ pub(super) fn report(call: &Call) -> HandlerResult {
     )]
     let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
     let unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
-    let migration = MigrationGoal::find(&view, &status, unix_ms).map(|goal| progress(&view, &goal, &status));
+    let migration =
+        MigrationGoal::find(&view, &status, unix_ms).map(|goal| progress(&view, &goal, &status, unix_ms));
     json(&object!({ "migration": migration, "warnings": status.warnings }), call.pretty())
 }
 
-fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus) -> Value {
+fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus, unix_ms: u64) -> Value {
     let is_open = status.is_migration_open || !goal.is_own;
     let members = view.members().filter(|it| it.member.status != MemberStatus::Left).map(|it| {
         // Once this agent accepts only the new name, every live member must be using it.
@@ -80,12 +84,21 @@ fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus) -> Value {
             "has_changed": goal.is_reached_by(&it.record, has_new_name),
         })
     });
+    // An agent that restarts after hosts were cut off knows only their addresses. Until then it reaches every live host,
+    // and a stale join address must not keep the migration from finishing.
+    let is_cut_off = !is_open || goal.notice.until_unix_ms <= unix_ms.saturating_add(CUT_OFF_MS);
+    let unreached = status
+        .unreached
+        .iter()
+        .filter(|addr| is_cut_off && view.members().all(|it| it.member.addr != **addr));
+    let unreached =
+        unreached.map(|addr| object!({ "node": addr, "status": "unreached", "has_changed": false }));
     object!({
         "cluster": goal.notice.changes_name.then_some(&goal.notice.cluster),
         "changes_keys": goal.notice.changes_keys,
         "key": goal.keys.first().filter(|_| goal.notice.changes_keys).map(ToString::to_string),
         "until_unix_ms": goal.notice.until_unix_ms,
         "is_open": is_open,
-        "members": members.collect::<Vec<_>>(),
+        "members": members.chain(unreached).collect::<Vec<_>>(),
     })
 }

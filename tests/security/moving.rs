@@ -134,9 +134,8 @@ fn unchanged_host_refuses_to_spread_the_new_key() {
     let refused = run(&first, &["keyring", "install", "--key-file", &key_file(&places[0], 2)]);
     assert!(refused.code == Some(1) && refused.err.contains("this host's key on second"), "{}", refused.err);
     fs::write(places[0].path("key-1"), key(2).to_base64()).expect("is written");
-    assert_eq!(run(&first, &["reload"]).code, Some(0));
-    support::poll(PATIENCE, || first.log().contains("the key file is not reloaded").then_some(()))
-        .expect("is logged");
+    let refused = run(&first, &["reload"]);
+    assert!(refused.code != Some(0) && refused.err.contains("on other members"), "{}", refused.err);
     assert_eq!(key_ids(&first), [key(1).id().to_string()]);
 }
 
@@ -156,4 +155,23 @@ fn former_settings_that_do_not_match_the_host_are_no_finished_migration() {
         assert!(shown.code == Some(1) && shown.out.starts_with("0 of 1 members"), "{}", shown.out);
         assert!(run(&agent, &["doctor"]).out.contains("former_mismatch"));
     }
+}
+
+#[test]
+fn host_that_was_cut_off_before_a_restart_is_listed_by_its_address() {
+    let places = [Place::new(), Place::new()];
+    let first = start(&places[0], "first", None, &[&keyed(&places[0], 1)]);
+    let second = start(&places[1], "second", None, &[&keyed(&places[1], 1), &joins(&first)]);
+    until_members(&second, &[("first", "alive"), ("second", "alive")]);
+    // The address book is saved with the next registration.
+    assert_eq!(run(&second, &["register", "web", "80"]).code, Some(0));
+    let former =
+        format!("former_key_file = {:?}\nformer_until = 2020-01-01T00:00:00Z", key_file(&places[1], 1));
+    let second = start(&places[1], "second", Some(second), &[&keyed(&places[1], 2), &former]);
+    let shown = run(&second, &["migration"]);
+    assert!(
+        shown.code == Some(1) && shown.out.contains(&format!("{}  unreached", first.gossip())),
+        "{}",
+        shown.out
+    );
 }

@@ -7,6 +7,7 @@ use crate::model::Instant;
 use crate::node::farewell::Farewell;
 use crate::node::{clock, keys};
 use crate::request::{KeyStatus, SharedKeyStatus};
+use std::net::SocketAddr;
 use std::sync::Arc;
 
 /// What the loop has last reported about its keys.
@@ -14,6 +15,8 @@ use std::sync::Arc;
 pub(in crate::node) struct KeyWatch {
     pub(super) notes: Vec<StartNote>,
     pub(super) passed_deadline: u64,
+    /// See [`KeyStatus::unreached`]. Empty without `former_` settings.
+    pub(super) unreached: Vec<SocketAddr>,
     pub(super) status: SharedKeyStatus,
 }
 
@@ -49,7 +52,8 @@ impl Driver {
         self.abandon_diagnostic(now);
     }
 
-    pub(super) fn publish_key_status(&self) {
+    pub(super) fn publish_key_status(&mut self) {
+        self.key_watch.unreached.retain(|addr| self.agent.members().all(|member| member.addr != *addr));
         let (ring, dir) = (self.agent.keyring(), self.data_dir.as_deref());
         let awaited =
             ring.and_then(|ring| keys::unused_file(&self.agent.awaited_keys(), ring.primary().id(), dir));
@@ -60,6 +64,7 @@ impl Driver {
             leaked: ring.into_iter().flat_map(|ring| ring.leaked()).map(|(id, _)| id).collect(),
             is_migration_open: self.agent.accepts_former_until().is_some(),
             heard_as_changed: self.agent.heard_as_changed(),
+            unreached: self.key_watch.unreached.clone(),
             warnings: awaited.into_iter().chain(notes).collect(),
         }));
     }

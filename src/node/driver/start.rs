@@ -180,7 +180,8 @@ impl BoundNode {
         let core = setup.core.with_agent_version(&run.version);
         let parts =
             AgentParts { identity: id, config: core, local, address_book: book, secret: rand::random() };
-        let key_watch = KeyWatch { notes: decision.notes.clone(), ..KeyWatch::default() };
+        let unreached = if setup.transition.is_some() { on_disk.clone() } else { Vec::new() };
+        let key_watch = KeyWatch { notes: decision.notes.clone(), unreached, ..KeyWatch::default() };
         let key_status = Arc::clone(&key_watch.status);
         let agent = decision.build(parts, clock::unix_millis(), now);
         let plan = setup.transition.as_ref();
