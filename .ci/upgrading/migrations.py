@@ -80,6 +80,7 @@ class Cluster:
                 agent.end(signal.SIGCONT)
                 meanwhile()
                 self.start(agent, settings)
+            # Nothing is awaited: callers get time to fail in each intermediate state.
             time.sleep(3)
 
     def call(self, agent: Agent) -> None:

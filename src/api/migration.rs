@@ -6,14 +6,11 @@
 
 use super::reply::{HandlerResult, json};
 use super::route::Call;
-use crate::model::{KeyId, MemberStatus, MigrationNotice, NodeRecord};
+use crate::model::{KeyId, MIGRATION_CUT_OFF_MS, MemberStatus, MigrationNotice, NodeRecord};
 use crate::request::KeyStatus;
 use crate::view::View;
 use serde_json::{Value, json as object};
 use std::time::{SystemTime, UNIX_EPOCH};
-
-/// Hosts that have not changed are cut off this long before the deadline, because clocks differ.
-const CUT_OFF_MS: u64 = 30_000;
 
 /// What members look like once they have changed.
 struct MigrationGoal {
@@ -86,7 +83,7 @@ fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus, unix_ms: u64)
     });
     // An agent that restarts after hosts were cut off knows only their addresses. Until then it reaches every live host,
     // and a stale join address must not keep the migration from finishing.
-    let is_cut_off = !is_open || goal.notice.until_unix_ms <= unix_ms.saturating_add(CUT_OFF_MS);
+    let is_cut_off = !is_open || goal.notice.until_unix_ms <= unix_ms.saturating_add(MIGRATION_CUT_OFF_MS);
     let unreached = status
         .unreached
         .iter()

@@ -3,7 +3,7 @@
 //! A host that moves is silent in the former cluster, but its programs go on. Members there find its ports open and keep
 //! its services in use, as for any host whose agent has crashed. What it sends in its new cluster must not end that:
 //! anybody can send datagrams of another cluster. So the agent joins the former cluster once more, without
-//! registrations, and leaves at once. This runs beside its new membership, on the same socket.
+//! registrations, and leaves at once. This runs alongside its new membership, on the same socket.
 //!
 //! A host also changes its name or keys when it catches up with a migration, or goes back from one. Both clusters are the
 //! same then, and it must not leave. So the farewell waits a moment for signs of that.

@@ -1,6 +1,6 @@
 //! Decides with which keys and peers an agent starts, given its configuration and its data directory.
 //!
-//! The two can disagree: the host was moved, cloned or restored from a backup. A keyring spreads to whoever shares one of
+//! The two can disagree: the host was moved, cloned or restored from a backup. A keyring spreads to anyone who has one of
 //! its keys, so merging unrelated ones would join two clusters, or hand a new key to the holder of a leaked one. They are
 //! therefore merged only if they are *related*: the key file has a key that the saved keyring accepts or has removed.
 //!

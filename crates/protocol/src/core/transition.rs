@@ -14,7 +14,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 /// An agent stops sending in the former envelope this long before the end, because clocks differ.
-const CLOCK_MARGIN: Duration = Duration::from_secs(30);
+const CLOCK_MARGIN: Duration = Duration::from_millis(crate::model::MIGRATION_CUT_OFF_MS);
 
 /// The name and the keys that a cluster had before a change.
 #[derive(Debug, Clone)]

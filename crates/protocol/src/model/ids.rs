@@ -206,7 +206,7 @@ impl Generation {
     }
 
     /// The highest generation that an agent accepts when its wall clock shows this time: a thousand years ahead. With a
-    /// fixed limit, whoever reached it would block the name for good. This one rises, so the node can always overtake.
+    /// fixed limit, a run that reached it would block the name for good. This one rises, so the node can always overtake.
     #[doc(hidden)]
     pub fn max_at(unix_millis: u64) -> Self {
         Self(unix_millis.min(CLOCK_MAX_MS) + 1_000 * YEAR_MS)

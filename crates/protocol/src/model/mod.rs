@@ -61,7 +61,7 @@ pub use locality::ServiceLocality;
 pub use member::Silence;
 pub use member::{Incarnation, Member};
 #[doc(hidden)]
-pub use migration::{MIGRATION_MS_MAX, MigrationNotice};
+pub use migration::{MIGRATION_CUT_OFF_MS, MIGRATION_MS_MAX, MigrationNotice};
 pub use node::NodeRecord;
 pub use output::{OUTPUT_BYTES_MAX, captured_output, shorten_output, truncate_output};
 pub use packed::{CheckText, PackedCheck, PackedEntry, PackedService, ServiceText};

@@ -24,7 +24,7 @@ const CONTACTS: usize = 3;
 
 /// The node that holds this node's name.
 #[derive(Debug, Clone, Copy)]
-pub(super) struct Holder {
+pub(super) struct NameHolder {
     pub(super) addr: SocketAddr,
     /// Its latest known epoch.
     epoch: Epoch,
@@ -38,7 +38,7 @@ pub(super) struct Holder {
     compared: Option<SocketAddr>,
 }
 
-impl Holder {
+impl NameHolder {
     pub(super) const fn due(&self) -> Instant {
         self.due
     }
@@ -59,7 +59,8 @@ impl Agent {
 
     pub(super) fn displace(&mut self, addr: SocketAddr, epoch: Epoch, now: Instant) {
         self.phase = Phase::Displaced;
-        self.naming.holder = Some(Holder { addr, epoch, seen_at: now, gone: None, due: now, compared: None });
+        self.naming.holder =
+            Some(NameHolder { addr, epoch, seen_at: now, gone: None, due: now, compared: None });
         self.swim.follow(now);
         self.gossip.rumours.forget_all();
         self.gossip.rumours.mute(Some(self.own));
@@ -90,7 +91,7 @@ impl Agent {
                 }
             }
             Some(m) if !m.state.is_live() && m.epoch >= holder.epoch && holder.gone.is_none() => {
-                self.naming.holder = Some(Holder { epoch: m.epoch, gone: Some(0), due: now, ..holder });
+                self.naming.holder = Some(NameHolder { epoch: m.epoch, gone: Some(0), due: now, ..holder });
             }
             Some(_) | None => {}
         }
@@ -117,7 +118,7 @@ impl Agent {
                 self.gossip.repair.begin(peer, false, false);
             }
         }
-        self.naming.holder = Some(Holder { gone, due: now + wait, compared, ..holder });
+        self.naming.holder = Some(NameHolder { gone, due: now + wait, compared, ..holder });
         self.send_name_claim(holder.addr, now);
     }
 

@@ -7,7 +7,7 @@
 //! claims not to have joined. Between equal claims the node that started earlier wins. [`super::displaced`]
 //! describes what happens to the loser.
 
-use super::displaced::Holder;
+use super::displaced::NameHolder;
 use super::{Agent, Phase};
 use crate::core::event::Event;
 use crate::model::{Generation, Instant};
@@ -42,7 +42,7 @@ pub(super) struct Naming {
     /// Whether this run has known another live member, so that this node was a member under its name.
     pub(super) was_member: bool,
     /// The node that holds this node's name while this one is displaced.
-    pub(super) holder: Option<Holder>,
+    pub(super) holder: Option<NameHolder>,
 }
 
 #[derive(Debug, Clone, Copy)]
