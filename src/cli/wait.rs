@@ -75,6 +75,12 @@ impl Wait {
             if self.port.is_some_and(|port| service.port != port)
                 || self.id.as_ref().is_some_and(|id| service.id != *id)
             {
+                if why.starts_with("this host has no such") {
+                    why = format!(
+                        "this host has no such instance, only {} on port {}",
+                        service.id, service.port
+                    );
+                }
                 continue;
             }
             let is_served = |pid| before.iter().chain(&after).all(|held| serves(pid, service, held));
@@ -108,10 +114,16 @@ fn serves(pid: Pid, service: &ServiceInstance, held: &[HeldId]) -> bool {
 
 async fn is_open(client: &Client, pid: Pid, instance: &Instance) -> bool {
     let port = instance.service.port;
-    port == 0
-        || os::listens_below(pid, port)
-        || os::has_udp_socket(port)
-        || super::hold::connect(client, instance.address(), port).await.is_ok()
+    if port == 0 || os::has_udp_socket(port) {
+        return true;
+    }
+    match super::hold::connect(client, instance.address(), port).await {
+        Ok(()) => true,
+        // The server may listen on loopback alone.
+        Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => false,
+        // A host behind NAT may be unable to reach its own public address.
+        Err(_) => os::listens_below(pid, port),
+    }
 }
 
 pub(super) async fn wait(args: Wait, output: &mut Output<'_>) -> Result<Exit, CliFailure> {

@@ -352,6 +352,19 @@ fn wait_does_not_credit_a_process_with_the_health_of_another() {
 }
 
 #[test]
+fn wait_refuses_a_server_that_listens_only_at_the_address_of_its_check() {
+    let (place, [port]) = (Place::new(), free_ports());
+    let agent = place.start("one", &[]);
+    let (text, check) = (port.to_string(), format!("127.0.0.1:{port}"));
+    let flags = ["--port", &text, "--address", "127.0.0.2", "--check-tcp", &check, "--interval", "1s"];
+    let mut server = HeldServer::start(ClientKind::Command, &place, port, &flags);
+    server.open_port();
+    agent.get_until(PASSING, |_| ports(&agent).contains(&port.into()));
+    let waited = run(&place, &["wait", "web", "--pid", &server.process.id().to_string(), "--timeout", "2s"]);
+    assert!(waited.err.contains(&format!("nothing listens at 127.0.0.2:{port}")), "{}", waited.err);
+}
+
+#[test]
 fn wait_ignores_other_hosts_accepts_a_standby_and_fails_with_its_process() {
     let (here, there) = (Place::new(), Place::new());
     let other = there.start("two", &[]);

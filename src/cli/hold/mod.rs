@@ -10,7 +10,9 @@ use super::failure::CliFailure;
 use super::heartbeat::Heartbeat;
 use super::output::Output;
 use super::register::print_warning;
-use crate::client::{ClaimPhase, ClaimTerms, Claimant, Client, Error, HeldInstance, ListenerOwner, Service};
+use crate::client::{
+    ClaimPhase, ClaimTerms, Claimant, Client, Error, HeldInstance, ListenerOwner, Service, format_duration,
+};
 use earlier::EarlierHold;
 use readiness::Readiness;
 pub(super) use readiness::connect;
@@ -58,6 +60,15 @@ impl Hold {
         // Without a TTL of its own, the holder gets that of the definition.
         if let Some(ttl) = args.ttl.or((!attaches).then_some(TTL)) {
             service = service.ttl(ttl);
+        }
+        if let Some(every) = args
+            .every
+            .filter(|every| args.ttl.or((!attaches).then_some(TTL)).is_some_and(|ttl| *every >= ttl))
+        {
+            output.note(format_args!(
+                "--every {} is not shorter than the TTL, so the instance turns critical between heartbeats",
+                format_duration(every)
+            ));
         }
         let (chooses_id, status, note) = (args.definition.id.is_none(), args.status, args.note.clone());
         let terms = ClaimTerms { service, chooses_id, attaches, phase: ClaimPhase::Starting, status, note };

@@ -22,6 +22,8 @@ const PAUSE_MAX: Duration = Duration::from_secs(1);
 pub(super) const TCP_MAX: Duration = Duration::from_secs(5);
 /// After this time a note says that the port does not answer.
 pub(super) const SILENT_MAX: Duration = Duration::from_secs(10);
+/// How long a command with checks is watched for its listener.
+const LISTENER_MAX: Duration = Duration::from_secs(120);
 
 /// The wait for one command.
 pub(super) struct Readiness {
@@ -66,7 +68,32 @@ impl Readiness {
                 claimant.id()
             ));
         }
+        if self.has_checks
+            && let Some(error) = self.refusal_despite_listener(claimant).await
+        {
+            note(format!(
+                "{} listens on its port, but not at the address that callers get ({error}); have it listen on that \
+                 address, or pass --address",
+                claimant.id()
+            ));
+        }
         std::future::pending().await
+    }
+
+    /// Waits for the command's listener, and tries the instance's address once. A check of 127.0.0.1 also passes for a
+    /// server that listens on loopback alone.
+    async fn refusal_despite_listener(&self, claimant: &Claimant) -> Option<io::Error> {
+        let ClaimStanding { address, port, .. } = claimant.standing().filter(|it| it.port != 0)?;
+        while !os::listens_below(Pid::this(), port) {
+            if self.began.elapsed() > LISTENER_MAX {
+                return None;
+            }
+            tokio::time::sleep(PAUSE_MAX).await;
+        }
+        let error = connect(&self.client, &address, port).await.err()?;
+        // The command may have exited meanwhile.
+        (error.kind() == io::ErrorKind::ConnectionRefused && os::listens_below(Pid::this(), port))
+            .then_some(error)
     }
 
     /// Reports the command as ready, or returns why it is not.
