@@ -79,17 +79,21 @@ fn progress(view: &View, goal: &MigrationGoal, status: &KeyStatus, unix_ms: u64)
             "node": it.record.name.as_str(),
             "status": it.member.status.as_str(),
             "has_changed": goal.is_reached_by(&it.record, has_new_name),
+            "until_unix_ms": MigrationNotice::of(&it.record).map(|notice| notice.until_unix_ms),
         })
     });
     // An agent that restarts after hosts were cut off knows only their addresses. Until then it reaches every live host,
-    // and a stale join address must not keep the migration from finishing.
-    let is_cut_off = !is_open || goal.notice.until_unix_ms <= unix_ms.saturating_add(MIGRATION_CUT_OFF_MS);
+    // and a stale join address must not keep the migration from finishing. But if it reaches nobody, it is cut off itself.
+    let is_alone = view.members().count() == 1;
+    let is_cut_off =
+        is_alone || !is_open || goal.notice.until_unix_ms <= unix_ms.saturating_add(MIGRATION_CUT_OFF_MS);
     let unreached = status
         .unreached
         .iter()
         .filter(|addr| is_cut_off && view.members().all(|it| it.member.addr != **addr));
-    let unreached =
-        unreached.map(|addr| object!({ "node": addr, "status": "unreached", "has_changed": false }));
+    let unreached = unreached.map(
+        |addr| object!({ "node": addr, "status": "unreached", "has_changed": false, "until_unix_ms": null }),
+    );
     object!({
         "cluster": goal.notice.changes_name.then_some(&goal.notice.cluster),
         "changes_keys": goal.notice.changes_keys,

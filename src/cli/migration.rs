@@ -6,6 +6,7 @@ use super::failure::CliFailure;
 use super::output::Output;
 use super::since::{short_age, unix_ms};
 use crate::client::{Client, Error};
+use crate::model::MIGRATION_CUT_OFF_MS;
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 
@@ -14,10 +15,10 @@ use std::time::Duration;
 #[command(
     after_help = "Shows a migration that was started with the former_ settings. It works on any member, whether or\n\
     not that member has changed. Failed members are listed too, because they are locked out if they\n\
-    return with their old settings. Once such hosts are cut off, a peer that this agent has not reached\n\
-    since its start is listed by its address, with the status unreached.\n\
+    return with their old settings. Once such hosts are cut off, or while this agent is alone, a peer\n\
+    that it has not reached since its start is listed by its address, with the status unreached.\n\
     JSON fields: cluster (the new name, or null), changes_keys, key (the new key, or null), until_unix_ms,\n\
-    is_open, members (node, status, has_changed). The output is null if there is no migration.\n\
+    is_open, members (node, status, has_changed, until_unix_ms). The output is null if there is no migration.\n\
     Exit status 1: some members have not changed."
 )]
 pub struct Migration {
@@ -55,6 +56,7 @@ struct MigratingMember {
     node: String,
     status: String,
     has_changed: bool,
+    until_unix_ms: Option<u64>,
 }
 
 impl KeyReport {
@@ -84,7 +86,28 @@ impl MigrationProgress {
             _ => format!("{} left", short_age(span)),
         };
         let (all, goal) = (self.members.len(), goal.join(" and "));
-        format!("{} of {all} members have changed to {goal}; {time}", all - self.unchanged().len())
+        let (changed, deadlines) = (all - self.unchanged().len(), self.other_deadlines(unix_ms));
+        format!("{changed} of {all} members have changed to {goal}; {time}{deadlines}")
+    }
+
+    /// Whether agents with this deadline no longer talk to hosts that have not changed.
+    pub(super) const fn cuts_off(&self, unix_ms: u64) -> bool {
+        !self.is_open || self.until_unix_ms <= unix_ms.saturating_add(MIGRATION_CUT_OFF_MS)
+    }
+
+    /// Names the earliest deadline if the members' deadlines differ, as after a mistake with a time zone.
+    fn other_deadlines(&self, unix_ms: u64) -> String {
+        let changed = self.members.iter().filter(|it| it.has_changed && self.is_open);
+        let deadlines: Vec<_> = changed.filter_map(|it| Some((it.until_unix_ms?, &it.node))).collect();
+        match deadlines.iter().min().zip(deadlines.iter().max()) {
+            Some(((first, node), (last, _))) if last - first > MIGRATION_CUT_OFF_MS => {
+                let span = short_age(Duration::from_millis(first.abs_diff(unix_ms)));
+                let when =
+                    if *first > unix_ms { format!("is in {span}") } else { format!("passed {span} ago") };
+                format!("; the members' deadlines differ, and the one on {node} {when}")
+            }
+            _ => String::new(),
+        }
     }
 }
 

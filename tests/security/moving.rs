@@ -175,3 +175,34 @@ fn host_that_was_cut_off_before_a_restart_is_listed_by_its_address() {
         shown.out
     );
 }
+
+#[test]
+fn host_that_reaches_nobody_reports_no_finished_migration() {
+    let places = [Place::new(), Place::new()];
+    let first = start(&places[0], "first", None, &[&keyed(&places[0], 1)]);
+    let second = start(&places[1], "second", None, &[&keyed(&places[1], 1), &joins(&first)]);
+    until_members(&second, &[("first", "alive"), ("second", "alive")]);
+    // The address book is saved with the next registration.
+    assert_eq!(run(&second, &["register", "web", "80"]).code, Some(0));
+    first.kill();
+    let former = format!("former_key_file = {:?}\n{DEADLINE}", key_file(&places[1], 1));
+    let second = start(&places[1], "second", Some(second), &[&keyed(&places[1], 2), &former]);
+    let shown = run(&second, &["migration"]);
+    assert!(shown.code == Some(1) && shown.out.starts_with("1 of 2 members"), "{}", shown.out);
+}
+
+#[test]
+fn deadlines_that_differ_are_reported() {
+    let (places, rename) = ([Place::new(), Place::new()], "cluster = \"prod\"\nformer_cluster = \"shoal\"");
+    let first = start(&places[0], "first", None, &[&keyed(&places[0], 1), rename, DEADLINE]);
+    let earlier = "former_until = 2080-01-01T00:00:00Z";
+    let _second =
+        start(&places[1], "second", None, &[&keyed(&places[1], 1), rename, earlier, &joins(&first)]);
+    let differs = || {
+        run(&first, &["migration"])
+            .out
+            .contains("deadlines differ, and the one on second is in")
+            .then_some(())
+    };
+    assert!(support::poll(PATIENCE, differs).is_some());
+}

@@ -4,7 +4,7 @@ use super::{ConfigFault, RawConfig, Remark, key_file, read_keys};
 use crate::model::{KeyMaterial, MIGRATION_MS_MAX};
 use crate::node::rules::{CLUSTER_WANT, is_cluster};
 use crate::node::transition::TransitionPlan;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 pub(super) const KEYS: &[&str] = &["former_cluster", "former_key_file", "former_plaintext", "former_until"];
 
@@ -15,6 +15,15 @@ const UNTIL_WANT: &str =
 pub(super) struct TransitionConfig {
     pub(super) plan: TransitionPlan,
     pub(super) key_file: Option<PathBuf>,
+}
+
+/// The usual advice for a missing key file, to make a key, would be wrong for this one.
+fn former_keys(raw: &RawConfig, path: &Path) -> Result<Vec<KeyMaterial>, ConfigFault> {
+    if path.try_exists().is_ok_and(|exists| !exists) && crate::node::files::path_of_secret(path) == path {
+        let want = "an existing file with the keys that are being replaced; if the migration is over, remove the former_ settings";
+        return Err(raw.fault("former_key_file", want));
+    }
+    read_keys(path)
 }
 
 impl TransitionConfig {
@@ -32,7 +41,7 @@ impl TransitionConfig {
         let key_file = key_file(raw, "former_key_file")?;
         let (setting, keys) = match (&key_file, raw.flag("former_plaintext")?) {
             (Some(_), true) => return Err(raw.fault("former_plaintext", "either this or former_key_file")),
-            (Some(path), false) => ("former_key_file", Some(read_keys(path)?)),
+            (Some(path), false) => ("former_key_file", Some(former_keys(raw, path)?)),
             (None, was_plain) => ("former_plaintext", was_plain.then(Vec::new)),
         };
         // Encryption is never turned off because somebody forgot key_file.

@@ -34,8 +34,10 @@ pub(crate) struct Transition {
     keys: Vec<KeyId>,
     until: Instant,
     is_sending: bool,
-    /// Peers whose last datagram had the new envelope.
+    /// Peers that get the new envelope: those in `heard`, and silent ones at every other attempt.
     changed: BTreeSet<SocketAddr>,
+    /// Peers whose last datagram had the new envelope.
+    heard: BTreeSet<SocketAddr>,
     changed_max: usize,
 }
 
@@ -49,6 +51,7 @@ impl Transition {
             until: former.until,
             is_sending: true,
             changed: BTreeSet::new(),
+            heard: BTreeSet::new(),
             changed_max,
         }
     }
@@ -71,8 +74,8 @@ impl Transition {
         self.is_sending
     }
 
-    pub(crate) fn changed(&self) -> impl Iterator<Item = SocketAddr> {
-        self.changed.iter().copied()
+    pub(crate) fn heard_as_changed(&self) -> impl Iterator<Item = SocketAddr> {
+        self.heard.iter().copied()
     }
 
     /// Ends the transition at this time at the latest.
@@ -99,8 +102,20 @@ impl Transition {
         self.is_sending && !self.changed.contains(&addr)
     }
 
+    /// Records the envelope of a peer's datagram.
     pub(crate) fn note(&mut self, addr: SocketAddr, has_changed: bool) {
-        if !has_changed {
+        for peers in [&mut self.changed, &mut self.heard] {
+            if !has_changed {
+                peers.remove(&addr);
+            } else if peers.len() < self.changed_max {
+                peers.insert(addr);
+            }
+        }
+    }
+
+    /// Tries the other envelope for a peer that does not respond.
+    pub(crate) fn try_other(&mut self, addr: SocketAddr) {
+        if !self.applies_to(addr) {
             self.changed.remove(&addr);
         } else if self.changed.len() < self.changed_max {
             self.changed.insert(addr);

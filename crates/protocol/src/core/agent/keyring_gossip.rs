@@ -267,7 +267,7 @@ impl Agent {
     pub(super) fn vary_key(&mut self, to: SocketAddr, attempts: u32) {
         let unheard = attempts != 1 && !self.swim.peers().is_live_at(to);
         if let Some(transition) = self.keys.transition.as_mut().filter(|_| unheard) {
-            transition.note(to, transition.applies_to(to));
+            transition.try_other(to);
             if transition.applies_to(to) {
                 return;
             }

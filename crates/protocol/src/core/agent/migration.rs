@@ -25,7 +25,7 @@ impl Agent {
     /// The peers whose last datagram had this agent's new name and keys, while it still accepts the former ones.
     #[doc(hidden)]
     pub fn heard_as_changed(&self) -> Vec<SocketAddr> {
-        self.keys.transition.iter().flat_map(|transition| transition.changed()).collect()
+        self.keys.transition.iter().flat_map(|transition| transition.heard_as_changed()).collect()
     }
 
     /// Whether a live member has replaced this agent's keys with `key`; see [`MigrationNotice::is_replacement`].
