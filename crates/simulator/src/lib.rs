@@ -62,6 +62,8 @@ pub mod seed;
 mod swarm;
 mod trace;
 mod truth;
+#[cfg(test)]
+mod two_clusters;
 mod window;
 mod world;
 

@@ -8,6 +8,7 @@
 use super::HostId;
 use super::programs::Programs;
 use super::reference::Reference;
+use crate::core::start::{SavedMembership, StartDecision, WantedMembership};
 use crate::core::{Config, Keyring};
 use crate::model::{
     Generation, Instant, KeyMaterial, LocalCheck, LocalState, NodeId, NodeName, ServiceDefinition,
@@ -94,16 +95,14 @@ impl Disk {
         Self { id, generation: None, local, book: Vec::new(), keyring: None }
     }
 
-    /// Builds the keyring as the agent's shell does at a start: the stored keys, plus the keys of the key
-    /// file that are not known to have been removed.
-    pub(crate) fn keyring(&mut self, file: &[KeyMaterial]) -> Option<Keyring> {
-        match &mut self.keyring {
-            Some(kept) => {
-                kept.install_from_file(file);
-            }
-            None => self.keyring = Keyring::new(file),
-        }
-        self.keyring.clone()
+    /// Decides between the saved keyring and the key file, with the code that the agent uses.
+    pub(crate) fn decide_start(&mut self, spec: &NodeSpec, unix_ms: u64) -> StartDecision {
+        let saved = SavedMembership { keyring: self.keyring.take(), ..SavedMembership::default() };
+        let wanted =
+            WantedMembership { cluster: spec.cluster.clone(), keys: spec.keys.clone(), former: None };
+        let decision = StartDecision::new(&saved, &wanted, unix_ms);
+        self.keyring.clone_from(&decision.keyring);
+        decision
     }
 
     /// The registrations as a new process loads them. Its clock reads zero, and every TTL check gets its full

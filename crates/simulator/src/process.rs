@@ -158,6 +158,7 @@ impl SimProcess for HostProgram {
                 let is_of_link = linked.as_mut().is_some_and(|it| it.handle_datagram(from, bytes, now));
                 if !is_of_link {
                     agent.handle_datagram(from, bytes, now);
+                    agent.switch_keys(now);
                 }
             }
             Self::Foca(stock) => stock.handle_datagram(bytes, now),

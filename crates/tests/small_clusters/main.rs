@@ -13,9 +13,9 @@ mod packed;
 mod port_checks;
 mod records;
 mod restarts;
+mod starts;
 mod successors;
 mod transitions;
-mod two_clusters;
 mod values;
 
 use shoal_protocol::core::*;

@@ -46,6 +46,7 @@ use super::process::HostProgram;
 use super::programs::Programs;
 use super::reference::Reference;
 use super::{HostId, ImpairmentId, Journal, Traffic, seed};
+use crate::core::start::AgentParts;
 use crate::core::{Agent, ForceLeaveError, Identity, Stats, StockFoca};
 use crate::model::{
     Generation, Instant, LocalCommand, LocalError, LocalState, MemberStatus, NodeId, NodeName,
@@ -457,8 +458,12 @@ impl World {
             let (local, book) = (node.disk.restored(), node.disk.book.clone());
             let linked = linked::links_of(&node.spec, &identity, seed, wall_ms);
             let config = config.with_membership(membership);
-            let keyring = node.disk.keyring(&node.spec.keys);
-            let agent = if let Some(keyring) = keyring {
+            let decision = node.disk.decide_start(&node.spec, wall_ms);
+            let agent = if !decision.awaited().is_empty() {
+                let parts =
+                    AgentParts { identity, config, local, address_book: book, secret: seed::bytes(seed) };
+                decision.build(parts, wall_ms, Instant::START)
+            } else if let Some(keyring) = decision.keyring {
                 let seal = (keyring, seed::bytes(seed));
                 Agent::sealed(identity, config, local, book, seal, seed, Instant::START)
             } else {

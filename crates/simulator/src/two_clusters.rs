@@ -1,13 +1,20 @@
-//! Two clusters, and a listener that has the first key of one of them. Hosts move, are cloned, restored from backups and
-//! switched off, and their clocks step, while keys and names change. `SIM_SEEDS` sets the number of runs.
+//! Tests the guarantees of `SECURITY.md` about starts, on two clusters and a listener that has the first key of one of
+//! them. Hosts move, are cloned, restored from backups and switched off, and their clocks step, while keys and names
+//! change. `SIM_SEEDS` sets the number of runs.
+//!
+//! The hosts run on the engine without a [`World`](crate::World), whose oracle expects each host to stay in one cluster.
 
-use super::*;
+use crate::core::start::{AgentParts, FormerSettings, SavedMembership, StartDecision, WantedMembership};
+use crate::core::{Agent, Config, Identity};
+use crate::engine::Engine;
+use crate::model::*;
+use crate::process::HostProgram;
+use crate::{Conditions, HostId, seed};
+use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use rand::{RngExt as _, SeedableRng as _};
-use shoal_protocol::core::start::{
-    AgentParts, FormerSettings, SavedMembership, StartDecision, StartNote, WantedMembership,
-};
-use shoal_protocol::model::{KeyId, KeyringCommand};
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
 
 const SECOND: Duration = Duration::from_secs(1);
 const EPOCH_MS: u64 = 1_800_000_000_000;
@@ -17,12 +24,49 @@ const ANCHORS: [u16; 2] = [1, 2];
 const HOSTS: u16 = 6;
 const LISTENER: u16 = 7;
 
+const fn host_id(n: u16) -> HostId {
+    HostId(n as usize - 1)
+}
+
+fn addr(n: u16) -> SocketAddr {
+    SocketAddr::from(([10, 0, 0, 1], n))
+}
+
+fn name(n: u16) -> NodeName {
+    NodeName::new(format!("n{n}")).expect("is valid")
+}
+
+fn key(n: u16) -> NodeKey {
+    name(n).key()
+}
+
+fn service(id: &str) -> LocalCommand {
+    let (id, name) = (InstanceId::new(id).expect("is valid"), ServiceName::new("web").expect("is valid"));
+    let definition = ServiceDefinition { service: ServiceRecord::new(id, name), checks: Vec::new() };
+    LocalCommand::RegisterService { definition: Box::new(definition), replace_existing_checks: false }
+}
+
+fn has_service(agent: &Agent, owner: u16, id: &str) -> bool {
+    agent.entry(key(owner), &EntryKey::Service(InstanceId::new(id).expect("is valid"))).is_some()
+}
+
 /// A data directory.
 #[derive(Debug, Clone, Default)]
 struct HostDisk {
     membership: SavedMembership,
     book: Vec<SocketAddr>,
     generation: Option<Generation>,
+}
+
+impl HostDisk {
+    fn of(agent: &Agent) -> Self {
+        let membership = SavedMembership {
+            keyring: agent.keyring().cloned(),
+            cluster: Some(agent.identity().cluster.clone()),
+            passed_deadline: agent.passed_deadline(),
+        };
+        Self { membership, book: agent.address_book(), generation: Some(agent.identity().generation) }
+    }
 }
 
 #[derive(Debug, Default)]
@@ -33,10 +77,13 @@ struct MovingHost {
     clock_error_ms: i64,
     /// The deadline with which it was started, and whether its clock has been right or fast since.
     deadline: Option<(u64, bool)>,
+    /// The cluster names under which its agent can send, and when an agent last ran here with each name.
+    names: Vec<String>,
+    ran_as: BTreeMap<String, Instant>,
 }
 
 struct TwoClusters {
-    net: Net,
+    engine: Engine<HostProgram>,
     rng: SmallRng,
     /// What a host of each cluster gets as its configuration when it starts.
     configs: [WantedMembership; 2],
@@ -52,9 +99,17 @@ struct TwoClusters {
 impl TwoClusters {
     fn new(seed: u64) -> Self {
         let config = || WantedMembership { cluster: "shoal".to_owned(), keys: Vec::new(), former: None };
+        let mut rng = seed::stream(seed, "two clusters", 0);
+        let conditions = Conditions {
+            loss: [0.0, 0.0, 0.01, 0.03][rng.random_range(0..4)],
+            duplicate: 0.01,
+            reorder: 0.05,
+            unreachable_reports: rng.random(),
+            ..Conditions::default()
+        };
         let mut world = Self {
-            net: Net::of(0),
-            rng: SmallRng::seed_from_u64(seed),
+            engine: Engine::new(seed, conditions),
+            rng,
             configs: [config(), config()],
             hosts: BTreeMap::new(),
             owners: BTreeMap::new(),
@@ -69,6 +124,7 @@ impl TwoClusters {
             world.configs[cluster].keys = vec![world.new_key(cluster)];
         }
         for n in 1..=LISTENER {
+            world.engine.add_host(addr(n), Config::default().max_datagram_bytes);
             world.hosts.insert(n, MovingHost { cluster: usize::from(n % 2 == 0), ..MovingHost::default() });
             world.start(n);
         }
@@ -89,20 +145,28 @@ impl TwoClusters {
     }
 
     fn true_ms(&self) -> u64 {
-        EPOCH_MS + self.net.now.as_nanos() / 1_000_000
+        EPOCH_MS + self.engine.now().as_nanos() / 1_000_000
     }
 
     fn start(&mut self, n: u16) {
-        let (true_ms, now) = (self.true_ms(), self.net.now);
+        self.engine.kill(host_id(n));
+        let (true_ms, now) = (self.true_ms(), Instant::START);
         let host = self.hosts.get_mut(&n).expect("is a host");
         let (wanted, unix_ms) =
             (&self.configs[host.cluster], true_ms.saturating_add_signed(host.clock_error_ms));
         let decision = StartDecision::new(&host.disk.membership, wanted, unix_ms);
         let generation = Generation::plausible_for_new_run(host.disk.generation, unix_ms);
         let mut local = LocalState::default();
-        shoal_protocol::core::local::apply(&mut local, &service("own"), now).expect("is valid");
+        crate::core::local::apply(&mut local, &service("own"), now).expect("is valid");
         let parts = AgentParts {
-            identity: Identity { cluster: wanted.cluster.clone(), ..identity(n, generation.0) },
+            identity: Identity {
+                cluster: wanted.cluster.clone(),
+                name: name(n),
+                id: NodeId::from_random(n.into()),
+                addr: addr(n),
+                generation,
+                tags: BTreeMap::new(),
+            },
             config: Config::default(),
             local,
             address_book: if decision.keeps_address_book { host.disk.book.clone() } else { Vec::new() },
@@ -110,29 +174,41 @@ impl TwoClusters {
         };
         let mut agent = decision.build(parts, unix_ms, now);
         agent.join(&[addr(ANCHORS[host.cluster])], now);
+        let former_name = wanted.former.as_ref().and_then(|former| former.cluster.clone());
+        host.names = former_name.into_iter().chain([wanted.cluster.clone()]).collect();
         host.deadline = wanted.former.as_ref().map(|former| (former.until_unix_ms, false));
-        self.net.agents.insert(addr(n), agent);
-        self.net.drain(addr(n));
+        self.engine.start(host_id(n), HostProgram::Shoal(Box::new(agent), None));
+    }
+
+    fn running(&self, n: u16) -> Option<&Agent> {
+        self.engine.host(host_id(n)).process.as_ref()?.agent()
+    }
+
+    fn agent(&self, n: u16) -> &Agent {
+        self.running(n).expect("is running")
+    }
+
+    fn with<R>(&mut self, n: u16, command: impl FnOnce(&mut Agent, Instant) -> R) -> Option<R> {
+        self.engine.call(host_id(n), |program, now| program.agent_mut().map(|agent| command(agent, now)))?
     }
 
     /// Lets time pass. Every second, agents read their clocks and save their state, and the guarantees are checked.
     fn pass(&mut self, seconds: u64) {
         for _ in 0..seconds {
-            self.net.run(SECOND);
-            self.net.events.clear();
-            let (true_ms, now) = (self.true_ms(), self.net.now);
-            for (n, host) in &mut self.hosts {
-                let Some(agent) = self.net.agents.get_mut(&addr(*n)) else { continue };
-                agent.set_wall_clock(true_ms.saturating_add_signed(host.clock_error_ms), now);
+            let until = self.engine.now() + SECOND;
+            while self.engine.step(until).is_some() {}
+            self.engine.events.clear();
+            assert_eq!(self.engine.violation, None, "{}", self.story());
+            for n in 1..=LISTENER {
+                let unix_ms = self.true_ms().saturating_add_signed(self.hosts[&n].clock_error_ms);
+                let saved = self.with(n, |agent, now| {
+                    agent.set_wall_clock(unix_ms, now);
+                    HostDisk::of(agent)
+                });
+                let (Some(saved), Some(host)) = (saved, self.hosts.get_mut(&n)) else { continue };
                 host.deadline.iter_mut().for_each(|(_, knows)| *knows |= host.clock_error_ms >= 0);
-                let (keyring, cluster) = (agent.keyring().cloned(), Some(agent.identity().cluster.clone()));
-                let membership =
-                    SavedMembership { keyring, cluster, passed_deadline: agent.passed_deadline() };
-                host.disk = HostDisk {
-                    membership,
-                    book: agent.address_book(),
-                    generation: Some(agent.identity().generation),
-                };
+                host.ran_as.extend(host.names.iter().map(|name| (name.clone(), until)));
+                host.disk = saved;
             }
             self.judge();
         }
@@ -144,7 +220,7 @@ impl TwoClusters {
 
     fn judge(&self) {
         for (n, host) in &self.hosts {
-            let Some(agent) = self.net.agents.get(&addr(*n)) else { continue };
+            let Some(agent) = self.running(*n) else { continue };
             let ids = agent.keyring().expect("every agent encrypts").ids();
             let cluster = self.owners[&ids[0]];
             assert!(
@@ -158,12 +234,18 @@ impl TwoClusters {
                 self.story()
             );
             assert!(
-                !Net::has_service(agent, ANCHORS[1 - cluster], "own"),
+                !has_service(agent, ANCHORS[1 - cluster], "own"),
                 "n{n} has its service\n{}",
                 self.story()
             );
             let has_secret = ids.iter().any(|id| self.secret.contains(id));
             assert!(*n != LISTENER || !has_secret, "the listener has a new key\n{}", self.story());
+            let started = self.engine.host(host_id(*n)).started;
+            for peer in agent.heard_as_changed().iter().map(SocketAddr::port) {
+                let last = self.hosts[&peer].ran_as.get(&agent.identity().cluster);
+                let has_changed = last.is_some_and(|last| *last >= started);
+                assert!(has_changed, "n{n} reports n{peer} as changed\n{}", self.story());
+            }
             let is_over = host.deadline.is_some_and(|(until, knows)| knows && until <= self.true_ms());
             assert!(!is_over || agent.accepts_former_until().is_none(), "n{n} is late\n{}", self.story());
         }
@@ -174,7 +256,9 @@ impl TwoClusters {
     }
 
     fn change_keyring(&mut self, cluster: usize, command: &KeyringCommand) -> bool {
-        self.net.with(ANCHORS[cluster], |agent, now| agent.change_keyring(command, now)).is_ok()
+        self.with(ANCHORS[cluster], |agent, now| agent.change_keyring(command, now))
+            .expect("is running")
+            .is_ok()
     }
 
     fn rotate(&mut self, cluster: usize) {
@@ -229,7 +313,8 @@ impl TwoClusters {
                 ("is backed up", false)
             }
             4 => {
-                self.net.agents.remove(&addr(n));
+                self.engine.kill(host_id(n));
+                self.engine.set_powered(host_id(n), false);
                 ("is switched off", false)
             }
             5 | 6 => {
@@ -250,12 +335,12 @@ impl TwoClusters {
             }
             _ => ("restarts", true),
         };
-        self.log.push(format!("at {:?} n{n} {what}", self.net.now));
+        self.log.push(format!("at {:?} n{n} {what}", self.engine.now()));
         if restarts {
             self.start(n);
         }
         let everybody: Vec<SocketAddr> = (1..=HOSTS).map(addr).collect();
-        self.net.with(LISTENER, |agent, now| agent.join(&everybody, now));
+        self.with(LISTENER, |agent, now| agent.join(&everybody, now));
         let seconds = self.rng.random_range(1..6);
         self.pass(seconds);
     }
@@ -280,19 +365,19 @@ impl TwoClusters {
             let cluster = self.owners[&key.id()];
             assert!(!self.change_keyring(cluster, &KeyringCommand::Install(key)), "{}", self.story());
         }
-        self.net.with(LISTENER, |agent, now| agent.apply(&service("forged"), now)).expect("is valid");
+        self.with(LISTENER, |agent, now| agent.apply(&service("forged"), now).expect("is valid"));
         self.pass(20);
         for (n, m) in (1..=HOSTS).flat_map(|n| (1..=HOSTS).map(move |m| (n, m))) {
-            let agent = self.net.agent(n);
-            let is_returned = agent.member(key(m)).is_some_and(|it| it.status.is_live())
-                && Net::has_service(agent, m, "own");
+            let agent = self.agent(n);
+            let is_returned =
+                agent.member(key(m)).is_some_and(|it| it.status.is_live()) && has_service(agent, m, "own");
             assert_eq!(
                 is_returned,
                 self.hosts[&n].cluster == self.hosts[&m].cluster,
                 "n{m} at n{n}\n{}",
                 self.story()
             );
-            let is_fooled = self.has_first_leaked() && Net::has_service(agent, LISTENER, "forged");
+            let is_fooled = self.has_first_leaked() && has_service(agent, LISTENER, "forged");
             assert!(!is_fooled, "n{n} believes the listener\n{}", self.story());
         }
     }
@@ -316,37 +401,13 @@ fn unused_key_file_causes_no_outage_and_is_never_sent() {
     for n in [1, 3, 5] {
         world.start(n);
         world.pass(30);
-        assert_eq!(world.net.agent(n).awaited_keys(), [new.id()]);
-        assert!([1, 3, 5].iter().all(|m| Net::has_service(world.net.agent(n), *m, "own")));
+        assert_eq!(world.agent(n).awaited_keys(), [new.id()]);
+        assert!([1, 3, 5].iter().all(|m| has_service(world.agent(n), *m, "own")));
     }
     // Nor does a reload of the same file send it.
-    world.net.with(3, |agent, now| agent.add_file_keys(&[new], now));
+    world.with(3, |agent, now| agent.add_file_keys(&[new], now));
     world.pass(5);
-    assert!(
-        [1, 3, 5, LISTENER].iter().all(|n| world.net.agent(*n).keyring().expect("has one").ids() == [old])
-    );
-}
-
-/// The settings that replace the key `former` with `new`.
-fn wanted(new: &KeyMaterial, former: &KeyMaterial, until_unix_ms: u64) -> WantedMembership {
-    WantedMembership {
-        cluster: "shoal".to_owned(),
-        keys: vec![new.clone()],
-        former: Some(FormerSettings { cluster: None, keys: Some(vec![former.clone()]), until_unix_ms }),
-    }
-}
-
-#[test]
-fn key_that_the_former_key_file_lacks_is_reported_and_counts_as_leaked() {
-    let [stale, used, new] = [1, 2, 3].map(|byte| KeyMaterial::from_bytes([byte; 32]));
-    let mut rotated = Keyring::new(&[used.clone(), stale.clone()]).expect("has keys");
-    rotated.remove(stale.id(), identity(1, 1).name.key()).expect("is not the primary key");
-    let saved = SavedMembership { keyring: Some(rotated), ..SavedMembership::default() };
-    let decision = StartDecision::new(&saved, &wanted(&new, &stale, 5_000), 0);
-    assert_eq!(decision.notes, [StartNote::FormerKeyMismatch(used.id())]);
-    assert!(decision.keyring.as_ref().expect("has one").leaked().any(|(id, _)| id == used.id()));
-    let saved = SavedMembership { keyring: decision.keyring, ..saved };
-    assert_eq!(StartDecision::new(&saved, &wanted(&new, &used, 5_000), 0).notes, []);
+    assert!([1, 3, 5, LISTENER].iter().all(|n| world.agent(*n).keyring().expect("has one").ids() == [old]));
 }
 
 #[test]
@@ -355,73 +416,12 @@ fn host_whose_new_key_was_corrected_still_reaches_unchanged_hosts() {
     let (old, wrong) = (world.configs[0].keys[0].clone(), world.new_key(0));
     let (right, until) = (world.new_key(0), world.true_ms() + 3_600_000);
     for new in [wrong, right] {
-        world.configs[0] = wanted(&new, &old, until);
+        world.configs[0].keys = vec![new.clone()];
+        world.configs[0].former =
+            Some(FormerSettings { cluster: None, keys: Some(vec![old.clone()]), until_unix_ms: until });
         world.start(3);
         world.pass(20);
-        let is_alive = |n| world.net.agents[&addr(3)].member(key(n)).is_some_and(|it| it.status.is_live());
+        let is_alive = |n| world.agent(3).member(key(n)).is_some_and(|it| it.status.is_live());
         assert!([1, 5].into_iter().all(is_alive), "with key {}", new.id());
     }
-}
-
-#[test]
-fn replacement_can_be_called_off_only_before_its_deadline() {
-    let [old, new] = [1, 2].map(|byte| KeyMaterial::from_bytes([byte; 32]));
-    let keyring = StartDecision::new(&SavedMembership::default(), &wanted(&new, &old, 5_000), 0).keyring;
-    for (unix_ms, passed_deadline, key) in [(4_999, 0, &old), (5_000, 0, &new), (0, 5_000, &new)] {
-        let saved = SavedMembership { keyring: keyring.clone(), cluster: None, passed_deadline };
-        let back = StartDecision::new(&saved, &wanted(&old, &new, 9_000), unix_ms);
-        assert_eq!(back.keyring.expect("has one").ids(), [key.id()], "at {unix_ms}");
-    }
-}
-
-#[test]
-fn leaked_key_that_an_earlier_release_installs_again_is_removed_everywhere() {
-    let [old, new] = [1, 2].map(|byte| KeyMaterial::from_bytes([byte; 32]));
-    let mut ours =
-        Keyring::replacing(std::slice::from_ref(&old), std::slice::from_ref(&new), 5_000).expect("has one");
-    // What such a release sends after `keyring install` and `keyring use`.
-    let mut shared = ours.to_shared();
-    for entry in shared.keys.iter_mut().filter(|entry| entry.material.is_none()) {
-        (entry.material, entry.stamp.counter, entry.stamp.node) = (Some(old.clone()), 5_001, key(1));
-        (shared.primary, shared.primary_stamp) = (old.clone(), entry.stamp);
-    }
-    let mut theirs = Keyring::from_shared(&shared).expect("is valid");
-    assert!(ours.merge(&theirs) && theirs.merge(&ours));
-    assert_eq!((ours.ids(), &theirs), (vec![new.id()], &ours));
-    // The earlier release goes by the counters alone.
-    let sent = ours.to_shared();
-    assert!(
-        sent.primary_stamp.counter > 5_001
-            && sent.keys.iter().any(|it| it.material.is_none() && it.stamp.counter > 5_001)
-    );
-}
-
-#[test]
-fn absurd_generation_does_not_block_a_name() {
-    let ceiling = Generation::max_at(EPOCH_MS).0;
-    for absurd in [Generation::MAX.0, Generation::MAX.0 - 1, ceiling + 1_000_000, ceiling, ceiling - 1] {
-        let mut net = Net::of(2);
-        let pass = |net: &mut Net, seconds| {
-            for _ in 0..seconds {
-                let (now, unix_ms) = (net.now, EPOCH_MS + net.now.as_nanos() / 1_000_000);
-                // The third agent stands for one of an earlier release while its generation is absurd.
-                let is_careful = |it: &&mut Agent| it.identity().generation.0 != absurd;
-                net.agents
-                    .values_mut()
-                    .filter(is_careful)
-                    .for_each(|agent| agent.set_wall_clock(unix_ms, now));
-                net.run(SECOND);
-            }
-        };
-        pass(&mut net, 1);
-        for generation in [absurd, Generation::plausible_for_new_run(None, EPOCH_MS).0] {
-            net.start(3, generation);
-            net.with(3, |agent, now| agent.join(&[addr(1)], now));
-            pass(&mut net, 5);
-        }
-        net.with(3, |agent, now| agent.apply(&service("web"), now)).expect("is valid");
-        pass(&mut net, 20);
-        assert!(net.see_each_other() && net.all(|it| Net::has_service(it, 3, "web")), "after {absurd}");
-    }
-    assert!(Generation::plausible_for_new_run(Some(Generation::MAX), u64::MAX).0 < ceiling);
 }
