@@ -4,7 +4,7 @@
 
 Each host has an instance of `web`, and looks `web` up all the time, except while its own agent restarts. Every lookup
 must return all instances of its cluster. Each migration is called off twice, after two hosts and after all four, and is
-then carried through to its deadline. Meanwhile, `shoal doctor` must not advise copying keys.
+then carried through to its deadline. `advice.py` tests what the doctor says meanwhile.
 """
 
 from __future__ import annotations

@@ -67,7 +67,9 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     }
     // The agent keeps contacting failed members, so it can rejoin its cluster without a join address.
     let is_only_member = !facts.members.iter().any(|m| m.name != e.node && m.status != MemberStatus::Left);
-    if is_only_member && e.joins.is_empty() {
+    // Agents whose datagrams are dropped know this one, so it is not the first of a cluster.
+    let is_known = e.strangers.iter().any(|it| super::strangers::is_dropped(facts, &it.address));
+    if is_only_member && e.joins.is_empty() && !is_known {
         report.add(alone(&e.bound));
     }
     let seen = if !silent.is_empty() || !unresolved.is_empty() {

@@ -14,14 +14,21 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let routable = e.bound.parse::<SocketAddr>().is_ok_and(|addr| !addr.ip().is_loopback());
     let is_open = facts.key_report.migration.as_ref().is_some_and(|it| it.is_open);
     if !e.sealed && routable && !is_open {
+        // A new key with `former_plaintext` would open an encrypted cluster to plaintext again.
+        let others_encrypt =
+            facts.key_report.migration.is_some() || e.strangers.iter().any(|it| it.why == "unknown_key");
+        let remedy = if others_encrypt {
+            "other hosts encrypt already: if they are this host's cluster, start this agent with the cluster's key file \
+             (--key-file FILE, mode 0600), and without allow_plaintext; otherwise see docs/transitions.md"
+        } else {
+            "generate a key with `shoal keygen keys`, copy the file to all hosts with mode 0600, set key_file, \
+             former_plaintext and former_until, and restart the agents one by one (docs/transitions.md)"
+        };
         report.add(
             DoctorFinding::new("gossip_in_plain", Severity::Warning, &e.node)
                 .seen(format!("gossip at {} is not encrypted", e.bound))
                 .means("anyone on the network can read the table and forge members and services")
-                .remedy(
-                    "generate a key with `shoal keygen keys`, copy the file to all hosts with mode 0600, set key_file, \
-                     former_plaintext and former_until, and restart the agents one by one (docs/transitions.md)",
-                ),
+                .remedy(remedy),
         );
     }
     let is_migrating = judge_migration(facts, report);
@@ -92,6 +99,9 @@ fn judge_migration(facts: &Facts, report: &mut DoctorReport) -> bool {
     if is_open {
         let remedy = if migration.is_some_and(|it| it.unchanged().is_empty()) {
             "all members have changed: wait for the deadline, and then remove the former_ settings"
+        } else if migration.is_some_and(|it| it.cuts_off(facts.unix_ms)) {
+            "the deadline is so near that hosts that have not changed are cut off already: set a later former_until and \
+             restart this agent, or give those that you trust the new configuration and restart their agents"
         } else {
             "restart all agents with the new configuration before that time (docs/transitions.md); `shoal migration` lists them"
         };

@@ -48,8 +48,9 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
     let (cluster, own) = (&link.cluster, &facts.examination.cluster);
     let dropped = |why: &str| here.dropped.get(why).is_some_and(|count| *count > 0);
     let strangers = &facts.examination.strangers;
-    let has_other_name =
-        strangers.iter().find(|it| it.why == "other_cluster" && here.unanswered.contains(&it.address));
+    // A link that has worked before has no unanswered join addresses.
+    let is_asked = |address: &String| here.unanswered.is_empty() || here.unanswered.contains(address);
+    let has_other_name = strangers.iter().find(|it| it.why == "other_cluster" && is_asked(&it.address));
     let finding = DoctorFinding::new("link_down", Severity::Warning, cluster).seen(silence(facts, link));
     if dropped("unknown_key") || dropped("forged") || dropped("unsealed") {
         return finding
@@ -61,7 +62,7 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
             .means(format!("{} answers, but for another link: the names in the two configurations do not match", host.address))
             .remedy(format!(
                 "this side has cluster = {cluster:?}; the other side needs [[link]] with cluster = {own:?}, and its own \
-                 `cluster` must be {cluster:?}"
+                 `cluster` must be {cluster:?}; if it was renamed, put its new name into this [[link]] and restart the agent"
             ));
     }
     if here.unanswered.is_empty() && here.datagrams_sent == 0 {

@@ -30,7 +30,10 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     for link in e.links.iter().filter(|link| link.small.rtt_us.is_none()) {
         // Other findings name the cause of these.
         let is_shared = [&link.address, &e.advertised].iter().any(|at| facts.running_at(at).len() > 1);
-        if !is_shared && !super::strangers::is_dropped(facts, &link.address) {
+        let is_cut_off = facts.key_report.migration.as_ref().is_some_and(|migration| {
+            migration.cuts_off(facts.unix_ms) && migration.unchanged().contains(&link.node.as_str())
+        });
+        if !is_shared && !is_cut_off && !super::strangers::is_dropped(facts, &link.address) {
             report.add(unanswered(facts, link));
         }
     }

@@ -81,7 +81,7 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
             format!("compare `shoal info` (cluster, encryption) at {addr} with this host; if that host is not yours, \
                 block it (`nft add rule inet filter input ip saddr {} drop`)", ip(addr)),
         ),
-        "other_cluster" if facts.is_alone() && former.is_none() => (
+        "other_cluster" if facts.is_alone() && former.is_none() && facts.links.is_empty() => (
             "other_cluster",
             format!("that host has another cluster name than {:?}, and this agent has no other member: its own name may be \
                 the wrong one", e.cluster),
@@ -101,8 +101,9 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
         "other_cluster" => (
             "other_cluster",
             format!("the cluster of that host has another name than {:?}: this agent ignores its data", e.cluster),
-            format!("if it belongs to this cluster, set `cluster = \"{}\"` in its configuration; otherwise remove this \
-                host's address from its join list", e.cluster),
+            // Either host may be the one that has missed a rename.
+            format!("compare `cluster` in `shoal info` here and at {addr}; if both belong to one cluster, give its current \
+                name to the host that lacks it; otherwise remove this host's address from the other's join list"),
         ),
         "version" => (
             "other_protocol",
@@ -145,7 +146,7 @@ mod tests {
             ("unknown_key", "unknown_key", "the only one in the key file"),
             ("unsealed", "unsealed", "start the agent at 10.0.0.9:7946"),
             ("forged", "forged", "ip saddr 10.0.0.9 drop"),
-            ("other_cluster", "other_cluster", "cluster = \"shoal\""),
+            ("other_cluster", "other_cluster", "give its current name to the host that lacks it"),
             ("version", "other_protocol", "this one is 0.1.0"),
             ("oversize", "datagrams_too_large", "max_datagram_bytes"),
         ] {
