@@ -96,6 +96,10 @@ class Site:
             if agent in self.trusted and self.goal not in self.settings[agent.name]:
                 self.deploy(agent, settings)
 
+    def named(self, advice: str) -> Agent:
+        """The host that a piece of advice names."""
+        return next(it for it in self.trusted if re.search(rf"\b{it.name}\b", advice))
+
     def follow(self, here: Agent, finding: dict[str, Any]) -> None:
         """Does what a finding on the host `here` says."""
         advice, about = finding["do"], f"{finding['about']} {finding['do']}"
@@ -111,6 +115,7 @@ class Site:
             "compare `shoal info`|compare `cluster`": partial(self.bring_in, [here, *there], self.goal),
             "point key_file to a file with only the cluster's current key": partial(self.deploy, here, self.goal),
             "if the new name is a mistake.*otherwise set `join`": partial(self.deploy, here, self.goal),
+            "add the former_ settings": lambda: self.deploy(self.named(advice), everything),
             "run `shoal doctor` on": lambda: [self.consult(it) for it in there if it in self.trusted],
             "wait for the deadline|`shoal keyring list` shows": lambda: None,
         }
@@ -156,6 +161,18 @@ def migration(site: Site, *, kind: str, changed: int, seconds: int, asked: int) 
     site.obey(site.trusted[asked])
 
 
+def hasty(site: Site, *, asked: int) -> None:
+    """In the middle of replacing a key, the second host gets the new key without the `former_` settings."""
+    old = f"key_file = {site.new_key('old')}"
+    site.start(old)
+    site.goal, site.former = f"key_file = {site.new_key('new')}", f"former_{old}\n{until(600)}"
+    site.bring_in(site.trusted[:2], f"{site.goal}\n{site.former}")
+    site.deploy(site.trusted[1], site.goal)
+    advice = "add the former_ settings of the other changed hosts on n1"
+    poll("the doctor names the cause", lambda: advice in site.run(site.trusted[asked], "doctor", "--format", "json"))
+    site.obey(site.trusted[asked])
+
+
 def restore(site: Site, *, asked: int) -> None:
     """After a leak, the last host is restored from an older backup, key file included."""
     old, new, host = f"key_file = {site.new_key('old')}", f"key_file = {site.new_key('new')}", site.trusted[-1]
@@ -186,7 +203,9 @@ def main() -> None:
         for changed in (1, HOSTS - 1)
         for seconds in (600, -60)
         for asked in (0, HOSTS - 1)
-    ] + [partial(restore, asked=asked) for asked in (0, HOSTS - 1)]
+    ]
+    situations += [partial(restore, asked=asked) for asked in (0, HOSTS - 1)]
+    situations += [partial(hasty, asked=asked) for asked in (1, HOSTS - 1)]
 
     def run(number: int, situation: partial[None]) -> bool:
         name = f"{situation.func.__name__} {situation.keywords}"

@@ -90,6 +90,16 @@ impl MigrationProgress {
         format!("{changed} of {all} members have changed to {goal}; {time}{deadlines}")
     }
 
+    /// Whether this member has changed; `None` if it is not listed.
+    pub(super) fn has_changed(&self, node: &str) -> Option<bool> {
+        self.members.iter().find(|it| it.node == node).map(|it| it.has_changed)
+    }
+
+    /// Whether this member has `former_` settings.
+    pub(super) fn is_configured_on(&self, node: &str) -> bool {
+        self.members.iter().any(|it| it.node == node && it.until_unix_ms.is_some())
+    }
+
     /// Whether agents with this deadline no longer talk to hosts that have not changed.
     pub(super) const fn cuts_off(&self, unix_ms: u64) -> bool {
         !self.is_open || self.until_unix_ms <= unix_ms.saturating_add(MIGRATION_CUT_OFF_MS)

@@ -177,7 +177,8 @@ pub(crate) fn advice(missing: &MissingKey, primary: KeyId) -> String {
     if *removed {
         return format!(
             "{from} encrypts with key {id}, which was removed from this cluster's keyring: that host missed a rotation or \
-             was locked out; only if you trust that host, make key {primary} the only key in its key file, and restart \
+             was locked out, unless `shoal migration` shows an open migration, for which this host needs the former_ \
+             settings; otherwise, only if you trust that host, make key {primary} the only key in its key file, and restart \
              its agent"
         );
     }

@@ -4,6 +4,7 @@ use super::key_lines::key_of;
 use super::raw::RawConfig;
 use super::section::{self, ConfigSection};
 use super::{ConfigFault, Remark, read_keys};
+use crate::model::KeyMaterial;
 use crate::model::PreparedQuery;
 use crate::model::{DURATION_WANT, parse_duration, show_duration};
 use crate::node::address::{self, JoinAddress};
@@ -104,6 +105,19 @@ impl LinkConfig {
             );
             Remark::new(text, false)
         })
+    }
+
+    /// Says which links have a key of the cluster. The other cluster could then join this one.
+    pub(super) fn shared_keys(&self, own: &[KeyMaterial]) -> Vec<Remark> {
+        let shared = self.links.iter().filter(|link| link.spec.keys.iter().any(|key| own.contains(key)));
+        let text = |link: &ConfiguredLink| {
+            format!(
+                "link with {:?}: its key is also in key_file, so the other cluster can read and join this one: expected \
+                 a key of its own (`shoal keygen`)",
+                link.spec.cluster
+            )
+        };
+        shared.map(|link| Remark::new(text(link), false)).collect()
     }
 
     /// Says which clusters the prepared queries fail over to, although this host has links and none with them. A host

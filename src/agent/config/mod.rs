@@ -247,7 +247,7 @@ impl AgentConfig {
         let (tags, queries) = (tags(raw)?, queries::from_raw(raw)?);
         let remarks =
             remarks.chain(transition.as_ref().and_then(|it| it.remark(crate::node::clock::unix_millis())));
-        let remarks = remarks.chain(links.unknown_clusters(&queries, &cluster));
+        let remarks = remarks.chain(links.unknown_clusters(&queries, &cluster)).chain(links.shared_keys(&keys));
         let remarks = remarks.chain(of_dns.into_iter().flatten()).chain(location::remarks(&tags)).collect();
         let config = Self {
             args: args.clone(),

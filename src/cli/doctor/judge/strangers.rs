@@ -10,7 +10,15 @@ const RECENT_MS: u64 = 120_000;
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
     for stranger in &facts.examination.strangers {
-        if let Some((name, means, remedy)) = explain(facts, stranger) {
+        if let Some((name, mut means, mut remedy)) = explain(facts, stranger) {
+            if let Some(node) = lacks_former_settings(facts, stranger) {
+                means = format!(
+                    "a migration is open, and {node} has the new settings without the former_ settings, so it cannot talk to hosts that have not changed"
+                );
+                remedy = format!(
+                    "add the former_ settings of the other changed hosts on {node}, and restart its agent"
+                );
+            }
             // Port scanners send malformed datagrams all the time.
             let severity = if stranger.ago_ms < RECENT_MS && name != "malformed" {
                 Severity::Warning
@@ -36,6 +44,22 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         }
     }
     report.pass_since(before, "strangers", "no datagrams dropped because of another key, cluster or version");
+}
+
+/// The host to correct if this one and the sender are members on different sides of an open migration. They would
+/// understand each other if the one that has changed still accepted the former name and keys.
+fn lacks_former_settings<'a>(facts: &'a Facts, stranger: &StrangerFacts) -> Option<&'a str> {
+    let migration = facts.key_report.migration.as_ref().filter(|it| !it.cuts_off(facts.unix_ms))?;
+    let is_envelope =
+        matches!(stranger.why.as_str(), "unknown_key" | "unsealed" | "other_cluster" | "forged");
+    let sender = facts.members.iter().find(|it| is_envelope && it.address == stranger.address)?;
+    let own = &facts.examination.node;
+    let changed = match (migration.has_changed(own)?, migration.has_changed(&sender.name)?) {
+        (true, false) => own,
+        (false, true) => &sender.name,
+        _ => return None,
+    };
+    (!migration.is_configured_on(changed)).then_some(changed)
 }
 
 /// Whether an agent runs at this address, and a finding says why its datagrams are dropped.
