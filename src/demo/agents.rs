@@ -19,6 +19,8 @@ use tokio::task::JoinSet;
 
 /// Maximum wait for a killed agent to end. After that it is abandoned.
 const END_MAX: Duration = Duration::from_millis(500);
+/// How long a restarting agent is away.
+const DOWNTIME: Duration = Duration::from_millis(300);
 
 /// What all hosts share.
 #[derive(Debug, Clone)]
@@ -87,24 +89,30 @@ impl Machine {
         self.gossip
     }
 
-    /// Starts what is not running: the agent, which joins through `join`, and the services.
-    pub(super) async fn start<F>(&mut self, site: &Site<F>, join: &[SocketAddr]) -> Result<(), String>
+    /// Starts the agent if it is not running. It joins through `join`.
+    pub(super) async fn start_agent<F>(&mut self, site: &Site<F>, join: &[SocketAddr]) -> Result<(), String>
     where
         F: Fn(ApiParts) -> Api + Clone + Send + 'static,
     {
-        let fault = |what: &str, error: &dyn std::fmt::Display| format!("{}: {what}: {error}", self.host);
         if self.agent.is_none() {
             let process = match self.launch(site, join, self.http).await {
                 // Another process may have taken its TCP port.
                 Err(_) if self.http.is_some() => self.launch(site, join, None).await,
                 launched => launched,
             };
-            let process = process.map_err(|e| fault("cannot start the agent", &e))?;
+            let process = process.map_err(|e| format!("{}: cannot start the agent: {e}", self.host))?;
             self.gossip = Some(process.running.gossip_addr());
             self.http = process.running.http();
             site.network.set_address(self.host.index(), process.running.gossip_addr());
+            site.network.set_killed(self.host.index(), false);
             self.agent = Some(process);
         }
+        Ok(())
+    }
+
+    /// Starts the services that are not running.
+    pub(super) async fn start_services(&mut self) -> Result<(), String> {
+        let fault = |what: &str, error: &dyn std::fmt::Display| format!("{}: {what}: {error}", self.host);
         for instance in self.host.instances() {
             if self.services.contains_key(&instance) {
                 continue;
@@ -180,11 +188,21 @@ impl Machine {
     /// Ends everything on this host, like `kill -9` of all its processes.
     pub(super) async fn kill(&mut self, network: &Network) {
         self.services.clear();
+        network.set_killed(self.host.index(), true);
         network.set_paused(self.host.index(), false);
         if let Some(mut process) = self.agent.take() {
             process.running.abort();
             tokio::time::timeout(END_MAX, process.running.wait()).await.ok();
         }
+    }
+
+    /// Ends the agent as `shoal stop` does, and waits for as long as an upgrade takes. The services keep running.
+    pub(super) async fn stop_for_restart(&mut self) {
+        if let Some(mut process) = self.agent.take() {
+            process.running.stop_for_restart();
+            process.running.wait().await;
+        }
+        tokio::time::sleep(DOWNTIME).await;
     }
 
     /// Pauses the agent until it is resumed.

@@ -4,13 +4,13 @@
 #[derive(Debug, Clone, Default, clap::Args)]
 #[command(
     after_help = "Runs a small shop of seven services on five agents in this process, using real loopback\n\
-    sockets and a temporary directory. Simulated shoppers send ten requests a second, and look up\n\
+    sockets and a temporary directory. Simulated shoppers send 50 requests a second, and look up\n\
     an instance before each request. Break something, and see how long it takes every agent to\n\
     notice and how many requests fail.\n\n\
     The lan profile is also the default for `shoal agent`, so the timings are typical of hosts in\n\
     one data centre. The fast profile (for hosts that never pause for a second) and the local\n\
     profile (for agents on one machine) detect failures in about half the time.\n\n\
-    Give --script any of these steps, separated by semicolons: kill HOST, pause HOST, unplug HOST,\n\
+    Give --script any of these steps, separated by semicolons: kill HOST, pause HOST, restart HOST, unplug HOST,\n\
     partition HOST,HOST, drain HOST|INSTANCE, undrain HOST|INSTANCE, crash INSTANCE, heal [HOST],\n\
     wait DURATION, and settle, which waits until every agent has seen the changes. The hosts are n1\n\
     to n5, and the instances are listed on screen.\n\n\

@@ -8,7 +8,7 @@ mod episode;
 #[cfg(test)]
 mod tests;
 
-use super::sales::Sales;
+use super::sales::{SaleRequest, Sales};
 use super::script::Act;
 use super::shop::{DemoHost, DemoInstance, HOSTS, listed};
 use super::truth::{DemoAgentState, ObservedState, Opinions, Thing, Truth};
@@ -22,8 +22,8 @@ use std::time::Duration;
 const LINES_MAX: usize = 500;
 /// Maximum number of actions whose effects are tracked at a time; the oldest is dropped.
 const EPISODES_MAX: usize = 16;
-/// Time after an agreement of all agents in which pending requests of the shoppers end.
-pub(super) const QUIET: Duration = Duration::from_millis(700);
+/// Time after an agreement of all agents in which every instance gets a request, and a request to a dead host ends.
+pub(super) const QUIET: Duration = Duration::from_millis(900);
 /// If the agents do not agree within this time, the differences are reported.
 const LONG: Duration = Duration::from_secs(10);
 const DELAYED_RETURN: &str = "a host that failed repeatedly while its process was running is shown as failed for five seconds after it returns";
@@ -70,6 +70,8 @@ pub(super) struct DemoModel {
     pub(super) sales: Sales,
     /// The host whose agent the shoppers query.
     pub(super) shoppers_at: DemoHost,
+    /// Whether the standby served the last request to its service.
+    is_standby_in_use: bool,
     lines: VecDeque<StoryLine>,
     /// Number of lines written so far, including dropped ones.
     written: usize,
@@ -90,6 +92,7 @@ impl DemoModel {
             episodes: vec![first],
             sales: Sales::default(),
             shoppers_at: DemoHost::all().next().expect("there are hosts"),
+            is_standby_in_use: false,
             lines: VecDeque::new(),
             written: 0,
             unsettled: false,
@@ -145,13 +148,21 @@ impl DemoModel {
     /// Applies an action and begins to track its effects. Fails if the action is impossible in the current
     /// state.
     pub(super) fn act(&mut self, act: &Act, now: Duration) -> Result<(), String> {
-        let before = self.expected.clone();
+        let mut before = self.expected.clone();
         let mut truth = self.truth.clone();
         truth.apply(act)?;
         self.truth = truth;
         self.expected = self.truth.expected();
         // A killed agent has no opinions any more.
         self.views.retain(|(observer, _), _| self.truth.agent(*observer) != DemoAgentState::Killed);
+        for episode in &mut self.episodes {
+            episode.end_if_overtaken(&before, &self.expected, now);
+        }
+        // The next process has to learn everything again.
+        if let Act::Restart(host) = act {
+            self.views.retain(|(observer, _), _| observer != host);
+            before.retain(|(observer, thing), _| observer != host && *thing != Thing::Host(*host));
+        }
         self.say(now, Tone::Act, describe(act));
         if self.episodes.len() >= EPISODES_MAX {
             self.episodes.remove(0);
@@ -178,6 +189,21 @@ impl DemoModel {
         self.tick(now);
     }
 
+    /// Counts a request, and reports when the standby takes over or hands back.
+    pub(super) fn take_request(&mut self, request: SaleRequest, now: Duration) {
+        self.sales.take(request);
+        let Some(served) = request.instance.filter(|_| request.outcome.is_ok()) else { return };
+        let standby = DemoInstance::all().find(|it| it.is_standby() && it.service() == served.service());
+        // At the start, the standby may be known before the primary.
+        let is_opening = self.episodes.first().is_some_and(Episode::is_start);
+        if standby.is_none() || is_opening || served.is_standby() == self.is_standby_in_use {
+            return;
+        }
+        self.is_standby_in_use = served.is_standby();
+        let role = if served.is_standby() { "the standby, takes over" } else { "the primary, serves again" };
+        self.say(now, Tone::News, format!("{served}, {role}"));
+    }
+
     fn member(&mut self, observer: DemoHost, host: DemoHost, status: MemberStatus, now: Duration) {
         if self.truth.agent(observer) == DemoAgentState::Killed {
             return;
@@ -198,7 +224,7 @@ impl DemoModel {
         let returning = self.episodes.iter().any(Episode::is_return);
         let known = before.is_some() && self.truth.agent(observer) == DemoAgentState::Running && !returning;
         let is_expected = self.expected.get(&pair) == Some(&ObservedState::Member(status));
-        if known && !is_expected {
+        if known && !is_expected && self.truth.are_connected(observer, host) {
             let what = match status {
                 MemberStatus::Suspect => format!("{observer} suspects {host}"),
                 MemberStatus::Failed => format!("{observer} marks {host} as failed"),
@@ -221,7 +247,7 @@ impl DemoModel {
                 let missing = disagreements(&self.expected, &self.views);
                 let text = format!("not all agents agree yet: {}", listed(missing.iter().take(3)));
                 lines.push((Tone::Remark, text));
-                if episode.is_return() {
+                if episode.is_heal() {
                     lines.push((Tone::Remark, DELAYED_RETURN.to_owned()));
                 }
             }
@@ -284,6 +310,11 @@ fn describe(act: &Act) -> String {
         ),
         Act::Pause(host) => {
             format!("PAUSE {host}: paused its agent, like SIGSTOP; {} keep running", listed(host.instances()))
+        }
+        Act::Restart(host) => {
+            format!(
+                "RESTART {host}: stopped and started its agent, as in an upgrade; its services keep running"
+            )
         }
         Act::Unplug(host) => {
             format!("UNPLUG {host}: it sends and receives nothing, like a host with a pulled network cable")

@@ -1,8 +1,8 @@
 //! Watches the catalog through one agent, like any user, and reports what that agent believes.
 
 use super::board::DemoEvent;
-use super::shop::{DemoHost, DemoInstance};
-use crate::client::{Change, ChangeKind, Check, Client, Health, WatchEvent};
+use super::shop::{DemoHost, DemoInstance, SERVICES};
+use crate::client::{Change, ChangeKind, Client, Health, Instance, Query, WatchEvent};
 use crate::model::MemberStatus;
 use serde_json::Value;
 use std::collections::BTreeMap;
@@ -44,10 +44,12 @@ async fn follow(observer: DemoHost, agent: &Client, news: &mpsc::Sender<Dated>) 
                 Err(_) => break,
             }
         }
-        if look_again && let Ok(checks) = agent.checks().await {
-            news.send((Instant::now(), DemoEvent::Instances { observer, health: healths(&checks) }))
-                .await
-                .ok()?;
+        if look_again {
+            let mut instances = Vec::new();
+            for service in SERVICES {
+                instances.extend(agent.health(service, &Query::default()).await.ok()?);
+            }
+            news.send((Instant::now(), DemoEvent::Instances { observer, health: healths(&instances) })).await.ok()?;
         }
     }
 }
@@ -77,42 +79,16 @@ fn members(event: &WatchEvent) -> Vec<(DemoHost, MemberStatus)> {
     }
 }
 
-/// The health of every instance that has a check: the worst of its own and its host's.
-fn healths(checks: &[Check]) -> BTreeMap<DemoInstance, Health> {
-    let of_host = |host: DemoHost| {
-        Health::of(checks.iter().filter(|check| check.service_id.is_empty() && check.node == host.name()))
-    };
-    let of = |instance: DemoInstance| {
-        let own = |check: &&Check| check.service_id == instance.id() && check.node == instance.host().name();
-        let own: Vec<&Check> = checks.iter().filter(own).collect();
-        (!own.is_empty()).then(|| (instance, Health::of(own).max(of_host(instance.host()))))
-    };
-    DemoInstance::all().filter_map(of).collect()
+/// The health that lookups give each instance. A last resort is returned only for lack of anything that works.
+fn healths(instances: &[Instance]) -> BTreeMap<DemoInstance, Health> {
+    let health = |it: &Instance| if it.is_last_resort() { Health::Critical } else { it.health() };
+    instances.iter().filter_map(|it| Some((DemoInstance::named(&it.service.id)?, health(it)))).collect()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use serde_json::json;
-
-    #[test]
-    fn instance_health_includes_the_checks_of_its_host() {
-        let check = |node: &str, id: &str, service: &str, status: &str| -> Check {
-            let check = json!({"Node": node, "CheckID": id, "ServiceID": service, "Status": status});
-            serde_json::from_value(check).expect("a check")
-        };
-        let seen = healths(&[
-            check("n1", "serfHealth", "", "passing"),
-            check("n1", "service:cart-1", "cart-1", "passing"),
-            check("n5", "serfHealth", "", "critical"),
-            check("n5", "service:cart-2", "cart-2", "passing"),
-        ]);
-        let cart = |id: &str| DemoInstance::named(id).expect("is there");
-        assert_eq!(
-            seen,
-            BTreeMap::from([(cart("cart-1"), Health::Passing), (cart("cart-2"), Health::Critical)])
-        );
-    }
 
     #[test]
     fn reads_members_from_snapshots_and_changes() {

@@ -14,7 +14,7 @@ pub(super) const LATELY: Duration = Duration::from_secs(5);
 /// One request and its outcome.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct SaleRequest {
-    /// When it ended, as time since the start.
+    /// When it was sent, as time since the start.
     pub(super) at: Duration,
     /// Index in [`SERVICES`].
     pub(super) service: usize,
@@ -96,9 +96,13 @@ impl Sales {
     }
 
     pub(super) fn since(&self, moment: Duration) -> Since {
+        self.between(moment, Duration::MAX)
+    }
+
+    pub(super) fn between(&self, moment: Duration, end: Duration) -> Since {
         let mut since = Since::default();
         let mut faults: BTreeMap<SaleError, usize> = BTreeMap::new();
-        for request in self.recent.iter().filter(|r| r.at >= moment) {
+        for request in self.recent.iter().filter(|r| (moment..end).contains(&r.at)) {
             since.requests += 1;
             if let Err(fault) = request.outcome {
                 since.failed += 1;
@@ -118,7 +122,7 @@ impl Sales {
     /// failed ones.
     pub(super) fn lately(&self, service: usize, now: Duration) -> (BTreeMap<DemoInstance, usize>, usize) {
         let (mut answered, mut failed) = (BTreeMap::new(), 0);
-        for request in self.recent.iter().rev().take_while(|r| r.at + LATELY >= now) {
+        for request in self.recent.iter().filter(|r| r.at + LATELY >= now) {
             match (request.service == service, request.outcome, request.instance) {
                 (true, Ok(()), Some(instance)) => *answered.entry(instance).or_default() += 1,
                 (true, Err(_), _) => failed += 1,

@@ -10,7 +10,7 @@ const STEPS_MAX: usize = 1_000;
 /// Maximum length of a single wait.
 const WAIT_MAX: Duration = Duration::from_secs(3_600);
 
-const EXPECTED: &str = "kill HOST, pause HOST, unplug HOST, partition HOST,HOST, drain HOST|INSTANCE, \
+const EXPECTED: &str = "kill HOST, pause HOST, restart HOST, unplug HOST, partition HOST,HOST, drain HOST|INSTANCE, \
     undrain HOST|INSTANCE, crash INSTANCE, heal [HOST], wait DURATION or settle";
 
 /// What is put into maintenance.
@@ -50,6 +50,8 @@ pub(super) enum Act {
     Kill(DemoHost),
     /// Pauses the agent, like SIGSTOP. The services keep running.
     Pause(DemoHost),
+    /// Restarts the agent as in an upgrade. The services keep running.
+    Restart(DemoHost),
     /// Cuts the host off from all others.
     Unplug(DemoHost),
     /// Splits the network: these hosts can reach only each other, and so can the others.
@@ -70,6 +72,7 @@ impl fmt::Display for Act {
         match self {
             Self::Kill(host) => write!(f, "kill {host}"),
             Self::Pause(host) => write!(f, "pause {host}"),
+            Self::Restart(host) => write!(f, "restart {host}"),
             Self::Unplug(host) => write!(f, "unplug {host}"),
             Self::Partition(hosts) => write!(f, "cut off {}", listed(hosts)),
             Self::Drain(target) => write!(f, "drain {target}"),
@@ -93,8 +96,9 @@ pub(super) enum ScriptStep {
 /// The script that runs without a terminal. One instance of each service always stays reachable, so requests
 /// fail only until a failure is known. No host fails twice while its process is alive, because the agents
 /// would delay its second return.
-pub(super) const STORY: &str = "settle; wait 2s; drain n2; settle; undrain n2; settle; crash payment-1; settle; heal; \
-    settle; partition n4,n5; settle; heal; settle; kill n3; settle; heal n3; settle";
+pub(super) const STORY: &str = "settle; wait 2s; drain n2; settle; undrain n2; settle; restart n1; settle; \
+    crash payment-1; settle; heal; settle; unplug n2; settle; heal; settle; partition n4,n5; settle; heal; settle; \
+    kill n3; settle; heal n3; settle";
 
 /// Parses steps that are separated by `;` or line ends.
 pub(super) fn parse(text: &str) -> Result<Vec<ScriptStep>, String> {
@@ -102,13 +106,27 @@ pub(super) fn parse(text: &str) -> Result<Vec<ScriptStep>, String> {
     let steps: Vec<ScriptStep> = (1..)
         .zip(words)
         .map(|(number, step)| {
-            parse_step(step).ok_or_else(|| format!("step {number}, {step:?}: expected {EXPECTED}"))
+            parse_step(step).ok_or_else(|| format!("step {number}, {step:?}: expected {}", wanted(step)))
         })
         .collect::<Result<_, _>>()?;
     match steps.len() {
         0 => Err(format!("no step: expected {EXPECTED}, separated by semicolons")),
         1..=STEPS_MAX => Ok(steps),
         n => Err(format!("{n} steps: expected at most {STEPS_MAX}")),
+    }
+}
+
+/// What an invalid step has to look like, given its first word.
+fn wanted(step: &str) -> String {
+    let hosts = "a host from n1 to n5";
+    let instances = || DemoInstance::all().map(DemoInstance::id).collect::<Vec<_>>().join(", ");
+    match step.split_whitespace().next().unwrap_or_default() {
+        verb @ ("kill" | "pause" | "restart" | "unplug" | "heal") => format!("{verb} and {hosts}"),
+        "partition" => "partition and one to four hosts from n1 to n5, such as partition n4,n5".to_owned(),
+        verb @ ("drain" | "undrain") => format!("{verb} and {hosts}, or one of {}", instances()),
+        "crash" => format!("crash and one of {}", instances()),
+        "wait" => "wait and a duration of at most 1h, such as wait 5s".to_owned(),
+        _ => format!("{EXPECTED}, separated by semicolons"),
     }
 }
 
@@ -122,12 +140,13 @@ fn parse_step(step: &str) -> Option<ScriptStep> {
     Some(ScriptStep::Act(match (verb, what) {
         ("kill", _) => Act::Kill(host()?),
         ("pause", _) => Act::Pause(host()?),
+        ("restart", _) => Act::Restart(host()?),
         ("unplug", _) => Act::Unplug(host()?),
         ("partition", Some(hosts)) => Act::Partition(side(hosts)?),
         ("drain", Some(target)) => Act::Drain(MaintenanceTarget::named(target)?),
         ("undrain", Some(target)) => Act::Undrain(MaintenanceTarget::named(target)?),
         ("crash", Some(id)) => Act::Crash(DemoInstance::named(id)?),
-        ("heal" | "restart", Some(name)) => Act::Heal(Some(DemoHost::named(name)?)),
+        ("heal", Some(name)) => Act::Heal(Some(DemoHost::named(name)?)),
         ("heal", None) => Act::Heal(None),
         ("wait", Some(time)) => {
             return parse_duration(time).filter(|time| *time <= WAIT_MAX).map(ScriptStep::Wait);
@@ -176,10 +195,10 @@ mod tests {
     fn invalid_step_error_names_the_accepted_steps() {
         for (text, said) in [
             ("kill n3; kil n4", "step 2, \"kil n4\": expected kill HOST"),
-            ("kill n9", "step 1, \"kill n9\""),
+            ("kill n9", "step 1, \"kill n9\": expected kill and a host from n1 to n5"),
             ("kill", "step 1"),
             ("wait long", "step 1"),
-            ("wait 2h", "step 1"),
+            ("wait 2h", "at most 1h"),
             ("crash n1", "step 1"),
             ("partition n1,n2,n3,n4,n5", "step 1"),
             ("heal n1 n2", "step 1"),

@@ -62,6 +62,7 @@ pub(super) fn registration(instance: DemoInstance, port: u16) -> Service {
         // As `shoal containers` registers a container.
         .meta("container", instance.id())
         .meta("image", format!("shop/{}:1.0", instance.service()));
+    let service = if instance.is_standby() { service.priority(1) } else { service };
     if instance.sends_heartbeats() {
         return service.ttl(HEARTBEAT_TTL);
     }

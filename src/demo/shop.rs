@@ -102,6 +102,11 @@ impl DemoInstance {
         DemoHost(INSTANCES[self.0 as usize].2)
     }
 
+    /// Whether it gets requests only while the other instance of its service is unusable.
+    pub(super) fn is_standby(self) -> bool {
+        self.id() == "payment-2"
+    }
+
     /// Whether it reports by heartbeats. The others have an HTTP check.
     pub(super) fn sends_heartbeats(self) -> bool {
         self.service() == "shipping"

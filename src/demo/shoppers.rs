@@ -18,14 +18,14 @@ use tokio::sync::mpsc;
 use tokio::task::JoinSet;
 use tokio::time::{Instant, MissedTickBehavior, interval, sleep, timeout};
 
-/// Interval between two requests.
-pub(super) const EVERY: Duration = Duration::from_millis(100);
-/// Timeout for an agent. It answers from memory, so one that takes this long is paused.
-const AGENT_PATIENCE: Duration = Duration::from_secs(1);
-/// Timeout for a service.
+/// Interval between two requests. Each instance then gets one about every quarter of a second.
+const EVERY: Duration = Duration::from_millis(20);
+/// How long shoppers wait for an agent that is killed or paused, and for a host that is cut off.
 const PATIENCE: Duration = Duration::from_millis(500);
+/// How long they wait for everything else. A busy machine must not look like a fault of the shop.
+const BUSY_MAX: Duration = Duration::from_secs(5);
 /// Maximum number of pending requests.
-const PENDING_MAX: usize = 64;
+const PENDING_MAX: usize = 256;
 
 /// All shoppers.
 #[derive(Debug)]
@@ -63,17 +63,41 @@ impl Shoppers {
         let (service, turn) = (number % SERVICES.len(), number / SERVICES.len());
         let at = home.load(Ordering::Relaxed) % HOSTS;
         let from = DemoHost::all().nth(at).expect("the index is below the number of hosts");
-        let (instance, outcome) =
-            match timeout(AGENT_PATIENCE, self.agents[at].resolve(SERVICES[service])).await {
-                Ok(Ok(found)) => self.visit(from, &found, turn).await,
-                Ok(Err(_)) | Err(_) => {
-                    self.move_on(from, home).await;
-                    (None, Err(SaleError::AgentSilent(from)))
-                }
-            };
+        let sent = Instant::now();
+        let (instance, outcome) = match self.look_up(from, SERVICES[service]).await {
+            Some(found) => self.visit(from, &found, turn).await,
+            None => {
+                self.move_on(from, home).await;
+                (None, Err(SaleError::AgentSilent(from)))
+            }
+        };
         let request = SaleRequest { at: Duration::ZERO, service, instance, outcome };
         // This fails once the demonstration is over.
-        self.requests.send((Instant::now(), request)).await.ok();
+        self.requests.send((sent, request)).await.ok();
+    }
+
+    /// Asks a host's agent. A lookup waits for one that restarts, as it does on a host where systemd holds the socket.
+    async fn look_up(&self, host: DemoHost, service: &str) -> Option<Vec<Endpoint>> {
+        let is_down = async {
+            sleep(PATIENCE).await;
+            while self.network.is_reachable(host.index(), host.index())
+                && !self.network.is_paused(host.index())
+            {
+                sleep(EVERY).await;
+            }
+        };
+        let found = async {
+            loop {
+                match self.agents[host.index()].resolve(service).await {
+                    Ok(found) => return found,
+                    Err(_) => sleep(EVERY).await,
+                }
+            }
+        };
+        tokio::select! {
+            found = timeout(BUSY_MAX, found) => found.ok(),
+            () = is_down => None,
+        }
     }
 
     /// Switches to the next host's agent, once for each agent that does not answer.
@@ -100,7 +124,7 @@ impl Shoppers {
             sleep(PATIENCE).await;
             return (instance, Err(SaleError::Unanswered));
         }
-        let outcome = match timeout(PATIENCE, get(endpoint)).await {
+        let outcome = match timeout(BUSY_MAX, get(endpoint)).await {
             Ok(Some(())) => Ok(()),
             Ok(None) => Err(SaleError::Refused),
             Err(_) => Err(SaleError::Unanswered),

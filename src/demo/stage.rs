@@ -73,8 +73,8 @@ where
     /// Opens the shop: starts agents, services and shoppers.
     pub(super) async fn open(&mut self) -> Result<(), String> {
         for n in 0..self.machines.len() {
-            let join = self.others(n);
-            self.machines[n].start(&self.site, &join).await?;
+            self.start_agent(n).await?;
+            self.machines[n].start_services().await?;
         }
         let shoppers = Shoppers {
             agents: self.machines.iter().map(|machine| machine.client().clone()).collect(),
@@ -86,10 +86,11 @@ where
         Ok(())
     }
 
-    /// The gossip addresses of the other agents that were ever started.
-    fn others(&self, but: usize) -> Vec<SocketAddr> {
-        let others = self.machines.iter().enumerate().filter(|(n, _)| *n != but);
-        others.filter_map(|(_, machine)| machine.gossip()).collect()
+    /// Starts a host's agent, which joins all others that were ever started.
+    async fn start_agent(&mut self, host: usize) -> Result<(), String> {
+        let others = self.machines.iter().enumerate().filter(|(n, _)| *n != host);
+        let join: Vec<SocketAddr> = others.filter_map(|(_, machine)| machine.gossip()).collect();
+        self.machines[host].start_agent(&self.site, &join).await
     }
 
     pub(super) const fn profile(&self) -> &'static str {
@@ -118,7 +119,7 @@ where
             biased;
             Some((at, news)) = self.news.recv() => self.board.take(news, since(at)),
             Some((at, request)) = self.requests.recv() => {
-                self.board.sales.take(SaleRequest { at: since(at), ..request });
+                self.board.take_request(SaleRequest { at: since(at), ..request }, self.began.elapsed());
             }
             () = tokio::time::sleep_until(deadline) => {}
         }
@@ -129,6 +130,11 @@ where
     pub(super) async fn act(&mut self, act: &Act) -> bool {
         let now = self.now();
         let before = self.board.truth().clone();
+        // A host that is down restarts with everything on it.
+        let act = &match act {
+            Act::Restart(host) if before.is_broken(*host) => Act::Heal(Some(*host)),
+            act => act.clone(),
+        };
         let done = match self.board.act(act, now) {
             Ok(()) => self.perform(act, &before).await,
             Err(why) => Err(format!("{act}: {why}")),
@@ -144,6 +150,10 @@ where
         match act {
             Act::Kill(host) => self.machines[host.index()].kill(&network).await,
             Act::Pause(host) => self.machines[host.index()].pause(&network),
+            Act::Restart(host) => {
+                self.machines[host.index()].stop_for_restart().await;
+                self.start_agent(host.index()).await?;
+            }
             Act::Unplug(_) | Act::Partition(_) => {
                 network.cut(self.board.truth().sides().map(usize::from).to_vec())
             }
@@ -156,8 +166,8 @@ where
                     if before.agent(healed) == DemoAgentState::Paused {
                         self.machines[healed.index()].resume(&network);
                     }
-                    let join = self.others(healed.index());
-                    self.machines[healed.index()].start(&self.site, &join).await?;
+                    self.start_agent(healed.index()).await?;
+                    self.machines[healed.index()].start_services().await?;
                 }
             }
         }

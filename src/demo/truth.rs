@@ -93,6 +93,12 @@ impl Truth {
         DemoHost::all().any(|other| !self.are_connected(host, other))
     }
 
+    /// Whether there is something to repair on a host.
+    pub(super) fn is_broken(&self, host: DemoHost) -> bool {
+        let has_crashed = host.instances().any(|instance| self.is_crashed(instance));
+        self.agent(host) != DemoAgentState::Running || has_crashed || self.is_cut(host)
+    }
+
     /// Whether nothing is broken. Something may be in maintenance.
     pub(super) fn is_whole(&self) -> bool {
         self.agents.iter().all(|agent| *agent == DemoAgentState::Running)
@@ -111,6 +117,7 @@ impl Truth {
                 self.refuse_unless(self.agent(*host) == DemoAgentState::Running, *host)?;
                 self.agents[host.index()] = DemoAgentState::Paused;
             }
+            Act::Restart(host) => self.refuse_unless(self.agent(*host) == DemoAgentState::Running, *host)?,
             Act::Unplug(host) => {
                 let alone = DemoHost::all().all(|o| o == *host || !self.are_connected(o, *host));
                 if alone {
@@ -151,8 +158,7 @@ impl Truth {
                 self.crashed.clear();
             }
             Act::Heal(Some(host)) => {
-                let crashed = host.instances().any(|i| self.crashed.contains(&i));
-                if self.agent(*host) == DemoAgentState::Running && !crashed && !self.is_cut(*host) {
+                if !self.is_broken(*host) {
                     return Err(format!("nothing is broken on {host}"));
                 }
                 self.agents[host.index()] = DemoAgentState::Running;
@@ -184,25 +190,34 @@ impl Truth {
     pub(super) fn expected(&self) -> Opinions {
         let mut opinions = Opinions::new();
         for observer in self.running() {
-            for host in DemoHost::all() {
-                let alive = self.agent(host) == DemoAgentState::Running && self.are_connected(observer, host);
+            // An agent that hears nobody suspects its own network first, and takes half a minute to blame the others.
+            let is_isolated = self.running().all(|it| it == observer || !self.are_connected(observer, it));
+            for host in DemoHost::all().filter(|host| !is_isolated || self.are_connected(observer, *host)) {
+                let is_reached = self.are_connected(observer, host);
+                let alive = is_reached && self.agent(host) == DemoAgentState::Running;
                 let status = if alive { MemberStatus::Alive } else { MemberStatus::Failed };
                 opinions.insert((observer, Thing::Host(host)), ObservedState::Member(status));
-                for instance in host.instances() {
-                    let drained = self.is_drained(MaintenanceTarget::Host(host))
-                        || self.is_drained(MaintenanceTarget::Instance(instance));
-                    let state = match () {
-                        // Changes on an unreachable host cannot be known.
-                        () if !alive => ObservedState::Unusable,
-                        () if drained => ObservedState::Instance(Health::Maintenance),
-                        () if self.crashed.contains(&instance) => ObservedState::Instance(Health::Critical),
-                        () => ObservedState::Instance(Health::Passing),
-                    };
-                    opinions.insert((observer, Thing::Instance(instance)), state);
-                }
+                let states = host.instances().filter_map(|it| Some((it, self.expected_of(it, is_reached)?)));
+                opinions.extend(states.map(|(instance, state)| ((observer, Thing::Instance(instance)), state)));
             }
         }
         opinions
+    }
+
+    /// What an agent should believe of an instance. `None` if that depends on when others last checked its port.
+    fn expected_of(&self, instance: DemoInstance, is_reached: bool) -> Option<ObservedState> {
+        let agent = self.agent(instance.host());
+        let is_drained = self.is_drained(MaintenanceTarget::Host(instance.host()))
+            || self.is_drained(MaintenanceTarget::Instance(instance));
+        match agent {
+            DemoAgentState::Killed => Some(ObservedState::Unusable),
+            _ if !is_reached => Some(ObservedState::Unusable),
+            DemoAgentState::Paused if is_drained => Some(ObservedState::Unusable),
+            DemoAgentState::Paused if self.is_crashed(instance) => None,
+            _ if is_drained => Some(ObservedState::Instance(Health::Maintenance)),
+            _ if self.is_crashed(instance) => Some(ObservedState::Instance(Health::Critical)),
+            DemoAgentState::Running | DemoAgentState::Paused => Some(ObservedState::Instance(Health::Passing)),
+        }
     }
 
     /// The hosts on each side of the partition, if there is one.
@@ -268,7 +283,7 @@ mod tests {
         assert_eq!((opinion(&truth, "n1", "n4"), opinion(&truth, "n4", "n1")), (FAILED, FAILED));
         assert_eq!((opinion(&truth, "n1", "n2"), opinion(&truth, "n4", "n5")), (ALIVE, ALIVE));
         truth.apply(&Act::Unplug(host("n4"))).expect("makes sense");
-        assert_eq!(opinion(&truth, "n4", "n5"), FAILED);
+        assert_eq!((opinion(&truth, "n5", "n4"), opinion(&truth, "n1", "n4")), (None, FAILED));
         // It returns to the side that most hosts are on.
         truth.apply(&Act::Heal(Some(host("n4")))).expect("makes sense");
         assert_eq!((opinion(&truth, "n4", "n1"), opinion(&truth, "n4", "n5")), (ALIVE, FAILED));

@@ -12,6 +12,12 @@ pub trait Interference: Debug + Send + Sync {
     /// network.
     fn lets_out(&self, to: SocketAddr, bytes: usize) -> bool;
 
+    /// Whether a TCP connection reaches the host of the member that gossips at `member`. Agents connect there to check
+    /// the ports of a member that does not respond. If not, the connection waits, as in a network.
+    fn lets_connect(&self, _member: SocketAddr) -> bool {
+        true
+    }
+
     /// Called whenever the driver loop wakes up, before it reads the clock. The agent is paused until this
     /// returns.
     fn stand_still(&self) {}

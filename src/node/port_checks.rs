@@ -11,6 +11,8 @@ use tokio::time::{Instant, timeout};
 
 /// How long a port has to accept. It leaves time for one repetition of the first packet.
 const CONNECT_MAX: Duration = Duration::from_millis(2_500);
+/// When a kernel repeats the first packet of a connection.
+const RETRANSMIT_AFTER: Duration = Duration::from_secs(1);
 /// Connections that are opened at one time.
 const AT_ONCE_MAX: usize = 64;
 /// Open ports that are found within this time are reported together.
@@ -25,8 +27,13 @@ pub(super) struct PortsFound {
     pub(super) is_last: bool,
 }
 
-/// Connects to all ports and closes each connection at once. Reports open ports as they are found.
-pub(super) async fn run<T: From<PortsFound>>(check: PortCheck, reports: mpsc::Sender<T>) {
+/// Connects to all ports and closes each connection at once. Reports open ports as they are found. `is_reachable` is false
+/// while an [`Interference`](super::Interference) cuts the way to the node.
+pub(super) async fn run<T: From<PortsFound>>(
+    check: PortCheck,
+    is_reachable: impl Fn() -> bool + Clone + Send + 'static,
+    reports: mpsc::Sender<T>,
+) {
     let PortCheck { node, number, addr, ports } = check;
     let mut waiting = ports.into_iter();
     let mut running = JoinSet::new();
@@ -36,7 +43,7 @@ pub(super) async fn run<T: From<PortsFound>>(check: PortCheck, reports: mpsc::Se
         while running.len() < AT_ONCE_MAX
             && let Some(port) = waiting.next()
         {
-            running.spawn(accepts(SocketAddr::new(addr, port)));
+            running.spawn(accepts(SocketAddr::new(addr, port), is_reachable.clone()));
         }
         let at = report_at.unwrap_or_else(Instant::now);
         tokio::select! {
@@ -61,8 +68,14 @@ pub(super) async fn run<T: From<PortsFound>>(check: PortCheck, reports: mpsc::Se
     let _ = reports.send(PortsFound { node, number, open, is_last: true }.into()).await;
 }
 
-async fn accepts(addr: SocketAddr) -> Option<Port> {
-    let connection = timeout(CONNECT_MAX, connect(addr)).await.ok()?.ok()?;
+async fn accepts(addr: SocketAddr, is_reachable: impl Fn() -> bool + Send) -> Option<Port> {
+    let attempts = async move {
+        while !is_reachable() {
+            tokio::time::sleep(RETRANSMIT_AFTER).await;
+        }
+        connect(addr).await
+    };
+    let connection = timeout(CONNECT_MAX, attempts).await.ok()?.ok()?;
     drop(connection);
     Some(addr.port())
 }
@@ -87,7 +100,7 @@ mod tests {
         ports.sort_unstable();
         let (reports, mut found) = mpsc::channel::<PortsFound>(1);
         let check = PortCheck { node: NodeKey(1), number: 7, addr, ports: ports.clone() };
-        tokio::spawn(run(check, reports));
+        tokio::spawn(run(check, || true, reports));
         let mut open = Vec::new();
         while let Some(report) = found.recv().await {
             assert_eq!((report.node, report.number), (NodeKey(1), 7));

@@ -82,7 +82,7 @@ impl Network {
         runs(from) && runs(to) && !state.is_cut(from, to)
     }
 
-    pub(super) fn set_killed(&self, number: usize, is_killed: bool) {
+    pub(crate) fn set_killed(&self, number: usize, is_killed: bool) {
         self.state().killed.insert(number, is_killed);
     }
 
@@ -132,6 +132,10 @@ impl Interference for Access {
         !state.is_cut(self.number, there) && (loss == 0.0 || state.rng.random::<f64>() >= loss)
     }
 
+    fn lets_connect(&self, member: SocketAddr) -> bool {
+        self.network.number_of(member).is_none_or(|there| !self.network.is_cut(self.number, there))
+    }
+
     fn stand_still(&self) {
         self.network.wait_for(self.number);
     }
@@ -152,6 +156,7 @@ mod tests {
         assert!(access.lets_out(addr(1), 100) && access.lets_out(addr(99), 100));
         network.cut(vec![0, 1, 0, 1, 0]);
         assert!(!access.lets_out(addr(1), 100) && access.lets_out(addr(2), 100));
+        assert!(!access.lets_connect(addr(1)) && access.lets_connect(addr(2)) && access.lets_connect(addr(99)));
         assert!(network.is_cut(1, 0) && !network.is_cut(1, 3));
         network.set_loss(1.0);
         assert!(!access.lets_out(addr(2), 100) && access.lets_out(addr(99), 100));

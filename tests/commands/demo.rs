@@ -56,6 +56,48 @@ fn plays_a_script_of_failures_and_leaves_no_files() {
     assert!(is_empty(dir.path()));
 }
 
+/// Injects one fault, and keeps it for a while after all agents know it. Returns the output, the line about the fault,
+/// and the number of requests that failed in the whole run.
+fn with_fault(fault: &str) -> (String, String, u64) {
+    let dir = tempfile::tempdir().expect("a directory");
+    let script = format!("settle; {fault}; settle; wait 2s");
+    let output = demo(dir.path(), &["--script", &script]).output().expect("it runs");
+    let text = String::from_utf8_lossy(&output.stdout).into_owned();
+    assert_eq!(output.status.code(), Some(0), "{text}");
+    let summary = line_with(&text, &["requests failed"]).to_owned();
+    let failed = line_with(&text, &["the end: "]).split(' ').rev().nth(1).and_then(|it| it.parse().ok());
+    (text, summary, failed.expect("the last line has the number"))
+}
+
+#[test]
+fn requests_stop_failing_once_the_agents_know_of_a_fault() {
+    for (fault, needs_standby) in [
+        ("kill n2", false),
+        ("unplug n2", false),
+        ("partition n4,n5", true),
+        ("crash payment-1", true),
+        ("crash shipping-1", false),
+    ] {
+        let (text, summary, failed) = with_fault(fault);
+        assert!(summary.contains(&format!(", {failed} of ")) && !summary.contains("keep failing"), "{text}");
+        assert_eq!(text.contains("payment-2, the standby, takes over"), needs_standby, "{text}");
+    }
+}
+
+#[test]
+fn no_request_fails_while_the_services_run() {
+    for fault in ["pause n4", "restart n4", "restart n1", "drain n4", "drain cart-1"] {
+        let (text, _, failed) = with_fault(fault);
+        assert_eq!((failed, text.contains("takes over")), (0, fault == "drain n4"), "{text}");
+    }
+}
+
+#[test]
+fn shoppers_on_an_unplugged_host_are_reported_to_keep_failing() {
+    let (text, summary, _) = with_fault("unplug n1");
+    assert!(summary.contains("all 4 agents agree") && summary.ends_with("more keep failing"), "{text}");
+}
+
 #[test]
 fn agents_answer_other_processes_and_a_signal_ends_them() {
     let dir = tempfile::tempdir().expect("a directory");

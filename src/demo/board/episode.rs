@@ -24,28 +24,41 @@ pub(super) struct Episode {
     suspected: Option<(DemoHost, DemoHost, Duration)>,
     failed: Option<(DemoHost, DemoHost, Duration)>,
     known: Option<(Duration, usize)>,
+    /// Whether a later action undid this one before all agents knew of it. `known` then has the time of that action.
+    is_overtaken: bool,
     reported_long: bool,
 }
 
 impl Episode {
     /// The start: every agent has to learn everything.
     pub(super) fn start(now: Duration, expected: &Opinions) -> Self {
-        let pairs = expected.keys().copied().collect();
-        Self { act: None, at: now, pairs, suspected: None, failed: None, known: None, reported_long: false }
+        Self::new(None, now, expected.keys().copied().collect())
     }
 
     /// An action that changes the expected opinions from `before` to `after`.
     pub(super) fn of(act: Act, now: Duration, before: &Opinions, after: &Opinions) -> Self {
         let changed = after.iter().filter(|(pair, want)| before.get(*pair) != Some(*want));
-        let pairs = changed.map(|(pair, _)| *pair).collect();
+        Self::new(Some(act), now, changed.map(|(pair, _)| *pair).collect())
+    }
+
+    const fn new(act: Option<Act>, at: Duration, pairs: BTreeSet<ObservedSubject>) -> Self {
         Self {
-            act: Some(act),
-            at: now,
+            act,
+            at,
             pairs,
             suspected: None,
             failed: None,
             known: None,
+            is_overtaken: false,
             reported_long: false,
+        }
+    }
+
+    /// Stops waiting for agreement if another action has changed what the agents have to agree on.
+    pub(super) fn end_if_overtaken(&mut self, before: &Opinions, after: &Opinions, now: Duration) {
+        let has_changed = |pair| after.get(pair).is_some_and(|want| before.get(pair) != Some(want));
+        if self.known.is_none() && !self.is_start() && self.pairs.iter().any(has_changed) {
+            (self.known, self.is_overtaken) = (Some((now.saturating_sub(self.at), 0)), true);
         }
     }
 
@@ -67,7 +80,13 @@ impl Episode {
             MemberStatus::Failed => (&mut self.failed, "marks"),
             MemberStatus::Alive | MemberStatus::Left => return None,
         };
-        if first.is_some() || self.act.is_none() || matches!(self.act, Some(Act::Heal(_))) {
+        // Other members show an agent that restarts as suspect.
+        let is_usual = match self.act {
+            None | Some(Act::Heal(_)) => true,
+            Some(Act::Restart(_)) => status == MemberStatus::Suspect,
+            Some(_) => false,
+        };
+        if first.is_some() || is_usual {
             return None;
         }
         *first = Some((observer, host, after));
@@ -107,7 +126,15 @@ impl Episode {
         takes && !std::mem::replace(&mut self.reported_long, true)
     }
 
+    pub(super) const fn is_start(&self) -> bool {
+        self.act.is_none()
+    }
+
     pub(super) const fn is_return(&self) -> bool {
+        matches!(self.act, Some(Act::Heal(_) | Act::Restart(_)))
+    }
+
+    pub(super) const fn is_heal(&self) -> bool {
         matches!(self.act, Some(Act::Heal(_)))
     }
 
@@ -119,12 +146,22 @@ impl Episode {
     /// Summarizes the action and its effects in one line.
     pub(super) fn summary(&self, sales: &Sales) -> (Tone, String) {
         let (after, observers) = self.known.unwrap_or_default();
-        let agree = format!("all {observers} agents agree after {}", seconds(after));
-        let since = sales.since(self.at);
+        let (agree, end) = if self.is_overtaken {
+            (
+                format!("not all agents knew it when the next action came after {}", seconds(after)),
+                self.at + after,
+            )
+        } else {
+            (format!("all {observers} agents agree after {}", seconds(after)), Duration::MAX)
+        };
+        let since = sales.between(self.at, end);
         let (requests, lost) = (since.requests, since.failed);
         let customers = match since.last {
             _ if requests == 0 => "no requests were sent".to_owned(),
             None => format!("0 of {requests} requests failed"),
+            Some((last, fault)) if last > after => {
+                format!("{lost} of {requests} requests failed ({}), and more keep failing", fault.words())
+            }
             Some((last, fault)) => {
                 let why = fault.words();
                 format!("{lost} of {requests} requests failed ({why}), the last after {}", seconds(last))
@@ -144,6 +181,7 @@ impl Episode {
         let what = match act {
             Act::Kill(host) => format!("{host}, host of {}, was killed", listed(host.instances())),
             Act::Pause(host) => format!("{host}'s agent was paused"),
+            Act::Restart(host) => format!("{host}'s agent was restarted"),
             Act::Unplug(host) => format!("{host} was unplugged"),
             Act::Partition(hosts) => format!("{} cut off", listed(hosts)),
             Act::Drain(target) => format!("{target} drained"),

@@ -74,7 +74,7 @@ fn title(board: &DemoModel, view: &DemoView, now: Duration) -> Line<'static> {
 fn keys() -> Vec<Line<'static>> {
     vec![
         Line::styled("1-5 select host   k kill  p pause  u unplug  x partition  c crash  d drain", dim()),
-        Line::styled("h heal all  r heal this host   ? commands for another terminal   q quit", dim()),
+        Line::styled("a restart agent   h heal all  r heal this host   ? help and commands   q quit", dim()),
     ]
 }
 
@@ -162,10 +162,13 @@ fn services(board: &DemoModel, now: Duration) -> Vec<Line<'static>> {
             Span::raw(format!("  {service:<11} {:>7} ", tally.ok)),
             Span::styled(format!("{:>7}   ", tally.failed), style),
         ];
-        for instance in DemoInstance::all().filter(|i| i.service() == *service) {
+        let mut instances: Vec<_> = DemoInstance::all().filter(|i| i.service() == *service).collect();
+        instances.sort_by_key(|instance| instance.id());
+        for instance in instances {
             let count = answered.get(&instance).copied().unwrap_or(0);
             let style = if count == 0 { dim() } else { Style::new() };
-            spans.push(Span::styled(format!("{:<14}", format!("{instance} {count}")), style));
+            let role = if instance.is_standby() { " (standby)" } else { "" };
+            spans.push(Span::styled(format!("{:<14} ", format!("{instance} {count}{role}")), style));
         }
         if failed > 0 {
             spans.push(Span::styled(format!("failed {failed}"), of_status(CheckStatus::Critical)));
@@ -266,12 +269,12 @@ fn help(view: &DemoView) -> Vec<Line<'static>> {
         Line::styled("Keys, for the host that is selected with 1 to 5", bold()),
         plain("  k kill       kill agent and services; the kernel still reports closed ports"),
         plain("  p pause      suspend the agent, like SIGSTOP; its services keep running"),
+        plain("  a restart    stop and start the agent, as in an upgrade"),
         plain("  u unplug     disconnect the host, like a pulled network cable"),
         plain("  x partition  disconnect this host and the next one from the others"),
         plain("  c crash      end one of its services, which a check has to detect"),
         plain("  d drain      start or end maintenance of the host"),
         plain("  h heal       repair everything; r repairs only this host"),
-        Line::default(),
         plain(profile),
         Line::styled("Any key continues; ? returns to this page; q quits", bold()),
     ]);

@@ -15,6 +15,7 @@ pub(super) enum DemoAction {
     Move(isize),
     Kill,
     Pause,
+    Restart,
     Unplug,
     Partition,
     Drain,
@@ -49,6 +50,7 @@ pub(super) fn action(event: &Event) -> Option<DemoAction> {
         KeyCode::Down | KeyCode::Tab => DemoAction::Move(1),
         KeyCode::Char('k') => DemoAction::Kill,
         KeyCode::Char('p') => DemoAction::Pause,
+        KeyCode::Char('a') => DemoAction::Restart,
         KeyCode::Char('u') => DemoAction::Unplug,
         KeyCode::Char('x') => DemoAction::Partition,
         KeyCode::Char('d') => DemoAction::Drain,
@@ -65,6 +67,7 @@ pub(super) fn act(key: DemoAction, selected: DemoHost, board: &DemoModel) -> Opt
     Some(match key {
         DemoAction::Kill => Act::Kill(selected),
         DemoAction::Pause => Act::Pause(selected),
+        DemoAction::Restart => Act::Restart(selected),
         DemoAction::Unplug => Act::Unplug(selected),
         DemoAction::Partition => Act::Partition(vec![selected, selected.next()]),
         DemoAction::Drain if truth.is_drained(MaintenanceTarget::Host(selected)) => {
