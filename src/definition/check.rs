@@ -79,6 +79,8 @@ pub(super) struct RawCheck {
     interval: Nanos,
     timeout: Nanos,
     deregister_after: Nanos,
+    /// Whether `deregister_after` was written with its unit.
+    is_removal_time_text: bool,
     output_max_size: i64,
     successes_before_passing: i64,
     failures_before_warning: i64,
@@ -120,6 +122,9 @@ impl RawCheck {
             interval: object.duration("Interval")?,
             timeout: object.duration("Timeout")?,
             deregister_after: object.duration("DeregisterCriticalServiceAfter")?,
+            is_removal_time_text: object
+                .get("DeregisterCriticalServiceAfter")
+                .is_some_and(|it| matches!(it, Json::Text(_))),
             output_max_size: object.int("OutputMaxSize")?,
             successes_before_passing: object.int("SuccessBeforePassing")?,
             failures_before_warning: object.int("FailuresBeforeWarning")?,
@@ -169,8 +174,12 @@ impl RawCheck {
             ("TTL", self.ttl, NANOS_MIN),
             ("Interval", self.interval, NANOS_MIN),
             ("Timeout", self.timeout, NANOS_MIN),
-            // Nobody means less than a second here, and an hour can be sent as 3,600,000 milliseconds.
-            ("DeregisterCriticalServiceAfter", self.deregister_after, 1_000 * NANOS_MIN),
+            // An hour can be sent as 3,600,000 milliseconds. A text with a unit means what it says.
+            (
+                "DeregisterCriticalServiceAfter",
+                self.deregister_after,
+                if self.is_removal_time_text { 0 } else { 1_000 * NANOS_MIN },
+            ),
         ];
         match fields.iter().find(|(_, nanos, least)| (1..*least).contains(nanos)) {
             None => Ok(()),
