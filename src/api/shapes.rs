@@ -9,7 +9,7 @@ use crate::model::{LocalCheck, MemberStatus, NodeId, Port, ServiceRecord, Servic
 use crate::view;
 use serde::{Serialize, Serializer};
 use std::collections::BTreeMap;
-use std::net::IpAddr;
+use std::net::{IpAddr, Ipv4Addr};
 
 /// An object that is always empty.
 #[derive(Serialize, Clone, Copy)]
@@ -172,6 +172,9 @@ pub(super) struct NodeService<'a> {
     enable_tag_override: bool,
     #[serde(skip_serializing_if = "Option::is_none")]
     locality: Option<RegionAndZone>,
+    /// Only if it is not the default, so that other responses stay as Consul's are.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    on_agent_failure: Option<&'static str>,
     proxy: Proxy,
     connect: Empty,
     peer_name: &'static str,
@@ -183,6 +186,8 @@ impl<'a> NodeService<'a> {
     pub(super) fn new(instance: &'a view::Instance) -> Self {
         let record = instance.record.read();
         let (ports, locality) = (named_ports(&record), locality(&record));
+        let is_critical =
+            instance.record.port_to_check(Ipv4Addr::UNSPECIFIED.into()) == model::PortToCheck::Forbidden;
         Self {
             id: record.id,
             service: record.name,
@@ -196,6 +201,7 @@ impl<'a> NodeService<'a> {
             weights: WeightsJson::of(record.weights),
             enable_tag_override: record.enable_tag_override,
             locality,
+            on_agent_failure: is_critical.then_some("critical"),
             proxy: PROXY,
             connect: Empty {},
             peer_name: "",

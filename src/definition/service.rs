@@ -366,7 +366,11 @@ fn weights(weights: Option<(i64, i64)>) -> Result<Weights, Invalid> {
 fn meta(meta: &BTreeMap<String, String>) -> Result<(), Invalid> {
     let refuse = |why: String| Err(Invalid::new(format!("Invalid Service Meta: {why}")));
     if meta.len() > META_PAIRS_MAX {
-        return refuse(format!("Node metadata cannot contain more than {META_PAIRS_MAX} key/value pairs"));
+        let implied = [PRIORITY_KEY, ALL_INSTANCES_KEY].iter().any(|key| meta.contains_key(*key));
+        let implied = if implied { ", including one each for Priority and AllInstances" } else { "" };
+        return refuse(format!(
+            "Node metadata cannot contain more than {META_PAIRS_MAX} key/value pairs{implied}"
+        ));
     }
     for (key, value) in meta {
         let legible = key.bytes().all(|b| b.is_ascii_alphanumeric() || matches!(b, b'-' | b'_'));
@@ -379,10 +383,12 @@ fn meta(meta: &BTreeMap<String, String>) -> Result<(), Invalid> {
         } else if key.starts_with("consul-") {
             "Key prefix 'consul-' is reserved for internal use".to_owned()
         } else if value.len() > META_VALUE_BYTES_MAX {
-            format!("Value is too long (limit: {META_VALUE_BYTES_MAX} characters)")
+            let unit = if value.is_ascii() { "characters" } else { "bytes" };
+            format!("Value is too long (limit: {META_VALUE_BYTES_MAX} {unit})")
         } else {
             continue;
         };
+        let (key, value) = (crate::model::visible_line(key), crate::model::visible_line(value));
         return refuse(format!("Couldn't load metadata pair ('{key}', '{value}'): {why}"));
     }
     Ok(())

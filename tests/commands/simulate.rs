@@ -289,7 +289,18 @@ fn exported_cluster_answers_questions() {
         "{answers}"
     );
     let page = read(&out.join("migration-compare/report.html"));
-    assert!(page.contains("Side by side") && page.contains("migration-remedy: zone=b"), "{page}");
+    assert!(page.contains("Side by side") && page.contains("with the change: zone=b"), "{page}");
+    let page = read(&out.join("migration/report.html"));
+    let (top, _) = page.split_once("<details>").expect("the names of the figures come last");
+    assert!(top.contains("<h1>A machine migrates") && top.contains("class=\"advice\">Better with"), "{top}");
+    assert!(
+        shoal::sim::scenario::FIGURES
+            .iter()
+            .map(|it| it.name)
+            .filter(|it| it.contains('_'))
+            .all(|name| !top.contains(name)),
+        "{top}"
+    );
 
     let saved = out.join("migration/scenario.toml");
     let (code, both, err) = run(&[&file, &saved.to_string_lossy(), "--compare"]);

@@ -60,10 +60,10 @@ pub mod report;
 pub mod scenario;
 pub mod seed;
 mod swarm;
+#[cfg(test)]
+mod tests;
 mod trace;
 mod truth;
-#[cfg(test)]
-mod two_clusters;
 mod window;
 mod world;
 

@@ -1,27 +1,12 @@
-//! Explains syntax errors whose cause the parser does not show.
-//!
-//! Text that was copied from a web page or a chat can contain typographic variants of characters, or the
-//! fences of a code block. A parser only reports what it expected in their place.
+//! Turns a parser's error into one with its probable cause, and without secrets.
 
 use super::ConfigFault;
 use std::path::Path;
 
-/// Characters that editors and web pages substitute for others.
-const LOOKALIKES: &[(char, &str)] = &[
-    ('\u{a0}', "a no-break space"),
-    ('\u{202f}', "a no-break space"),
-    ('\u{200b}', "a space without width"),
-    ('\u{feff}', "a byte-order mark inside the text"),
-    ('\u{201c}', "a typographic quotation mark"),
-    ('\u{201d}', "a typographic quotation mark"),
-    ('\u{201e}', "a typographic quotation mark"),
-    ('\u{2018}', "a typographic quotation mark"),
-    ('\u{2019}', "a typographic quotation mark"),
-];
-
 /// Adds the probable cause to a parser's error.
 pub(super) fn fault(path: &Path, text: &str, error: &str, is_json: bool) -> ConfigFault {
-    let cause = cause(text, is_json).map_or_else(String::new, |cause| format!(" ({cause})"));
+    let cause = crate::model::syntax_error_cause(text, is_json)
+        .map_or_else(String::new, |cause| format!(" ({cause})"));
     let error: Vec<String> = error.trim_end().lines().map(without_secret).collect();
     ConfigFault::Syntax { path: path.to_owned(), error: format!("{}{cause}", error.join("\n")) }
 }
@@ -39,23 +24,6 @@ fn without_secret(quoted: &str) -> String {
         Some(name) => format!("{number} | {}***", words[..=name].concat()),
         None => quoted.to_owned(),
     }
-}
-
-fn cause(text: &str, is_json: bool) -> Option<String> {
-    if text.trim_start().starts_with("```") {
-        return Some(
-            "the file begins with the fence of a code block: take out the lines with ```".to_owned(),
-        );
-    }
-    let lines = || text.lines().zip(1..);
-    let is_comment = |line: &str| line.starts_with("//") || line.starts_with('#') || line.starts_with("/*");
-    if is_json && let Some((_, at)) = lines().find(|(line, _)| is_comment(line.trim_start())) {
-        return Some(format!("line {at} is a comment, which JSON does not have"));
-    }
-    lines().find_map(|(line, at)| {
-        let (_, name) = LOOKALIKES.iter().find(|(c, _)| line.contains(*c))?;
-        Some(format!("line {at} has {name}"))
-    })
 }
 
 #[cfg(test)]

@@ -109,7 +109,7 @@ fn error_names_file_line_key_value_and_what_was_expected() {
         ),
         ("gossip_fanout = -1", "gossip_fanout = -1: expected a whole number"),
         ("gossip_fanout = 0", "shoal.toml:1: gossip_fanout = 0: expected 1 to 16"),
-        ("suspicion_mult = 5000000000", "suspicion_mult = 5000000000: expected a smaller number"),
+        ("suspicion_mult = 5000000000", "suspicion_mult = 5000000000: expected 1 to 100"),
         ("[tag]\nrack = 1", "shoal.toml:2: tag.rack = 1: expected a text"),
         ("tag = \"rack\"", "shoal.toml:1: tag = \"rack\": expected K=V"),
         (

@@ -6,16 +6,20 @@ use super::reports::{Results, write_files};
 use super::summary::shown;
 use crate::cli::failure::CliFailure;
 use crate::cli::table::TextTable;
-use crate::sim::report::{self, Outcome, Run};
+use crate::sim::report::{self, Outcome, PagePreface, Run};
 use crate::sim::scenario::FIGURES;
 use std::path::Path;
 
-/// A table with the medians of `figures`, and a column for each of `results`.
-pub(super) fn table(headers: &[&str], results: &[&Results], figures: &[&str]) -> TextTable {
-    let mut table = TextTable::new(&[&["FIGURE"], headers].concat());
+/// A column of a table: its header, its runs, and how their values become one.
+pub(super) type FigureColumn<'a> = (&'a str, &'a Results, fn(&Results, &str) -> Option<f64>);
+
+/// A table with a row for each of `figures` that applies.
+pub(super) fn table(columns: &[FigureColumn<'_>], figures: &[&str]) -> TextTable {
+    let mut table =
+        TextTable::new(&Vec::from_iter(["FIGURE"].into_iter().chain(columns.iter().map(|it| it.0))));
     for kind in FIGURES.iter().filter(|kind| figures.contains(&kind.name) && !kind.is_former()) {
-        let cells =
-            results.iter().map(|it| it.median(kind.name).map_or_else(String::new, |it| shown(it, kind.unit)));
+        let values = columns.iter().map(|(_, results, value)| value(results, kind.name));
+        let cells = values.map(|value| value.map_or_else(String::new, |it| shown(it, kind.unit)));
         let row: Vec<String> = [kind.name.to_owned()].into_iter().chain(cells).collect();
         if row[1..].iter().any(|cell| !cell.is_empty()) {
             table.row(&row);
@@ -24,14 +28,26 @@ pub(super) fn table(headers: &[&str], results: &[&Results], figures: &[&str]) ->
     table
 }
 
-/// Writes one report for all scenarios to `out/name`. It has the first mode of each, under the scenario's name.
+/// Writes one report for all scenarios to `out/name`. It has the first mode of each, under the scenario's name. `labels`
+/// replace those names on the page.
 pub(super) fn write(
     all: &[(&PlannedScenario, &Results)],
-    out: Option<&Path>,
-    name: &str,
+    (out, name): (Option<&Path>, &str),
+    preface: &PagePreface,
+    labels: &[&str],
 ) -> Result<(), CliFailure> {
     let Some(out) = out else { return Ok(()) };
-    let outcomes: Vec<Outcome> = all.iter().map(|(planned, results)| outcome::of(planned, results)).collect();
+    let mut outcomes: Vec<Outcome> =
+        all.iter().map(|(planned, results)| outcome::of(planned, results)).collect();
+    let json = report::json(&together(&outcomes));
+    for (outcome, label) in outcomes.iter_mut().zip(labels) {
+        (*label).clone_into(&mut outcome.name);
+    }
+    let html = report::html_with(&together(&outcomes), preface);
+    write_files(&out.join(name), &[("report.json", &json), ("report.html", &html)])
+}
+
+fn together(outcomes: &[Outcome]) -> Outcome {
     let names: Vec<&str> = outcomes.iter().map(|it| it.name.as_str()).collect();
     let runs = outcomes.iter().flat_map(|it| {
         it.runs
@@ -39,7 +55,7 @@ pub(super) fn write(
             .filter(|run| run.mode == it.baseline)
             .map(|run| Run { mode: it.name.clone(), ..run.clone() })
     });
-    let together = Outcome {
+    Outcome {
         name: names.join(" and "),
         about: String::new(),
         reproduces: String::new(),
@@ -47,9 +63,5 @@ pub(super) fn write(
         baseline: names[0].to_owned(),
         runs: runs.collect(),
         wall: outcomes.iter().map(|it| it.wall).max().unwrap_or_default(),
-    };
-    write_files(
-        &out.join(name),
-        &[("report.json", &report::json(&together)), ("report.html", &report::html(&together))],
-    )
+    }
 }

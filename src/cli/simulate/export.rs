@@ -3,10 +3,13 @@
 use crate::cli::Exit;
 use crate::cli::failure::CliFailure;
 use crate::cli::output::Output;
-use crate::client::{Client, Instance, Member, Query};
+use crate::client::{Client, Health, Instance, Member};
 use crate::model::{ALL_INSTANCES_KEY, MemberStatus, PRIORITY_KEY};
-use crate::sim::file::{INSTANCES_MAX, LATENCIES_MAX, is_service_name, quoted, settings_lines};
-use std::collections::BTreeMap;
+use crate::sim::file::{INSTANCES_MAX, LATENCIES_MAX, basic_string, is_service_name, quoted, settings_lines};
+use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
+use serde::Deserialize as _;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 use std::time::Duration;
 
@@ -31,17 +34,18 @@ pub(super) async fn export(
         client.members().await?.into_iter().partition(|member| member.status.is_live());
     let own = status.node.unwrap_or_default();
     let mut gaps = vec![
-        format!("the settings of other agents: all get those of {own}"),
-        "who calls which service, and what programs can serve: add [[callers]] and [[programs]]".to_owned(),
+        format!("the settings of other agents, such as on_agent_failure: all get those of {own}"),
+        "who calls which service, with which tags, and what programs can serve: add [[callers]] and [[programs]]".to_owned(),
         "packet loss, and how soon checks notice that a program has ended".to_owned(),
     ];
     let failed = others.iter().filter(|member| member.status == MemberStatus::Failed).count();
-    gaps.extend((failed > 0).then(|| format!("{failed} failed members are left out")));
+    gaps.extend((failed > 0).then(|| format!("{failed} failed members are omitted")));
+    gaps.extend(unlike_the_simulator(client, &status.all).await?);
     let tag = grouping_tag(&members, by)?;
     gaps.extend(
         tag.is_none().then(|| "zones: no host has the tag zone or rack, and --by names no other".to_owned()),
     );
-    let services = services(client, &mut gaps).await?;
+    let services = services(client, &members, &mut gaps).await?;
     let latencies = latencies(client, &members, tag, &own, &mut gaps).await;
 
     let about = format!("The cluster {}, as {own} sees it.", status.cluster.unwrap_or_default());
@@ -67,41 +71,93 @@ fn grouping_tag<'a>(members: &[Member], by: Option<&'a str>) -> Result<Option<&'
     }
 }
 
-async fn services(client: &Client, gaps: &mut Vec<String>) -> Result<HostServices, CliFailure> {
-    let (mut all, mut left_out, mut without_port) = (HostServices::new(), 0, 0);
+/// What the agent does, or cannot tell, that a scenario has no words for.
+async fn unlike_the_simulator(client: &Client, status: &Value) -> Result<Vec<String>, CliFailure> {
+    let is_unranked = client.agent_self().await?["DebugConfig"]["prefer"] == false;
+    let version = status["versions"]["shoal"].as_str().unwrap_or_default();
+    let is_old = version.starts_with("0.1.") || version.starts_with("0.2.0");
+    // An agent of the first release has no links.
+    let has_links = client.links().await.is_ok_and(|links| !links.is_empty());
+    let gaps = [
+        (is_unranked, "prefer = false: simulated callers prefer their zone and primaries"),
+        (is_old, "on_agent_failure of single instances, which an agent of this version does not show"),
+        (has_links, "linked clusters, and failover to them"),
+    ];
+    Ok(gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, gap)| gap.to_owned()).collect())
+}
+
+async fn services(
+    client: &Client,
+    members: &[Member],
+    gaps: &mut Vec<String>,
+) -> Result<HostServices, CliFailure> {
+    let (mut all, mut counts) = (HostServices::new(), BTreeMap::<String, usize>::new());
+    let live: BTreeSet<&str> = members.iter().map(|member| member.name.as_str()).collect();
     for name in client.services().await?.keys() {
-        for instance in client.health(name, &Query::default()).await? {
+        let path = format!("/v1/health/service/{}", utf8_percent_encode(name, NON_ALPHANUMERIC));
+        for raw in client.get_with_index::<Vec<Value>>(&path).await?.0 {
+            let instance = Instance::deserialize(&raw).ok().filter(|it| live.contains(it.node.name.as_str()));
+            let Some(instance) = instance else { continue };
             let of_host = all.entry(instance.node.name.clone()).or_default();
-            if !is_service_name(name) || of_host.values().sum::<usize>() >= usize::from(INSTANCES_MAX) {
-                left_out += 1;
-                continue;
+            let omitted = match () {
+                () if !is_service_name(name) => {
+                    Some("are omitted, because a scenario cannot have their name".to_owned())
+                }
+                () if !instance.health().is_usable() => {
+                    Some("are omitted, because they are critical or in maintenance".to_owned())
+                }
+                () if of_host.values().sum::<usize>() >= usize::from(INSTANCES_MAX) => {
+                    Some(format!("are omitted, because their host has more than {INSTANCES_MAX}"))
+                }
+                () => None,
+            };
+            if omitted.is_none() {
+                *of_host.entry(service_keys(name, &instance, &raw["Service"])).or_default() += 1;
             }
-            without_port += usize::from(instance.service.port == 0);
-            *of_host.entry(service_keys(name, &instance)).or_default() += 1;
+            for gap in omitted.map_or_else(|| simplifications(&instance, &raw["Service"]), |why| vec![why]) {
+                *counts.entry(gap).or_default() += 1;
+            }
         }
     }
-    gaps.extend((left_out > 0).then(|| {
-        format!("{left_out} instances are left out: their host has more than {INSTANCES_MAX}, or their name does not fit")
-    }));
-    gaps.extend(
-        (without_port > 0)
-            .then(|| format!("{without_port} instances have no port, and are simulated with one")),
-    );
+    gaps.extend(counts.into_iter().map(|(gap, count)| format!("instances that {gap}: {count}")));
     Ok(all)
 }
 
-fn service_keys(name: &str, instance: &Instance) -> String {
-    let mut keys = format!("name = {}", quoted(name));
-    if instance.checks.iter().any(|check| !check.service_id.is_empty()) {
-        keys.push_str(", ttl = \"24h\"");
-    }
-    if let Some(priority) = instance.service.meta.get(PRIORITY_KEY).and_then(|it| it.parse::<u16>().ok()) {
-        let _ = write!(keys, ", priority = {priority}");
-    }
-    if instance.service.meta.get(ALL_INSTANCES_KEY).is_some_and(|all| all == "true") {
-        keys.push_str(", all_instances = true");
-    }
-    keys
+/// How the simulated instance differs from the real one.
+fn simplifications(instance: &Instance, raw: &Value) -> Vec<String> {
+    let is_elsewhere = instance.address() != instance.node.address || raw["Locality"].is_object();
+    let gaps = [
+        (is_elsewhere, "have their own address or locality, but fail with the host that registered them"),
+        (instance.health() == Health::Warning, "have a warning, but are simulated as passing"),
+        (instance.service.port == 0, "have no port, but are simulated with one that no agent checks"),
+    ];
+    gaps.into_iter().filter(|(applies, _)| *applies).map(|(_, gap)| gap.to_owned()).collect()
+}
+
+/// `raw` is the JSON of the instance, which has fields that the client's type lacks.
+fn service_keys(name: &str, instance: &Instance, raw: &Value) -> String {
+    let service = &instance.service;
+    let has_checks = instance.checks.iter().any(|check| !check.service_id.is_empty());
+    let priority = service.meta.get(PRIORITY_KEY).and_then(|it| it.parse::<u16>().ok());
+    let returns_all = service.meta.get(ALL_INSTANCES_KEY).is_some_and(|all| all == "true");
+    // Other agents cannot check the port of such an instance, nor of a simulated one with a host name.
+    let is_unchecked = service.port == 0 || instance.address() != instance.node.address;
+    let locality = raw["Locality"].as_object().map(|place| {
+        let [region, zone] =
+            ["Region", "Zone"].map(|key| quoted(place.get(key).and_then(Value::as_str).unwrap_or_default()));
+        format!("locality = {{ region = {region}, zone = {zone} }}")
+    });
+    let keys = [
+        Some(format!("name = {}", quoted(name))),
+        has_checks.then(|| r#"ttl = "24h""#.to_owned()),
+        priority.map(|priority| format!("priority = {priority}")),
+        returns_all.then(|| "all_instances = true".to_owned()),
+        (service.weights.passing > 1).then(|| format!("weight = {}", service.weights.passing)),
+        locality,
+        is_unchecked.then(|| r#"address = "elsewhere""#.to_owned()),
+        (raw["OnAgentFailure"] == "critical").then(|| r#"on_agent_failure = "critical""#.to_owned()),
+    ];
+    Vec::from_iter(keys.into_iter().flatten()).join(", ")
 }
 
 /// `[network]`, with the latency within groups, and the `[[latencies]]` between them.
@@ -174,8 +230,7 @@ fn nodes(members: &[Member], by: Option<&str>, services: &HostServices) -> Strin
     for member in members {
         let tags =
             member.tags.iter().filter(|(key, _)| TAGS.contains(&key.as_str()) || Some(key.as_str()) == by);
-        let tags =
-            tags.map(|(key, value)| format!("{} = {}", toml::Value::from(key.as_str()), quoted(value)));
+        let tags = tags.map(|(key, value)| format!("{} = {}", basic_string(key), quoted(value)));
         let mut keys =
             format!("start = \"settled\"\ntags = {{ {} }}\nservices = [\n", Vec::from_iter(tags).join(", "));
         for (service, count) in services.get(&member.name).into_iter().flatten() {

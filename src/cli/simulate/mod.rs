@@ -122,6 +122,14 @@ fn question(text: &str) -> Result<(String, Question), String> {
 
 pub(super) async fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     if args.from_cluster {
+        if args.seed.is_some()
+            || args.seeds.is_some()
+            || args.sample
+            || !args.set.is_empty()
+            || !args.modes.is_empty()
+        {
+            output.note("--from-cluster runs nothing: pass --seeds and similar flags when you run the file");
+        }
         let common =
             args::Common { socket: args.socket.clone(), http_token: None, format: None, quiet: args.quiet };
         return export::export(&common.client(output)?, args.by.as_deref(), output).await;
@@ -138,17 +146,23 @@ pub(super) async fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result
     if !args.what.is_empty() {
         return questions::answer(&planned, args, &options, output);
     }
+    for idle in planned.iter().filter_map(|one| one.file.idle_part()) {
+        output.note(format_args!("a part of the file has no effect: {idle}"));
+    }
     if args.compare && planned.len() < 2 {
         return Err(CliFailure::usage("--compare with one file: expected two or more"));
     }
     let results = run_planned(&planned, args, true, output)?;
     if args.compare {
         let all: Vec<_> = planned.iter().zip(&results).collect();
-        compare::write(&all, args.out.as_deref(), "compare")?;
+        compare::write(&all, (args.out.as_deref(), "compare"), &report::PagePreface::default(), &[])?;
         if !output.is_json() {
-            let names: Vec<&str> = planned.iter().map(|one| one.file.name.as_str()).collect();
+            let columns: Vec<compare::FigureColumn<'_>> = all
+                .iter()
+                .map(|(one, results)| (one.file.name.as_str(), *results, Results::median as _))
+                .collect();
             let figures = planned.iter().flat_map(|one| one.file.figures_of_interest()).map(|kind| kind.name);
-            let table = compare::table(&names, &Vec::from_iter(&results), &Vec::from_iter(figures));
+            let table = compare::table(&columns, &Vec::from_iter(figures));
             output.line(format_args!("\nside by side, medians:\n{table}"))?;
         }
     }
@@ -252,10 +266,11 @@ impl SimulateSession<'_, '_> {
             let outcome = wanted.then(|| outcome::of(planned, results));
             let json = outcome.as_ref().map(|it| outcome::json(planned, it)).unwrap_or_default();
             if let Some(outcome) = outcome.filter(|_| results.is_written()) {
-                results.write(&json, &report::html(&outcome))?;
+                let preface = report::PagePreface::of_scenario(&planned.unchecked);
+                results.write(&json, &report::html_with(&outcome, &preface))?;
             }
             if self.prints && self.output.is_json() {
-                self.output.raw(json.as_bytes())?;
+                self.output.json_line(json.trim_end())?;
             } else if self.prints {
                 if self.reported > 0 {
                     self.output.line("")?;

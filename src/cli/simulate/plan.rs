@@ -71,9 +71,11 @@ pub(super) fn plan(paths: &[PathBuf], options: &PlanOptions<'_>) -> Result<Vec<P
 /// Maximum size of a scenario file in bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
 
-fn read_file(path: &Path) -> Result<String, CliFailure> {
-    let unreadable =
-        |error: &dyn std::fmt::Display| CliFailure::usage(format!("cannot read {}: {error}", path.display()));
+fn read_file(path: &Path) -> Result<String, String> {
+    let unreadable = |error: &dyn std::fmt::Display| format!("cannot read {}: {error}", path.display());
+    if path.is_dir() {
+        return Err(unreadable(&"it is a directory: expected scenario files, such as DIR/*.toml"));
+    }
     let mut bytes = Vec::new();
     let read =
         std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));
@@ -85,12 +87,18 @@ fn read_file(path: &Path) -> Result<String, CliFailure> {
 
 impl PlannedScenario {
     fn read(path: &Path, options: &PlanOptions<'_>, program: u64) -> Result<Self, CliFailure> {
-        let (shown, mut text) = (path.display().to_string(), read_file(path)?);
+        let (shown, mut text) = (path.display().to_string(), read_file(path).map_err(CliFailure::usage)?);
         let file = match file::included_path(&text) {
             None => file::parse(&shown, &text),
-            Some(other) => {
-                let other = path.with_file_name(other);
-                let included = read_file(&other)?;
+            Some(written) => {
+                let other = path.with_file_name(&written);
+                let included = read_file(&other).map_err(|error| {
+                    let line = text.lines().position(|line| line.trim_start().starts_with("include"));
+                    let line = line.map(|line| format!(":{}", line + 1)).unwrap_or_default();
+                    CliFailure::usage(format!(
+                        "{shown}{line}: include = {written:?}: {error}; expected a path from this file's directory"
+                    ))
+                })?;
                 let file = file::parse_including(&shown, &text, (&other.to_string_lossy(), &included));
                 text.push_str(&included);
                 file

@@ -1,12 +1,15 @@
 //! `shoal simulate FILE --what`: runs each question, then its remedy, and prints the answers.
 
+use super::compare::FigureColumn;
 use super::plan::{PlanOptions, PlannedScenario};
 use super::reports::{Results, write_files};
-use super::{Simulate, compare, run_planned, summary};
+use super::{Simulate, compare, outcome, run_planned, summary};
 use crate::cli::Exit;
 use crate::cli::failure::CliFailure;
 use crate::cli::output::Output;
-use crate::sim::questions::Rehearsal;
+use crate::cli::table::on_one_line;
+use crate::sim::questions::{FigureSource, Rehearsal};
+use crate::sim::report::PagePreface;
 use crate::sim::{file, report};
 use serde_json::{Value, json};
 
@@ -38,17 +41,13 @@ pub(super) fn answer(
     let mut has_failed = false;
     for (word, rehearsal, planned) in &asked {
         let results = run(planned, &rehearsal.file(), args, output)?;
-        let text = rehearsal.remedy_file(&|name| results.median(name)).filter(|_| !results.has_failed());
+        let text = with_runs(&results, |runs| rehearsal.remedy_file_for_runs(runs))
+            .filter(|_| !results.has_failed());
         // A remedy can contradict other settings of the cluster.
         let remedy = text.and_then(|text| {
             Some((cluster.asking(word, &format!("{}-remedy", name_of(word)), &text, options).ok()?, text))
         });
-        let mut better = None;
-        if let Some((remedy, text)) = &remedy {
-            let after = better.insert(run(remedy, text, args, output)?);
-            let name = format!("{}-compare", name_of(word));
-            compare::write(&[(planned, &results), (remedy, after)], args.out.as_deref(), &name)?;
-        }
+        let better = remedy.as_ref().map(|(remedy, text)| run(remedy, text, args, output)).transpose()?;
         let mut runs = results.runs().chain(better.iter().flat_map(Results::runs)).map(|run| &run.record);
         if let Some(run) = runs.find(|run| !run.failures.is_empty()) {
             output.error(format_args!(
@@ -59,12 +58,37 @@ pub(super) fn answer(
             has_failed = true;
             continue;
         }
-        print(word, rehearsal, &results, better.as_ref(), output)?;
+        let answer = with_runs(&results, |runs| rehearsal.answer_for_runs(runs));
+        let advice = better.as_ref().and_then(|after| {
+            with_runs(&results, |before| with_runs(after, |after| rehearsal.advice_for_runs(before, after)))
+        });
+        let preface =
+            PagePreface::of_question(&answer, advice.as_ref().map(|(Ok(it) | Err(it))| it.as_str()));
+        if let Some(out) = &args.out {
+            let page = report::html_with(&outcome::of(planned, &results), &preface);
+            write_files(&out.join(&planned.file.name), &[("report.html", &page)])?;
+        }
+        if let Some(((remedy, _), after)) = remedy.as_ref().zip(better.as_ref()) {
+            let place = (args.out.as_deref(), &*format!("{}-compare", name_of(word)));
+            compare::write(
+                &[(planned, &results), (remedy, after)],
+                place,
+                &preface,
+                &["as it is", "with the change"],
+            )?;
+        }
+        print(word, (&answer, &results), advice.zip(better.as_ref()), output)?;
     }
     if !output.is_json() {
         output.line(report::NOT_SIMULATED)?;
     }
     Ok(if has_failed { Exit::No } else { Exit::Done })
+}
+
+/// Calls `judge` with the figures of each run.
+fn with_runs<T>(results: &Results, judge: impl FnOnce(&[FigureSource<'_>]) -> T) -> T {
+    let runs: Vec<_> = results.runs().map(|run| |name: &str| run.record.figures.get(name)).collect();
+    judge(&Vec::from_iter(runs.iter().map(|run| run as FigureSource<'_>)))
 }
 
 /// The name of a question's directory.
@@ -87,39 +111,49 @@ fn run(
     Ok(run_planned(std::slice::from_ref(planned), args, false, output)?.remove(0))
 }
 
+/// `remedy` has the advice or the reason against it, and the runs with the remedy.
 fn print(
     question: &str,
-    rehearsal: &Rehearsal,
-    results: &Results,
-    better: Option<&Results>,
+    (answer, results): (&str, &Results),
+    remedy: Option<(Result<String, String>, &Results)>,
     output: &mut Output<'_>,
 ) -> Result<(), CliFailure> {
-    let before = |name: &str| results.median(name);
-    let answer = rehearsal.answer(&before);
-    let advice =
-        better.and_then(|after| Some((rehearsal.advice(&before, &|name| after.median(name))?, after)));
     let runs = results.runs().count();
+    let advised = remedy.as_ref().and_then(|(advice, after)| Some((advice.as_ref().ok()?, *after)));
     if output.is_json() {
-        let figures = |results: &Results| -> Value {
-            Rehearsal::FIGURES.into_iter().filter_map(|name| Some((name, results.median(name)?))).collect()
+        let figures = |results: &Results, value: fn(&Results, &str) -> Option<f64>| -> Value {
+            Rehearsal::FIGURES.into_iter().filter_map(|name| Some((name, value(results, name)?))).collect()
         };
-        let remedy = advice.map(|(advice, after)| json!({ "advice": advice, "figures": figures(after) }));
-        let all = json!({ "question": question, "answer": answer, "runs": runs, "figures": figures(results), "remedy": remedy });
+        let advised = advised.map(|(advice, after)| {
+            json!({ "advice": advice, "figures": figures(after, Results::median), "worst": figures(after, Results::worst) })
+        });
+        let all = json!({
+            "question": question,
+            "answer": answer,
+            "runs": runs,
+            "figures": figures(results, Results::median),
+            "worst": figures(results, Results::worst),
+            "remedy": advised,
+            "not_advised": remedy.as_ref().and_then(|(advice, _)| advice.as_ref().err()),
+        });
         output.json_line(&all.to_string())?;
         return output.flush();
     }
-    output.line(crate::cli::table::on_one_line(&answer))?;
+    output.line(on_one_line(answer))?;
+    if let Some((Ok(advice) | Err(advice), _)) = &remedy {
+        output.line(on_one_line(advice))?;
+    }
     let header = format!("MEDIAN OF {runs}");
-    let table = match advice {
-        Some((advice, after)) => {
-            output.line(crate::cli::table::on_one_line(&advice))?;
-            compare::table(&[&header, "BETTER"], &[results, after], &Rehearsal::FIGURES)
-        }
-        None => compare::table(&[&header], &[results], &Rehearsal::FIGURES),
-    };
-    output.line(format_args!("\n{table}\n"))?;
-    if let Some(groups) = summary::by_group(results).filter(|_| before("requests_failed") > Some(0.0)) {
-        output.line(format_args!("{groups}\n"))?;
+    let mut columns: Vec<FigureColumn<'_>> = vec![(&header, results, Results::median)];
+    columns.extend(advised.map(|(_, after)| ("BETTER", after, Results::median as _)));
+    if runs > 1 {
+        columns.push(("WORST", results, Results::worst));
+        columns.extend(advised.map(|(_, after)| ("WORST IF BETTER", after, Results::worst as _)));
+    }
+    output.line(format_args!("\n{}\n", compare::table(&columns, &Rehearsal::FIGURES)))?;
+    if let Some(groups) = summary::by_group(results).filter(|_| results.worst("requests_failed") > Some(0.0))
+    {
+        output.line(format_args!("groups of hosts, in the first run:\n{groups}\n"))?;
     }
     output.flush()
 }

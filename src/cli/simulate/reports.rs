@@ -94,9 +94,18 @@ impl Results {
 
     /// The median of a figure over the runs of the first mode.
     pub(super) fn median(&self, figure: &str) -> Option<f64> {
+        self.spread(figure).map(|spread| spread.median)
+    }
+
+    /// Its maximum.
+    pub(super) fn worst(&self, figure: &str) -> Option<f64> {
+        self.spread(figure).map(|spread| spread.max)
+    }
+
+    fn spread(&self, figure: &str) -> Option<FigureSpread> {
         let mode = &self.runs().next()?.record.mode;
         let runs = self.runs().map(|run| &run.record).filter(|run| run.mode == *mode);
-        FigureSpread::of(runs, figure).map(|spread| spread.median)
+        FigureSpread::of(runs, figure)
     }
 
     /// Real time since the start.

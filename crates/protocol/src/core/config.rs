@@ -181,9 +181,9 @@ impl Config {
         number("witnesses", s.witnesses, 1, 64)?;
         number("health_max", s.health_max as usize, 0, 100)?;
         duration("hold_min", s.hold_min, ms(0), hour)?;
-        duration("hold_max", s.hold_max, s.hold_min, hour * 24)?;
+        duration_from("hold_max", s.hold_max, ("hold_min", s.hold_min), hour * 24)?;
         duration("check_hold_min", s.check_hold_min, ms(0), hour)?;
-        duration("check_hold_max", s.check_hold_max, s.check_hold_min, hour * 24)?;
+        duration_from("check_hold_max", s.check_hold_max, ("check_hold_min", s.check_hold_min), hour * 24)?;
         number("gossip_fanout", s.gossip_fanout, 1, 16)?;
         number("gossip_bytes_per_s_max", s.gossip_bytes_per_s_max, 10_000, 1 << 32)?;
         number("max_datagram_bytes", s.max_datagram_bytes, DATAGRAM_BYTES_MIN, DATAGRAM_BYTES_MAX)?;
@@ -336,7 +336,23 @@ fn duration(key: &'static str, v: Duration, min: Duration, max: Duration) -> Res
     if v >= min && v <= max {
         return Ok(());
     }
-    Err(ConfigError { key, value: format!("{v:?}"), want: format!("{min:?} to {max:?}") })
+    let show = crate::model::show_duration;
+    Err(ConfigError { key, value: show(v), want: format!("{} to {}", show(min), show(max)) })
+}
+
+/// Checks a duration whose lower limit is another setting. That may be the one that the user has changed.
+fn duration_from(
+    key: &'static str,
+    v: Duration,
+    min: (&str, Duration),
+    max: Duration,
+) -> Result<(), ConfigError> {
+    duration(key, v, min.1, max).map_err(|mut error| {
+        if v < min.1 {
+            error.want = format!("at least {} ({})", min.0, crate::model::show_duration(min.1));
+        }
+        error
+    })
 }
 
 fn number(key: &'static str, v: usize, min: usize, max: usize) -> Result<(), ConfigError> {

@@ -23,6 +23,7 @@ mod migration;
 mod node;
 mod output;
 mod packed;
+mod pasted;
 mod port_checks;
 mod ports;
 mod prepared_query;
@@ -65,6 +66,8 @@ pub use migration::{MIGRATION_CUT_OFF_MS, MIGRATION_MS_MAX, MigrationNotice};
 pub use node::NodeRecord;
 pub use output::{OUTPUT_BYTES_MAX, captured_output, shorten_output, truncate_output};
 pub use packed::{CheckText, PackedCheck, PackedEntry, PackedService, ServiceText};
+#[doc(hidden)]
+pub use pasted::syntax_error_cause;
 pub use port_checks::{OpenPorts, PortToCheck};
 pub use ports::{NamedPort, PORT_NAME_BYTES_MAX, named_ports};
 pub use prepared_query::PreparedQuery;

@@ -35,6 +35,8 @@ struct CallerAnswer {
     passing: Vec<SocketAddr>,
     /// What callers use.
     usable: Vec<SocketAddr>,
+    /// The weight of each of them.
+    weights: Vec<u16>,
     /// Those of them in other zones.
     remote: Vec<SocketAddr>,
     /// Whether they are standbys.
@@ -113,14 +115,15 @@ impl CallerViews {
                     let remote = chosen.iter().filter(|it| own.is_known() && zone_of(it) != own);
                     last.remote = remote.map(addr_of).collect();
                     last.usable = chosen.iter().map(addr_of).collect();
+                    last.weights = chosen.iter().map(|it| it.weight).collect();
                     last.is_standby = chosen.iter().all(|it| it.instance.record.priority() > 0);
                 }
             }
         }
     }
 
-    /// The usable instances of a service, as a program on `host` knows them. `None` if it has to wait for the
-    /// agent, because it has got no answer within the last `remembers`.
+    /// The usable instances of a service with their weights, as a program on `host` knows them. `None` if it has to wait
+    /// for the agent, because it has got no answer within the last `remembers`.
     pub(super) fn usable(
         &mut self,
         host: HostId,
@@ -128,12 +131,11 @@ impl CallerViews {
         remembers: Duration,
         now: Instant,
         world: &impl Surroundings,
-    ) -> Option<&[SocketAddr]> {
-        if world.answering(host).is_some() {
-            return self.current(host, service, now, world);
-        }
-        let last = self.last.get(&(host, service)).filter(|last| now.since(last.at) < remembers)?;
-        Some(&last.usable)
+    ) -> Option<(&[SocketAddr], &[u16])> {
+        let is_current = self.current(host, service, now, world).is_some();
+        let last =
+            self.last.get(&(host, service)).filter(|last| is_current || now.since(last.at) < remembers)?;
+        Some((&last.usable, &last.weights))
     }
 
     /// What the agent of `host` answers at this moment; `None` if it does not.

@@ -1,7 +1,7 @@
 //! Requests between simulated programs: what an outage does to the users of services.
 //!
 //! A [`Caller`] sends requests to a service from programs on some hosts. For each request it asks the agent of
-//! its own host which instances are usable, and picks one at random. A request is answered, or fails for one of
+//! its own host which instances are usable, and picks one at random, by weight. A request is answered, or fails for one of
 //! the reasons in [`Cause`]. A failed request is tried again as often as the caller allows.
 //!
 //! ```text
@@ -32,6 +32,7 @@ use answers::CallerViews;
 pub(crate) use answers::{Agents, given_out, own_zone, usable};
 use caches::{CacheLookup, HashRing};
 use rand::RngExt as _;
+use rand::distr::weighted::WeightedIndex;
 use rand::rngs::SmallRng;
 use server::SimServer;
 use std::collections::{BTreeMap, BTreeSet};
@@ -63,8 +64,8 @@ pub(crate) trait Surroundings: Agents {
     /// What a connection from a program on `from` to `addr` leads to.
     fn reach(&self, from: HostId, addr: SocketAddr) -> Reach;
 
-    /// Does this host have power?
-    fn has_power(&self, host: HostId) -> bool;
+    /// Do this host's programs run? They do not if it has no power, or is frozen.
+    fn runs_programs(&self, host: HostId) -> bool;
 
     /// When the program at `addr` ended; `None` if it runs or never ran.
     fn ended_at(&self, addr: SocketAddr) -> Option<Instant>;
@@ -243,7 +244,7 @@ impl Calls {
             is_behind: false,
         };
         self.put(now + gap.max(Duration::from_nanos(1)), CallTimer::Next(number));
-        if world.has_power(from) {
+        if world.runs_programs(from) {
             self.attempt(request, now, world);
         }
     }
@@ -267,7 +268,7 @@ impl Calls {
             let caller = &self.callers[request.caller].0;
             (caller.remembers, caller.timeout)
         };
-        let Some(usable) = self.answers.usable(request.from, asked, remembers, now, world) else {
+        let Some((usable, weights)) = self.answers.usable(request.from, asked, remembers, now, world) else {
             // The program's question waits at the agent's socket.
             let since = *request.asked.get_or_insert(now);
             if now.since(since) < timeout && self.queue.len() < WAITING_MAX {
@@ -280,7 +281,7 @@ impl Calls {
                 now,
             );
         };
-        let picked = pick(usable, request.failed, &mut self.rng);
+        let picked = pick(usable, weights, request.failed, &mut self.rng);
         request.asked = None;
         self.total.behind += u64::from(request.is_behind);
         let outcome = match picked {
@@ -374,12 +375,23 @@ impl Calls {
     }
 }
 
-/// Any usable instance, but not the one that has just failed if there is another.
-fn pick(usable: &[SocketAddr], failed: Option<SocketAddr>, rng: &mut SmallRng) -> Option<SocketAddr> {
+/// A usable instance, drawn by weight, but not the one that has just failed if there is another.
+fn pick(
+    usable: &[SocketAddr],
+    weights: &[u16],
+    failed: Option<SocketAddr>,
+    rng: &mut SmallRng,
+) -> Option<SocketAddr> {
     let failed = usable.iter().position(|addr| Some(*addr) == failed).filter(|_| usable.len() > 1);
     let others = usable.len() - usize::from(failed.is_some());
     if others == 0 {
         return None;
+    }
+    if weights.iter().any(|weight| *weight != weights[0]) {
+        let weight = |at: usize| if Some(at) == failed { 0 } else { u64::from(weights[at]) };
+        if let Ok(index) = WeightedIndex::new((0..usable.len()).map(weight)) {
+            return Some(usable[rng.sample(index)]);
+        }
     }
     let drawn = rng.random_range(0..others);
     Some(usable[drawn + usize::from(failed.is_some_and(|failed| drawn >= failed))])

@@ -8,7 +8,7 @@ use std::time::Duration;
 pub struct Caller {
     /// The service.
     pub service: String,
-    /// The hosts. Each request comes from a random one that has power. At least one.
+    /// The hosts. Each request comes from a random one, unless that is frozen or has no power. At least one.
     pub hosts: Vec<HostId>,
     /// Requests a second from all hosts together, more than zero.
     pub per_s: f64,

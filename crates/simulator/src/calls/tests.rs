@@ -58,7 +58,7 @@ impl Surroundings for Invented {
         }
     }
 
-    fn has_power(&self, _host: HostId) -> bool {
+    fn runs_programs(&self, _host: HostId) -> bool {
         true
     }
 

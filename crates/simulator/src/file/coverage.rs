@@ -49,11 +49,19 @@ impl ScenarioFile {
     }
 
     /// Refuses a file with expectations if one of its parts does nothing at any point.
-    pub(super) fn check_claims(&self, mut parts: IdleParts) -> Result<(), FileError> {
+    pub(super) fn check_claims(&self, parts: IdleParts) -> Result<(), FileError> {
+        if self.expect_tables()?.is_empty() { Ok(()) } else { self.refuse_idle(parts) }
+    }
+
+    /// A part of a file without expectations that does nothing at any point. Such a file still runs.
+    #[doc(hidden)]
+    pub fn idle_part(&self) -> Option<FileError> {
+        self.expect_tables().ok().filter(Vec::is_empty)?;
+        self.refuse_idle(self.check_points().ok()?).err()
+    }
+
+    fn refuse_idle(&self, mut parts: IdleParts) -> Result<(), FileError> {
         let tables = self.expect_tables()?;
-        if tables.is_empty() {
-            return Ok(());
-        }
         for point in self.own_points() {
             if parts.first().is_none() {
                 break;

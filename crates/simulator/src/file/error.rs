@@ -1,6 +1,10 @@
 //! Errors in scenario files. They name the file, line, key, value and what was expected.
 
+use crate::model::visible_line;
 use strsim::damerau_levenshtein;
+
+/// Largest number of valid words that an error lists. All keys and kinds of faults fit.
+const LISTED_MAX: usize = 40;
 
 /// An error in a scenario file.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -82,10 +86,13 @@ pub(super) fn near<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>
 /// `one of a, b, c`, followed by ` (did you mean a?)` if some candidates are similar to `word`.
 pub(super) fn one_of<'a>(word: &str, candidates: impl IntoIterator<Item = &'a str>) -> String {
     let candidates: Vec<&str> = candidates.into_iter().collect();
-    let all = candidates.join(", ");
+    let mut all = visible_line(&candidates[..candidates.len().min(LISTED_MAX)].join(", ")).into_owned();
+    if candidates.len() > LISTED_MAX {
+        all.push_str(&format!(" and {} more", candidates.len() - LISTED_MAX));
+    }
     let near = near(word, candidates);
     if near.is_empty() {
         return format!("one of {all}");
     }
-    format!("one of {all} (did you mean {}?)", near.join(" or "))
+    format!("one of {all} (did you mean {}?)", visible_line(&near.join(" or ")))
 }

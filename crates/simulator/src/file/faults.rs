@@ -277,8 +277,10 @@ impl<'a> Faults<'a> {
             "start" => {
                 let hosts = self.hosts(reader, "nodes")?;
                 if let Some(up) = hosts.iter().find(|host| !self.down.contains(host)) {
-                    let want =
-                        format!("nodes that are down: nothing stopped {}", self.nodes.directory.name_of(*up));
+                    let want = format!(
+                        "nodes that are down: no fault above this one stops {}",
+                        self.nodes.directory.name_of(*up)
+                    );
                     return Err(reader.fault("nodes", want));
                 }
                 Ok(Effect { begin: each(&hosts, Action::Start), end: Vec::new() })
@@ -492,7 +494,9 @@ impl<'a> Faults<'a> {
             "step_clock" => {
                 let hosts = self.hosts(reader, "nodes")?;
                 let by_ms = reader.text("by")?.and_then(signed_ms);
-                let by_ms = by_ms.ok_or_else(|| reader.fault("by", r#"a step such as "-1h" or "8760h""#))?;
+                let by_ms = by_ms.ok_or_else(|| {
+                    reader.fault("by", r#"a step such as "-1h" or "8760h", of less than 1,000 years"#)
+                })?;
                 self.down.extend(&hosts);
                 // An agent reads the wall clock only when it starts.
                 effect.begin.extend(hosts.iter().map(|host| Action::Crash(*host)));

@@ -130,7 +130,18 @@ pub fn parse(file: &str, text: &str) -> Result<ScenarioFile, FileError> {
 /// A text as a value of a scenario file.
 pub fn quoted(text: &str) -> String {
     let escape = if text.starts_with('$') { "$" } else { "" };
-    toml::Value::String(format!("{escape}{text}")).to_string()
+    basic_string(&format!("{escape}{text}"))
+}
+
+/// A TOML string on one line, without characters that a terminal would act on.
+#[doc(hidden)]
+pub fn basic_string(text: &str) -> String {
+    let escaped = text.chars().map(|c| match c {
+        '"' | '\\' => format!("\\{c}"),
+        c if crate::model::is_hidden(c) => format!("\\U{:08X}", u32::from(c)),
+        c => c.to_string(),
+    });
+    format!("\"{}\"", escaped.collect::<String>())
 }
 
 /// The path that `include` of a scenario file names, if it has one.
@@ -282,7 +293,10 @@ impl ScenarioFile {
         }
         let lasts = reader.need_duration("lasts")?;
         if lasts.is_zero() || lasts > LASTS_MAX {
-            return Err(reader.fault("lasts", format!("more than zero, at most {LASTS_MAX:?}")));
+            return Err(reader.fault(
+                "lasts",
+                format!("more than zero, at most {}", crate::model::show_duration(LASTS_MAX)),
+            ));
         }
         let calm = reader.duration("calm_from")?;
         if calm.is_some_and(|calm| calm > lasts) {

@@ -81,7 +81,10 @@ fn latency_with_jitter(reader: &mut TableReader<'_>) -> Result<Option<Latency>, 
     let item = reader.item("latency");
     match (item.and_then(|item| as_duration(&item.value)), jitter) {
         (Some(min), jitter) => Ok(Some(Latency::Uniform { min, max: min + jitter.unwrap_or_default() })),
-        (None, Some(_)) => Err(reader.fault("jitter", JITTER_WANT)),
+        (None, Some(_)) => {
+            item.map(|item| latency(reader, item)).transpose()?;
+            Err(reader.fault("jitter", JITTER_WANT))
+        }
         (None, None) => item.map(|item| latency(reader, item)).transpose(),
     }
 }

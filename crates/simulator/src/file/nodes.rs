@@ -6,6 +6,7 @@ use super::services::services;
 use super::settings::config;
 use super::target::{Draw, NodeGroups};
 use super::tree::{LocatedValue, TomlValue};
+use crate::core::Config;
 use crate::model::{NodeName, ServiceDefinition, ServiceName};
 use crate::node::CLUSTER;
 use crate::{Contact, HostId, NodeSpec};
@@ -20,7 +21,7 @@ const START_WANT: &str = r#"a time such as "10s", "settled" or "never""#;
 const JOIN_WANT: &str = r#"nodes, "spread", or addresses such as "10.0.0.9:7946""#;
 
 /// When a node starts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Start {
     /// At this time.
     At(Duration),
@@ -50,7 +51,8 @@ impl Nodes {
         if known.contains(name) {
             return Ok(Some(name));
         }
-        Err(reader.fault(key, format!("a service of some node: {}", one_of(name, known.into_iter().take(8)))))
+        let known = if known.is_empty() { "no node has services".to_owned() } else { one_of(name, known) };
+        Err(reader.fault(key, format!("a service of some node: {known}")))
     }
 
     /// The instances of all nodes.
@@ -91,14 +93,22 @@ fn group(
     let (config, withdraw_max) = config(reader, settings)?;
     let tags = tags(reader)?;
     let services = services(reader)?;
+    check_size(reader, &config, &tags, &services)?;
     let cluster = cluster(reader)?;
     let reads = reads(reader)?;
     let names = names(reader, &nodes.directory)?;
     let starts = starts(reader, names.len())?;
+    let mut started = BTreeSet::new();
     for (name, start) in names.into_iter().zip(starts) {
         if start == Start::Settled && nodes.directory.contains(name.as_str()) {
             return Err(reader
                 .fault("start", format!("a time, because only one node named {name} can start settled")));
+        }
+        if start != Start::Never && !started.insert((name.clone(), start)) {
+            return Err(reader.fault(
+                "names",
+                format!("different names, or different start times for the nodes named {name}"),
+            ));
         }
         let host = HostId(nodes.specs.len());
         nodes.directory.add(name.as_str(), host);
@@ -119,9 +129,41 @@ fn group(
         });
     }
     if nodes.specs.len() as u64 > NODES_MAX {
-        return Err(reader.fault("count", format!("at most {NODES_MAX} nodes in all")));
+        let want = format!("at most {NODES_MAX} nodes in all, not {}", nodes.specs.len());
+        return Err(reader.fault(naming_key(reader), want));
     }
     Ok(())
+}
+
+/// The key that says which nodes a table has.
+fn naming_key(reader: &TableReader<'_>) -> &'static str {
+    ["count", "names"].into_iter().find(|key| reader.has(key)).unwrap_or("name")
+}
+
+/// Refuses what the agents would refuse during the run, where it would look like their failure.
+fn check_size(
+    reader: &TableReader<'_>,
+    config: &Config,
+    tags: &BTreeMap<String, String>,
+    services: &[ServiceDefinition],
+) -> Result<(), ScenarioFault> {
+    let entries: usize = services.iter().map(|it| 1 + it.checks.len()).sum();
+    if entries > config.max_entries_per_node {
+        let max = config.max_entries_per_node;
+        return Err(reader.fault(
+            "services",
+            format!("at most {max} instances and checks (max_entries_per_node), not {entries}"),
+        ));
+    }
+    let longest = services.iter().map(|it| it.service.address.len()).max().unwrap_or(0);
+    let of_tags = tags.iter().map(|(key, value)| key.len() + value.len()).sum();
+    let max = config.max_record_bytes;
+    match [("tags", of_tags), ("services", longest)].into_iter().find(|(_, bytes)| *bytes > max) {
+        Some((key, bytes)) => {
+            Err(reader.fault(key, format!("a record of at most {max} bytes (max_record_bytes), not {bytes}")))
+        }
+        None => Ok(()),
+    }
 }
 
 /// The cluster that these nodes belong to.
@@ -167,7 +209,8 @@ fn names(reader: &mut TableReader<'_>, taken: &NodeGroups) -> Result<Vec<NodeNam
     let prefix = name.unwrap_or("n");
     let numbered = (0..).map(|number| format!("{prefix}{number}")).filter(|name| !taken.contains(name));
     let named = numbered.take(usize::try_from(count).unwrap_or(usize::MAX));
-    named.map(|name| node_name(&name).ok_or_else(|| reader.fault("name", NAME_WANT))).collect()
+    let want = format!("{NAME_WANT}, including the number that is appended");
+    named.map(|name| node_name(&name).ok_or_else(|| reader.fault("name", &want))).collect()
 }
 
 fn tags(reader: &mut TableReader<'_>) -> Result<BTreeMap<String, String>, ScenarioFault> {

@@ -68,6 +68,26 @@ impl<'a> TableReader<'a> {
                 return self.unknown(unread_key, item, &[key]);
             }
         }
+        // A key that is written below a header belongs to that table.
+        let inner = self.table.keys.iter().filter(|_| self.path.is_empty()).flat_map(|(name, item)| {
+            let items =
+                if let TomlValue::List(list) = &item.value { &list[..] } else { std::slice::from_ref(item) };
+            items.iter().filter_map(move |item| match &item.value {
+                TomlValue::Table(table)
+                    if matches!(name.as_str(), "nodes" | "network" | "settings" | "expect") =>
+                {
+                    table.get(key)
+                }
+                _ => None,
+            })
+        });
+        if let Some(line) = inner.map(|item| item.line).next() {
+            let want = "it above the first table: on this line it belongs to a table".to_owned();
+            return ScenarioFault {
+                line: Some(line),
+                fault: FileFault::Missing { key: key.to_owned(), want },
+            };
+        }
         let fault = FileFault::Missing { key: self.path_of(key), want: want.into() };
         ScenarioFault { line: Some(self.table.line), fault }
     }

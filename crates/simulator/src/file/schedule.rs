@@ -123,7 +123,9 @@ impl FaultSchedule {
         let fits = (repeat.until.saturating_sub(self.at).as_nanos() / period.as_nanos()) as usize + 1;
         let count = fits.min(repeat.times);
         if earlier + count.saturating_mul(actions.max(1)) > ACTIONS_MAX {
-            let want = format!("fewer than {ACTIONS_MAX} actions in all, not {count} times {actions}");
+            let before =
+                if earlier > 0 { format!(" plus {earlier} of earlier faults") } else { String::new() };
+            let want = format!("at most {ACTIONS_MAX} actions in all, not {count} times {actions}{before}");
             return Err(reader.fault("repeat", want));
         }
         Ok(())

@@ -3,7 +3,10 @@
 use super::error::ScenarioFault;
 use super::reader::{TableReader, value_fault};
 use super::tree::{LocatedValue, TomlValue};
-use crate::model::{ALL_INSTANCES_KEY, CheckId, InstanceId, PRIORITY_KEY, ServiceDefinition, ServiceName};
+use crate::model::{
+    ALL_INSTANCES_KEY, CheckId, InstanceId, OnAgentFailure, PRIORITY_KEY, ServiceDefinition, ServiceLocality,
+    ServiceName, is_line,
+};
 use crate::world::instance;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -11,7 +14,9 @@ use std::time::Duration;
 
 /// Largest number of instances on a node.
 pub const INSTANCES_MAX: u16 = 1_000;
-const NAME_WANT: &str = "a service name, such as web";
+/// Longest region or zone, as for the tags of a host.
+const LOCALITY_BYTES_MAX: usize = 512;
+const NAME_WANT: &str = "a service name, such as web: 1 to 251 bytes without white space";
 
 /// The instances of one service on a node.
 #[derive(Default)]
@@ -21,6 +26,9 @@ struct ServiceItem<'a> {
     ttl: Option<Duration>,
     address: &'a str,
     meta: BTreeMap<String, String>,
+    weight: Option<u16>,
+    locality: ServiceLocality,
+    on_agent_failure: OnAgentFailure,
 }
 
 /// Whether a file can have a service with this name. The ids of its instances and checks begin with it.
@@ -43,8 +51,8 @@ pub(super) fn services(reader: &mut TableReader<'_>) -> Result<Vec<ServiceDefini
         TomlValue::List(list) => list.iter().map(|item| entry(item, &path)).collect::<Result<_, _>>()?,
         _ => {
             let want = format!(
-                "a number from 0 to {INSTANCES_MAX}, {{ count, name, ttl, address, priority, all_instances }}, or a \
-                 list of names and such tables"
+                "a number from 0 to {INSTANCES_MAX}, a table such as {{ name = \"web\", count = 2 }}, or a list of \
+                 names and such tables"
             );
             return Err(reader.fault("services", want));
         }
@@ -61,6 +69,9 @@ pub(super) fn services(reader: &mut TableReader<'_>) -> Result<Vec<ServiceDefini
         // Each program on a host has a port of its own.
         definition.service.port += place;
         definition.service.meta.extend(entry.meta.clone());
+        definition.service.weights.passing = entry.weight.unwrap_or(1);
+        definition.service.set_locality(&entry.locality);
+        definition.service.set_on_agent_failure(entry.on_agent_failure);
         entry.address.clone_into(&mut definition.service.address);
         definition
     });
@@ -80,6 +91,9 @@ fn entry<'a>(item: &'a LocatedValue, path: &str) -> Result<ServiceItem<'a>, Scen
         return Err(keys.fault("name", NAME_WANT));
     }
     let ttl = keys.duration("ttl")?;
+    if ttl.is_some_and(|ttl| ttl.is_zero()) {
+        return Err(keys.fault("ttl", "more than zero"));
+    }
     // Other addresses would lead somewhere else.
     let address = keys.text("address")?.unwrap_or_default();
     if address.parse::<IpAddr>().is_ok() || address.contains(char::is_whitespace) {
@@ -89,6 +103,20 @@ fn entry<'a>(item: &'a LocatedValue, path: &str) -> Result<ServiceItem<'a>, Scen
     let priority = keys.whole("priority", 0, u16::MAX.into())?;
     meta.extend(priority.map(|priority| (PRIORITY_KEY.to_owned(), priority.to_string())));
     meta.extend(keys.flag("all_instances")?.map(|all| (ALL_INSTANCES_KEY.to_owned(), all.to_string())));
+    let weight = keys.whole("weight", 1, u16::MAX.into())?.and_then(|weight| u16::try_from(weight).ok());
+    let locality = keys.table("locality")?.map(locality).transpose()?.unwrap_or_default();
+    let on_agent_failure = keys.word("on_agent_failure", &["verify", "critical"])?;
+    let on_agent_failure = on_agent_failure.and_then(OnAgentFailure::parse).unwrap_or_default();
     keys.finish()?;
-    Ok(ServiceItem { name, count, ttl, address, meta })
+    Ok(ServiceItem { name, count, ttl, address, meta, weight, locality, on_agent_failure })
+}
+
+fn locality(mut keys: TableReader<'_>) -> Result<ServiceLocality, ScenarioFault> {
+    let mut part = |key| match keys.text(key)?.unwrap_or_default() {
+        text if is_line(text) && text.len() <= LOCALITY_BYTES_MAX => Ok(text.to_owned()),
+        _ => Err(keys.fault(key, format!("one line of at most {LOCALITY_BYTES_MAX} bytes"))),
+    };
+    let locality = ServiceLocality { region: part("region")?, zone: part("zone")? };
+    keys.finish()?;
+    Ok(locality)
 }

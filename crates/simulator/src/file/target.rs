@@ -171,7 +171,7 @@ impl NodeGroups {
             return Ok(hosts.clone());
         }
         if word.contains('=') {
-            let known = one_of(word, self.tagged.keys().map(String::as_str).take(8));
+            let known = one_of(word, self.tagged.keys().map(String::as_str));
             let known = if self.tagged.is_empty() { "no node has tags".to_owned() } else { known };
             return Err(value_fault(path, item.line, &item.value, format!("a tag of some node: {known}")));
         }
@@ -199,13 +199,12 @@ impl NodeGroups {
             }
             return Ok(hosts);
         }
-        // List only the first few names of a large cluster.
+        if word.split_once("..").is_some_and(|(first, last)| range(&format!("{last}..{first}")).is_some()) {
+            return Err(value_fault(path, item.line, &item.value, "a range with its lowest number first"));
+        }
         let known = self.groups.keys().chain(self.clusters.keys()).chain(self.by_name.keys());
         let known = known.map(String::as_str);
-        let want = format!(
-            "a node or group that exists: {}",
-            one_of(word, ["all"].into_iter().chain(known.take(8)))
-        );
+        let want = format!("a node or group that exists: {}", one_of(word, ["all"].into_iter().chain(known)));
         Err(value_fault(path, item.line, &item.value, want))
     }
 
@@ -226,7 +225,9 @@ impl NodeGroups {
             pool.retain(|host| !except.contains(host));
         }
         let share = reader.share("share")?;
-        let count = reader.whole("pick", 0, u64::from(u16::MAX))?;
+        let count = reader.whole("pick", 0, u64::MAX);
+        let too_many = format!("a whole number: at most {}, the number of nodes to pick from", pool.len());
+        let count = count.map_err(|_| reader.fault("pick", &too_many))?;
         reader.finish()?;
         let count = match (count, share) {
             (Some(_), Some(_)) => return Err(reader.fault("share", "either pick or share")),
@@ -241,9 +242,12 @@ impl NodeGroups {
             }
         };
         if count > pool.len() {
-            return Err(
-                reader.fault("pick", format!("at most {}, the number of nodes to pick from", pool.len()))
-            );
+            return Err(match share {
+                Some(_) => value_fault(path, item.line, &item.value, "nodes to pick from, but none is left"),
+                None => {
+                    reader.fault("pick", format!("at most {}, the number of nodes to pick from", pool.len()))
+                }
+            });
         }
         // A longer draw begins with the same hosts as a shorter one.
         let [from, to] = [round, round + 1].map(|rounds| count.saturating_mul(rounds).min(pool.len()));

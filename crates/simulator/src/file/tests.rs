@@ -109,7 +109,7 @@ fn errors_name_file_line_key_value_and_expectation() {
         ),
         (
             "[[faults]]\nat = \"1s\"\ndo = \"start\"\nnodes = \"n1\"",
-            "expected nodes that are down: nothing stopped n1",
+            "expected nodes that are down: no fault above this one stops n1",
         ),
         (
             "[[faults]]\nat = \"1s\"\ndo = \"start\"\nnodes = \"n1\"\nfor = \"1s\"",
@@ -133,7 +133,7 @@ fn errors_name_file_line_key_value_and_expectation() {
         ),
         (
             "[[faults]]\nat = \"5s\"\ndo = \"pause\"\nnodes = \"n1\"\nfor = \"1ns\"\nrepeat = { pause = \"1ns\" }",
-            "expected fewer than",
+            "expected at most 2000000 actions",
         ),
         (
             "[[faults]]\nat = \"5s\"\ndo = \"partition\"\ngroups = [\"n1\", \"n1..n2\"]",

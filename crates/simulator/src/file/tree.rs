@@ -2,6 +2,7 @@
 //! `$parameters` by their values. It does not know which keys are valid.
 
 use super::error::{FileFault, ScenarioFault, one_of};
+use crate::model::syntax_error_cause;
 use std::collections::BTreeMap;
 use std::fmt;
 use toml::Spanned;
@@ -40,9 +41,13 @@ pub(super) struct TomlTable {
 impl TomlTable {
     /// Parses a document. Its lines get the numbers from `first_line` on.
     pub(super) fn parse(text: &str, first_line: usize) -> Result<Self, ScenarioFault> {
-        let parsed = DeTable::parse(text).map_err(|e| ScenarioFault {
-            line: None,
-            fault: FileFault::Syntax(e.to_string().trim_end().to_owned()),
+        let parsed = DeTable::parse(text).map_err(|error| {
+            let cause =
+                syntax_error_cause(text, false).map(|cause| format!(" ({cause})")).unwrap_or_default();
+            ScenarioFault {
+                line: None,
+                fault: FileFault::Syntax(format!("{}{cause}", error.to_string().trim_end())),
+            }
         })?;
         let lines = LineBreaks(text.match_indices('\n').map(|(at, _)| at).collect(), first_line);
         Ok(lines.table(parsed.get_ref(), first_line))

@@ -1,13 +1,22 @@
 //! Turns the figures of a rehearsal into sentences.
+//!
+//! Runs differ in which hosts are hit and when, so a median can hide an outage that every fifth run has. Each sentence
+//! therefore gives the typical and the worst run, and denies something only if no run saw it.
 
 use crate::Unit;
 use crate::report::format::{seconds, value};
+use std::cmp::Ordering;
 use std::time::Duration;
 
 /// When the first fault of a rehearsal begins. Agents have measured round-trip times by then.
 pub(super) const FAULT_AT: Duration = Duration::from_secs(10);
 /// A remedy is advised if at most this share of the harm remains.
 const REMAINING_MAX: f64 = 0.8;
+/// A remedy is not advised if it raises one of these figures, whatever else it achieves.
+const SIDE_EFFECTS: [(&str, &str); 2] =
+    [("requests_failed", "more calls fail"), ("members_falsely_failed", "more live hosts are marked failed")];
+/// Traffic is part of a remedy's price if it grows by more than this factor.
+const TRAFFIC_NOTED: f64 = 1.1;
 
 /// Returns a figure of [`FIGURES`](crate::scenario::FIGURES) by its name, if it applies.
 pub type FigureSource<'a> = &'a dyn Fn(&str) -> Option<f64>;
@@ -33,7 +42,10 @@ pub struct Rehearsal {
     /// The part of the file that a remedy shares.
     pub(super) head: String,
     pub(super) faults: String,
-    pub(super) service: Option<String>,
+    /// The services whose calls are counted, in words.
+    pub(super) called: Option<String>,
+    /// Calls a second.
+    pub(super) rate: f64,
     pub(super) harm: Harm,
     /// A sentence that follows from the description alone.
     pub(super) remark: String,
@@ -72,19 +84,73 @@ impl Rehearsal {
 
     /// The same with the remedy; `None` if there is none, or if `figures` show no harm.
     pub fn remedy_file(&self, figures: FigureSource<'_>) -> Option<String> {
-        let remedy = self.remedy.as_ref().filter(|_| self.harm(figures) > 0.0)?;
+        self.remedy_file_for_runs(&[figures])
+    }
+
+    /// Like [`Self::remedy_file`], for the figures of several runs. Harm in any of them counts.
+    pub fn remedy_file_for_runs(&self, runs: &[FigureSource<'_>]) -> Option<String> {
+        let remedy = self.remedy.as_ref().filter(|_| runs.iter().any(|run| self.harm(run) > 0.0))?;
         Some(format!("{}{}", self.head, remedy.faults))
     }
 
-    /// What happens, in a few sentences.
+    /// What happens in one run, in a few sentences.
     pub fn answer(&self, figures: FigureSource<'_>) -> String {
-        format!("{}. {} {}", self.premise, self.effects(figures), self.remark).trim_end().to_owned()
+        self.answer_for_runs(&[figures])
     }
 
-    /// What the remedy achieves and costs; `None` if it achieves too little.
+    /// What happens in the typical and in the worst of several runs.
+    pub fn answer_for_runs(&self, runs: &[FigureSource<'_>]) -> String {
+        format!("{}. {} {}", self.premise, self.effects(runs), self.remark).trim_end().to_owned()
+    }
+
+    /// What the remedy achieves and costs; `None` if it achieves too little, or does other harm.
     pub fn advice(&self, before: FigureSource<'_>, after: FigureSource<'_>) -> Option<String> {
-        let remedy = self.remedy.as_ref().filter(|_| self.harm(after) < self.harm(before) * REMAINING_MAX)?;
-        Some(format!("Better {}: {} {}", remedy.change, self.effects(after), remedy.price))
+        self.advice_for_runs(&[before], &[after])?.ok()
+    }
+
+    /// Like [`Self::advice`], for the same seeds without and with the remedy. The error says why the remedy is not
+    /// advised. `None` if the question has no remedy.
+    pub fn advice_for_runs(
+        &self,
+        before: &[FigureSource<'_>],
+        after: &[FigureSource<'_>],
+    ) -> Option<Result<String, String>> {
+        let Remedy { change, price, .. } = self.remedy.as_ref()?;
+        if let Some(objection) = self.objection(before, after) {
+            return Some(Err(format!("Not advised: {change}, {objection}.")));
+        }
+        let traffic = |runs| RunRange::of(runs, "bytes_per_node_s_mean").map(|it| it.typical);
+        let traffic =
+            traffic(before).zip(traffic(after)).filter(|(before, after)| *after > before * TRAFFIC_NOTED);
+        let traffic = traffic.map(|rates| {
+            let [before, after] = <[f64; 2]>::from(rates).map(|it| value(it, Unit::BytesPerSecond));
+            format!("Each host sends {after} instead of {before}. ")
+        });
+        let (effects, traffic) = (self.effects(after), traffic.unwrap_or_default());
+        Some(Ok(format!("Better {change}: {effects} The price: {traffic}{price}")))
+    }
+
+    /// Why the runs with the remedy are not clearly better.
+    fn objection(&self, before: &[FigureSource<'_>], after: &[FigureSource<'_>]) -> Option<String> {
+        for (name, what) in SIDE_EFFECTS {
+            let Some((old, new)) = RunRange::of(before, name).zip(RunRange::of(after, name)) else {
+                continue;
+            };
+            let worse = [("in a typical run", old.typical, new.typical), ("over all runs", old.sum, new.sum)];
+            if let Some((when, old, new)) = worse.into_iter().find(|(_, old, new)| new > old) {
+                let [old, new] = [old, new].map(|it| value(it, Unit::Count));
+                let when = if before.len() > 1 { format!(" {when}") } else { String::new() };
+                return Some(format!("{what}{when}: {new} instead of {old}"));
+            }
+        }
+        let [old, new] =
+            [before, after].map(|runs| runs.iter().map(|run| self.harm(run)).collect::<Vec<_>>());
+        let count = |order| old.iter().zip(&new).filter(|(old, new)| new.total_cmp(old) == order).count();
+        let (old_range, new_range) = (RunRange::of_values(old.clone())?, RunRange::of_values(new.clone())?);
+        let helps = new_range.sum < old_range.sum * REMAINING_MAX
+            && new_range.worst <= old_range.worst
+            && count(Ordering::Less) > 2 * count(Ordering::Greater);
+        (!helps).then(|| "the result is not measurably better".to_owned())
     }
 
     fn harm(&self, figures: FigureSource<'_>) -> f64 {
@@ -98,58 +164,126 @@ impl Rehearsal {
         .unwrap_or_default()
     }
 
-    fn effects(&self, figures: FigureSource<'_>) -> String {
-        let time = |name: &str, text: &str, never: &str| {
-            figures(name)
-                .map(|it| if it.is_finite() { format!("{text} {}.", seconds(it)) } else { never.to_owned() })
-        };
-        let falsely_failed = figures("members_falsely_failed").map(|count| match count as u64 {
-            0 => "No live host is marked failed.".to_owned(),
-            1 => "1 live host is marked failed for a while.".to_owned(),
-            count => format!("{count} live hosts are marked failed for a while."),
-        });
+    fn effects(&self, runs: &[FigureSource<'_>]) -> String {
+        let range = |name| RunRange::of(runs, name);
         let agents = match self.harm {
-            Harm::Outage { lasts: None } => time(
-                "detected_full_max",
-                "All agents show the failure after",
-                "Some agent does not show the failure.",
-            ),
-            Harm::Outage { lasts: Some(_) } => time(
-                "converged_s",
-                "When the cut ends, all agents agree again after",
-                "When the cut ends, the agents do not agree again within 30 s.",
-            ),
-            Harm::FalseFailures | Harm::Withdrawals => falsely_failed,
+            Harm::Outage { lasts: None } => range("detected_full_max").map(|it| {
+                it.as_time("All agents show the failure after", "some agent does not show the failure")
+            }),
+            Harm::Outage { lasts: Some(_) } => range("converged_s").map(|it| {
+                it.as_time(
+                    "When the cut ends, all agents agree again after",
+                    "the agents do not agree again within 30 s",
+                )
+            }),
+            Harm::FalseFailures | Harm::Withdrawals => range("members_falsely_failed").map(|it| {
+                it.as_count(|count| match count {
+                    0 => "no live host is marked failed".to_owned(),
+                    1 => "1 live host is marked failed for a while".to_owned(),
+                    count => format!("{count} live hosts are marked failed for a while"),
+                })
+            }),
             Harm::FailedCalls => None,
         };
-        let withdrawn = figures("instances_withdrawn")
-            .filter(|it| *it > 0.0 && matches!(self.harm, Harm::Withdrawals | Harm::FalseFailures));
-        let withdrawn =
-            withdrawn.map(|count| format!("Agents withdraw a running instance {count:.0} times."));
-        [self.calls(figures), agents, withdrawn].into_iter().flatten().collect::<Vec<_>>().join(" ")
+        let withdrawn = range("instances_withdrawn")
+            .filter(|it| it.worst > 0.0 && matches!(self.harm, Harm::Withdrawals | Harm::FalseFailures));
+        let withdrawn = withdrawn.map(|it| {
+            it.as_count(|count| match count {
+                0 => "agents withdraw no running instance".to_owned(),
+                1 => "agents withdraw a running instance once".to_owned(),
+                count => format!("agents withdraw a running instance {count} times"),
+            })
+        });
+        [self.calls(runs), agents, withdrawn].into_iter().flatten().collect::<Vec<_>>().join(" ")
     }
 
-    fn calls(&self, figures: FigureSource<'_>) -> Option<String> {
-        let (service, all, failed) =
-            (self.service.as_ref()?, figures("requests")?, figures("requests_failed")?);
-        if failed == 0.0 {
-            return Some(format!("No call to {service} fails."));
+    fn calls(&self, runs: &[FigureSource<'_>]) -> Option<String> {
+        let service = self.called.as_ref()?;
+        let mut ranked: Vec<_> =
+            runs.iter().filter_map(|run| Some((run("requests_failed")?, *run))).collect();
+        ranked.sort_by(|a, b| a.0.total_cmp(&b.0));
+        let (&(most, worst), (usual, typical)) = (ranked.last()?, ranked[(ranked.len() - 1) / 2]);
+        let any_run = if runs.len() > 1 { format!(" in any of {} runs", runs.len()) } else { String::new() };
+        if most == 0.0 {
+            return Some(format!("No call to {service} fails{any_run}."));
         }
-        let [all, rate, failed] =
-            [all, roughly(all / figures("lasted_s")?), failed].map(|it| value(it, Unit::Count));
-        let Harm::Outage { lasts } = self.harm else {
-            return Some(format!("Of {all} calls to {service}, {failed} fail."));
+        let rate = value(self.rate, Unit::Count);
+        let lead = format!("At {rate} calls a second to {service}");
+        let (usual, most) = (self.failures(usual, typical)?, self.failures(most, worst)?);
+        Some(match runs.len() {
+            1 => format!("{lead}, {most}."),
+            runs => format!("{lead}, {usual} in a typical run, and {most} in the worst of {runs}."),
+        })
+    }
+
+    /// Such as "283 fail within 1.2 s".
+    fn failures(&self, failed: f64, figures: FigureSource<'_>) -> Option<String> {
+        let count = match failed as u64 {
+            0 => return Some("none fails".to_owned()),
+            1 => "1 fails".to_owned(),
+            _ => format!("{} fail", value(failed, Unit::Count)),
         };
+        let Harm::Outage { lasts } = self.harm else { return Some(count) };
         let took = (figures("requests_failed_until")? - FAULT_AT.as_secs_f64()).max(0.0);
-        let end = lasts.map_or(figures("lasted_s")? - FAULT_AT.as_secs_f64(), |lasts| lasts.as_secs_f64());
-        let how_long =
-            if took > end - 1.0 { "all the time".to_owned() } else { format!("for {}", seconds(took)) };
-        Some(format!("Some calls to {service} fail {how_long}: {failed} in all, at {rate} calls a second."))
+        let rest = figures("lasted_s")? - FAULT_AT.as_secs_f64();
+        Some(match lasts {
+            None if took > rest - 1.0 => format!("{count} in {} with no end in sight", seconds(rest)),
+            Some(cut) if (took - cut.as_secs_f64()).abs() < 1.0 => format!("{count} throughout the cut"),
+            _ => format!("{count} within {}", seconds(took)),
+        })
     }
 }
 
-/// Rounds to two significant digits.
-fn roughly(number: f64) -> f64 {
-    let step = 10_f64.powf(number.log10().floor() - 1.0);
-    (number / step).round() * step
+/// One figure over the runs that have it. More is worse.
+#[derive(Clone, Copy)]
+struct RunRange {
+    runs: usize,
+    /// The median.
+    typical: f64,
+    worst: f64,
+    sum: f64,
+    /// The runs in which the event did not happen.
+    missed: usize,
+}
+
+impl RunRange {
+    fn of(runs: &[FigureSource<'_>], name: &str) -> Option<Self> {
+        Self::of_values(runs.iter().filter_map(|run| run(name)).collect())
+    }
+
+    fn of_values(mut values: Vec<f64>) -> Option<Self> {
+        values.sort_unstable_by(f64::total_cmp);
+        let (runs, worst) = (values.len(), *values.last()?);
+        let missed = values.iter().filter(|it| it.is_infinite()).count();
+        Some(Self { runs, typical: values[(runs - 1) / 2], worst, sum: values.iter().sum(), missed })
+    }
+
+    /// A sentence about a time. `lead` comes before the time, and `missed` says that the event did not happen.
+    fn as_time(self, lead: &str, missed: &str) -> String {
+        let (typical, worst) = (seconds(self.typical), seconds(self.worst));
+        match self.missed {
+            0 if typical == worst => format!("{lead} {typical}."),
+            0 => format!("{lead} {typical} ({worst} at worst)."),
+            _ if self.runs == 1 => format!("{}.", capitalized(missed)),
+            some if self.typical.is_finite() => {
+                format!("{lead} {typical}, but in {some} of {} runs {missed}.", self.runs)
+            }
+            some => format!("In {some} of {} runs {missed}.", self.runs),
+        }
+    }
+
+    /// A sentence about a count, which `words` turns into a clause.
+    fn as_count(self, words: impl Fn(u64) -> String) -> String {
+        let (typical, worst) = (self.typical as u64, self.worst as u64);
+        match typical {
+            _ if typical == worst => format!("{}.", capitalized(&words(worst))),
+            0 => format!("In the worst run, {}.", words(worst)),
+            _ => format!("{} ({worst} at worst).", capitalized(&words(typical))),
+        }
+    }
+}
+
+fn capitalized(text: &str) -> String {
+    let mut chars = text.chars();
+    chars.next().into_iter().flat_map(char::to_uppercase).chain(chars).collect()
 }

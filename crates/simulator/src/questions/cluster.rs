@@ -1,11 +1,14 @@
 //! What questions need to know of a cluster.
 
+use crate::model::{PRIORITY_KEY, ServiceDefinition};
 use crate::{NodeSpec, Scenario};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// Largest number of hosts that get callers, if the description has none.
-const CALLERS_MAX: usize = 12;
+/// About this many hosts at most get callers, if the description has none.
+const CALLERS_MAX: usize = 30;
+/// Largest number of zones that get callers of their own. A file has at most 64 `[[callers]]`.
+const ZONES_MAX: usize = 30;
 /// Requests a second of these callers together.
 const RATE: u32 = 1_000;
 
@@ -13,10 +16,10 @@ pub(super) struct ClusterOutline<'a> {
     pub(super) hosts: &'a [NodeSpec],
     /// The service whose callers the answers are about; `None` if no host has one.
     pub(super) service: Option<&'a str>,
-    /// The names of the hosts with callers.
-    callers: BTreeSet<&'a str>,
-    /// Whether the description lacks callers of `service`.
-    adds_callers: bool,
+    /// The services that the description has callers for.
+    called: BTreeSet<&'a str>,
+    /// Requests a second of all callers, including those that a question adds.
+    pub(super) rate: f64,
     /// The longest mean latency between two hosts.
     pub(super) latency: Duration,
 }
@@ -33,26 +36,22 @@ impl<'a> ClusterOutline<'a> {
         let mut outline = Self {
             hosts,
             service,
-            callers: BTreeSet::new(),
-            adds_callers: false,
+            called: description.callers.iter().map(|it| it.service.as_str()).collect(),
+            rate: description.callers.iter().map(|it| it.per_s).sum(),
             latency: latency.unwrap_or_default(),
         };
         let services = outline.services();
         if service.is_some_and(|service| !services.contains_key(service)) {
             let known: Vec<&str> = services.into_keys().take(8).collect();
+            if known.is_empty() {
+                return Err("a cluster with a service".to_owned());
+            }
             return Err(format!("a service of the cluster, such as {}", known.join(", ")));
         }
         let common = services.iter().rev().max_by_key(|(_, hosts)| hosts.len()).map(|(name, _)| *name);
         outline.service = service.or(description.callers.first().map(|it| it.service.as_str())).or(common);
-        let called = description.callers.iter().filter(|it| Some(it.service.as_str()) == outline.service);
-        outline.callers = called.flat_map(|it| &it.hosts).map(|it| hosts[it.index()].name.as_str()).collect();
-        if outline.callers.is_empty() && outline.service.is_some() {
-            // Each zone gets its share.
-            let mut by_zone: Vec<&NodeSpec> = hosts.iter().collect();
-            by_zone.sort_by_key(|host| host.tags.get("zone"));
-            let count = (hosts.len() / 4).clamp(1, CALLERS_MAX);
-            let spread = (0..count).map(|n| by_zone[(2 * n + 1) * hosts.len() / (2 * count)].name.as_str());
-            (outline.callers, outline.adds_callers) = (spread.collect(), true);
+        if outline.service.is_some_and(|it| !outline.called.contains(it)) {
+            outline.rate += f64::from(RATE);
         }
         Ok(outline)
     }
@@ -89,17 +88,50 @@ impl<'a> ClusterOutline<'a> {
         hosts.map_or_else(|| self.names(), |hosts| hosts.into_iter().collect())
     }
 
-    /// Leaves out the hosts with callers, unless fewer than `count` would remain. Their own calls would fail with them.
-    pub(super) fn without_callers(&self, hosts: Vec<&'a str>, count: usize) -> Vec<&'a str> {
-        let others: Vec<&str> = hosts.iter().copied().filter(|host| !self.callers.contains(host)).collect();
-        if others.len() >= count { others } else { hosts }
+    /// The hosts that get the requests while nothing has failed: those of the primaries, or all if there is no service.
+    pub(super) fn primaries(&self) -> Vec<&'a str> {
+        let priority = |it: &ServiceDefinition| it.service.meta.get(PRIORITY_KEY)?.parse::<u16>().ok();
+        let instances = self.hosts.iter().flat_map(|host| host.services.iter().map(move |it| (host, it)));
+        let called = instances.filter(|(_, it)| Some(it.service.name.as_str()) == self.service);
+        let ranked: BTreeSet<_> =
+            called.map(|(host, it)| (priority(it).unwrap_or(0), host.name.as_str())).collect();
+        let Some(&(best, _)) = ranked.first() else { return self.names() };
+        ranked.into_iter().filter(|(priority, _)| *priority == best).map(|(_, host)| host).collect()
     }
 
-    /// The `[[callers]]` that a question adds.
+    /// The services whose calls the figures count, in words; `None` if there are none.
+    pub(super) fn called(&self) -> Option<String> {
+        let mut all = self.called.clone();
+        all.insert(self.service?);
+        Some(match Vec::from_iter(all)[..] {
+            [service] => service.to_owned(),
+            [first, second] => format!("{first} and {second}"),
+            ref all => format!("{} services", all.len()),
+        })
+    }
+
+    /// The `[[callers]]` that a question adds: each zone sends its share of the requests, from all of its hosts or a
+    /// sample of them.
     pub(super) fn added_callers(&self) -> String {
-        let Some(service) = self.service.filter(|_| self.adds_callers) else { return String::new() };
-        let hosts = list(self.callers.iter().copied());
-        format!("\n[[callers]]\nservice = {}\nnodes = {hosts}\nrate = {RATE}\n", crate::file::quoted(service))
+        let Some(service) = self.service.filter(|it| !self.called.contains(it)) else { return String::new() };
+        let mut zones: BTreeMap<Option<&String>, Vec<&str>> = BTreeMap::new();
+        for host in self.hosts {
+            zones.entry(host.tags.get("zone")).or_default().push(host.name.as_str());
+        }
+        let mut zones: Vec<Vec<&str>> = zones.into_values().collect();
+        if zones.len() > ZONES_MAX {
+            zones = vec![zones.concat()];
+        }
+        let table = |hosts: &Vec<&str>| {
+            let count = (CALLERS_MAX * hosts.len()).div_ceil(self.hosts.len()).min(hosts.len());
+            let sample = list((0..count).map(|n| hosts[(2 * n + 1) * hosts.len() / (2 * count)]));
+            let rate = f64::from(RATE) * hosts.len() as f64 / self.hosts.len() as f64;
+            format!(
+                "\n[[callers]]\nservice = {}\nnodes = {sample}\nrate = {rate:.3}\n",
+                crate::file::quoted(service)
+            )
+        };
+        zones.iter().map(table).collect()
     }
 }
 

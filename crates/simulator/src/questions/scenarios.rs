@@ -2,9 +2,12 @@
 
 use super::answer::{FAULT_AT, Harm, Rehearsal, Remedy};
 use super::cluster::{ClusterOutline, list};
+use crate::NodeSpec;
 use crate::core::Settings;
 use crate::file::quoted;
+use crate::model::{ServiceDefinition, ServiceLocality, visible_line};
 use crate::report::format::seconds;
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 const AT: u64 = FAULT_AT.as_secs();
@@ -30,7 +33,8 @@ fn rehearsal(
         premise,
         head: head + &cluster.added_callers(),
         faults,
-        service: cluster.service.map(str::to_owned),
+        called: cluster.called(),
+        rate: cluster.rate,
         harm,
         remark: String::new(),
         remedy: None,
@@ -41,8 +45,8 @@ fn fault(at_ms: u64, kind: &str, nodes: &str, more: &str) -> String {
     format!("\n[[faults]]\nat = \"{at_ms}ms\"\ndo = \"{kind}\"\nnodes = {nodes}\n{more}")
 }
 
-fn picked(cluster: &ClusterOutline<'_>, count: usize, of: Vec<&str>) -> String {
-    format!("{{ pick = {count}, of = {} }}", list(cluster.without_callers(of, count)))
+fn picked(count: usize, of: Vec<&str>) -> String {
+    format!("{{ pick = {count}, of = {} }}", list(of))
 }
 
 fn with_setting(setting: &str, price: String, faults: &str) -> Remedy {
@@ -57,7 +61,7 @@ fn with_setting(setting: &str, price: String, faults: &str) -> Remedy {
 fn faster(cluster: &ClusterOutline<'_>, faults: &str) -> Option<Remedy> {
     let fast = Settings::profile("fast")?.probe_interval;
     let is_slower = cluster.hosts.iter().any(|host| host.config.probe_interval > fast);
-    let price = "It doubles the idle traffic, and does not suit virtual machines that pause.".to_owned();
+    let price = "The profile does not suit virtual machines that pause.".to_owned();
     (is_slower && cluster.latency <= Duration::from_millis(10))
         .then(|| with_setting("profile = \"fast\"", price, faults))
 }
@@ -67,7 +71,7 @@ fn more_patient(cluster: &ClusterOutline<'_>, time: Duration, faults: &str) -> O
     let time = Duration::from_secs(time.as_secs_f64().ceil() as u64).min(SUSPICION_MIN_MAX);
     let present = cluster.hosts.iter().map(|host| host.config.suspicion_min).min()?;
     let more = time.checked_sub(present).filter(|more| !more.is_zero())?;
-    let price = format!("A dead host is then marked failed {} later.", seconds(more.as_secs_f64()));
+    let price = format!("A dead host is then marked failed up to {} later.", seconds(more.as_secs_f64()));
     let mut setting = format!("suspicion_min = \"{}s\"", time.as_secs());
     // The unit of the suspicion timeout limits `suspicion_min`.
     let config = &cluster.hosts[0].config;
@@ -92,8 +96,29 @@ fn lost_services(cluster: &ClusterOutline<'_>, place: &str, is_lost: impl Fn(&[&
     }
 }
 
+/// A sentence about instances whose `locality` is on the other side of a cut than their host; empty if there are none.
+fn located_elsewhere(cluster: &ClusterOutline<'_>, cut: &[&str]) -> String {
+    let is_cut = |host: &NodeSpec| cut.contains(&host.name.as_str());
+    let zone = cluster.hosts.iter().find(|host| is_cut(host)).and_then(|host| host.tags.get("zone"));
+    let differs = |host: &NodeSpec, instance: &ServiceDefinition| {
+        let locality = ServiceLocality::of(&instance.service.extensions).filter(|it| !it.zone.is_empty());
+        locality.is_some_and(|it| (Some(&it.zone) == zone) != is_cut(host))
+    };
+    let instances =
+        cluster.hosts.iter().flat_map(|host| host.services.iter().filter(move |it| differs(host, it)));
+    let services: BTreeSet<&str> = instances.map(|it| it.service.name.as_str()).collect();
+    if services.is_empty() {
+        return String::new();
+    }
+    format!(
+        "This is not reliable for {}: its instances are simulated on the host that registers them, which is on the \
+         other side of the cut than their locality.",
+        Vec::from_iter(services.into_iter().take(3)).join(", ")
+    )
+}
+
 pub(super) fn host_dies(cluster: &ClusterOutline<'_>) -> Rehearsal {
-    let faults = fault(AT * 1_000, "power_off", &picked(cluster, 1, cluster.serving()), "");
+    let faults = fault(AT * 1_000, "power_off", &picked(1, cluster.primaries()), "");
     Rehearsal {
         remedy: faster(cluster, &faults),
         remark: lost_services(cluster, "on one host only", |hosts| hosts.len() == 1),
@@ -106,8 +131,9 @@ pub(super) fn power_loss(cluster: &ClusterOutline<'_>, count: Option<usize>) -> 
     if count >= cluster.hosts.len() {
         return Err(format!("fewer hosts than the {} of the cluster", cluster.hosts.len()));
     }
-    let faults = fault(AT * 1_000, "power_off", &picked(cluster, count, cluster.names()), "");
-    let premise = format!("{count} of {} hosts lose their power together", cluster.hosts.len());
+    let faults = fault(AT * 1_000, "power_off", &picked(count, cluster.names()), "");
+    let verb = if count == 1 { "loses its power" } else { "lose their power together" };
+    let premise = format!("{count} of {} hosts {verb}", cluster.hosts.len());
     let remedy = faster(cluster, &faults);
     Ok(Rehearsal { remedy, ..rehearsal(cluster, premise, AT + OUTAGE, faults, Harm::Outage { lasts: None }) })
 }
@@ -122,7 +148,10 @@ pub(super) fn zone_cut(cluster: &ClusterOutline<'_>, zone: Option<&str>) -> Resu
         _ => {
             let found = zones.iter().find(|(name, _)| zone.is_none_or(|zone| zone == **name));
             let (name, hosts) = found.ok_or_else(|| {
-                format!("one of the zones {}", Vec::from_iter(zones.keys().copied()).join(", "))
+                format!(
+                    "one of the zones {}",
+                    visible_line(&Vec::from_iter(zones.keys().copied()).join(", "))
+                )
             })?;
             (format!("Zone {name}"), hosts.clone())
         }
@@ -131,9 +160,10 @@ pub(super) fn zone_cut(cluster: &ClusterOutline<'_>, zone: Option<&str>) -> Resu
     let premise =
         format!("{name}, {} of {} hosts, is cut off for {OUTAGE} s", hosts.len(), cluster.hosts.len());
     let harm = Harm::Outage { lasts: Some(Duration::from_secs(OUTAGE)) };
+    let lost = lost_services(cluster, "only there", |all| all.iter().all(|host| hosts.contains(host)));
     Ok(Rehearsal {
         remedy: faster(cluster, &faults),
-        remark: lost_services(cluster, "only there", |all| all.iter().all(|host| hosts.contains(host))),
+        remark: format!("{lost} {}", located_elsewhere(cluster, &hosts)).trim().to_owned(),
         ..rehearsal(cluster, premise, AT + 2 * OUTAGE, faults, harm)
     })
 }
@@ -142,11 +172,15 @@ pub(super) fn migration(cluster: &ClusterOutline<'_>, pause: Duration) -> Rehear
     let count = (cluster.hosts.len() / 2).min(STEPS_MAX);
     let apart = pause.as_secs() + STEP;
     let serving = Some(cluster.serving()).filter(|hosts| hosts.len() >= 2 * count);
-    let nodes = picked(cluster, count, serving.unwrap_or_else(|| cluster.names()));
+    let nodes = picked(count, serving.unwrap_or_else(|| cluster.names()));
     let times = format!("for = \"{}ms\"\napart = \"{apart}s\"\n", pause.as_millis());
     let faults = fault(AT * 1_000, "freeze", &nodes, &times);
-    let premise =
-        format!("{count} machines migrate in turn, and each stops for {}", seconds(pause.as_secs_f64()));
+    let who = if count == 1 {
+        "A machine migrates, and".to_owned()
+    } else {
+        format!("{count} machines migrate in turn, and each")
+    };
+    let premise = format!("{who} stops for {}", seconds(pause.as_secs_f64()));
     let remedy = more_patient(cluster, pause, &faults);
     let lasts = AT + apart * count as u64 + 2 * STEP;
     Rehearsal { remedy, ..rehearsal(cluster, premise, lasts, faults, Harm::FalseFailures) }
@@ -158,7 +192,7 @@ pub(super) fn noisy_rack(cluster: &ClusterOutline<'_>, loss: f64) -> Rehearsal {
         Some((name, hosts)) => (format!("Rack {name}"), hosts.len(), list(hosts)),
         None => {
             let count = cluster.hosts.len().div_ceil(10).min(40);
-            ("A rack".to_owned(), count, picked(cluster, count, cluster.names()))
+            ("A rack".to_owned(), count, picked(count, cluster.names()))
         }
     };
     let faults = fault(AT * 1_000, "loss", &nodes, &format!("loss = {loss:?}\nfor = \"{}s\"\n", 2 * OUTAGE));
@@ -205,7 +239,7 @@ pub(super) fn deployment(cluster: &ClusterOutline<'_>) -> Result<Rehearsal, Stri
     let premise = format!("{service} is deployed to its {} hosts, {count} at a time", hosts.len());
     let remedy = Remedy {
         change: "if each program is drained a second before it ends".to_owned(),
-        price: "`shoal heartbeat --drain` does that.".to_owned(),
+        price: "Each stop then takes a second longer; `shoal heartbeat --drain` does that.".to_owned(),
         faults: faults(1_000),
     };
     let lasts = AT + STEP * (STEPS_MAX as u64 + 1);

@@ -36,8 +36,9 @@ fn ask(question: &str, cluster: &str) -> String {
     let report = run(&rehearsal.file(), cluster);
     let before = |name: &str| report.figure(name);
     let better = rehearsal.remedy_file(&before).map(|text| run(&text, cluster));
-    let advice = better.and_then(|after| rehearsal.advice(&before, &|name| after.figure(name)));
-    format!("{}\n{}", rehearsal.answer(&before), advice.unwrap_or_default())
+    let advice =
+        better.and_then(|after| rehearsal.advice_for_runs(&[&before], &[&|name| after.figure(name)]));
+    format!("{}\n{}", rehearsal.answer(&before), advice.map(|(Ok(it) | Err(it))| it).unwrap_or_default())
 }
 
 #[test]
@@ -47,7 +48,11 @@ fn each_question_gets_an_answer_and_only_advice_that_helps() {
         (
             "host-dies",
             CLUSTER,
-            &["A host dies. Some calls to web fail for ", "All agents show the failure after 3."],
+            &[
+                "A host dies. At 1,000 calls a second to web, ",
+                "fail within ",
+                "All agents show the failure after 3.",
+            ],
         ),
         ("power-loss=3", CLUSTER, &["3 of 12 hosts lose their power", "All agents show the failure after"]),
         (
@@ -60,9 +65,7 @@ fn each_question_gets_an_answer_and_only_advice_that_helps() {
             CLUSTER,
             &[
                 "6 live hosts are marked failed",
-                "Better with suspicion_min = \"6s\" and suspicion_mult = 6:",
-                "No live host is",
-                "4 s later",
+                "Not advised: with suspicion_min = \"6s\" and suspicion_mult = 6, more calls fail",
             ],
         ),
         (
@@ -102,4 +105,89 @@ fn question_that_does_not_apply_says_what_it_needs() {
         let error = rehearsal(question, CLUSTER).expect_err(question);
         assert!(error.contains(want), "{error}");
     }
+}
+
+/// A run of 40 s with 1,000 calls a second, and these figures.
+fn invented(failed: f64, detected: f64, falsely_failed: f64) -> impl Fn(&str) -> Option<f64> {
+    move |name| match name {
+        "requests" => Some(40_000.0),
+        "lasted_s" => Some(40.0),
+        "requests_failed" => Some(failed),
+        "requests_failed_until" => Some(11.5),
+        "detected_full_max" => Some(detected),
+        "members_falsely_failed" => Some(falsely_failed),
+        _ => None,
+    }
+}
+
+fn sources<F: Fn(&str) -> Option<f64>>(runs: &[F]) -> Vec<FigureSource<'_>> {
+    runs.iter().map(|run| run as FigureSource<'_>).collect()
+}
+
+#[test]
+fn answer_gives_the_typical_and_the_worst_run() {
+    let runs = [invented(0.0, 3.0, 0.0), invented(283.0, f64::INFINITY, 0.0), invented(0.0, 4.0, 0.0)];
+    assert_eq!(
+        rehearsal("host-dies", CLUSTER).expect("applies").answer_for_runs(&sources(&runs)),
+        "A host dies. At 1,000 calls a second to web, none fails in a typical run, and 283 fail within 1.5 s in the worst \
+         of 3. All agents show the failure after 4 s, but in 1 of 3 runs some agent does not show the failure."
+    );
+}
+
+#[test]
+fn answers_deny_only_what_no_run_saw_and_advice_never_does_more_harm() {
+    use rand::RngExt as _;
+    let mut rng = crate::seed::stream(1, "answers", 0);
+    let mut advised = 0;
+    for question in ["host-dies", "zone-cut", "power-loss", "migration", "deployment", "noisy-rack"] {
+        let rehearsal = rehearsal(question, CLUSTER).expect("applies");
+        for _ in 0..300 {
+            let mut draw = |most: u32| f64::from(rng.random_range(0..most) * rng.random_range(0..2));
+            let [old, new] = [500, 200].map(|most| [(); 5].map(|()| (draw(most), draw(3))));
+            let [before, after] =
+                [old, new].map(|runs| runs.map(|(failed, hosts)| invented(failed, 3.0, hosts)));
+            let sum =
+                |runs: [(f64, f64); 5]| runs.iter().fold((0.0, 0.0), |sum, it| (sum.0 + it.0, sum.1 + it.1));
+            let answer = rehearsal.answer_for_runs(&sources(&before));
+            assert_eq!(answer.contains("No call to"), sum(old).0 == 0.0, "{answer}");
+            assert!(!answer.contains("No live host") || sum(old).1 == 0.0, "{answer}");
+            if let Some(Ok(advice)) = rehearsal.advice_for_runs(&sources(&before), &sources(&after)) {
+                advised += 1;
+                assert!(
+                    sum(new).0 <= sum(old).0 && sum(new).1 <= sum(old).1 && sum(new) != sum(old),
+                    "{advice}"
+                );
+                assert!(advice.contains("The price: "), "{advice}");
+            }
+        }
+    }
+    assert!(advised > 50, "{advised}");
+}
+
+#[test]
+fn each_zone_sends_its_share_of_the_calls() {
+    let report = run(&rehearsal("host-dies", CLUSTER).expect("applies").file(), CLUSTER);
+    let [a, b] = [0, 1].map(|zone| report.groups[zone].requests as f64 / report.groups[zone].hosts as f64);
+    // The host that dies sends nothing for three quarters of the run.
+    assert!((0.75..1.25).contains(&(a / b)), "{a} and {b} calls of a host");
+}
+
+#[test]
+fn host_that_dies_is_one_that_gets_calls_and_weights_count() {
+    let cluster = |weight: u16| {
+        format!(
+            r#"lasts = "1s"
+            nodes = [
+                {{ name = "first", start = "settled", services = [{{ name = "db", weight = {weight} }}] }},
+                {{ name = "second", start = "settled", services = ["db"] }},
+                {{ count = 4, start = "settled", services = [{{ name = "db", priority = 1 }}] }},
+            ]"#
+        )
+    };
+    assert!(
+        rehearsal("host-dies", &cluster(1)).expect("applies").file().contains(r#"of = ["first", "second"]"#)
+    );
+    let calls = "callers = [{ service = \"db\", nodes = \"n0\", rate = 2000 }]";
+    let load = |weight| run(calls, &cluster(weight)).figure("instance_load_max").expect("applies");
+    assert!((1.6..2.0).contains(&(load(9) / load(1))), "{} and {}", load(9), load(1));
 }

@@ -5,6 +5,7 @@
 
 mod charts;
 mod parts;
+mod titles;
 
 use super::summary::Summary;
 use super::{Outcome, Run, palette};
@@ -21,9 +22,35 @@ const FAILURES_MAX: usize = 50;
 /// Largest number of modes whose curves over time are drawn.
 const DRAWN_MAX: usize = 4;
 
+/// What a page says before its measurements.
+#[doc(hidden)]
+#[derive(Debug, Clone, Default, Serialize)]
+pub struct PagePreface {
+    /// The first sentence of an answer, and the others.
+    premise: String,
+    answer: String,
+    advice: String,
+    not_checked: Vec<String>,
+}
+
+impl PagePreface {
+    /// For a question: its answer, and what is said about its remedy.
+    pub fn of_question(answer: &str, advice: Option<&str>) -> Self {
+        let (premise, answer) = answer.split_once(". ").unwrap_or((answer, ""));
+        let advice = advice.unwrap_or_default().to_owned();
+        Self { premise: premise.to_owned(), answer: answer.to_owned(), advice, not_checked: Vec::new() }
+    }
+
+    /// For a scenario file: what its runs did not check.
+    pub fn of_scenario(not_checked: &[String]) -> Self {
+        Self { not_checked: not_checked.to_vec(), ..Self::default() }
+    }
+}
+
 /// The data for the page's template.
 #[derive(Serialize)]
 struct ReportPage<'a> {
+    preface: &'a PagePreface,
     name: &'a str,
     about: &'a str,
     reproduces: &'a str,
@@ -47,6 +74,12 @@ struct ReportPage<'a> {
 
 /// Renders `outcome` as an HTML page.
 pub fn html(outcome: &Outcome) -> String {
+    html_with(outcome, &PagePreface::default())
+}
+
+/// Like [`html`], with a preface.
+#[doc(hidden)]
+pub fn html_with(outcome: &Outcome, preface: &PagePreface) -> String {
     let (summary, modes) = (Summary::of(outcome), Summary::by_mode(outcome));
     let failed: Vec<&Run> = outcome.runs.iter().filter(|run| !run.is_ok()).collect();
     let mut sections = vec![charts::distributions(&modes)];
@@ -56,6 +89,7 @@ pub fn html(outcome: &Outcome) -> String {
     sections.retain(|section| !section.charts.is_empty());
     let several = summary.groups.len() > 1;
     let page = ReportPage {
+        preface,
         name: &outcome.name,
         about: &outcome.about,
         reproduces: &outcome.reproduces,

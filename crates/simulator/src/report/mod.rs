@@ -19,6 +19,8 @@ mod summary;
 mod table;
 
 pub use html::html;
+#[doc(hidden)]
+pub use html::{PagePreface, html_with};
 pub use json::json;
 pub use summary::{Group, Range, Summary};
 pub use table::{Table, table};

@@ -204,8 +204,11 @@ impl Surroundings for World {
         }
     }
 
-    fn has_power(&self, host: HostId) -> bool {
-        self.node(host).programs.has_power()
+    fn runs_programs(&self, host: HostId) -> bool {
+        // A freeze pauses the agent and cuts all links of the host.
+        let is_isolated =
+            || self.hosts().all(|other| other == host || self.engine.network.is_cut(host, other));
+        self.node(host).programs.has_power() && !(self.is_paused(host) && is_isolated())
     }
 
     fn ended_at(&self, addr: SocketAddr) -> Option<Instant> {

@@ -40,10 +40,13 @@ macro_rules! keys {
                 match (key, value) {
                     $((stringify!($duration), SettingValue::Duration(v)) => self.$duration = v,)*
                     $((stringify!($number), SettingValue::Number(v)) => {
-                        self.$number = v.try_into().map_err(|_| ConfigError {
-                            key: stringify!($number),
-                            value: v.to_string(),
-                            want: "a smaller number".to_owned(),
+                        self.$number = v.try_into().map_err(|_| {
+                            // The largest number that fits is out of range too, so its error has the range.
+                            let mut largest = Self::lan();
+                            largest.$number = !0;
+                            let want = super::Config::new(largest).err().map(|error| error.want);
+                            let want = want.unwrap_or_else(|| "a smaller number".to_owned());
+                            ConfigError { key: stringify!($number), value: v.to_string(), want }
                         })?;
                     })*
                     _ => panic!("{key} is not a setting that takes {value:?}"),
@@ -87,7 +90,7 @@ mod tests {
         let error = Settings::lan().set("suspicion_mult", SettingValue::Number(5_000_000_000));
         assert_eq!(
             error.expect_err("too large").to_string(),
-            "suspicion_mult = 5000000000: expected a smaller number"
+            "suspicion_mult = 5000000000: expected 1 to 100"
         );
     }
 }

@@ -224,13 +224,13 @@ pub(super) fn over_time(group: &Group<'_>, several: bool) -> Option<Section> {
             "Rates between two samples: mean, 99th percentile and maximum over all nodes.",
         ),
         draw.spread(
-            "Rumours waiting",
-            ("rumours in an agent's queue", Counts::Things),
+            "Changes waiting to be sent",
+            ("changes in an agent's queue", Counts::Things),
             |s| s.rumours,
             "Changes that agents still have to send. The queue is bounded; anti-entropy delivers what it drops.",
         ),
         draw.one(
-            "Wrong views",
+            "Outdated entries",
             "views of members and entries",
             |s| s.wrong as f64,
             Colour::Failed,

@@ -1,15 +1,17 @@
 //! The texts and tables of the page.
 
+use super::titles::title;
 use crate::report::format;
 use crate::report::summary::{Group, Range, Summary};
 use crate::report::table::ratio;
 use crate::report::{Outcome, Run};
-use crate::scenario::{FIGURES, FigureKind, GroupFigures, Unit};
+use crate::scenario::{FIGURES, FigureKind, Unit};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
 /// Figures that are shown as tiles if they apply, in this order.
-const TILES: [&str; 12] = [
+const TILES: [&str; 13] = [
+    "requests_failed",
     "requests_failed_share",
     "false_failures_total",
     "detected_full_p99",
@@ -25,7 +27,8 @@ const TILES: [&str; 12] = [
 ];
 const TILES_MAX: usize = 8;
 /// Figures for the comparison of modes and for the columns of large grids.
-const COMPARED: [&str; 16] = [
+const COMPARED: [&str; 17] = [
+    "requests_failed",
     "requests_failed_share",
     "converged_s",
     "detected_first_p50",
@@ -50,8 +53,7 @@ const COLUMNS_MAX: usize = 4;
 #[derive(Serialize)]
 pub(super) struct Tile {
     value: String,
-    name: &'static str,
-    about: &'static str,
+    name: String,
     /// Smallest and largest value over the runs; empty if all are equal.
     range: String,
 }
@@ -144,7 +146,15 @@ pub(super) fn groups(modes: &Summary<'_>) -> Option<TextGrid> {
             cells: group.cells().into(),
         }));
     }
-    let headers = GroupFigures::HEADERS.map(str::to_owned).into();
+    let headers = [
+        "hosts",
+        "false alarms about them",
+        "false alarms by them",
+        "requests",
+        "failed requests",
+        "sent per host",
+    ];
+    let headers = headers.map(str::to_owned).into();
     (!rows.is_empty()).then(|| TextGrid { headers, rows, note: "In the first run.".to_owned() })
 }
 
@@ -175,8 +185,7 @@ pub(super) fn tiles(summary: &Summary<'_>) -> Vec<Tile> {
         .take(TILES_MAX)
         .map(|(kind, range)| Tile {
             value: format::value(range.median, kind.unit),
-            name: kind.name,
-            about: kind.about,
+            name: title(kind.name),
             range: if range.count > 1 && range.min < range.max {
                 spread(*range, kind.unit)
             } else {
@@ -210,7 +219,7 @@ pub(super) fn known(outcome: &Outcome, summary: &Summary<'_>) -> Vec<PublishedRe
         all.join("; ")
     };
     let known = outcome.known.iter().map(|(name, known)| PublishedResult {
-        name: name.clone(),
+        name: title(name),
         about: FigureKind::named(name).map_or("", |kind| kind.about),
         known: known.clone(),
         ours: ours(name),
@@ -221,8 +230,8 @@ pub(super) fn known(outcome: &Outcome, summary: &Summary<'_>) -> Vec<PublishedRe
 /// A table that compares the modes, with ratios to the baseline.
 pub(super) fn side_by_side(modes: &Summary<'_>) -> TextGrid {
     let row = |kind: &'static FigureKind| GridRow {
-        name: kind.name.to_owned(),
-        about: kind.about,
+        name: title(kind.name),
+        about: "",
         cells: modes.groups.iter().map(|g| compared(modes, g, kind)).collect(),
     };
     TextGrid {
@@ -240,7 +249,7 @@ pub(super) fn points(summary: &Summary<'_>) -> TextGrid {
         cells: compared_kinds(summary).map(|kind| compared(summary, group, kind)).collect(),
     };
     TextGrid {
-        headers: compared_kinds(summary).map(|kind| kind.name.to_owned()).collect(),
+        headers: compared_kinds(summary).map(|kind| title(kind.name)).collect(),
         rows: summary.groups.iter().map(row).collect(),
         note: compared_note(summary),
     }
@@ -258,7 +267,7 @@ fn compared(summary: &Summary<'_>, group: &Group<'_>, kind: &FigureKind) -> Stri
 }
 
 fn compared_note(summary: &Summary<'_>) -> String {
-    let mut note = "Medians over the runs. False failures are means.".to_owned();
+    let mut note = "Medians over the runs. False alarms are means.".to_owned();
     if summary.groups.iter().any(|g| summary.baseline_of(g).is_some()) {
         note.push_str(&format!(" In brackets: the ratio to {}.", summary.baseline));
     }
@@ -272,7 +281,7 @@ pub(super) fn figures(summary: &Summary<'_>) -> TextGrid {
     };
     let kinds = || FIGURES.iter().filter(applies);
     let grid_row =
-        |kind: &'static FigureKind, cells| GridRow { name: kind.name.to_owned(), about: kind.about, cells };
+        |kind: &'static FigureKind, cells| GridRow { name: title(kind.name), about: kind.name, cells };
     if let [group] = &summary.groups[..] {
         let single = group.runs.len() == 1;
         let row = |(kind, range): &(&'static FigureKind, Range)| {
@@ -310,6 +319,9 @@ pub(super) fn bars(modes: &Summary<'_>) -> Vec<Bars> {
         ("About healthy nodes, at healthy nodes", "false_failures_at_healthy", true),
     ];
     let shown = &modes.groups[..modes.groups.len().min(BARS_MAX)];
+    if !shown.iter().flat_map(|group| &group.runs).any(|run| run.figure("false_failures_total") > Some(0.0)) {
+        return Vec::new();
+    }
     let bars = |(name, figure, severe): (&'static str, &str, bool)| {
         let of = |group: &Group<'_>| -> f64 { group.runs.iter().filter_map(|run| run.figure(figure)).sum() };
         let most = shown.iter().map(of).fold(1.0, f64::max);
