@@ -52,7 +52,8 @@ fn main() -> ExitCode {
         return code;
     }
     let (mut out, mut err) = (stdout(), stderr());
-    match Shoal::try_parse().map(|shoal| shoal.command) {
+    let args = Vec::from_iter(std::env::args_os());
+    match shoal::cli::parse::<Shoal>(&args, &mut out, &mut err).map(|shoal| shoal.command) {
         Ok(MainCommand::Agent(args)) => {
             agent::run(&args.with_environment(), ApiParts::into_api, &mut out, &mut err)
         }
@@ -68,6 +69,6 @@ fn main() -> ExitCode {
             shoal::cli::execute(command, Shoal::command(), &mut BufWriter::new(out), &mut err).into()
         }
         Ok(MainCommand::Extra(command)) => shoal::cli::execute_extra(command, &mut out, &mut err).into(),
-        Err(error) => shoal::cli::report_parse_error(&error, &mut out, &mut err).into(),
+        Err(exit) => exit.into(),
     }
 }

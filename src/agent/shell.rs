@@ -200,7 +200,9 @@ fn shown(config: &AgentConfig, dns: Option<SocketAddr>) -> serde_json::Value {
     let dns_port = dns.map_or(-1, |addr| i32::from(addr.port()));
     let dns_addrs: Vec<String> =
         dns.iter().flat_map(|addr| [format!("tcp://{addr}"), format!("udp://{addr}")]).collect();
+    let reads_files = config.reads_files();
     table.extend(toml::toml! {
+        reads_files = reads_files
         DNSPort = dns_port
         DNSAddrs = dns_addrs
         GRPCPort = -1

@@ -3,8 +3,8 @@ use super::args::{self, Common};
 use super::failure::CliFailure;
 use super::output::Output;
 use super::reason;
+use super::service_name;
 use super::since::{Troubles, ago};
-use super::suggest::did_you_mean;
 use crate::client::{Check, Query};
 use crate::model::{CheckStatus, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use serde::Serialize;
@@ -79,9 +79,7 @@ pub(super) async fn checks(args: Checks, output: &mut Output<'_>) -> Result<Exit
         && checks.is_empty()
         && client.health(name, &Query::default()).await?.is_empty()
     {
-        let known = client.services().await?;
-        let near = did_you_mean(name, known.keys().map(String::as_str));
-        return Err(CliFailure::no(format!("no service {name:?} is registered{near}")));
+        return Err(CliFailure::no(service_name::unknown(&client, name).await?));
     }
     checks.retain(|check| args.status.is_none_or(|status| check.status == status));
     let troubles = Troubles::fetch(&client).await;

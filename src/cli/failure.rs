@@ -58,6 +58,12 @@ impl From<Error> for CliFailure {
                 "\nthe socket belongs to another user: run this as that user, or set socket_group and socket_mode in the \
                  agent's configuration"
             }
+            Error::NoAgent { path, .. } if is_host_and_port(path) => {
+                "\nthis was taken as the path of a socket; for TCP, write --socket tcp://HOST:PORT"
+            }
+            Error::Api { status: 403, message } if message.contains("token") => {
+                "\nthis command sends the token from the environment variable SHOAL_HTTP_TOKEN"
+            }
             Error::NoAgent { .. } => {
                 "\nstart one on this host with `shoal agent`, or pass another socket with --socket or $SHOAL_SOCKET"
             }
@@ -72,6 +78,10 @@ impl From<Error> for CliFailure {
         };
         Self::Message { exit, message: format!("{error}{hint}{elsewhere}") }
     }
+}
+
+fn is_host_and_port(path: &str) -> bool {
+    !path.contains('/') && path.rsplit(':').next().is_some_and(|port| port.parse::<u16>().is_ok())
 }
 
 /// Returns a hint to use `sudo` if `path` is `own`, the default socket of a user other than root. An agent that was

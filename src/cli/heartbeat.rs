@@ -80,6 +80,7 @@ pub struct Heartbeat {
 pub(super) async fn heartbeat(args: Heartbeat, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     if !args.command.is_empty() {
+        super::service_name::check_registration(&args.target, &args.definition, output)?;
         let signals =
             wrap::signals_of_command().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
         return wrap::run_command(args, &client, signals, output).await;

@@ -35,6 +35,12 @@ pub(super) fn keygen(args: &Keygen, output: &mut Output<'_>) -> Result<Exit, Cli
         output.line(key.to_base64())?;
         return Ok(Exit::Done);
     };
+    if path.to_str().is_some_and(|word| word == "help" || word.parse::<u16>().is_ok()) {
+        let word = path.display();
+        return Err(CliFailure::usage(format!(
+            "{word} would become the name of the key file: expected a path such as ./{word}; see `shoal keygen --help`"
+        )));
+    }
     write_new(path, &key).map_err(|error| {
         let shown = path.display();
         CliFailure::no(match error.kind() {

@@ -9,6 +9,9 @@ use super::table::on_one_line;
 use crate::client::{Check, Client};
 use serde::Serialize;
 
+/// A longer reason may not fit into the URL of the request, where each byte can take three.
+const REASON_BYTES_MAX: usize = 20_000;
+
 /// Flags of `shoal maintenance`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "An instance in maintenance stays registered, but is excluded from lookups.\n\
@@ -41,9 +44,21 @@ pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> R
     let Some(state) = args.state else {
         let rows = in_maintenance(&client, args.service.as_deref()).await?;
         let cells = |row: &MaintenanceRow| vec![row.subject().to_owned(), row.reason.clone()];
-        output.list(&rows, &["IN MAINTENANCE", "REASON"], cells, "nothing is in maintenance")?;
+        let empty = match &args.service {
+            Some(id) => {
+                format!("{id} is not in maintenance; `shoal maintenance on --service {id}` starts it")
+            }
+            None => "nothing is in maintenance".to_owned(),
+        };
+        output.list(&rows, &["IN MAINTENANCE", "REASON"], cells, &empty)?;
         return Ok(Exit::Done);
     };
+    if args.reason.len() > REASON_BYTES_MAX {
+        let bytes = args.reason.len();
+        return Err(CliFailure::usage(format!(
+            "--reason has {bytes} bytes: expected at most {REASON_BYTES_MAX}"
+        )));
+    }
     let on = state == Switch::On;
     match &args.service {
         None => client.node_maintenance(on, &args.reason).await?,

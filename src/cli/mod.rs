@@ -34,20 +34,26 @@ mod registrar;
 mod render;
 mod resolve;
 mod rtt;
+mod service_name;
 mod services;
 mod shell;
 mod simulate;
 mod since;
+mod status;
 mod suggest;
 mod table;
 mod target;
 #[cfg(test)]
 mod tests;
 mod top;
+mod usage;
 mod wait;
 mod watch;
 mod wrap;
 mod xds;
+
+#[doc(hidden)]
+pub use usage::parse;
 
 use clap::{CommandFactory, Parser, Subcommand};
 use failure::CliFailure;
@@ -139,7 +145,7 @@ pub enum Command {
     Maintenance(maintenance::Maintenance),
     /// Diagnose problems and suggest fixes
     Doctor(doctor::Doctor),
-    /// Show the agent's state
+    /// Print every detail of the agent's state
     Info(node::Info),
     /// Print the agent's metrics in the Prometheus text format
     Metrics(node::Metrics),
@@ -167,6 +173,8 @@ pub enum ExtraCommand {
     Wait(wait::Wait),
     /// Show which hosts have the cluster's new name or key, and how much time is left
     Migration(migration::Migration),
+    /// Sum up the agent, its cluster and its services
+    Status(status::StatusFlags),
 }
 
 #[derive(Subcommand)]
@@ -210,10 +218,11 @@ where
     I: IntoIterator<Item = T>,
     T: Into<OsString> + Clone,
 {
-    match Commands::try_parse_from(args).map(|parsed| parsed.command) {
+    let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
+    match parse::<Commands>(&args, out, err).map(|parsed| parsed.command) {
         Ok(AnyCommand::Basic(command)) => execute(*command, Commands::command(), out, err),
         Ok(AnyCommand::Extra(command)) => execute_extra(command, out, err),
-        Err(error) => report_parse_error(&error, out, err),
+        Err(exit) => exit,
     }
 }
 
@@ -235,6 +244,7 @@ pub fn execute(command: Command, program: clap::Command, out: &mut dyn Write, er
 pub fn execute_extra(command: ExtraCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
     let dispatch = async |output: &mut Output<'_>| match command {
         ExtraCommand::Migration(args) => migration::migration(args, output).await,
+        ExtraCommand::Status(args) => status::status(args, output).await,
         ExtraCommand::Wait(args) => wait::wait(args, output).await,
     };
     run_to_end(dispatch, out, err)

@@ -8,7 +8,9 @@ use serde_json::Value;
 
 /// Flags of `shoal info`.
 #[derive(Debug, clap::Args)]
-#[command(after_help = "With --format json, prints the response of GET /v1/shoal/status.")]
+#[command(
+    after_help = "`shoal status` prints a short summary. With --format json, prints the response of GET /v1/shoal/status."
+)]
 pub struct Info {
     #[command(flatten)]
     common: Common,
@@ -60,6 +62,11 @@ pub struct Metrics {
 
 pub(super) async fn metrics(args: Metrics, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let text = args.common.client(output)?.metrics().await?;
+    if output.is_json() {
+        output.note(
+            "metrics are always in the Prometheus text format; `shoal info --format json` has the counters",
+        );
+    }
     output.raw(text.as_bytes())?;
     Ok(Exit::Done)
 }
@@ -76,5 +83,10 @@ pub(super) async fn reload(args: Reload, output: &mut Output<'_>) -> Result<Exit
     client.reload().await?;
     output.done("the agent reloaded its configuration")?;
     print_warning(&client, output);
+    // The reload has succeeded, so an error here is not reported.
+    if client.agent_self().await.is_ok_and(|agent| agent["DebugConfig"]["reads_files"] == false) {
+        output
+            .note("the agent was started without --config or --config-dir, so it read no configuration file");
+    }
     Ok(Exit::Done)
 }

@@ -3,6 +3,7 @@ use super::args::{self, CheckFlags, Common, Definition};
 use super::failure::CliFailure;
 use super::output::Output;
 use super::place::{AddressArgument, warn_of_dns};
+use super::service_name;
 use super::suggest::did_you_mean;
 use super::target::{self, AddressAndPort};
 use crate::client::{Client, Instance, Query, Service};
@@ -68,6 +69,7 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
             "--deregister-after needs a check: expected --check-ttl DURATION, --check-http URL, ...",
         ));
     }
+    service_name::check_registration(&args.name, &definition, output)?;
     let place = AddressArgument::of(&definition);
     let mut service = definition.service(&args.name);
     if let Some(ttl) = args.check_ttl {
@@ -148,7 +150,9 @@ pub(super) async fn unknown_instance(client: &Client, id: &str) -> Result<CliFai
             places.join(", ")
         )));
     }
-    let near = did_you_mean(id, services.keys().map(String::as_str));
+    let near = service_name::file_hint(id).map(str::to_owned);
+    let near = near.unwrap_or_else(|| did_you_mean(id, services.keys().map(String::as_str)));
+    let near = if near.is_empty() { "; `shoal services NAME` shows the IDs of a service" } else { &near };
     Ok(CliFailure::no(format!("this host has no instance {id:?}{near}")))
 }
 

@@ -3,7 +3,7 @@ use super::args::Common;
 use super::failure::CliFailure;
 use super::link::ClusterFlag;
 use super::output::Output;
-use super::suggest::did_you_mean;
+use super::service_name;
 use crate::client::{Client, Endpoint, Health, Instance, Query};
 use crate::model::CheckStatus;
 use serde::Serialize;
@@ -223,9 +223,7 @@ pub(super) async fn explain_no_match(
 ) -> Result<CliFailure, CliFailure> {
     let all = client.health(name, &Query::default()).await?;
     if all.is_empty() {
-        let known = client.services().await?;
-        let near = did_you_mean(name, known.keys().map(String::as_str));
-        return Ok(CliFailure::no(format!("no service {name:?} is registered{near}")));
+        return Ok(CliFailure::no(service_name::unknown(client, name).await?));
     }
     let mut filters = Vec::new();
     if query.passing {
@@ -234,5 +232,8 @@ pub(super) async fn explain_no_match(
     filters.extend(query.tags.iter().map(|tag| format!("--tag {tag}")));
     filters.extend(query.node.iter().map(|node| format!("--node {node}")));
     let (count, filters) = (all.len(), filters.join(" "));
+    if count == 1 {
+        return Ok(CliFailure::no(format!("the only instance of {name} does not match {filters}")));
+    }
     Ok(CliFailure::no(format!("none of the {count} instances of {name} matches {filters}")))
 }

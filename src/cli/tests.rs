@@ -224,7 +224,10 @@ fn suggests_a_similar_name_for_an_unknown_one() {
     for (line, want) in [
         ("deregister wbe-1", "did you mean \"web-1\"?"),
         ("deregister web", "expected one of web-1, web-2"),
-        ("deregister orders", "this host has no instance \"orders\"\n"),
+        (
+            "deregister orders",
+            "this host has no instance \"orders\"; `shoal services NAME` shows the IDs of a service\n",
+        ),
         ("maintenance on --service wep-2", "did you mean \"web-2\"?"),
         ("heartbeat wb-1", "did you mean \"web-1\"?"),
         ("heartbeat db", "no TTL check"),

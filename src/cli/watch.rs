@@ -6,7 +6,7 @@ use super::changes::describe;
 use super::failure::CliFailure;
 use super::link::ClusterFlag;
 use super::output::{Output, OutputFormat};
-use super::wrap;
+use super::{service_name, wrap};
 use crate::client::{Client, WatchEvent};
 use crate::follow::command_run::{CommandRun, ShellCommand};
 use crate::follow::debounce::Debounce;
@@ -99,6 +99,11 @@ pub(super) async fn watch(args: Watch, output: &mut Output<'_>) -> Result<Exit, 
         Some(_) => Some(wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?),
         None => None,
     };
+    if let Some(name) = &args.name
+        && let Ok(Some(hint)) = service_name::guess(&client, name).await
+    {
+        output.note(format_args!("no service {name:?} is registered yet{hint}"));
+    }
     let anywhere = args.elsewhere.failing_over(&args.common, output)?.zip(args.name.clone());
     follow(args, (&client, anywhere.map(|(client, name)| failovers(client, name))), signals, output).await
 }

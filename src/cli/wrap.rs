@@ -66,7 +66,8 @@ pub(super) async fn run_command(
         Ok(job) => job,
         Err(e) => {
             held.release(output).await;
-            output.error(format_args!("cannot run {program}: {e}"));
+            let hint = if program.contains(' ') { "; omit the quotes, or write -- sh -c '...'" } else { "" };
+            output.error(format_args!("cannot run {program}: {e}{hint}"));
             let code = if e.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
             return Ok(Exit::Command(code));
         }

@@ -8,6 +8,7 @@ mod support;
 mod containers;
 mod demo;
 mod doctor;
+mod first_hour;
 mod heartbeat;
 mod holders;
 mod live_views;

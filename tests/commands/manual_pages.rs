@@ -1,22 +1,19 @@
 //! The manual pages and completions contain every command and every flag of the program.
 
-use crate::support::shoal;
+use crate::support::{help_at, shoal, subcommands};
 use std::collections::BTreeSet;
 use std::fs;
 use std::process::Stdio;
 
 fn output_of(words: &[&str]) -> String {
-    let output = shoal().args(words).stderr(Stdio::inherit()).output().expect("the binary starts");
+    let output = shoal()
+        .env("COLUMNS", "10000")
+        .args(words)
+        .stderr(Stdio::inherit())
+        .output()
+        .expect("the binary starts");
     assert!(output.status.success(), "{words:?}: {}", output.status);
     String::from_utf8(output.stdout).expect("text")
-}
-
-/// The subcommands that a help text lists.
-fn commands_of(help: &str) -> Vec<String> {
-    let Some((_, list)) = help.split_once("\nCommands:\n") else { return Vec::new() };
-    let names =
-        list.lines().take_while(|line| !line.is_empty()).filter_map(|line| line.split_whitespace().next());
-    names.filter(|name| *name != "help").map(str::to_owned).collect()
 }
 
 /// The long flags that a help text lists. Each is at the beginning of a line, possibly after a short one.
@@ -37,7 +34,7 @@ fn tree() -> Vec<(Vec<String>, String)> {
     let mut found: Vec<(Vec<String>, String)> = vec![(Vec::new(), output_of(&["--help"]))];
     let mut at = 0;
     while let Some((words, help)) = found.get(at).cloned() {
-        for name in commands_of(&help) {
+        for name in subcommands(&help) {
             let words: Vec<String> = words.iter().cloned().chain([name]).collect();
             let line: Vec<&str> = words.iter().map(String::as_str).chain(["--help"]).collect();
             let help = output_of(&line);
@@ -141,4 +138,18 @@ fn completions_of_every_shell_know_every_command_and_flag() {
             }
         }
     }
+}
+
+#[test]
+fn every_help_fits_a_terminal_and_every_command_has_a_task() {
+    for (words, _) in tree() {
+        for columns in [80, 100] {
+            let help = help_at(columns, &words).expect("has help");
+            let long: Vec<&str> = help.lines().filter(|line| line.chars().count() > columns).collect();
+            assert!(long.is_empty(), "{words:?} at {columns}: {long:#?}");
+        }
+    }
+    let help = output_of(&["--help"]);
+    let (_, others) = help.split_once("Other commands").expect("has the heading");
+    assert_eq!(subcommands(&format!("Other commands{others}")), ["completions", "man"]);
 }

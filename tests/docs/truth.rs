@@ -2,7 +2,7 @@
 //! where it is defined, so that no page becomes outdated unnoticed.
 
 use super::pages::{Page, root};
-use super::support::{Place, finish};
+use super::support::{Place, help_at, subcommands};
 use regex::Regex;
 use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
@@ -18,17 +18,8 @@ fn read(name: &str) -> String {
 }
 
 fn help(command: &[String]) -> String {
-    let args: Vec<String> = command.iter().cloned().chain(["--help".to_owned()]).collect();
-    let finished = finish(&args);
-    assert_eq!(finished.code, Some(0), "{args:?}: {}", finished.err);
-    finished.out.lines().map(|l| format!("{}\n", l.trim_end())).collect()
-}
-
-/// The commands that a help text lists.
-fn subcommands(help: &str) -> Vec<String> {
-    let (_, listed) = help.split_once("\nCommands:\n").unwrap_or_default();
-    let names = listed.lines().take_while(|l| l.starts_with("  ")).filter(|l| !l.starts_with("   "));
-    names.filter_map(|l| l.split_whitespace().next()).filter(|n| *n != "help").map(str::to_owned).collect()
+    let text = help_at(100, command).unwrap_or_else(|| panic!("{command:?} has no help"));
+    text.lines().map(|l| format!("{}\n", l.trim_end())).collect()
 }
 
 /// Every command with its help text, in the order of the page of commands.

@@ -2,7 +2,7 @@
 //! variables that replace flags.
 
 use crate::listing;
-use crate::support::finish;
+use crate::support::{finish, help_at, subcommands};
 use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::LazyLock;
@@ -21,9 +21,8 @@ fn regex(text: &str) -> Regex {
 
 /// The output of `shoal COMMAND --help`, or `None` if the command does not exist.
 fn help(command: &str) -> Option<String> {
-    let words = command.split_whitespace().skip(1).chain(["--help"]);
-    let finished = finish(&words.map(str::to_owned).collect::<Vec<_>>());
-    (finished.code == Some(0)).then_some(finished.out)
+    // Wide enough for each flag to have one line.
+    help_at(10_000, &Vec::from_iter(command.split_whitespace().skip(1)))
 }
 
 /// The numbers of arguments that a usage line allows.
@@ -56,17 +55,6 @@ fn parts(help: &str) -> BTreeSet<String> {
         }
     }
     parts
-}
-
-/// The subcommands in the help text of a command.
-fn subcommands(help: &str) -> Vec<String> {
-    let (_, listed) = help.split_once("\nCommands:\n").unwrap_or_default();
-    let lines = listed.lines().take_while(|line| line.starts_with("  "));
-    lines
-        .filter_map(|line| line.split_whitespace().next())
-        .filter(|name| *name != "help")
-        .map(str::to_owned)
-        .collect()
 }
 
 fn all() -> Vec<String> {

@@ -15,3 +15,19 @@ pub(crate) mod terminal;
 
 pub(crate) use agent_process::*;
 pub(crate) use own_process::{is_in_own_process, resident_kib};
+
+/// The subcommands that a help text lists, under one heading or under several.
+pub(crate) fn subcommands(help: &str) -> Vec<String> {
+    let (listed, _) = help.split_once("\nOptions:\n").unwrap_or((help, ""));
+    let sections = listed.split("\n\n").filter_map(|section| section.split_once(":\n"));
+    let lines = sections.filter(|(heading, _)| *heading != "Arguments").flat_map(|(_, list)| list.lines());
+    let names = lines.filter_map(|line| line.strip_prefix("  ")?.split(' ').next());
+    names.filter(|name| name.starts_with(char::is_lowercase) && *name != "help").map(str::to_owned).collect()
+}
+
+/// The output of `shoal COMMAND --help` for a terminal of this width, or `None` if the command does not exist.
+pub(crate) fn help_at(columns: usize, command: &[impl AsRef<std::ffi::OsStr>]) -> Option<String> {
+    let output =
+        shoal().env("COLUMNS", columns.to_string()).args(command).arg("--help").output().expect("it runs");
+    output.status.success().then(|| String::from_utf8_lossy(&output.stdout).into_owned())
+}

@@ -111,6 +111,9 @@ impl Profile {
     }
 }
 
+/// Where the packages keep the configuration. The agent reads it only if it is told to.
+const PACKAGE_DIR: &str = "/etc/shoal";
+
 /// The format of log lines.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogFormat {
@@ -138,6 +141,9 @@ impl SocketGroup {
 #[derive(Debug, Clone)]
 pub struct AgentConfig {
     args: AgentArgs,
+    /// Whether a file or directory was named, and whether a file was read.
+    has_sources: bool,
+    has_files: bool,
     node: NodeName,
     cluster: String,
     bind: Place,
@@ -207,10 +213,16 @@ impl AgentConfig {
         let mut settings = profile.settings();
         settings::apply(raw, &mut settings)?;
         let core = Config::new(settings).map_err(|e| ConfigFault::Value {
-            origin: raw.origin(e.key),
+            // If the key has its default, the mistake is in the one that limits it.
+            origin: [e.key]
+                .into_iter()
+                .chain(e.want.split(' '))
+                .map(|key| raw.origin(key))
+                .find(|it| *it != Origin::Default)
+                .unwrap_or(Origin::Default),
             key: e.key.to_owned(),
             value: e.value,
-            want: e.want,
+            want: e.want.clone(),
         })?;
         let on_agent_failure = raw.parsed("on_agent_failure", "verify or critical", OnAgentFailure::parse)?;
         let core = core.with_on_agent_failure(on_agent_failure.unwrap_or_default());
@@ -247,10 +259,13 @@ impl AgentConfig {
         let (tags, queries) = (tags(raw)?, queries::from_raw(raw)?);
         let remarks =
             remarks.chain(transition.as_ref().and_then(|it| it.remark(crate::node::clock::unix_millis())));
-        let remarks = remarks.chain(links.unknown_clusters(&queries, &cluster)).chain(links.shared_keys(&keys));
+        let remarks =
+            remarks.chain(links.unknown_clusters(&queries, &cluster)).chain(links.shared_keys(&keys));
         let remarks = remarks.chain(of_dns.into_iter().flatten()).chain(location::remarks(&tags)).collect();
         let config = Self {
             args: args.clone(),
+            has_sources: raw.has_sources,
+            has_files: raw.has_files,
             node,
             cluster,
             links,
@@ -284,6 +299,24 @@ impl AgentConfig {
             core,
         };
         config.join_out_of_reach().map_or(Ok(config), |want| Err(raw.fault("join", want)))
+    }
+
+    /// Whether a reload can find a file.
+    pub(super) const fn reads_files(&self) -> bool {
+        self.has_sources
+    }
+
+    /// Says that no file was read, if so. Somebody who has just edited one would take silence for approval.
+    pub(super) fn lack_of_files(&self) -> Option<String> {
+        let hint = match () {
+            () if self.has_files => return None,
+            () if self.has_sources => "the directory has no *.toml, *.json or *.hcl".to_owned(),
+            () if Path::new(PACKAGE_DIR).is_dir() => {
+                format!("to check the packaged agent's, run `shoal config check {PACKAGE_DIR}`")
+            }
+            () => "to check one, run `shoal config check PATH`".to_owned(),
+        };
+        Some(format!("no configuration file was read, only defaults, flags and SHOAL_ variables: {hint}"))
     }
 
     /// This node's name.

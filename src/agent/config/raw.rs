@@ -93,6 +93,9 @@ pub(super) struct RawConfig {
     remarks: Vec<Remark>,
     /// Files in configuration directories with an unsupported extension.
     unread: Vec<PathBuf>,
+    /// Whether a file or directory was named, and whether a file was read.
+    pub(super) has_sources: bool,
+    pub(super) has_files: bool,
 }
 
 impl RawConfig {
@@ -107,6 +110,7 @@ impl RawConfig {
         }
         for dir in &or_variable(&args.config_dirs, "config_dir") {
             let found = ConfigDirectory::read(dir)?;
+            raw.has_sources = true;
             raw.unread.extend(found.others);
             for source in found.sources {
                 match raw.add_file(&source) {
@@ -254,13 +258,35 @@ impl RawConfig {
             let expected = "expected a name that ends in .toml, .json or .hcl";
             Remark::new(format!("{} is not read: {expected}", path.display()), false)
         });
-        self.remarks.iter().cloned().chain(unread).collect()
+        let odd_paths = ["socket", "data_dir"].into_iter().filter_map(|key| {
+            let path = self.values.get(key)?.0.as_str()?;
+            let why = match path.rsplit_once(':') {
+                _ if path.starts_with('~') => "only a shell expands ~: expected a full path",
+                Some((_, port)) if key == "socket" && port.parse::<u16>().is_ok() => {
+                    "this is the path of a Unix socket; http (--http) serves the API over TCP"
+                }
+                _ => return None,
+            };
+            Some(Remark::new(format!("{key} = {path:?}: {why}"), false))
+        });
+        self.remarks.iter().cloned().chain(unread).chain(odd_paths).collect()
     }
 
     fn add_file(&mut self, source: &ConfigFile) -> Result<(), ConfigFault> {
         let ConfigFile { path, language, is_optional } = source;
-        let (_, text) = files::read_input(path, FILE_BYTES_MAX)
-            .map_err(|error| ConfigFault::Unreadable { path: path.clone(), error: error.to_string() })?;
+        (self.has_sources, self.has_files) = (true, true);
+        let (_, text) = files::read_input(path, FILE_BYTES_MAX).map_err(|error| {
+            let hint = if path.is_dir() { "; pass a directory with --config-dir" } else { "" };
+            ConfigFault::Unreadable { path: path.clone(), error: format!("{error}{hint}") }
+        })?;
+        if *language == Language::Toml
+            && path.extension().is_some_and(|it| it == "yaml" || it == "yml")
+            && parse(path, &text).is_err()
+        {
+            let error =
+                "Shoal does not read YAML: expected TOML, or service definitions in JSON or HCL".to_owned();
+            return Err(ConfigFault::Syntax { path: path.clone(), error });
+        }
         let (found, others) = match language {
             Language::Toml if !is_optional => return self.add_text(path, &text),
             Language::Toml => definitions::alone_in_toml(path, &text)?,

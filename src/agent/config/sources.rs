@@ -60,7 +60,7 @@ impl ConfigDirectory {
     pub(super) fn read(dir: &Path) -> Result<Self, ConfigFault> {
         let unreadable = |error: std::io::Error| ConfigFault::Unreadable {
             path: dir.to_owned(),
-            error: error.to_string(),
+            error: format!("{error}{}", if dir.is_file() { "; pass a file with --config" } else { "" }),
         };
         let mut found = Self::default();
         for entry in std::fs::read_dir(dir).map_err(unreadable)? {

@@ -1,0 +1,108 @@
+//! Recognises words in the place of a service's name that were meant as something else.
+//!
+//! Almost any text is a valid name, so the agent cannot tell: `shoal register web.json` would create a service.
+
+use super::args::Definition;
+use super::failure::CliFailure;
+use super::output::Output;
+use super::suggest::did_you_mean;
+use crate::client::Client;
+use crate::model::PRIORITY_KEY;
+use std::path::Path;
+
+const FILE_ADVICE: &str = "put a definition file into the agent's --config-dir and run `shoal reload`";
+
+fn is_file_name(name: &str) -> bool {
+    let extension = Path::new(name).extension().and_then(|it| it.to_str()).unwrap_or_default();
+    ["json", "hcl", "toml", "yaml", "yml"].contains(&extension.to_lowercase().as_str())
+}
+
+/// The service in a DNS name such as `v2.web.service.consul`.
+fn in_dns_name(name: &str) -> Option<&str> {
+    name.split_once(".service.")?.0.rsplit('.').next()
+}
+
+/// Splits `web:8080`.
+fn with_port(name: &str) -> Option<(&str, u16)> {
+    let (name, port) = name.rsplit_once(':')?;
+    Some((name, port.parse().ok()?))
+}
+
+/// Refuses a registration that would succeed with another meaning, and notes what only may be a mistake. With `--id`,
+/// any name is taken as meant.
+pub(super) fn check_registration(
+    name: &str,
+    definition: &Definition,
+    output: &mut Output<'_>,
+) -> Result<(), CliFailure> {
+    let has_place = definition.port.is_some() || definition.address.is_some();
+    let is_address = name.contains("://") || name.parse::<u16>().is_ok() || with_port(name).is_some();
+    let mistake = match () {
+        () if definition.id.is_some() => None,
+        () if is_file_name(name) && (!has_place || Path::new(name).is_file()) => {
+            Some(("a file", FILE_ADVICE))
+        }
+        () if is_address && !has_place => {
+            Some(("an address", "write the name first, and then the port: web 8080"))
+        }
+        () if name.starts_with("name=") => Some(("a key and a value", "write the name alone")),
+        () => None,
+    };
+    if let Some((what, advice)) = mistake {
+        return Err(CliFailure::usage(format!(
+            "{name:?} looks like {what}: expected the name of a service; {advice}. If it is the name, pass --id too"
+        )));
+    }
+    let priority = definition.priority.map(|priority| priority.to_string());
+    let differs = |(key, value): &&(String, String)| {
+        key == PRIORITY_KEY && priority.as_ref().is_some_and(|it| it != value)
+    };
+    if let Some((key, value)) = definition.meta.iter().find(differs) {
+        return Err(CliFailure::usage(format!(
+            "--meta {key}={value} contradicts --priority: expected one of them"
+        )));
+    }
+    if let Some(service) = in_dns_name(name) {
+        output.note(format_args!(
+            "the agent adds the DNS suffix by itself: did you mean the name {service:?}?"
+        ));
+    }
+    if let Some(tag) = definition.tags.iter().find(|tag| tag.contains(',') && !tag.contains('=')) {
+        output.note(format_args!("{tag:?} is one tag; repeat --tag for several"));
+    }
+    let has_second_pair =
+        |value: &str| value.split(',').skip(1).any(|part| part.contains('=')) && !value.contains(' ');
+    if let Some((key, value)) = definition.meta.iter().find(|(_, value)| has_second_pair(value)) {
+        output.note(format_args!("{key} has the value {value:?}; repeat --meta for several pairs"));
+    }
+    Ok(())
+}
+
+/// Says that no service has this name, and what may have been meant.
+pub(super) async fn unknown(client: &Client, name: &str) -> Result<String, CliFailure> {
+    let hint =
+        guess(client, name).await?.unwrap_or_else(|| "; `shoal services` lists the services".to_owned());
+    Ok(format!("no service {name:?} is registered{hint}"))
+}
+
+/// What may have been meant by the name of a service that does not exist, as the end of a sentence.
+pub(super) async fn guess(client: &Client, name: &str) -> Result<Option<String>, CliFailure> {
+    let known = client.services().await?;
+    let bare = in_dns_name(name).or(with_port(name).map(|(name, _)| name));
+    let hint = match (bare, name) {
+        _ if known.keys().any(|known| known.eq_ignore_ascii_case(name)) => return Ok(None),
+        (Some(bare), _) => format!("; give the name alone: {bare}"),
+        (None, "list" | "ls" | "all" | "services" | "nodes" | "checks") => {
+            "; omit the name to get all".to_owned()
+        }
+        (None, "register" | "deregister") => format!("; the command is `shoal {name}`"),
+        (None, _) => did_you_mean(name, known.keys().map(String::as_str)),
+    };
+    Ok(Some(hint).filter(|hint| !hint.is_empty()))
+}
+
+/// What to tell somebody who may have given a definition file instead of an instance's ID.
+pub(super) fn file_hint(id: &str) -> Option<&'static str> {
+    is_file_name(id)
+        .then_some("; to remove what a definition file registers, delete the file and run `shoal reload`")
+}

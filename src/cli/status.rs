@@ -1,0 +1,149 @@
+//! `shoal status`: the agent, its cluster and its services in a few lines.
+
+use super::Exit;
+use super::args::Common;
+use super::failure::CliFailure;
+use super::output::Output;
+use super::since::{short_age, unix_ms};
+use super::table::on_one_line;
+use crate::client::{Check, Client, Health, Query};
+use crate::model::MemberStatus;
+use serde::Serialize;
+use serde_json::Value;
+use std::time::Duration;
+
+/// Largest number of names on a line.
+const NAMED_MAX: usize = 5;
+
+/// Flags of `shoal status`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "`shoal info` prints every detail, and `shoal doctor` looks for the causes of problems.\n\
+    JSON fields: node, cluster, address, version, started_unix_ms, catching_up, name_held_by, key (null without\n\
+    encryption), members, suspect, failed, services, instances, unavailable (services without a usable\n\
+    instance), local_instances, local_unhealthy, maintenance (the reason, or null).\n\
+    Exit status 0 whenever the agent responds."
+)]
+pub struct StatusFlags {
+    #[command(flatten)]
+    common: Common,
+}
+
+#[derive(Debug, Default, Serialize)]
+struct AgentSummary {
+    node: String,
+    cluster: String,
+    address: String,
+    version: String,
+    started_unix_ms: u64,
+    catching_up: bool,
+    name_held_by: Option<String>,
+    key: Option<String>,
+    /// Without those that have left.
+    members: usize,
+    suspect: Vec<String>,
+    failed: Vec<String>,
+    services: usize,
+    instances: usize,
+    unavailable: Vec<String>,
+    local_instances: usize,
+    local_unhealthy: Vec<String>,
+    maintenance: Option<String>,
+}
+
+impl AgentSummary {
+    async fn fetch(client: &Client) -> Result<Self, CliFailure> {
+        let (status, members) = (client.status().await?, client.members().await?);
+        let text = |value: &Value| value.as_str().map(str::to_owned);
+        let with =
+            |status| members.iter().filter(|it| it.status == status).map(|it| it.name.clone()).collect();
+        let mut checks = client.local_checks().await?.into_values().filter(Check::is_maintenance);
+        let mut summary = Self {
+            node: status.node.unwrap_or_default(),
+            cluster: status.cluster.unwrap_or_default(),
+            address: text(&status.all["gossip_addr"]).unwrap_or_default(),
+            version: text(&status.all["versions"]["shoal"]).unwrap_or_default(),
+            started_unix_ms: status.all["started_unix_ms"].as_u64().unwrap_or_default(),
+            catching_up: status.catching_up,
+            name_held_by: text(&status.all["name_held_by"]),
+            key: text(&status.all["encryption"]["primary"]),
+            members: members.iter().filter(|it| it.status != MemberStatus::Left).count(),
+            suspect: with(MemberStatus::Suspect),
+            failed: with(MemberStatus::Failed),
+            maintenance: checks.find(|check| check.service_id.is_empty()).map(|check| check.notes),
+            ..Self::default()
+        };
+        for name in client.services().await?.into_keys() {
+            let instances = client.health(&name, &Query::default()).await?;
+            for instance in instances.iter().filter(|it| it.node.name == summary.node) {
+                summary.local_instances += 1;
+                let health = instance.health();
+                summary
+                    .local_unhealthy
+                    .extend((health != Health::Passing).then(|| instance.service.id.clone()));
+            }
+            summary.services += usize::from(!instances.is_empty());
+            summary.instances += instances.len();
+            if !instances.is_empty() && !instances.iter().any(|it| it.health().is_usable()) {
+                summary.unavailable.push(name);
+            }
+        }
+        Ok(summary)
+    }
+
+    fn lines(&self, unix_ms: u64) -> [(&'static str, String); 6] {
+        let age = short_age(Duration::from_millis(unix_ms.saturating_sub(self.started_unix_ms)));
+        let state = match &self.name_held_by {
+            Some(other) => format!("; the agent at {other} has its name"),
+            None if self.catching_up => "; still catching up with the cluster".to_owned(),
+            None => String::new(),
+        };
+        let members = match self.members - self.suspect.len() - self.failed.len() {
+            _ if self.members == 1 => "only this one".to_owned(),
+            alive => format!(
+                "{alive} alive{}{}",
+                named("suspect or restarting", &self.suspect),
+                named("failed", &self.failed)
+            ),
+        };
+        let services = format!("{}, with {}", self.services, instances(self.instances));
+        let maintenance = self.maintenance.as_ref().map(|reason| format!("; in maintenance: {reason}"));
+        let local = maintenance.unwrap_or_else(|| named("not passing", &self.local_unhealthy));
+        [
+            ("node", format!("{} of cluster {}, at {}", self.node, self.cluster, self.address)),
+            ("agent", format!("version {}, running for {age}{state}", self.version)),
+            (
+                "gossip",
+                self.key.as_ref().map_or("not encrypted".to_owned(), |id| format!("encrypted with key {id}")),
+            ),
+            ("members", members),
+            ("services", services + &named("without a usable instance", &self.unavailable)),
+            ("this host", instances(self.local_instances) + &local),
+        ]
+    }
+}
+
+fn instances(count: usize) -> String {
+    format!("{count} instance{}", if count == 1 { "" } else { "s" })
+}
+
+/// Such as `; 2 failed (a, b)`, or nothing without names.
+fn named(what: &str, names: &[String]) -> String {
+    match names.len() {
+        0 => String::new(),
+        count @ ..=NAMED_MAX => format!("; {count} {what} ({})", names.join(", ")),
+        count => format!("; {count} {what} ({}, ...)", names[..NAMED_MAX].join(", ")),
+    }
+}
+
+pub(super) async fn status(args: StatusFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+    let summary = AgentSummary::fetch(&args.common.client(output)?).await?;
+    if output.is_json() {
+        output.json(&summary)?;
+    } else {
+        for (label, text) in summary.lines(unix_ms()) {
+            output.line(format_args!("{label:9}  {}", on_one_line(&text)))?;
+        }
+    }
+    Ok(Exit::Done)
+}

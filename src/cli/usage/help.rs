@@ -1,0 +1,130 @@
+//! Groups the commands in `shoal --help`, and fits all help texts to the terminal.
+
+use clap::Command;
+use clap::builder::StyledStr;
+
+/// The width if nothing is known about the reader's terminal.
+const COLUMNS_DEFAULT: usize = 80;
+/// Longer lines of prose are hard to read, and shorter ones have no room for a flag.
+const COLUMNS_MAX: usize = 100;
+const COLUMNS_MIN: usize = 40;
+
+/// Each task with its commands and examples.
+const TASKS: &[(&str, &[&str], &[&str])] = &[
+    ("Try Shoal", &["demo", "simulate"], &["shoal demo"]),
+    (
+        "Run an agent",
+        &["agent", "config", "reload", "stop", "join", "leave", "force-leave"],
+        &["shoal agent --bind private --key-file keys --join 10.0.0.1"],
+    ),
+    (
+        "Register services",
+        &["register", "deregister", "heartbeat", "wait", "maintenance", "containers", "pods", "consul"],
+        &["shoal register web 8080 --check-tcp 127.0.0.1:8080", "shoal heartbeat web --port 8080 -- ./serve"],
+    ),
+    ("Find services", &["resolve", "services", "watch", "render", "xds"], &["shoal resolve web"]),
+    (
+        "Inspect the cluster",
+        &["status", "doctor", "top", "members", "checks", "link", "rtt", "monitor", "metrics", "info"],
+        &["shoal checks --status critical"],
+    ),
+    ("Manage keys", &["keygen", "keyring", "migration"], &["shoal keygen /etc/shoal/keys"]),
+];
+const OTHER_TASKS: &str = "Other commands";
+
+/// A line that begins like this does not continue the one before it.
+const LABELS: [&str; 3] = ["JSON fields", "Exit status", "Example"];
+
+/// The width to write for.
+pub(super) fn columns() -> usize {
+    let given = std::env::var("COLUMNS").ok().and_then(|text| text.parse().ok());
+    let of_terminal = crate::screen::width().map(|width| width.min(COLUMNS_MAX));
+    of_terminal.or(given).unwrap_or(COLUMNS_DEFAULT).max(COLUMNS_MIN)
+}
+
+/// The program with help texts for this width.
+pub(super) fn fitted(program: Command, columns: usize) -> Command {
+    let template = format!(
+        "{{about}}\n\n{{usage-heading}} {{usage}}\n\n{}Options:\n{{options}}\n\n{}\n",
+        tasks(&program, columns),
+        wrapped("`shoal COMMAND --help` describes a command.", columns, "")
+    );
+    reflowed(program, columns).term_width(columns).help_template(template)
+}
+
+fn tasks(program: &Command, columns: usize) -> String {
+    let shown: Vec<&Command> = program.get_subcommands().filter(|it| !it.is_hide_set()).collect();
+    let name_width = shown.iter().map(|it| it.get_name().len()).max().unwrap_or(0);
+    let has_task = |name: &&str| TASKS.iter().any(|(_, names, _)| names.contains(name));
+    let others: Vec<&str> = shown.iter().map(|it| it.get_name()).filter(|name| !has_task(name)).collect();
+    let mut text = String::new();
+    for (task, names, examples) in TASKS.iter().copied().chain([(OTHER_TASKS, &others[..], &[][..])]) {
+        let mut lines: Vec<String> = Vec::new();
+        for command in names.iter().filter_map(|name| program.find_subcommand(name)) {
+            let about = command.get_about().map(StyledStr::to_string).unwrap_or_default();
+            let about = wrapped(&about, columns - name_width - 4, &" ".repeat(name_width + 4));
+            lines.push(format!("  {:name_width$}  {about}", command.get_name()));
+        }
+        // A program that embeds the commands may lack some.
+        let exists =
+            |line: &&&str| line.split(' ').nth(1).is_some_and(|name| program.find_subcommand(name).is_some());
+        lines.extend(examples.iter().filter(exists).map(|line| example(&format!("    $ {line}"), columns)));
+        if !lines.is_empty() {
+            text.push_str(&format!("{task}:\n{}\n\n", lines.join("\n")));
+        }
+    }
+    text
+}
+
+/// Joins the lines of each paragraph after the flags. clap breaks them again, but would keep the old breaks too.
+fn reflowed(command: Command, columns: usize) -> Command {
+    let command = command.mut_subcommands(|it| reflowed(it, columns));
+    let Some(written) = command.get_after_help().map(StyledStr::to_string) else { return command };
+    let mut lines: Vec<String> = Vec::new();
+    for line in written.lines() {
+        let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ');
+        match lines.last_mut().filter(|last| is_prose(last) && is_prose(line)) {
+            Some(last) if !LABELS.iter().any(|label| line.starts_with(label)) => {
+                *last = format!("{last} {line}")
+            }
+            _ if line.trim_start().starts_with("shoal ") && !is_prose(line) => {
+                lines.push(example(line, columns))
+            }
+            _ => lines.push(line.to_owned()),
+        }
+    }
+    command.after_help(lines.join("\n"))
+}
+
+/// Breaks an indented command so that it can still be pasted into a shell.
+fn example(line: &str, columns: usize) -> String {
+    if line.len() <= columns {
+        return line.to_owned();
+    }
+    let (indent, command) = line.split_at(line.len() - line.trim_start().len());
+    let mut words: Vec<String> = Vec::new();
+    for word in command.split(' ') {
+        match words.last_mut().filter(|last| last.matches('\'').count() % 2 == 1) {
+            Some(quoted) => *quoted = format!("{quoted} {word}"),
+            None => words.push(word.to_owned()),
+        }
+    }
+    let lines = lines_of(words.iter().map(String::as_str), columns - indent.len() - 4);
+    format!("{indent}{}", lines.join(&format!(" \\\n{indent}  ")))
+}
+
+/// Breaks a text into lines of `columns` characters, and indents all but the first.
+pub(super) fn wrapped(text: &str, columns: usize, indent: &str) -> String {
+    lines_of(text.split(' '), columns).join(&format!("\n{indent}"))
+}
+
+fn lines_of<'a>(words: impl Iterator<Item = &'a str>, columns: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in words {
+        match lines.last_mut().filter(|last| last.len() + 1 + word.len() <= columns) {
+            Some(last) => *last = format!("{last} {word}"),
+            None => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}

@@ -1,0 +1,38 @@
+//! Parses the command line, and responds when it asks for help or is wrong.
+//!
+//! clap does the parsing. Its own suggestions compare letters alone, so `events` leads to `leave`. Most mistakes are no
+//! typing errors but habits from other tools, which [`habits`] lists and [`mistakes`] recognises.
+
+mod habits;
+mod help;
+mod mistakes;
+#[cfg(test)]
+mod tests;
+
+use super::{Exit, report_parse_error};
+use clap::Parser;
+use std::ffi::OsString;
+use std::io::Write;
+
+/// Parses `args`, which begin with the program's name. If they name nothing to execute, prints the help or the mistake,
+/// and returns the exit status.
+#[doc(hidden)]
+pub fn parse<P: Parser>(args: &[OsString], out: &mut dyn Write, err: &mut dyn Write) -> Result<P, Exit> {
+    let mut args = args.to_vec();
+    if args.len() == 2 && ["version", "-version", "-v"].iter().any(|word| args[1] == *word) {
+        args[1] = "--version".into();
+    }
+    // Preparing the help texts would slow down every correct command.
+    P::try_parse_from(&args).map_err(|plain| {
+        let mut program = help::fitted(P::command(), help::columns());
+        let error = program.try_get_matches_from_mut(&args).err().unwrap_or(plain);
+        let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
+        let Some(text) = mistakes::explain(&error, &mut program, &words) else {
+            return report_parse_error(&error, out, err);
+        };
+        let text = crate::model::without_keys(&text);
+        // If this fails, there is no other place to report it.
+        writeln!(err, "{}", crate::model::visible(&text)).ok();
+        Exit::Usage
+    })
+}
