@@ -196,6 +196,15 @@ impl Machine {
         }
     }
 
+    /// Whether somebody has ended the agent through its socket. It may have forgotten its registrations.
+    pub(super) fn was_stopped_from_outside(&mut self) -> bool {
+        let has_ended = self.agent.as_ref().is_some_and(|process| process.running.requests().is_closed());
+        if has_ended {
+            self.ports.clear();
+        }
+        has_ended
+    }
+
     /// Ends the agent as `shoal stop` does, and waits for as long as an upgrade takes. The services keep running.
     pub(super) async fn stop_for_restart(&mut self) {
         if let Some(mut process) = self.agent.take() {

@@ -29,6 +29,7 @@ pub(super) async fn observe(observer: DemoHost, agent: Client, news: mpsc::Sende
 
 async fn follow(observer: DemoHost, agent: &Client, news: &mpsc::Sender<Dated>) -> Option<()> {
     let mut changes = agent.watch_all().await.ok()?;
+    let mut health: BTreeMap<DemoInstance, Health> = BTreeMap::new();
     loop {
         let mut event = changes.next().await?.ok()?;
         let mut look_again = false;
@@ -49,7 +50,12 @@ async fn follow(observer: DemoHost, agent: &Client, news: &mpsc::Sender<Dated>) 
             for service in SERVICES {
                 instances.extend(agent.health(service, &Query::default()).await.ok()?);
             }
-            news.send((Instant::now(), DemoEvent::Instances { observer, health: healths(&instances) })).await.ok()?;
+            // An instance that has disappeared is unusable.
+            health.values_mut().for_each(|it| *it = Health::Critical);
+            health.extend(healths(&instances));
+            news.send((Instant::now(), DemoEvent::Instances { observer, health: health.clone() }))
+                .await
+                .ok()?;
         }
     }
 }

@@ -39,6 +39,8 @@ pub(super) struct DemoStage<F> {
     to_requests: mpsc::Sender<(Instant, SaleRequest)>,
     shoppers: JoinSet<()>,
     dir: Option<TempDir>,
+    /// A host whose agent has ended without an action.
+    stopped: Option<DemoHost>,
 }
 
 impl<F> DemoStage<F>
@@ -67,6 +69,7 @@ where
             to_requests,
             shoppers: JoinSet::new(),
             dir: Some(dir),
+            stopped: None,
         })
     }
 
@@ -124,6 +127,21 @@ where
             () = tokio::time::sleep_until(deadline) => {}
         }
         self.board.tick(self.now());
+        let stopped =
+            self.machines.iter_mut().find_map(|it| it.was_stopped_from_outside().then_some(it.host));
+        self.stopped = self.stopped.or(stopped);
+    }
+
+    /// Takes down a host whose agent was stopped through its socket, so that it can be healed like any other.
+    pub(super) async fn follow_outside_commands(&mut self) {
+        if let Some(host) =
+            self.stopped.take().filter(|host| self.board.truth().agent(*host) == DemoAgentState::Running)
+        {
+            let text =
+                format!("{host}'s agent was stopped from another terminal, so the demo takes its host down");
+            self.board.say(self.now(), Tone::Remark, text);
+            self.act(&Act::Kill(host)).await;
+        }
     }
 
     /// Carries out `act`. If that is impossible or fails, writes the reason to the board and returns `false`.

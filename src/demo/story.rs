@@ -78,6 +78,7 @@ impl Story {
     where
         F: Fn(ApiParts) -> Api + Clone + Send + 'static,
     {
+        stage.follow_outside_commands().await;
         match self.next(stage.board.is_settled(), Instant::now()) {
             StoryAction::Act(act) => self.failed |= !stage.act(&act).await,
             StoryAction::GiveUp => {

@@ -45,6 +45,7 @@ impl ObservedState {
     pub(super) fn is_met_by(self, seen: Self) -> bool {
         match (self, seen) {
             (Self::Unusable, Self::Instance(health)) => !health.is_usable(),
+            (Self::Member(MemberStatus::Failed), Self::Member(MemberStatus::Left)) => true,
             _ => self == seen,
         }
     }
@@ -152,7 +153,9 @@ impl Truth {
             }
             Act::Heal(None) => {
                 if self.is_whole() {
-                    return Err("nothing is broken".to_owned());
+                    let hint =
+                        if self.drained.is_empty() { "" } else { "; maintenance ends with undrain (d)" };
+                    return Err(format!("nothing is broken{hint}"));
                 }
                 (self.agents, self.sides) = ([DemoAgentState::Running; HOSTS], [0; HOSTS]);
                 self.crashed.clear();
@@ -198,7 +201,8 @@ impl Truth {
                 let status = if alive { MemberStatus::Alive } else { MemberStatus::Failed };
                 opinions.insert((observer, Thing::Host(host)), ObservedState::Member(status));
                 let states = host.instances().filter_map(|it| Some((it, self.expected_of(it, is_reached)?)));
-                opinions.extend(states.map(|(instance, state)| ((observer, Thing::Instance(instance)), state)));
+                opinions
+                    .extend(states.map(|(instance, state)| ((observer, Thing::Instance(instance)), state)));
             }
         }
         opinions
@@ -216,7 +220,9 @@ impl Truth {
             DemoAgentState::Paused if self.is_crashed(instance) => None,
             _ if is_drained => Some(ObservedState::Instance(Health::Maintenance)),
             _ if self.is_crashed(instance) => Some(ObservedState::Instance(Health::Critical)),
-            DemoAgentState::Running | DemoAgentState::Paused => Some(ObservedState::Instance(Health::Passing)),
+            DemoAgentState::Running | DemoAgentState::Paused => {
+                Some(ObservedState::Instance(Health::Passing))
+            }
         }
     }
 

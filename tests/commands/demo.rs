@@ -119,6 +119,25 @@ fn agents_answer_other_processes_and_a_signal_ends_them() {
 }
 
 #[test]
+fn agent_that_leaves_on_a_command_from_outside_can_be_healed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut child = demo(dir.path(), &["--script", "settle; wait 8s; settle; heal; settle"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("the binary starts");
+    let mut lines = BufReader::new(child.stdout.take().expect("is piped")).lines().map_while(Result::ok);
+    let mut running = Running::own(child);
+    let command = lines.find(|line| line.contains("n5.sock")).expect("the socket is printed");
+    lines.find(|line| line.contains("the shop is open")).expect("opens");
+    let socket = command.split_whitespace().last().expect("has words");
+    assert!(shoal().args(["leave", "--socket", socket]).output().expect("it runs").status.success());
+    let text = Vec::from_iter(lines).join("\n");
+    line_with(&text, &["n5's agent was stopped from another terminal"]);
+    line_with(&text, &["healed: all 5 agents agree"]);
+    assert_eq!(running.code(), Some(0), "{text}");
+}
+
+#[test]
 fn full_screen_handles_keys_and_restores_the_terminal() {
     let dir = tempfile::tempdir().expect("a directory");
     for ends_by_key in [true, false] {

@@ -151,6 +151,11 @@ impl Episode {
                 format!("not all agents knew it when the next action came after {}", seconds(after)),
                 self.at + after,
             )
+        } else if observers == 0 && matches!(self.act, Some(Act::Crash(_))) {
+            let why = "its agent is paused or cut off, and others check its port at most once a minute";
+            (format!("no other agent knows it, because {why}"), Duration::MAX)
+        } else if observers == 0 {
+            ("no running agent has anything new to learn".to_owned(), Duration::MAX)
         } else {
             (format!("all {observers} agents agree after {}", seconds(after)), Duration::MAX)
         };
