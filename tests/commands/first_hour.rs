@@ -118,6 +118,9 @@ fn mistakes_in_a_scenario_are_not_blamed_on_the_agents() {
     for (text, cause) in [
         ("```toml\nlasts = \"1s\"\n```", "fence"),
         ("lasts\u{a0}= \"1s\"", "no-break space"),
+        ("lasts = 60s", "need quotes"),
+        ("bind = \"10.0.0.1\"", "looks like an agent's configuration"),
+        ("hosts = 10\nduration = \"60s\"", "[[nodes]] with a count"),
         ("lasts = \"1s\"\ninclude = \"gone.toml\"", "s.toml:2: include = \"gone.toml\""),
         (
             "[[nodes]]\ncount = 2\nlasts = \"1s\"",

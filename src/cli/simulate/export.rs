@@ -39,7 +39,7 @@ pub(super) async fn export(
         "packet loss, and how soon checks notice that a program has ended".to_owned(),
     ];
     let failed = others.iter().filter(|member| member.status == MemberStatus::Failed).count();
-    gaps.extend((failed > 0).then(|| format!("{failed} failed members are omitted")));
+    gaps.extend((failed > 0).then(|| format!("failed members, which are omitted: {failed}")));
     gaps.extend(unlike_the_simulator(client, &status.all).await?);
     let tag = grouping_tag(&members, by)?;
     gaps.extend(
@@ -65,7 +65,11 @@ fn grouping_tag<'a>(members: &[Member], by: Option<&'a str>) -> Result<Option<&'
     let exists = |tag: &&str| members.iter().any(|member| member.tags.contains_key(*tag));
     match by {
         Some(tag) if !exists(&tag) => {
-            Err(CliFailure::usage(format!("--by {tag}: expected a tag of some live member")))
+            let known: BTreeSet<&str> =
+                members.iter().flat_map(|it| it.tags.keys()).map(String::as_str).collect();
+            let known =
+                if known.is_empty() { "none has tags".to_owned() } else { Vec::from_iter(known).join(", ") };
+            Err(CliFailure::usage(format!("--by {tag}: expected a tag of some live member: {known}")))
         }
         _ => Ok(by.or_else(|| ["zone", "rack"].into_iter().find(exists))),
     }

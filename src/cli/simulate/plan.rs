@@ -3,6 +3,7 @@
 use super::record::RunRecord;
 use super::store;
 use crate::cli::failure::CliFailure;
+use crate::cli::shell::shell_word;
 use crate::model::read_text;
 use crate::sim::Mode;
 use crate::sim::file::{self, FileError, Point, ScenarioFile};
@@ -118,7 +119,7 @@ impl PlannedScenario {
         let (program, own) = &self.base_key;
         if file::included_path(own).is_some() {
             return Err(CliFailure::usage(
-                "--what with a file that includes another: expected the included file",
+                "--what cannot use a file with `include`: expected the file that has the [[nodes]]; add [[callers]] or [settings] to a copy of it",
             ));
         }
         let file = file::parse_including(name, text, (&self.path.to_string_lossy(), own));
@@ -239,15 +240,16 @@ impl PlannedScenario {
 
     /// Returns the shell command that repeats a run.
     pub(super) fn replay(&self, job: RunIndex) -> String {
-        let mut line = format!("shoal simulate {} --seed {}", quoted(&self.path.to_string_lossy()), job.seed);
+        let mut line =
+            format!("shoal simulate {} --seed {}", shell_word(&self.path.to_string_lossy()), job.seed);
         if let Some(question) = &self.question {
-            line.push_str(&format!(" --what {}", quoted(question)));
+            line.push_str(&format!(" --what {}", shell_word(question)));
         }
         if self.modes.len() > 1 || self.modes[job.mode] != Mode::Shoal.word() {
             line.push_str(&format!(" --mode {}", self.modes[job.mode]));
         }
         for (name, value) in self.points[job.point].words() {
-            line.push_str(&format!(" --set {}", quoted(&format!("{name}={value}"))));
+            line.push_str(&format!(" --set {}", shell_word(&format!("{name}={value}"))));
         }
         line
     }
@@ -257,27 +259,5 @@ impl PlannedScenario {
         let (program, text) = &self.base_key;
         let point = self.points[job.point].to_string();
         store::key(*program, &[text, &point, &self.modes[job.mode], &job.seed.to_string()])
-    }
-}
-
-/// Quotes `text` as one word for a shell, if necessary.
-fn quoted(text: &str) -> String {
-    let plain =
-        |c: char| c.is_ascii_alphanumeric() || matches!(c, '/' | '.' | '_' | '-' | '=' | ':' | ',' | '+');
-    if !text.is_empty() && text.chars().all(plain) {
-        return text.to_owned();
-    }
-    format!("'{}'", text.replace('\'', r"'\''"))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn quotes_shell_words_if_necessary() {
-        assert_eq!(quoted("simulations/s05.toml"), "simulations/s05.toml");
-        assert_eq!(quoted("my file.toml"), "'my file.toml'");
-        assert_eq!(quoted("it's"), r"'it'\''s'");
     }
 }

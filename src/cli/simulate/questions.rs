@@ -2,7 +2,7 @@
 
 use super::compare::FigureColumn;
 use super::plan::{PlanOptions, PlannedScenario};
-use super::reports::{Results, write_files};
+use super::reports::{Results, io_failure, write_files};
 use super::{Simulate, compare, outcome, run_planned, summary};
 use crate::cli::Exit;
 use crate::cli::failure::CliFailure;
@@ -12,6 +12,7 @@ use crate::sim::questions::{FigureSource, Rehearsal};
 use crate::sim::report::PagePreface;
 use crate::sim::{file, report};
 use serde_json::{Value, json};
+use std::path::Path;
 
 /// Answers the questions of `args` about the cluster in the only file.
 pub(super) fn answer(
@@ -47,6 +48,9 @@ pub(super) fn answer(
         let remedy = text.and_then(|text| {
             Some((cluster.asking(word, &format!("{}-remedy", name_of(word)), &text, options).ok()?, text))
         });
+        if let Some(out) = &args.out {
+            remove_remedy_reports(out, word)?;
+        }
         let better = remedy.as_ref().map(|(remedy, text)| run(remedy, text, args, output)).transpose()?;
         let mut runs = results.runs().chain(better.iter().flat_map(Results::runs)).map(|run| &run.record);
         if let Some(run) = runs.find(|run| !run.failures.is_empty()) {
@@ -106,9 +110,36 @@ fn run(
     if let Some(out) = &args.out {
         let path = std::path::absolute(&planned.path).unwrap_or_else(|_| planned.path.clone());
         let text = format!("include = {}\n{text}", file::quoted(&path.to_string_lossy()));
-        write_files(&out.join(&planned.file.name), &[("scenario.toml", &text)])?;
+        let dir = out.join(&planned.file.name);
+        keep_earlier_scenario(&dir, &text, output)?;
+        write_files(&dir, &[("scenario.toml", &text)])?;
     }
     Ok(run_planned(std::slice::from_ref(planned), args, false, output)?.remove(0))
+}
+
+/// Renames a `scenario.toml` that has another text, because somebody may have edited it.
+fn keep_earlier_scenario(dir: &Path, text: &str, output: &mut Output<'_>) -> Result<(), CliFailure> {
+    let path = dir.join("scenario.toml");
+    if std::fs::read(&path).is_ok_and(|earlier| earlier != text.as_bytes()) {
+        let mut names = (1_u64..).map(|number| dir.join(format!("scenario-{number}.toml")));
+        let kept = names.find(|it| !it.exists()).expect("a directory has fewer files than there are numbers");
+        std::fs::rename(&path, &kept).map_err(|error| io_failure("rename", &path, &error))?;
+        output.note(format_args!("the earlier {} differs, and is now {}", path.display(), kept.display()));
+    }
+    Ok(())
+}
+
+/// Removes the reports about a remedy that an earlier run has left. They would advise what this run does not.
+fn remove_remedy_reports(out: &Path, question: &str) -> Result<(), CliFailure> {
+    for (part, name) in
+        ["remedy", "compare"].into_iter().flat_map(|part| [(part, "report.html"), (part, "report.json")])
+    {
+        let path = out.join(format!("{}-{part}", name_of(question))).join(name);
+        if path.exists() {
+            std::fs::remove_file(&path).map_err(|error| io_failure("remove", &path, &error))?;
+        }
+    }
+    Ok(())
 }
 
 /// `remedy` has the advice or the reason against it, and the runs with the remedy.

@@ -178,7 +178,7 @@ pub(super) fn is_whole(planned: &PlannedScenario, job: RunIndex) -> bool {
     job.seed == planned.seeds.0 && group < WHOLE_GROUPS_MAX
 }
 
-fn io_failure(verb: &str, path: &Path, error: &io::Error) -> CliFailure {
+pub(super) fn io_failure(verb: &str, path: &Path, error: &io::Error) -> CliFailure {
     CliFailure::usage(format!("cannot {verb} {}: {error}", path.display()))
 }
 

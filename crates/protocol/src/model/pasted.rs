@@ -17,8 +17,35 @@ const LOOKALIKES: &[(char, &str)] = &[
 ];
 
 /// The probable cause of a syntax error in a TOML or JSON file, if it has a common one.
+/// `error` is the parser's message.
 #[doc(hidden)]
-pub fn syntax_error_cause(text: &str, is_json: bool) -> Option<String> {
+pub fn syntax_error_cause(text: &str, error: &str, is_json: bool) -> Option<String> {
+    pasting_mistake(text, is_json).or_else(|| toml_mistake(text, error))
+}
+
+/// What somebody who is used to YAML or INI files writes on the line of the error. The line may hold a secret.
+fn toml_mistake(text: &str, error: &str) -> Option<String> {
+    let at: usize = error.strip_prefix("TOML parse error at line ")?.split(',').next()?.parse().ok()?;
+    let line = text.lines().nth(at.checked_sub(1)?)?.trim();
+    let value = line.split_once('=').map(|(_, value)| value.trim_start().trim_start_matches(['[', ' ']));
+    match value {
+        _ if line.starts_with(['/', ';']) => Some("comments begin with #".to_owned()),
+        None if line.contains(':') => {
+            Some("this is TOML, not YAML or JSON: write key = \"value\"".to_owned())
+        }
+        Some("True" | "False" | "yes" | "no" | "on" | "off") => {
+            Some("write true or false, or put a text in quotes".to_owned())
+        }
+        Some(value)
+            if !error.contains("duplicate") && !value.is_empty() && !value.starts_with(['"', '\'', '{']) =>
+        {
+            Some("texts, addresses and durations need quotes: write key = \"value\"".to_owned())
+        }
+        _ => None,
+    }
+}
+
+fn pasting_mistake(text: &str, is_json: bool) -> Option<String> {
     if text.trim_start().starts_with("```") {
         return Some(
             "the file begins with the fence of a code block: take out the lines with ```".to_owned(),

@@ -33,6 +33,7 @@ mod lines;
 mod load;
 mod network;
 mod nodes;
+mod other_files;
 mod reader;
 mod schedule;
 mod services;
@@ -291,6 +292,7 @@ impl ScenarioFile {
             reader.finish()?;
             return Ok(swarm(&self.name, seed).mode(mode));
         }
+        other_files::refuse_other_kind_of_file(table)?;
         let lasts = reader.need_duration("lasts")?;
         if lasts.is_zero() || lasts > LASTS_MAX {
             return Err(reader.fault(
@@ -373,7 +375,7 @@ impl ScenarioFile {
     fn populate(&self, nodes: Nodes, base: Conditions) -> Scenario {
         let mut scenario = Scenario::new(&self.name).conditions(base);
         for (name, hosts) in nodes.directory.reported().take(GROUPS_MAX) {
-            scenario = scenario.group(name, hosts.clone());
+            scenario = scenario.group(&name, hosts);
         }
         for (number, (spec, start)) in nodes.specs.into_iter().zip(nodes.starts).enumerate() {
             scenario = scenario.node(spec);

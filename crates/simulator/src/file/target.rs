@@ -18,7 +18,7 @@ use super::tree::{LocatedValue, TomlValue};
 use crate::{HostId, seed};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 const TARGET_WANT: &str = "a node, a range such as n3..n7, a group, a list of these, or { pick = 4 }";
 
@@ -67,11 +67,20 @@ impl NodeGroups {
         }
     }
 
-    /// The groups for which a report has figures: zones, or else racks, and those of `[groups]`.
-    pub(super) fn reported(&self) -> impl Iterator<Item = (&String, &Vec<HostId>)> {
-        let with = |prefix: &'static str| self.tagged.iter().filter(move |(tag, _)| tag.starts_with(prefix));
-        let prefix = if with("zone=").nth(1).is_some() { "zone=" } else { "rack=" };
-        with(prefix).chain(&self.groups)
+    /// The groups for which a report has figures: zones, or else racks, the hosts in none of them, and those of
+    /// `[groups]`.
+    pub(super) fn reported(&self) -> impl Iterator<Item = (String, Vec<HostId>)> {
+        let with = |tag: &str| {
+            Vec::from_iter(self.tagged.iter().filter(|(it, _)| it.split('=').next() == Some(tag)))
+        };
+        let tag = if with("zone").len() > 1 { "zone" } else { "rack" };
+        let tagged = with(tag);
+        let covered: BTreeSet<&HostId> = tagged.iter().flat_map(|(_, hosts)| *hosts).collect();
+        let others: Vec<HostId> =
+            self.names.iter().map(|(_, host)| *host).filter(|host| !covered.contains(host)).collect();
+        let others = (!covered.is_empty() && !others.is_empty()).then(|| (format!("no {tag}"), others));
+        let owned = |(name, hosts): (&String, &Vec<HostId>)| (name.clone(), hosts.clone());
+        tagged.into_iter().map(owned).chain(others).chain(self.groups.iter().map(owned))
     }
 
     pub(super) fn clusters(&self) -> impl Iterator<Item = &str> {

@@ -42,8 +42,9 @@ impl TomlTable {
     /// Parses a document. Its lines get the numbers from `first_line` on.
     pub(super) fn parse(text: &str, first_line: usize) -> Result<Self, ScenarioFault> {
         let parsed = DeTable::parse(text).map_err(|error| {
-            let cause =
-                syntax_error_cause(text, false).map(|cause| format!(" ({cause})")).unwrap_or_default();
+            let cause = syntax_error_cause(text, &error.to_string(), false)
+                .map(|cause| format!(" ({cause})"))
+                .unwrap_or_default();
             ScenarioFault {
                 line: None,
                 fault: FileFault::Syntax(format!("{}{cause}", error.to_string().trim_end())),

@@ -46,6 +46,8 @@ pub struct Rehearsal {
     pub(super) called: Option<String>,
     /// Calls a second.
     pub(super) rate: f64,
+    /// A sentence about calls that the description does not have.
+    pub(super) assumption: String,
     pub(super) harm: Harm,
     /// A sentence that follows from the description alone.
     pub(super) remark: String,
@@ -100,7 +102,8 @@ impl Rehearsal {
 
     /// What happens in the typical and in the worst of several runs.
     pub fn answer_for_runs(&self, runs: &[FigureSource<'_>]) -> String {
-        format!("{}. {} {}", self.premise, self.effects(runs), self.remark).trim_end().to_owned()
+        let sentences = [&format!("{}.", self.premise), &self.effects(runs), &self.remark, &self.assumption];
+        Vec::from_iter(sentences.into_iter().filter(|it| !it.is_empty()).map(String::as_str)).join(" ")
     }
 
     /// What the remedy achieves and costs; `None` if it achieves too little, or does other harm.

@@ -110,6 +110,17 @@ impl<'a> ClusterOutline<'a> {
         })
     }
 
+    /// A sentence about the callers that a question adds; empty if there are none.
+    pub(super) fn assumption(&self) -> String {
+        let service = self.service.filter(|it| !self.called.contains(it));
+        let text = |service| {
+            format!(
+                "The file has no callers of {service}, so 1,000 calls a second without retries are assumed."
+            )
+        };
+        service.map(text).unwrap_or_default()
+    }
+
     /// The `[[callers]]` that a question adds: each zone sends its share of the requests, from all of its hosts or a
     /// sample of them.
     pub(super) fn added_callers(&self) -> String {

@@ -35,6 +35,7 @@ fn rehearsal(
         faults,
         called: cluster.called(),
         rate: cluster.rate,
+        assumption: cluster.assumption(),
         harm,
         remark: String::new(),
         remedy: None,
@@ -236,7 +237,10 @@ pub(super) fn deployment(cluster: &ClusterOutline<'_>) -> Result<Rehearsal, Stri
         };
         (0..).zip(hosts.chunks(count)).map(step).collect()
     };
-    let premise = format!("{service} is deployed to its {} hosts, {count} at a time", hosts.len());
+    let premise = match hosts.len() {
+        1 => format!("{service} is deployed to its only host"),
+        all => format!("{service} is deployed to its {all} hosts, {count} at a time"),
+    };
     let remedy = Remedy {
         change: "if each program is drained a second before it ends".to_owned(),
         price: "Each stop then takes a second longer; `shoal heartbeat --drain` does that.".to_owned(),

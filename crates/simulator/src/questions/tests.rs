@@ -71,7 +71,7 @@ fn each_question_gets_an_answer_and_only_advice_that_helps() {
         (
             "upgrade=25%",
             CLUSTER,
-            &["upgraded, 3 every 5 s. No call to web fails. No live host is marked failed.\n"],
+            &["upgraded, 3 every 5 s. No call to web fails. No live host is marked failed. The file has"],
         ),
         ("upgrade=25%", &hasty, &["No call to web fails."]),
         ("deployment=db", CLUSTER, &["db is deployed to its 8 hosts, 1 at a time.", "No call to db fails."]),
@@ -130,7 +130,8 @@ fn answer_gives_the_typical_and_the_worst_run() {
     assert_eq!(
         rehearsal("host-dies", CLUSTER).expect("applies").answer_for_runs(&sources(&runs)),
         "A host dies. At 1,000 calls a second to web, none fails in a typical run, and 283 fail within 1.5 s in the worst \
-         of 3. All agents show the failure after 4 s, but in 1 of 3 runs some agent does not show the failure."
+         of 3. All agents show the failure after 4 s, but in 1 of 3 runs some agent does not show the failure. \
+         The file has no callers of web, so 1,000 calls a second without retries are assumed."
     );
 }
 

@@ -269,7 +269,7 @@ fn compared(summary: &Summary<'_>, group: &Group<'_>, kind: &FigureKind) -> Stri
 fn compared_note(summary: &Summary<'_>) -> String {
     let mut note = "Medians over the runs. False alarms are means.".to_owned();
     if summary.groups.iter().any(|g| summary.baseline_of(g).is_some()) {
-        note.push_str(&format!(" In brackets: the ratio to {}.", summary.baseline));
+        note.push_str(&format!(" In brackets: the ratio to \"{}\".", summary.baseline));
     }
     note
 }
