@@ -97,6 +97,12 @@ pub(super) async fn heartbeat(args: Heartbeat, output: &mut Output<'_>) -> Resul
     }
     match client.heartbeat(&args.target, args.status, &args.note).await {
         Ok(_) => {}
+        Err(Error::Api { message, .. }) if message.contains("does not have associated TTL") => {
+            return Err(CliFailure::no(format!(
+                "{} has a check that the agent runs, and needs no heartbeats; to send them, register it with --check-ttl DURATION",
+                args.target
+            )));
+        }
         Err(e) if e.is_unknown() => return Err(unknown_target(&client, &args.target).await?),
         Err(e) => return Err(e.into()),
     }

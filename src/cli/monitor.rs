@@ -2,6 +2,7 @@ use super::Exit;
 use super::args::Common;
 use super::failure::CliFailure;
 use super::output::Output;
+use crate::client::Error;
 
 /// Flags of `shoal monitor`.
 #[derive(Debug, clap::Args)]
@@ -26,7 +27,12 @@ pub struct Monitor {
 pub(super) async fn monitor(args: Monitor, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     let json = args.json || output.is_json();
-    let mut log = client.monitor(&args.log_level, json).await?;
+    let mut log = client.monitor(&args.log_level, json).await.map_err(|error| match error {
+        Error::Api { status: 400, message } => {
+            CliFailure::usage(format!("{message}: expected trace, debug, info, warn or error"))
+        }
+        error => error.into(),
+    })?;
     while let Some(lines) = log.next().await {
         output.raw(&lines?)?;
         output.flush()?;

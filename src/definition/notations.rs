@@ -189,7 +189,10 @@ pub(super) fn hint(key: &str, table: &[Field]) -> String {
     let near = names.map(|name| (strsim::damerau_levenshtein(&wanted, &name), name)).min();
     match near {
         Some((distance, name)) if distance <= 1 + wanted.len() / 4 => format!(": did you mean {name}?"),
-        _ => String::new(),
+        _ => {
+            let names = table.iter().filter_map(|field| field.last()).map(|name| name.to_lowercase());
+            format!(": expected one of {}", Vec::from_iter(names).join(", "))
+        }
     }
 }
 

@@ -73,10 +73,9 @@ impl Definitions {
                         .unknown
                         .is_some_and(|key| found.notation == Notation::Equals && known(&key).is_some())
                     {
-                        refusal
-                            .remark
-                            .text
-                            .push_str(" (a setting of the agent: put settings above all tables)");
+                        let text = &mut refusal.remark.text;
+                        text.truncate(text.rfind(": expected one of ").unwrap_or(text.len()));
+                        text.push_str(" (a setting of the agent: put settings above all tables)");
                     }
                     let (origin, what) = (found.at(refusal.remark.line), found.title());
                     let fault = ConfigFault::Definition { origin, what, why: refusal.remark.text };

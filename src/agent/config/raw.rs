@@ -500,7 +500,10 @@ pub(super) fn known(name: &str) -> Option<&'static str> {
 
 fn unknown(origin: Origin, name: &str, value: &toml::Value) -> ConfigFault {
     let near = near_matches(name);
-    let want = if near.is_empty() {
+    let holds_settings = value.as_table().is_some_and(|table| table.keys().any(|key| known(key).is_some()));
+    let want = if holds_settings && !near.iter().any(|key| strsim::levenshtein(key, name) <= 2) {
+        format!("settings at the top of the file: remove the line [{name}]")
+    } else if near.is_empty() {
         format!("one of {}, service, check, template", all_keys().collect::<Vec<_>>().join(", "))
     } else {
         format!("a known key (did you mean {}?)", near.join(" or "))

@@ -5,7 +5,7 @@ use std::path::Path;
 
 /// Adds the probable cause to a parser's error.
 pub(super) fn fault(path: &Path, text: &str, error: &str, is_json: bool) -> ConfigFault {
-    let cause = crate::model::syntax_error_cause(text, is_json)
+    let cause = crate::model::syntax_error_cause(text, error, is_json)
         .map_or_else(String::new, |cause| format!(" ({cause})"));
     let error: Vec<String> = error.trim_end().lines().map(without_secret).collect();
     ConfigFault::Syntax { path: path.to_owned(), error: format!("{}{cause}", error.join("\n")) }

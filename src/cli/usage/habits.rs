@@ -188,6 +188,8 @@ pub(super) const FLAGS: &[(&str, &str, &str)] = &[
         "omit the flag: the name of the service is the first argument",
     ),
     ("deregister", "id name service", "omit the flag: the instance's ID is the argument"),
+    ("render", "template", "omit the flag: write `shoal render TEMPLATE:OUT`"),
+    ("watch", "type", "omit it: `shoal watch NAME` follows a service, and `shoal watch` everything"),
     ("force-leave rtt", "node name", "omit the flag: the name of the node is the argument"),
     ("register", "ttl", "use `--check-ttl DURATION`"),
     ("heartbeat", "check-ttl", "use `--ttl DURATION`"),

@@ -2,6 +2,8 @@
 
 use super::habits::{ARGUMENTS, COMMANDS, FLAGS, PHRASES, lists};
 use super::help::{columns, wrapped};
+use super::rewrite::translated;
+use crate::cli::shell::shell_word;
 use crate::cli::suggest::nearest;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
@@ -42,7 +44,10 @@ pub(super) fn explain(error: &clap::Error, program: &mut Command, words: &[Strin
         _ => return None,
     };
     let (advice, help) = (wrapped(&advice, columns() - 7, "       "), line.written("--help"));
-    Some(format!("error: {what}\n\n  tip: {advice}\n\nFor more information, try '{help}'."))
+    let meant = translated(program, words)
+        .map(|words| Vec::from_iter(words.iter().map(|word| shell_word(word))).join(" "));
+    let meant = meant.map(|line| format!("\n  try: shoal {line}")).unwrap_or_default();
+    Some(format!("error: {what}\n\n  tip: {advice}{meant}\n\nFor more information, try '{help}'."))
 }
 
 impl<'a> TypedLine<'a> {
@@ -122,6 +127,9 @@ impl<'a> TypedLine<'a> {
 
     fn for_flag(&self, typed: &str) -> String {
         let (name, flags) = (typed.trim_start_matches('-').replace('_', "-"), self.flags());
+        if let Some(advice) = self.for_phrase() {
+            return advice;
+        }
         if self.subcommands().contains(&name.as_str()) {
             return format!("write `{}`", self.written(&name));
         }
@@ -196,6 +204,7 @@ impl<'a> TypedLine<'a> {
                 Some("write `shoal maintenance on` or `shoal maintenance off`".to_owned())
             }
             ("maintenance", "[STATE]") => Some(self.for_surplus(value)),
+            (_, "--port <PORT>") => Some("expected one port from 0 to 65535, the one that clients connect to; a host goes into `--address`".to_owned()),
             ("register", "[URL]") if first.parse::<u16>().is_ok() || first.contains(':') => {
                 Some("the name comes first: `shoal register NAME PORT`".to_owned())
             }
@@ -215,7 +224,7 @@ fn is_long_with_one_dash(word: &str) -> bool {
 }
 
 /// A flag that differs by a typing error, by the order of its words, or by a word at either end.
-fn similar_flag<'a>(name: &str, flags: &[&'a str]) -> Option<&'a str> {
+pub(super) fn similar_flag<'a>(name: &str, flags: &[&'a str]) -> Option<&'a str> {
     let sorted = |flag: &str| {
         let mut words: Vec<String> = flag.split('-').map(str::to_owned).collect();
         words.sort_unstable();

@@ -2,10 +2,12 @@
 //!
 //! clap does the parsing. Its own suggestions compare letters alone, so `events` leads to `leave`. Most mistakes are no
 //! typing errors but habits from other tools, which [`habits`] lists and [`mistakes`] recognises.
+//! [`rewrite`] also offers the whole line in the right form.
 
 mod habits;
 mod help;
 mod mistakes;
+mod rewrite;
 #[cfg(test)]
 mod tests;
 

@@ -14,7 +14,7 @@ fn refusal(line: &str) -> String {
 fn habits_lead_to_the_right_form() {
     for (line, advice) in [
         ("nodes", "`shoal members`"),
-        ("catalog nodes", "`shoal members` lists the nodes of the cluster For"),
+        ("catalog nodes", "`shoal members` lists the nodes of the cluster try: shoal members"),
         ("kv get a", "no key-value store"),
         ("drain", "`shoal maintenance on`"),
         ("events", "`shoal watch`"),
@@ -41,6 +41,26 @@ fn habits_lead_to_the_right_form() {
         let said = refusal(line);
         assert!(said.contains(advice), "{line}: {said}");
     }
+}
+
+#[test]
+fn line_with_several_habits_is_translated_whole() {
+    for (line, meant) in [
+        ("services register -name=billing -port=9100", "register billing --port 9100"),
+        ("services deregister -id=cache", "deregister cache"),
+        ("maint -enable -service=api -reason=deploy", "maintenance on --service api --reason deploy"),
+        ("watch -type=service -service=web", "watch web"),
+        ("register web -p 8080:80 --tags a,b", "register web --port 8080 --tag a --tag b"),
+        (
+            "catalog nodes -http-addr=http://127.0.0.1:8500 --json",
+            "members --socket tcp://127.0.0.1:8500 --format json",
+        ),
+        ("heartbaet web -port 80 -- serve -x", "heartbeat web --port 80 -- serve -x"),
+    ] {
+        let said = refusal(line);
+        assert!(said.contains(&format!("try: shoal {meant} For more")), "{line}: {said}");
+    }
+    assert!(!refusal("maintenance -enable -frobnicate").contains("try: "));
 }
 
 #[test]

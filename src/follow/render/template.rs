@@ -169,13 +169,20 @@ fn error_text(error: &Error) -> String {
     }
 }
 
+const GO_HINT: &str = "\nthis looks like a Go template, as for consul-template; write Jinja instead: \
+    {% for i in service(\"web\") %}{{ i.address }}:{{ i.port }}{% endfor %} (docs/rendering.md)";
+
 /// Formats an error that begins with `name:line` and shows that line.
 fn describe(name: &str, source: &str, line: Option<usize>, error_text: &str) -> String {
     let Some(line) = line else { return format!("{name}: {error_text}") };
     match source.lines().nth(line.saturating_sub(1)) {
         Some(text) => {
             let shown: String = text.trim_end().chars().take(LINE_CHARS_MAX).collect();
-            format!("{name}:{line}: {error_text}\n  {line} | {shown}")
+            let is_go = ["{{range", "{{with", "{{end", "{{if", "{{.", "{{-range"]
+                .iter()
+                .any(|it| text.replace(' ', "").contains(it));
+            let hint = if is_go && error_text.contains("syntax") { GO_HINT } else { "" };
+            format!("{name}:{line}: {error_text}\n  {line} | {shown}{hint}")
         }
         None => format!("{name}:{line}: {error_text}"),
     }
