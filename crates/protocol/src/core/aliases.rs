@@ -19,6 +19,8 @@ pub(super) struct Aliases {
     by_node: BTreeMap<NodeKey, BTreeSet<CheckId>>,
     /// The alias checks with a target on this host, by instance; `None` is the node itself.
     here: BTreeMap<Option<InstanceId>, BTreeSet<CheckId>>,
+    /// Other nodes that have changed since their alias checks last looked at them.
+    outdated: BTreeSet<NodeKey>,
 }
 
 /// A change on this host.
@@ -51,36 +53,54 @@ pub(super) fn alias_of(check: &LocalCheck) -> Option<&Alias> {
 
 impl Aliases {
     pub(super) const fn new(own: NodeKey) -> Self {
-        Self { own, targets: BTreeMap::new(), by_node: BTreeMap::new(), here: BTreeMap::new() }
+        Self {
+            own,
+            targets: BTreeMap::new(),
+            by_node: BTreeMap::new(),
+            here: BTreeMap::new(),
+            outdated: BTreeSet::new(),
+        }
     }
 
     fn target(&self, alias: &Alias) -> NodeKey {
         alias.node.as_ref().map_or(self.own, |name| name.key())
     }
 
-    /// Adds or updates a check. Returns the node that it followed before, and the one that it follows now.
-    pub(super) fn put(&mut self, check: &LocalCheck) -> (Option<NodeKey>, Option<NodeKey>) {
+    /// Adds or updates a check. Another node that it follows counts as changed, so that its current state is read.
+    pub(super) fn put(&mut self, check: &LocalCheck) {
         let id = &check.definition.id;
-        let before = self.remove(id);
-        let after = alias_of(check).map(|alias| (self.target(alias), alias.service.clone()));
-        if let Some((node, service)) = &after {
-            self.by_node.entry(*node).or_default().insert(id.clone());
-            if *node == self.own {
-                self.here.entry(service.clone()).or_default().insert(id.clone());
-            }
-            self.targets.insert(id.clone(), (*node, service.clone()));
+        self.remove(id);
+        let Some(alias) = alias_of(check) else { return };
+        let node = self.target(alias);
+        self.by_node.entry(node).or_default().insert(id.clone());
+        if node == self.own {
+            self.here.entry(alias.service.clone()).or_default().insert(id.clone());
         }
-        (before, after.map(|(node, _)| node))
+        self.targets.insert(id.clone(), (node, alias.service.clone()));
+        self.note_changed(node);
     }
 
-    /// Removes a check. Returns the node that it followed.
-    pub(super) fn remove(&mut self, id: &CheckId) -> Option<NodeKey> {
-        let (node, service) = self.targets.remove(id)?;
+    pub(super) fn remove(&mut self, id: &CheckId) {
+        let Some((node, service)) = self.targets.remove(id) else { return };
         remove_from(&mut self.by_node, &node, id);
         if node == self.own {
             remove_from(&mut self.here, &service, id);
         }
-        Some(node)
+    }
+
+    pub(super) fn note_changed(&mut self, node: NodeKey) {
+        if node != self.own && self.by_node.contains_key(&node) {
+            self.outdated.insert(node);
+        }
+    }
+
+    pub(super) fn note_all_changed(&mut self) {
+        self.outdated.extend(self.by_node.keys().filter(|node| **node != self.own));
+    }
+
+    /// Returns another node that is followed, and has changed since it was last returned.
+    pub(super) fn take_changed(&mut self) -> Option<NodeKey> {
+        self.outdated.pop_first()
     }
 
     /// The alias checks with a target on `node`.

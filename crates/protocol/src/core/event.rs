@@ -4,8 +4,6 @@ use crate::core::diagnostics::Link;
 use crate::core::port_checks::PortCheck;
 use crate::core::sealing::MissingKey;
 use crate::model::{ActiveCheck, CheckId, EntryKey, Generation, NodeKey, NodeName, UserEvent};
-use crate::wire::port_report::PORT_REPORT_KIND;
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
@@ -88,66 +86,4 @@ pub enum Event {
         /// Members that confirmed.
         acknowledged_by: usize,
     },
-}
-
-/// The queue of events, and which of the nodes that alias checks of this host follow have changed.
-#[derive(Debug, Default)]
-pub(super) struct EventQueue {
-    queue: VecDeque<Event>,
-    /// Watched nodes, each with the number of checks that follow it.
-    watched: BTreeMap<NodeKey, usize>,
-    news_of: BTreeSet<NodeKey>,
-    /// Port reports that changed, with the members that wrote them.
-    reports: VecDeque<(NodeKey, EntryKey)>,
-}
-
-impl EventQueue {
-    pub(super) fn push_back(&mut self, event: Event) {
-        if let Event::MemberChanged(key) | Event::MemberRemoved(key) | Event::EntryChanged(key, _) = &event
-            && self.watched.contains_key(key)
-        {
-            self.news_of.insert(*key);
-        }
-        if let Event::EntryChanged(by, key @ EntryKey::Unknown(PORT_REPORT_KIND, _)) = &event {
-            self.reports.push_back((*by, key.clone()));
-        }
-        self.queue.push_back(event);
-    }
-
-    pub(super) fn pop_front(&mut self) -> Option<Event> {
-        self.queue.pop_front()
-    }
-
-    /// Drops the queued events. Watched nodes stay watched.
-    pub(super) fn clear(&mut self) {
-        self.queue.clear();
-    }
-
-    /// Returns a port report that changed since it was last returned, and the member that wrote it.
-    pub(super) fn changed_report(&mut self) -> Option<(NodeKey, EntryKey)> {
-        self.reports.pop_front()
-    }
-
-    /// Watches a node for one more check. The node counts as changed at first, so that its current state is
-    /// read.
-    pub(super) fn watch(&mut self, key: NodeKey) {
-        *self.watched.entry(key).or_default() += 1;
-        self.news_of.insert(key);
-    }
-
-    /// Undoes one call of [`Self::watch`].
-    pub(super) fn unwatch(&mut self, key: NodeKey) {
-        if let Some(count) = self.watched.get_mut(&key) {
-            *count -= 1;
-            if *count == 0 {
-                self.watched.remove(&key);
-                self.news_of.remove(&key);
-            }
-        }
-    }
-
-    /// Returns a watched node that has changed since it was last returned.
-    pub(super) fn news(&mut self) -> Option<NodeKey> {
-        self.news_of.pop_first()
-    }
 }

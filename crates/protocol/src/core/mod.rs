@@ -47,6 +47,7 @@ mod key_scout;
 mod keyring;
 mod leave;
 pub mod local;
+mod outbox;
 mod path_size;
 mod pending_leaves;
 mod port_checks;
@@ -57,6 +58,7 @@ mod registrations;
 mod restarts;
 mod sealing;
 mod seen;
+mod signal;
 mod silence;
 #[doc(hidden)]
 pub mod start;

@@ -27,12 +27,8 @@ pub(super) struct Registrations {
     pub(super) damping: CheckDamping,
     pub(super) schedule: Schedule,
     pub(super) outdated_outputs: OutdatedOutputs,
-    aliases: Aliases,
+    pub(super) aliases: Aliases,
 }
-
-/// The node that an alias check followed before a change, and the one that it follows since. `None` stands for
-/// this node as well.
-pub(super) type Follows = (Option<NodeKey>, Option<NodeKey>);
 
 /// What a new state changes.
 #[derive(Debug, Default)]
@@ -41,7 +37,6 @@ pub(super) struct RegistrationDelta {
     pub(super) entries: Vec<EntryKey>,
     /// Checks whose last run has to end.
     pub(super) ended_runs: Vec<CheckId>,
-    pub(super) follows: Vec<Follows>,
     /// What alias checks of this host have to look at.
     pub(super) for_aliases: Changed,
     /// Whether facts about holders have changed, which no entry may show.
@@ -88,14 +83,12 @@ impl Registrations {
     // ---- changes
 
     /// Resumes the checks of an earlier run of this agent.
-    pub(super) fn resume(&mut self, now: Instant) -> Vec<Follows> {
-        let Self { state, schedule, outdated_outputs, aliases, .. } = self;
-        let resume = |check: &Arc<LocalCheck>| {
-            outdated_outputs.resume(check);
-            schedule.put(check, now);
-            aliases.put(check)
-        };
-        state.checks.values().map(resume).collect()
+    pub(super) fn resume(&mut self, now: Instant) {
+        for check in self.state.checks.values() {
+            self.outdated_outputs.resume(check);
+            self.schedule.put(check, now);
+            self.aliases.put(check);
+        }
     }
 
     /// Replaces the state.
@@ -163,10 +156,10 @@ impl Registrations {
             changes.entries.extend(checks.map(EntryKey::Check));
         }
         for (id, check) in redefined {
-            changes.follows.push(match check {
+            match check {
                 Some(check) => self.aliases.put(&check),
-                None => (self.aliases.remove(&id), None),
-            });
+                None => self.aliases.remove(&id),
+            }
             changes.for_aliases.defined.insert(id);
         }
         // Other nodes apply the entries one by one. They must not see an instance without its checks.

@@ -41,7 +41,7 @@ impl Agent {
         let reply = self.judge_join(key, request, now);
         self.answer_join(from, Frame::JoinReply(reply), token);
         if matches!(reply, JoinReply::Welcome { .. }) {
-            self.process_outputs(Some(key), now);
+            self.sender = Some(key);
         }
     }
 

@@ -7,7 +7,7 @@ use crate::model::{Alias, CheckStatus, Entry, EntryKey, Instant, MemberStatus, N
 impl Agent {
     /// Updates the alias checks whose target nodes have changed.
     pub(super) fn follow_others(&mut self, now: Instant) {
-        while let Some(node) = self.events.news() {
+        while let Some(node) = self.registrations.aliases.take_changed() {
             let verdict = |alias: &Alias| self.verdict_there(node, alias);
             if let Some(after) = self.registrations.followed_there(node, now, verdict) {
                 self.set_local(after, now);

@@ -89,7 +89,7 @@ impl Agent {
                 DiagnosticStep::Inquire => self.inquire(),
                 DiagnosticStep::End => {
                     let found = self.diagnostics.link_tests.end().unwrap_or_default();
-                    self.events.push_back(Event::Examined(found));
+                    self.out.emit(Event::Examined(found));
                 }
             }
         }

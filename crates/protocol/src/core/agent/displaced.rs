@@ -64,7 +64,7 @@ impl Agent {
         self.swim.follow(now);
         self.gossip.rumours.forget_all();
         self.gossip.rumours.mute(Some(self.own));
-        self.events.push_back(Event::MemberChanged(self.own));
+        self.out.emit(Event::MemberChanged(self.own));
     }
 
     /// The holder of the name is alive, as reported by itself or by a member.
@@ -76,7 +76,7 @@ impl Agent {
         holder.seen_at = now;
         holder.gone = None;
         if moved {
-            self.events.push_back(Event::MemberChanged(self.own));
+            self.out.emit(Event::MemberChanged(self.own));
         }
     }
 
@@ -130,17 +130,17 @@ impl Agent {
             name = %self.identity.name, holder = %holder.addr, "the node that had this name is gone"
         );
         self.phase = Phase::Running;
+        self.sender = None;
         self.naming.settle();
         self.join.resume(now);
         self.gossip.rumours.mute(None);
         let epoch = self.begin_generation_after(epoch.max(holder.epoch));
         self.swim.resume(epoch, &mut self.rng, now);
-        self.events.push_back(Event::MemberChanged(self.own));
+        self.out.emit(Event::MemberChanged(self.own));
         self.announce_own_table(now);
         for contact in self.contacts(CONTACTS) {
             self.send_join_request(contact);
         }
-        self.process_outputs(None, now);
     }
 
     /// Random addresses of live members or, if there are none, from the address book.

@@ -15,6 +15,11 @@ impl Agent {
     /// Leaves the cluster. [`Event::Left`] reports when enough members have confirmed, or the time for it is
     /// over. Leaving cannot be undone.
     pub fn leave(&mut self, now: Instant) {
+        self.begin_leave(now);
+        self.settle(now);
+    }
+
+    pub(super) fn begin_leave(&mut self, now: Instant) {
         if self.phase == Phase::Displaced {
             // To other members this name belongs to another node, which stays.
             return self.end_silently();
@@ -23,11 +28,11 @@ impl Agent {
             return;
         }
         for key in self.catalog.keep_only_node(self.own) {
-            self.events.push_back(Event::EntryChanged(self.own, key));
+            self.out.emit(Event::EntryChanged(self.own, key));
         }
         let record = self.write_own_node(true);
         self.phase = Phase::Leaving;
-        self.events.push_back(Event::MemberChanged(self.own));
+        self.out.emit(Event::MemberChanged(self.own));
         self.announce_end(Frame::Leave(record), self.config.leave_timeout, now);
     }
 
@@ -42,6 +47,11 @@ impl Agent {
     /// `restart_grace`. [`Event::Left`] reports when enough members have confirmed, or the time for it is
     /// over; end the process then.
     pub fn announce_restart(&mut self, now: Instant) {
+        self.begin_restart(now);
+        self.settle(now);
+    }
+
+    fn begin_restart(&mut self, now: Instant) {
         if self.phase == Phase::Displaced || self.config.restart_grace.is_zero() {
             return self.end_silently();
         }
@@ -61,7 +71,7 @@ impl Agent {
     /// Ends without a message to other members.
     pub(super) fn end_silently(&mut self) {
         self.phase = Phase::Stopped;
-        self.events.push_back(Event::Left { acknowledged_by: 0 });
+        self.out.emit(Event::Left { acknowledged_by: 0 });
     }
 
     /// Sends `message` to random members until enough have confirmed it, or `timeout` is over.
@@ -70,7 +80,6 @@ impl Agent {
         rand::seq::SliceRandom::shuffle(targets.as_mut_slice(), &mut self.rng);
         self.leave = Some(LeaveAnnouncement::new(message, targets, &self.config, timeout, now));
         self.run_leave(now);
-        self.process_outputs(None, now);
     }
 
     pub(super) fn run_leave(&mut self, now: Instant) {
@@ -78,9 +87,7 @@ impl Agent {
             Some(LeaveOutput::Send(message, addrs)) => {
                 addrs.into_iter().for_each(|to| self.send_frames(to, std::slice::from_ref(&message)));
             }
-            Some(LeaveOutput::Done { acknowledged_by }) => {
-                self.events.push_back(Event::Left { acknowledged_by })
-            }
+            Some(LeaveOutput::Done { acknowledged_by }) => self.out.emit(Event::Left { acknowledged_by }),
             None => {}
         }
     }

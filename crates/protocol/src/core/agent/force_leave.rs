@@ -26,11 +26,10 @@ impl Agent {
             return Err(ForceLeaveError::NotFailed(name.clone(), member.status));
         }
         self.swim.mark_left(key, member.generation, now);
-        self.process_outputs(None, now);
         if prune {
             self.swim.forget(key, now);
-            self.process_outputs(None, now);
         }
+        self.settle(now);
         Ok(())
     }
 
@@ -46,6 +45,7 @@ impl Agent {
             self.pending_leaves.add(key, epoch, prune, self.config.probe_timeout, now);
         }
         self.run_pending_leaves(now);
+        self.settle(now);
         true
     }
 
@@ -54,7 +54,7 @@ impl Agent {
             match due {
                 PendingLeaveStep::Ping(key, number) => self.ping(key, number, now),
                 PendingLeaveStep::Silent(key) => {
-                    self.events.push_back(Event::FailureAwaited { key, is_silent: true })
+                    self.out.emit(Event::FailureAwaited { key, is_silent: true })
                 }
             }
         }
@@ -63,7 +63,7 @@ impl Agent {
     fn ping(&mut self, key: NodeKey, number: u8, now: Instant) {
         let Some(to) = self.swim.peers().as_update(key) else { return };
         let frame = self.swim.frame_to(key, to.epoch, SwimMessage::Ping(number));
-        self.send_swim(to.addr, frame, false, now);
+        self.queue_swim(to.addr, frame, false, now);
     }
 
     /// Checks whether a frame is the answer of a member whose failure a caller waits for.
@@ -71,7 +71,7 @@ impl Agent {
         if let SwimMessage::Ack(number) = frame.message
             && self.pending_leaves.answered(frame.from, frame.from_epoch, number)
         {
-            self.events.push_back(Event::FailureAwaited { key: frame.from, is_silent: false });
+            self.out.emit(Event::FailureAwaited { key: frame.from, is_silent: false });
         }
     }
 
@@ -85,7 +85,7 @@ impl Agent {
             Liveness::Alive => {
                 let ended = self.epoch_of(key).and_then(|epoch| self.pending_leaves.seen_alive(key, epoch));
                 if ended.is_some_and(|pending| !pending.is_reported) {
-                    self.events.push_back(Event::FailureAwaited { key, is_silent: false });
+                    self.out.emit(Event::FailureAwaited { key, is_silent: false });
                 }
             }
             Liveness::Suspect => {}
@@ -96,7 +96,7 @@ impl Agent {
                     self.swim.forget(key, now);
                 }
                 if !pending.is_reported {
-                    self.events.push_back(Event::FailureAwaited { key, is_silent: true });
+                    self.out.emit(Event::FailureAwaited { key, is_silent: true });
                 }
             }
         }

@@ -5,6 +5,7 @@ use crate::core::catalog::{MergeOutcome, MergeRefusal};
 use crate::core::config::DATAGRAM_BYTES_MIN;
 use crate::core::event::Event;
 use crate::core::gossip::rumours::Age;
+use crate::core::signal::Signal;
 use crate::model::{EntryKey, Generation, Instant, NodeKey};
 use crate::wire::Dropped;
 use crate::wire::codec::Malformed;
@@ -172,6 +173,7 @@ impl Agent {
             sorted.updates.clear();
         }
         let sender = sorted.swim.as_ref().map(|s| s.from);
+        self.sender = sender;
         if self.phase == Phase::Running {
             sorted.updates.retain(|u| !self.is_about_the_forgotten(u));
             match &sorted.swim {
@@ -187,16 +189,18 @@ impl Agent {
             if let (Some(swim), Some(message)) = (&sorted.swim, &sorted.location) {
                 self.handle_location(swim, message, now);
             }
-            self.process_outputs(sender, now);
+            self.drain(now);
             self.details.coordinates.end_input();
         }
         let mut others = std::mem::take(&mut sorted.others);
         for frame in others.drain(..) {
+            self.sender = sender;
             self.handle_frame(from, frame, sorted, (source, bytes), now);
+            self.drain(now);
         }
         sorted.others = others;
-        self.process_outputs(sender, now);
         self.run_pulls(now);
+        self.settle(now);
     }
 
     /// Returns the frames of a datagram. If it is sealed, they are decrypted into `opened`.
@@ -225,7 +229,7 @@ impl Agent {
         if why == Dropped::UnknownKey
             && let Some(missing) = self.keys.sealing.as_mut().and_then(|s| s.missing_to_report(now))
         {
-            self.events.push_back(Event::KeyMissing(missing));
+            self.out.emit(Event::KeyMissing(missing));
         }
     }
 
@@ -341,7 +345,7 @@ impl Agent {
                 if output.spread {
                     self.gossip.rumours.restart(notice, sender, now);
                     self.review_reports(notice.key, now);
-                    self.events.push_back(Event::MemberChanged(notice.key));
+                    self.out.emit(Event::MemberChanged(notice.key));
                 }
             }
             Frame::UserEvent(event, age) => self.handle_user_event(from, event, age, now),
@@ -375,7 +379,6 @@ impl Agent {
         }
         self.send_frames(from, &frames);
         self.swim.handle_refusal(from, now);
-        self.process_outputs(None, now);
         for session in self.gossip.repair.sessions().filter(|x| x.peer == from) {
             session.ask_again(now);
         }
@@ -419,7 +422,7 @@ impl Agent {
     ) {
         let head = record.head;
         if head.owner == self.own {
-            return self.handle_own_head(&head, now);
+            return self.out.signal(Signal::OwnTableSeen(head));
         }
         if !self.admits(head.owner, head.generation, Some(&record.item)) {
             return;
@@ -427,7 +430,7 @@ impl Agent {
         // Most records arrive several times, so copies must cost little.
         if let Some(outcome) = self.catalog.repeated(&head) {
             self.note_progress(head.owner, from, &outcome, false, now);
-            return self.settle_left(head.owner, now);
+            return self.report_left(head.owner);
         }
         let outcome = self.catalog.apply_record(&record);
         let Some(outcome) = self.take_outcome(head.owner, outcome) else { return };
@@ -440,12 +443,12 @@ impl Agent {
             self.gossip.rumours.record(record, key, Age::new(age, now), sender, now);
         }
         self.note_progress(head.owner, from, &outcome, false, now);
-        self.settle_left(head.owner, now);
+        self.report_left(head.owner);
     }
 
     fn handle_head(&mut self, from: SocketAddr, sender: Option<NodeKey>, head: &Head, now: Instant) {
         if head.owner == self.own {
-            return self.handle_own_head(head, now);
+            return self.out.signal(Signal::OwnTableSeen(*head));
         }
         if !self.admits(head.owner, head.generation, None) {
             return;
@@ -469,7 +472,7 @@ impl Agent {
         match outcome {
             Ok(outcome) => {
                 for key in &outcome.changed {
-                    self.events.push_back(Event::EntryChanged(owner, key.clone()));
+                    self.out.emit(Event::EntryChanged(owner, key.clone()));
                 }
                 if let Some(why) = outcome.refused {
                     self.drop_counted(why.as_str());
@@ -501,10 +504,10 @@ impl Agent {
         }
     }
 
-    /// Marks an owner as left if its own record says that it left.
-    pub(super) fn settle_left(&mut self, owner: NodeKey, now: Instant) {
+    /// Has an owner marked as left if its own record says that it left.
+    pub(super) fn report_left(&mut self, owner: NodeKey) {
         if let Some(generation) = self.catalog.left_in(owner) {
-            self.swim.mark_left(owner, generation, now);
+            self.out.signal(Signal::OwnerLeft(owner, generation));
         }
     }
 

@@ -2,10 +2,10 @@
 
 use super::Agent;
 use crate::core::event::Event;
-use crate::core::gossip::rumours::Age;
 use crate::core::key_scout::KeyScout;
 use crate::core::keyring::Keyring;
 use crate::core::sealing::Sealing;
+use crate::core::signal::Signal;
 use crate::core::transition::Transition;
 use crate::model::{
     EntryKey, Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, Member, MigrationNotice, NodeKey,
@@ -104,6 +104,7 @@ impl Agent {
             }
         }
         self.adopt_keyring(ring, now);
+        self.settle(now);
         Ok(())
     }
 
@@ -125,6 +126,7 @@ impl Agent {
         }
         let left_out = ring.install_from_file(keys);
         self.adopt_keyring(ring, now);
+        self.settle(now);
         left_out
     }
 
@@ -165,15 +167,13 @@ impl Agent {
         let before = sealing.ring().ids();
         self.keys.scout.take_if(|scout| ring.accepts_any(scout.keys()));
         sealing.set_ring(ring, now);
-        self.events.push_back(Event::KeyringChanged);
-        if before != self.key_ids() && self.serves_host() {
-            let record = self.write_own_node(false);
-            self.gossip.rumours.record(record, EntryKey::Node, Age::none(now), None, now);
+        self.out.emit(Event::KeyringChanged);
+        if before != self.key_ids() {
+            self.out.signal(Signal::KeyIdsChanged);
         }
         self.keys.round = 0;
         self.keys.round_due = Some(now);
         self.run_keyring_rounds(now);
-        self.process_outputs(None, now);
     }
 
     /// Sends the keyring to a few members, if a round is due.

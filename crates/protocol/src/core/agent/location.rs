@@ -52,7 +52,7 @@ impl Agent {
             CoordinateMessage::Told(packed) => {
                 let addr = peer.addr;
                 if self.details.coordinates.handle_told(from, addr, packed, now) {
-                    self.events.push_back(Event::MemberChanged(from));
+                    self.out.emit(Event::MemberChanged(from));
                 }
             }
         }

@@ -10,6 +10,7 @@ use crate::core::headcount::Headcount;
 use crate::core::join::ADDRESSES_MAX;
 use crate::core::port_checks::PortChecks;
 use crate::core::restarts::Restarts;
+use crate::core::signal::Signal;
 use crate::core::silence::SilenceNotices;
 use crate::core::swim::Peer;
 use crate::model::{Incarnation, Instant, Member, MemberStatus, NodeKey, NodeRecord, Silence};
@@ -51,7 +52,7 @@ impl MemberDetails {
         self.coordinates.handle_member(key, peer.addr);
     }
 
-    fn forget(&mut self, key: NodeKey) {
+    pub(super) fn forget(&mut self, key: NodeKey) {
         self.coordinates.forget(key);
         self.damping.forget(key);
         self.restarts.remove(key);
@@ -166,13 +167,6 @@ impl Agent {
             // An isolated agent's failure verdicts say nothing about the links of other members.
             let counts = !(self.swim.is_isolated(now) || self.details.restarts.is_restarting(key, peer));
             self.details.changed(key, peer, counts, &self.config, now);
-            match peer.state {
-                Liveness::Alive | Liveness::Suspect => {
-                    self.catalog.readmit(key, peer.epoch.generation());
-                }
-                Liveness::Left => self.drop_services_of(key),
-                Liveness::Down => {}
-            }
         }
         self.give_asked_time(key);
         if self.details.notices.handle_member(key, self.swim.peers()) {
@@ -186,8 +180,19 @@ impl Agent {
         }
         self.with_port_checks(now, |checks, cx| checks.handle_member(key, cx));
         self.review_reports(key, now);
+        self.out.signal(Signal::MemberChanged(key));
+    }
+
+    /// Adapts the catalog to the new state of a member.
+    pub(super) fn follow_member(&mut self, key: NodeKey) {
+        if let Some(peer) = self.swim.peers().get(key) {
+            match peer.state {
+                Liveness::Alive | Liveness::Suspect => self.catalog.readmit(key, peer.epoch.generation()),
+                Liveness::Left => self.drop_services_of(key),
+                Liveness::Down => {}
+            }
+        }
         self.touch(key);
-        self.events.push_back(Event::MemberChanged(key));
     }
 
     /// Gives a suspect the time to refute that its record asks for, if that is more than this agent's own
@@ -199,15 +204,13 @@ impl Agent {
         }
     }
 
-    pub(super) fn member_removed(&mut self, key: NodeKey) {
+    pub(super) fn forget_owner(&mut self, key: NodeKey) {
         for entry in self.catalog.forget(key) {
-            self.events.push_back(Event::EntryChanged(key, entry));
+            self.out.emit(Event::EntryChanged(key, entry));
         }
         self.gossip.repair.caught_up(key);
-        self.details.forget(key);
         self.touch(key);
         self.gossip.packed_readers.forget(key);
-        self.events.push_back(Event::MemberRemoved(key));
     }
 
     /// Drops the services of a member that left. The table may already be that of a later process, as when
@@ -218,7 +221,7 @@ impl Agent {
             return;
         }
         for entry in self.catalog.keep_only_node(key) {
-            self.events.push_back(Event::EntryChanged(key, entry));
+            self.out.emit(Event::EntryChanged(key, entry));
         }
     }
 
@@ -230,7 +233,7 @@ impl Agent {
     /// Reports members that were up for long enough to be shown differently from now on.
     pub(super) fn release_held(&mut self, now: Instant) {
         while let Some(key) = self.details.damping.release(now) {
-            self.events.push_back(Event::MemberChanged(key));
+            self.out.emit(Event::MemberChanged(key));
         }
     }
 }

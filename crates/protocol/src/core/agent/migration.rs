@@ -53,6 +53,7 @@ impl Agent {
         (self.keys.migration, self.keys.passed_deadline) = (notice, passed);
         if self.keys.migration.is_some() {
             self.announce_own_node(now);
+            self.settle(now);
         }
     }
 

@@ -38,7 +38,7 @@ use super::config::Config;
 use super::coordinates::Coordinates;
 use super::detours::Detours;
 use super::digest::{DigestTree, row_digest};
-use super::event::{Event, EventQueue};
+use super::event::Event;
 use super::gossip::Gossip;
 use super::gossip::answer::{AnswerBudget, RepairTables};
 use super::gossip::packing::{PackedReaders, Packing};
@@ -48,6 +48,7 @@ use super::headcount::Headcount;
 use super::join::JoinState;
 use super::keyring::Keyring;
 use super::leave::LeaveAnnouncement;
+use super::outbox::Outbox;
 use super::pending_leaves::PendingLeaves;
 use super::proof::Proofs;
 use super::registrations::Registrations;
@@ -136,7 +137,9 @@ pub struct Agent {
     detours: Detours,
     diagnostics: PathDiagnostics,
     datagrams: Datagrams,
-    events: EventQueue,
+    out: Outbox,
+    /// The member whose datagram caused the changes of membership that are being carried out. It is not told of them.
+    sender: Option<NodeKey>,
     stats: Stats,
 }
 
@@ -222,7 +225,8 @@ impl Agent {
             detours: Detours::default(),
             diagnostics: PathDiagnostics::new(now),
             datagrams: Datagrams::new(cluster, config.clone()),
-            events: EventQueue::default(),
+            out: Outbox::default(),
+            sender: None,
             stats: Stats::default(),
             rng,
             identity,
@@ -231,6 +235,7 @@ impl Agent {
         agent.publish_all();
         agent.resume_checks(now);
         agent.join(&address_book, now);
+        agent.drain(now);
         agent
     }
 
@@ -295,13 +300,13 @@ impl Agent {
                 self.details.headcount.handle_heard(key);
             }
             self.swim.handle_unreachable(addr, now);
-            self.process_outputs(None, now);
         } else if let (Phase::Leaving, Some(leave), Some(key)) =
             (self.phase, &mut self.leave, self.swim.peers().live_at(addr))
         {
             leave.handle_closed_port(key);
             self.run_leave(now);
         }
+        self.settle(now);
     }
 
     /// Handles results of [`Event::PortCheckDue`]: the ports that accepted a connection. `is_last` ends the
@@ -314,20 +319,20 @@ impl Agent {
         is_last: bool,
         now: Instant,
     ) {
-        if self.with_port_checks(now, |checks, cx| checks.handle_found(node, number, open, is_last, cx)) {
-            if !open.is_empty() {
-                self.details.headcount.handle_heard(node);
-                self.details.avoidance.handle_reached(node);
-            }
-            self.process_outputs(None, now);
+        if self.with_port_checks(now, |checks, cx| checks.handle_found(node, number, open, is_last, cx))
+            && !open.is_empty()
+        {
+            self.details.headcount.handle_heard(node);
+            self.details.avoidance.handle_reached(node);
         }
+        self.settle(now);
     }
 
     // ---- outputs
 
     /// Returns the next event.
     pub fn poll_event(&mut self) -> Option<Event> {
-        self.events.pop_front()
+        self.out.poll_event()
     }
 
     // ---- effects of an input

@@ -27,11 +27,11 @@ impl Agent {
         self.swim.change_epoch(self.swim.epoch().next(), now);
         self.write_own_node(false);
         self.announce_own_table(now);
-        self.events.push_back(Event::MemberChanged(self.own));
+        self.out.emit(Event::MemberChanged(self.own));
         for contact in self.contacts(CONTACTS) {
             self.send_join_request(contact);
         }
-        self.process_outputs(None, now);
+        self.settle(now);
     }
 
     /// Returns the address by which the sender of a datagram is known; see [`crate::core::detours`].

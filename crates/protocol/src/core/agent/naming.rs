@@ -97,7 +97,8 @@ impl Agent {
             self.swim.change_epoch(first, now);
             self.announce_own_head(now);
         }
-        self.process_outputs(None, now);
+        // Whoever said so needs the news most.
+        self.sender = None;
     }
 
     /// Starts a generation after both the current one and that of `epoch`, and returns its first epoch. The
@@ -111,9 +112,9 @@ impl Agent {
         let generation = Generation((latest.0 + step).min(Generation::MAX.0));
         self.identity.generation = generation;
         for key in self.catalog.adopt_own(self.own, generation) {
-            self.events.push_back(Event::EntryChanged(self.own, key));
+            self.out.emit(Event::EntryChanged(self.own, key));
         }
-        self.events.push_back(Event::GenerationRaised(generation));
+        self.out.emit(Event::GenerationRaised(generation));
         Epoch::first_of(generation)
     }
 
@@ -220,6 +221,6 @@ impl Agent {
             return self.displace(theirs.addr, theirs.epoch, now);
         }
         self.phase = Phase::Stopped;
-        self.events.push_back(Event::NameTaken { name: self.identity.name.clone(), holder: theirs.addr });
+        self.out.emit(Event::NameTaken { name: self.identity.name.clone(), holder: theirs.addr });
     }
 }

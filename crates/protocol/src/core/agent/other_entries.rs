@@ -28,6 +28,7 @@ impl Agent {
         }
         if !(is_new && body.is_none()) {
             self.tell_own(entry, body, now);
+            self.drain(now);
         }
         true
     }
@@ -67,6 +68,6 @@ impl Agent {
     /// Sends what [`Self::put_entry`] wrote.
     #[doc(hidden)]
     pub fn send_entries(&mut self, now: Instant) {
-        self.process_outputs(None, now);
+        self.settle(now);
     }
 }

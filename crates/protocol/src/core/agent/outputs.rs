@@ -6,102 +6,170 @@ use crate::core::headcount::HeadcountOutput;
 use crate::core::join::JoinStep;
 use crate::core::port_checks::{PortCheckContext, PortCheckOutput, PortChecks};
 use crate::core::proof::ProofRefusal;
+use crate::core::signal::Signal;
 use crate::core::swim::SwimOutput;
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::{Charge, Digest, Liveness, MemberUpdate, SilenceNotice, SwimMessage};
 use crate::wire::port_report::report_key;
 use crate::wire::{Frame, record};
+use std::net::SocketAddr;
 
 impl Agent {
-    /// Carries out the outputs of membership until none are left, and sends the rumours that result. `from`
-    /// is the member that sent the input.
-    pub(super) fn process_outputs(&mut self, from: Option<NodeKey>, now: Instant) {
-        self.carry_out(from, now);
-        self.carry_out_headcount(now);
-        self.carry_out_avoidance(now);
-        self.follow_others(now);
-        while let Some((by, entry)) = self.events.changed_report() {
-            self.with_port_checks(now, |checks, cx| checks.handle_report(by, &entry, cx));
+    /// Ends an input: carries out all its effects, and sends the rumours that result. Only the public methods call this.
+    pub(super) fn settle(&mut self, now: Instant) {
+        self.drain(now);
+        self.sender = None;
+        loop {
+            self.follow_others(now);
+            self.follow_members(now);
+            if !self.drain(now) {
+                break;
+            }
         }
+        if self.phase != Phase::Stopped {
+            self.flush(now);
+        }
+    }
+
+    /// Delivers signals and carries out the outputs of membership until none are left. Returns whether there were any.
+    pub(super) fn drain(&mut self, now: Instant) -> bool {
+        let mut had_any = false;
+        loop {
+            if let Some(signal) = self.out.poll_signal() {
+                self.deliver(signal, now);
+            } else if let Some(output) = self.swim.poll() {
+                self.carry_out(output, now);
+            } else if let Some(output) = self.details.headcount.poll() {
+                self.carry_out_headcount(output, now);
+            } else if let Some(output) = self.details.avoidance.poll() {
+                self.carry_out_avoidance(output, now);
+            } else {
+                return had_any;
+            }
+            had_any = true;
+        }
+    }
+
+    fn deliver(&mut self, signal: Signal, now: Instant) {
+        match signal {
+            Signal::SendSwim(swim) => self.send_swim(swim, now),
+            Signal::ScoutDue => self.ask_scout(now),
+            Signal::OwnerLeft(key, generation) => self.swim.mark_left(key, generation, now),
+            Signal::PortReportChanged { by, entry } => {
+                self.with_port_checks(now, |checks, cx| checks.handle_report(by, &entry, cx));
+            }
+            Signal::MemberChanged(key) => {
+                self.follow_member(key);
+                self.out.emit(Event::MemberChanged(key));
+            }
+            Signal::MemberRemoved { key, addr } => {
+                self.forget_owner(key);
+                self.out.emit(Event::MemberRemoved(key));
+                addr.into_iter().for_each(|addr| self.join.remember(addr));
+            }
+            Signal::PortsChecked { subject, report } => {
+                let entry = report_key(subject);
+                let known = self.catalog.packed(self.own, &entry).and_then(|(_, _, it)| record::body(it));
+                if known != report {
+                    self.tell_own(entry, report, now);
+                }
+            }
+            Signal::NodeChanged(key) => self.registrations.aliases.note_changed(key),
+            Signal::OwnTableSeen(head) => self.handle_own_head(&head, now),
+            Signal::Remembered(epoch) => self.renew_after(epoch, now),
+            Signal::Rival(addr, epoch) => self.handle_rival(addr, epoch, now),
+            Signal::Rejected(addr) => self.send_join_request(addr),
+            Signal::FirstPullEnded { peer, has_failed } => self.handle_first_pull(peer, has_failed, now),
+            Signal::KeyIdsChanged if self.serves_host() => self.announce_own_node(now),
+            Signal::KeyIdsChanged => {}
+        }
+    }
+
+    fn follow_members(&mut self, now: Instant) {
         let is_alone = self.swim.peers().live().is_empty();
         self.naming.was_member |= !is_alone;
         for step in self.join.handle_members(is_alone) {
             self.take_join_step(step, now);
         }
-        self.flush(now);
     }
 
-    pub(super) fn carry_out(&mut self, from: Option<NodeKey>, now: Instant) {
-        while let Some(output) = self.swim.poll() {
-            match output {
-                // A displaced agent speaks for no member, so it drops these.
-                SwimOutput::Send(..)
-                | SwimOutput::SendAgain(..)
-                | SwimOutput::Tell(..)
-                | SwimOutput::Notice(..)
-                | SwimOutput::Accused(_)
-                | SwimOutput::TellAccusation(..)
-                | SwimOutput::Nack(..)
-                | SwimOutput::Remembered(_)
-                | SwimOutput::Rival(..)
-                    if self.phase == Phase::Displaced => {}
-                SwimOutput::Send(addr, frame) => self.send_swim(addr, frame, false, now),
-                SwimOutput::SendAgain(addr, frame) => self.send_swim(addr, frame, true, now),
-                SwimOutput::Tell(addr, update) => self.send_frames(addr, &[Frame::Members(vec![update])]),
-                SwimOutput::Notice(addr, key, epoch) => {
-                    self.send_frames(addr, &[Frame::DownNotice(key, epoch)])
+    fn handle_first_pull(&mut self, peer: SocketAddr, has_failed: bool, now: Instant) {
+        if self.join.is_joined() {
+            return;
+        }
+        if has_failed {
+            self.join.again(peer, now);
+        } else {
+            self.join.set_joined();
+            self.out.emit(Event::Joined { via: peer, members: self.live_count() });
+        }
+    }
+
+    fn carry_out(&mut self, output: SwimOutput, now: Instant) {
+        let from = self.sender;
+        match output {
+            // A displaced agent speaks for no member, so it drops these.
+            SwimOutput::Send(..)
+            | SwimOutput::SendAgain(..)
+            | SwimOutput::Tell(..)
+            | SwimOutput::Notice(..)
+            | SwimOutput::Accused(_)
+            | SwimOutput::TellAccusation(..)
+            | SwimOutput::Nack(..)
+            | SwimOutput::Remembered(_)
+            | SwimOutput::Rival(..)
+                if self.phase == Phase::Displaced => {}
+            SwimOutput::Send(addr, frame) => self.queue_swim(addr, frame, false, now),
+            SwimOutput::SendAgain(addr, frame) => self.queue_swim(addr, frame, true, now),
+            SwimOutput::Tell(addr, update) => self.send_frames(addr, &[Frame::Members(vec![update])]),
+            SwimOutput::Notice(addr, key, epoch) => self.send_frames(addr, &[Frame::DownNotice(key, epoch)]),
+            SwimOutput::News(update) => self.gossip.rumours.member(update, from, now),
+            SwimOutput::Accused(accusation) => {
+                self.gossip.rumours.accusation(accusation, from, now);
+                self.with_port_checks(now, |checks, cx| checks.handle_accusation(&accusation, cx));
+                if accusation.accuser == self.own {
+                    self.details.avoidance.handle_unanswered(accusation.subject, now);
                 }
-                SwimOutput::News(update) => self.gossip.rumours.member(update, from, now),
-                SwimOutput::Accused(accusation) => {
-                    self.gossip.rumours.accusation(accusation, from, now);
-                    self.with_port_checks(now, |checks, cx| checks.handle_accusation(&accusation, cx));
-                    if accusation.accuser == self.own {
-                        self.details.avoidance.handle_unanswered(accusation.subject, now);
-                    }
-                    if accusation.refused {
-                        self.events.push_back(Event::MemberChanged(accusation.subject));
-                    }
+                if accusation.refused {
+                    self.out.emit(Event::MemberChanged(accusation.subject));
                 }
-                SwimOutput::Absolved(subject, accusers) => self.gossip.rumours.absolve(subject, &accusers),
-                SwimOutput::TellAccusation(addr, own) => {
-                    self.send_frames(addr, &[Frame::Accusations(Charge::group(&[own]))])
-                }
-                SwimOutput::Nack(addr, nack) => self.send_frames(addr, &[Frame::Nack(nack)]),
-                SwimOutput::Overdue(key) => {
-                    self.with_port_checks(now, |checks, cx| checks.handle_overdue(key, cx))
-                }
-                SwimOutput::Silent(key) => self.announce_silence(key, now),
-                SwimOutput::SilentHelpers(key) => {
-                    self.details.headcount.handle_failed_probe(key, self.swim.peers(), &self.config, now)
-                }
-                SwimOutput::Measured(key, rtt) => self.measured(key, rtt),
-                SwimOutput::Changed(key) => {
-                    self.member_changed(key, now);
-                    self.end_pending_leave(key, now);
-                }
-                SwimOutput::Neighbour(key) => {
-                    self.with_port_checks(now, |checks, cx| checks.handle_neighbour(key, cx));
-                    self.events.push_back(Event::MemberChanged(key));
-                }
-                SwimOutput::Removed(key, addr) => {
-                    self.member_removed(key);
-                    if let Some(addr) = addr {
-                        self.join.remember(addr);
-                    }
-                }
-                SwimOutput::Renewed(epoch) => {
-                    tracing::info!(
-                        target: "shoal::core::agent",
-                        epoch = epoch.0,
-                        "other members marked this node failed; it continues in a new epoch"
-                    );
-                    self.touch(self.own);
-                    self.events.push_back(Event::MemberChanged(self.own));
-                }
-                SwimOutput::Remembered(epoch) => self.renew_after(epoch, now),
-                SwimOutput::Rival(addr, epoch) => self.handle_rival(addr, epoch, now),
-                SwimOutput::Asked(addr) => self.send_join_request(addr),
             }
+            SwimOutput::Absolved(subject, accusers) => self.gossip.rumours.absolve(subject, &accusers),
+            SwimOutput::TellAccusation(addr, own) => {
+                self.send_frames(addr, &[Frame::Accusations(Charge::group(&[own]))])
+            }
+            SwimOutput::Nack(addr, nack) => self.send_frames(addr, &[Frame::Nack(nack)]),
+            SwimOutput::Overdue(key) => {
+                self.with_port_checks(now, |checks, cx| checks.handle_overdue(key, cx))
+            }
+            SwimOutput::Silent(key) => self.announce_silence(key, now),
+            SwimOutput::SilentHelpers(key) => {
+                self.details.headcount.handle_failed_probe(key, self.swim.peers(), &self.config, now)
+            }
+            SwimOutput::Measured(key, rtt) => self.measured(key, rtt),
+            SwimOutput::Changed(key) => {
+                self.member_changed(key, now);
+                self.end_pending_leave(key, now);
+            }
+            SwimOutput::Neighbour(key) => {
+                self.with_port_checks(now, |checks, cx| checks.handle_neighbour(key, cx));
+                self.out.emit(Event::MemberChanged(key));
+            }
+            SwimOutput::Removed(key, addr) => {
+                self.details.forget(key);
+                self.out.signal(Signal::MemberRemoved { key, addr });
+            }
+            SwimOutput::Renewed(epoch) => {
+                tracing::info!(
+                    target: "shoal::core::agent",
+                    epoch = epoch.0,
+                    "other members marked this node failed; it continues in a new epoch"
+                );
+                self.out.signal(Signal::MemberChanged(self.own));
+            }
+            SwimOutput::Remembered(epoch) => self.out.signal(Signal::Remembered(epoch)),
+            SwimOutput::Rival(addr, epoch) => self.out.signal(Signal::Rival(addr, epoch)),
+            SwimOutput::Asked(addr) => self.out.signal(Signal::Rejected(addr)),
         }
     }
 
@@ -139,37 +207,35 @@ impl Agent {
         if is_new {
             self.gossip.rumours.silence(notice, from, now);
             self.review_reports(notice.key, now);
-            self.events.push_back(Event::MemberChanged(notice.key));
+            self.out.emit(Event::MemberChanged(notice.key));
         }
         is_new
     }
 
-    fn carry_out_headcount(&mut self, now: Instant) {
-        while let Some(output) = self.details.headcount.poll() {
-            match output {
-                HeadcountOutput::Changed(key) => {
-                    self.review_reports(key, now);
-                    // This agent has verified a headcount before it shows it.
-                    if self.details.headcount.is_absent(key) {
-                        self.details.avoidance.handle_unanswered(key, now);
-                    }
-                    self.events.push_back(Event::MemberChanged(key));
+    fn carry_out_headcount(&mut self, output: HeadcountOutput, now: Instant) {
+        match output {
+            HeadcountOutput::Changed(key) => {
+                self.review_reports(key, now);
+                // This agent has verified a headcount before it shows it.
+                if self.details.headcount.is_absent(key) {
+                    self.details.avoidance.handle_unanswered(key, now);
                 }
-                HeadcountOutput::Ping { to, is_of_all } => {
-                    let Some(peer) = self.swim.peers().get(to) else { continue };
-                    let frames = [
-                        Frame::Swim(self.swim.frame_to(to, peer.epoch, SwimMessage::Ping(0))),
-                        Frame::Absent(Vec::new()),
-                    ];
-                    self.datagrams.send(peer.addr, if is_of_all { &frames } else { &frames[..1] });
-                }
-                HeadcountOutput::CheckPorts(key) => {
-                    self.with_port_checks(now, |checks, cx| checks.handle_overdue(key, cx))
-                }
-                HeadcountOutput::List(to, part) => {
-                    let Some(peer) = self.swim.peers().get(to) else { continue };
-                    self.datagrams.send(peer.addr, &[Frame::Absent(part.to_vec())]);
-                }
+                self.out.emit(Event::MemberChanged(key));
+            }
+            HeadcountOutput::Ping { to, is_of_all } => {
+                let Some(peer) = self.swim.peers().get(to) else { return };
+                let frames = [
+                    Frame::Swim(self.swim.frame_to(to, peer.epoch, SwimMessage::Ping(0))),
+                    Frame::Absent(Vec::new()),
+                ];
+                self.datagrams.send(peer.addr, if is_of_all { &frames } else { &frames[..1] });
+            }
+            HeadcountOutput::CheckPorts(key) => {
+                self.with_port_checks(now, |checks, cx| checks.handle_overdue(key, cx))
+            }
+            HeadcountOutput::List(to, part) => {
+                let Some(peer) = self.swim.peers().get(to) else { return };
+                self.datagrams.send(peer.addr, &[Frame::Absent(part.to_vec())]);
             }
         }
     }
@@ -182,7 +248,7 @@ impl Agent {
                 self.send_join_request(to);
                 if attempts > 1 && !self.join.is_joined() {
                     self.join.explain_retry(to, attempts, self.identity.addr);
-                    self.events.push_back(Event::JoinRetried { addr: to, attempts });
+                    self.out.emit(Event::JoinRetried { addr: to, attempts });
                 }
             }
             JoinStep::AskHolder(holder) => self.send_name_claim(holder, now),
@@ -210,7 +276,7 @@ impl Agent {
                 self.gossip.rumours.member(self.swim.own_update(), None, now);
                 self.announce_own_table(now);
             }
-            JoinStep::Leave => self.leave(now),
+            JoinStep::Leave => self.begin_leave(now),
             JoinStep::End => self.end_silently(),
         }
     }
@@ -245,14 +311,10 @@ impl Agent {
         let result = input(&mut self.details.port_checks, &context);
         while let Some(output) = self.details.port_checks.poll() {
             match output {
-                PortCheckOutput::Connect(check) => self.events.push_back(Event::PortCheckDue(check)),
-                PortCheckOutput::Changed(key) => self.events.push_back(Event::MemberChanged(key)),
-                PortCheckOutput::Report(key, body) => {
-                    let entry = report_key(key);
-                    let known = self.catalog.packed(self.own, &entry).and_then(|(_, _, it)| record::body(it));
-                    if known != body {
-                        self.tell_own(entry, body, now);
-                    }
+                PortCheckOutput::Connect(check) => self.out.emit(Event::PortCheckDue(check)),
+                PortCheckOutput::Changed(key) => self.out.emit(Event::MemberChanged(key)),
+                PortCheckOutput::Report(subject, report) => {
+                    self.out.signal(Signal::PortsChecked { subject, report })
                 }
             }
         }

@@ -8,7 +8,6 @@ use crate::core::checks::DueCheck;
 use crate::core::event::Event;
 use crate::core::gossip::rumours::Age;
 use crate::core::local;
-use crate::core::registrations::Follows;
 use crate::model::{
     CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Extensions, HolderCommand, HolderError, Instant,
     LocalCheck, LocalCommand, LocalError, LocalState, NodeRecord, ServiceRecord, Version, shorten_output,
@@ -95,6 +94,7 @@ impl Agent {
     pub fn apply(&mut self, command: &LocalCommand, now: Instant) -> Result<(), LocalError> {
         let after = self.dry_run(self.registrations.state(), command, now)?;
         self.set_local(after, now);
+        self.settle(now);
         Ok(())
     }
 
@@ -104,6 +104,7 @@ impl Agent {
         let is_current = self.serves_host() && self.registrations.state().is_clone_of(before);
         if is_current {
             self.set_local(after, now);
+            self.settle(now);
         }
         is_current
     }
@@ -124,6 +125,7 @@ impl Agent {
         if self.identity.tags != tags {
             self.identity.tags = tags;
             self.announce_own_node(now);
+            self.settle(now);
         }
         Ok(())
     }
@@ -134,13 +136,13 @@ impl Agent {
         if self.serves_host() && self.config.agent_version() != version {
             self.config = self.config.clone().with_agent_version(version);
             self.announce_own_node(now);
+            self.settle(now);
         }
     }
 
     pub(super) fn announce_own_node(&mut self, now: Instant) {
         let record = self.write_own_node(false);
         self.gossip.rumours.record(record, EntryKey::Node, Age::none(now), None, now);
-        self.process_outputs(None, now);
     }
 
     // ---- time
@@ -151,26 +153,23 @@ impl Agent {
         let mut after = self.registrations.state().clone();
         local::postpone_expiry(&mut after, stall, now);
         self.set_local(after, now);
+        self.settle(now);
     }
 
     pub(super) fn run_local(&mut self, now: Instant) {
-        let mut told = false;
         while let Some(id) = self.registrations.damping.release(now) {
-            told |= self.publish(&EntryKey::Check(id), now);
+            self.publish(&EntryKey::Check(id), now);
         }
-        told |= self.end_needless_holds(now);
+        self.end_needless_holds(now);
         while let Some(id) = self.registrations.outdated_outputs.take_due(now) {
             if self.gossip.rumours.waiting() < RUMOURS_MAX {
-                told |= self.publish_output(&id, now);
+                self.publish_output(&id, now);
             } else {
                 self.registrations.outdated_outputs.note(&id, true, now);
             }
         }
-        if told {
-            self.process_outputs(None, now);
-        }
         while let Some(DueCheck { id, number, probe }) = self.registrations.schedule.begin(now) {
-            self.events.push_back(Event::ProbeDue { id, number, probe });
+            self.out.emit(Event::ProbeDue { id, number, probe });
         }
         if let Some(after) = self.registrations.expired(now) {
             self.set_local(after, now);
@@ -190,27 +189,15 @@ impl Agent {
             && let Some(after) = self.registrations.finding(id, number, status, output, now)
         {
             self.set_local(after, now);
+            self.settle(now);
         }
     }
 
     /// Resumes the checks of an earlier run of this agent.
     pub(super) fn resume_checks(&mut self, now: Instant) {
-        let follows = self.registrations.resume(now);
-        self.watch_others(follows);
+        self.registrations.resume(now);
         if let Some(after) = self.registrations.followed_here(&Changed::all(), now) {
             self.set_local(after, now);
-        }
-    }
-
-    /// Watches the other nodes that alias checks follow.
-    fn watch_others(&mut self, follows: Vec<Follows>) {
-        for (before, after) in follows {
-            if let Some(node) = before.filter(|node| *node != self.own) {
-                self.events.unwatch(node);
-            }
-            if let Some(node) = after.filter(|node| *node != self.own) {
-                self.events.watch(node);
-            }
         }
     }
 
@@ -219,12 +206,11 @@ impl Agent {
     pub(super) fn set_local(&mut self, after: LocalState, now: Instant) {
         let changes = self.registrations.replace(after, &self.config, now);
         for id in changes.ended_runs {
-            self.events.push_back(Event::ProbeEnded(id));
+            self.out.emit(Event::ProbeEnded(id));
         }
         if changes.entries.is_empty() && !changes.has_new_facts {
             return;
         }
-        self.watch_others(changes.follows);
         // A heartbeat that only moves its deadline does not concern other nodes, and is not worth a write to
         // disk.
         let mut told = changes.has_new_facts;
@@ -236,15 +222,13 @@ impl Agent {
             }
         }
         if told {
-            self.events.push_back(Event::LocalChanged);
+            self.out.emit(Event::LocalChanged);
         }
         if !changes.for_aliases.is_empty()
             && let Some(after) = self.registrations.followed_here(&changes.for_aliases, now)
         {
             self.set_local(after, now);
-            return;
         }
-        self.process_outputs(None, now);
     }
 
     /// Writes all of this node's entries in key order. [`super::super::catalog`] numbers an unchanged table
@@ -309,15 +293,13 @@ impl Agent {
         true
     }
 
-    /// Writes a check with its current output, if others have an older one. Returns whether they did.
-    fn publish_output(&mut self, id: &CheckId, now: Instant) -> bool {
+    /// Writes a check with its current output, if others have an older one.
+    fn publish_output(&mut self, id: &CheckId, now: Instant) {
         let current = self.current_check(id).filter(|_| self.has_outdated_output(id));
         if let Some(record) = current {
             let body = Bytes::from(record::encode(&Entry::Check(record)));
             self.tell_own(EntryKey::Check(id.clone()), Some(body), now);
-            return true;
         }
-        false
     }
 
     /// Whether a check is not passing, and other nodes have an older output of it.
@@ -344,7 +326,7 @@ impl Agent {
     fn write_own(&mut self, key: EntryKey, body: Option<Bytes>) -> Record {
         let record = self.catalog.write_own(self.own, self.identity.generation, key.clone(), body);
         self.touch(self.own);
-        self.events.push_back(Event::EntryChanged(self.own, key));
+        self.out.emit(Event::EntryChanged(self.own, key));
         record
     }
 

@@ -2,9 +2,9 @@
 
 use super::Agent;
 use crate::core::catalog::Owner;
-use crate::core::event::Event;
 use crate::core::gossip::answer::RepairTables;
 use crate::core::gossip::session::{MissingEntries, RepairProgress};
+use crate::core::signal::Signal;
 use crate::core::swim::Peers;
 use crate::model::{Generation, Instant, NodeKey, Version};
 use crate::wire::frame::{Answer, Ask, FRAME_OVERHEAD_BYTES, Held, MemberUpdate, Restarting, Row, Want};
@@ -60,16 +60,8 @@ impl Agent {
             let (peers, rng) = (self.swim.peers(), &mut self.rng);
             self.gossip.repair.take_over(failed, || random_peer(peers, rng));
         }
-        for ended in ended {
-            if !ended.joining || self.join.is_joined() {
-                continue;
-            }
-            if ended.has_failed() {
-                self.join.again(ended.peer, now);
-            } else {
-                self.join.set_joined();
-                self.events.push_back(Event::Joined { via: ended.peer, members: self.live_count() });
-            }
+        for ended in ended.iter().filter(|it| it.joining) {
+            self.out.signal(Signal::FirstPullEnded { peer: ended.peer, has_failed: ended.has_failed() });
         }
     }
 
@@ -162,10 +154,8 @@ impl Agent {
                 if session.on_rows(id, rows.last().map(|r| r.key), more) {
                     for row in rows {
                         self.handle_row(from, &row, now);
+                        self.drain(now);
                     }
-                    // After all rows, so that a joining node announces itself to all members that it learned
-                    // of, not only to the first.
-                    self.process_outputs(None, now);
                 }
             }
             Answer::Records(pages) => {
@@ -199,7 +189,7 @@ impl Agent {
             if !reaped {
                 let by = self.swim.peers().live_at(from);
                 self.swim.handle_update(&update, false, by, now);
-                self.carry_out(None, now);
+                self.drain(now);
             }
         }
         let Some(table) = &row.table else { return };
@@ -210,7 +200,7 @@ impl Agent {
                 version: table.complete_to,
                 digest: table.digest,
             };
-            return self.handle_own_head(&head, now);
+            return self.out.signal(Signal::OwnTableSeen(head));
         }
         // If two peers are asked for everything, each table is pulled from only one of them.
         if !self.catalog.wants(row.key, table) || self.gossip.repair.is_pulling(row.key) {
@@ -235,6 +225,7 @@ impl Agent {
             };
             if owner != self.own {
                 self.handle_step(from, owner, step, now);
+                self.drain(now);
             }
         }
     }
@@ -264,8 +255,7 @@ impl Agent {
         if !outcome.behind && !self.catalog.owner(owner).is_some_and(Owner::is_behind) {
             self.note_progress(owner, from, &outcome, false, now);
         }
-        self.settle_left(owner, now);
-        self.process_outputs(None, now);
+        self.report_left(owner);
     }
 }
 

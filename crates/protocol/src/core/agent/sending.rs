@@ -2,6 +2,7 @@
 
 use super::{Agent, Outgoing};
 use crate::core::config::DATAGRAM_BYTES_MIN;
+use crate::core::signal::{OutgoingSwim, Signal};
 use crate::model::Instant;
 use crate::wire::Frame;
 use crate::wire::datagram::frames_of_plain;
@@ -32,10 +33,22 @@ impl Agent {
         self.datagrams.send(to, frames);
     }
 
-    /// Sends a probe or an answer, with the root digest and as many rumours as fit. The receiver is also told
-    /// if it is suspect or has a successor. `again` means that an earlier attempt went unanswered: it or its
-    /// answer may have been too large for the path.
-    pub(super) fn send_swim(&mut self, to: SocketAddr, frame: SwimFrame, again: bool, now: Instant) {
+    /// Has a SWIM frame sent. The receiver is also told if it is suspect or has a successor.
+    pub(super) fn queue_swim(&mut self, to: SocketAddr, frame: SwimFrame, is_repeated: bool, now: Instant) {
+        let location = self.location_beside(&frame, now);
+        let update = self.swim.peers().as_update(frame.to).filter(|update| {
+            let is_suspect = update.state == Liveness::Suspect && self.config.tells_suspects();
+            // The rumours can contain records of the successor. Without the update, the receiver takes them for
+            // those of a former run of its own, and begins an epoch after the successor's.
+            let has_successor = update.epoch > frame.to_epoch && update.addr != to;
+            is_suspect || has_successor
+        });
+        self.out.signal(Signal::SendSwim(OutgoingSwim { to, frame, is_repeated, update, location }));
+    }
+
+    /// Sends a probe or an answer, with the root digest and as many rumours as fit.
+    pub(super) fn send_swim(&mut self, swim: OutgoingSwim, now: Instant) {
+        let OutgoingSwim { to, frame, is_repeated: again, update, location } = swim;
         if again {
             // A replayed datagram may have begun the detour.
             self.detours.end(to);
@@ -43,18 +56,11 @@ impl Agent {
         let least = self.config.plain_bytes(DATAGRAM_BYTES_MIN);
         let max = if again { least } else { self.datagrams.plain_bytes_to(to) };
         let mut datagram = self.datagrams.build(max);
-        let (receiver, epoch) = (frame.to, frame.to_epoch);
+        let receiver = frame.to;
         let probes = matches!(frame.message, SwimMessage::Ping(_) | SwimMessage::Ack(_));
-        let location = self.location_beside(&frame, now);
         datagram.push(&Frame::Swim(frame));
-        if let Some(update) = self.swim.peers().as_update(receiver) {
-            let is_suspect = update.state == Liveness::Suspect && self.config.tells_suspects();
-            // The rumours can contain records of the successor. Without the update, the receiver takes them for
-            // those of a former run of its own, and begins an epoch after the successor's.
-            let has_successor = update.epoch > epoch && update.addr != to;
-            if is_suspect || has_successor {
-                datagram.push(&Frame::Members(vec![update]));
-            }
+        if let Some(update) = update {
+            datagram.push(&Frame::Members(vec![update]));
         }
         if probes {
             datagram.push(&Frame::Root(self.gossip.tree.root()));

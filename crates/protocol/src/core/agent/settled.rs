@@ -57,7 +57,8 @@ impl Agent {
         self.gossip.tree = knowledge.tree.clone();
         self.gossip.rumours.forget_all();
         self.join.set_settled();
+        self.registrations.aliases.note_all_changed();
         self.datagrams.clear();
-        self.events.clear();
+        self.out.clear();
     }
 }

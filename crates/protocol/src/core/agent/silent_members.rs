@@ -46,24 +46,20 @@ impl Agent {
         details.avoidance.handle_timeout(facts, &self.config, now);
     }
 
-    pub(super) fn carry_out_avoidance(&mut self, now: Instant) {
-        while let Some(output) = self.details.avoidance.poll() {
-            match output {
-                AvoidanceOutput::Changed(key) => self.events.push_back(Event::MemberChanged(key)),
-                AvoidanceOutput::TryPorts(key) if self.details.avoidance.needs_ports(key) => {
-                    let is_trying = self.with_port_checks(now, |checks, cx| checks.try_host(key, cx));
-                    self.details.avoidance.handle_ports_tried(key, is_trying, &self.config, now);
-                }
-                AvoidanceOutput::TryPorts(_) => {}
-                AvoidanceOutput::Ping(key) => {
-                    let Some(known) = self.swim.peers().as_update(key) else { continue };
-                    let ping = Frame::Swim(self.swim.frame_to(key, known.epoch, SwimMessage::Ping(0)));
-                    let frames = [ping, Frame::Members(vec![known])];
-                    self.datagrams.send(
-                        known.addr,
-                        if known.state == Liveness::Suspect { &frames } else { &frames[..1] },
-                    );
-                }
+    pub(super) fn carry_out_avoidance(&mut self, output: AvoidanceOutput, now: Instant) {
+        match output {
+            AvoidanceOutput::Changed(key) => self.out.emit(Event::MemberChanged(key)),
+            AvoidanceOutput::TryPorts(key) if self.details.avoidance.needs_ports(key) => {
+                let is_trying = self.with_port_checks(now, |checks, cx| checks.try_host(key, cx));
+                self.details.avoidance.handle_ports_tried(key, is_trying, &self.config, now);
+            }
+            AvoidanceOutput::TryPorts(_) => {}
+            AvoidanceOutput::Ping(key) => {
+                let Some(known) = self.swim.peers().as_update(key) else { return };
+                let ping = Frame::Swim(self.swim.frame_to(key, known.epoch, SwimMessage::Ping(0)));
+                let frames = [ping, Frame::Members(vec![known])];
+                self.datagrams
+                    .send(known.addr, if known.state == Liveness::Suspect { &frames } else { &frames[..1] });
             }
         }
     }

@@ -9,36 +9,33 @@ use crate::wire::record;
 use std::collections::BTreeSet;
 
 impl Agent {
-    /// Reports the actual status of checks that are held, if no other instance in their role passes. Returns whether
-    /// there were any.
+    /// Reports the actual status of checks that are held, if no other instance in their role passes.
     ///
     /// This reads the whole catalog until it has found an instance in each role, so [`CheckDamping`] limits how often
     /// that happens.
     ///
     /// [`CheckDamping`]: crate::core::damping::CheckDamping
-    pub(super) fn end_needless_holds(&mut self, now: Instant) -> bool {
+    pub(super) fn end_needless_holds(&mut self, now: Instant) {
         if !self.registrations.damping.looks_for_others(now) {
-            return false;
+            return;
         }
         let held = self.registrations.held();
         let mut missing: BTreeSet<InstanceRole> = held.iter().flat_map(|(_, roles)| roles).cloned().collect();
         for (key, _) in self.catalog.owners() {
             if missing.is_empty() {
-                return false;
+                return;
             }
             self.remove_passing(key, &mut missing);
         }
         let needless = held.into_iter().filter(|(_, roles)| roles.iter().any(|it| missing.contains(it)));
-        let mut told = false;
         for (id, _) in needless {
             tracing::info!(
                 target: "shoal::core::agent",
                 check = id.as_str(), "no other instance passes: the check is reported as it is"
             );
             self.registrations.damping.end_hold(&id);
-            told |= self.publish(&EntryKey::Check(id), now);
+            self.publish(&EntryKey::Check(id), now);
         }
-        told
     }
 
     /// Removes the roles in which an instance on this node passes. One on a silent host replaces nothing.

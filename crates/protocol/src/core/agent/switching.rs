@@ -7,6 +7,7 @@ use super::{Agent, Identity, Phase};
 use crate::core::event::Event;
 use crate::core::key_scout::{KeyScout, ScoutFinding};
 use crate::core::keyring::Keyring;
+use crate::core::signal::Signal;
 use crate::core::transition::FormerEnvelope;
 use crate::model::{EntryKey, Generation, Instant, KeyId, KeyMaterial};
 use crate::wire::linked::LinkedKey;
@@ -42,9 +43,12 @@ impl Agent {
     }
 
     pub(super) fn run_scout(&mut self, now: Instant) {
-        if self.keys.scout.as_ref().is_none_or(|scout| scout.due() > now) {
-            return;
+        if self.keys.scout.as_ref().is_some_and(|scout| scout.due() <= now) {
+            self.out.signal(Signal::ScoutDue);
         }
+    }
+
+    pub(super) fn ask_scout(&mut self, now: Instant) {
         let addrs = self.address_book();
         let request = Frame::Join(self.join.request(&self.identity, &self.swim.own_update()));
         if let Some(scout) = &mut self.keys.scout {
@@ -94,7 +98,7 @@ impl Agent {
         }
         self.set_migration(old.keys.migration.clone(), old.keys.passed_deadline, now);
         self.set_generation_max(old.catalog.generation_max);
-        self.events.push_back(Event::KeyringChanged);
+        self.out.emit(Event::KeyringChanged);
         let switch =
             KeySwitch { responder, keyring: old.keyring()?.clone(), address_book: old.address_book() };
         self.stats = old.stats;
@@ -103,12 +107,12 @@ impl Agent {
 
     fn report_removal_of(&mut self, old: &Self) {
         for owner in old.owners() {
-            old.entry_keys(owner).for_each(|key| self.events.push_back(Event::EntryChanged(owner, key)));
+            old.entry_keys(owner).for_each(|key| self.out.emit(Event::EntryChanged(owner, key)));
         }
         for member in old.members().filter(|member| member.key != self.own) {
-            self.events.push_back(Event::MemberRemoved(member.key));
+            self.out.emit(Event::MemberRemoved(member.key));
         }
-        self.events.push_back(Event::MemberChanged(self.own));
+        self.out.emit(Event::MemberChanged(self.own));
     }
 
     /// Copies the entries that do not follow from the registrations.

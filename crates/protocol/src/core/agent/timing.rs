@@ -35,38 +35,42 @@ impl Agent {
         self.datagrams.path_sizes.expire(now);
         self.detours.expire(now);
         if self.phase == Phase::Running {
+            self.greet_members(now);
             self.swim.handle_timeout(now);
-            for step in self.join.handle_timeout(&self.config, self.swim.peers(), now) {
-                self.take_join_step(step, now);
-            }
             self.details.headcount.handle_timeout(self.swim.peers(), &self.config, now);
             while let Some(key) = self.details.notices.expire(now) {
                 self.review_reports(key, now);
-                self.events.push_back(Event::MemberChanged(key));
+                self.out.emit(Event::MemberChanged(key));
             }
-            self.greet_members(now);
             self.run_pending_leaves(now);
             while let Some(key) = self.details.restarts.expire(now) {
                 self.with_port_checks(now, |checks, cx| checks.begin(key, cx));
                 self.review_reports(key, now);
-                self.events.push_back(Event::MemberChanged(key));
+                self.out.emit(Event::MemberChanged(key));
             }
             self.with_port_checks(now, |checks, cx| checks.handle_timeout(cx));
             self.run_avoidance(now);
         }
         if self.serves_host() {
             self.release_held(now);
+        }
+        if self.phase == Phase::Running {
+            for step in self.join.handle_timeout(&self.config, self.swim.peers(), now) {
+                self.take_join_step(step, now);
+            }
+        }
+        self.run_displaced(now);
+        self.run_leave(now);
+        if self.serves_host() {
             self.run_local(now);
             self.run_keyring_rounds(now);
             self.run_transition(now);
             self.run_scout(now);
             self.run_link_tests(now);
         }
-        self.run_displaced(now);
-        self.run_leave(now);
-        self.process_outputs(None, now);
+        self.drain(now);
         self.run_pulls(now);
-        self.flush(now);
+        self.settle(now);
     }
 
     /// When to call [`Self::handle_timeout`], and what is due then.
@@ -115,7 +119,7 @@ impl Agent {
     #[doc(hidden)]
     pub fn handle_timeout_aside(&mut self, now: Instant) {
         self.swim.run_suspicions(now);
-        self.process_outputs(None, now);
+        self.settle(now);
     }
 
     /// When to call [`Self::handle_timeout_aside`].

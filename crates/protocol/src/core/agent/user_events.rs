@@ -48,8 +48,8 @@ impl Agent {
         let id = self.gossip.user_events.add_own(is_for_all, now);
         let event = Arc::new(UserEvent { id, from: self.identity.name.clone(), content });
         self.gossip.rumours.user_event(Arc::clone(&event), Age::none(now), None, now);
-        self.events.push_back(Event::UserEventHeard(Arc::clone(&event)));
-        self.process_outputs(None, now);
+        self.out.emit(Event::UserEventHeard(Arc::clone(&event)));
+        self.settle(now);
         Ok(event)
     }
 
@@ -64,7 +64,7 @@ impl Agent {
             Ok(()) => {
                 let event = Arc::new(event);
                 self.gossip.rumours.user_event(Arc::clone(&event), Age::new(age, now), sender, now);
-                self.events.push_back(Event::UserEventHeard(event));
+                self.out.emit(Event::UserEventHeard(event));
             }
             Err(EventRefusal::Known) => {}
             Err(EventRefusal::Old) => self.drop_counted("user_event_old"),

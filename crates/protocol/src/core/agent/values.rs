@@ -38,7 +38,7 @@ impl Agent {
             self.validate_value(key, value, known.is_none())?;
         }
         self.tell_own(entry, value, now);
-        self.process_outputs(None, now);
+        self.settle(now);
         Ok(())
     }
 

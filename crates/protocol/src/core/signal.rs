@@ -1,0 +1,65 @@
+//! What one part of the agent tells the others.
+//!
+//! A part never calls a part beside or above it. It leaves a [`Signal`] in the outbox, and the agent delivers it before
+//! the input is over.
+
+use crate::model::{EntryKey, Generation, NodeKey};
+use crate::wire::frame::{CoordinateMessage, Epoch, Head, MemberUpdate, SwimFrame};
+use bytes::Bytes;
+use std::net::SocketAddr;
+
+/// Something that has happened in one part and concerns another. The variants are grouped by receiver.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) enum Signal {
+    // ---- for the transport
+    /// A SWIM frame has to be sent.
+    SendSwim(OutgoingSwim),
+
+    // ---- for the keys
+    /// It is time to look for a member that uses the keys of the key file.
+    ScoutDue,
+
+    // ---- for the member list
+    /// The record of a node says that it left in this generation.
+    OwnerLeft(NodeKey, Generation),
+    /// A member has changed its report about the ports of another one.
+    PortReportChanged { by: NodeKey, entry: EntryKey },
+
+    // ---- for the replica
+    /// The state, the epoch or the address of a member has changed.
+    MemberChanged(NodeKey),
+    /// A member was forgotten. One that had failed may come back at `addr`.
+    MemberRemoved { key: NodeKey, addr: Option<SocketAddr> },
+    /// This agent has a new report about the ports of a member, or withdraws it.
+    PortsChecked { subject: NodeKey, report: Option<Bytes> },
+
+    // ---- for the local registry
+    /// Readers see a change in this node or in its entries.
+    NodeChanged(NodeKey),
+
+    // ---- for the lifecycle
+    /// Another member has this version of this node's table.
+    OwnTableSeen(Head),
+    /// Other members know this epoch of this node, which is later than the present one.
+    Remembered(Epoch),
+    /// The node at this address uses this node's name.
+    Rival(SocketAddr, Epoch),
+    /// The member at this address keeps rejecting this node. A join request tells why.
+    Rejected(SocketAddr),
+    /// The first pull from a member that admitted this node has ended.
+    FirstPullEnded { peer: SocketAddr, has_failed: bool },
+    /// The ids of the accepted keys have changed.
+    KeyIdsChanged,
+}
+
+/// A SWIM frame, and what the member list sends along with it.
+#[derive(Debug, Clone, PartialEq)]
+pub(super) struct OutgoingSwim {
+    pub(super) to: SocketAddr,
+    pub(super) frame: SwimFrame,
+    /// Whether an earlier attempt went unanswered. It or its answer may have been too large for the path.
+    pub(super) is_repeated: bool,
+    /// What the receiver has to know about itself.
+    pub(super) update: Option<MemberUpdate>,
+    pub(super) location: Option<CoordinateMessage>,
+}
