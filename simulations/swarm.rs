@@ -31,25 +31,25 @@ fn runs_are_deterministic() {
 /// simulator, so each mistake has a test of its own as well.
 ///
 /// - 153, 2665: after a long stall, a process delayed its probes by the length of the stall if it had to
-///   begin a new epoch first (`core::swim::timers`).
+///   begin a new epoch first (`core::members::swim::timers`).
 /// - 3792, 3943: such a process delayed a repair request to a dead member by the same time
-///   (`core::gossip::session`).
+///   (`core::replica::session`).
 /// - 2719: a suspicion that began in a cluster of two accepted one accuser; a larger cluster needs two
-///   (`core::swim::suspicion`).
+///   (`core::members::swim::suspicion`).
 /// - 353, 1928, 2909, 3084: suspicions that no other member confirmed.
 /// - 4151, 5096: a node that had joined no cluster yet knew only an address that no longer existed. Simulated
 ///   agents therefore resolve join names again, like the agents that ship.
 /// - 4391, 8848: when another peer took over a pull after some of its pages, the agent forgot what the first
-///   pages had listed, and dropped it (`core::gossip::session`).
+///   pages had listed, and dropped it (`core::replica::session`).
 /// - 1306: a node got no answer if its only contact had lost its name to another node
 ///   (`core::agent::admission`).
 /// - 2744, 3661: after one of two hosts with the same name had left, the simulator missed what the other one
 ///   deregistered (`sim::oracle::catalog`).
 /// - 3618, 8934: a node that had left came back, and others accepted the services of its earlier generation again
-///   (`core::catalog`).
+///   (`core::replica::catalog`).
 /// - 6519: a stall was added twice to the time of a probe that the agent hastened when it went on
-///   (`core::swim::timers`).
-/// - 7243: a process that was blocked while it left sent a single message afterwards, which was lost (`core::leave`).
+///   (`core::members::swim::timers`).
+/// - 7243: a process that was blocked while it left sent a single message afterwards, which was lost (`core::lifecycle::leave`).
 const FALLEN: [u64; 20] = [
     153, 353, 1_306, 1_928, 2_665, 2_719, 2_744, 2_909, 3_084, 3_618, 3_661, 3_792, 3_943, 4_151, 4_391,
     5_096, 6_519, 7_243, 8_848, 8_934,

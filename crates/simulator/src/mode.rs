@@ -6,8 +6,8 @@
 //!
 //! - *SWIM* (Das, Gupta, Motivala 2002): a fixed time to refute. Probes are not repeated, suspects are not
 //!   notified, and a pause of the process moves no deadline.
-//! - *Lifeguard* (Dadgar, Phillips, Currey 2018) adds local health and nacks (`core::swim::probing`), and
-//!   suspicions that name their accusers (`core::swim::accuse`): up to three further accusers shorten the time
+//! - *Lifeguard* (Dadgar, Phillips, Currey 2018) adds local health and nacks (`core::members::swim::probing`), and
+//!   suspicions that name their accusers (`core::members::swim::accuse`): up to three further accusers shorten the time
 //!   to refute from six times the shortest to the shortest. An agent that sends to a suspect notifies it.
 //!
 //! Plain foca is a program of its own, with the library's queue, its timers, and the configuration that it

@@ -170,7 +170,7 @@ impl Config {
         duration("reap_after", s.reap_after, Duration::from_secs(10), hour * 24 * 365)?;
         duration("sync_after", s.sync_after, ms(10), hour)?;
         duration("heal_interval", s.heal_interval, ms(100), hour)?;
-        duration("restart_grace", s.restart_grace, ms(0), super::restarts::GRACE_MAX)?;
+        duration("restart_grace", s.restart_grace, ms(0), crate::core::members::restarts::GRACE_MAX)?;
         duration("verify_max", s.verify_max, ms(0), hour * 24)?;
         duration("leave_timeout", s.leave_timeout, ms(10), ms(4_500))?;
         number("indirect_probes", s.indirect_probes, 1, 16)?;

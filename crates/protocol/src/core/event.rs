@@ -1,13 +1,13 @@
 //! Events: what changed inside the agent.
 
 use crate::core::diagnostics::Link;
-use crate::core::port_checks::PortCheck;
-use crate::core::sealing::MissingKey;
+use crate::core::keys::sealing::MissingKey;
+use crate::core::members::port_checks::PortCheck;
 use crate::model::{ActiveCheck, CheckId, EntryKey, Generation, NodeKey, NodeName, UserEvent};
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-/// A change inside the agent. The caller takes events from [`Agent::poll_event`](super::Agent::poll_event)
+/// A change inside the agent. The caller takes events from [`Agent::poll_event`](crate::core::Agent::poll_event)
 /// and reads the details through the getters.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Event {
@@ -17,14 +17,14 @@ pub enum Event {
     /// A member was forgotten. Nothing is known about it any more.
     MemberRemoved(NodeKey),
     /// One catalog entry was written, changed or deleted
-    /// ([`Agent::entry`](super::Agent::entry) is `None` after a deletion).
+    /// ([`Agent::entry`](crate::core::Agent::entry) is `None` after a deletion).
     EntryChanged(NodeKey, EntryKey),
-    /// [`Agent::local`](super::Agent::local) changed, for example because a TTL expired or a heartbeat
+    /// [`Agent::local`](crate::core::Agent::local) changed, for example because a TTL expired or a heartbeat
     /// changed a status. Save it soon.
     LocalChanged,
     /// A health check is due to run; it is no SWIM probe.
     ///
-    /// Return the result to [`Agent::handle_finding`](super::Agent::handle_finding),
+    /// Return the result to [`Agent::handle_finding`](crate::core::Agent::handle_finding),
     /// whatever it is.
     ProbeDue {
         /// The check.
@@ -35,7 +35,7 @@ pub enum Event {
         probe: Arc<ActiveCheck>,
     },
     /// Connect to these ports of a node whose agent does not answer. Return what accepted a connection to
-    /// [`Agent::handle_port_check`](super::Agent::handle_port_check).
+    /// [`Agent::handle_port_check`](crate::core::Agent::handle_port_check).
     PortCheckDue(PortCheck),
     /// A check that has run was deregistered or replaced. End its current run, and the processes that the
     /// last one may have left behind.
@@ -66,12 +66,12 @@ pub enum Event {
         /// The address of the other node.
         holder: SocketAddr,
     },
-    /// [`Agent::keyring`](super::Agent::keyring) changed. Save it at once.
+    /// [`Agent::keyring`](crate::core::Agent::keyring) changed. Save it at once.
     KeyringChanged,
     /// A datagram of this cluster could not be decrypted because this agent lacks its key. Reported once a
     /// minute for each key.
     KeyMissing(MissingKey),
-    /// The outcome of the pings after [`Agent::await_failure`](super::Agent::await_failure). A member that
+    /// The outcome of the pings after [`Agent::await_failure`](crate::core::Agent::await_failure). A member that
     /// answered stays. A silent one counts as left as soon as it has failed.
     FailureAwaited {
         /// The member.
@@ -79,7 +79,7 @@ pub enum Event {
         /// Whether the member did not answer.
         is_silent: bool,
     },
-    /// A diagnostic has ended; see [`Agent::examine`](super::Agent::examine).
+    /// A diagnostic has ended; see [`Agent::examine`](crate::core::Agent::examine).
     Examined(Vec<Link>),
     /// Leaving is complete: enough members have confirmed, or the time for it is over.
     Left {

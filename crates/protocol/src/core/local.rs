@@ -2,7 +2,7 @@
 //!
 //! This module keeps no state. It works on a [`LocalState`] that the caller owns. So the caller can try a
 //! command on a copy, and save the result before the agent applies it. The module does not know gossip;
-//! [`super::Agent`] turns the differences into catalog entries. The module `holders` has the rules for instances that
+//! [`crate::core::Agent`] turns the differences into catalog entries. The module `holders` has the rules for instances that
 //! processes hold.
 
 mod files;
@@ -27,7 +27,7 @@ const NODE_REASON: &str = "The node is in maintenance; no reason was given.";
 const SERVICE_REASON: &str = "The service is in maintenance; no reason was given.";
 
 /// Applies `command` to `state`. On an error `state` is unchanged. Record sizes and entry counts are not
-/// checked here, but by [`super::Agent::check`].
+/// checked here, but by [`crate::core::Agent::check`].
 pub fn apply(state: &mut LocalState, command: &LocalCommand, now: Instant) -> Result<(), LocalError> {
     holders::apply_to_held(state, command, now).unwrap_or_else(|| apply_to_unheld(state, command, now))
 }

@@ -13,9 +13,9 @@
 //!   commands        ───────────► local ──────┘                        poll_event, poll_timeout
 //! ```
 //!
-//! The design of each part, with reasons and limits, is documented there: membership in `core::swim`, the
-//! replicated service table in `core::catalog`, spreading and repair in `core::gossip`, keys in
-//! `core::keyring`. `docs/protocol.md` is the specification.
+//! The design of each part, with reasons and limits, is documented there: membership in `core::members::swim`, the
+//! replicated service table in `core::replica::catalog`, spreading and repair in `core::replica`, keys in
+//! `core::keys::keyring`. `docs/protocol.md` is the specification.
 //!
 //! **Flap damping** (`core::damping`) changes only what readers see; probing, gossip and repair go on. A
 //! member that keeps failing gets a worse rank and is not removed, since each agent counts for itself and its own
@@ -26,61 +26,41 @@
 //! began first. The other one stops if it was never a member. If it was, it goes on for its own host only.
 
 mod agent;
-mod aliases;
-mod avoidance;
 mod bucket;
-mod catalog;
-mod check_outputs;
-mod checks;
 pub mod config;
-mod coordinates;
 mod damping;
 mod deadline;
-mod detours;
 pub mod diagnostics;
-mod digest;
 pub mod event;
-mod gossip;
-mod headcount;
-mod join;
-mod key_scout;
-mod keyring;
-mod leave;
+mod keys;
+mod lifecycle;
 pub mod local;
+mod members;
 mod outbox;
-mod path_size;
-mod pending_leaves;
-mod port_checks;
-mod proof;
 #[doc(hidden)]
 pub mod referral;
-mod registrations;
-mod restarts;
-mod sealing;
-mod seen;
+mod registry;
+mod replica;
 mod signal;
-mod silence;
 #[doc(hidden)]
 pub mod start;
 pub mod stats;
-mod swim;
-mod transition;
-mod unknown_senders;
+mod transport;
 mod user_events;
 
 #[doc(hidden)]
 pub use agent::KeySwitch;
 pub use agent::{Agent, ForceLeaveError, Identity, Knowledge, Outgoing};
-pub use catalog::ServiceState;
 pub use config::{Config, ConfigError, Effective, Membership, SettingValue, Settings};
 pub use event::Event;
-pub use keyring::Keyring;
-pub use port_checks::PortCheck;
-pub use sealing::MissingKey;
+pub use keys::keyring::Keyring;
+pub use keys::sealing::MissingKey;
+pub use keys::transition::FormerEnvelope;
+pub use members::port_checks::PortCheck;
+pub use members::swim::{StockFoca, StockId};
+pub use replica::catalog::ServiceState;
 pub use stats::{AGE_BOUNDS_US, Ages, Stats};
-pub use swim::{StockFoca, StockId};
-pub use transition::FormerEnvelope;
-pub use unknown_senders::UnknownSender;
+pub use transport::unknown_senders::UnknownSender;
 
 /// The former name of [`diagnostics`].
 #[deprecated(note = "renamed to `diagnostics`")]

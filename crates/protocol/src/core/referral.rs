@@ -3,10 +3,10 @@
 //! A link between two clusters is a small cluster of its own, of a few hosts on each side. Users give the address
 //! of any host on the other side. If that host is none of the few, it names them.
 
-use super::agent::Outgoing;
-use super::bucket::{Bucket, Rate};
-use super::keyring::Keyring;
-use super::sealing::Sealing;
+use crate::core::agent::Outgoing;
+use crate::core::bucket::{Bucket, Rate};
+use crate::core::keys::keyring::Keyring;
+use crate::core::keys::sealing::Sealing;
 use crate::model::{Instant, KeyMaterial};
 use crate::wire::datagram::{self, Frames};
 use crate::wire::{ClusterHash, DatagramBuilder, Frame};

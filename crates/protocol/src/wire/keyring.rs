@@ -1,6 +1,6 @@
 //! The encoded form of the keyring, for the network and the disk.
 //!
-//! This module defines the values only. `core::keyring` decides which entry wins when two keyrings are
+//! This module defines the values only. `core::keys::keyring` decides which entry wins when two keyrings are
 //! merged.
 
 use crate::model::{KeyMaterial, NodeKey};

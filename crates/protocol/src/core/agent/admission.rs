@@ -1,8 +1,8 @@
 //! Answers the join requests of other nodes. This keeps no state: the tables of members and entries decide.
 
 use super::{Agent, Phase};
-use crate::core::join::ELSEWHERE_MAX;
-use crate::core::proof::ProofRefusal;
+use crate::core::lifecycle::join::ELSEWHERE_MAX;
+use crate::core::transport::proof::ProofRefusal;
 use crate::model::{Instant, NodeKey};
 use crate::wire::Frame;
 use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, Liveness, MemberUpdate};

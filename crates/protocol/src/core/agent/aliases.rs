@@ -1,7 +1,7 @@
 //! Alias checks of this host whose status follows the checks of another node, or of an instance there.
 
 use super::Agent;
-use crate::core::aliases::{AliasStatus, Worst};
+use crate::core::registry::aliases::{AliasStatus, Worst};
 use crate::model::{Alias, CheckStatus, Entry, EntryKey, Instant, MemberStatus, NodeKey};
 
 impl Agent {

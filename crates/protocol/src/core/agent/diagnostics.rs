@@ -3,7 +3,7 @@
 use super::Agent;
 use crate::core::diagnostics::{DiagnosticStep, LinkTests};
 use crate::core::event::Event;
-use crate::core::unknown_senders::{UnknownSender, UnknownSenders};
+use crate::core::transport::unknown_senders::{UnknownSender, UnknownSenders};
 use crate::model::{Generation, Instant, NodeKey};
 use crate::wire::exam::Exam;
 use crate::wire::frame::{FRAME_OVERHEAD_BYTES, Frame};

@@ -2,7 +2,7 @@
 
 use super::{Agent, Phase};
 use crate::core::event::Event;
-use crate::core::leave::{LeaveAnnouncement, LeaveOutput};
+use crate::core::lifecycle::leave::{LeaveAnnouncement, LeaveOutput};
 use crate::model::Instant;
 use crate::wire::Frame;
 use crate::wire::frame::Restarting;

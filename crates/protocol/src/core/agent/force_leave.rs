@@ -2,7 +2,7 @@
 
 use super::{Agent, Phase};
 use crate::core::event::Event;
-use crate::core::pending_leaves::PendingLeaveStep;
+use crate::core::members::pending_leaves::PendingLeaveStep;
 use crate::model::{Instant, MemberStatus, NodeKey, NodeName};
 use crate::wire::frame::{Liveness, SwimFrame, SwimMessage};
 

@@ -1,10 +1,10 @@
 //! Received datagrams: opens them and passes each frame to the part that it concerns.
 
 use super::{Agent, Phase};
-use crate::core::catalog::{MergeOutcome, MergeRefusal};
 use crate::core::config::DATAGRAM_BYTES_MIN;
 use crate::core::event::Event;
-use crate::core::gossip::rumours::Age;
+use crate::core::outbox::rumours::Age;
+use crate::core::replica::catalog::{MergeOutcome, MergeRefusal};
 use crate::core::signal::Signal;
 use crate::model::{EntryKey, Generation, Instant, NodeKey};
 use crate::wire::Dropped;
@@ -20,7 +20,7 @@ use std::time::Duration;
 
 /// The memory in which a received datagram is decrypted and sorted.
 #[derive(Default)]
-pub(super) struct Received {
+pub(crate) struct Received {
     opened: Vec<u8>,
     sorted: SortedFrames,
 }

@@ -2,11 +2,11 @@
 
 use super::Agent;
 use crate::core::event::Event;
-use crate::core::key_scout::KeyScout;
-use crate::core::keyring::Keyring;
-use crate::core::sealing::Sealing;
+use crate::core::keys::keyring::Keyring;
+use crate::core::keys::scout::KeyScout;
+use crate::core::keys::sealing::Sealing;
+use crate::core::keys::transition::Transition;
 use crate::core::signal::Signal;
-use crate::core::transition::Transition;
 use crate::model::{
     EntryKey, Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, Member, MigrationNotice, NodeKey,
     NodeRecord,

@@ -1,18 +1,18 @@
 //! What this agent believes about each member.
 
 use super::{Agent, Phase};
-use crate::core::avoidance::Avoidance;
 use crate::core::config::Config;
-use crate::core::coordinates::Coordinates;
 use crate::core::damping::Damping;
 use crate::core::event::Event;
-use crate::core::headcount::Headcount;
-use crate::core::join::ADDRESSES_MAX;
-use crate::core::port_checks::PortChecks;
-use crate::core::restarts::Restarts;
+use crate::core::lifecycle::join::ADDRESSES_MAX;
+use crate::core::members::avoidance::Avoidance;
+use crate::core::members::coordinates::Coordinates;
+use crate::core::members::headcount::Headcount;
+use crate::core::members::port_checks::PortChecks;
+use crate::core::members::restarts::Restarts;
+use crate::core::members::silence::SilenceNotices;
+use crate::core::members::swim::Peer;
 use crate::core::signal::Signal;
-use crate::core::silence::SilenceNotices;
-use crate::core::swim::Peer;
 use crate::model::{Incarnation, Instant, Member, MemberStatus, NodeKey, NodeRecord, Silence};
 use crate::wire::frame::{Epoch, Liveness};
 use std::collections::BTreeSet;

@@ -1,8 +1,8 @@
 //! This agent's part in a migration to another name or other keys: its deadline, and the envelope for each peer.
-//! [`crate::core::transition`] has the envelope itself.
+//! [`crate::core::keys::transition`] has the envelope itself.
 
 use super::Agent;
-use crate::core::transition::{FormerEnvelope, Transition};
+use crate::core::keys::transition::{FormerEnvelope, Transition};
 use crate::model::{EntryKey, Instant, KeyId, MigrationNotice};
 use crate::wire::Frame;
 use crate::wire::datagram::frames_of_plain;

@@ -2,16 +2,15 @@
 //! outputs.
 //!
 //! The agent owns the parts, and the queues of datagrams and events. It makes no protocol decisions itself:
-//! those belong to [`super::swim`], [`super::catalog`] and [`super::gossip`].
+//! those belong to [`crate::core::members::swim`], [`crate::core::replica::catalog`] and [`crate::core::replica`].
 
 mod admission;
 mod aliases;
-mod datagrams;
 mod diagnostics;
 mod displaced;
 mod ending;
 mod force_leave;
-mod inbound;
+pub(super) mod inbound;
 mod keyring_gossip;
 mod location;
 mod members;
@@ -33,33 +32,33 @@ mod timing;
 mod user_events;
 mod values;
 
-use super::catalog::Catalog;
-use super::config::Config;
-use super::coordinates::Coordinates;
-use super::detours::Detours;
-use super::digest::{DigestTree, row_digest};
-use super::event::Event;
-use super::gossip::Gossip;
-use super::gossip::answer::{AnswerBudget, RepairTables};
-use super::gossip::packing::{PackedReaders, Packing};
-use super::gossip::repair::Repair;
-use super::gossip::rumours::{Need, Rumours};
-use super::headcount::Headcount;
-use super::join::JoinState;
-use super::keyring::Keyring;
-use super::leave::LeaveAnnouncement;
-use super::outbox::Outbox;
-use super::pending_leaves::PendingLeaves;
-use super::proof::Proofs;
-use super::registrations::Registrations;
-use super::sealing::{MissingKey, Sealing};
-use super::stats::Stats;
-use super::swim::Swim;
-use super::user_events::SeenEvents;
+use crate::core::config::Config;
+use crate::core::event::Event;
+use crate::core::keys::keyring::Keyring;
+use crate::core::keys::sealing::{MissingKey, Sealing};
+use crate::core::lifecycle::join::JoinState;
+use crate::core::lifecycle::leave::LeaveAnnouncement;
+use crate::core::members::coordinates::Coordinates;
+use crate::core::members::headcount::Headcount;
+use crate::core::members::pending_leaves::PendingLeaves;
+use crate::core::members::swim::Swim;
+use crate::core::outbox::Outbox;
+use crate::core::outbox::datagrams::Datagrams;
+use crate::core::outbox::packing::{PackedReaders, Packing};
+use crate::core::outbox::rumours::{Need, Rumours};
+use crate::core::registry::registrations::Registrations;
+use crate::core::replica::Gossip;
+use crate::core::replica::answer::{AnswerBudget, RepairTables};
+use crate::core::replica::catalog::Catalog;
+use crate::core::replica::digest::{DigestTree, row_digest};
+use crate::core::replica::repair::Repair;
+use crate::core::stats::Stats;
+use crate::core::transport::detours::Detours;
+use crate::core::transport::proof::Proofs;
+use crate::core::user_events::SeenEvents;
 use crate::model::{Generation, Instant, LocalState, NodeId, NodeKey, NodeName, Port};
 use crate::wire::ClusterHash;
 use crate::wire::frame::Epoch;
-use datagrams::Datagrams;
 use diagnostics::PathDiagnostics;
 use keyring_gossip::Keys;
 use members::MemberDetails;

@@ -1,8 +1,8 @@
 //! Addresses that change: the node's own while it runs, and the translated port of a member.
 
 use super::{Agent, Phase};
-use crate::core::detours::Detours;
 use crate::core::event::Event;
+use crate::core::transport::detours::Detours;
 use crate::model::Instant;
 use crate::wire::frame::{Digest, Frame, SwimFrame, SwimMessage};
 use std::net::SocketAddr;
@@ -34,7 +34,7 @@ impl Agent {
         self.settle(now);
     }
 
-    /// Returns the address by which the sender of a datagram is known; see [`crate::core::detours`].
+    /// Returns the address by which the sender of a datagram is known; see [`crate::core::transport::detours`].
     pub(super) fn follow_detour(
         &mut self,
         source: SocketAddr,

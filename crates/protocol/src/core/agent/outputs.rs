@@ -2,12 +2,12 @@
 
 use super::{Agent, Phase};
 use crate::core::event::Event;
-use crate::core::headcount::HeadcountOutput;
-use crate::core::join::JoinStep;
-use crate::core::port_checks::{PortCheckContext, PortCheckOutput, PortChecks};
-use crate::core::proof::ProofRefusal;
+use crate::core::lifecycle::join::JoinStep;
+use crate::core::members::headcount::HeadcountOutput;
+use crate::core::members::port_checks::{PortCheckContext, PortCheckOutput, PortChecks};
+use crate::core::members::swim::SwimOutput;
 use crate::core::signal::Signal;
-use crate::core::swim::SwimOutput;
+use crate::core::transport::proof::ProofRefusal;
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::{Charge, Digest, Liveness, MemberUpdate, SilenceNotice, SwimMessage};
 use crate::wire::port_report::report_key;

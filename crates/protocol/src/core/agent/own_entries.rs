@@ -1,13 +1,13 @@
 //! This host's registrations, and their publication as this node's catalog entries.
 
 use super::Agent;
-use crate::core::aliases::Changed;
-use crate::core::catalog::Owner;
-use crate::core::check_outputs::RUMOURS_MAX;
-use crate::core::checks::DueCheck;
 use crate::core::event::Event;
-use crate::core::gossip::rumours::Age;
 use crate::core::local;
+use crate::core::outbox::rumours::Age;
+use crate::core::registry::aliases::Changed;
+use crate::core::registry::check_outputs::RUMOURS_MAX;
+use crate::core::registry::checks::DueCheck;
+use crate::core::replica::catalog::Owner;
 use crate::model::{
     CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Extensions, HolderCommand, HolderError, Instant,
     LocalCheck, LocalCommand, LocalError, LocalState, NodeRecord, ServiceRecord, Version, shorten_output,
@@ -231,7 +231,7 @@ impl Agent {
         }
     }
 
-    /// Writes all of this node's entries in key order. [`super::super::catalog`] numbers an unchanged table
+    /// Writes all of this node's entries in key order. [`crate::core::replica::catalog`] numbers an unchanged table
     /// in the same way after a restart.
     pub(super) fn publish_all(&mut self) {
         self.write_own_node(false);

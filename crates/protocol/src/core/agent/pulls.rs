@@ -1,11 +1,11 @@
 //! Repair sessions: requests to other agents, their answers, and answers to the requests of others.
 
 use super::Agent;
-use crate::core::catalog::Owner;
-use crate::core::gossip::answer::RepairTables;
-use crate::core::gossip::session::{MissingEntries, RepairProgress};
+use crate::core::members::swim::Peers;
+use crate::core::replica::answer::RepairTables;
+use crate::core::replica::catalog::Owner;
+use crate::core::replica::session::{MissingEntries, RepairProgress};
 use crate::core::signal::Signal;
-use crate::core::swim::Peers;
 use crate::model::{Generation, Instant, NodeKey, Version};
 use crate::wire::frame::{Answer, Ask, FRAME_OVERHEAD_BYTES, Held, MemberUpdate, Restarting, Row, Want};
 use crate::wire::{Frame, codec};
@@ -270,7 +270,7 @@ fn random_peer(peers: &Peers, rng: &mut SmallRng) -> Option<SocketAddr> {
 mod tests {
     use super::*;
     use crate::core::config::DATAGRAM_BYTES_MIN;
-    use crate::core::gossip::session::WANTS_PER_ASK;
+    use crate::core::replica::session::WANTS_PER_ASK;
     use crate::wire::seal::SEAL_BYTES;
     use crate::wire::{ClusterHash, DatagramBuilder};
 

@@ -1,7 +1,7 @@
 //! Read access to the catalog entries of all nodes.
 
 use super::Agent;
-use crate::core::catalog::{MergeRefusal, ServiceState};
+use crate::core::replica::catalog::{MergeRefusal, ServiceState};
 use crate::model::{Entry, EntryKey, Generation, InstanceId, NodeKey, PackedEntry, Version};
 
 impl Agent {

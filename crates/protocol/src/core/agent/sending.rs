@@ -28,7 +28,7 @@ impl Agent {
         self.datagrams.recycle(bytes);
     }
 
-    /// Sends `frames` in one datagram; see [`super::datagrams::Datagrams::send`].
+    /// Sends `frames` in one datagram; see [`crate::core::outbox::datagrams::Datagrams::send`].
     pub(super) fn send_frames(&mut self, to: SocketAddr, frames: &[Frame]) {
         self.datagrams.send(to, frames);
     }

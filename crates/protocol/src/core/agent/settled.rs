@@ -5,9 +5,9 @@
 //! members need little more memory than one.
 
 use super::Agent;
-use crate::core::catalog::{Owner, Totals};
-use crate::core::digest::DigestTree;
-use crate::core::swim::Peers;
+use crate::core::members::swim::Peers;
+use crate::core::replica::catalog::{Owner, Totals};
+use crate::core::replica::digest::DigestTree;
 use crate::model::{Instant, NodeKey};
 use imbl::OrdMap;
 use std::sync::Arc;

@@ -1,9 +1,9 @@
-//! Connects the parts that report members as silent with [`crate::core::avoidance`], which decides what callers avoid.
+//! Connects the parts that report members as silent with [`crate::core::members::avoidance`], which decides what callers avoid.
 
 use super::Agent;
-use crate::core::avoidance::{AvoidanceOutput, ReportFacts};
 use crate::core::event::Event;
-use crate::core::swim::Peer;
+use crate::core::members::avoidance::{AvoidanceOutput, ReportFacts};
+use crate::core::members::swim::Peer;
 use crate::model::{Instant, NodeKey};
 use crate::wire::Frame;
 use crate::wire::frame::{Liveness, SwimMessage};

@@ -5,10 +5,10 @@
 
 use super::{Agent, Identity, Phase};
 use crate::core::event::Event;
-use crate::core::key_scout::{KeyScout, ScoutFinding};
-use crate::core::keyring::Keyring;
+use crate::core::keys::keyring::Keyring;
+use crate::core::keys::scout::{KeyScout, ScoutFinding};
+use crate::core::keys::transition::FormerEnvelope;
 use crate::core::signal::Signal;
-use crate::core::transition::FormerEnvelope;
 use crate::model::{EntryKey, Generation, Instant, KeyId, KeyMaterial};
 use crate::wire::linked::LinkedKey;
 use crate::wire::{Frame, query, value};

@@ -2,7 +2,7 @@
 
 use super::{Agent, Event, Phase};
 use crate::core::deadline::earliest;
-use crate::core::leave::LeaveAnnouncement;
+use crate::core::lifecycle::leave::LeaveAnnouncement;
 use crate::model::Instant;
 use std::time::Duration;
 

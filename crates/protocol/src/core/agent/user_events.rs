@@ -2,7 +2,7 @@
 
 use super::Agent;
 use crate::core::event::Event;
-use crate::core::gossip::rumours::Age;
+use crate::core::outbox::rumours::Age;
 use crate::core::user_events::{EventRefusal, KNOWN_MAX};
 use crate::model::{Instant, UserEvent, UserEventContent, UserEventError};
 use std::net::SocketAddr;

@@ -1,0 +1,165 @@
+//! Looks for a member that uses the keys of the key file, while the agent runs with an unrelated saved keyring.
+//!
+//! It sends join requests sealed with those keys, which every release responds to, and which contain no key. Another
+//! waiting agent sends such requests too, but never responds to one. So anything else that arrives under these keys comes
+//! from a member that really uses them.
+
+use crate::core::Outgoing;
+use crate::model::{Instant, KeyMaterial};
+use crate::wire::datagram::{self, Frames};
+use crate::wire::seal::SealKey;
+use crate::wire::{ClusterHash, DatagramBuilder, Frame};
+use rand::rngs::StdRng;
+use rand::{RngExt as _, SeedableRng as _};
+use std::collections::VecDeque;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Limits of the pause between two rounds of requests. It doubles after each round.
+const PAUSE_MIN: Duration = Duration::from_millis(250);
+const PAUSE_MAX: Duration = Duration::from_secs(15);
+/// Senders of join requests that are remembered. The oldest one is forgotten.
+const CALLERS_MAX: usize = 16;
+
+pub(crate) struct KeyScout {
+    keys: Vec<KeyMaterial>,
+    /// Each key, under each name that the cluster may have.
+    envelopes: Vec<(ClusterHash, SealKey)>,
+    nonces: StdRng,
+    due: Instant,
+    pause: Duration,
+    /// Hosts that have sent a join request under these keys. A new member may be in nobody's address book.
+    callers: VecDeque<SocketAddr>,
+    responder: Option<SocketAddr>,
+    outgoing: VecDeque<Outgoing>,
+}
+
+/// What a datagram means to the scout.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ScoutFinding {
+    /// It is not sealed with one of these keys.
+    Unrelated,
+    /// It asks to join.
+    Request,
+    /// Its sender uses these keys.
+    Response,
+}
+
+impl KeyScout {
+    pub(crate) fn new(keys: &[KeyMaterial], names: &[&str], nonces: [u8; 32], now: Instant) -> Self {
+        let envelope = |name: &str, key| (ClusterHash::of(name), SealKey::new(key, name));
+        Self {
+            keys: keys.to_vec(),
+            envelopes: names
+                .iter()
+                .flat_map(|name| keys.iter().map(move |key| envelope(name, key)))
+                .collect(),
+            nonces: StdRng::from_seed(nonces),
+            due: now,
+            pause: PAUSE_MIN,
+            callers: VecDeque::new(),
+            responder: None,
+            outgoing: VecDeque::new(),
+        }
+    }
+
+    pub(crate) fn keys(&self) -> &[KeyMaterial] {
+        &self.keys
+    }
+
+    pub(crate) const fn due(&self) -> Instant {
+        self.due
+    }
+
+    /// A member that uses the keys, once one has responded.
+    pub(crate) const fn responder(&self) -> Option<SocketAddr> {
+        self.responder
+    }
+
+    pub(crate) const fn set_responder(&mut self, addr: SocketAddr) {
+        self.responder = Some(addr);
+    }
+
+    /// Unpredictable bytes for what succeeds this scout.
+    pub(crate) fn secret(&mut self) -> [u8; 32] {
+        self.nonces.random()
+    }
+
+    /// There are new addresses to try.
+    pub(crate) fn hurry(&mut self, now: Instant) {
+        self.due = self.due.min(now);
+    }
+
+    /// Sends `request` to these addresses and to the callers.
+    pub(crate) fn ask(
+        &mut self,
+        addrs: impl Iterator<Item = SocketAddr>,
+        request: &Frame,
+        max: usize,
+        now: Instant,
+    ) {
+        (self.due, self.pause) = (now + self.pause, (self.pause * 2).min(PAUSE_MAX));
+        for to in addrs.chain(self.callers.iter().copied()) {
+            for (cluster, key) in &self.envelopes {
+                let mut datagram = DatagramBuilder::new(*cluster, max);
+                datagram.push(request);
+                let mut bytes = datagram.finish();
+                key.seal(self.nonces.random(), &mut bytes);
+                self.outgoing.push_back(Outgoing { to, bytes });
+            }
+        }
+    }
+
+    pub(crate) fn poll_datagram(&mut self) -> Option<Outgoing> {
+        self.outgoing.pop_front()
+    }
+
+    pub(crate) fn inspect(&mut self, from: SocketAddr, bytes: &[u8], now: Instant) -> ScoutFinding {
+        let mut body = Vec::new();
+        let is_authentic = self.envelopes.iter().any(|(cluster, key)| {
+            datagram::read(bytes, *cluster, bytes.len()).is_ok_and(|(header, _)| header.key == Some(key.id()))
+                && key.open(bytes, &mut body).is_ok()
+        });
+        if !is_authentic {
+            return ScoutFinding::Unrelated;
+        }
+        if !matches!(Frames::new(&body).next(), Some(Ok(Frame::Join(_)))) {
+            return ScoutFinding::Response;
+        }
+        if !self.callers.contains(&from) {
+            self.callers.truncate(CALLERS_MAX - 1);
+            self.callers.push_front(from);
+            self.due = self.due.min(now + PAUSE_MIN * 4);
+        }
+        ScoutFinding::Request
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{Generation, NodeId, NodeName};
+    use crate::wire::frame::{Epoch, JoinRequest};
+
+    #[test]
+    fn scout_asks_only_its_latest_callers() {
+        let addr = |port| SocketAddr::from(([10, 0, 0, 1], port));
+        let request = Frame::Join(JoinRequest {
+            name: NodeName::new("n").expect("valid"),
+            id: NodeId([0; 16]),
+            epoch: Epoch::first_of(Generation(1)),
+            incarnation: Default::default(),
+            addr: addr(1),
+            name_checked: false,
+        });
+        let (keys, now) = ([KeyMaterial::from_bytes([1; 32])], Instant::START);
+        let mut scout = KeyScout::new(&keys, &["shoal"], [0; 32], now);
+        scout.ask([addr(1)].into_iter(), &request, 1_000, now);
+        let sent = scout.poll_datagram().expect("it asks").bytes;
+        // The request of another scout is no response.
+        (1..=100).for_each(|port| assert_eq!(scout.inspect(addr(port), &sent, now), ScoutFinding::Request));
+        scout.ask(std::iter::empty(), &request, 1_000, now);
+        let asked: Vec<u16> = std::iter::from_fn(|| scout.poll_datagram()).map(|it| it.to.port()).collect();
+        assert_eq!(asked, (85..=100).rev().collect::<Vec<_>>());
+    }
+}

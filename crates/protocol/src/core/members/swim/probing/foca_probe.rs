@@ -1,0 +1,166 @@
+//! The probe that foca runs: repeats its ping, measures its round-trip time, and accuses in its name.
+//!
+//! Foca sends the first ping and the requests to helpers. It judges a probe only when it starts the next one.
+//! Until then late nacks still count, but answers do not: foca's timer has ended the probe.
+
+use super::{ProbeAck, SwimProbe};
+use crate::core::members::swim::identity::FocaId;
+use crate::core::members::swim::{Swim, SwimOutput};
+use crate::model::{Incarnation, Instant, NodeKey};
+use crate::wire::frame::{SwimFrame, SwimMessage};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+#[derive(Debug, Clone)]
+pub(super) struct FocaProbe {
+    pub(super) probe: SwimProbe,
+    ping: SwimFrame,
+    addr: SocketAddr,
+    /// Time between two pings.
+    step: Duration,
+    next_ping: Option<Instant>,
+    ends: Instant,
+    /// The member first asked for proof that this node receives datagrams at its address.
+    challenged: bool,
+    pub(super) ended: bool,
+}
+
+impl FocaProbe {
+    /// When to repeat the ping.
+    pub(super) fn next_ping(&self) -> Option<Instant> {
+        self.next_ping.filter(|_| !self.probe.answered && !self.ended)
+    }
+
+    pub(super) fn postpone(&mut self, by: Duration, now: Instant) {
+        let by = by.min(now.since(self.probe.began));
+        self.ends += by;
+        if let Some(at) = &mut self.next_ping {
+            *at += by;
+        }
+    }
+}
+
+impl Swim {
+    /// Follows a frame that foca sends: a ping, which begins a probe, or a request to a helper.
+    pub(in crate::core::members::swim) fn follow_foca(
+        &mut self,
+        frame: &SwimFrame,
+        addr: SocketAddr,
+        now: Instant,
+    ) {
+        match frame.message {
+            SwimMessage::Ping(number) => self.follow_ping(frame, number, addr, now),
+            SwimMessage::PingRequest(..) if self.config.sends_nacks() => {
+                if let Some(FocaProbe { probe, .. }) = &mut self.probing.foca {
+                    probe.silent_helpers.insert(frame.to);
+                    self.output.push_back(SwimOutput::Overdue(probe.target));
+                }
+            }
+            _ => {}
+        }
+    }
+
+    fn follow_ping(&mut self, ping: &SwimFrame, number: u8, addr: SocketAddr, now: Instant) {
+        self.counters.probes_sent += 1;
+        let adapts = self.config.is_shoal();
+        if adapts {
+            let wait = self.config.direct_wait(self.peers.rtt(ping.to));
+            self.runtime.timers.hasten_indirect(now + self.runtime.health.stretch(wait));
+        }
+        let incarnation = self.peers.get(ping.to).map_or(0, |p| p.incarnation);
+        let step = self.ping_step(ping.to);
+        self.probing.foca = Some(FocaProbe {
+            probe: SwimProbe { pings: 1, ..SwimProbe::new(ping.to, ping.to_epoch, incarnation, number, now) },
+            ping: *ping,
+            addr,
+            step,
+            next_ping: adapts.then_some(now + step),
+            ends: now + self.config.probe_interval,
+            challenged: false,
+            ended: false,
+        });
+    }
+
+    /// Time between two pings: half the probe timeout, less with packet loss, but always enough for an
+    /// answer.
+    fn ping_step(&self, key: NodeKey) -> Duration {
+        let usual = self.config.probe_timeout / 2;
+        let answer = self.peers.rtt(key).map_or(usual, |rtt| (rtt * 4).max(usual / 5));
+        (usual / self.probing.loss.of_pings(1).max(1)).max(answer.min(usual))
+    }
+
+    pub(super) fn answer_foca_probe(&mut self, answer: &ProbeAck, now: Instant) {
+        let Some(FocaProbe { probe, ended: false, .. }) = &mut self.probing.foca else { return };
+        if !probe.accept(answer) {
+            return;
+        }
+        let rtt = probe.rtt(answer, now);
+        self.note_success(rtt.is_some());
+        // The answer may be for another probe of this member with the same number.
+        if let Some(rtt) = rtt.filter(|_| !self.probing.shoal.awaits(answer)) {
+            self.take_sample(answer.by, rtt);
+        }
+    }
+
+    pub(super) fn repeat_foca_ping(&mut self, now: Instant) {
+        let Some(foca) = &mut self.probing.foca else { return };
+        if foca.next_ping().is_none_or(|at| at > now) {
+            return;
+        }
+        // A ping whose answer could not arrive within the interval is useless.
+        let next = now + foca.step;
+        foca.next_ping = (next + foca.step / 2 < foca.ends).then_some(next);
+        foca.probe.pings += 1;
+        foca.ping.from_incarnation = self.incarnation;
+        self.output.push_back(SwimOutput::SendAgain(foca.addr, foca.ping));
+    }
+
+    /// Handles a refusal: the node at `addr` ignored the ping, because it first asked for proof that this
+    /// node receives datagrams. The missing answer is no packet loss. The ping is sent again, and its time
+    /// counts from now.
+    pub(crate) fn handle_refusal(&mut self, addr: SocketAddr, now: Instant) {
+        let Some(foca) = &mut self.probing.foca else { return };
+        let waits = !foca.ended && !foca.probe.answered && foca.probe.pings == 1;
+        if waits && foca.addr == addr && !foca.challenged {
+            foca.challenged = true;
+            foca.probe.began = now;
+            self.output.push_back(SwimOutput::Send(addr, foca.ping));
+        }
+    }
+
+    /// Ends the probe, because foca starts its next one.
+    pub(in crate::core::members::swim) fn end_foca_probe(&mut self, now: Instant) {
+        // Without nacks and local health, nothing more is done with it.
+        let ended = self.probing.foca.take().filter(|_| self.config.sends_nacks());
+        self.runtime.nacks_missing = ended.as_ref().map_or(0, |foca| foca.probe.missing_nacks(&self.peers));
+        if let Some(foca) = ended.as_ref().filter(|foca| !foca.ended) {
+            self.call_roll_after(&foca.probe, now);
+        }
+        self.probing.foca = ended.map(|foca| FocaProbe { ended: true, ..foca });
+    }
+
+    /// Accuses the target of a probe that foca found unanswered. If the member was suspect already, this
+    /// confirms the suspicion.
+    pub(in crate::core::members::swim) fn confirm_foca_probe(&mut self, target: FocaId, now: Instant) {
+        if let Some(FocaProbe { probe, .. }) = &self.probing.foca
+            && (probe.target, probe.epoch) == (target.key, target.epoch)
+        {
+            self.accuse_after_foca_probe(target, probe.incarnation, now);
+        }
+    }
+
+    /// Accuses a member that did not answer foca's probe.
+    pub(in crate::core::members::swim) fn accuse_after_foca_probe(
+        &mut self,
+        target: FocaId,
+        incarnation: Incarnation,
+        now: Instant,
+    ) {
+        let since = self.probing.foca.as_ref().map(|foca| foca.probe.began);
+        if self.config.is_shoal() && since.is_some_and(|began| self.heard_nothing_since(began)) {
+            return;
+        }
+        let cost = std::mem::take(&mut self.runtime.last_cost);
+        self.accuse(target.key, target.epoch, incarnation, false, cost, now);
+    }
+}

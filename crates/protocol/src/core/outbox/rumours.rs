@@ -1,0 +1,679 @@
+//! Spreads rumours: in eager rounds to a few members, and in the spare room of other datagrams.
+//!
+//! A rumour goes to a few members at once. It is sent again at growing intervals until its budget of
+//! transmissions is used up (Karp et al. 2000; the budget is SWIM's lambda log n).
+//!
+//! One target of each round is the sender's successor on the ring of keys, and the others are random. Random
+//! targets reach most members in a few hops, but each round leaves out some by chance. The ring leaves out
+//! only those whose predecessor lacks the rumour or whose datagram was lost.
+//!
+//! Membership and catalog have separate queues and separate shares of a datagram, so that a storm in one does
+//! not starve the other. Accusations have their own queue and get at most half of membership's share. User
+//! events get what is left.
+
+use crate::core::Outgoing;
+use crate::core::bucket::{Bucket, Rate};
+use crate::core::config::Config;
+use crate::core::deadline::earliest;
+use crate::core::members::swim::Peers;
+use crate::core::outbox::packing::Packing;
+use crate::core::outbox::queue::RumourQueue;
+use crate::model::{EntryKey, Instant, NodeKey, UserEvent, UserEventId};
+use crate::wire::frame::{
+    AGE_UNKNOWN, Accusation, Body, Charge, FRAME_OVERHEAD_BYTES, Head, MemberUpdate, Record, Restarting,
+    SilenceNotice,
+};
+use crate::wire::packed::share_heads;
+use crate::wire::{ClusterHash, DatagramBuilder, Frame, codec};
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Minimum time between two eager flushes. Updates that arrive together are thus sent together.
+const FLUSH_GAP: Duration = Duration::from_millis(2);
+/// One of this many targets of a round is a successor on the ring. With fewer targets all are random, because
+/// a rumour that travels along the ring alone takes one hop for each member.
+const TARGETS_PER_SUCCESSOR: usize = 3;
+/// Maximum number of rumours of one queue in one flush. The others follow in the next.
+const DUE_MAX: usize = 512;
+/// Rate limit for eager datagrams that carry membership rumours only. The burst covers the time from the first
+/// accusation to the verdict when a few members fail together. In a storm of suspicions, rumours are then
+/// packed together or use the spare room of probes. They do not flood the network, which may have caused the
+/// storm.
+const MEMBER_DATAGRAMS: Rate = Rate { at_once: 150.0, per_s: 8.0 };
+/// Accusations are sent this many times less often than other rumours. A suspect has several accusers, so a
+/// member that misses one accusation receives the others, and the verdict.
+const ACCUSATION_BUDGET_SHARE: u32 = 2;
+/// Room for the length of a list and the header of its frame, in bytes.
+const LIST_BYTES: usize = 8;
+/// Records that are older than this are sent without an age.
+const AGE_MAX: Duration = Duration::from_secs(3_600);
+/// Room for an age, in bytes.
+const AGE_BYTES: usize = 5;
+/// There is a storm if more rumours wait than can be sent in this time. Then the first copy of every record
+/// is sent before the second copy of any.
+const STORM_AFTER: Duration = Duration::from_millis(250);
+/// In a storm, each round goes to one member, and each agent sends a record this often at most. The byte
+/// limit is reached then, so a second copy for one member replaces the first copy for another. Repair
+/// delivers the rest: it has a byte limit of its own and asks only for what is missing.
+const STORM_SENDS: u32 = 2;
+/// Records are packed if at least this many are due. Fewer fit into about one plain datagram.
+const PACKED_MIN: usize = 16;
+/// Maximum size of a record in a rumour, in bytes. Of a larger one only the head is spread, and members that
+/// lack the record pull it.
+const RECORD_BYTES_EAGER_MAX: usize = 1_000;
+/// Maximum number of user events that wait to be spread. Delivery is best effort: events that are dropped
+/// here are lost.
+const USER_EVENTS_MAX: usize = 256;
+
+/// Indexes of the queues, in the order in which a datagram takes rumours from them.
+const ACCUSATIONS: usize = 0;
+const MEMBERS: usize = 1;
+const CATALOG: usize = 2;
+/// User events come last. Anti-entropy does not repair them, and they must not delay membership and catalog.
+const USER_EVENTS: usize = 3;
+const QUEUES: usize = 4;
+
+/// What a rumour is about.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+enum RumourTopic {
+    /// The suspicion of a member by an accuser.
+    Accusation(NodeKey, NodeKey),
+    Member(NodeKey),
+    Silence(NodeKey),
+    /// The state of an owner's table.
+    Head(NodeKey),
+    /// One entry of an owner.
+    Entry(NodeKey, EntryKey),
+    /// The announcement of a restart.
+    Restart(NodeKey),
+    UserEvent(UserEventId),
+}
+
+#[derive(Debug, Clone)]
+enum Payload {
+    Accusation(Accusation),
+    Member(MemberUpdate),
+    Silence(SilenceNotice),
+    Head(Head),
+    Record(Box<Record>, Age),
+    Restart(Restarting),
+    UserEvent(Arc<UserEvent>, Age),
+}
+
+/// The age of a record, and the time at which it had that age. Each agent on the way adds the time for which
+/// it kept the record, and its part of the round-trip time. So clocks of different hosts are never compared.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Age {
+    was: Option<Duration>,
+    at: Instant,
+}
+
+impl Age {
+    /// The age of a record that is `was` old at `now`; `None` if that is unknown.
+    pub(crate) const fn new(was: Option<Duration>, now: Instant) -> Self {
+        Self { was, at: now }
+    }
+
+    /// The age of a record that was written at `now`.
+    pub(crate) const fn none(now: Instant) -> Self {
+        Self { was: Some(Duration::ZERO), at: now }
+    }
+
+    fn to_wire(self, now: Instant) -> u32 {
+        let age = self.was.map(|was| was + now.since(self.at)).filter(|age| *age <= AGE_MAX);
+        age.map_or(AGE_UNKNOWN, |age| u32::try_from(age.as_micros()).unwrap_or(AGE_UNKNOWN))
+    }
+
+    /// Decodes an age from the wire format; `None` if it is unknown.
+    pub(crate) fn from_wire(age: u32) -> Option<Duration> {
+        Some(Duration::from_micros(u64::from(age))).filter(|age| *age <= AGE_MAX)
+    }
+}
+
+/// What determines how often rumours are sent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Need {
+    /// Number of other members that are live.
+    pub(crate) live: usize,
+    /// Factor that compensates for packet loss; 1 on a normal network.
+    pub(crate) factor: f64,
+}
+
+pub(crate) struct Rumours {
+    queues: [RumourQueue<RumourTopic, Payload>; QUEUES],
+    own: NodeKey,
+    config: Config,
+    cluster: ClusterHash,
+    rng: SmallRng,
+    /// Bytes that eager rounds may send: `gossip_bytes_per_s_max`.
+    byte_rate: Rate,
+    bytes: Bucket,
+    flush_at: Instant,
+    member_datagrams: Bucket,
+    /// The time of one gossip tick, if gossip runs in fixed ticks.
+    phase: Instant,
+    /// No rumours about this node are spread.
+    muted: Option<NodeKey>,
+    packing: Packing,
+}
+
+impl Rumours {
+    pub(crate) fn new(own: NodeKey, config: Config, cluster: ClusterHash, seed: u64, now: Instant) -> Self {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let phase = config.gossip_tick().map_or(Duration::ZERO, |tick| tick.mul_f64(rng.random::<f64>()));
+        let byte_rate = Rate::steady(config.gossip_bytes_per_s_max as f64);
+        let (most, members) = (config.max_rumours, config.max_rumours.min(config.max_members));
+        let limits = [members, members, most, most.min(USER_EVENTS_MAX)];
+        Self {
+            queues: limits.map(RumourQueue::new),
+            own,
+            byte_rate,
+            bytes: Bucket::new(byte_rate, now),
+            config,
+            cluster,
+            rng,
+            flush_at: now,
+            member_datagrams: Bucket::new(MEMBER_DATAGRAMS, now),
+            phase: now + phase,
+            muted: None,
+            packing: Packing::default(),
+        }
+    }
+
+    // ---- getters
+
+    pub(crate) fn waiting(&self) -> usize {
+        self.queues.iter().map(RumourQueue::len).sum()
+    }
+
+    pub(crate) fn queued(&self) -> u64 {
+        self.queues.iter().map(|queue| queue.queued).sum()
+    }
+
+    pub(crate) fn sent(&self) -> u64 {
+        self.queues.iter().map(|queue| queue.sent).sum()
+    }
+
+    pub(crate) fn shed(&self) -> u64 {
+        self.queues.iter().map(|queue| queue.shed).sum()
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        let [accusations, members, catalog, user_events] = self.queues.each_ref().map(RumourQueue::next_due);
+        let members = earliest(&[accusations, members]);
+        let members = members.map(|due| due.max(self.members_may_at().unwrap_or(due)));
+        let due = earliest(&[members, catalog, user_events])?;
+        let at = due.max(self.flush_at);
+        Some(self.config.gossip_tick().map_or(at, |tick| self.tick_after(at, tick)))
+    }
+
+    /// When the next eager round with membership rumours only may start. Rounds in fixed ticks have no limit.
+    fn members_may_at(&self) -> Option<Instant> {
+        let targets = self.config.gossip_fanout as f64;
+        let limited = self.config.gossip_tick().is_none();
+        limited.then(|| self.member_datagrams.ready_at(targets, MEMBER_DATAGRAMS))
+    }
+
+    /// The first tick at `at` or later.
+    fn tick_after(&self, at: Instant, tick: Duration) -> Instant {
+        let ticks = at.since(self.phase).as_nanos().div_ceil(tick.as_nanos());
+        self.phase + tick * u32::try_from(ticks).unwrap_or(u32::MAX)
+    }
+
+    // ---- new rumours
+
+    /// Stops rumours about this node. `None` allows rumours about all nodes again.
+    pub(crate) const fn mute(&mut self, node: Option<NodeKey>) {
+        self.muted = node;
+    }
+
+    pub(crate) fn member(&mut self, u: MemberUpdate, from: Option<NodeKey>, now: Instant) {
+        if self.muted == Some(u.key) {
+            return;
+        }
+        let bytes = codec::encode(&u).len();
+        self.queues[MEMBERS].push(RumourTopic::Member(u.key), Payload::Member(u), bytes, from, now);
+    }
+
+    pub(crate) fn accusation(&mut self, a: Accusation, from: Option<NodeKey>, now: Instant) {
+        let bytes = codec::encode(&Charge::group(&[a])).len();
+        let topic = RumourTopic::Accusation(a.subject, a.accuser);
+        self.queues[ACCUSATIONS].push(topic, Payload::Accusation(a), bytes, from, now);
+    }
+
+    pub(crate) fn silence(&mut self, notice: SilenceNotice, from: Option<NodeKey>, now: Instant) {
+        let bytes = codec::encode(&notice).len() + FRAME_OVERHEAD_BYTES;
+        self.queues[ACCUSATIONS].push(
+            RumourTopic::Silence(notice.key),
+            Payload::Silence(notice),
+            bytes,
+            from,
+            now,
+        );
+    }
+
+    pub(crate) fn end_silence(&mut self, key: NodeKey) {
+        self.queues[ACCUSATIONS].remove(&RumourTopic::Silence(key));
+    }
+
+    /// Drops the accusations of `subject`, because the suspicion is over.
+    pub(crate) fn absolve(&mut self, subject: NodeKey, accusers: &[NodeKey]) {
+        for accuser in accusers {
+            self.queues[ACCUSATIONS].remove(&RumourTopic::Accusation(subject, *accuser));
+        }
+    }
+
+    pub(crate) fn head(&mut self, head: Head, from: Option<NodeKey>, now: Instant) {
+        if self.muted == Some(head.owner) {
+            return;
+        }
+        let bytes = codec::encode(&head).len();
+        self.queues[CATALOG].push(RumourTopic::Head(head.owner), Payload::Head(head), bytes, from, now);
+    }
+
+    pub(crate) fn record(
+        &mut self,
+        record: Record,
+        key: EntryKey,
+        age: Age,
+        from: Option<NodeKey>,
+        now: Instant,
+    ) {
+        if self.muted == Some(record.head.owner) {
+            return;
+        }
+        let large = match &record.item.body {
+            Body::Bytes(b) => b.len() > RECORD_BYTES_EAGER_MAX,
+            Body::Large(_) => true,
+            Body::Deleted => false,
+        };
+        let bytes = if large { 0 } else { codec::encode(&record).len() + AGE_BYTES };
+        if large || bytes > RECORD_BYTES_EAGER_MAX + 100 {
+            self.head(record.head, from, now);
+            return;
+        }
+        let topic = RumourTopic::Entry(record.head.owner, key);
+        self.queues[CATALOG].push(topic, Payload::Record(Box::new(record), age), bytes, from, now);
+    }
+
+    pub(crate) fn restart(&mut self, notice: Restarting, from: Option<NodeKey>, now: Instant) {
+        let bytes = codec::encode(&notice).len() + FRAME_OVERHEAD_BYTES;
+        self.queues[CATALOG].push(
+            RumourTopic::Restart(notice.key),
+            Payload::Restart(notice),
+            bytes,
+            from,
+            now,
+        );
+    }
+
+    pub(crate) fn user_event(
+        &mut self,
+        event: Arc<UserEvent>,
+        age: Age,
+        from: Option<NodeKey>,
+        now: Instant,
+    ) {
+        let bytes = codec::encode(&*event).len() + AGE_BYTES + FRAME_OVERHEAD_BYTES;
+        let topic = RumourTopic::UserEvent(event.id);
+        self.queues[USER_EVENTS].push(topic, Payload::UserEvent(event, age), bytes, from, now);
+    }
+
+    pub(crate) fn forget_all(&mut self) {
+        self.queues.iter_mut().for_each(RumourQueue::clear);
+    }
+
+    // ---- sending
+
+    /// Fills the spare room of a datagram to `to` with rumours.
+    pub(crate) fn fill(&mut self, datagram: &mut DatagramBuilder, to: NodeKey, need: Need, now: Instant) {
+        let mut budgets = self.budgets(need);
+        // In a storm, an event that travels beside a probe is sent no more often than a record.
+        budgets[USER_EVENTS] = budgets[CATALOG];
+        let (all, share) = (datagram.room(), datagram.room() / 2);
+        for (queue, budget) in budgets.into_iter().enumerate() {
+            let topics = self.queues[queue].fitting(room_of(queue, datagram, all, share), to);
+            self.push(datagram, queue, &topics, now);
+            for topic in &topics {
+                self.queues[queue].sent(topic, 1, budget);
+            }
+        }
+    }
+
+    /// Adds rumours of one queue to a datagram.
+    fn push(&self, datagram: &mut DatagramBuilder, queue: usize, topics: &[RumourTopic], now: Instant) {
+        let fit = self.frames(queue, topics, now).iter().all(|frame| datagram.push(frame));
+        debug_assert!(fit, "rumours are chosen by their encoded size");
+    }
+
+    /// The frames with these rumours of one queue.
+    fn frames(&self, queue: usize, topics: &[RumourTopic], now: Instant) -> Vec<Frame> {
+        let (mut accusations, mut members, mut heads) = (Vec::new(), Vec::new(), Vec::new());
+        let (mut records, mut ages, mut frames) = (Vec::new(), Vec::new(), Vec::new());
+        for payload in topics.iter().filter_map(|topic| self.queues[queue].value(topic)) {
+            match payload {
+                Payload::Accusation(accusation) => accusations.push(*accusation),
+                Payload::Member(update) => members.push(*update),
+                Payload::Head(head) => heads.push(*head),
+                Payload::Record(record, age) => {
+                    records.push(Record::clone(record));
+                    ages.push(age.to_wire(now));
+                }
+                Payload::Silence(notice) => frames.push(Frame::Silent(*notice)),
+                Payload::Restart(notice) => frames.push(Frame::Restarting(*notice)),
+                // Each event has a frame of its own, so that a later version can add fields.
+                Payload::UserEvent(event, age) => {
+                    frames.push(Frame::UserEvent(UserEvent::clone(event), age.to_wire(now)));
+                }
+            }
+        }
+        if !accusations.is_empty() {
+            frames.push(Frame::Accusations(Charge::group(&accusations)));
+        }
+        if !members.is_empty() {
+            frames.push(Frame::Members(members));
+        }
+        if !heads.is_empty() {
+            frames.push(Frame::Heads(heads));
+        }
+        if !records.is_empty() {
+            frames.extend([Frame::Records(records), Frame::Ages(ages)]);
+        }
+        frames
+    }
+
+    /// A datagram of at most `max` bytes with packed catalog rumours, which it removes from `due`.
+    fn packed(
+        &mut self,
+        due: &mut &[RumourTopic],
+        max: usize,
+        now: Instant,
+    ) -> Option<(Vec<u8>, Vec<RumourTopic>)> {
+        let mut datagram = DatagramBuilder::new(self.cluster, max);
+        let mut packing = self.packing;
+        let filled = packing.fill(datagram.room(), |plain| {
+            let mut rest = *due;
+            let topics = take(&self.queues[CATALOG], &mut rest, plain.saturating_sub(4 * LIST_BYTES));
+            let mut frames = self.frames(CATALOG, &topics, now);
+            for frame in &mut frames {
+                if let Frame::Records(records) = frame {
+                    share_heads(records);
+                }
+            }
+            (!topics.is_empty()).then_some((frames, (topics, rest)))
+        });
+        self.packing = packing;
+        let (frame, (topics, rest)) = filled?;
+        *due = rest;
+        datagram.push(&frame);
+        Some((datagram.finish(), topics))
+    }
+
+    /// Returns the datagrams of the eager rounds that are due.
+    ///
+    /// `max_to` returns the largest size of a datagram that arrives at an address, in bytes before sealing.
+    /// `reads_packed` says whether a member reads packed frames.
+    pub(crate) fn flush(
+        &mut self,
+        peers: &Peers,
+        need: Need,
+        now: Instant,
+        max_to: &impl Fn(SocketAddr) -> usize,
+        reads_packed: &impl Fn(NodeKey) -> bool,
+    ) -> Vec<Outgoing> {
+        let mut out = Vec::new();
+        if self.next_deadline().is_none_or(|at| at > now) {
+            return out;
+        }
+        if peers.live().is_empty() {
+            // A node that joins later pulls everything.
+            self.forget_all();
+            return out;
+        }
+        if self.bytes.refill(self.byte_rate, now) <= 0.0 {
+            self.flush_at = self.bytes.ready_at(0.0, self.byte_rate) + FLUSH_GAP;
+            return out;
+        }
+        self.flush_at = now + FLUSH_GAP;
+        let targets = self.targets(peers, need);
+        // All targets get the same datagram, so it must be small enough for each of them.
+        let max =
+            targets.iter().map(|(_, addr)| max_to(*addr)).min().unwrap_or(self.config.plain_bytes_max());
+        let (storm, budgets) = (self.is_storm(), self.budgets(need));
+        let due: [Vec<RumourTopic>; QUEUES] = std::array::from_fn(|at| {
+            let queue = &self.queues[at];
+            if storm && at == CATALOG { queue.due_least_sent(now, DUE_MAX) } else { queue.due(now, DUE_MAX) }
+        });
+        let mut due = due.each_ref().map(Vec::as_slice);
+        // All targets get the same datagram. A few rumours fit into a plain one.
+        let alone = if storm { &targets[..1] } else { targets.as_slice() };
+        let packs = self.config.is_shoal()
+            && due[CATALOG].len() >= PACKED_MIN
+            && alone.iter().all(|(key, _)| reads_packed(*key));
+        while self.bytes.refill(self.byte_rate, now) > 0.0 && due.iter().any(|topics| !topics.is_empty()) {
+            let only_catalog = due.iter().enumerate().all(|(at, due)| at == CATALOG || due.is_empty());
+            if packs
+                && only_catalog
+                && let Some((bytes, topics)) = self.packed(&mut due[CATALOG], max, now)
+            {
+                for (_, addr) in alone {
+                    self.bytes.spend(bytes.len() as f64);
+                    out.push(Outgoing { to: *addr, bytes: bytes.clone() });
+                }
+                let times = u32::try_from(alone.len()).unwrap_or(u32::MAX);
+                self.note_sent(CATALOG, &topics, (times, budgets[CATALOG]), now);
+                continue;
+            }
+            let mut sample = DatagramBuilder::new(self.cluster, max);
+            // Membership goes first, but if catalog rumours wait as well, each gets half.
+            let all = sample.room();
+            let share = if due[CATALOG].is_empty() { all } else { all / 2 };
+            let mut taken: [Vec<RumourTopic>; QUEUES] = Default::default();
+            for (queue, topics) in taken.iter_mut().enumerate() {
+                *topics = take(&self.queues[queue], &mut due[queue], room_of(queue, &sample, all, share));
+                self.push(&mut sample, queue, topics, now);
+            }
+            if sample.is_empty() {
+                break;
+            }
+            let bytes = sample.finish();
+            if taken[CATALOG].is_empty() && taken[USER_EVENTS].is_empty() {
+                self.member_datagrams.refill(MEMBER_DATAGRAMS, now);
+                self.member_datagrams.spend(targets.len() as f64);
+            }
+            // Membership rumours go to all targets even in a storm.
+            let no_members = taken[ACCUSATIONS].is_empty() && taken[MEMBERS].is_empty();
+            let targets = if no_members { alone } else { targets.as_slice() };
+            for (_, addr) in targets {
+                self.bytes.spend(bytes.len() as f64);
+                out.push(Outgoing { to: *addr, bytes: bytes.clone() });
+            }
+            let times = u32::try_from(targets.len()).unwrap_or(u32::MAX);
+            for (queue, topics) in taken.iter().enumerate() {
+                self.note_sent(queue, topics, (times, budgets[queue]), now);
+            }
+        }
+        out
+    }
+
+    /// Records that rumours of a queue were sent in an eager round: how often, of how many times in all.
+    fn note_sent(&mut self, queue: usize, topics: &[RumourTopic], (times, budget): (u32, u32), now: Instant) {
+        let tick = self.config.gossip_tick();
+        for topic in topics {
+            self.queues[queue].next_round(topic, now, tick);
+            self.queues[queue].sent(topic, times, budget);
+        }
+    }
+
+    /// Whether more catalog rumours wait than can be sent within [`STORM_AFTER`].
+    fn is_storm(&self) -> bool {
+        let soon = self.config.gossip_bytes_per_s_max as f64 * STORM_AFTER.as_secs_f64();
+        self.config.is_shoal() && self.queues[CATALOG].bytes() as f64 > soon
+    }
+
+    /// How often each agent sends a rumour of each queue.
+    fn budgets(&self, need: Need) -> [u32; QUEUES] {
+        let budget = (f64::from(self.config.transmissions(need.live + 1)) * need.factor).ceil() as u32;
+        let brief = self.config.is_shoal();
+        let accusations = if brief { budget / ACCUSATION_BUDGET_SHARE } else { budget };
+        let catalog = if self.is_storm() { budget.min(STORM_SENDS) } else { budget };
+        [accusations, budget, catalog, budget]
+    }
+
+    /// The targets of a round: random members first, then successors on the ring.
+    fn targets(&mut self, peers: &Peers, need: Need) -> Vec<(NodeKey, SocketAddr)> {
+        let live = peers.live();
+        let wanted = (self.config.gossip_fanout as f64 * need.factor).ceil() as usize;
+        let wanted = wanted.min(live.len());
+        let on_ring = if self.config.is_shoal() { wanted / TARGETS_PER_SUCCESSOR } else { 0 };
+        let successors: Vec<NodeKey> = peers.successors(self.own).take(on_ring).collect();
+        // As many as wanted, since successors may be among them.
+        let drawn = rand::seq::index::sample(&mut self.rng, live.len(), wanted).into_iter();
+        let random = drawn.filter_map(|at| live.get(at).copied()).filter(|key| !successors.contains(key));
+        random
+            .take(wanted - successors.len())
+            .chain(successors.iter().copied())
+            .filter_map(|key| peers.get(key).map(|peer| (key, peer.addr)))
+            .collect()
+    }
+}
+
+/// Room for rumours of one queue in `datagram`, in bytes. Of its room for `all` rumours, membership gets at most
+/// `share`, and accusations half of that.
+fn room_of(queue: usize, datagram: &DatagramBuilder, all: usize, share: usize) -> usize {
+    let room = datagram.room();
+    match queue {
+        ACCUSATIONS => (share / 2).saturating_sub(LIST_BYTES),
+        MEMBERS => (share + room).saturating_sub(all + LIST_BYTES),
+        CATALOG => room.saturating_sub(4 * LIST_BYTES),
+        _ => room,
+    }
+}
+
+/// Removes the first of `due` that fit into `room` bytes together, and returns them.
+fn take(
+    queue: &RumourQueue<RumourTopic, Payload>,
+    due: &mut &[RumourTopic],
+    mut room: usize,
+) -> Vec<RumourTopic> {
+    let mut taken = Vec::new();
+    while let Some((topic, rest)) = due.split_first() {
+        let bytes = queue.bytes_of(topic).unwrap_or(0);
+        if bytes > room {
+            break;
+        }
+        room -= bytes;
+        taken.push(topic.clone());
+        *due = rest;
+    }
+    taken
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::config::Settings;
+    use crate::model::Generation;
+    use crate::wire::datagram::open;
+    use crate::wire::frame::{Epoch, Liveness};
+
+    const TO: NodeKey = NodeKey(7);
+    const OWN: NodeKey = NodeKey(100);
+
+    fn spread(settings: Settings) -> Rumours {
+        let config = Config::new(settings).expect("valid");
+        Rumours::new(OWN, config, ClusterHash::of("test"), 1, Instant::START)
+    }
+
+    fn accusation(subject: u64, accuser: u64) -> Accusation {
+        let (subject, accuser) = (NodeKey(subject), NodeKey(accuser));
+        Accusation { subject, epoch: Epoch::first_of(Generation(1)), incarnation: 0, accuser, refused: false }
+    }
+
+    fn filled(s: &mut Rumours) -> Vec<Frame> {
+        let mut datagram = DatagramBuilder::new(ClusterHash::of("test"), 1_400);
+        s.fill(&mut datagram, TO, Need { live: 10, factor: 1.0 }, Instant::START);
+        let bytes = datagram.finish();
+        let frames = open(&bytes, ClusterHash::of("test"), 1_400).expect("opens");
+        frames.map(|f| f.expect("decodes")).collect()
+    }
+
+    fn members(keys: std::ops::RangeInclusive<u64>, state: impl Fn(u64) -> Liveness) -> Peers {
+        let mut peers = Peers::default();
+        for key in keys.filter(|key| NodeKey(*key) != OWN) {
+            let addr = SocketAddr::from(([10, 0, 0, 1], u16::try_from(key).expect("small")));
+            let (epoch, state) = (Epoch::first_of(Generation(1)), state(key));
+            peers
+                .put(&MemberUpdate { key: NodeKey(key), epoch, incarnation: 0, state, addr }, Instant::START);
+        }
+        peers
+    }
+
+    fn targets(s: &mut Rumours, peers: &Peers, factor: f64) -> Vec<u64> {
+        let need = Need { live: peers.live().len(), factor };
+        s.targets(peers, need).into_iter().map(|(key, _)| key.0).collect()
+    }
+
+    #[test]
+    fn one_of_three_targets_is_the_next_alive_member_on_the_ring() {
+        let suspect = |key| if key == OWN.0 + 1 { Liveness::Suspect } else { Liveness::Alive };
+        let peers = members(1..=200, suspect);
+        let mut s = spread(Settings::lan());
+        let mut random = std::collections::BTreeSet::new();
+        for _ in 0..50 {
+            let [one, two, successor] = targets(&mut s, &peers, 1.0)[..] else { panic!("three targets") };
+            assert_eq!(successor, OWN.0 + 2);
+            assert!(one != two && one != successor && two != successor);
+            random.extend([one, two]);
+        }
+        assert!(random.len() > 50, "{random:?}");
+        assert_eq!(targets(&mut s, &peers, 2.0)[4..], [OWN.0 + 2, OWN.0 + 3]);
+    }
+
+    #[test]
+    fn few_targets_are_all_random_and_few_members_all_targets() {
+        let mut s = spread(Settings { gossip_fanout: 1, ..Settings::lan() });
+        let peers = members(1..=200, |_| Liveness::Alive);
+        let drawn: std::collections::BTreeSet<Vec<u64>> =
+            (0..20).map(|_| targets(&mut s, &peers, 1.0)).collect();
+        assert!(drawn.len() > 10, "{drawn:?}");
+        let mut all = targets(&mut spread(Settings::lan()), &members(1..=3, |_| Liveness::Alive), 1.0);
+        all.sort_unstable();
+        assert_eq!(all, [1, 2, 3]);
+    }
+
+    #[test]
+    fn accusations_are_spread_until_the_suspicion_is_over() {
+        let mut s = spread(Settings::lan());
+        s.accusation(accusation(1, 2), None, Instant::START);
+        s.accusation(accusation(1, 3), None, Instant::START);
+        s.accusation(accusation(4, 3), None, Instant::START);
+        s.accusation(accusation(4, 5), Some(TO), Instant::START);
+        let list = [accusation(4, 3), accusation(1, 3), accusation(1, 2)];
+        assert_eq!(filled(&mut s), [Frame::Accusations(Charge::group(&list))], "who told it is not told it");
+        s.absolve(NodeKey(1), &[NodeKey(2), NodeKey(3), NodeKey(9)]);
+        assert_eq!(filled(&mut s), [Frame::Accusations(Charge::group(&[accusation(4, 3)]))]);
+        assert_eq!(s.waiting(), 2);
+    }
+
+    #[test]
+    fn a_storm_of_accusations_leaves_room_for_members_and_is_bounded() {
+        let mut s = spread(Settings { max_rumours: 100, ..Settings::lan() });
+        for accuser in 0..1_000 {
+            s.accusation(accusation(1, accuser), None, Instant::START);
+        }
+        assert_eq!((s.waiting(), s.shed()), (100, 900));
+        let addr = SocketAddr::from(([10, 0, 0, 1], 1));
+        let (epoch, state) = (Epoch::first_of(Generation(1)), Liveness::Alive);
+        let update = MemberUpdate { key: NodeKey(1), epoch, incarnation: 1, state, addr };
+        s.member(update, None, Instant::START);
+        let frames = filled(&mut s);
+        assert!(
+            matches!(&frames[..], [Frame::Accusations(_), Frame::Members(m)] if *m == [update]),
+            "{frames:?}"
+        );
+    }
+}

@@ -1,0 +1,244 @@
+//! This host's registrations, with the schedule of the checks that the agent runs, the alias checks, the damping of
+//! flapping checks, and the outputs that other nodes do not have yet.
+//!
+//! The rules for commands are in [`crate::core::local`]. This module keeps the state that results from them, and
+//! says what a new state changes: which catalog entries, runs and alias checks it concerns.
+
+use crate::core::config::Config;
+use crate::core::damping::CheckDamping;
+use crate::core::damping::InstanceRole;
+use crate::core::deadline::earliest;
+use crate::core::local;
+use crate::core::registry::aliases::{AliasStatus, Aliases, Changed, alias_of};
+use crate::core::registry::check_outputs::OutdatedOutputs;
+use crate::core::registry::checks::Schedule;
+use crate::model::{
+    Alias, CheckId, CheckStatus, EntryKey, Instant, LocalCheck, LocalState, NodeKey, ServiceText,
+};
+use imbl::ordmap::DiffItem;
+use imbl::ordset;
+use rand::rngs::SmallRng;
+use std::sync::Arc;
+
+pub(crate) struct Registrations {
+    state: LocalState,
+    /// When [`local::expire`] next has something to do.
+    expires_at: Option<Instant>,
+    pub(crate) damping: CheckDamping,
+    pub(crate) schedule: Schedule,
+    pub(crate) outdated_outputs: OutdatedOutputs,
+    pub(crate) aliases: Aliases,
+}
+
+/// What a new state changes.
+#[derive(Debug, Default)]
+pub(crate) struct RegistrationDelta {
+    /// The catalog entries that may differ, in the order in which to write them.
+    pub(crate) entries: Vec<EntryKey>,
+    /// Checks whose last run has to end.
+    pub(crate) ended_runs: Vec<CheckId>,
+    /// What alias checks of this host have to look at.
+    pub(crate) for_aliases: Changed,
+    /// Whether facts about holders have changed, which no entry may show.
+    pub(crate) has_new_facts: bool,
+}
+
+impl Registrations {
+    pub(crate) fn new(own: NodeKey, state: LocalState, rng: SmallRng) -> Self {
+        Self {
+            expires_at: local::next_deadline(&state),
+            state,
+            damping: CheckDamping::default(),
+            schedule: Schedule::new(rng.clone()),
+            outdated_outputs: OutdatedOutputs::new(rng),
+            aliases: Aliases::new(own),
+        }
+    }
+
+    pub(crate) const fn state(&self) -> &LocalState {
+        &self.state
+    }
+
+    pub(crate) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
+        let expiry = self.expires_at.map(|at| (at, "check expiry"));
+        let due = self.schedule.next().map(|at| (at, "check due"));
+        let held = self.damping.next().map(|at| (at, "held check"));
+        let look = self.damping.next_look().map(|at| (at, "other instances"));
+        let output = self.outdated_outputs.next().map(|at| (at, "check output"));
+        earliest(&[expiry, due, held, look, output])
+    }
+
+    /// The checks that are reported as worse than they are, each with the lower-case names of the services whose instances
+    /// here it concerns.
+    pub(crate) fn held(&self) -> Vec<(CheckId, Vec<InstanceRole>)> {
+        let concerned = |id: &CheckId| {
+            let of = self.state.checks.get(id).and_then(|check| check.definition.service_id.as_ref());
+            let services = self.state.services.values();
+            let services = services.filter(|service| of.is_none_or(|of| service.id == *of));
+            services.map(|service| InstanceRole::of(&ServiceText::of(service))).collect()
+        };
+        self.damping.held_checks().map(|id| (id.clone(), concerned(id))).collect()
+    }
+
+    // ---- changes
+
+    /// Resumes the checks of an earlier run of this agent.
+    pub(crate) fn resume(&mut self, now: Instant) {
+        for check in self.state.checks.values() {
+            self.outdated_outputs.resume(check);
+            self.schedule.put(check, now);
+            self.aliases.put(check);
+        }
+    }
+
+    /// Replaces the state.
+    pub(crate) fn replace(&mut self, after: LocalState, config: &Config, now: Instant) -> RegistrationDelta {
+        let before = std::mem::replace(&mut self.state, after);
+        self.expires_at = local::next_deadline(&self.state);
+        let (old, new) = (before.holdings(), self.state.holdings());
+        let has_new_facts = old.lacks_facts_of(new) || old.changed_in(new).any(|(.., later)| later.is_none());
+        let mut changes = RegistrationDelta { has_new_facts, ..RegistrationDelta::default() };
+        let of = &mut changes.for_aliases.of;
+        for item in before.services.diff(&self.state.services) {
+            changes.entries.push(EntryKey::Service(changed_key(&item).clone()));
+            of.insert(Some(changed_key(&item).clone()));
+        }
+        let mut redefined: Vec<(CheckId, Option<Arc<LocalCheck>>)> = Vec::new();
+        for item in before.checks.diff(&self.state.checks) {
+            match &item {
+                DiffItem::Update { old: (_, old), new: (id, new) } => {
+                    if !Arc::ptr_eq(&old.definition, &new.definition) {
+                        redefined.push(((*id).clone(), Some(Arc::clone(new))));
+                        of.insert(old.definition.service_id.clone());
+                        of.insert(new.definition.service_id.clone());
+                    }
+                    // Alias checks repeat the output of a failing check.
+                    let retold = new.status != CheckStatus::Passing && old.output != new.output;
+                    if old.status != new.status || old.counts() != new.counts() || retold {
+                        of.insert(new.definition.service_id.clone());
+                    }
+                    // A deployment is no flap: the history of a check is that of one process.
+                    let owner = new.definition.service_id.as_ref();
+                    let holder = |state: &LocalState| state.holdings().get(owner?.as_str())?.shown;
+                    if holder(&before) == holder(&self.state) {
+                        self.damping.note(id, old.status, new.status, config, now);
+                    } else {
+                        self.damping.forget(id);
+                    }
+                    if self.schedule.put(new, now) {
+                        changes.ended_runs.push((*id).clone());
+                    }
+                }
+                DiffItem::Remove(id, old) => {
+                    redefined.push(((*id).clone(), None));
+                    of.insert(old.definition.service_id.clone());
+                    self.damping.forget(id);
+                    self.outdated_outputs.forget(id);
+                    if self.schedule.remove(id) {
+                        changes.ended_runs.push((*id).clone());
+                    }
+                }
+                DiffItem::Add(id, new) => {
+                    redefined.push(((*id).clone(), Some(Arc::clone(new))));
+                    of.insert(new.definition.service_id.clone());
+                    self.schedule.put(new, now);
+                }
+            }
+            changes.entries.push(EntryKey::Check(changed_key(&item).clone()));
+        }
+        for item in before.checks.suspended().diff(self.state.checks.suspended()) {
+            let (ordset::DiffItem::Add(id) | ordset::DiffItem::Remove(id)) = item;
+            if matches!(item, ordset::DiffItem::Remove(_)) && self.state.services.contains_key(id) {
+                tracing::info!(target: "shoal::core", %id, "in the catalog again");
+            }
+            changes.entries.push(EntryKey::Service(id.clone()));
+            let checks = self.state.checks.of(Some(id)).map(|check| check.definition.id.clone());
+            changes.entries.extend(checks.map(EntryKey::Check));
+        }
+        for (id, check) in redefined {
+            match check {
+                Some(check) => self.aliases.put(&check),
+                None => self.aliases.remove(&id),
+            }
+            changes.for_aliases.defined.insert(id);
+        }
+        // Other nodes apply the entries one by one. They must not see an instance without its checks.
+        changes.entries.sort_by_key(|key| match key {
+            EntryKey::Check(id) if self.state.checks.contains_key(id) => 0,
+            EntryKey::Check(_) => 2,
+            EntryKey::Node | EntryKey::Service(_) | EntryKey::Unknown(..) => 1,
+        });
+        changes
+    }
+
+    // ---- new states, for `replace`
+
+    /// The state after the checks that have expired.
+    pub(crate) fn expired(&self, now: Instant) -> Option<LocalState> {
+        if self.expires_at.is_none_or(|at| at > now) {
+            return None;
+        }
+        let mut after = self.state.clone();
+        local::expire(&mut after, now).then_some(after)
+    }
+
+    /// The state after the result of a check run, unless the result decides nothing yet: output and status
+    /// stay unchanged until there are enough successes or failures in a row.
+    pub(crate) fn finding(
+        &mut self,
+        id: &CheckId,
+        number: u64,
+        status: CheckStatus,
+        output: &str,
+        now: Instant,
+    ) -> Option<LocalState> {
+        let decided = self.schedule.end(id, number, status, now)?;
+        let mut after = self.state.clone();
+        local::finding(&mut after, id, Some(decided), output, now);
+        Some(after)
+    }
+
+    /// The state after the alias checks with targets on this host followed these changes, or `None` if that
+    /// changes nothing.
+    pub(crate) fn followed_here(&self, changed: &Changed, now: Instant) -> Option<LocalState> {
+        self.with_verdicts(self.aliases.reached(&self.state, changed), now, |id, alias| {
+            self.aliases.verdict_here(&self.state, id, alias)
+        })
+    }
+
+    /// The same for alias checks with targets on `node`. `verdict` returns their status.
+    pub(crate) fn followed_there(
+        &self,
+        node: NodeKey,
+        now: Instant,
+        verdict: impl Fn(&Alias) -> AliasStatus,
+    ) -> Option<LocalState> {
+        self.with_verdicts(self.aliases.of_node(node), now, |_, alias| verdict(alias))
+    }
+
+    fn with_verdicts(
+        &self,
+        ids: Vec<CheckId>,
+        now: Instant,
+        verdict: impl Fn(&CheckId, &Alias) -> AliasStatus,
+    ) -> Option<LocalState> {
+        let mut after: Option<LocalState> = None;
+        for id in ids {
+            let Some(check) = self.state.checks.get(&id) else { continue };
+            let Some(alias) = alias_of(check) else { continue };
+            let (status, output) = verdict(&id, alias);
+            if local::is_news(check, status, &output) {
+                let after = after.get_or_insert_with(|| self.state.clone());
+                local::finding(after, &id, Some(status), &output, now);
+            }
+        }
+        after
+    }
+}
+
+fn changed_key<'a, K, V>(item: &DiffItem<'a, 'a, K, V>) -> &'a K {
+    match item {
+        DiffItem::Add(key, _) | DiffItem::Remove(key, _) => key,
+        DiffItem::Update { old: (key, _), .. } => key,
+    }
+}
