@@ -28,6 +28,7 @@
 mod agent;
 mod bucket;
 pub mod config;
+mod context;
 mod damping;
 mod deadline;
 pub mod diagnostics;
@@ -50,14 +51,16 @@ mod user_events;
 
 #[doc(hidden)]
 pub use agent::KeySwitch;
-pub use agent::{Agent, ForceLeaveError, Identity, Knowledge, Outgoing};
+pub use agent::{Agent, ForceLeaveError, Knowledge};
 pub use config::{Config, ConfigError, Effective, Membership, SettingValue, Settings};
 pub use event::Event;
 pub use keys::keyring::Keyring;
 pub use keys::sealing::MissingKey;
 pub use keys::transition::FormerEnvelope;
+pub use lifecycle::Identity;
 pub use members::port_checks::PortCheck;
 pub use members::swim::{StockFoca, StockId};
+pub use outbox::datagrams::Outgoing;
 pub use replica::catalog::ServiceState;
 pub use stats::{AGE_BOUNDS_US, Ages, Stats};
 pub use transport::unknown_senders::UnknownSender;

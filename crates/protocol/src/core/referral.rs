@@ -3,7 +3,7 @@
 //! A link between two clusters is a small cluster of its own, of a few hosts on each side. Users give the address
 //! of any host on the other side. If that host is none of the few, it names them.
 
-use crate::core::agent::Outgoing;
+use crate::core::Outgoing;
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::keys::keyring::Keyring;
 use crate::core::keys::sealing::Sealing;

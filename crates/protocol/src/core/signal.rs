@@ -10,7 +10,7 @@ use std::net::SocketAddr;
 
 /// Something that has happened in one part and concerns another. The variants are grouped by receiver.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) enum Signal {
+pub(crate) enum Signal {
     // ---- for the transport
     /// A SWIM frame has to be sent.
     SendSwim(OutgoingSwim),
@@ -54,12 +54,12 @@ pub(super) enum Signal {
 
 /// A SWIM frame, and what the member list sends along with it.
 #[derive(Debug, Clone, PartialEq)]
-pub(super) struct OutgoingSwim {
-    pub(super) to: SocketAddr,
-    pub(super) frame: SwimFrame,
+pub(crate) struct OutgoingSwim {
+    pub(crate) to: SocketAddr,
+    pub(crate) frame: SwimFrame,
     /// Whether an earlier attempt went unanswered. It or its answer may have been too large for the path.
-    pub(super) is_repeated: bool,
+    pub(crate) is_repeated: bool,
     /// What the receiver has to know about itself.
-    pub(super) update: Option<MemberUpdate>,
-    pub(super) location: Option<CoordinateMessage>,
+    pub(crate) update: Option<MemberUpdate>,
+    pub(crate) location: Option<CoordinateMessage>,
 }

@@ -1,6 +1,6 @@
 //! Answers the join requests of other nodes. This keeps no state: the tables of members and entries decide.
 
-use super::{Agent, Phase};
+use super::Agent;
 use crate::core::lifecycle::join::ELSEWHERE_MAX;
 use crate::core::transport::proof::ProofRefusal;
 use crate::model::{Instant, NodeKey};
@@ -16,19 +16,19 @@ impl Agent {
         token: Option<Digest>,
         now: Instant,
     ) {
-        if self.phase == Phase::Displaced {
+        if self.cx.own.is_displaced() {
             return self.refer_elsewhere(from, token, now);
         }
         let key = request.name.key();
-        if key == self.own {
-            if request.epoch == self.swim.epoch() && request.id == self.identity.id {
+        if key == self.cx.own.key() {
+            if request.epoch == self.swim.epoch() && request.id == self.cx.own.identity().id {
                 // This agent's own request, which arrived through another of its addresses.
                 let asked = self.join.asked_for(from, token, &self.proofs).unwrap_or(from);
                 self.join.settled(asked);
                 return;
             }
             self.diagnostics.unknown_senders.note(request.addr, "name_taken", Some(&request.name), now);
-            let reply = JoinReply::NameHeld { holder: self.identity.addr, epoch: self.swim.epoch() };
+            let reply = JoinReply::NameHeld { holder: self.cx.own.addr(), epoch: self.swim.epoch() };
             return self.answer_join(from, Frame::JoinReply(reply), token);
         }
         if let Err(refusal) = self.proofs.handle_join(from, request.addr, self.swim.peers(), now) {
@@ -41,13 +41,13 @@ impl Agent {
         let reply = self.judge_join(key, request, now);
         self.answer_join(from, Frame::JoinReply(reply), token);
         if matches!(reply, JoinReply::Welcome { .. }) {
-            self.sender = Some(key);
+            self.cx.sender = Some(key);
         }
     }
 
     pub(super) fn answer_join(&mut self, to: SocketAddr, answer: Frame, token: Option<Digest>) {
         let frames: Vec<Frame> = [answer].into_iter().chain(token.map(Frame::JoinToken)).collect();
-        self.send_frames(to, &frames);
+        self.cx.out.send(to, &frames);
     }
 
     /// A displaced agent cannot admit other nodes, because it speaks for no member. It names members that
@@ -87,9 +87,9 @@ impl Agent {
             addr: request.addr,
         };
         if self.swim.welcome(&update, now) {
-            JoinReply::Welcome { from: self.own }
+            JoinReply::Welcome { from: self.cx.own.key() }
         } else {
-            self.drop_counted("join_refused");
+            self.cx.out.count_drop("join_refused");
             JoinReply::Remembered { epoch: request.epoch }
         }
     }

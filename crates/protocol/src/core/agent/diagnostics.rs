@@ -54,6 +54,7 @@ impl Agent {
 
     /// Sets the wall clock time. Other agents compare it with theirs, and it limits generations and ends a migration.
     pub fn set_wall_clock(&mut self, unix_ms: u64, now: Instant) {
+        self.cx.at(now);
         self.diagnostics.link_tests.set_wall(unix_ms, now);
         self.set_generation_max(Generation::max_at(unix_ms));
         self.follow_wall_clock(unix_ms, now);
@@ -63,11 +64,12 @@ impl Agent {
     /// Unknown members are skipped. Returns `false` if a diagnostic is already under way or the agent is
     /// leaving.
     pub fn examine(&mut self, members: &[NodeKey], now: Instant) -> bool {
+        self.cx.at(now);
         let peers = self.swim.peers();
         let known = |key: &NodeKey| peers.get(*key).map(|peer| (*key, peer.addr));
         let subjects: Vec<(NodeKey, SocketAddr)> = members.iter().filter_map(known).collect();
-        let begins =
-            self.serves_host() && self.diagnostics.link_tests.begin(self.rng.random(), &subjects, now);
+        let begins = self.cx.own.serves_host()
+            && self.diagnostics.link_tests.begin(self.cx.rng.random(), &subjects, now);
         if begins {
             self.run_link_tests(now);
         }
@@ -81,15 +83,15 @@ impl Agent {
             match step {
                 DiagnosticStep::Ask(round) => {
                     for (to, addr, number, full) in self.diagnostics.link_tests.questions(round, now) {
-                        let exam = Exam::Question { number, from: self.own, to };
-                        let size = if full { self.config.plain_bytes_max() } else { 0 };
+                        let exam = Exam::Question { number, from: self.cx.own.key(), to };
+                        let size = if full { self.cx.config.plain_bytes_max() } else { 0 };
                         self.send_padded(addr, exam, size, SMALL_PADDING);
                     }
                 }
                 DiagnosticStep::Inquire => self.inquire(),
                 DiagnosticStep::End => {
                     let found = self.diagnostics.link_tests.end().unwrap_or_default();
-                    self.out.emit(Event::Examined(found));
+                    self.cx.out.emit(Event::Examined(found));
                 }
             }
         }
@@ -99,8 +101,8 @@ impl Agent {
         for (number, about, helpers) in self.diagnostics.link_tests.inquiries(self.swim.peers().live()) {
             for to in helpers {
                 if let Some(addr) = self.swim.peers().get(to).map(|peer| peer.addr) {
-                    let exam = Exam::Inquiry { number, asker: self.own, to, about };
-                    self.send_frames(addr, &[Frame::Exam(exam)]);
+                    let exam = Exam::Inquiry { number, asker: self.cx.own.key(), to, about };
+                    self.cx.out.send(addr, &[Frame::Exam(exam)]);
                 }
             }
         }
@@ -108,61 +110,61 @@ impl Agent {
 
     /// Sends `exam`, padded to `size` bytes before it is sealed, with at least `least` bytes of padding.
     fn send_padded(&mut self, to: SocketAddr, exam: Exam, size: usize, least: u16) {
-        let mut datagram = self.datagrams.build(self.config.plain_bytes_max());
+        let mut datagram = self.cx.out.datagrams.build(self.cx.config.plain_bytes_max());
         datagram.push(&Frame::Exam(exam));
-        let used = self.config.plain_bytes_max() - datagram.room() - FRAME_OVERHEAD_BYTES;
+        let used = self.cx.config.plain_bytes_max() - datagram.room() - FRAME_OVERHEAD_BYTES;
         let fill = size.saturating_sub(used + FRAME_OVERHEAD_BYTES);
         let fill = u16::try_from(fill).unwrap_or(u16::MAX).max(least);
         if fill > 0 {
             datagram.push(&Frame::Padding(fill));
         }
-        self.datagrams.push(super::Outgoing { to, bytes: datagram.finish() });
+        self.cx.out.datagrams.push(crate::core::Outgoing { to, bytes: datagram.finish() });
     }
 
     /// Handles a diagnostic frame that came in a datagram of `bytes` bytes.
     pub(super) fn handle_diagnostic(&mut self, from: SocketAddr, exam: &Exam, bytes: usize, now: Instant) {
-        if !self.serves_host() {
+        if !self.cx.own.serves_host() {
             return;
         }
         match *exam {
             Exam::Question { number, from: asker, to } => {
-                if to != self.own || !self.serves(asker, now) {
+                if to != self.cx.own.key() || !self.serves(asker, now) {
                     return;
                 }
                 self.diagnostics.link_tests.note_arrived(asker, number);
                 let unix_ms = self.diagnostics.link_tests.wall(now).unwrap_or(0);
-                let answer = Exam::Answer { number, from: self.own, saw: from, unix_ms };
+                let answer = Exam::Answer { number, from: self.cx.own.key(), saw: from, unix_ms };
                 let seal = if self.keys.sealing.is_some() { SEAL_BYTES } else { 0 };
-                let size = bytes.saturating_sub(seal).min(self.config.plain_bytes_max());
-                let mut bare = DatagramBuilder::new(self.datagrams.cluster, size);
+                let size = bytes.saturating_sub(seal).min(self.cx.config.plain_bytes_max());
+                let mut bare = DatagramBuilder::new(self.cx.out.datagrams.cluster, size);
                 // An answer that is larger than its question could be used to flood others.
                 if bare.push(&Frame::Exam(answer)) {
                     self.send_padded(from, answer, size, 0);
                 } else {
-                    self.drop_counted("exam_refused");
+                    self.cx.out.count_drop("exam_refused");
                 }
             }
             Exam::Answer { number, from: key, saw, unix_ms } => {
                 if !self.diagnostics.link_tests.answered((number, key), (saw, unix_ms), now) {
-                    self.drop_counted("exam_refused");
+                    self.cx.out.count_drop("exam_refused");
                 }
             }
             Exam::Inquiry { number, asker, to, about } => {
-                if to != self.own || !self.serves(asker, now) {
+                if to != self.cx.own.key() || !self.serves(asker, now) {
                     return;
                 }
-                if about == self.own {
+                if about == self.cx.own.key() {
                     let arrived = self.diagnostics.link_tests.arrived(asker, number);
                     let report = Exam::Report { number, asker, about, arrived };
-                    self.send_frames(from, &[Frame::Exam(report)]);
+                    self.cx.out.send(from, &[Frame::Exam(report)]);
                 } else if let Some(addr) = self.swim.peers().get(about).map(|peer| peer.addr) {
                     let exam = Exam::Inquiry { number, asker, to: about, about };
-                    self.send_frames(addr, &[Frame::Exam(exam)]);
+                    self.cx.out.send(addr, &[Frame::Exam(exam)]);
                 }
             }
-            Exam::Report { number, asker, about, arrived } if asker == self.own => {
+            Exam::Report { number, asker, about, arrived } if asker == self.cx.own.key() => {
                 if !self.diagnostics.link_tests.reported(number, about, arrived) {
-                    self.drop_counted("exam_refused");
+                    self.cx.out.count_drop("exam_refused");
                 }
             }
             Exam::Report { asker, about, .. } => {
@@ -170,7 +172,7 @@ impl Agent {
                     && self.swim.peers().get(about).is_some_and(|peer| peer.addr == from)
                     && let Some(addr) = self.swim.peers().get(asker).map(|peer| peer.addr)
                 {
-                    self.send_frames(addr, &[Frame::Exam(*exam)]);
+                    self.cx.out.send(addr, &[Frame::Exam(*exam)]);
                 }
             }
         }
@@ -179,12 +181,12 @@ impl Agent {
     /// Whether to do work for a diagnostic of `asker`. It must be a member, and the rate is limited.
     fn serves(&mut self, asker: NodeKey, now: Instant) -> bool {
         if self.swim.peers().get(asker).is_none() {
-            self.drop_counted("exam_refused");
+            self.cx.out.count_drop("exam_refused");
             return false;
         }
         let admitted = self.diagnostics.link_tests.admits(now);
         if !admitted {
-            self.drop_counted("over_rate");
+            self.cx.out.count_drop("over_rate");
         }
         admitted
     }

@@ -5,8 +5,9 @@
 //! probes and spreads nothing about its own name. It asks the holder of the name whether it is alive, and
 //! takes the name back when the holder has left or failed.
 
-use super::{Agent, Phase};
+use super::Agent;
 use crate::core::event::Event;
+use crate::core::lifecycle::Phase;
 use crate::model::Instant;
 use crate::wire::frame::{Epoch, RowMember};
 use rand::RngExt as _;
@@ -52,19 +53,14 @@ impl Agent {
         self.naming.holder.map(|holder| holder.addr)
     }
 
-    /// Whether this agent accepts commands of its host.
-    pub(super) const fn serves_host(&self) -> bool {
-        matches!(self.phase, Phase::Running | Phase::Displaced)
-    }
-
     pub(super) fn displace(&mut self, addr: SocketAddr, epoch: Epoch, now: Instant) {
-        self.phase = Phase::Displaced;
+        self.cx.own.set_phase(Phase::Displaced);
         self.naming.holder =
             Some(NameHolder { addr, epoch, seen_at: now, gone: None, due: now, compared: None });
         self.swim.follow(now);
-        self.gossip.rumours.forget_all();
-        self.gossip.rumours.mute(Some(self.own));
-        self.out.emit(Event::MemberChanged(self.own));
+        self.cx.out.rumours.forget_all();
+        self.cx.out.rumours.mute(Some(self.cx.own.key()));
+        self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
     }
 
     /// The holder of the name is alive, as reported by itself or by a member.
@@ -76,7 +72,7 @@ impl Agent {
         holder.seen_at = now;
         holder.gone = None;
         if moved {
-            self.out.emit(Event::MemberChanged(self.own));
+            self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
         }
     }
 
@@ -85,7 +81,7 @@ impl Agent {
     pub(super) fn handle_holder_row(&mut self, member: Option<RowMember>, now: Instant) -> bool {
         let Some(holder) = self.naming.holder else { return false };
         match member {
-            Some(m) if m.state.is_live() && m.addr != self.identity.addr => {
+            Some(m) if m.state.is_live() && m.addr != self.cx.own.addr() => {
                 if holder.gone.is_none() || m.epoch > holder.epoch {
                     self.note_holder(m.addr, m.epoch, now);
                 }
@@ -101,13 +97,13 @@ impl Agent {
     /// Asks the holder whether it is alive, and compares tables with a member.
     pub(super) fn run_displaced(&mut self, now: Instant) {
         let Some(holder) = self.naming.holder.filter(|holder| holder.due <= now) else { return };
-        let silent = now.since(holder.seen_at) >= self.config.isolation_timeout(self.live_count());
+        let silent = now.since(holder.seen_at) >= self.cx.config.isolation_timeout(self.live_count());
         if silent || holder.gone.is_some_and(|asks| asks >= LAST_ASKS) {
             return self.take_name_back(holder.epoch, now);
         }
         let wait = match holder.gone {
             Some(_) => LAST_ASK_WAIT,
-            None => FOLLOW_INTERVAL.mul_f64(self.rng.random_range(0.8..1.2)),
+            None => FOLLOW_INTERVAL.mul_f64(self.cx.rng.random_range(0.8..1.2)),
         };
         let gone = holder.gone.map(|asks| asks + 1);
         let mut compared = holder.compared;
@@ -127,16 +123,16 @@ impl Agent {
         let Some(holder) = self.naming.holder.take() else { return };
         tracing::info!(
             target: "shoal::core::agent",
-            name = %self.identity.name, holder = %holder.addr, "the node that had this name is gone"
+            name = %self.cx.own.identity().name, holder = %holder.addr, "the node that had this name is gone"
         );
-        self.phase = Phase::Running;
-        self.sender = None;
+        self.cx.own.set_phase(Phase::Running);
+        self.cx.sender = None;
         self.naming.settle();
         self.join.resume(now);
-        self.gossip.rumours.mute(None);
+        self.cx.out.rumours.mute(None);
         let epoch = self.begin_generation_after(epoch.max(holder.epoch));
-        self.swim.resume(epoch, &mut self.rng, now);
-        self.out.emit(Event::MemberChanged(self.own));
+        self.swim.resume(epoch, &mut self.cx.rng, now);
+        self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
         self.announce_own_table(now);
         for contact in self.contacts(CONTACTS) {
             self.send_join_request(contact);
@@ -162,7 +158,7 @@ impl Agent {
     }
 
     fn pick(&mut self, known: &[SocketAddr], count: usize) -> Vec<SocketAddr> {
-        let picks = rand::seq::index::sample(&mut self.rng, known.len(), count.min(known.len()));
+        let picks = rand::seq::index::sample(&mut self.cx.rng, known.len(), count.min(known.len()));
         picks.into_iter().filter_map(|at| known.get(at).copied()).collect()
     }
 }

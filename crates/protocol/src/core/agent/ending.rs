@@ -1,7 +1,8 @@
 //! The commands that end an agent: leaving the cluster, and ending for a restart.
 
-use super::{Agent, Phase};
+use super::Agent;
 use crate::core::event::Event;
+use crate::core::lifecycle::Phase;
 use crate::core::lifecycle::leave::{LeaveAnnouncement, LeaveOutput};
 use crate::model::Instant;
 use crate::wire::Frame;
@@ -15,25 +16,26 @@ impl Agent {
     /// Leaves the cluster. [`Event::Left`] reports when enough members have confirmed, or the time for it is
     /// over. Leaving cannot be undone.
     pub fn leave(&mut self, now: Instant) {
+        self.cx.at(now);
         self.begin_leave(now);
         self.settle(now);
     }
 
     pub(super) fn begin_leave(&mut self, now: Instant) {
-        if self.phase == Phase::Displaced {
+        if self.cx.own.is_displaced() {
             // To other members this name belongs to another node, which stays.
             return self.end_silently();
         }
-        if self.phase != Phase::Running {
+        if !self.cx.own.is_running() {
             return;
         }
-        for key in self.catalog.keep_only_node(self.own) {
-            self.out.emit(Event::EntryChanged(self.own, key));
+        for key in self.catalog.keep_only_node(self.cx.own.key()) {
+            self.cx.out.emit(Event::EntryChanged(self.cx.own.key(), key));
         }
         let record = self.write_own_node(true);
-        self.phase = Phase::Leaving;
-        self.out.emit(Event::MemberChanged(self.own));
-        self.announce_end(Frame::Leave(record), self.config.leave_timeout, now);
+        self.cx.own.set_phase(Phase::Leaving);
+        self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
+        self.announce_end(Frame::Leave(record), self.cx.config.leave_timeout, now);
     }
 
     /// Leaves as soon as a member has admitted this agent. A host that now belongs to another cluster ends its membership
@@ -47,21 +49,22 @@ impl Agent {
     /// `restart_grace`. [`Event::Left`] reports when enough members have confirmed, or the time for it is
     /// over; end the process then.
     pub fn announce_restart(&mut self, now: Instant) {
+        self.cx.at(now);
         self.begin_restart(now);
         self.settle(now);
     }
 
     fn begin_restart(&mut self, now: Instant) {
-        if self.phase == Phase::Displaced || self.config.restart_grace.is_zero() {
+        if self.cx.own.is_displaced() || self.cx.config.restart_grace.is_zero() {
             return self.end_silently();
         }
-        if self.phase != Phase::Running {
+        if !self.cx.own.is_running() {
             return;
         }
-        self.phase = Phase::Restarting;
-        let grace = self.config.restart_grace.as_millis();
+        self.cx.own.set_phase(Phase::Restarting);
+        let grace = self.cx.config.restart_grace.as_millis();
         let notice = Restarting {
-            key: self.own,
+            key: self.cx.own.key(),
             epoch: self.swim.epoch(),
             grace_ms: u32::try_from(grace).unwrap_or(u32::MAX),
         };
@@ -70,24 +73,24 @@ impl Agent {
 
     /// Ends without a message to other members.
     pub(super) fn end_silently(&mut self) {
-        self.phase = Phase::Stopped;
-        self.out.emit(Event::Left { acknowledged_by: 0 });
+        self.cx.own.set_phase(Phase::Stopped);
+        self.cx.out.emit(Event::Left { acknowledged_by: 0 });
     }
 
     /// Sends `message` to random members until enough have confirmed it, or `timeout` is over.
     fn announce_end(&mut self, message: Frame, timeout: Duration, now: Instant) {
         let mut targets = self.swim.peers().live().to_vec();
-        rand::seq::SliceRandom::shuffle(targets.as_mut_slice(), &mut self.rng);
-        self.leave = Some(LeaveAnnouncement::new(message, targets, &self.config, timeout, now));
+        rand::seq::SliceRandom::shuffle(targets.as_mut_slice(), &mut self.cx.rng);
+        self.leave = Some(LeaveAnnouncement::new(message, targets, &self.cx.config, timeout, now));
         self.run_leave(now);
     }
 
     pub(super) fn run_leave(&mut self, now: Instant) {
         match self.leave.as_mut().map(|leave| leave.poll(self.swim.peers(), now)) {
             Some(LeaveOutput::Send(message, addrs)) => {
-                addrs.into_iter().for_each(|to| self.send_frames(to, std::slice::from_ref(&message)));
+                addrs.into_iter().for_each(|to| self.cx.out.send(to, std::slice::from_ref(&message)));
             }
-            Some(LeaveOutput::Done { acknowledged_by }) => self.out.emit(Event::Left { acknowledged_by }),
+            Some(LeaveOutput::Done { acknowledged_by }) => self.cx.out.emit(Event::Left { acknowledged_by }),
             None => {}
         }
     }

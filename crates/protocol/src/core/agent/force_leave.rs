@@ -1,6 +1,6 @@
 //! Forcing members to leave that will not come back.
 
-use super::{Agent, Phase};
+use super::Agent;
 use crate::core::event::Event;
 use crate::core::members::pending_leaves::PendingLeaveStep;
 use crate::model::{Instant, MemberStatus, NodeKey, NodeName};
@@ -20,9 +20,10 @@ pub enum ForceLeaveError {
 impl Agent {
     /// Marks a failed member as left in the whole cluster. With `prune` this agent also forgets it.
     pub fn force_leave(&mut self, name: &NodeName, prune: bool, now: Instant) -> Result<(), ForceLeaveError> {
+        self.cx.at(now);
         let key = name.key();
         let Some(member) = self.member(key) else { return Err(ForceLeaveError::Unknown(name.clone())) };
-        if key == self.own || member.status.is_live() {
+        if key == self.cx.own.key() || member.status.is_live() {
             return Err(ForceLeaveError::NotFailed(name.clone(), member.status));
         }
         self.swim.mark_left(key, member.generation, now);
@@ -36,13 +37,14 @@ impl Agent {
     /// Waits up to a minute for a live member to be marked failed, and then marks it as left. Pings it first;
     /// [`Event::FailureAwaited`] reports whether it was silent. Returns whether there is such a member.
     pub fn await_failure(&mut self, name: &NodeName, prune: bool, now: Instant) -> bool {
+        self.cx.at(now);
         let key = name.key();
         let is_live = self.swim.peers().get(key).is_some_and(|peer| peer.state.is_live());
-        if self.phase != Phase::Running || !is_live {
+        if !self.cx.own.is_running() || !is_live {
             return false;
         }
         if let Some(epoch) = self.epoch_of(key) {
-            self.pending_leaves.add(key, epoch, prune, self.config.probe_timeout, now);
+            self.pending_leaves.add(key, epoch, prune, self.cx.config.probe_timeout, now);
         }
         self.run_pending_leaves(now);
         self.settle(now);
@@ -54,7 +56,7 @@ impl Agent {
             match due {
                 PendingLeaveStep::Ping(key, number) => self.ping(key, number, now),
                 PendingLeaveStep::Silent(key) => {
-                    self.out.emit(Event::FailureAwaited { key, is_silent: true })
+                    self.cx.out.emit(Event::FailureAwaited { key, is_silent: true })
                 }
             }
         }
@@ -71,7 +73,7 @@ impl Agent {
         if let SwimMessage::Ack(number) = frame.message
             && self.pending_leaves.answered(frame.from, frame.from_epoch, number)
         {
-            self.out.emit(Event::FailureAwaited { key: frame.from, is_silent: false });
+            self.cx.out.emit(Event::FailureAwaited { key: frame.from, is_silent: false });
         }
     }
 
@@ -85,7 +87,7 @@ impl Agent {
             Liveness::Alive => {
                 let ended = self.epoch_of(key).and_then(|epoch| self.pending_leaves.seen_alive(key, epoch));
                 if ended.is_some_and(|pending| !pending.is_reported) {
-                    self.out.emit(Event::FailureAwaited { key, is_silent: false });
+                    self.cx.out.emit(Event::FailureAwaited { key, is_silent: false });
                 }
             }
             Liveness::Suspect => {}
@@ -96,7 +98,7 @@ impl Agent {
                     self.swim.forget(key, now);
                 }
                 if !pending.is_reported {
-                    self.out.emit(Event::FailureAwaited { key, is_silent: true });
+                    self.cx.out.emit(Event::FailureAwaited { key, is_silent: true });
                 }
             }
         }

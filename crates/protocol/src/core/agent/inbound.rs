@@ -1,8 +1,9 @@
 //! Received datagrams: opens them and passes each frame to the part that it concerns.
 
-use super::{Agent, Phase};
+use super::Agent;
 use crate::core::config::DATAGRAM_BYTES_MIN;
 use crate::core::event::Event;
+use crate::core::lifecycle::Phase;
 use crate::core::outbox::rumours::Age;
 use crate::core::replica::catalog::{MergeOutcome, MergeRefusal};
 use crate::core::signal::Signal;
@@ -66,14 +67,15 @@ impl Agent {
     /// Handles a datagram that arrived from `from`. Errors are counted, and the rest of an invalid datagram
     /// is dropped.
     pub fn handle_datagram(&mut self, from: SocketAddr, bytes: &[u8], now: Instant) {
-        self.stats.datagrams_received += 1;
-        self.stats.bytes_received += bytes.len() as u64;
-        if self.phase == Phase::Stopped || self.scout_takes(from, bytes, now) {
+        self.cx.at(now);
+        self.cx.out.stats.datagrams_received += 1;
+        self.cx.out.stats.bytes_received += bytes.len() as u64;
+        if self.cx.own.phase() == Phase::Stopped || self.scout_takes(from, bytes, now) {
             return;
         }
-        let mut received = std::mem::take(&mut self.datagrams.received);
+        let mut received = std::mem::take(&mut self.cx.out.datagrams.received);
         received.sorted.clear();
-        let max = self.config.max_datagram_bytes;
+        let max = self.cx.config.max_datagram_bytes;
         let former = self.keys.transition.as_mut().filter(|it| it.recognises(bytes, max, now));
         received.sorted.is_former = former.is_some();
         let peer = self.detours.peer_at(from);
@@ -85,7 +87,7 @@ impl Agent {
             Ok(frames) => self.handle_frames(from, (frames, bytes.len()), &mut received.sorted, now),
             Err(why) => self.drop_from(why, from, now),
         }
-        self.datagrams.received = received;
+        self.cx.out.datagrams.received = received;
     }
 
     /// Handles the frames of a datagram, given with its size in bytes.
@@ -96,7 +98,7 @@ impl Agent {
         sorted: &mut SortedFrames,
         now: Instant,
     ) {
-        self.stats.frames_received.add(frames.sizes().take(FRAMES_MAX));
+        self.cx.out.stats.frames_received.add(frames.sizes().take(FRAMES_MAX));
         for frame in frames.take(FRAMES_MAX) {
             match frame {
                 Ok(Frame::Swim(swim)) => sorted.swim = Some(swim),
@@ -106,7 +108,7 @@ impl Agent {
                 Ok(Frame::For(key)) => sorted.meant_for = Some(key),
                 Ok(Frame::Echo(cookie, own)) => {
                     if !self.proofs.handle_echo(from, cookie.0, own, now) {
-                        self.drop_counted("cookie_refused");
+                        self.cx.out.count_drop("cookie_refused");
                     }
                 }
                 Ok(Frame::Padding(_)) => {}
@@ -128,8 +130,8 @@ impl Agent {
                 Ok(other) => sorted.others.push(other),
             }
         }
-        if sorted.meant_for.is_some_and(|key| key != self.own) {
-            return self.drop_counted("misaddressed");
+        if sorted.meant_for.is_some_and(|key| key != self.cx.own.key()) {
+            return self.cx.out.count_drop("misaddressed");
         }
         let source = from;
         let from = self.follow_detour(source, sorted.swim.as_ref(), &sorted.others, sorted.join_token, now);
@@ -146,21 +148,21 @@ impl Agent {
         if let Some(bytes) = sorted.size_limit {
             // Probes are answered at the address that their sender gives.
             let given = sorted.swim.as_ref().and_then(|swim| swim.from_addr);
-            self.datagrams.path_sizes.limit(given.unwrap_or(from), bytes, now);
+            self.cx.out.datagrams.path_sizes.limit(given.unwrap_or(from), bytes, now);
         }
         if bytes > DATAGRAM_BYTES_MIN {
-            self.datagrams.path_sizes.note_large(from);
+            self.cx.out.datagrams.path_sizes.note_large(from);
         }
         // A former member may have had this address. What is sent to it comes back, and says nothing about others.
-        if from != self.identity.addr {
-            self.stats.last_heard = Some(now);
+        if from != self.cx.own.addr() {
+            self.cx.out.stats.last_heard = Some(now);
             self.swim.note_heard(now);
         }
-        if self.phase == Phase::Displaced {
+        if self.cx.own.is_displaced() {
             sorted.swim = None;
         }
         // A sender with this node's own name is handled by its name claim.
-        if let Some(swim) = sorted.swim.filter(|swim| swim.from != self.own)
+        if let Some(swim) = sorted.swim.filter(|swim| swim.from != self.cx.own.key())
             && let Err(refusal) = self.proofs.handle_swim(from, &swim, self.swim.peers(), now)
         {
             self.refuse(refusal, None);
@@ -173,14 +175,14 @@ impl Agent {
             sorted.updates.clear();
         }
         let sender = sorted.swim.as_ref().map(|s| s.from);
-        self.sender = sender;
-        if self.phase == Phase::Running {
+        self.cx.sender = sender;
+        if self.cx.own.is_running() {
             sorted.updates.retain(|u| !self.is_about_the_forgotten(u));
             match &sorted.swim {
                 Some(swim) => {
                     self.note_answer(swim);
                     self.details.headcount.handle_heard(swim.from);
-                    self.details.avoidance.handle_heard(swim.from, swim.from_epoch, &self.config, now);
+                    self.details.avoidance.handle_heard(swim.from, swim.from_epoch, &self.cx.config, now);
                     self.swim.handle_frame(from, swim, &sorted.updates, now);
                     self.ask_to_refute_silence(swim.from);
                 }
@@ -194,7 +196,7 @@ impl Agent {
         }
         let mut others = std::mem::take(&mut sorted.others);
         for frame in others.drain(..) {
-            self.sender = sender;
+            self.cx.sender = sender;
             self.handle_frame(from, frame, sorted, (source, bytes), now);
             self.drain(now);
         }
@@ -211,7 +213,8 @@ impl Agent {
         opened: &'a mut Vec<u8>,
         now: Instant,
     ) -> Result<Frames<'a>, Dropped> {
-        let (header, body) = datagram::read(bytes, self.datagrams.cluster, self.config.max_datagram_bytes)?;
+        let (header, body) =
+            datagram::read(bytes, self.cx.out.datagrams.cluster, self.cx.config.max_datagram_bytes)?;
         match (&mut self.keys.sealing, header.key) {
             (Some(sealing), _) => {
                 let is_member = self.swim.peers().is_live_at(from);
@@ -224,12 +227,12 @@ impl Agent {
     }
 
     fn drop_from(&mut self, why: Dropped, from: SocketAddr, now: Instant) {
-        self.drop_counted(why.as_str());
+        self.cx.out.count_drop(why.as_str());
         self.note_unknown_sender(from, why, now);
         if why == Dropped::UnknownKey
             && let Some(missing) = self.keys.sealing.as_mut().and_then(|s| s.missing_to_report(now))
         {
-            self.out.emit(Event::KeyMissing(missing));
+            self.cx.out.emit(Event::KeyMissing(missing));
         }
     }
 
@@ -255,15 +258,16 @@ impl Agent {
         let (sender, token) = (beside.swim.map(|swim| swim.from), beside.join_token);
         match frame {
             Frame::Exam(exam) => self.handle_diagnostic(source, &exam, bytes, now),
-            Frame::Ask(id, ask) if self.phase != Phase::Displaced => {
-                let may_be_replayed = self.keys.sealing.is_some() && beside.meant_for != Some(self.own);
+            Frame::Ask(id, ask) if !self.cx.own.is_displaced() => {
+                let may_be_replayed =
+                    self.keys.sealing.is_some() && beside.meant_for != Some(self.cx.own.key());
                 match self.proofs.handle_ask(from, may_be_replayed, self.swim.peers(), now) {
                     Ok(()) => self.answer(from, id, &ask, beside.held.as_deref(), now),
                     Err(refusal) => self.refuse(refusal, None),
                 }
             }
             Frame::LeaveAck(by, generation) => {
-                if generation == self.identity.generation
+                if generation == self.cx.own.generation()
                     && let Some(leave) = &mut self.leave
                 {
                     leave.handle_ack(by);
@@ -272,7 +276,7 @@ impl Agent {
             }
 
             // An agent that ends merges nothing, admits no nodes and sends no requests.
-            _ if !self.serves_host() => {}
+            _ if !self.cx.own.serves_host() => {}
             Frame::Join(request) => self.handle_join(from, &request, token, now),
             Frame::Challenge(cookie) => self.handle_challenge(from, cookie, token, now),
             Frame::NameClaim(claim) => self.handle_name_claim(&claim, now),
@@ -281,7 +285,7 @@ impl Agent {
             Frame::Answer(id, answer) => self.handle_answer(from, id, answer, now),
 
             // A displaced agent only pulls tables, and takes no part in the cluster.
-            _ if self.phase == Phase::Displaced => {}
+            _ if self.cx.own.is_displaced() => {}
             Frame::JoinReply(reply) => {
                 let Some(asked) = self.asked_to_join(from, token) else { return };
                 if matches!(reply, JoinReply::Welcome { .. }) {
@@ -293,7 +297,7 @@ impl Agent {
             Frame::JoinElsewhere(members) => {
                 if self.asked_to_join(from, token).is_some() {
                     for step in
-                        self.join.handle_elsewhere(&members, self.identity.addr, self.swim.peers(), now)
+                        self.join.handle_elsewhere(&members, self.cx.own.addr(), self.swim.peers(), now)
                     {
                         self.take_join_step(step, now);
                     }
@@ -311,10 +315,10 @@ impl Agent {
                 }
             }
             Frame::Root(theirs) => {
-                self.gossip.repair.on_root(from, theirs, self.gossip.tree.root(), &self.config, now);
+                self.gossip.repair.on_root(from, theirs, self.gossip.tree.root(), &self.cx.config, now);
             }
             Frame::DownNotice(key, epoch) => {
-                if key == self.own {
+                if key == self.cx.own.key() {
                     self.handle_down_notice(epoch, now);
                 }
             }
@@ -324,7 +328,7 @@ impl Agent {
                     self.swim.handle_charge(charge, now);
                 }
             }
-            Frame::Silent(notice) if (notice.key, notice.epoch) == (self.own, self.swim.epoch()) => {
+            Frame::Silent(notice) if (notice.key, notice.epoch) == (self.cx.own.key(), self.swim.epoch()) => {
                 self.swim.refute(notice.incarnation, now)
             }
             Frame::Silent(notice) => {
@@ -333,19 +337,25 @@ impl Agent {
             Frame::Absent(list) => {
                 let peers = self.swim.peers();
                 if let Some(counter) = sender.or_else(|| peers.live_at(from)) {
-                    self.details.headcount.handle_list((counter, self.own), &list, peers, &self.config, now);
+                    self.details.headcount.handle_list(
+                        (counter, self.cx.own.key()),
+                        &list,
+                        peers,
+                        &self.cx.config,
+                        now,
+                    );
                 }
             }
             Frame::Nack(nack) => self.swim.handle_nack(&nack),
             Frame::Restarting(notice) => {
                 let output = self.details.restarts.handle_notice(from, &notice, self.swim.peers(), now);
                 if output.confirm {
-                    self.send_frames(from, &[Frame::LeaveAck(self.own, notice.epoch.generation())]);
+                    self.cx.out.send(from, &[Frame::LeaveAck(self.cx.own.key(), notice.epoch.generation())]);
                 }
                 if output.spread {
-                    self.gossip.rumours.restart(notice, sender, now);
+                    self.cx.out.rumours.restart(notice, sender, now);
                     self.review_reports(notice.key, now);
-                    self.out.emit(Event::MemberChanged(notice.key));
+                    self.cx.out.emit(Event::MemberChanged(notice.key));
                 }
             }
             Frame::UserEvent(event, age) => self.handle_user_event(from, event, age, now),
@@ -357,7 +367,7 @@ impl Agent {
     fn asked_to_join(&mut self, from: SocketAddr, token: Option<Digest>) -> Option<SocketAddr> {
         let asked = self.join.asked_for(from, token, &self.proofs);
         if asked.is_none() {
-            self.drop_counted("join_reply_unasked");
+            self.cx.out.count_drop("join_reply_unasked");
         }
         asked
     }
@@ -367,17 +377,17 @@ impl Agent {
     fn handle_challenge(&mut self, from: SocketAddr, cookie: Digest, token: Option<Digest>, now: Instant) {
         let asked = self.join.asked_for(from, token, &self.proofs);
         if asked.is_none() && !self.proofs.is_contact(from) {
-            return self.drop_counted("challenge_unasked");
+            return self.cx.out.count_drop("challenge_unasked");
         }
         let from = asked.unwrap_or(from);
-        let mut frames = vec![Frame::Echo(cookie, self.identity.addr)];
-        if self.phase == Phase::Running && asked.is_some() {
+        let mut frames = vec![Frame::Echo(cookie, self.cx.own.addr())];
+        if self.cx.own.is_running() && asked.is_some() {
             frames.extend(self.join_frames(from));
         }
         if self.naming.has_claimed(now) {
             frames.push(Frame::NameClaim(self.own_claim(now)));
         }
-        self.send_frames(from, &frames);
+        self.cx.out.send(from, &frames);
         self.swim.handle_refusal(from, now);
         for session in self.gossip.repair.sessions().filter(|x| x.peer == from) {
             session.ask_again(now);
@@ -392,7 +402,7 @@ impl Agent {
             .peers()
             .get(owner)
             .is_some_and(|p| p.state == Liveness::Left && generation <= p.epoch.generation());
-        owner != self.own && (!left || item.is_some_and(|item| item.key() == Ok(EntryKey::Node)))
+        owner != self.cx.own.key() && (!left || item.is_some_and(|item| item.key() == Ok(EntryKey::Node)))
     }
 
     /// Handles records, with their ages if the sender gave them.
@@ -421,8 +431,8 @@ impl Agent {
         now: Instant,
     ) {
         let head = record.head;
-        if head.owner == self.own {
-            return self.out.signal(Signal::OwnTableSeen(head));
+        if head.owner == self.cx.own.key() {
+            return self.cx.out.signal(Signal::OwnTableSeen(head));
         }
         if !self.admits(head.owner, head.generation, Some(&record.item)) {
             return;
@@ -438,17 +448,17 @@ impl Agent {
             && let Ok(key) = record.item.key()
         {
             if let Some(age) = age {
-                self.stats.propagation.add(age);
+                self.cx.out.stats.propagation.add(age);
             }
-            self.gossip.rumours.record(record, key, Age::new(age, now), sender, now);
+            self.cx.out.rumours.record(record, key, Age::new(age, now), sender, now);
         }
         self.note_progress(head.owner, from, &outcome, false, now);
         self.report_left(head.owner);
     }
 
     fn handle_head(&mut self, from: SocketAddr, sender: Option<NodeKey>, head: &Head, now: Instant) {
-        if head.owner == self.own {
-            return self.out.signal(Signal::OwnTableSeen(*head));
+        if head.owner == self.cx.own.key() {
+            return self.cx.out.signal(Signal::OwnTableSeen(*head));
         }
         if !self.admits(head.owner, head.generation, None) {
             return;
@@ -459,7 +469,7 @@ impl Agent {
         if outcome.news && outcome.behind {
             self.gossip.repair.announce_later(head.owner);
         } else if outcome.news {
-            self.gossip.rumours.head(*head, sender, now);
+            self.cx.out.rumours.head(*head, sender, now);
         }
     }
 
@@ -472,16 +482,16 @@ impl Agent {
         match outcome {
             Ok(outcome) => {
                 for key in &outcome.changed {
-                    self.out.emit(Event::EntryChanged(owner, key.clone()));
+                    self.cx.out.emit(Event::EntryChanged(owner, key.clone()));
                 }
                 if let Some(why) = outcome.refused {
-                    self.drop_counted(why.as_str());
+                    self.cx.out.count_drop(why.as_str());
                 }
                 self.touch(owner);
                 Some(outcome)
             }
             Err(why) => {
-                self.drop_counted(why.as_str());
+                self.cx.out.count_drop(why.as_str());
                 None
             }
         }
@@ -500,14 +510,14 @@ impl Agent {
         } else if self.gossip.repair.caught_up(owner)
             && let Some(head) = self.catalog.head(owner)
         {
-            self.gossip.rumours.head(head, None, now);
+            self.cx.out.rumours.head(head, None, now);
         }
     }
 
     /// Has an owner marked as left if its own record says that it left.
     pub(super) fn report_left(&mut self, owner: NodeKey) {
         if let Some(generation) = self.catalog.left_in(owner) {
-            self.out.signal(Signal::OwnerLeft(owner, generation));
+            self.cx.out.signal(Signal::OwnerLeft(owner, generation));
         }
     }
 
@@ -517,13 +527,13 @@ impl Agent {
         let known = self.catalog.left_in(owner) == Some(generation)
             || self.swim.peers().get(owner).is_some_and(|p| p.state == Liveness::Left);
         if known {
-            self.send_frames(from, &[Frame::LeaveAck(self.own, generation)]);
+            self.cx.out.send(from, &[Frame::LeaveAck(self.cx.own.key(), generation)]);
         }
     }
 
     /// Bytes available for the body of a frame that is alone in a datagram to `to`.
     pub(super) fn frame_room(&self, to: SocketAddr) -> usize {
-        self.datagrams.plain_bytes_to(to) - HEADER_BYTES - FRAME_OVERHEAD_BYTES
+        self.cx.out.datagrams.plain_bytes_to(to) - HEADER_BYTES - FRAME_OVERHEAD_BYTES
     }
 }
 

@@ -79,11 +79,12 @@ impl Agent {
 
     /// Changes the cluster's keyring. Refuses a change that would cut off live members, unless it is forced.
     pub fn change_keyring(&mut self, command: &KeyringCommand, now: Instant) -> Result<(), KeyringError> {
-        if !self.serves_host() {
+        self.cx.at(now);
+        if !self.cx.own.serves_host() {
             return Err(KeyringError::Leaving);
         }
         let mut ring = self.keyring().ok_or(KeyringError::Plaintext)?.clone();
-        let own = self.own;
+        let own = self.cx.own.key();
         match command {
             KeyringCommand::Install(key) => {
                 ring.install(key, own)?;
@@ -115,6 +116,7 @@ impl Agent {
         keys: &[KeyMaterial],
         now: Instant,
     ) -> Vec<(KeyId, Option<KeyringError>)> {
+        self.cx.at(now);
         let Some(mut ring) = self.keyring().cloned() else { return Vec::new() };
         // What the start kept apart must not be merged by reading the same file again.
         if let Some(secret) = self.keys.scout.as_mut().map(|scout| scout.secret()) {
@@ -138,7 +140,9 @@ impl Agent {
         let mut names = Vec::new();
         let mut count = 0;
         // Unlike SWIM's peers, these include members that have announced a restart. They return with their old keys.
-        for Member { key, .. } in self.members().filter(|it| it.status.is_live() && it.key != self.own) {
+        for Member { key, .. } in
+            self.members().filter(|it| it.status.is_live() && it.key != self.cx.own.key())
+        {
             let node = self.node_record(key);
             let keys = node.as_ref().and_then(NodeRecord::keys).unwrap_or_default();
             if wrong(&keys) {
@@ -167,9 +171,9 @@ impl Agent {
         let before = sealing.ring().ids();
         self.keys.scout.take_if(|scout| ring.accepts_any(scout.keys()));
         sealing.set_ring(ring, now);
-        self.out.emit(Event::KeyringChanged);
+        self.cx.out.emit(Event::KeyringChanged);
         if before != self.key_ids() {
-            self.out.signal(Signal::KeyIdsChanged);
+            self.cx.out.signal(Signal::KeyIdsChanged);
         }
         self.keys.round = 0;
         self.keys.round_due = Some(now);
@@ -186,15 +190,15 @@ impl Agent {
         self.keys.round += 1;
         let Some(frame) = self.keyring_frame() else { return };
         let live = self.swim.peers().live();
-        let count = self.config.gossip_fanout.min(live.len());
-        let picks = rand::seq::index::sample(&mut self.rng, live.len(), count);
+        let count = self.cx.config.gossip_fanout.min(live.len());
+        let picks = rand::seq::index::sample(&mut self.cx.rng, live.len(), count);
         let chosen: Vec<SocketAddr> = picks
             .into_iter()
             .filter_map(|at| live.get(at))
             .filter_map(|key| self.swim.peers().get(*key).map(|p| p.addr))
             .collect();
         for to in chosen {
-            self.send_frames(to, std::slice::from_ref(&frame));
+            self.cx.out.send(to, std::slice::from_ref(&frame));
         }
     }
 
@@ -218,13 +222,15 @@ impl Agent {
     pub(super) fn send_keyring(&mut self, to: SocketAddr, now: Instant) {
         self.keys.sent_at = Some(now);
         if let Some(frame) = self.keyring_frame() {
-            self.send_frames(to, &[frame]);
+            self.cx.out.send(to, &[frame]);
         }
     }
 
     pub(super) fn handle_keyring(&mut self, from: SocketAddr, shared: &SharedKeyring, now: Instant) {
-        let Some(ours) = self.keyring() else { return self.drop_counted("keyring_unasked") };
-        let Some(theirs) = Keyring::from_shared(shared) else { return self.drop_counted("keyring_refused") };
+        let Some(ours) = self.keyring() else { return self.cx.out.count_drop("keyring_unasked") };
+        let Some(theirs) = Keyring::from_shared(shared) else {
+            return self.cx.out.count_drop("keyring_refused");
+        };
         let mut merged = ours.clone();
         if merged.merge(&theirs) {
             tracing::info!(

@@ -13,20 +13,24 @@ impl Agent {
 
     /// The network coordinate of a node, including this one, or `None` before the node has reported one.
     pub fn coordinate_of(&self, key: NodeKey) -> Option<Coordinate> {
-        if key == self.own { self.details.coordinates.own() } else { self.details.coordinates.of(key) }
+        if key == self.cx.own.key() {
+            self.details.coordinates.own()
+        } else {
+            self.details.coordinates.of(key)
+        }
     }
 
     /// The round-trip time between two nodes. It is measured if this node is one of them and has probed the
     /// other. Otherwise it is estimated from their coordinates.
     pub fn rtt_between(&self, a: NodeKey, b: NodeKey) -> Option<Rtt> {
-        Rtt::between(self.own, &self.member(a)?, &self.member(b)?)
+        Rtt::between(self.cx.own.key(), &self.member(a)?, &self.member(b)?)
     }
 
     /// The coordinate message that accompanies a SWIM frame.
     pub(super) fn location_beside(&mut self, frame: &SwimFrame, now: Instant) -> Option<CoordinateMessage> {
         match frame.message {
             SwimMessage::Ping(_) => {
-                let asks = self.config.is_shoal() && self.details.coordinates.asks(frame.to, now);
+                let asks = self.cx.config.is_shoal() && self.details.coordinates.asks(frame.to, now);
                 asks.then_some(CoordinateMessage::Wanted)
             }
             SwimMessage::Ack(_) => self.details.coordinates.answers(frame.to).map(CoordinateMessage::Told),
@@ -44,7 +48,7 @@ impl Agent {
         let from = beside.from;
         let member = self.swim.peers().get(from);
         let Some(peer) = member.filter(|p| p.state.is_live() && p.epoch == beside.from_epoch) else { return };
-        if beside.to != self.own || beside.to_epoch != self.swim.epoch() {
+        if beside.to != self.cx.own.key() || beside.to_epoch != self.swim.epoch() {
             return;
         }
         match message {
@@ -52,7 +56,7 @@ impl Agent {
             CoordinateMessage::Told(packed) => {
                 let addr = peer.addr;
                 if self.details.coordinates.handle_told(from, addr, packed, now) {
-                    self.out.emit(Event::MemberChanged(from));
+                    self.cx.out.emit(Event::MemberChanged(from));
                 }
             }
         }

@@ -1,9 +1,10 @@
 //! What this agent believes about each member.
 
-use super::{Agent, Phase};
+use super::Agent;
 use crate::core::config::Config;
 use crate::core::damping::Damping;
 use crate::core::event::Event;
+use crate::core::lifecycle::Phase;
 use crate::core::lifecycle::join::ADDRESSES_MAX;
 use crate::core::members::avoidance::Avoidance;
 use crate::core::members::coordinates::Coordinates;
@@ -94,7 +95,7 @@ impl Agent {
         let mut own = Some(self.own_member());
         let mut peers = self.swim.peers().iter().peekable();
         std::iter::from_fn(move || {
-            let own_next = peers.peek().is_none_or(|(key, _)| *key > self.own);
+            let own_next = peers.peek().is_none_or(|(key, _)| *key > self.cx.own.key());
             if own_next && let Some(member) = own.take() {
                 return Some(member);
             }
@@ -104,7 +105,7 @@ impl Agent {
 
     /// What this agent believes about a node, or `None` if it does not know the node.
     pub fn member(&self, key: NodeKey) -> Option<Member> {
-        if key == self.own {
+        if key == self.cx.own.key() {
             return Some(self.own_member());
         }
         let peers = self.swim.peers();
@@ -121,19 +122,20 @@ impl Agent {
 
     fn own_member(&self) -> Member {
         let own = self.swim.own_update();
-        let status = if self.phase == Phase::Leaving { MemberStatus::Left } else { MemberStatus::Alive };
+        let status =
+            if self.cx.own.phase() == Phase::Leaving { MemberStatus::Left } else { MemberStatus::Alive };
         Member {
             incarnation: own.incarnation,
             rtt: Some(Duration::ZERO),
             coordinate: self.details.coordinates.own(),
-            ..Member::new(self.own, self.identity.generation, status, self.identity.addr)
+            ..Member::new(self.cx.own.key(), self.cx.own.generation(), status, self.cx.own.addr())
         }
     }
 
     /// The current epoch and incarnation of a member. A later pair always compares greater.
     #[doc(hidden)]
     pub fn epoch_of(&self, key: NodeKey) -> Option<(Epoch, Incarnation)> {
-        if key == self.own {
+        if key == self.cx.own.key() {
             let own = self.swim.own_update();
             return Some((own.epoch, own.incarnation));
         }
@@ -155,7 +157,7 @@ impl Agent {
         live.take(ADDRESSES_MAX / 2)
             .chain(self.join.addresses())
             .chain(failed)
-            .filter(|a| *a != self.identity.addr && seen.insert(*a))
+            .filter(|a| *a != self.cx.own.addr() && seen.insert(*a))
             .take(ADDRESSES_MAX)
             .collect()
     }
@@ -166,21 +168,21 @@ impl Agent {
         if let Some(peer) = self.swim.peers().get(key) {
             // An isolated agent's failure verdicts say nothing about the links of other members.
             let counts = !(self.swim.is_isolated(now) || self.details.restarts.is_restarting(key, peer));
-            self.details.changed(key, peer, counts, &self.config, now);
+            self.details.changed(key, peer, counts, &self.cx.config, now);
         }
         self.give_asked_time(key);
         if self.details.notices.handle_member(key, self.swim.peers()) {
-            self.gossip.rumours.end_silence(key);
+            self.cx.out.rumours.end_silence(key);
         }
         self.details.headcount.handle_member(key, self.swim.peers());
         if let Some(notice) = self.details.restarts.handle_member(key, self.swim.peers(), now)
-            && self.config.is_shoal()
+            && self.cx.config.is_shoal()
         {
-            self.gossip.rumours.restart(notice, None, now);
+            self.cx.out.rumours.restart(notice, None, now);
         }
         self.with_port_checks(now, |checks, cx| checks.handle_member(key, cx));
         self.review_reports(key, now);
-        self.out.signal(Signal::MemberChanged(key));
+        self.cx.out.signal(Signal::MemberChanged(key));
     }
 
     /// Adapts the catalog to the new state of a member.
@@ -206,7 +208,7 @@ impl Agent {
 
     pub(super) fn forget_owner(&mut self, key: NodeKey) {
         for entry in self.catalog.forget(key) {
-            self.out.emit(Event::EntryChanged(key, entry));
+            self.cx.out.emit(Event::EntryChanged(key, entry));
         }
         self.gossip.repair.caught_up(key);
         self.touch(key);
@@ -221,7 +223,7 @@ impl Agent {
             return;
         }
         for entry in self.catalog.keep_only_node(key) {
-            self.out.emit(Event::EntryChanged(key, entry));
+            self.cx.out.emit(Event::EntryChanged(key, entry));
         }
     }
 
@@ -233,7 +235,7 @@ impl Agent {
     /// Reports members that were up for long enough to be shown differently from now on.
     pub(super) fn release_held(&mut self, now: Instant) {
         while let Some(key) = self.details.damping.release(now) {
-            self.out.emit(Event::MemberChanged(key));
+            self.cx.out.emit(Event::MemberChanged(key));
         }
     }
 }

@@ -39,7 +39,8 @@ impl Agent {
     /// Keeps in touch with members that still have the cluster's former name or keys. Call this before the first
     /// datagram is sent. `nonces` are 32 unpredictable bytes.
     pub fn accept_former(&mut self, former: FormerEnvelope, nonces: [u8; 32], now: Instant) {
-        self.keys.transition = Some(Box::new(Transition::new(former, nonces, self.config.max_members)));
+        self.cx.at(now);
+        self.keys.transition = Some(Box::new(Transition::new(former, nonces, self.cx.config.max_members)));
         self.run_transition(now);
     }
 
@@ -50,6 +51,7 @@ impl Agent {
         passed: u64,
         now: Instant,
     ) {
+        self.cx.at(now);
         (self.keys.migration, self.keys.passed_deadline) = (notice, passed);
         if self.keys.migration.is_some() {
             self.announce_own_node(now);

@@ -32,6 +32,8 @@ mod timing;
 mod user_events;
 mod values;
 
+use super::context::Cx;
+use super::lifecycle::{Identity, OwnNode, Phase};
 use crate::core::config::Config;
 use crate::core::event::Event;
 use crate::core::keys::keyring::Keyring;
@@ -52,11 +54,10 @@ use crate::core::replica::answer::{AnswerBudget, RepairTables};
 use crate::core::replica::catalog::Catalog;
 use crate::core::replica::digest::{DigestTree, row_digest};
 use crate::core::replica::repair::Repair;
-use crate::core::stats::Stats;
 use crate::core::transport::detours::Detours;
 use crate::core::transport::proof::Proofs;
 use crate::core::user_events::SeenEvents;
-use crate::model::{Generation, Instant, LocalState, NodeId, NodeKey, NodeName, Port};
+use crate::model::{Instant, LocalState, NodeKey, Port};
 use crate::wire::ClusterHash;
 use crate::wire::frame::Epoch;
 use diagnostics::PathDiagnostics;
@@ -65,63 +66,18 @@ use members::MemberDetails;
 use naming::Naming;
 use rand::rngs::{SmallRng, StdRng};
 use rand::{RngExt, SeedableRng};
-use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
 pub use force_leave::ForceLeaveError;
 pub use settled::Knowledge;
 pub use switching::KeySwitch;
 
-/// The identity of this agent's node.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Identity {
-    /// The cluster's name; datagrams of other clusters are dropped.
-    pub cluster: String,
-    /// This node's name.
-    pub name: NodeName,
-    /// This node's identifier.
-    pub id: NodeId,
-    /// The address at which other agents reach this node.
-    pub addr: SocketAddr,
-    /// The current generation.
-    pub generation: Generation,
-    /// Node tags.
-    pub tags: BTreeMap<String, String>,
-}
-
-/// A datagram to send.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Outgoing {
-    /// The destination.
-    pub to: SocketAddr,
-    /// The content, at most `max_datagram_bytes` long.
-    pub bytes: Vec<u8>,
-}
-
-/// The stages in the epoch of an agent.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Phase {
-    Running,
-    /// It has announced that it is leaving.
-    Leaving,
-    /// It has announced that it restarts.
-    Restarting,
-    /// Another node holds its name, so it serves only its own host.
-    Displaced,
-    /// It has ended: another node holds its name, or it left while it was displaced.
-    Stopped,
-}
-
 /// The state machine of one agent.
 ///
 /// After every input, drain [`Self::poll_datagram`] and [`Self::poll_event`]. Call [`Self::handle_timeout`]
 /// at the time that [`Self::poll_timeout`] returns.
 pub struct Agent {
-    identity: Identity,
-    own: NodeKey,
-    config: Config,
-    phase: Phase,
-    rng: SmallRng,
+    cx: Cx,
     swim: Swim,
     details: MemberDetails,
     catalog: Catalog,
@@ -135,11 +91,6 @@ pub struct Agent {
     proofs: Proofs,
     detours: Detours,
     diagnostics: PathDiagnostics,
-    datagrams: Datagrams,
-    out: Outbox,
-    /// The member whose datagram caused the changes of membership that are being carried out. It is not told of them.
-    sender: Option<NodeKey>,
-    stats: Stats,
 }
 
 impl Agent {
@@ -200,14 +151,11 @@ impl Agent {
         let join = JoinState::new(rng.random(), now);
         // The parts below draw from copies, so that the agent's other random choices do not depend on them.
         let mut agent = Self {
-            own,
-            phase: Phase::Running,
             swim,
             details: MemberDetails::new(Coordinates::new(rng.clone().random()), Headcount::new(rng.clone())),
             catalog: Catalog::new(config.clone()),
             registrations: Registrations::new(own, local, rng.clone()),
             gossip: Gossip {
-                rumours,
                 repair,
                 answers: AnswerBudget::new(&config, now),
                 packed_readers: PackedReaders::default(),
@@ -223,13 +171,14 @@ impl Agent {
             proofs: Proofs::new(&secret),
             detours: Detours::default(),
             diagnostics: PathDiagnostics::new(now),
-            datagrams: Datagrams::new(cluster, config.clone()),
-            out: Outbox::default(),
-            sender: None,
-            stats: Stats::default(),
-            rng,
-            identity,
-            config,
+            cx: Cx {
+                now,
+                sender: None,
+                own: OwnNode::new(identity),
+                out: Outbox::new(Datagrams::new(cluster, config.clone()), rumours),
+                config,
+                rng,
+            },
         };
         agent.publish_all();
         agent.resume_checks(now);
@@ -242,12 +191,12 @@ impl Agent {
 
     /// This node's identity. Its generation may have been raised since the start.
     pub fn identity(&self) -> &Identity {
-        &self.identity
+        self.cx.own.identity()
     }
 
     /// The configuration in use.
     pub fn config(&self) -> &Config {
-        &self.config
+        &self.cx.config
     }
 
     /// What is registered on this host.
@@ -257,7 +206,7 @@ impl Agent {
 
     /// Whether this agent has announced that it is leaving.
     pub fn is_leaving(&self) -> bool {
-        self.phase == Phase::Leaving
+        self.cx.own.phase() == Phase::Leaving
     }
 
     /// The digest of everything that agents must agree on. It is equal on all agents of a converged cluster.
@@ -281,7 +230,8 @@ impl Agent {
     /// Sends join requests to these addresses until each has answered. Keeps the addresses to reconnect after
     /// a partition.
     pub fn join(&mut self, addrs: &[SocketAddr], now: Instant) {
-        for addr in addrs.iter().filter(|a| **a != self.identity.addr) {
+        self.cx.at(now);
+        for addr in addrs.iter().filter(|a| **a != self.cx.own.addr()) {
             self.join.add(*addr, now);
             self.keys.scout.iter_mut().for_each(|scout| scout.hurry(now));
         }
@@ -292,15 +242,16 @@ impl Agent {
     /// Handles a report from the kernel that no process listens at `addr`. This alone does not mark a member
     /// failed: the agent pings the member at that address at once, and accuses it if it does not answer.
     pub fn handle_unreachable(&mut self, addr: SocketAddr, now: Instant) {
+        self.cx.at(now);
         tracing::debug!(target: "shoal::core::agent", %addr, "a datagram could not be delivered");
-        *self.stats.dropped.entry("unreachable").or_default() += 1;
-        if self.phase == Phase::Running {
+        *self.cx.out.stats.dropped.entry("unreachable").or_default() += 1;
+        if self.cx.own.is_running() {
             if let Some(key) = self.swim.peers().live_at(addr) {
                 self.details.headcount.handle_heard(key);
             }
             self.swim.handle_unreachable(addr, now);
         } else if let (Phase::Leaving, Some(leave), Some(key)) =
-            (self.phase, &mut self.leave, self.swim.peers().live_at(addr))
+            (self.cx.own.phase(), &mut self.leave, self.swim.peers().live_at(addr))
         {
             leave.handle_closed_port(key);
             self.run_leave(now);
@@ -318,6 +269,7 @@ impl Agent {
         is_last: bool,
         now: Instant,
     ) {
+        self.cx.at(now);
         if self.with_port_checks(now, |checks, cx| checks.handle_found(node, number, open, is_last, cx))
             && !open.is_empty()
         {
@@ -331,18 +283,18 @@ impl Agent {
 
     /// Returns the next event.
     pub fn poll_event(&mut self) -> Option<Event> {
-        self.out.poll_event()
+        self.cx.out.poll_event()
     }
 
     // ---- effects of an input
 
     fn flush(&mut self, now: Instant) {
         let need = self.need();
-        let max_to = |addr| self.datagrams.plain_bytes_to(addr);
+        let max_to = |addr| self.cx.out.datagrams.plain_bytes_to(addr);
         let (readers, peers) = (&self.gossip.packed_readers, self.swim.peers());
         let reads_packed = |key| readers.has(key, peers);
-        for out in self.gossip.rumours.flush(self.swim.peers(), need, now, &max_to, &reads_packed) {
-            self.datagrams.push(out);
+        for out in self.cx.out.rumours.flush(self.swim.peers(), need, now, &max_to, &reads_packed) {
+            self.cx.out.datagrams.push(out);
         }
     }
 

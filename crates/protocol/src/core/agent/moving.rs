@@ -1,6 +1,6 @@
 //! Addresses that change: the node's own while it runs, and the translated port of a member.
 
-use super::{Agent, Phase};
+use super::Agent;
 use crate::core::event::Event;
 use crate::core::transport::detours::Detours;
 use crate::model::Instant;
@@ -15,19 +15,20 @@ impl Agent {
     /// restart at that address. Members that know it as alive at the old address, or as failed, learn the new
     /// address from that epoch, once the address is proven.
     pub fn move_to(&mut self, addr: SocketAddr, now: Instant) {
-        if addr == self.identity.addr {
+        self.cx.at(now);
+        if addr == self.cx.own.addr() {
             return;
         }
-        self.identity.addr = addr;
+        self.cx.own.set_addr(addr);
         self.swim.set_addr(addr);
-        if self.phase != Phase::Running {
+        if !self.cx.own.is_running() {
             return;
         }
         self.join.resume(now);
         self.swim.change_epoch(self.swim.epoch().next(), now);
         self.write_own_node(false);
         self.announce_own_table(now);
-        self.out.emit(Event::MemberChanged(self.own));
+        self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
         for contact in self.contacts(CONTACTS) {
             self.send_join_request(contact);
         }
@@ -47,8 +48,9 @@ impl Agent {
             Frame::Join(request) => Some((request.name.key(), request.epoch, request.addr)),
             _ => None,
         });
-        let probe =
-            swim.filter(|it| it.to == self.own).and_then(|it| Some((it.from, it.from_epoch, it.from_addr?)));
+        let probe = swim
+            .filter(|it| it.to == self.cx.own.key())
+            .and_then(|it| Some((it.from, it.from_epoch, it.from_addr?)));
         let peers = self.swim.peers();
         // An address that never was a member's has to prove that it works: its port may not be published at all.
         let translated = join.or(probe).filter(|(key, epoch, addr)| {
@@ -59,7 +61,7 @@ impl Agent {
         });
         let peer = translated.map_or_else(|| self.detours.peer_at(source), |(_, _, addr)| addr);
         self.detours.note(peer, source, now);
-        if translated.is_some() && join.is_some() && self.phase == Phase::Running {
+        if translated.is_some() && join.is_some() && self.cx.own.is_running() {
             self.answer_join(peer, Frame::JoinUnreached(source), token);
         }
         peer
@@ -67,7 +69,7 @@ impl Agent {
 
     /// A member receives this agent's datagrams from `seen`.
     pub(super) fn note_seen_at(&mut self, seen: SocketAddr, now: Instant) {
-        if Detours::is_other_port(self.identity.addr, seen) && self.detours.begin_greetings(now) {
+        if Detours::is_other_port(self.cx.own.addr(), seen) && self.detours.begin_greetings(now) {
             tracing::info!(
                 target: "shoal::core::agent",
                 %seen,
@@ -82,7 +84,7 @@ impl Agent {
         for key in self.detours.due_greetings(self.swim.peers().live(), now) {
             let Some(peer) = self.swim.peers().get(key) else { continue };
             let ping = self.swim.frame_to(key, peer.epoch, SwimMessage::Ping(0));
-            self.datagrams.send(peer.addr, &[Frame::Swim(ping)]);
+            self.cx.out.datagrams.send(peer.addr, &[Frame::Swim(ping)]);
         }
     }
 }

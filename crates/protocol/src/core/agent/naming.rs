@@ -7,9 +7,10 @@
 //! claims not to have joined. Between equal claims the node that started earlier wins. [`super::displaced`]
 //! describes what happens to the loser.
 
+use super::Agent;
 use super::displaced::NameHolder;
-use super::{Agent, Phase};
 use crate::core::event::Event;
+use crate::core::lifecycle::Phase;
 use crate::model::{Generation, Instant};
 use crate::wire::Frame;
 use crate::wire::frame::{Epoch, NameClaim};
@@ -86,11 +87,11 @@ impl Agent {
     /// epoch is later, `epoch` is implausible, or new epochs are over their rate limit.
     pub(super) fn renew_after(&mut self, epoch: Epoch, now: Instant) {
         let late = epoch < self.swim.epoch() || !self.swim.is_plausible(epoch);
-        if late || self.phase != Phase::Running || !self.swim.may_renew(now) {
+        if late || !self.cx.own.is_running() || !self.swim.may_renew(now) {
             return;
         }
         // The epoch after the last one of a generation belongs to the next generation, and so does the table then.
-        if epoch.next().generation() <= self.identity.generation {
+        if epoch.next().generation() <= self.cx.own.generation() {
             self.swim.change_epoch(epoch.next(), now);
         } else {
             let first = self.begin_generation_after(epoch);
@@ -98,7 +99,7 @@ impl Agent {
             self.announce_own_head(now);
         }
         // Whoever said so needs the news most.
-        self.sender = None;
+        self.cx.sender = None;
     }
 
     /// Starts a generation after both the current one and that of `epoch`, and returns its first epoch. The
@@ -107,14 +108,14 @@ impl Agent {
     /// Two nodes with the same name may do this after the same epoch. If both wrote the same generation, others
     /// would mix their tables. So each adds a random step. It is at least 2, because a restart may add 1.
     pub(super) fn begin_generation_after(&mut self, epoch: Epoch) -> Epoch {
-        let latest = epoch.generation().max(self.identity.generation);
-        let step = self.rng.random_range(2..=GENERATION_STEP_MAX);
+        let latest = epoch.generation().max(self.cx.own.generation());
+        let step = self.cx.rng.random_range(2..=GENERATION_STEP_MAX);
         let generation = Generation((latest.0 + step).min(Generation::MAX.0));
-        self.identity.generation = generation;
-        for key in self.catalog.adopt_own(self.own, generation) {
-            self.out.emit(Event::EntryChanged(self.own, key));
+        self.cx.own.set_generation(generation);
+        for key in self.catalog.adopt_own(self.cx.own.key(), generation) {
+            self.cx.out.emit(Event::EntryChanged(self.cx.own.key(), key));
         }
-        self.out.emit(Event::GenerationRaised(generation));
+        self.cx.out.emit(Event::GenerationRaised(generation));
         Epoch::first_of(generation)
     }
 
@@ -142,7 +143,7 @@ impl Agent {
     /// that members associate the name with the other node.
     pub(super) fn begin_contest(&mut self, replaced: bool, now: Instant) {
         if !self.is_name_contested(now) {
-            let joined = !replaced && self.phase == Phase::Running && !self.swim.peers().live().is_empty();
+            let joined = !replaced && self.cx.own.is_running() && !self.swim.peers().live().is_empty();
             self.naming.contest = Some(Contest { began: now, joined });
         }
     }
@@ -154,7 +155,7 @@ impl Agent {
 
     pub(super) fn claim_name_at(&mut self, addr: SocketAddr, now: Instant) {
         let recently = self.naming.claimed_at.is_some_and(|at| now.since(at) < CLAIM_INTERVAL);
-        if !recently && addr != self.identity.addr {
+        if !recently && addr != self.cx.own.addr() {
             self.send_name_claim(addr, now);
         }
     }
@@ -162,23 +163,23 @@ impl Agent {
     pub(super) fn send_name_claim(&mut self, to: SocketAddr, now: Instant) {
         self.naming.claimed_at = Some(now);
         let claim = self.own_claim(now);
-        self.send_frames(to, &[Frame::NameClaim(claim)]);
+        self.cx.out.send(to, &[Frame::NameClaim(claim)]);
     }
 
     pub(super) fn own_claim(&mut self, now: Instant) -> NameClaim {
         self.begin_contest(false, now);
         let joined = self.naming.contest(now).is_some_and(|contest| contest.joined);
         NameClaim {
-            name: self.identity.name.clone(),
+            name: self.cx.own.identity().name.clone(),
             epoch: self.swim.epoch(),
             started: self.naming.started,
-            addr: self.identity.addr,
+            addr: self.cx.own.addr(),
             joined,
         }
     }
 
     pub(super) fn handle_name_claim(&mut self, theirs: &NameClaim, now: Instant) {
-        if theirs.name.key() != self.own || theirs.addr == self.identity.addr {
+        if theirs.name.key() != self.cx.own.key() || theirs.addr == self.cx.own.addr() {
             return;
         }
         self.diagnostics.unknown_senders.note(theirs.addr, "name_taken", Some(&theirs.name), now);
@@ -194,7 +195,7 @@ impl Agent {
             return self.lose_name(theirs, now);
         }
         self.join.name_settled();
-        if self.phase == Phase::Displaced {
+        if self.cx.own.is_displaced() {
             return self.take_name_back(theirs.epoch, now);
         }
         self.claim_name_at(theirs.addr, now);
@@ -210,17 +211,17 @@ impl Agent {
     /// Gives up the name to the other node. An agent that was never a member under this name was started by
     /// mistake, so it stops. An agent that was a member continues to serve its host.
     fn lose_name(&mut self, theirs: &NameClaim, now: Instant) {
-        if self.phase == Phase::Displaced {
+        if self.cx.own.is_displaced() {
             return self.note_holder(theirs.addr, theirs.epoch, now);
         }
         tracing::error!(
             target: "shoal::core::agent",
-            name = %self.identity.name, holder = %theirs.addr, "another live node has this name"
+            name = %self.cx.own.identity().name, holder = %theirs.addr, "another live node has this name"
         );
         if self.naming.was_member {
             return self.displace(theirs.addr, theirs.epoch, now);
         }
-        self.phase = Phase::Stopped;
-        self.out.emit(Event::NameTaken { name: self.identity.name.clone(), holder: theirs.addr });
+        self.cx.own.set_phase(Phase::Stopped);
+        self.cx.out.emit(Event::NameTaken { name: self.cx.own.identity().name.clone(), holder: theirs.addr });
     }
 }

@@ -1,7 +1,8 @@
 //! Carries out what the parts return: passes it to other parts, or turns it into datagrams and events.
 
-use super::{Agent, Phase};
+use super::Agent;
 use crate::core::event::Event;
+use crate::core::lifecycle::Phase;
 use crate::core::lifecycle::join::JoinStep;
 use crate::core::members::headcount::HeadcountOutput;
 use crate::core::members::port_checks::{PortCheckContext, PortCheckOutput, PortChecks};
@@ -18,7 +19,7 @@ impl Agent {
     /// Ends an input: carries out all its effects, and sends the rumours that result. Only the public methods call this.
     pub(super) fn settle(&mut self, now: Instant) {
         self.drain(now);
-        self.sender = None;
+        self.cx.sender = None;
         loop {
             self.follow_others(now);
             self.follow_members(now);
@@ -26,7 +27,7 @@ impl Agent {
                 break;
             }
         }
-        if self.phase != Phase::Stopped {
+        if self.cx.own.phase() != Phase::Stopped {
             self.flush(now);
         }
     }
@@ -35,7 +36,7 @@ impl Agent {
     pub(super) fn drain(&mut self, now: Instant) -> bool {
         let mut had_any = false;
         loop {
-            if let Some(signal) = self.out.poll_signal() {
+            if let Some(signal) = self.cx.out.poll_signal() {
                 self.deliver(signal, now);
             } else if let Some(output) = self.swim.poll() {
                 self.carry_out(output, now);
@@ -60,16 +61,17 @@ impl Agent {
             }
             Signal::MemberChanged(key) => {
                 self.follow_member(key);
-                self.out.emit(Event::MemberChanged(key));
+                self.cx.out.emit(Event::MemberChanged(key));
             }
             Signal::MemberRemoved { key, addr } => {
                 self.forget_owner(key);
-                self.out.emit(Event::MemberRemoved(key));
+                self.cx.out.emit(Event::MemberRemoved(key));
                 addr.into_iter().for_each(|addr| self.join.remember(addr));
             }
             Signal::PortsChecked { subject, report } => {
                 let entry = report_key(subject);
-                let known = self.catalog.packed(self.own, &entry).and_then(|(_, _, it)| record::body(it));
+                let known =
+                    self.catalog.packed(self.cx.own.key(), &entry).and_then(|(_, _, it)| record::body(it));
                 if known != report {
                     self.tell_own(entry, report, now);
                 }
@@ -80,7 +82,7 @@ impl Agent {
             Signal::Rival(addr, epoch) => self.handle_rival(addr, epoch, now),
             Signal::Rejected(addr) => self.send_join_request(addr),
             Signal::FirstPullEnded { peer, has_failed } => self.handle_first_pull(peer, has_failed, now),
-            Signal::KeyIdsChanged if self.serves_host() => self.announce_own_node(now),
+            Signal::KeyIdsChanged if self.cx.own.serves_host() => self.announce_own_node(now),
             Signal::KeyIdsChanged => {}
         }
     }
@@ -101,12 +103,12 @@ impl Agent {
             self.join.again(peer, now);
         } else {
             self.join.set_joined();
-            self.out.emit(Event::Joined { via: peer, members: self.live_count() });
+            self.cx.out.emit(Event::Joined { via: peer, members: self.live_count() });
         }
     }
 
     fn carry_out(&mut self, output: SwimOutput, now: Instant) {
-        let from = self.sender;
+        let from = self.cx.sender;
         match output {
             // A displaced agent speaks for no member, so it drops these.
             SwimOutput::Send(..)
@@ -118,33 +120,33 @@ impl Agent {
             | SwimOutput::Nack(..)
             | SwimOutput::Remembered(_)
             | SwimOutput::Rival(..)
-                if self.phase == Phase::Displaced => {}
+                if self.cx.own.is_displaced() => {}
             SwimOutput::Send(addr, frame) => self.queue_swim(addr, frame, false, now),
             SwimOutput::SendAgain(addr, frame) => self.queue_swim(addr, frame, true, now),
-            SwimOutput::Tell(addr, update) => self.send_frames(addr, &[Frame::Members(vec![update])]),
-            SwimOutput::Notice(addr, key, epoch) => self.send_frames(addr, &[Frame::DownNotice(key, epoch)]),
-            SwimOutput::News(update) => self.gossip.rumours.member(update, from, now),
+            SwimOutput::Tell(addr, update) => self.cx.out.send(addr, &[Frame::Members(vec![update])]),
+            SwimOutput::Notice(addr, key, epoch) => self.cx.out.send(addr, &[Frame::DownNotice(key, epoch)]),
+            SwimOutput::News(update) => self.cx.out.rumours.member(update, from, now),
             SwimOutput::Accused(accusation) => {
-                self.gossip.rumours.accusation(accusation, from, now);
+                self.cx.out.rumours.accusation(accusation, from, now);
                 self.with_port_checks(now, |checks, cx| checks.handle_accusation(&accusation, cx));
-                if accusation.accuser == self.own {
+                if accusation.accuser == self.cx.own.key() {
                     self.details.avoidance.handle_unanswered(accusation.subject, now);
                 }
                 if accusation.refused {
-                    self.out.emit(Event::MemberChanged(accusation.subject));
+                    self.cx.out.emit(Event::MemberChanged(accusation.subject));
                 }
             }
-            SwimOutput::Absolved(subject, accusers) => self.gossip.rumours.absolve(subject, &accusers),
+            SwimOutput::Absolved(subject, accusers) => self.cx.out.rumours.absolve(subject, &accusers),
             SwimOutput::TellAccusation(addr, own) => {
-                self.send_frames(addr, &[Frame::Accusations(Charge::group(&[own]))])
+                self.cx.out.send(addr, &[Frame::Accusations(Charge::group(&[own]))])
             }
-            SwimOutput::Nack(addr, nack) => self.send_frames(addr, &[Frame::Nack(nack)]),
+            SwimOutput::Nack(addr, nack) => self.cx.out.send(addr, &[Frame::Nack(nack)]),
             SwimOutput::Overdue(key) => {
                 self.with_port_checks(now, |checks, cx| checks.handle_overdue(key, cx))
             }
             SwimOutput::Silent(key) => self.announce_silence(key, now),
             SwimOutput::SilentHelpers(key) => {
-                self.details.headcount.handle_failed_probe(key, self.swim.peers(), &self.config, now)
+                self.details.headcount.handle_failed_probe(key, self.swim.peers(), &self.cx.config, now)
             }
             SwimOutput::Measured(key, rtt) => self.measured(key, rtt),
             SwimOutput::Changed(key) => {
@@ -153,11 +155,11 @@ impl Agent {
             }
             SwimOutput::Neighbour(key) => {
                 self.with_port_checks(now, |checks, cx| checks.handle_neighbour(key, cx));
-                self.out.emit(Event::MemberChanged(key));
+                self.cx.out.emit(Event::MemberChanged(key));
             }
             SwimOutput::Removed(key, addr) => {
                 self.details.forget(key);
-                self.out.signal(Signal::MemberRemoved { key, addr });
+                self.cx.out.signal(Signal::MemberRemoved { key, addr });
             }
             SwimOutput::Renewed(epoch) => {
                 tracing::info!(
@@ -165,18 +167,18 @@ impl Agent {
                     epoch = epoch.0,
                     "other members marked this node failed; it continues in a new epoch"
                 );
-                self.out.signal(Signal::MemberChanged(self.own));
+                self.cx.out.signal(Signal::MemberChanged(self.cx.own.key()));
             }
-            SwimOutput::Remembered(epoch) => self.out.signal(Signal::Remembered(epoch)),
-            SwimOutput::Rival(addr, epoch) => self.out.signal(Signal::Rival(addr, epoch)),
-            SwimOutput::Asked(addr) => self.out.signal(Signal::Rejected(addr)),
+            SwimOutput::Remembered(epoch) => self.cx.out.signal(Signal::Remembered(epoch)),
+            SwimOutput::Rival(addr, epoch) => self.cx.out.signal(Signal::Rival(addr, epoch)),
+            SwimOutput::Asked(addr) => self.cx.out.signal(Signal::Rejected(addr)),
         }
     }
 
     fn announce_silence(&mut self, key: NodeKey, now: Instant) {
         let Some(known) = self.swim.peers().as_update(key) else { return };
         let notice = SilenceNotice { key, epoch: known.epoch, incarnation: known.incarnation };
-        if !self.details.port_checks.was_reached_early(key, &self.config, now)
+        if !self.details.port_checks.was_reached_early(key, &self.cx.config, now)
             && self.spread_silence(notice, None, now)
         {
             self.details.avoidance.handle_unanswered(key, now);
@@ -191,7 +193,7 @@ impl Agent {
             && let Some(known) = peers.as_update(key)
         {
             let claim = MemberUpdate { state: Liveness::Suspect, ..known };
-            self.send_frames(known.addr, &[Frame::Members(vec![claim])]);
+            self.cx.out.send(known.addr, &[Frame::Members(vec![claim])]);
         }
     }
 
@@ -203,11 +205,11 @@ impl Agent {
         now: Instant,
     ) -> bool {
         let is_new =
-            self.details.notices.handle_notice(notice, self.swim.peers(), self.config.probe_interval, now);
+            self.details.notices.handle_notice(notice, self.swim.peers(), self.cx.config.probe_interval, now);
         if is_new {
-            self.gossip.rumours.silence(notice, from, now);
+            self.cx.out.rumours.silence(notice, from, now);
             self.review_reports(notice.key, now);
-            self.out.emit(Event::MemberChanged(notice.key));
+            self.cx.out.emit(Event::MemberChanged(notice.key));
         }
         is_new
     }
@@ -220,7 +222,7 @@ impl Agent {
                 if self.details.headcount.is_absent(key) {
                     self.details.avoidance.handle_unanswered(key, now);
                 }
-                self.out.emit(Event::MemberChanged(key));
+                self.cx.out.emit(Event::MemberChanged(key));
             }
             HeadcountOutput::Ping { to, is_of_all } => {
                 let Some(peer) = self.swim.peers().get(to) else { return };
@@ -228,27 +230,27 @@ impl Agent {
                     Frame::Swim(self.swim.frame_to(to, peer.epoch, SwimMessage::Ping(0))),
                     Frame::Absent(Vec::new()),
                 ];
-                self.datagrams.send(peer.addr, if is_of_all { &frames } else { &frames[..1] });
+                self.cx.out.datagrams.send(peer.addr, if is_of_all { &frames } else { &frames[..1] });
             }
             HeadcountOutput::CheckPorts(key) => {
                 self.with_port_checks(now, |checks, cx| checks.handle_overdue(key, cx))
             }
             HeadcountOutput::List(to, part) => {
                 let Some(peer) = self.swim.peers().get(to) else { return };
-                self.datagrams.send(peer.addr, &[Frame::Absent(part.to_vec())]);
+                self.cx.out.datagrams.send(peer.addr, &[Frame::Absent(part.to_vec())]);
             }
         }
     }
 
     pub(super) fn take_join_step(&mut self, step: JoinStep, now: Instant) {
         match step {
-            JoinStep::Announce | JoinStep::Leave if self.phase != Phase::Running => {}
+            JoinStep::Announce | JoinStep::Leave if !self.cx.own.is_running() => {}
             JoinStep::Request { to, attempts } => {
                 self.vary_key(to, attempts);
                 self.send_join_request(to);
                 if attempts > 1 && !self.join.is_joined() {
-                    self.join.explain_retry(to, attempts, self.identity.addr);
-                    self.out.emit(Event::JoinRetried { addr: to, attempts });
+                    self.join.explain_retry(to, attempts, self.cx.own.addr());
+                    self.cx.out.emit(Event::JoinRetried { addr: to, attempts });
                 }
             }
             JoinStep::AskHolder(holder) => self.send_name_claim(holder, now),
@@ -256,7 +258,7 @@ impl Agent {
             JoinStep::NameHeld(epoch) => self.begin_contest(epoch > self.swim.epoch(), now),
             JoinStep::Admitted(by) => {
                 let joining = !self.join.is_joined();
-                if self.gossip.repair.begin(by, joining, self.gossip.tree.has_only(self.own)) {
+                if self.gossip.repair.begin(by, joining, self.gossip.tree.has_only(self.cx.own.key())) {
                     self.join.settled(by);
                     if joining {
                         self.gossip.repair.look_again(now);
@@ -273,7 +275,7 @@ impl Agent {
                 }
             }
             JoinStep::Announce => {
-                self.gossip.rumours.member(self.swim.own_update(), None, now);
+                self.cx.out.rumours.member(self.swim.own_update(), None, now);
                 self.announce_own_table(now);
             }
             JoinStep::Leave => self.begin_leave(now),
@@ -284,9 +286,9 @@ impl Agent {
     /// Drops a message, and asks for a proof if that helps. `token` is that of the join request that needs it.
     pub(super) fn refuse(&mut self, refusal: ProofRefusal, token: Option<Digest>) {
         match refusal {
-            ProofRefusal::OverRate => self.drop_counted("over_rate"),
+            ProofRefusal::OverRate => self.cx.out.count_drop("over_rate"),
             ProofRefusal::Unproven { addr, cookie } => {
-                self.drop_counted("unproved");
+                self.cx.out.count_drop("unproved");
                 self.answer_join(addr, Frame::Challenge(Digest(cookie)), token);
             }
         }
@@ -299,9 +301,9 @@ impl Agent {
         input: impl FnOnce(&mut PortChecks, &PortCheckContext<'_>) -> T,
     ) -> T {
         let context = PortCheckContext {
-            own: self.own,
-            is_running: self.phase == Phase::Running,
-            config: &self.config,
+            own: self.cx.own.key(),
+            is_running: self.cx.own.is_running(),
+            config: &self.cx.config,
             swim: &self.swim,
             catalog: &self.catalog,
             proofs: &self.proofs,
@@ -311,10 +313,10 @@ impl Agent {
         let result = input(&mut self.details.port_checks, &context);
         while let Some(output) = self.details.port_checks.poll() {
             match output {
-                PortCheckOutput::Connect(check) => self.out.emit(Event::PortCheckDue(check)),
-                PortCheckOutput::Changed(key) => self.out.emit(Event::MemberChanged(key)),
+                PortCheckOutput::Connect(check) => self.cx.out.emit(Event::PortCheckDue(check)),
+                PortCheckOutput::Changed(key) => self.cx.out.emit(Event::MemberChanged(key)),
                 PortCheckOutput::Report(subject, report) => {
-                    self.out.signal(Signal::PortsChecked { subject, report })
+                    self.cx.out.signal(Signal::PortsChecked { subject, report })
                 }
             }
         }

@@ -38,7 +38,7 @@ impl Agent {
         command: &LocalCommand,
         now: Instant,
     ) -> Result<LocalState, LocalError> {
-        if !self.serves_host() {
+        if !self.cx.own.serves_host() {
             return Err(LocalError::Leaving);
         }
         let mut after = state.clone();
@@ -55,7 +55,7 @@ impl Agent {
         command: &HolderCommand,
         now: Instant,
     ) -> Result<LocalState, HolderError> {
-        if !self.serves_host() {
+        if !self.cx.own.serves_host() {
             return Err(LocalError::Leaving.into());
         }
         let mut after = state.clone();
@@ -86,12 +86,13 @@ impl Agent {
     /// The number of this node's entries with these registrations, except its own record. Values and parts of
     /// large services count as well.
     pub(super) fn entries_with(&self, state: &LocalState) -> usize {
-        let other = self.catalog.owner(self.own).map_or(0, Owner::other_count);
+        let other = self.catalog.owner(self.cx.own.key()).map_or(0, Owner::other_count);
         state.services.len() + state.checks.len() + state.holdings().entries() + other
     }
 
     /// Applies a command to this host's registrations.
     pub fn apply(&mut self, command: &LocalCommand, now: Instant) -> Result<(), LocalError> {
+        self.cx.at(now);
         let after = self.dry_run(self.registrations.state(), command, now)?;
         self.set_local(after, now);
         self.settle(now);
@@ -101,7 +102,8 @@ impl Agent {
     /// Replaces this host's registrations by `after`, which [`Self::dry_run`] returned for the state `before`. Returns
     /// false, and changes nothing, if the registrations are no longer those in `before` or if the agent leaves.
     pub fn apply_checked(&mut self, before: &LocalState, after: LocalState, now: Instant) -> bool {
-        let is_current = self.serves_host() && self.registrations.state().is_clone_of(before);
+        self.cx.at(now);
+        let is_current = self.cx.own.serves_host() && self.registrations.state().is_clone_of(before);
         if is_current {
             self.set_local(after, now);
             self.settle(now);
@@ -111,7 +113,7 @@ impl Agent {
 
     /// Checks whether the node could have these tags.
     pub fn check_tags(&self, tags: &BTreeMap<String, String>) -> Result<(), LocalError> {
-        if !self.serves_host() {
+        if !self.cx.own.serves_host() {
             return Err(LocalError::Leaving);
         }
         let mut node = self.own_node(false);
@@ -121,9 +123,10 @@ impl Agent {
 
     /// Replaces the node's tags.
     pub fn set_tags(&mut self, tags: BTreeMap<String, String>, now: Instant) -> Result<(), LocalError> {
+        self.cx.at(now);
         self.check_tags(&tags)?;
-        if self.identity.tags != tags {
-            self.identity.tags = tags;
+        if self.cx.own.identity().tags != tags {
+            self.cx.own.set_tags(tags);
             self.announce_own_node(now);
             self.settle(now);
         }
@@ -133,8 +136,9 @@ impl Agent {
     /// Replaces the version in the node's record.
     #[doc(hidden)]
     pub fn set_agent_version(&mut self, version: &str, now: Instant) {
-        if self.serves_host() && self.config.agent_version() != version {
-            self.config = self.config.clone().with_agent_version(version);
+        self.cx.at(now);
+        if self.cx.own.serves_host() && self.cx.config.agent_version() != version {
+            self.cx.config = self.cx.config.clone().with_agent_version(version);
             self.announce_own_node(now);
             self.settle(now);
         }
@@ -142,7 +146,7 @@ impl Agent {
 
     pub(super) fn announce_own_node(&mut self, now: Instant) {
         let record = self.write_own_node(false);
-        self.gossip.rumours.record(record, EntryKey::Node, Age::none(now), None, now);
+        self.cx.out.rumours.record(record, EntryKey::Node, Age::none(now), None, now);
     }
 
     // ---- time
@@ -150,6 +154,7 @@ impl Agent {
     /// The process did not run for the time `stall`. Heartbeats that were sent meanwhile get as long to arrive.
     #[doc(hidden)]
     pub fn handle_stall(&mut self, stall: Duration, now: Instant) {
+        self.cx.at(now);
         let mut after = self.registrations.state().clone();
         local::postpone_expiry(&mut after, stall, now);
         self.set_local(after, now);
@@ -162,14 +167,14 @@ impl Agent {
         }
         self.end_needless_holds(now);
         while let Some(id) = self.registrations.outdated_outputs.take_due(now) {
-            if self.gossip.rumours.waiting() < RUMOURS_MAX {
+            if self.cx.out.rumours.waiting() < RUMOURS_MAX {
                 self.publish_output(&id, now);
             } else {
                 self.registrations.outdated_outputs.note(&id, true, now);
             }
         }
         while let Some(DueCheck { id, number, probe }) = self.registrations.schedule.begin(now) {
-            self.out.emit(Event::ProbeDue { id, number, probe });
+            self.cx.out.emit(Event::ProbeDue { id, number, probe });
         }
         if let Some(after) = self.registrations.expired(now) {
             self.set_local(after, now);
@@ -185,7 +190,8 @@ impl Agent {
         output: &str,
         now: Instant,
     ) {
-        if self.serves_host()
+        self.cx.at(now);
+        if self.cx.own.serves_host()
             && let Some(after) = self.registrations.finding(id, number, status, output, now)
         {
             self.set_local(after, now);
@@ -204,9 +210,9 @@ impl Agent {
     // ---- publication as catalog entries
 
     pub(super) fn set_local(&mut self, after: LocalState, now: Instant) {
-        let changes = self.registrations.replace(after, &self.config, now);
+        let changes = self.registrations.replace(after, &self.cx.config, now);
         for id in changes.ended_runs {
-            self.out.emit(Event::ProbeEnded(id));
+            self.cx.out.emit(Event::ProbeEnded(id));
         }
         if changes.entries.is_empty() && !changes.has_new_facts {
             return;
@@ -222,7 +228,7 @@ impl Agent {
             }
         }
         if told {
-            self.out.emit(Event::LocalChanged);
+            self.cx.out.emit(Event::LocalChanged);
         }
         if !changes.for_aliases.is_empty()
             && let Some(after) = self.registrations.followed_here(&changes.for_aliases, now)
@@ -270,7 +276,7 @@ impl Agent {
             Some(Split { record, parts }) => (Some(Bytes::from(record)), parts),
             None => (self.own_body(key), Vec::new()),
         };
-        let known = self.catalog.packed(self.own, key).map(|(_, _, entry)| entry);
+        let known = self.catalog.packed(self.cx.own.key(), key).map(|(_, _, entry)| entry);
         if body == known.and_then(record::body) {
             return false;
         }
@@ -307,26 +313,26 @@ impl Agent {
         let fails = |check: &Arc<LocalCheck>| check.status != CheckStatus::Passing;
         self.registrations.state().checks.get(id).is_some_and(fails)
             && self.current_check(id).is_some_and(|current| {
-                let known = self.catalog.entry(self.own, &EntryKey::Check(id.clone()));
+                let known = self.catalog.entry(self.cx.own.key(), &EntryKey::Check(id.clone()));
                 matches!(known, Some((_, _, Entry::Check(known))) if known.output != current.output)
             })
     }
 
     pub(super) fn tell_own(&mut self, key: EntryKey, body: Option<Bytes>, now: Instant) {
         let record = self.write_own(key.clone(), body);
-        self.gossip.rumours.record(record, key, Age::none(now), None, now);
+        self.cx.out.rumours.record(record, key, Age::none(now), None, now);
     }
 
     /// Splits a service into entries that other agents accept. A stored service that does not fit, because
     /// the limit was different then, is written whole: agents with that limit accept it.
     fn split(&self, service: &ServiceRecord) -> Split {
-        Split::new(service, self.config.max_record_bytes).unwrap_or_else(|_| Split::whole(service))
+        Split::new(service, self.cx.config.max_record_bytes).unwrap_or_else(|_| Split::whole(service))
     }
 
     fn write_own(&mut self, key: EntryKey, body: Option<Bytes>) -> Record {
-        let record = self.catalog.write_own(self.own, self.identity.generation, key.clone(), body);
-        self.touch(self.own);
-        self.out.emit(Event::EntryChanged(self.own, key));
+        let record = self.catalog.write_own(self.cx.own.key(), self.cx.own.generation(), key.clone(), body);
+        self.touch(self.cx.own.key());
+        self.cx.out.emit(Event::EntryChanged(self.cx.own.key(), key));
         record
     }
 
@@ -337,17 +343,17 @@ impl Agent {
 
     fn own_node(&self, left: bool) -> NodeRecord {
         let mut node = NodeRecord {
-            name: self.identity.name.clone(),
-            id: self.identity.id,
-            addr: self.identity.addr,
-            tags: self.identity.tags.clone(),
-            agent_version: self.config.agent_version().to_owned(),
+            name: self.cx.own.identity().name.clone(),
+            id: self.cx.own.identity().id,
+            addr: self.cx.own.addr(),
+            tags: self.cx.own.identity().tags.clone(),
+            agent_version: self.cx.config.agent_version().to_owned(),
             left,
             extensions: Extensions::new(),
         };
         node.set_keys(&self.key_ids());
-        node.set_on_agent_failure(self.config.on_agent_failure());
-        node.set_suspicion_min(self.config.suspicion_min);
+        node.set_on_agent_failure(self.cx.config.on_agent_failure());
+        node.set_suspicion_min(self.cx.config.suspicion_min);
         self.keys.migration.iter().for_each(|notice| notice.add_to(&mut node));
         node
     }
@@ -376,7 +382,8 @@ impl Agent {
     fn check_record(&self, id: &CheckId, check: &LocalCheck) -> CheckRecord {
         let mut record = check_record(id, check);
         record.status = self.registrations.damping.told(id, check.status);
-        if let Some((_, _, Entry::Check(known))) = self.catalog.entry(self.own, &EntryKey::Check(id.clone()))
+        if let Some((_, _, Entry::Check(known))) =
+            self.catalog.entry(self.cx.own.key(), &EntryKey::Check(id.clone()))
             && known.status == record.status
             && (known.status == CheckStatus::Passing
                 || !known.output.is_empty()
@@ -403,7 +410,7 @@ impl Agent {
 
     fn validate_limits(&self, before: &LocalState, after: &LocalState) -> Result<(), LocalError> {
         let more_parts = self.validate_sizes(before, after)?;
-        let (have, max) = (self.entries_with(before), self.config.max_entries_per_node);
+        let (have, max) = (self.entries_with(before), self.cx.config.max_entries_per_node);
         if self.entries_with(after) + more_parts > max.max(have) {
             return Err(LocalError::TooManyEntries { have, max });
         }
@@ -415,7 +422,7 @@ impl Agent {
         let (mut new_parts, mut old_parts) = (0, 0);
         for item in before.services.diff(&after.services) {
             if let DiffItem::Add(id, s) | DiffItem::Update { new: (id, s), .. } = item {
-                let split = Split::new(s, self.config.max_record_bytes).map_err(|why| {
+                let split = Split::new(s, self.cx.config.max_record_bytes).map_err(|why| {
                     let what = format!("service {id:?}");
                     LocalError::RecordTooLarge { what, bytes: why.bytes, max: why.max }
                 })?;
@@ -435,7 +442,7 @@ impl Agent {
 
     fn validate_size(&self, what: &str, entry: &Entry) -> Result<(), LocalError> {
         let bytes = record::encode(entry).len();
-        let max = self.config.max_record_bytes;
+        let max = self.cx.config.max_record_bytes;
         if bytes <= max {
             return Ok(());
         }
@@ -451,41 +458,41 @@ impl Agent {
         if self.is_name_contested(now) {
             return;
         }
-        let ahead = head.generation > self.identity.generation
-            || (head.generation == self.identity.generation && head.version > self.own_version());
+        let ahead = head.generation > self.cx.own.generation()
+            || (head.generation == self.cx.own.generation() && head.version > self.own_version());
         if ahead && head.generation <= self.catalog.generation_max {
             self.renew_after(crate::wire::frame::Epoch((head.generation.0 << 16) | 0xffff), now);
         }
     }
 
     fn own_version(&self) -> Version {
-        self.catalog.owner(self.own).map_or(Version(0), |o| o.complete_to())
+        self.catalog.owner(self.cx.own.key()).map_or(Version(0), |o| o.complete_to())
     }
 
     /// Announces this node's entries to a cluster that does not know them: all of them if they are few,
     /// otherwise the version of the table and the node's own record. Other members see a node by its own
     /// record. If they had to pull it, each would pass it on a round trip later.
     pub(super) fn announce_own_table(&mut self, now: Instant) {
-        self.touch(self.own);
-        let Some(owner) = self.catalog.owner(self.own) else { return };
+        self.touch(self.cx.own.key());
+        let Some(owner) = self.catalog.owner(self.cx.own.key()) else { return };
         let whole = owner.bytes() <= TABLE_BYTES_TOLD;
         let keys: Vec<EntryKey> = if whole { owner.keys().collect() } else { vec![EntryKey::Node] };
         if !whole {
             self.announce_own_head(now);
         }
         for key in keys {
-            if let Some(record) = self.catalog.record(self.own, &key) {
+            if let Some(record) = self.catalog.record(self.cx.own.key(), &key) {
                 // The entry may have been written long before any member could receive it.
-                self.gossip.rumours.record(record, key, Age::new(None, now), None, now);
+                self.cx.out.rumours.record(record, key, Age::new(None, now), None, now);
             }
         }
     }
 
     /// Announces the version of this node's table. Members that lack entries pull them.
     pub(super) fn announce_own_head(&mut self, now: Instant) {
-        self.touch(self.own);
-        if let Some(head) = self.catalog.head(self.own) {
-            self.gossip.rumours.head(head, None, now);
+        self.touch(self.cx.own.key());
+        if let Some(head) = self.catalog.head(self.cx.own.key()) {
+            self.cx.out.rumours.head(head, None, now);
         }
     }
 }

@@ -20,10 +20,11 @@ const HELD_BYTES_MAX: usize = 800;
 impl Agent {
     /// Sends the requests that are due and ends the sessions that are finished.
     pub(super) fn run_pulls(&mut self, now: Instant) {
-        if !self.serves_host() {
+        if !self.cx.own.serves_host() {
             return;
         }
-        let (catalog, own, peers, rng) = (&self.catalog, self.own, self.swim.peers(), &mut self.rng);
+        let (catalog, own, peers, rng) =
+            (&self.catalog, self.cx.own.key(), self.swim.peers(), &mut self.cx.rng);
         let want = |owner| {
             let known = catalog.owner(owner).filter(|known| owner != own && known.is_behind())?;
             let (generation, have) = (known.generation(), known.complete_to());
@@ -43,25 +44,25 @@ impl Agent {
         };
         for session in self.gossip.repair.sessions() {
             let peer = session.peer;
-            let lossy = self.datagrams.path_sizes.is_lossy(peer);
+            let lossy = self.cx.out.datagrams.path_sizes.is_lossy(peer);
             let asked = session.questions(now, has_come).into_iter();
             questions.extend(asked.map(|(id, ask)| (peer, lossy || session.wants_small(id), id, ask)));
         }
         for (peer, small, id, ask) in questions {
             let mut frames: Vec<Frame> =
                 self.swim.peers().live_at(peer).map(Frame::For).into_iter().collect();
-            frames.extend(self.datagrams.size_limit().filter(|_| small));
+            frames.extend(self.cx.out.datagrams.size_limit().filter(|_| small));
             frames.extend(self.held(peer, &ask).map(Frame::Held));
             frames.push(Frame::Ask(id, ask));
-            self.send_frames(peer, &frames);
+            self.cx.out.send(peer, &frames);
         }
-        let ended = self.gossip.repair.ended(&self.config, now);
+        let ended = self.gossip.repair.ended(&self.cx.config, now);
         for failed in ended.iter().filter(|x| x.has_failed()) {
-            let (peers, rng) = (self.swim.peers(), &mut self.rng);
+            let (peers, rng) = (self.swim.peers(), &mut self.cx.rng);
             self.gossip.repair.take_over(failed, || random_peer(peers, rng));
         }
         for ended in ended.iter().filter(|it| it.joining) {
-            self.out.signal(Signal::FirstPullEnded { peer: ended.peer, has_failed: ended.has_failed() });
+            self.cx.out.signal(Signal::FirstPullEnded { peer: ended.peer, has_failed: ended.has_failed() });
         }
     }
 
@@ -69,7 +70,7 @@ impl Agent {
     /// missing. An empty list says that this agent reads packed frames.
     fn held(&self, peer: SocketAddr, ask: &Ask) -> Option<Vec<Held>> {
         let Ask::Records(wants) = ask else { return None };
-        if !self.config.is_shoal() {
+        if !self.cx.config.is_shoal() {
             return None;
         }
         let peers = self.swim.peers();
@@ -90,7 +91,7 @@ impl Agent {
         now: Instant,
     ) {
         if !self.gossip.answers.has_room(now) {
-            return self.drop_counted("ask_over_rate");
+            return self.cx.out.count_drop("ask_over_rate");
         }
         let room = self.frame_room(from);
         let mut answer = RepairTables { held: held.unwrap_or_default(), ..self.known() }.answer(ask, room);
@@ -98,7 +99,7 @@ impl Agent {
             && answer.is_part_of(ask)
             && let Some(packed) = self.pack_answer(id, ask, held, room)
         {
-            let bytes = self.datagrams.send(from, &[packed]);
+            let bytes = self.cx.out.datagrams.send(from, &[packed]);
             return self.gossip.answers.spend(bytes);
         }
         let mut notices = self.restarts_in(&answer, now);
@@ -110,7 +111,7 @@ impl Agent {
         }
         let mut frames = vec![Frame::Answer(id, answer)];
         frames.extend(notices.into_iter().map(Frame::Restarting));
-        let bytes = self.datagrams.send(from, &frames);
+        let bytes = self.cx.out.datagrams.send(from, &frames);
         self.gossip.answers.spend(bytes);
     }
 
@@ -135,16 +136,16 @@ impl Agent {
     }
 
     pub(super) fn handle_answer(&mut self, from: SocketAddr, id: u32, answer: Answer, now: Instant) {
-        let max = self.config.max_record_bytes;
+        let max = self.cx.config.max_record_bytes;
         let Some(session) = self.gossip.repair.asker(from, id) else {
-            return self.drop_counted("answer_unasked");
+            return self.cx.out.count_drop("answer_unasked");
         };
         let from = session.peer;
-        if session.on_answer(id, now) && self.datagrams.path_sizes.note_lost(from, now) {
+        if session.on_answer(id, now) && self.cx.out.datagrams.path_sizes.note_lost(from, now) {
             tracing::warn!(
                 target: "shoal::core::agent",
                 peer = %from,
-                bytes = self.config.max_datagram_bytes,
+                bytes = self.cx.config.max_datagram_bytes,
                 "full-sized datagrams from this peer get lost; smaller ones arrive and are used (see `shoal doctor`)"
             );
         }
@@ -172,7 +173,7 @@ impl Agent {
     /// Handles a peer's row about one node: merges the membership state, and pulls missing entries of the
     /// node's table.
     fn handle_row(&mut self, from: SocketAddr, row: &Row, now: Instant) {
-        if row.key == self.own && self.handle_holder_row(row.member, now) {
+        if row.key == self.cx.own.key() && self.handle_holder_row(row.member, now) {
             return;
         }
         if let Some(m) = &row.member {
@@ -193,14 +194,14 @@ impl Agent {
             }
         }
         let Some(table) = &row.table else { return };
-        if row.key == self.own {
+        if row.key == self.cx.own.key() {
             let head = crate::wire::frame::Head {
                 owner: row.key,
                 generation: table.generation,
                 version: table.complete_to,
                 digest: table.digest,
             };
-            return self.out.signal(Signal::OwnTableSeen(head));
+            return self.cx.out.signal(Signal::OwnTableSeen(head));
         }
         // If two peers are asked for everything, each table is pulled from only one of them.
         if !self.catalog.wants(row.key, table) || self.gossip.repair.is_pulling(row.key) {
@@ -223,7 +224,7 @@ impl Agent {
                 RepairProgress::Item(owner, ..) => *owner,
                 RepairProgress::Complete(pulled) => pulled.owner,
             };
-            if owner != self.own {
+            if owner != self.cx.own.key() {
                 self.handle_step(from, owner, step, now);
                 self.drain(now);
             }
@@ -247,7 +248,7 @@ impl Agent {
         };
         let Some(outcome) = self.take_outcome(owner, outcome) else { return };
         if outcome.news {
-            self.stats.sync_records += 1;
+            self.cx.out.stats.sync_records += 1;
             if let Some(session) = self.gossip.repair.sessions().find(|x| x.peer == from) {
                 session.useful = true;
             }

@@ -1,6 +1,7 @@
 //! Sending frames, and what accompanies probes.
 
-use super::{Agent, Outgoing};
+use super::Agent;
+use crate::core::Outgoing;
 use crate::core::config::DATAGRAM_BYTES_MIN;
 use crate::core::signal::{OutgoingSwim, Signal};
 use crate::model::Instant;
@@ -12,38 +13,35 @@ use std::net::SocketAddr;
 impl Agent {
     /// Returns the next datagram to send.
     pub fn poll_datagram(&mut self) -> Option<Outgoing> {
-        let Some(mut out) = self.datagrams.pop() else { return self.keys.scout.as_mut()?.poll_datagram() };
+        let Some(mut out) = self.cx.out.datagrams.pop() else {
+            return self.keys.scout.as_mut()?.poll_datagram();
+        };
         self.proofs.note_contact(out.to);
-        self.stats.frames_sent.add(frames_of_plain(&out.bytes).sizes());
+        self.cx.out.stats.frames_sent.add(frames_of_plain(&out.bytes).sizes());
         self.seal(out.to, &mut out.bytes);
         out.to = self.detours.route(out.to);
-        self.stats.datagrams_sent += 1;
-        self.stats.bytes_sent += out.bytes.len() as u64;
+        self.cx.out.stats.datagrams_sent += 1;
+        self.cx.out.stats.bytes_sent += out.bytes.len() as u64;
         Some(out)
     }
 
     /// Returns the buffer of a sent [`Outgoing`] for reuse. This is optional: without it the agent allocates
     /// new buffers.
     pub fn recycle(&mut self, bytes: Vec<u8>) {
-        self.datagrams.recycle(bytes);
-    }
-
-    /// Sends `frames` in one datagram; see [`crate::core::outbox::datagrams::Datagrams::send`].
-    pub(super) fn send_frames(&mut self, to: SocketAddr, frames: &[Frame]) {
-        self.datagrams.send(to, frames);
+        self.cx.out.datagrams.recycle(bytes);
     }
 
     /// Has a SWIM frame sent. The receiver is also told if it is suspect or has a successor.
     pub(super) fn queue_swim(&mut self, to: SocketAddr, frame: SwimFrame, is_repeated: bool, now: Instant) {
         let location = self.location_beside(&frame, now);
         let update = self.swim.peers().as_update(frame.to).filter(|update| {
-            let is_suspect = update.state == Liveness::Suspect && self.config.tells_suspects();
+            let is_suspect = update.state == Liveness::Suspect && self.cx.config.tells_suspects();
             // The rumours can contain records of the successor. Without the update, the receiver takes them for
             // those of a former run of its own, and begins an epoch after the successor's.
             let has_successor = update.epoch > frame.to_epoch && update.addr != to;
             is_suspect || has_successor
         });
-        self.out.signal(Signal::SendSwim(OutgoingSwim { to, frame, is_repeated, update, location }));
+        self.cx.out.signal(Signal::SendSwim(OutgoingSwim { to, frame, is_repeated, update, location }));
     }
 
     /// Sends a probe or an answer, with the root digest and as many rumours as fit.
@@ -53,9 +51,9 @@ impl Agent {
             // A replayed datagram may have begun the detour.
             self.detours.end(to);
         }
-        let least = self.config.plain_bytes(DATAGRAM_BYTES_MIN);
-        let max = if again { least } else { self.datagrams.plain_bytes_to(to) };
-        let mut datagram = self.datagrams.build(max);
+        let least = self.cx.config.plain_bytes(DATAGRAM_BYTES_MIN);
+        let max = if again { least } else { self.cx.out.datagrams.plain_bytes_to(to) };
+        let mut datagram = self.cx.out.datagrams.build(max);
         let receiver = frame.to;
         let probes = matches!(frame.message, SwimMessage::Ping(_) | SwimMessage::Ack(_));
         datagram.push(&Frame::Swim(frame));
@@ -68,28 +66,28 @@ impl Agent {
                 datagram.push(&digest);
             }
         }
-        if again && let Some(limit) = self.datagrams.size_limit() {
+        if again && let Some(limit) = self.cx.out.datagrams.size_limit() {
             datagram.push(&limit);
         }
         if let Some(location) = location {
             datagram.push(&Frame::Coordinate(location));
         }
         let need = self.need();
-        self.gossip.rumours.fill(&mut datagram, receiver, need, now);
-        self.datagrams.push(Outgoing { to, bytes: datagram.finish() });
+        self.cx.out.rumours.fill(&mut datagram, receiver, need, now);
+        self.cx.out.datagrams.push(Outgoing { to, bytes: datagram.finish() });
     }
 
     pub(super) fn send_join_request(&mut self, to: SocketAddr) {
         self.join.note_asked(to);
         let frames = self.join_frames(to);
-        self.send_frames(to, &frames);
+        self.cx.out.send(to, &frames);
     }
 
     /// The frames of a join request to `to`. They include the digest of this node's keyring, because the node
     /// may need the current keyring first.
     pub(super) fn join_frames(&self, to: SocketAddr) -> Vec<Frame> {
         let token = Frame::JoinToken(Digest(self.proofs.join_token(to)));
-        let request = self.join.request(&self.identity, &self.swim.own_update());
+        let request = self.join.request(self.cx.own.identity(), &self.swim.own_update());
         [Frame::Join(request), token].into_iter().chain(self.keyring_digest()).collect()
     }
 }

@@ -24,7 +24,7 @@ pub struct Knowledge {
 impl Knowledge {
     /// Adds a node with its registrations to the cluster. The node must not have met another member yet.
     pub fn add(&mut self, agent: &Agent) {
-        let (own, catalog) = (agent.own, &agent.catalog);
+        let (own, catalog) = (agent.cx.own.key(), &agent.catalog);
         // Every state dates from the start of the agent.
         self.peers.put(&agent.swim.own_update(), Instant::START);
         if let Some(owner) = catalog.shared_owner(own) {
@@ -51,14 +51,13 @@ impl Agent {
     /// this before the agent has met another member. Pending events about the agent itself are dropped,
     /// because the caller reads its tables after [`Self::new`].
     pub fn adopt(&mut self, knowledge: &Knowledge, now: Instant) {
+        self.cx.at(now);
         debug_assert!(self.swim.peers().is_empty(), "an agent adopts what all know before it meets anybody");
-        self.swim.adopt(&knowledge.peers, &mut self.rng, now);
-        self.catalog.adopt_all(self.own, knowledge.owners.clone(), knowledge.totals);
+        self.swim.adopt(&knowledge.peers, &mut self.cx.rng, now);
+        self.catalog.adopt_all(self.cx.own.key(), knowledge.owners.clone(), knowledge.totals);
         self.gossip.tree = knowledge.tree.clone();
-        self.gossip.rumours.forget_all();
         self.join.set_settled();
         self.registrations.aliases.note_all_changed();
-        self.datagrams.clear();
-        self.out.clear();
+        self.cx.out.clear();
     }
 }

@@ -12,7 +12,7 @@ impl Agent {
     /// Whether a report about a live member stands, this agent's own or another one's.
     pub(super) fn is_reported_silent(&self, key: NodeKey, peer: &Peer) -> bool {
         let details = &self.details;
-        self.config.is_shoal()
+        self.cx.config.is_shoal()
             && peer.state.is_live()
             && (peer.state == Liveness::Suspect
                 || details.notices.is_silent(key, peer)
@@ -29,9 +29,9 @@ impl Agent {
     pub(super) fn review_reports(&mut self, key: NodeKey, now: Instant) {
         let Some(peer) = self.swim.peers().get(key) else { return };
         if self.is_reported_silent(key, peer) {
-            self.details.avoidance.handle_report(key, (peer.epoch, peer.incarnation), &self.config, now);
+            self.details.avoidance.handle_report(key, (peer.epoch, peer.incarnation), &self.cx.config, now);
         } else {
-            self.details.avoidance.handle_end(key, peer.state == Liveness::Alive, &self.config, now);
+            self.details.avoidance.handle_end(key, peer.state == Liveness::Alive, &self.cx.config, now);
         }
     }
 
@@ -43,22 +43,24 @@ impl Agent {
                 || swim.peers().get(key).is_some_and(|peer| port_checks.is_reached(key, peer)),
             is_confirmed: swim.is_confirmed(key) || (headcount.is_absent(key) && swim.accusers_of(key) == 0),
         };
-        details.avoidance.handle_timeout(facts, &self.config, now);
+        details.avoidance.handle_timeout(facts, &self.cx.config, now);
     }
 
     pub(super) fn carry_out_avoidance(&mut self, output: AvoidanceOutput, now: Instant) {
         match output {
-            AvoidanceOutput::Changed(key) => self.out.emit(Event::MemberChanged(key)),
+            AvoidanceOutput::Changed(key) => self.cx.out.emit(Event::MemberChanged(key)),
             AvoidanceOutput::TryPorts(key) if self.details.avoidance.needs_ports(key) => {
                 let is_trying = self.with_port_checks(now, |checks, cx| checks.try_host(key, cx));
-                self.details.avoidance.handle_ports_tried(key, is_trying, &self.config, now);
+                self.details.avoidance.handle_ports_tried(key, is_trying, &self.cx.config, now);
             }
             AvoidanceOutput::TryPorts(_) => {}
             AvoidanceOutput::Ping(key) => {
                 let Some(known) = self.swim.peers().as_update(key) else { return };
                 let ping = Frame::Swim(self.swim.frame_to(key, known.epoch, SwimMessage::Ping(0)));
                 let frames = [ping, Frame::Members(vec![known])];
-                self.datagrams
+                self.cx
+                    .out
+                    .datagrams
                     .send(known.addr, if known.state == Liveness::Suspect { &frames } else { &frames[..1] });
             }
         }

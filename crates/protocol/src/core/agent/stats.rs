@@ -9,7 +9,7 @@ impl Agent {
     /// Counters since the start, and a few current values.
     pub fn stats(&self) -> Stats {
         let swim = self.swim.counters();
-        let mut dropped = self.stats.dropped.clone();
+        let mut dropped = self.cx.out.stats.dropped.clone();
         dropped.insert("member_refused", swim.members_refused);
         dropped.insert("record_refused", self.catalog.refused);
         for (why, count) in [
@@ -42,22 +42,22 @@ impl Agent {
             coordinate_updates: self.details.coordinates.updates(),
             coordinate_resets: self.details.coordinates.resets(),
             coordinates_known: self.details.coordinates.known(),
-            rumours_queued: self.gossip.rumours.queued(),
-            rumours_sent: self.gossip.rumours.sent(),
-            rumours_shed: self.gossip.rumours.shed(),
-            rumours_waiting: self.gossip.rumours.waiting(),
+            rumours_queued: self.cx.out.rumours.queued(),
+            rumours_sent: self.cx.out.rumours.sent(),
+            rumours_shed: self.cx.out.rumours.shed(),
+            rumours_waiting: self.cx.out.rumours.waiting(),
             challenges: self.proofs.challenges(),
             keys: self.key_ids().len(),
             sync_rounds: self.gossip.repair.rounds,
             records_hidden: self.catalog.hidden_count(),
             last_difference: self.gossip.repair.last_difference,
-            ..self.stats.clone()
+            ..self.cx.out.stats.clone()
         }
     }
 
     /// The number of rumours that wait to be sent.
     pub fn rumours_waiting(&self) -> usize {
-        self.gossip.rumours.waiting()
+        self.cx.out.rumours.waiting()
     }
 
     /// How often this node continued in a new epoch, because others had marked it failed.
@@ -68,7 +68,7 @@ impl Agent {
 
     /// Timings and counts that apply at the current cluster size and local health.
     pub fn effective(&self) -> Effective {
-        self.config.effective(self.swim.peers().live().len() + 1, self.swim.counters().health_score)
+        self.cx.config.effective(self.swim.peers().live().len() + 1, self.swim.counters().health_score)
     }
 
     /// Whether this agent has completed its first exchange with a cluster.
@@ -93,9 +93,5 @@ impl Agent {
     /// Whether this agent is fetching tables from another member.
     pub fn is_pulling(&self) -> bool {
         !self.gossip.repair.is_idle()
-    }
-
-    pub(super) fn drop_counted(&mut self, why: &'static str) {
-        *self.stats.dropped.entry(why).or_default() += 1;
     }
 }

@@ -3,11 +3,12 @@
 //! The switch builds a new agent. Clearing the old one part by part would carry its cluster into the new one as soon as
 //! somebody forgot a part.
 
-use super::{Agent, Identity, Phase};
+use super::{Agent, Identity};
 use crate::core::event::Event;
 use crate::core::keys::keyring::Keyring;
 use crate::core::keys::scout::{KeyScout, ScoutFinding};
 use crate::core::keys::transition::FormerEnvelope;
+use crate::core::lifecycle::Phase;
 use crate::core::signal::Signal;
 use crate::model::{EntryKey, Generation, Instant, KeyId, KeyMaterial};
 use crate::wire::linked::LinkedKey;
@@ -37,22 +38,23 @@ impl Agent {
 
     /// Begins to wait for a member that uses these keys, or stops if there are none.
     pub(in crate::core) fn await_keys(&mut self, keys: &[KeyMaterial], nonces: [u8; 32], now: Instant) {
+        self.cx.at(now);
         let former = self.keys.transition.as_ref().map(|transition| transition.name());
-        let names: Vec<&str> = [self.identity.cluster.as_str()].into_iter().chain(former).collect();
+        let names: Vec<&str> = [self.cx.own.identity().cluster.as_str()].into_iter().chain(former).collect();
         self.keys.scout = (!keys.is_empty()).then(|| Box::new(KeyScout::new(keys, &names, nonces, now)));
     }
 
     pub(super) fn run_scout(&mut self, now: Instant) {
         if self.keys.scout.as_ref().is_some_and(|scout| scout.due() <= now) {
-            self.out.signal(Signal::ScoutDue);
+            self.cx.out.signal(Signal::ScoutDue);
         }
     }
 
     pub(super) fn ask_scout(&mut self, now: Instant) {
         let addrs = self.address_book();
-        let request = Frame::Join(self.join.request(&self.identity, &self.swim.own_update()));
+        let request = Frame::Join(self.join.request(self.cx.own.identity(), &self.swim.own_update()));
         if let Some(scout) = &mut self.keys.scout {
-            scout.ask(addrs.into_iter(), &request, self.config.plain_bytes_max(), now);
+            scout.ask(addrs.into_iter(), &request, self.cx.config.plain_bytes_max(), now);
         }
     }
 
@@ -79,17 +81,18 @@ impl Agent {
     /// everything else as removed. Call this after handling a datagram.
     #[doc(hidden)]
     pub fn switch_keys(&mut self, now: Instant) -> Option<KeySwitch> {
-        let responder = self.keys.scout.as_ref()?.responder().filter(|_| self.serves_host())?;
+        self.cx.at(now);
+        let responder = self.keys.scout.as_ref()?.responder().filter(|_| self.cx.own.serves_host())?;
         let mut scout = self.keys.scout.take()?;
         let (mut rng, ring) = (StdRng::from_seed(scout.secret()), Keyring::joining(scout.keys())?);
         // The members may know this node's last run, if they are those of the same cluster.
-        let generation = Generation(self.identity.generation.0 + 1);
-        let identity = Identity { generation, ..self.identity.clone() };
+        let generation = Generation(self.cx.own.generation().0 + 1);
+        let identity = Identity { generation, ..self.cx.own.identity().clone() };
         let (config, local, seal) =
-            (self.config.clone(), self.local().clone(), Some((ring.clone(), rng.random())));
+            (self.cx.config.clone(), self.local().clone(), Some((ring.clone(), rng.random())));
         let new = Self::build(identity, config, local, vec![responder], seal, rng.random(), now);
         let old = std::mem::replace(self, new);
-        debug_assert_eq!(self.phase, Phase::Running);
+        debug_assert_eq!(self.cx.own.phase(), Phase::Running);
         self.report_removal_of(&old);
         self.take_own_entries(&old, now);
         if let Some(transition) = &old.keys.transition {
@@ -98,21 +101,21 @@ impl Agent {
         }
         self.set_migration(old.keys.migration.clone(), old.keys.passed_deadline, now);
         self.set_generation_max(old.catalog.generation_max);
-        self.out.emit(Event::KeyringChanged);
+        self.cx.out.emit(Event::KeyringChanged);
         let switch =
             KeySwitch { responder, keyring: old.keyring()?.clone(), address_book: old.address_book() };
-        self.stats = old.stats;
+        self.cx.out.stats = old.cx.out.stats;
         Some(switch)
     }
 
     fn report_removal_of(&mut self, old: &Self) {
         for owner in old.owners() {
-            old.entry_keys(owner).for_each(|key| self.out.emit(Event::EntryChanged(owner, key)));
+            old.entry_keys(owner).for_each(|key| self.cx.out.emit(Event::EntryChanged(owner, key)));
         }
-        for member in old.members().filter(|member| member.key != self.own) {
-            self.out.emit(Event::MemberRemoved(member.key));
+        for member in old.members().filter(|member| member.key != self.cx.own.key()) {
+            self.cx.out.emit(Event::MemberRemoved(member.key));
         }
-        self.out.emit(Event::MemberChanged(self.own));
+        self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
     }
 
     /// Copies the entries that do not follow from the registrations.
@@ -122,8 +125,8 @@ impl Agent {
                 || query::name_of(key).is_some()
                 || LinkedKey::of(key) == Some(LinkedKey::Speaker)
         };
-        for key in old.entry_keys(old.own).filter(is_kept) {
-            let body = old.entry_bytes(old.own, &key).map(Bytes::copy_from_slice);
+        for key in old.entry_keys(old.cx.own.key()).filter(is_kept) {
+            let body = old.entry_bytes(old.cx.own.key(), &key).map(Bytes::copy_from_slice);
             self.put_entry(key, body, now);
         }
         self.send_entries(now);

@@ -1,7 +1,8 @@
 //! The agent's timer: when it is due, and what the agent does then.
 
-use super::{Agent, Event, Phase};
+use super::{Agent, Event};
 use crate::core::deadline::earliest;
+use crate::core::lifecycle::Phase;
 use crate::core::lifecycle::leave::LeaveAnnouncement;
 use crate::model::Instant;
 use std::time::Duration;
@@ -12,12 +13,13 @@ const STALL_MIN: Duration = Duration::from_millis(400);
 impl Agent {
     /// Does the work that is due. Call this at the time that [`Self::poll_timeout`] returns.
     pub fn handle_timeout(&mut self, now: Instant) {
-        if self.phase == Phase::Stopped {
+        self.cx.at(now);
+        if self.cx.own.phase() == Phase::Stopped {
             return;
         }
         if let Some((deadline, why)) = self.poll_timeout() {
             let late = now.since(deadline);
-            if late >= STALL_MIN.max(self.config.probe_timeout) {
+            if late >= STALL_MIN.max(self.cx.config.probe_timeout) {
                 tracing::warn!(
                     target: "shoal::core::agent",
                     late_ms = late.as_millis() as u64, why, "this agent did not run for a while"
@@ -26,42 +28,41 @@ impl Agent {
                 self.gossip.repair.postpone(late, now);
                 self.details.headcount.stop(now);
                 // Callers may have left this host, and the datagrams that said so may be lost.
-                if self.phase == Phase::Running && self.config.is_shoal() && !self.swim.has_just_refuted(now)
-                {
+                if self.cx.own.is_running() && self.cx.config.is_shoal() && !self.swim.has_just_refuted(now) {
                     self.swim.refute(self.swim.own_update().incarnation, now);
                 }
             }
         }
-        self.datagrams.path_sizes.expire(now);
+        self.cx.out.datagrams.path_sizes.expire(now);
         self.detours.expire(now);
-        if self.phase == Phase::Running {
+        if self.cx.own.is_running() {
             self.greet_members(now);
             self.swim.handle_timeout(now);
-            self.details.headcount.handle_timeout(self.swim.peers(), &self.config, now);
+            self.details.headcount.handle_timeout(self.swim.peers(), &self.cx.config, now);
             while let Some(key) = self.details.notices.expire(now) {
                 self.review_reports(key, now);
-                self.out.emit(Event::MemberChanged(key));
+                self.cx.out.emit(Event::MemberChanged(key));
             }
             self.run_pending_leaves(now);
             while let Some(key) = self.details.restarts.expire(now) {
                 self.with_port_checks(now, |checks, cx| checks.begin(key, cx));
                 self.review_reports(key, now);
-                self.out.emit(Event::MemberChanged(key));
+                self.cx.out.emit(Event::MemberChanged(key));
             }
             self.with_port_checks(now, |checks, cx| checks.handle_timeout(cx));
             self.run_avoidance(now);
         }
-        if self.serves_host() {
+        if self.cx.own.serves_host() {
             self.release_held(now);
         }
-        if self.phase == Phase::Running {
-            for step in self.join.handle_timeout(&self.config, self.swim.peers(), now) {
+        if self.cx.own.is_running() {
+            for step in self.join.handle_timeout(&self.cx.config, self.swim.peers(), now) {
                 self.take_join_step(step, now);
             }
         }
         self.run_displaced(now);
         self.run_leave(now);
-        if self.serves_host() {
+        if self.cx.own.serves_host() {
             self.run_local(now);
             self.run_keyring_rounds(now);
             self.run_transition(now);
@@ -75,13 +76,13 @@ impl Agent {
 
     /// When to call [`Self::handle_timeout`], and what is due then.
     pub fn poll_timeout(&self) -> Option<(Instant, &'static str)> {
-        if self.phase == Phase::Stopped {
+        if self.cx.own.phase() == Phase::Stopped {
             return None;
         }
-        let gossip = self.gossip.rumours.next_deadline().map(|at| (at, "gossip"));
+        let gossip = self.cx.out.rumours.next_deadline().map(|at| (at, "gossip"));
         let leave = self.leave.as_ref().and_then(LeaveAnnouncement::next_deadline).map(|at| (at, "leave"));
         let mut next = earliest(&[gossip, leave]);
-        if self.serves_host() {
+        if self.cx.own.serves_host() {
             next = earliest(&[
                 next,
                 self.gossip.repair.next_deadline(),
@@ -92,7 +93,7 @@ impl Agent {
                 self.details.damping.next().map(|at| (at, "held member")),
             ]);
         }
-        if self.phase == Phase::Running {
+        if self.cx.own.is_running() {
             let pending = self.pending_leaves.next().map(|at| (at, "awaited failure"));
             let restart = self.details.restarts.next().map(|at| (at, "restart of a member"));
             let port_check = self.details.port_checks.next().map(|at| (at, "port check"));
@@ -118,6 +119,7 @@ impl Agent {
     /// and does not use this method.
     #[doc(hidden)]
     pub fn handle_timeout_aside(&mut self, now: Instant) {
+        self.cx.at(now);
         self.swim.run_suspicions(now);
         self.settle(now);
     }
@@ -125,6 +127,6 @@ impl Agent {
     /// When to call [`Self::handle_timeout_aside`].
     #[doc(hidden)]
     pub fn poll_timeout_aside(&self) -> Option<(Instant, &'static str)> {
-        (!self.config.is_shoal()).then(|| self.swim.next_suspicion()).flatten()
+        (!self.cx.config.is_shoal()).then(|| self.swim.next_suspicion()).flatten()
     }
 }

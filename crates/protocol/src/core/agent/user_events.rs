@@ -16,6 +16,7 @@ impl Agent {
         content: UserEventContent,
         now: Instant,
     ) -> Result<Arc<UserEvent>, UserEventError> {
+        self.cx.at(now);
         self.fire_within(content, true, now)
     }
 
@@ -26,6 +27,7 @@ impl Agent {
         content: UserEventContent,
         now: Instant,
     ) -> Result<Arc<UserEvent>, UserEventError> {
+        self.cx.at(now);
         self.fire_within(content, false, now)
     }
 
@@ -35,7 +37,7 @@ impl Agent {
         is_limited: bool,
         now: Instant,
     ) -> Result<Arc<UserEvent>, UserEventError> {
-        if !self.serves_host() {
+        if !self.cx.own.serves_host() {
             return Err(UserEventError::Leaving);
         }
         content.check()?;
@@ -46,16 +48,16 @@ impl Agent {
             .iter()
             .all(|it| it.is_empty());
         let id = self.gossip.user_events.add_own(is_for_all, now);
-        let event = Arc::new(UserEvent { id, from: self.identity.name.clone(), content });
-        self.gossip.rumours.user_event(Arc::clone(&event), Age::none(now), None, now);
-        self.out.emit(Event::UserEventHeard(Arc::clone(&event)));
+        let event = Arc::new(UserEvent { id, from: self.cx.own.identity().name.clone(), content });
+        self.cx.out.rumours.user_event(Arc::clone(&event), Age::none(now), None, now);
+        self.cx.out.emit(Event::UserEventHeard(Arc::clone(&event)));
         self.settle(now);
         Ok(event)
     }
 
     pub(super) fn handle_user_event(&mut self, from: SocketAddr, event: UserEvent, age: u32, now: Instant) {
         if event.content.check().is_err() {
-            return self.drop_counted("user_event_refused");
+            return self.cx.out.count_drop("user_event_refused");
         }
         let sender = self.swim.peers().live_at(from);
         let way = sender.and_then(|key| self.swim.peers().rtt(key)).unwrap_or_default() / 2;
@@ -63,12 +65,12 @@ impl Agent {
         match self.gossip.user_events.admit(event.id, age, now) {
             Ok(()) => {
                 let event = Arc::new(event);
-                self.gossip.rumours.user_event(Arc::clone(&event), Age::new(age, now), sender, now);
-                self.out.emit(Event::UserEventHeard(event));
+                self.cx.out.rumours.user_event(Arc::clone(&event), Age::new(age, now), sender, now);
+                self.cx.out.emit(Event::UserEventHeard(event));
             }
             Err(EventRefusal::Known) => {}
-            Err(EventRefusal::Old) => self.drop_counted("user_event_old"),
-            Err(EventRefusal::Flood) => self.drop_counted("user_event_flood"),
+            Err(EventRefusal::Old) => self.cx.out.count_drop("user_event_old"),
+            Err(EventRefusal::Flood) => self.cx.out.count_drop("user_event_flood"),
         }
     }
 }

@@ -26,11 +26,12 @@ impl Agent {
         value: Option<Bytes>,
         now: Instant,
     ) -> Result<(), LocalError> {
-        if !self.serves_host() {
+        self.cx.at(now);
+        if !self.cx.own.serves_host() {
             return Err(LocalError::Leaving);
         }
         let entry = value::entry_key(key);
-        let known = self.catalog.packed(self.own, &entry).and_then(|(_, _, entry)| entry.raw_body());
+        let known = self.catalog.packed(self.cx.own.key(), &entry).and_then(|(_, _, entry)| entry.raw_body());
         if known == value.as_deref() {
             return Ok(());
         }
@@ -43,11 +44,12 @@ impl Agent {
     }
 
     fn validate_value(&self, key: &ValueKey, value: &Bytes, is_new: bool) -> Result<(), LocalError> {
-        let (bytes, max) = (value.len(), self.config.max_record_bytes);
+        let (bytes, max) = (value.len(), self.cx.config.max_record_bytes);
         if bytes > max {
             return Err(LocalError::RecordTooLarge { what: format!("value {key:?}"), bytes, max });
         }
-        let (have, max) = (self.entries_with(self.registrations.state()), self.config.max_entries_per_node);
+        let (have, max) =
+            (self.entries_with(self.registrations.state()), self.cx.config.max_entries_per_node);
         if is_new && have >= max {
             return Err(LocalError::TooManyEntries { have, max });
         }

@@ -2,7 +2,6 @@
 //!
 //! New datagrams are built in the buffers of sent ones, so that an idle agent allocates none.
 
-use crate::core::Outgoing;
 use crate::core::agent::inbound::Received;
 use crate::core::config::{Config, DATAGRAM_BYTES_MIN};
 use crate::core::outbox::path_size::PathSizes;
@@ -12,6 +11,15 @@ use std::net::SocketAddr;
 
 /// Buffers that are kept for reuse. The busiest gossip round sends about as many datagrams at once.
 const SPARE_MAX: usize = 32;
+
+/// A datagram to send.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Outgoing {
+    /// The destination.
+    pub to: SocketAddr,
+    /// The content, at most `max_datagram_bytes` long.
+    pub bytes: Vec<u8>,
+}
 
 pub(crate) struct Datagrams {
     pub(crate) cluster: ClusterHash,

@@ -8,20 +8,48 @@ pub(crate) mod rumours;
 
 use crate::core::event::Event;
 use crate::core::signal::Signal;
+use crate::core::stats::Stats;
 use crate::model::EntryKey;
+use crate::wire::Frame;
 use crate::wire::port_report::PORT_REPORT_KIND;
+use datagrams::Datagrams;
+use rumours::Rumours;
 use std::collections::VecDeque;
+use std::net::SocketAddr;
 
-/// Events for the caller, and signals for other parts.
-#[derive(Debug, Default)]
-pub(super) struct Outbox {
+/// Datagrams and events for the caller, rumours for other members, and signals for other parts.
+pub(crate) struct Outbox {
+    pub(crate) datagrams: Datagrams,
+    pub(crate) rumours: Rumours,
+    /// The counters that no part keeps itself.
+    pub(crate) stats: Stats,
     events: VecDeque<Event>,
     signals: VecDeque<Signal>,
 }
 
 impl Outbox {
+    pub(crate) fn new(datagrams: Datagrams, rumours: Rumours) -> Self {
+        Self {
+            datagrams,
+            rumours,
+            stats: Stats::default(),
+            events: VecDeque::new(),
+            signals: VecDeque::new(),
+        }
+    }
+
+    /// Sends `frames` in one datagram; see [`Datagrams::send`].
+    pub(crate) fn send(&mut self, to: SocketAddr, frames: &[Frame]) {
+        self.datagrams.send(to, frames);
+    }
+
+    /// Counts a datagram or a frame that was dropped.
+    pub(crate) fn count_drop(&mut self, why: &'static str) {
+        *self.stats.dropped.entry(why).or_default() += 1;
+    }
+
     /// Reports an event. Alias checks and port checks read the same tables as the caller, so they are told too.
-    pub(super) fn emit(&mut self, event: Event) {
+    pub(crate) fn emit(&mut self, event: Event) {
         if let Event::MemberChanged(key) | Event::MemberRemoved(key) | Event::EntryChanged(key, _) = &event
             && !matches!(self.signals.back(), Some(Signal::NodeChanged(last)) if last == key)
         {
@@ -33,21 +61,23 @@ impl Outbox {
         self.events.push_back(event);
     }
 
-    pub(super) fn signal(&mut self, signal: Signal) {
+    pub(crate) fn signal(&mut self, signal: Signal) {
         self.signals.push_back(signal);
     }
 
-    pub(super) fn poll_signal(&mut self) -> Option<Signal> {
+    pub(crate) fn poll_signal(&mut self) -> Option<Signal> {
         self.signals.pop_front()
     }
 
-    pub(super) fn poll_event(&mut self) -> Option<Event> {
+    pub(crate) fn poll_event(&mut self) -> Option<Event> {
         debug_assert!(self.signals.is_empty(), "an input has left signals behind: {:?}", self.signals);
         self.events.pop_front()
     }
 
-    /// Drops the events that wait.
-    pub(super) fn clear(&mut self) {
+    /// Drops the rumours, datagrams and events that wait.
+    pub(crate) fn clear(&mut self) {
+        self.rumours.forget_all();
+        self.datagrams.clear();
         self.events.clear();
     }
 }

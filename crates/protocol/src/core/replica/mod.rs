@@ -53,7 +53,6 @@ pub(crate) mod session;
 pub(crate) mod window;
 
 use crate::core::outbox::packing::{PackedReaders, Packing};
-use crate::core::outbox::rumours::Rumours;
 use crate::core::replica::digest::DigestTree;
 use crate::core::user_events::SeenEvents;
 use answer::AnswerBudget;
@@ -61,7 +60,6 @@ use repair::Repair;
 
 /// The parts of gossip.
 pub(crate) struct Gossip {
-    pub(crate) rumours: Rumours,
     pub(crate) repair: Repair,
     pub(crate) answers: AnswerBudget,
     pub(crate) packed_readers: PackedReaders,

@@ -1,0 +1,27 @@
+//! What every part of the agent gets with an input.
+
+use super::config::Config;
+use super::lifecycle::OwnNode;
+use super::outbox::Outbox;
+use crate::model::{Instant, NodeKey};
+use rand::rngs::SmallRng;
+
+/// The circumstances of an input, and the outbox for its effects.
+pub(crate) struct Cx {
+    /// The time of the input.
+    pub(crate) now: Instant,
+    /// The member that sent the input, if it is known. What follows from the input is not spread back to it.
+    pub(crate) sender: Option<NodeKey>,
+    pub(crate) own: OwnNode,
+    pub(crate) config: Config,
+    pub(crate) rng: SmallRng,
+    pub(crate) out: Outbox,
+}
+
+impl Cx {
+    /// Begins an input.
+    pub(crate) const fn at(&mut self, now: Instant) -> &mut Self {
+        self.now = now;
+        self
+    }
+}
