@@ -51,13 +51,14 @@ mod user_events;
 
 #[doc(hidden)]
 pub use agent::KeySwitch;
-pub use agent::{Agent, ForceLeaveError, Knowledge};
+pub use agent::{Agent, Knowledge};
 pub use config::{Config, ConfigError, Effective, Membership, SettingValue, Settings};
 pub use event::Event;
 pub use keys::keyring::Keyring;
 pub use keys::sealing::MissingKey;
 pub use keys::transition::FormerEnvelope;
 pub use lifecycle::Identity;
+pub use members::ForceLeaveError;
 pub use members::port_checks::PortCheck;
 pub use members::swim::{StockFoca, StockId};
 pub use outbox::datagrams::Outgoing;

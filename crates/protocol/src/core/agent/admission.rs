@@ -21,17 +21,17 @@ impl Agent {
         }
         let key = request.name.key();
         if key == self.cx.own.key() {
-            if request.epoch == self.swim.epoch() && request.id == self.cx.own.identity().id {
+            if request.epoch == self.members.epoch() && request.id == self.cx.own.identity().id {
                 // This agent's own request, which arrived through another of its addresses.
                 let asked = self.join.asked_for(from, token, &self.proofs).unwrap_or(from);
                 self.join.settled(asked);
                 return;
             }
             self.diagnostics.unknown_senders.note(request.addr, "name_taken", Some(&request.name), now);
-            let reply = JoinReply::NameHeld { holder: self.cx.own.addr(), epoch: self.swim.epoch() };
+            let reply = JoinReply::NameHeld { holder: self.cx.own.addr(), epoch: self.members.epoch() };
             return self.answer_join(from, Frame::JoinReply(reply), token);
         }
-        if let Err(refusal) = self.proofs.handle_join(from, request.addr, self.swim.peers(), now) {
+        if let Err(refusal) = self.proofs.handle_join(from, request.addr, self.members.peers(), now) {
             self.refuse(refusal, token);
             if refusal != ProofRefusal::OverRate && from != request.addr {
                 self.answer_join(from, Frame::JoinUnreached(from), token);
@@ -56,14 +56,14 @@ impl Agent {
         if let Err(refusal) = self.proofs.count_request(from, now) {
             return self.refuse(refusal, token);
         }
-        let members = self.live_contacts(ELSEWHERE_MAX);
+        let members = self.members.random_addrs(ELSEWHERE_MAX, &mut self.cx.rng);
         if !members.is_empty() {
             self.answer_join(from, Frame::JoinElsewhere(members), token);
         }
     }
 
     fn judge_join(&mut self, key: NodeKey, request: &JoinRequest, now: Instant) -> JoinReply {
-        if let Some(p) = self.swim.peers().get(key) {
+        if let Some(p) = self.members.peers().get(key) {
             if p.state.is_live() && p.addr != request.addr && !request.name_checked {
                 self.diagnostics.unknown_senders.note(request.addr, "name_taken", Some(&request.name), now);
                 return JoinReply::NameHeld { holder: p.addr, epoch: p.epoch };
@@ -86,7 +86,7 @@ impl Agent {
             state: Liveness::Alive,
             addr: request.addr,
         };
-        if self.swim.welcome(&update, now) {
+        if self.members.welcome(&update, now) {
             JoinReply::Welcome { from: self.cx.own.key() }
         } else {
             self.cx.out.count_drop("join_refused");

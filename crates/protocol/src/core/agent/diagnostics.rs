@@ -47,7 +47,7 @@ impl Agent {
 
     /// Join addresses that did not answer, and at which no live member is known.
     pub fn unanswered_joins(&self) -> impl Iterator<Item = SocketAddr> {
-        self.join.unanswered().filter(|addr| !self.swim.peers().is_live_at(*addr))
+        self.join.unanswered().filter(|addr| !self.members.peers().is_live_at(*addr))
     }
 
     // ---- commands
@@ -65,7 +65,7 @@ impl Agent {
     /// leaving.
     pub fn examine(&mut self, members: &[NodeKey], now: Instant) -> bool {
         self.cx.at(now);
-        let peers = self.swim.peers();
+        let peers = self.members.peers();
         let known = |key: &NodeKey| peers.get(*key).map(|peer| (*key, peer.addr));
         let subjects: Vec<(NodeKey, SocketAddr)> = members.iter().filter_map(known).collect();
         let begins = self.cx.own.serves_host()
@@ -98,9 +98,9 @@ impl Agent {
     }
 
     fn inquire(&mut self) {
-        for (number, about, helpers) in self.diagnostics.link_tests.inquiries(self.swim.peers().live()) {
+        for (number, about, helpers) in self.diagnostics.link_tests.inquiries(self.members.peers().live()) {
             for to in helpers {
-                if let Some(addr) = self.swim.peers().get(to).map(|peer| peer.addr) {
+                if let Some(addr) = self.members.peers().get(to).map(|peer| peer.addr) {
                     let exam = Exam::Inquiry { number, asker: self.cx.own.key(), to, about };
                     self.cx.out.send(addr, &[Frame::Exam(exam)]);
                 }
@@ -157,7 +157,7 @@ impl Agent {
                     let arrived = self.diagnostics.link_tests.arrived(asker, number);
                     let report = Exam::Report { number, asker, about, arrived };
                     self.cx.out.send(from, &[Frame::Exam(report)]);
-                } else if let Some(addr) = self.swim.peers().get(about).map(|peer| peer.addr) {
+                } else if let Some(addr) = self.members.peers().get(about).map(|peer| peer.addr) {
                     let exam = Exam::Inquiry { number, asker, to: about, about };
                     self.cx.out.send(addr, &[Frame::Exam(exam)]);
                 }
@@ -169,8 +169,8 @@ impl Agent {
             }
             Exam::Report { asker, about, .. } => {
                 if self.serves(asker, now)
-                    && self.swim.peers().get(about).is_some_and(|peer| peer.addr == from)
-                    && let Some(addr) = self.swim.peers().get(asker).map(|peer| peer.addr)
+                    && self.members.peers().get(about).is_some_and(|peer| peer.addr == from)
+                    && let Some(addr) = self.members.peers().get(asker).map(|peer| peer.addr)
                 {
                     self.cx.out.send(addr, &[Frame::Exam(*exam)]);
                 }
@@ -180,7 +180,7 @@ impl Agent {
 
     /// Whether to do work for a diagnostic of `asker`. It must be a member, and the rate is limited.
     fn serves(&mut self, asker: NodeKey, now: Instant) -> bool {
-        if self.swim.peers().get(asker).is_none() {
+        if self.members.peers().get(asker).is_none() {
             self.cx.out.count_drop("exam_refused");
             return false;
         }

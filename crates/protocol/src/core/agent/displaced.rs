@@ -57,7 +57,7 @@ impl Agent {
         self.cx.own.set_phase(Phase::Displaced);
         self.naming.holder =
             Some(NameHolder { addr, epoch, seen_at: now, gone: None, due: now, compared: None });
-        self.swim.follow(now);
+        self.members.withdraw(now);
         self.cx.out.rumours.forget_all();
         self.cx.out.rumours.mute(Some(self.cx.own.key()));
         self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
@@ -131,7 +131,7 @@ impl Agent {
         self.join.resume(now);
         self.cx.out.rumours.mute(None);
         let epoch = self.begin_generation_after(epoch.max(holder.epoch));
-        self.swim.resume(epoch, &mut self.cx.rng, now);
+        self.members.resume(epoch, &mut self.cx);
         self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
         self.announce_own_table(now);
         for contact in self.contacts(CONTACTS) {
@@ -141,20 +141,12 @@ impl Agent {
 
     /// Random addresses of live members or, if there are none, from the address book.
     pub(super) fn contacts(&mut self, count: usize) -> Vec<SocketAddr> {
-        let live = self.live_contacts(count);
+        let live = self.members.random_addrs(count, &mut self.cx.rng);
         if live.is_empty() {
             let known = self.address_book();
             return self.pick(&known, count);
         }
         live
-    }
-
-    /// Random addresses of live members.
-    pub(super) fn live_contacts(&mut self, count: usize) -> Vec<SocketAddr> {
-        let peers = self.swim.peers();
-        let known: Vec<SocketAddr> =
-            peers.live().iter().filter_map(|key| peers.get(*key)).map(|peer| peer.addr).collect();
-        self.pick(&known, count)
     }
 
     fn pick(&mut self, known: &[SocketAddr], count: usize) -> Vec<SocketAddr> {

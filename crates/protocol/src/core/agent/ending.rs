@@ -65,7 +65,7 @@ impl Agent {
         let grace = self.cx.config.restart_grace.as_millis();
         let notice = Restarting {
             key: self.cx.own.key(),
-            epoch: self.swim.epoch(),
+            epoch: self.members.epoch(),
             grace_ms: u32::try_from(grace).unwrap_or(u32::MAX),
         };
         self.announce_end(Frame::Restarting(notice), ANNOUNCE_MAX, now);
@@ -79,14 +79,14 @@ impl Agent {
 
     /// Sends `message` to random members until enough have confirmed it, or `timeout` is over.
     fn announce_end(&mut self, message: Frame, timeout: Duration, now: Instant) {
-        let mut targets = self.swim.peers().live().to_vec();
+        let mut targets = self.members.peers().live().to_vec();
         rand::seq::SliceRandom::shuffle(targets.as_mut_slice(), &mut self.cx.rng);
         self.leave = Some(LeaveAnnouncement::new(message, targets, &self.cx.config, timeout, now));
         self.run_leave(now);
     }
 
     pub(super) fn run_leave(&mut self, now: Instant) {
-        match self.leave.as_mut().map(|leave| leave.poll(self.swim.peers(), now)) {
+        match self.leave.as_mut().map(|leave| leave.poll(self.members.peers(), now)) {
             Some(LeaveOutput::Send(message, addrs)) => {
                 addrs.into_iter().for_each(|to| self.cx.out.send(to, std::slice::from_ref(&message)));
             }

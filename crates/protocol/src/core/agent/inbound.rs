@@ -4,6 +4,7 @@ use super::Agent;
 use crate::core::config::DATAGRAM_BYTES_MIN;
 use crate::core::event::Event;
 use crate::core::lifecycle::Phase;
+use crate::core::members::MemberFrames;
 use crate::core::outbox::rumours::Age;
 use crate::core::replica::catalog::{MergeOutcome, MergeRefusal};
 use crate::core::signal::Signal;
@@ -12,8 +13,7 @@ use crate::wire::Dropped;
 use crate::wire::codec::Malformed;
 use crate::wire::datagram::{self, Frames, HEADER_BYTES};
 use crate::wire::frame::{
-    CoordinateMessage, Digest, FRAME_OVERHEAD_BYTES, Frame, Head, Held, Item, JoinReply, Liveness,
-    MemberUpdate, Record, SwimFrame,
+    Digest, FRAME_OVERHEAD_BYTES, Frame, Head, Held, Item, JoinReply, Liveness, Record,
 };
 use crate::wire::packed::Packed;
 use std::net::SocketAddr;
@@ -29,9 +29,7 @@ pub(crate) struct Received {
 /// The frames of one datagram, sorted. A SWIM frame is processed together with the member updates beside it.
 #[derive(Default)]
 struct SortedFrames {
-    swim: Option<SwimFrame>,
-    updates: Vec<MemberUpdate>,
-    location: Option<CoordinateMessage>,
+    members: MemberFrames,
     /// The intended receiver, if the datagram names one.
     meant_for: Option<NodeKey>,
     /// The ages of the records.
@@ -51,10 +49,10 @@ struct SortedFrames {
 
 impl SortedFrames {
     fn clear(&mut self) {
-        (self.swim, self.location, self.meant_for) = (None, None, None);
+        (self.members.swim, self.members.location, self.meant_for) = (None, None, None);
         (self.join_token, self.size_limit, self.held) = (None, None, None);
         self.unpacked = false;
-        self.updates.clear();
+        self.members.updates.clear();
         self.ages.clear();
         self.others.clear();
     }
@@ -101,9 +99,9 @@ impl Agent {
         self.cx.out.stats.frames_received.add(frames.sizes().take(FRAMES_MAX));
         for frame in frames.take(FRAMES_MAX) {
             match frame {
-                Ok(Frame::Swim(swim)) => sorted.swim = Some(swim),
-                Ok(Frame::Members(updates)) => sorted.updates.extend(updates),
-                Ok(Frame::Coordinate(message)) => sorted.location = Some(message),
+                Ok(Frame::Swim(swim)) => sorted.members.swim = Some(swim),
+                Ok(Frame::Members(updates)) => sorted.members.updates.extend(updates),
+                Ok(Frame::Coordinate(message)) => sorted.members.location = Some(message),
                 Ok(Frame::Ages(ages)) => sorted.ages = ages,
                 Ok(Frame::For(key)) => sorted.meant_for = Some(key),
                 Ok(Frame::Echo(cookie, own)) => {
@@ -134,12 +132,13 @@ impl Agent {
             return self.cx.out.count_drop("misaddressed");
         }
         let source = from;
-        let from = self.follow_detour(source, sorted.swim.as_ref(), &sorted.others, sorted.join_token, now);
+        let from =
+            self.follow_detour(source, sorted.members.swim.as_ref(), &sorted.others, sorted.join_token, now);
         if let Some(transition) = &mut self.keys.transition {
             transition.note(from, !sorted.is_former);
         }
         if sorted.held.is_some() || sorted.unpacked {
-            let peers = self.swim.peers();
+            let peers = self.members.peers();
             let sender = peers.live_at(from).and_then(|key| Some((key, peers.get(key)?.epoch.generation())));
             if let Some((key, generation)) = sender {
                 self.gossip.packed_readers.note(key, generation);
@@ -147,7 +146,7 @@ impl Agent {
         }
         if let Some(bytes) = sorted.size_limit {
             // Probes are answered at the address that their sender gives.
-            let given = sorted.swim.as_ref().and_then(|swim| swim.from_addr);
+            let given = sorted.members.swim.as_ref().and_then(|swim| swim.from_addr);
             self.cx.out.datagrams.path_sizes.limit(given.unwrap_or(from), bytes, now);
         }
         if bytes > DATAGRAM_BYTES_MIN {
@@ -156,43 +155,30 @@ impl Agent {
         // A former member may have had this address. What is sent to it comes back, and says nothing about others.
         if from != self.cx.own.addr() {
             self.cx.out.stats.last_heard = Some(now);
-            self.swim.note_heard(now);
+            self.members.note_heard(now);
         }
         if self.cx.own.is_displaced() {
-            sorted.swim = None;
+            sorted.members.swim = None;
         }
         // A sender with this node's own name is handled by its name claim.
-        if let Some(swim) = sorted.swim.filter(|swim| swim.from != self.cx.own.key())
-            && let Err(refusal) = self.proofs.handle_swim(from, &swim, self.swim.peers(), now)
+        if let Some(swim) = sorted.members.swim.filter(|swim| swim.from != self.cx.own.key())
+            && let Err(refusal) = self.proofs.handle_swim(from, &swim, self.members.peers(), now)
         {
             self.refuse(refusal, None);
-            sorted.swim = None;
+            sorted.members.swim = None;
             // Only members may report about others.
             tracing::debug!(
                 target: "shoal::core::agent",
                 %from, key = swim.from.0, "an unknown sender must prove its address first"
             );
-            sorted.updates.clear();
+            sorted.members.updates.clear();
         }
-        let sender = sorted.swim.as_ref().map(|s| s.from);
+        let sender = sorted.members.swim.as_ref().map(|s| s.from);
         self.cx.sender = sender;
         if self.cx.own.is_running() {
-            sorted.updates.retain(|u| !self.is_about_the_forgotten(u));
-            match &sorted.swim {
-                Some(swim) => {
-                    self.note_answer(swim);
-                    self.details.headcount.handle_heard(swim.from);
-                    self.details.avoidance.handle_heard(swim.from, swim.from_epoch, &self.cx.config, now);
-                    self.swim.handle_frame(from, swim, &sorted.updates, now);
-                    self.ask_to_refute_silence(swim.from);
-                }
-                None => self.swim.handle_updates(&sorted.updates, from, now),
-            }
-            if let (Some(swim), Some(message)) = (&sorted.swim, &sorted.location) {
-                self.handle_location(swim, message, now);
-            }
+            self.members.handle_frames(from, &mut sorted.members, &self.catalog, &mut self.cx);
             self.drain(now);
-            self.details.coordinates.end_input();
+            self.members.end_frames();
         }
         let mut others = std::mem::take(&mut sorted.others);
         for frame in others.drain(..) {
@@ -217,7 +203,7 @@ impl Agent {
             datagram::read(bytes, self.cx.out.datagrams.cluster, self.cx.config.max_datagram_bytes)?;
         match (&mut self.keys.sealing, header.key) {
             (Some(sealing), _) => {
-                let is_member = self.swim.peers().is_live_at(from);
+                let is_member = self.members.peers().is_live_at(from);
                 sealing.open((from, is_member), header, bytes, opened, now)?;
                 Ok(Frames::new(opened))
             }
@@ -236,14 +222,6 @@ impl Agent {
         }
     }
 
-    /// Whether an update reports the end of an epoch that was already reaped here. Merging it would only lead
-    /// to another reaping.
-    fn is_about_the_forgotten(&self, u: &MemberUpdate) -> bool {
-        !u.state.is_live()
-            && self.swim.peers().get(u.key).is_none()
-            && self.catalog.was_dropped(u.key, u.epoch.generation())
-    }
-
     /// Passes a frame that stands for itself to its part. `source` and `bytes` are those of its datagram.
     ///
     /// The arms are in the order of the phases in which they apply: each guard `_ if` ends the frames of one phase.
@@ -255,13 +233,13 @@ impl Agent {
         (source, bytes): (SocketAddr, usize),
         now: Instant,
     ) {
-        let (sender, token) = (beside.swim.map(|swim| swim.from), beside.join_token);
+        let (sender, token) = (beside.members.swim.map(|swim| swim.from), beside.join_token);
         match frame {
             Frame::Exam(exam) => self.handle_diagnostic(source, &exam, bytes, now),
             Frame::Ask(id, ask) if !self.cx.own.is_displaced() => {
                 let may_be_replayed =
                     self.keys.sealing.is_some() && beside.meant_for != Some(self.cx.own.key());
-                match self.proofs.handle_ask(from, may_be_replayed, self.swim.peers(), now) {
+                match self.proofs.handle_ask(from, may_be_replayed, self.members.peers(), now) {
                     Ok(()) => self.answer(from, id, &ask, beside.held.as_deref(), now),
                     Err(refusal) => self.refuse(refusal, None),
                 }
@@ -297,7 +275,7 @@ impl Agent {
             Frame::JoinElsewhere(members) => {
                 if self.asked_to_join(from, token).is_some() {
                     for step in
-                        self.join.handle_elsewhere(&members, self.cx.own.addr(), self.swim.peers(), now)
+                        self.join.handle_elsewhere(&members, self.cx.own.addr(), self.members.peers(), now)
                     {
                         self.take_join_step(step, now);
                     }
@@ -323,41 +301,11 @@ impl Agent {
                 }
             }
             Frame::Leave(record) => self.handle_leave(from, record, now),
-            Frame::Accusations(charges) => {
-                for charge in &charges {
-                    self.swim.handle_charge(charge, now);
-                }
-            }
-            Frame::Silent(notice) if (notice.key, notice.epoch) == (self.cx.own.key(), self.swim.epoch()) => {
-                self.swim.refute(notice.incarnation, now)
-            }
-            Frame::Silent(notice) => {
-                self.spread_silence(notice, sender, now);
-            }
-            Frame::Absent(list) => {
-                let peers = self.swim.peers();
-                if let Some(counter) = sender.or_else(|| peers.live_at(from)) {
-                    self.details.headcount.handle_list(
-                        (counter, self.cx.own.key()),
-                        &list,
-                        peers,
-                        &self.cx.config,
-                        now,
-                    );
-                }
-            }
-            Frame::Nack(nack) => self.swim.handle_nack(&nack),
-            Frame::Restarting(notice) => {
-                let output = self.details.restarts.handle_notice(from, &notice, self.swim.peers(), now);
-                if output.confirm {
-                    self.cx.out.send(from, &[Frame::LeaveAck(self.cx.own.key(), notice.epoch.generation())]);
-                }
-                if output.spread {
-                    self.cx.out.rumours.restart(notice, sender, now);
-                    self.review_reports(notice.key, now);
-                    self.cx.out.emit(Event::MemberChanged(notice.key));
-                }
-            }
+            Frame::Accusations(charges) => self.members.handle_charges(&charges, &self.cx),
+            Frame::Silent(notice) => self.members.handle_silence(notice, &mut self.cx),
+            Frame::Absent(list) => self.members.handle_absent(from, &list, &self.cx),
+            Frame::Nack(nack) => self.members.handle_nack(&nack),
+            Frame::Restarting(notice) => self.members.handle_restarting(from, notice, &mut self.cx),
             Frame::UserEvent(event, age) => self.handle_user_event(from, event, age, now),
             other => debug_assert!(false, "a {} frame has a handler, or a field of `Sorted`", other.kind()),
         }
@@ -388,7 +336,7 @@ impl Agent {
             frames.push(Frame::NameClaim(self.own_claim(now)));
         }
         self.cx.out.send(from, &frames);
-        self.swim.handle_refusal(from, now);
+        self.members.handle_refusal(from, now);
         for session in self.gossip.repair.sessions().filter(|x| x.peer == from) {
             session.ask_again(now);
         }
@@ -398,7 +346,7 @@ impl Agent {
     /// is accepted.
     pub(super) fn admits(&self, owner: NodeKey, generation: Generation, item: Option<&Item>) -> bool {
         let left = self
-            .swim
+            .members
             .peers()
             .get(owner)
             .is_some_and(|p| p.state == Liveness::Left && generation <= p.epoch.generation());
@@ -414,7 +362,7 @@ impl Agent {
         ages: &[u32],
         now: Instant,
     ) {
-        let peers = self.swim.peers();
+        let peers = self.members.peers();
         let way = peers.live_at(from).and_then(|key| peers.rtt(key)).unwrap_or_default() / 2;
         let ages = ages.iter().copied().map(Age::from_wire).chain(std::iter::repeat(None));
         for (record, age) in records.into_iter().zip(ages) {
@@ -525,7 +473,7 @@ impl Agent {
         let (owner, generation) = (record.head.owner, record.head.generation);
         self.handle_record(from, Some(owner), record, None, now);
         let known = self.catalog.left_in(owner) == Some(generation)
-            || self.swim.peers().get(owner).is_some_and(|p| p.state == Liveness::Left);
+            || self.members.peers().get(owner).is_some_and(|p| p.state == Liveness::Left);
         if known {
             self.cx.out.send(from, &[Frame::LeaveAck(self.cx.own.key(), generation)]);
         }

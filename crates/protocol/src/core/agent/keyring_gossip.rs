@@ -8,12 +8,11 @@ use crate::core::keys::sealing::Sealing;
 use crate::core::keys::transition::Transition;
 use crate::core::signal::Signal;
 use crate::model::{
-    EntryKey, Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, Member, MigrationNotice, NodeKey,
-    NodeRecord,
+    Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, Member, MigrationNotice, NodeRecord,
 };
+use crate::wire::Frame;
 use crate::wire::frame::Digest;
 use crate::wire::keyring::SharedKeyring;
-use crate::wire::{Frame, record};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -143,7 +142,7 @@ impl Agent {
         for Member { key, .. } in
             self.members().filter(|it| it.status.is_live() && it.key != self.cx.own.key())
         {
-            let node = self.node_record(key);
+            let node = self.catalog.node_record(key);
             let keys = node.as_ref().and_then(NodeRecord::keys).unwrap_or_default();
             if wrong(&keys) {
                 count += 1;
@@ -156,10 +155,6 @@ impl Agent {
             names.push("...".to_owned());
         }
         (count, names.join(", "))
-    }
-
-    pub(super) fn node_record(&self, key: NodeKey) -> Option<NodeRecord> {
-        self.catalog.packed(key, &EntryKey::Node).and_then(|(_, _, entry)| record::unpack_node(entry))
     }
 
     /// Switches to this keyring if it differs from the current one, has it saved, and announces it.
@@ -189,13 +184,13 @@ impl Agent {
         self.keys.round_due = wait.map(|ms| now + Duration::from_millis(*ms));
         self.keys.round += 1;
         let Some(frame) = self.keyring_frame() else { return };
-        let live = self.swim.peers().live();
+        let live = self.members.peers().live();
         let count = self.cx.config.gossip_fanout.min(live.len());
         let picks = rand::seq::index::sample(&mut self.cx.rng, live.len(), count);
         let chosen: Vec<SocketAddr> = picks
             .into_iter()
             .filter_map(|at| live.get(at))
-            .filter_map(|key| self.swim.peers().get(*key).map(|p| p.addr))
+            .filter_map(|key| self.members.peers().get(*key).map(|p| p.addr))
             .collect();
         for to in chosen {
             self.cx.out.send(to, std::slice::from_ref(&frame));
@@ -214,7 +209,7 @@ impl Agent {
     pub(super) fn handle_keyring_digest(&mut self, from: SocketAddr, theirs: Digest, now: Instant) {
         let differs = self.keyring().is_some_and(|ring| ring.digest() != theirs.0);
         let lately = self.keys.sent_at.is_some_and(|at| now.since(at) < ANSWER_INTERVAL);
-        if differs && !lately && self.proofs.is_vouched_for(from, self.swim.peers(), now) {
+        if differs && !lately && self.proofs.is_vouched_for(from, self.members.peers(), now) {
             self.send_keyring(from, now);
         }
     }
@@ -241,7 +236,7 @@ impl Agent {
         }
         // The sender lacks something that this agent has. After this answer both have the same keyring.
         if self.keyring().is_some_and(|ring| *ring != theirs)
-            && self.proofs.is_vouched_for(from, self.swim.peers(), now)
+            && self.proofs.is_vouched_for(from, self.members.peers(), now)
         {
             self.send_keyring(from, now);
         }
@@ -257,7 +252,7 @@ impl Agent {
         let Some(sealing) = &self.keys.sealing else { return };
         if sealing.other_key_of(to).is_some() {
             let primary = sealing.ring().primary().id();
-            let peer = self.swim.peers().live_at(to).and_then(|key| self.node_record(key));
+            let peer = self.members.peers().live_at(to).and_then(|key| self.catalog.node_record(key));
             let has_ours = peer.and_then(|node| node.keys()).is_some_and(|keys| keys.contains(&primary));
             if has_ours && let Some(sealing) = &mut self.keys.sealing {
                 sealing.forget_other(to);
@@ -271,7 +266,7 @@ impl Agent {
     /// Switches to another key if `to` has not answered: with several keys, any one may be the one that both
     /// have.
     pub(super) fn vary_key(&mut self, to: SocketAddr, attempts: u32) {
-        let unheard = attempts != 1 && !self.swim.peers().is_live_at(to);
+        let unheard = attempts != 1 && !self.members.peers().is_live_at(to);
         if let Some(transition) = self.keys.transition.as_mut().filter(|_| unheard) {
             transition.try_other(to);
             if transition.applies_to(to) {

@@ -9,10 +9,9 @@ mod aliases;
 mod diagnostics;
 mod displaced;
 mod ending;
-mod force_leave;
 pub(super) mod inbound;
+mod interface;
 mod keyring_gossip;
-mod location;
 mod members;
 mod migration;
 mod moving;
@@ -24,7 +23,6 @@ mod pulls;
 mod records;
 mod sending;
 mod settled;
-mod silent_members;
 mod sole_instances;
 mod stats;
 mod switching;
@@ -34,20 +32,17 @@ mod values;
 
 use super::context::Cx;
 use super::lifecycle::{Identity, OwnNode, Phase};
+use super::members::{Evidence, MemberList};
 use crate::core::config::Config;
 use crate::core::event::Event;
 use crate::core::keys::keyring::Keyring;
 use crate::core::keys::sealing::{MissingKey, Sealing};
 use crate::core::lifecycle::join::JoinState;
 use crate::core::lifecycle::leave::LeaveAnnouncement;
-use crate::core::members::coordinates::Coordinates;
-use crate::core::members::headcount::Headcount;
-use crate::core::members::pending_leaves::PendingLeaves;
-use crate::core::members::swim::Swim;
 use crate::core::outbox::Outbox;
 use crate::core::outbox::datagrams::Datagrams;
 use crate::core::outbox::packing::{PackedReaders, Packing};
-use crate::core::outbox::rumours::{Need, Rumours};
+use crate::core::outbox::rumours::Rumours;
 use crate::core::registry::registrations::Registrations;
 use crate::core::replica::Gossip;
 use crate::core::replica::answer::{AnswerBudget, RepairTables};
@@ -57,18 +52,15 @@ use crate::core::replica::repair::Repair;
 use crate::core::transport::detours::Detours;
 use crate::core::transport::proof::Proofs;
 use crate::core::user_events::SeenEvents;
-use crate::model::{Instant, LocalState, NodeKey, Port};
+use crate::model::{Instant, LocalState, NodeKey};
 use crate::wire::ClusterHash;
-use crate::wire::frame::Epoch;
 use diagnostics::PathDiagnostics;
 use keyring_gossip::Keys;
-use members::MemberDetails;
 use naming::Naming;
 use rand::rngs::{SmallRng, StdRng};
 use rand::{RngExt, SeedableRng};
 use std::net::SocketAddr;
 
-pub use force_leave::ForceLeaveError;
 pub use settled::Knowledge;
 pub use switching::KeySwitch;
 
@@ -78,15 +70,13 @@ pub use switching::KeySwitch;
 /// at the time that [`Self::poll_timeout`] returns.
 pub struct Agent {
     cx: Cx,
-    swim: Swim,
-    details: MemberDetails,
+    members: MemberList,
     catalog: Catalog,
     pub(super) registrations: Registrations,
     gossip: Gossip,
     join: JoinState,
     naming: Naming,
     leave: Option<LeaveAnnouncement>,
-    pending_leaves: PendingLeaves,
     keys: Keys,
     proofs: Proofs,
     detours: Detours,
@@ -144,41 +134,32 @@ impl Agent {
         });
         let own = identity.name.key();
         let cluster = ClusterHash::of(&identity.cluster);
-        let epoch = Epoch::first_of(identity.generation);
-        let swim = Swim::new(own, epoch, identity.addr, config.clone(), rng.random(), now);
-        let rumours = Rumours::new(own, config.clone(), cluster, rng.random(), now);
-        let repair = Repair::new(rng.random());
-        let join = JoinState::new(rng.random(), now);
-        // The parts below draw from copies, so that the agent's other random choices do not depend on them.
+        let (probes, rumours, repair, join) = (rng.random(), rng.random(), rng.random(), rng.random());
+        let rumours = Rumours::new(own, config.clone(), cluster, rumours, now);
+        let out = Outbox::new(Datagrams::new(cluster, config.clone()), rumours);
+        let cx = Cx { now, sender: None, own: OwnNode::new(identity), config, rng, out };
+        let (config, rng, repair, join) =
+            (&cx.config, &cx.rng, Repair::new(repair), JoinState::new(join, now));
         let mut agent = Self {
-            swim,
-            details: MemberDetails::new(Coordinates::new(rng.clone().random()), Headcount::new(rng.clone())),
+            members: MemberList::new(probes, &cx),
             catalog: Catalog::new(config.clone()),
             registrations: Registrations::new(own, local, rng.clone()),
             gossip: Gossip {
                 repair,
-                answers: AnswerBudget::new(&config, now),
+                answers: AnswerBudget::new(config, now),
                 packed_readers: PackedReaders::default(),
                 packing: Packing::default(),
                 tree: DigestTree::default(),
                 user_events: SeenEvents::new(rng.clone().random::<u64>() ^ own.0),
             },
             join,
-            naming: Naming::new(identity.generation),
+            naming: Naming::new(cx.own.generation()),
             leave: None,
-            pending_leaves: PendingLeaves::default(),
             keys: Keys::new(sealing),
             proofs: Proofs::new(&secret),
             detours: Detours::default(),
             diagnostics: PathDiagnostics::new(now),
-            cx: Cx {
-                now,
-                sender: None,
-                own: OwnNode::new(identity),
-                out: Outbox::new(Datagrams::new(cluster, config.clone()), rumours),
-                config,
-                rng,
-            },
+            cx,
         };
         agent.publish_all();
         agent.resume_checks(now);
@@ -245,36 +226,12 @@ impl Agent {
         self.cx.at(now);
         tracing::debug!(target: "shoal::core::agent", %addr, "a datagram could not be delivered");
         *self.cx.out.stats.dropped.entry("unreachable").or_default() += 1;
-        if self.cx.own.is_running() {
-            if let Some(key) = self.swim.peers().live_at(addr) {
-                self.details.headcount.handle_heard(key);
-            }
-            self.swim.handle_unreachable(addr, now);
-        } else if let (Phase::Leaving, Some(leave), Some(key)) =
-            (self.cx.own.phase(), &mut self.leave, self.swim.peers().live_at(addr))
+        self.members.handle_closed_port(addr, &self.cx);
+        if let (Phase::Leaving, Some(leave), Some(key)) =
+            (self.cx.own.phase(), &mut self.leave, self.members.peers().live_at(addr))
         {
             leave.handle_closed_port(key);
             self.run_leave(now);
-        }
-        self.settle(now);
-    }
-
-    /// Handles results of [`Event::PortCheckDue`]: the ports that accepted a connection. `is_last` ends the
-    /// check; until then results may come in any number of calls.
-    pub fn handle_port_check(
-        &mut self,
-        node: NodeKey,
-        number: u64,
-        open: &[Port],
-        is_last: bool,
-        now: Instant,
-    ) {
-        self.cx.at(now);
-        if self.with_port_checks(now, |checks, cx| checks.handle_found(node, number, open, is_last, cx))
-            && !open.is_empty()
-        {
-            self.details.headcount.handle_heard(node);
-            self.details.avoidance.handle_reached(node);
         }
         self.settle(now);
     }
@@ -288,18 +245,27 @@ impl Agent {
 
     // ---- effects of an input
 
-    fn flush(&mut self, now: Instant) {
-        let need = self.need();
-        let max_to = |addr| self.cx.out.datagrams.plain_bytes_to(addr);
-        let (readers, peers) = (&self.gossip.packed_readers, self.swim.peers());
-        let reads_packed = |key| readers.has(key, peers);
-        for out in self.cx.out.rumours.flush(self.swim.peers(), need, now, &max_to, &reads_packed) {
-            self.cx.out.datagrams.push(out);
-        }
+    /// Runs an input, and carries out its effects.
+    fn input<T>(&mut self, now: Instant, input: impl FnOnce(&mut Self) -> T) -> T {
+        self.cx.at(now);
+        let result = input(self);
+        self.settle(now);
+        result
     }
 
-    fn need(&self) -> Need {
-        Need { live: self.swim.peers().live().len(), factor: self.swim.loss_factor() }
+    fn with_members<T>(&mut self, input: impl FnOnce(&mut MemberList, Evidence<'_>, &mut Cx) -> T) -> T {
+        let evidence = Evidence { catalog: &self.catalog, proofs: &self.proofs };
+        input(&mut self.members, evidence, &mut self.cx)
+    }
+
+    fn flush(&mut self, now: Instant) {
+        let need = self.members.need();
+        let max_to = |addr| self.cx.out.datagrams.plain_bytes_to(addr);
+        let (readers, peers) = (&self.gossip.packed_readers, self.members.peers());
+        let reads_packed = |key| readers.has(key, peers);
+        for out in self.cx.out.rumours.flush(self.members.peers(), need, now, &max_to, &reads_packed) {
+            self.cx.out.datagrams.push(out);
+        }
     }
 
     /// Updates the digest of a node's row.
@@ -312,8 +278,8 @@ impl Agent {
     fn known(&self) -> RepairTables<'_> {
         RepairTables {
             tree: &self.gossip.tree,
-            peers: self.swim.peers(),
-            own: self.swim.own_update(),
+            peers: self.members.peers(),
+            own: self.members.own_update(),
             catalog: &self.catalog,
             held: &[],
         }

@@ -4,7 +4,7 @@ use super::Agent;
 use crate::core::event::Event;
 use crate::core::transport::detours::Detours;
 use crate::model::Instant;
-use crate::wire::frame::{Digest, Frame, SwimFrame, SwimMessage};
+use crate::wire::frame::{Digest, Frame, SwimFrame};
 use std::net::SocketAddr;
 
 /// Members that are asked to accept this node at its new address.
@@ -20,12 +20,12 @@ impl Agent {
             return;
         }
         self.cx.own.set_addr(addr);
-        self.swim.set_addr(addr);
+        self.members.set_own_addr(addr);
         if !self.cx.own.is_running() {
             return;
         }
         self.join.resume(now);
-        self.swim.change_epoch(self.swim.epoch().next(), now);
+        self.members.change_epoch(self.members.epoch().next(), now);
         self.write_own_node(false);
         self.announce_own_table(now);
         self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
@@ -51,7 +51,7 @@ impl Agent {
         let probe = swim
             .filter(|it| it.to == self.cx.own.key())
             .and_then(|it| Some((it.from, it.from_epoch, it.from_addr?)));
-        let peers = self.swim.peers();
+        let peers = self.members.peers();
         // An address that never was a member's has to prove that it works: its port may not be published at all.
         let translated = join.or(probe).filter(|(key, epoch, addr)| {
             Detours::is_other_port(*addr, source)
@@ -81,10 +81,9 @@ impl Agent {
 
     /// Shows members the port that leads to this agent.
     pub(super) fn greet_members(&mut self, now: Instant) {
-        for key in self.detours.due_greetings(self.swim.peers().live(), now) {
-            let Some(peer) = self.swim.peers().get(key) else { continue };
-            let ping = self.swim.frame_to(key, peer.epoch, SwimMessage::Ping(0));
-            self.cx.out.datagrams.send(peer.addr, &[Frame::Swim(ping)]);
+        for key in self.detours.due_greetings(self.members.peers().live(), now) {
+            let Some((addr, ping)) = self.members.plain_ping(key) else { continue };
+            self.cx.out.send(addr, &[ping]);
         }
     }
 }

@@ -80,22 +80,22 @@ impl Naming {
 impl Agent {
     /// Rejects higher generations from now on; see [`Generation::max_at`].
     pub(super) const fn set_generation_max(&mut self, max: Generation) {
-        (self.swim.generation_max, self.catalog.generation_max) = (max, max);
+        self.members.set_generation_max(max);
+        self.catalog.generation_max = max;
     }
 
     /// Starts an epoch after `epoch`, which other members remember for this node. Does nothing if the current
     /// epoch is later, `epoch` is implausible, or new epochs are over their rate limit.
     pub(super) fn renew_after(&mut self, epoch: Epoch, now: Instant) {
-        let late = epoch < self.swim.epoch() || !self.swim.is_plausible(epoch);
-        if late || !self.cx.own.is_running() || !self.swim.may_renew(now) {
+        if !self.cx.own.is_running() || !self.members.may_renew_after(epoch, now) {
             return;
         }
         // The epoch after the last one of a generation belongs to the next generation, and so does the table then.
         if epoch.next().generation() <= self.cx.own.generation() {
-            self.swim.change_epoch(epoch.next(), now);
+            self.members.change_epoch(epoch.next(), now);
         } else {
             let first = self.begin_generation_after(epoch);
-            self.swim.change_epoch(first, now);
+            self.members.change_epoch(first, now);
             self.announce_own_head(now);
         }
         // Whoever said so needs the news most.
@@ -120,8 +120,8 @@ impl Agent {
     }
 
     pub(super) fn handle_down_notice(&mut self, epoch: Epoch, now: Instant) {
-        if epoch == self.swim.epoch() {
-            self.swim.handle_notice(epoch, now);
+        if epoch == self.members.epoch() {
+            self.members.handle_own_failure(now);
         } else {
             self.renew_after(epoch, now);
         }
@@ -131,7 +131,7 @@ impl Agent {
 
     /// Members report that the node at `addr` uses this node's name in `epoch`.
     pub(super) fn handle_rival(&mut self, addr: SocketAddr, epoch: Epoch, now: Instant) {
-        self.begin_contest(epoch > self.swim.epoch(), now);
+        self.begin_contest(epoch > self.members.epoch(), now);
         self.claim_name_at(addr, now);
         // A member had admitted it after all.
         if self.naming.beaten == Some(epoch) {
@@ -143,7 +143,7 @@ impl Agent {
     /// that members associate the name with the other node.
     pub(super) fn begin_contest(&mut self, replaced: bool, now: Instant) {
         if !self.is_name_contested(now) {
-            let joined = !replaced && self.cx.own.is_running() && !self.swim.peers().live().is_empty();
+            let joined = !replaced && self.cx.own.is_running() && !self.members.peers().live().is_empty();
             self.naming.contest = Some(Contest { began: now, joined });
         }
     }
@@ -171,7 +171,7 @@ impl Agent {
         let joined = self.naming.contest(now).is_some_and(|contest| contest.joined);
         NameClaim {
             name: self.cx.own.identity().name.clone(),
-            epoch: self.swim.epoch(),
+            epoch: self.members.epoch(),
             started: self.naming.started,
             addr: self.cx.own.addr(),
             joined,
@@ -183,7 +183,7 @@ impl Agent {
             return;
         }
         self.diagnostics.unknown_senders.note(theirs.addr, "name_taken", Some(&theirs.name), now);
-        self.begin_contest(theirs.joined && theirs.epoch > self.swim.epoch(), now);
+        self.begin_contest(theirs.joined && theirs.epoch > self.members.epoch(), now);
         let ours = self.own_claim(now);
         let rank = |c: &NameClaim| (!c.joined, c.started, c.addr);
         if rank(theirs) < rank(&ours) {
@@ -202,7 +202,7 @@ impl Agent {
         if ours.joined && !theirs.joined {
             // Members know nothing of the other node. To them a later generation would be a restart of this one.
             self.naming.beaten = Some(theirs.epoch);
-        } else if theirs.epoch > self.swim.epoch() {
+        } else if theirs.epoch > self.members.epoch() {
             // Members may associate the name with the other node. A later epoch of this node corrects that.
             self.renew_after(theirs.epoch, now);
         }

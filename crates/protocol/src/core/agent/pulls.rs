@@ -7,7 +7,7 @@ use crate::core::replica::catalog::Owner;
 use crate::core::replica::session::{MissingEntries, RepairProgress};
 use crate::core::signal::Signal;
 use crate::model::{Generation, Instant, NodeKey, Version};
-use crate::wire::frame::{Answer, Ask, FRAME_OVERHEAD_BYTES, Held, MemberUpdate, Restarting, Row, Want};
+use crate::wire::frame::{Answer, Ask, FRAME_OVERHEAD_BYTES, Held, Restarting, Row, Want};
 use crate::wire::{Frame, codec};
 use rand::RngExt;
 use rand::rngs::SmallRng;
@@ -24,7 +24,7 @@ impl Agent {
             return;
         }
         let (catalog, own, peers, rng) =
-            (&self.catalog, self.cx.own.key(), self.swim.peers(), &mut self.cx.rng);
+            (&self.catalog, self.cx.own.key(), self.members.peers(), &mut self.cx.rng);
         let want = |owner| {
             let known = catalog.owner(owner).filter(|known| owner != own && known.is_behind())?;
             let (generation, have) = (known.generation(), known.complete_to());
@@ -50,7 +50,7 @@ impl Agent {
         }
         for (peer, small, id, ask) in questions {
             let mut frames: Vec<Frame> =
-                self.swim.peers().live_at(peer).map(Frame::For).into_iter().collect();
+                self.members.peers().live_at(peer).map(Frame::For).into_iter().collect();
             frames.extend(self.cx.out.datagrams.size_limit().filter(|_| small));
             frames.extend(self.held(peer, &ask).map(Frame::Held));
             frames.push(Frame::Ask(id, ask));
@@ -58,7 +58,7 @@ impl Agent {
         }
         let ended = self.gossip.repair.ended(&self.cx.config, now);
         for failed in ended.iter().filter(|x| x.has_failed()) {
-            let (peers, rng) = (self.swim.peers(), &mut self.cx.rng);
+            let (peers, rng) = (self.members.peers(), &mut self.cx.rng);
             self.gossip.repair.take_over(failed, || random_peer(peers, rng));
         }
         for ended in ended.iter().filter(|it| it.joining) {
@@ -73,7 +73,7 @@ impl Agent {
         if !self.cx.config.is_shoal() {
             return None;
         }
-        let peers = self.swim.peers();
+        let peers = self.members.peers();
         let reads_it = peers.live_at(peer).is_some_and(|key| self.gossip.packed_readers.has(key, peers));
         let held = if reads_it { self.catalog.held(wants, HELD_BYTES_MAX) } else { Vec::new() };
         let has_any = held.iter().any(|held| !held.runs.is_empty());
@@ -130,9 +130,7 @@ impl Agent {
     /// The announced restarts of the members that the answer describes.
     fn restarts_in(&self, answer: &Answer, now: Instant) -> Vec<Restarting> {
         let Answer::Rows { rows, .. } = answer else { return Vec::new() };
-        // The member that took the address may have left since, and then a joining agent never learns of it.
-        let notices = rows.iter().filter_map(|row| self.details.restarts.notice(row.key, now));
-        notices.filter(|notice| !self.swim.is_replaced(notice.key)).collect()
+        rows.iter().filter_map(|row| self.members.restart_notice(row.key, now)).collect()
     }
 
     pub(super) fn handle_answer(&mut self, from: SocketAddr, id: u32, answer: Answer, now: Instant) {
@@ -176,23 +174,8 @@ impl Agent {
         if row.key == self.cx.own.key() && self.handle_holder_row(row.member, now) {
             return;
         }
-        if let Some(m) = &row.member {
-            let update = MemberUpdate {
-                key: row.key,
-                epoch: m.epoch,
-                incarnation: m.incarnation,
-                state: m.state,
-                addr: m.addr,
-            };
-            let reaped = !m.state.is_live()
-                && self.swim.peers().get(row.key).is_none()
-                && self.catalog.was_dropped(row.key, m.epoch.generation());
-            if !reaped {
-                let by = self.swim.peers().live_at(from);
-                self.swim.handle_update(&update, false, by, now);
-                self.drain(now);
-            }
-        }
+        self.members.handle_row(from, row, &self.catalog, &self.cx);
+        self.drain(now);
         let Some(table) = &row.table else { return };
         if row.key == self.cx.own.key() {
             let head = crate::wire::frame::Head {

@@ -3,11 +3,11 @@
 use super::Agent;
 use crate::core::Outgoing;
 use crate::core::config::DATAGRAM_BYTES_MIN;
-use crate::core::signal::{OutgoingSwim, Signal};
+use crate::core::signal::OutgoingSwim;
 use crate::model::Instant;
 use crate::wire::Frame;
 use crate::wire::datagram::frames_of_plain;
-use crate::wire::frame::{Digest, Liveness, SwimFrame, SwimMessage};
+use crate::wire::frame::{Digest, SwimMessage};
 use std::net::SocketAddr;
 
 impl Agent {
@@ -29,19 +29,6 @@ impl Agent {
     /// new buffers.
     pub fn recycle(&mut self, bytes: Vec<u8>) {
         self.cx.out.datagrams.recycle(bytes);
-    }
-
-    /// Has a SWIM frame sent. The receiver is also told if it is suspect or has a successor.
-    pub(super) fn queue_swim(&mut self, to: SocketAddr, frame: SwimFrame, is_repeated: bool, now: Instant) {
-        let location = self.location_beside(&frame, now);
-        let update = self.swim.peers().as_update(frame.to).filter(|update| {
-            let is_suspect = update.state == Liveness::Suspect && self.cx.config.tells_suspects();
-            // The rumours can contain records of the successor. Without the update, the receiver takes them for
-            // those of a former run of its own, and begins an epoch after the successor's.
-            let has_successor = update.epoch > frame.to_epoch && update.addr != to;
-            is_suspect || has_successor
-        });
-        self.cx.out.signal(Signal::SendSwim(OutgoingSwim { to, frame, is_repeated, update, location }));
     }
 
     /// Sends a probe or an answer, with the root digest and as many rumours as fit.
@@ -72,7 +59,7 @@ impl Agent {
         if let Some(location) = location {
             datagram.push(&Frame::Coordinate(location));
         }
-        let need = self.need();
+        let need = self.members.need();
         self.cx.out.rumours.fill(&mut datagram, receiver, need, now);
         self.cx.out.datagrams.push(Outgoing { to, bytes: datagram.finish() });
     }
@@ -87,7 +74,7 @@ impl Agent {
     /// may need the current keyring first.
     pub(super) fn join_frames(&self, to: SocketAddr) -> Vec<Frame> {
         let token = Frame::JoinToken(Digest(self.proofs.join_token(to)));
-        let request = self.join.request(self.cx.own.identity(), &self.swim.own_update());
+        let request = self.join.request(self.cx.own.identity(), &self.members.own_update());
         [Frame::Join(request), token].into_iter().chain(self.keyring_digest()).collect()
     }
 }

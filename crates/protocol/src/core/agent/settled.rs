@@ -26,7 +26,7 @@ impl Knowledge {
     pub fn add(&mut self, agent: &Agent) {
         let (own, catalog) = (agent.cx.own.key(), &agent.catalog);
         // Every state dates from the start of the agent.
-        self.peers.put(&agent.swim.own_update(), Instant::START);
+        self.peers.put(&agent.members.own_update(), Instant::START);
         if let Some(owner) = catalog.shared_owner(own) {
             self.totals.add(&owner);
             self.owners.insert(own, owner);
@@ -52,8 +52,7 @@ impl Agent {
     /// because the caller reads its tables after [`Self::new`].
     pub fn adopt(&mut self, knowledge: &Knowledge, now: Instant) {
         self.cx.at(now);
-        debug_assert!(self.swim.peers().is_empty(), "an agent adopts what all know before it meets anybody");
-        self.swim.adopt(&knowledge.peers, &mut self.cx.rng, now);
+        self.members.adopt(&knowledge.peers, &mut self.cx);
         self.catalog.adopt_all(self.cx.own.key(), knowledge.owners.clone(), knowledge.totals);
         self.gossip.tree = knowledge.tree.clone();
         self.join.set_settled();

@@ -52,7 +52,7 @@ impl Agent {
 
     pub(super) fn ask_scout(&mut self, now: Instant) {
         let addrs = self.address_book();
-        let request = Frame::Join(self.join.request(self.cx.own.identity(), &self.swim.own_update()));
+        let request = Frame::Join(self.join.request(self.cx.own.identity(), &self.members.own_update()));
         if let Some(scout) = &mut self.keys.scout {
             scout.ask(addrs.into_iter(), &request, self.cx.config.plain_bytes_max(), now);
         }
@@ -65,7 +65,8 @@ impl Agent {
         };
         // A member that has both keyrings is in the middle of a rotation, and will send the new key by itself.
         let shares_keyring = || {
-            let keys = self.swim.peers().live_at(from).and_then(|key| self.node_record(key)?.keys());
+            let keys =
+                self.members.peers().live_at(from).and_then(|key| self.catalog.node_record(key)?.keys());
             keys.is_some_and(|keys| self.key_ids().iter().any(|id| keys.contains(id)))
         };
         if finding == ScoutFinding::Response

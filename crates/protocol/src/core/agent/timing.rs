@@ -1,9 +1,10 @@
 //! The agent's timer: when it is due, and what the agent does then.
 
-use super::{Agent, Event};
+use super::Agent;
 use crate::core::deadline::earliest;
 use crate::core::lifecycle::Phase;
 use crate::core::lifecycle::leave::LeaveAnnouncement;
+use crate::core::members::MemberList;
 use crate::model::Instant;
 use std::time::Duration;
 
@@ -24,39 +25,18 @@ impl Agent {
                     target: "shoal::core::agent",
                     late_ms = late.as_millis() as u64, why, "this agent did not run for a while"
                 );
-                self.swim.postpone(late, now);
+                self.members.handle_stall(late, &self.cx);
                 self.gossip.repair.postpone(late, now);
-                self.details.headcount.stop(now);
-                // Callers may have left this host, and the datagrams that said so may be lost.
-                if self.cx.own.is_running() && self.cx.config.is_shoal() && !self.swim.has_just_refuted(now) {
-                    self.swim.refute(self.swim.own_update().incarnation, now);
-                }
             }
         }
         self.cx.out.datagrams.path_sizes.expire(now);
         self.detours.expire(now);
         if self.cx.own.is_running() {
             self.greet_members(now);
-            self.swim.handle_timeout(now);
-            self.details.headcount.handle_timeout(self.swim.peers(), &self.cx.config, now);
-            while let Some(key) = self.details.notices.expire(now) {
-                self.review_reports(key, now);
-                self.cx.out.emit(Event::MemberChanged(key));
-            }
-            self.run_pending_leaves(now);
-            while let Some(key) = self.details.restarts.expire(now) {
-                self.with_port_checks(now, |checks, cx| checks.begin(key, cx));
-                self.review_reports(key, now);
-                self.cx.out.emit(Event::MemberChanged(key));
-            }
-            self.with_port_checks(now, |checks, cx| checks.handle_timeout(cx));
-            self.run_avoidance(now);
         }
-        if self.cx.own.serves_host() {
-            self.release_held(now);
-        }
+        self.with_members(MemberList::handle_timeout);
         if self.cx.own.is_running() {
-            for step in self.join.handle_timeout(&self.cx.config, self.swim.peers(), now) {
+            for step in self.join.handle_timeout(&self.cx.config, self.members.peers(), now) {
                 self.take_join_step(step, now);
             }
         }
@@ -81,7 +61,7 @@ impl Agent {
         }
         let gossip = self.cx.out.rumours.next_deadline().map(|at| (at, "gossip"));
         let leave = self.leave.as_ref().and_then(LeaveAnnouncement::next_deadline).map(|at| (at, "leave"));
-        let mut next = earliest(&[gossip, leave]);
+        let mut next = earliest(&[gossip, leave, self.members.poll_timeout(&self.cx)]);
         if self.cx.own.serves_host() {
             next = earliest(&[
                 next,
@@ -90,26 +70,11 @@ impl Agent {
                 self.keys.next_deadline(),
                 self.diagnostics.next_deadline(),
                 self.naming.next_deadline(),
-                self.details.damping.next().map(|at| (at, "held member")),
             ]);
         }
         if self.cx.own.is_running() {
-            let pending = self.pending_leaves.next().map(|at| (at, "awaited failure"));
-            let restart = self.details.restarts.next().map(|at| (at, "restart of a member"));
-            let port_check = self.details.port_checks.next().map(|at| (at, "port check"));
             let greeting = self.detours.next_greeting().map(|at| (at, "greeting"));
-            next = earliest(&[
-                next,
-                self.swim.next_deadline(),
-                self.join.next_deadline(),
-                pending,
-                restart,
-                port_check,
-                greeting,
-                self.details.notices.next().map(|at| (at, "silence notice")),
-                self.details.headcount.next().map(|at| (at, "headcount")),
-                self.details.avoidance.next().map(|at| (at, "silent member")),
-            ]);
+            next = earliest(&[next, self.join.next_deadline(), greeting]);
         }
         next
     }
@@ -120,13 +85,13 @@ impl Agent {
     #[doc(hidden)]
     pub fn handle_timeout_aside(&mut self, now: Instant) {
         self.cx.at(now);
-        self.swim.run_suspicions(now);
+        self.members.run_suspicions(now);
         self.settle(now);
     }
 
     /// When to call [`Self::handle_timeout_aside`].
     #[doc(hidden)]
     pub fn poll_timeout_aside(&self) -> Option<(Instant, &'static str)> {
-        (!self.cx.config.is_shoal()).then(|| self.swim.next_suspicion()).flatten()
+        (!self.cx.config.is_shoal()).then(|| self.members.next_suspicion()).flatten()
     }
 }

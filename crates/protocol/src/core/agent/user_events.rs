@@ -59,8 +59,8 @@ impl Agent {
         if event.content.check().is_err() {
             return self.cx.out.count_drop("user_event_refused");
         }
-        let sender = self.swim.peers().live_at(from);
-        let way = sender.and_then(|key| self.swim.peers().rtt(key)).unwrap_or_default() / 2;
+        let sender = self.members.peers().live_at(from);
+        let way = sender.and_then(|key| self.members.peers().rtt(key)).unwrap_or_default() / 2;
         let age = Age::from_wire(age).map(|age| age + way);
         match self.gossip.user_events.admit(event.id, age, now) {
             Ok(()) => {

@@ -1,10 +1,256 @@
-//! Who is a member, and what readers see of each.
+//! The member list: who is alive, and what readers see of each member.
+//!
+//! [`swim`] decides the state of a member. The other modules refine it for readers, each with evidence of its own:
+//! announced [`restarts`], [`silence`] notices, a [`headcount`] after many failures, and [`port_checks`].
+//! [`avoidance`] decides which reports make callers avoid a host. [`MemberList`] connects them: this file has what it
+//! answers, `inputs` what it is given, and `outputs` what follows from that.
 
 pub(crate) mod avoidance;
 pub(crate) mod coordinates;
 pub(crate) mod headcount;
+mod inputs;
+mod outputs;
 pub(crate) mod pending_leaves;
 pub(crate) mod port_checks;
 pub(crate) mod restarts;
 pub(crate) mod silence;
 pub(crate) mod swim;
+
+pub use inputs::ForceLeaveError;
+pub(crate) use inputs::{MemberFrames, OpenPortsFound};
+pub(crate) use swim::Peers;
+
+use crate::core::config::{Config, Effective};
+use crate::core::context::Cx;
+use crate::core::damping::Damping;
+use crate::core::lifecycle::Phase;
+use crate::core::outbox::rumours::Need;
+use crate::core::replica::catalog::Catalog;
+use crate::core::stats::Stats;
+use crate::core::transport::proof::Proofs;
+use crate::model::{Coordinate, Incarnation, Instant, Member, MemberStatus, NodeKey, Silence};
+use crate::wire::Frame;
+use crate::wire::frame::{Epoch, Liveness, MemberUpdate, Restarting, SwimMessage};
+use avoidance::Avoidance;
+use coordinates::Coordinates;
+use headcount::Headcount;
+use pending_leaves::PendingLeaves;
+use port_checks::PortChecks;
+use rand::RngExt as _;
+use rand::rngs::SmallRng;
+use restarts::Restarts;
+use silence::SilenceNotices;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use swim::{Peer, Swim};
+
+/// What this agent believes about each member.
+pub(crate) struct MemberList {
+    swim: Swim,
+    damping: Damping,
+    coordinates: Coordinates,
+    restarts: Restarts,
+    port_checks: PortChecks,
+    notices: SilenceNotices,
+    headcount: Headcount,
+    avoidance: Avoidance,
+    pending_leaves: PendingLeaves,
+}
+
+/// What the member list reads of other parts: the records of members, and at which addresses they have answered.
+#[derive(Clone, Copy)]
+pub(crate) struct Evidence<'a> {
+    pub(crate) catalog: &'a Catalog,
+    pub(crate) proofs: &'a Proofs,
+}
+
+impl MemberList {
+    /// `seed` is that of the probes.
+    pub(crate) fn new(seed: u64, cx: &Cx) -> Self {
+        let epoch = Epoch::first_of(cx.own.generation());
+        Self {
+            swim: Swim::new(cx.own.key(), epoch, cx.own.addr(), cx.config.clone(), seed, cx.now),
+            damping: Damping::default(),
+            // These draw from copies, so that the agent's other random choices do not depend on them.
+            coordinates: Coordinates::new(cx.rng.clone().random()),
+            headcount: Headcount::new(cx.rng.clone()),
+            restarts: Restarts::default(),
+            port_checks: PortChecks::default(),
+            notices: SilenceNotices::default(),
+            avoidance: Avoidance::new(),
+            pending_leaves: PendingLeaves::default(),
+        }
+    }
+
+    // ---- what other parts see
+
+    /// The other members, with the states that SWIM gives them.
+    pub(crate) fn peers(&self) -> &Peers {
+        self.swim.peers()
+    }
+
+    /// This node, as other members should know it.
+    pub(crate) fn own_update(&self) -> MemberUpdate {
+        self.swim.own_update()
+    }
+
+    /// This node's epoch.
+    pub(crate) fn epoch(&self) -> Epoch {
+        self.swim.epoch()
+    }
+
+    /// The number of live members, including this node.
+    pub(crate) fn live_count(&self) -> usize {
+        self.peers().live().len() + 1
+    }
+
+    /// What decides how often a rumour is sent.
+    pub(crate) fn need(&self) -> Need {
+        Need { live: self.peers().live().len(), factor: self.swim.loss_factor() }
+    }
+
+    /// The addresses of up to `count` random live members.
+    pub(crate) fn random_addrs(&self, count: usize, rng: &mut SmallRng) -> Vec<SocketAddr> {
+        let (peers, live) = (self.peers(), self.peers().live());
+        let picks = rand::seq::index::sample(rng, live.len(), count.min(live.len()));
+        picks.into_iter().filter_map(|at| peers.get(*live.get(at)?)).map(|peer| peer.addr).collect()
+    }
+
+    /// A ping that belongs to no probe, and the address of the member.
+    pub(crate) fn plain_ping(&self, key: NodeKey) -> Option<(SocketAddr, Frame)> {
+        let peer = self.peers().get(key)?;
+        Some((peer.addr, Frame::Swim(self.swim.frame_to(key, peer.epoch, SwimMessage::Ping(0)))))
+    }
+
+    /// The restart that a member has announced, for an agent that asks about it.
+    pub(crate) fn restart_notice(&self, key: NodeKey, now: Instant) -> Option<Restarting> {
+        // The member that took the address may have left since, and then a joining agent never learns of it.
+        self.restarts.notice(key, now).filter(|_| !self.swim.is_replaced(key))
+    }
+
+    // ---- what readers see
+
+    /// All members, including this node, ordered by key.
+    pub(crate) fn iter<'a>(&'a self, cx: &'a Cx) -> impl Iterator<Item = Member> + 'a {
+        let mut own = Some(self.own_member(cx));
+        let mut peers = self.peers().iter().peekable();
+        std::iter::from_fn(move || {
+            let own_next = peers.peek().is_none_or(|(key, _)| *key > cx.own.key());
+            if own_next && let Some(member) = own.take() {
+                return Some(member);
+            }
+            peers.next().and_then(|(key, _)| self.get(key, cx))
+        })
+    }
+
+    pub(crate) fn get(&self, key: NodeKey, cx: &Cx) -> Option<Member> {
+        if key == cx.own.key() {
+            return Some(self.own_member(cx));
+        }
+        let peer = self.peers().get(key)?;
+        let replaced = self.swim.is_replaced(key);
+        let held = self.damping.is_held(key) && !replaced;
+        let restarting = self.restarts.is_restarting(key, peer) && !replaced;
+        let status = match peer.state {
+            Liveness::Alive | Liveness::Suspect | Liveness::Down if restarting => MemberStatus::Suspect,
+            Liveness::Alive | Liveness::Suspect if held || replaced => MemberStatus::Failed,
+            Liveness::Alive => MemberStatus::Alive,
+            Liveness::Suspect => MemberStatus::Suspect,
+            Liveness::Down => MemberStatus::Failed,
+            Liveness::Left => MemberStatus::Left,
+        };
+        let is_reported = status.is_live() && self.is_reported_silent(key, peer, &cx.config);
+        let silence = is_reported.then(|| self.avoidance.silence(key)).flatten();
+        Some(Member {
+            key,
+            generation: peer.epoch.generation(),
+            incarnation: peer.incarnation,
+            status,
+            addr: peer.addr,
+            rtt: self.peers().rtt(key),
+            coordinate: self.coordinates.of(key),
+            held,
+            flapping: self.damping.is_flapping(key),
+            restarting,
+            silence: silence.map(|it| if self.is_host_reached(key, peer) { Silence::Agent } else { it }),
+            open_ports: if replaced { Some(Arc::default()) } else { self.port_checks.open(key).cloned() },
+        })
+    }
+
+    fn own_member(&self, cx: &Cx) -> Member {
+        let status = if cx.own.phase() == Phase::Leaving { MemberStatus::Left } else { MemberStatus::Alive };
+        Member {
+            incarnation: self.own_update().incarnation,
+            rtt: Some(Duration::ZERO),
+            coordinate: self.coordinates.own(),
+            ..Member::new(cx.own.key(), cx.own.generation(), status, cx.own.addr())
+        }
+    }
+
+    /// Whether a report about a live member stands, this agent's own or another one's.
+    fn is_reported_silent(&self, key: NodeKey, peer: &Peer, config: &Config) -> bool {
+        config.is_shoal()
+            && peer.state.is_live()
+            && (peer.state == Liveness::Suspect
+                || self.notices.is_silent(key, peer)
+                || self.headcount.is_absent(key))
+            && !self.restarts.is_restarting(key, peer)
+    }
+
+    /// Whether the host of a member answers, although its agent may not.
+    fn is_host_reached(&self, key: NodeKey, peer: &Peer) -> bool {
+        self.swim.was_refused(key) || self.port_checks.is_reached(key, peer)
+    }
+
+    /// The current epoch and incarnation of a member, including this node.
+    pub(crate) fn epoch_of(&self, key: NodeKey) -> Option<(Epoch, Incarnation)> {
+        let own = self.own_update();
+        if key == own.key {
+            return Some((own.epoch, own.incarnation));
+        }
+        self.peers().get(key).map(|peer| (peer.epoch, peer.incarnation))
+    }
+
+    /// The network coordinate of a member, including this node.
+    pub(crate) fn coordinate_of(&self, key: NodeKey, cx: &Cx) -> Option<Coordinate> {
+        if key == cx.own.key() { self.coordinates.own() } else { self.coordinates.of(key) }
+    }
+
+    // ---- counters
+
+    pub(crate) fn effective(&self, config: &Config) -> Effective {
+        config.effective(self.live_count(), self.swim.counters().health_score)
+    }
+
+    pub(crate) fn renewals(&self) -> u64 {
+        self.swim.counters().renewals
+    }
+
+    pub(crate) fn add_stats(&self, stats: &mut Stats) {
+        let swim = self.swim.counters();
+        let refused = [
+            ("accusation_refused", swim.accusations_refused),
+            ("nack_refused", swim.nacks_refused),
+            ("nack_shed", swim.nacks_shed),
+            ("check_shed", swim.extra_probes_shed),
+            ("coordinate_refused", self.coordinates.refused()),
+        ];
+        stats.dropped.insert("member_refused", swim.members_refused);
+        stats.dropped.extend(refused.into_iter().filter(|(_, count)| *count > 0));
+        stats.probes_sent = swim.probes_sent;
+        stats.probes_failed = swim.probes_failed;
+        stats.suspicions_raised = swim.suspicions_raised;
+        stats.suspicions_confirmed = swim.suspicions_confirmed;
+        stats.suspicions_refuted = swim.suspicions_refuted;
+        stats.rejoins = swim.renewals;
+        stats.watchdog = swim.watchdog;
+        stats.local_health = swim.health_score;
+        stats.nacks_missed = swim.nacks_missed;
+        stats.checks = swim.extra_probes;
+        stats.members_held = self.damping.flapping();
+        stats.coordinate_updates = self.coordinates.updates();
+        stats.coordinate_resets = self.coordinates.resets();
+        stats.coordinates_known = self.coordinates.known();
+    }
+}

@@ -43,6 +43,7 @@ pub(crate) use owner::{MergeOutcome, Owner};
 pub(crate) use pulled::Pulled;
 
 use crate::core::config::Config;
+use crate::model::NodeRecord;
 use crate::model::{Entry, EntryKey, Generation, InstanceId, NodeKey, PackedEntry, PackedService, Version};
 use crate::wire::frame::{Body, Head, Held, Item, Page, Record, RowTable, Want};
 use crate::wire::{large, record};
@@ -158,6 +159,11 @@ impl Catalog {
     pub(crate) fn entry(&self, owner: NodeKey, key: &EntryKey) -> Option<(Generation, Version, Entry)> {
         let (generation, version, entry) = self.owners.get(&owner)?.entry(key)?;
         record::unpack(entry).ok().map(|entry| (generation, version, entry))
+    }
+
+    /// A node's record of itself.
+    pub(crate) fn node_record(&self, owner: NodeKey) -> Option<NodeRecord> {
+        self.packed(owner, &EntryKey::Node).and_then(|(_, _, entry)| record::unpack_node(entry))
     }
 
     /// The packed entry.

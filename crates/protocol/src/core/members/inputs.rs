@@ -1,0 +1,370 @@
+//! What the member list is given: frames, commands and time. Most inputs only queue outputs, which
+//! [`MemberList::carry_out_next`] takes.
+
+use super::avoidance::ReportFacts;
+use super::pending_leaves::PendingLeaveStep;
+use super::{Evidence, MemberList, Peers};
+use crate::core::context::Cx;
+use crate::core::deadline::earliest;
+use crate::core::event::Event;
+use crate::core::replica::catalog::Catalog;
+use crate::model::{EntryKey, Generation, Instant, MemberStatus, NodeKey, NodeName, Port};
+use crate::wire::Frame;
+use crate::wire::frame::{
+    Charge, CoordinateMessage, Epoch, MemberUpdate, Nack, Restarting, Row, SilenceNotice, SwimFrame,
+    SwimMessage,
+};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Why [`Agent::force_leave`](crate::core::Agent::force_leave) did nothing.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+pub enum ForceLeaveError {
+    /// No member has this name.
+    #[error("no node is named {0:?}")]
+    Unknown(NodeName),
+    /// The member is alive; only failed members can be made to leave.
+    #[error("node {0:?} is {1}: expected a failed one (stop its agent, or let it leave by itself)")]
+    NotFailed(NodeName, MemberStatus),
+}
+
+/// The frames of one datagram that membership handles together.
+#[derive(Default)]
+pub(crate) struct MemberFrames {
+    pub(crate) swim: Option<SwimFrame>,
+    pub(crate) updates: Vec<MemberUpdate>,
+    pub(crate) location: Option<CoordinateMessage>,
+}
+
+/// Ports of a member that accepted a connection; see [`Event::PortCheckDue`].
+#[derive(Clone, Copy)]
+pub(crate) struct OpenPortsFound<'a> {
+    pub(crate) node: NodeKey,
+    pub(crate) number: u64,
+    pub(crate) open: &'a [Port],
+    pub(crate) is_last: bool,
+}
+
+impl MemberList {
+    // ---- frames
+
+    /// A valid datagram has arrived from another address than this node's own.
+    pub(crate) fn note_heard(&mut self, now: Instant) {
+        self.swim.note_heard(now);
+    }
+
+    /// Call [`Self::end_frames`] once the outputs are carried out.
+    pub(crate) fn handle_frames(
+        &mut self,
+        from: SocketAddr,
+        frames: &mut MemberFrames,
+        catalog: &Catalog,
+        cx: &mut Cx,
+    ) {
+        frames.updates.retain(|update| !self.is_about_the_forgotten(update, catalog));
+        let Some(swim) = &frames.swim else { return self.swim.handle_updates(&frames.updates, from, cx.now) };
+        if let SwimMessage::Ack(number) = swim.message
+            && self.pending_leaves.answered(swim.from, swim.from_epoch, number)
+        {
+            cx.out.emit(Event::FailureAwaited { key: swim.from, is_silent: false });
+        }
+        self.headcount.handle_heard(swim.from);
+        self.avoidance.handle_heard(swim.from, swim.from_epoch, &cx.config, cx.now);
+        self.swim.handle_frame(from, swim, &frames.updates, cx.now);
+        self.ask_to_refute_silence(swim.from, cx);
+        if let Some(message) = &frames.location {
+            self.handle_location(swim, message, cx);
+        }
+    }
+
+    pub(crate) fn end_frames(&mut self) {
+        self.coordinates.end_input();
+    }
+
+    /// Whether an update reports the end of an epoch that was already reaped here. Merging it would only lead
+    /// to another reaping.
+    fn is_about_the_forgotten(&self, update: &MemberUpdate, catalog: &Catalog) -> bool {
+        !update.state.is_live()
+            && self.peers().get(update.key).is_none()
+            && catalog.was_dropped(update.key, update.epoch.generation())
+    }
+
+    fn handle_location(&mut self, beside: &SwimFrame, message: &CoordinateMessage, cx: &mut Cx) {
+        let from = beside.from;
+        let member = self.swim.peers().get(from);
+        let Some(peer) = member.filter(|p| p.state.is_live() && p.epoch == beside.from_epoch) else { return };
+        if beside.to != cx.own.key() || beside.to_epoch != self.swim.epoch() {
+            return;
+        }
+        match message {
+            CoordinateMessage::Wanted => self.coordinates.handle_wanted(from),
+            CoordinateMessage::Told(packed) => {
+                if self.coordinates.handle_told(from, peer.addr, packed, cx.now) {
+                    cx.out.emit(Event::MemberChanged(from));
+                }
+            }
+        }
+    }
+
+    /// Merges what the peer at `from` has answered about a member during a repair.
+    pub(crate) fn handle_row(&mut self, from: SocketAddr, row: &Row, catalog: &Catalog, cx: &Cx) {
+        let Some(known) = row.member else { return };
+        let update = MemberUpdate {
+            key: row.key,
+            epoch: known.epoch,
+            incarnation: known.incarnation,
+            state: known.state,
+            addr: known.addr,
+        };
+        if !self.is_about_the_forgotten(&update, catalog) {
+            let by = self.peers().live_at(from);
+            self.swim.handle_update(&update, false, by, cx.now);
+        }
+    }
+
+    pub(crate) fn handle_charges(&mut self, charges: &[Charge], cx: &Cx) {
+        for charge in charges {
+            self.swim.handle_charge(charge, cx.now);
+        }
+    }
+
+    pub(crate) fn handle_nack(&mut self, nack: &Nack) {
+        self.swim.handle_nack(nack);
+    }
+
+    pub(crate) fn handle_silence(&mut self, notice: SilenceNotice, cx: &mut Cx) {
+        if (notice.key, notice.epoch) == (cx.own.key(), self.swim.epoch()) {
+            self.swim.refute(notice.incarnation, cx.now);
+        } else {
+            self.spread_silence(notice, cx.sender, cx);
+        }
+    }
+
+    pub(crate) fn handle_absent(&mut self, from: SocketAddr, list: &[[u8; 4]], cx: &Cx) {
+        let peers = self.swim.peers();
+        if let Some(counter) = cx.sender.or_else(|| peers.live_at(from)) {
+            self.headcount.handle_list((counter, cx.own.key()), list, peers, &cx.config, cx.now);
+        }
+    }
+
+    pub(crate) fn handle_restarting(&mut self, from: SocketAddr, notice: Restarting, cx: &mut Cx) {
+        let output = self.restarts.handle_notice(from, &notice, self.swim.peers(), cx.now);
+        if output.confirm {
+            cx.out.send(from, &[Frame::LeaveAck(cx.own.key(), notice.epoch.generation())]);
+        }
+        if output.spread {
+            cx.out.rumours.restart(notice, cx.sender, cx.now);
+            self.show_change(notice.key, cx);
+        }
+    }
+
+    /// The member at `from` has refused a message until this node proves its address.
+    pub(crate) fn handle_refusal(&mut self, from: SocketAddr, now: Instant) {
+        self.swim.handle_refusal(from, now);
+    }
+
+    // ---- findings of the host and of other parts
+
+    /// No process listens at `addr`.
+    pub(crate) fn handle_closed_port(&mut self, addr: SocketAddr, cx: &Cx) {
+        if !cx.own.is_running() {
+            return;
+        }
+        if let Some(key) = self.peers().live_at(addr) {
+            self.headcount.handle_heard(key);
+        }
+        self.swim.handle_unreachable(addr, cx.now);
+    }
+
+    pub(crate) fn handle_open_ports(
+        &mut self,
+        found: OpenPortsFound<'_>,
+        evidence: Evidence<'_>,
+        cx: &mut Cx,
+    ) {
+        let OpenPortsFound { node, number, open, is_last } = found;
+        if self.check_ports(evidence, cx, |checks, cx| checks.handle_found(node, number, open, is_last, cx))
+            && !open.is_empty()
+        {
+            self.headcount.handle_heard(node);
+            self.avoidance.handle_reached(node);
+        }
+    }
+
+    pub(crate) fn handle_port_report(
+        &mut self,
+        by: NodeKey,
+        entry: &EntryKey,
+        evidence: Evidence<'_>,
+        cx: &mut Cx,
+    ) {
+        self.check_ports(evidence, cx, |checks, cx| checks.handle_report(by, entry, cx));
+    }
+
+    pub(crate) fn mark_left(&mut self, key: NodeKey, generation: Generation, now: Instant) {
+        self.swim.mark_left(key, generation, now);
+    }
+
+    // ---- commands of the host
+
+    pub(crate) fn force_leave(
+        &mut self,
+        name: &NodeName,
+        prune: bool,
+        cx: &Cx,
+    ) -> Result<(), ForceLeaveError> {
+        let key = name.key();
+        let Some(member) = self.get(key, cx) else { return Err(ForceLeaveError::Unknown(name.clone())) };
+        if key == cx.own.key() || member.status.is_live() {
+            return Err(ForceLeaveError::NotFailed(name.clone(), member.status));
+        }
+        self.swim.mark_left(key, member.generation, cx.now);
+        if prune {
+            self.swim.forget(key, cx.now);
+        }
+        Ok(())
+    }
+
+    /// Returns whether there is such a live member.
+    pub(crate) fn await_failure(&mut self, key: NodeKey, prune: bool, cx: &mut Cx) -> bool {
+        let live = self.peers().get(key).filter(|peer| peer.state.is_live() && cx.own.is_running());
+        let Some(epoch) = live.map(|peer| (peer.epoch, peer.incarnation)) else { return false };
+        self.pending_leaves.add(key, epoch, prune, cx.config.probe_timeout, cx.now);
+        self.run_pending_leaves(cx);
+        true
+    }
+
+    pub(crate) const fn show_returns_at_once(&mut self) {
+        self.damping.never_holds = true;
+    }
+
+    /// Takes these members as if they had been known for long.
+    pub(crate) fn adopt(&mut self, peers: &Peers, cx: &mut Cx) {
+        debug_assert!(self.peers().is_empty(), "an agent adopts what all know before it meets anybody");
+        self.swim.adopt(peers, &mut cx.rng, cx.now);
+    }
+
+    // ---- commands of the lifecycle
+
+    /// Adds a node that asks to join. Returns whether it was accepted.
+    pub(crate) fn welcome(&mut self, update: &MemberUpdate, now: Instant) -> bool {
+        self.swim.welcome(update, now)
+    }
+
+    /// Whether this node may continue after `epoch`: that is not a past one, is plausible, and new epochs are within
+    /// their rate limit. A yes counts against that limit.
+    pub(crate) fn may_renew_after(&mut self, epoch: Epoch, now: Instant) -> bool {
+        epoch >= self.swim.epoch() && self.swim.is_plausible(epoch) && self.swim.may_renew(now)
+    }
+
+    pub(crate) fn change_epoch(&mut self, epoch: Epoch, now: Instant) {
+        self.swim.change_epoch(epoch, now);
+    }
+
+    /// Others have marked this node's present epoch failed.
+    pub(crate) fn handle_own_failure(&mut self, now: Instant) {
+        self.swim.handle_notice(self.swim.epoch(), now);
+    }
+
+    pub(crate) fn set_own_addr(&mut self, addr: SocketAddr) {
+        self.swim.set_addr(addr);
+    }
+
+    /// Stops probing, and only follows what repairs say about members.
+    pub(crate) fn withdraw(&mut self, now: Instant) {
+        self.swim.follow(now);
+    }
+
+    /// Undoes [`Self::withdraw`].
+    pub(crate) fn resume(&mut self, epoch: Epoch, cx: &mut Cx) {
+        self.swim.resume(epoch, &mut cx.rng, cx.now);
+    }
+
+    pub(crate) const fn set_generation_max(&mut self, max: Generation) {
+        self.swim.generation_max = max;
+    }
+
+    // ---- time
+
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
+        let held = self.damping.next().filter(|_| cx.own.serves_host()).map(|at| (at, "held member"));
+        if !cx.own.is_running() {
+            return held;
+        }
+        earliest(&[
+            self.swim.next_deadline(),
+            self.headcount.next().map(|at| (at, "headcount")),
+            self.notices.next().map(|at| (at, "silence notice")),
+            self.pending_leaves.next().map(|at| (at, "awaited failure")),
+            self.restarts.next().map(|at| (at, "restart of a member")),
+            self.port_checks.next().map(|at| (at, "port check")),
+            self.avoidance.next().map(|at| (at, "silent member")),
+            held,
+        ])
+    }
+
+    pub(crate) fn handle_timeout(&mut self, evidence: Evidence<'_>, cx: &mut Cx) {
+        let now = cx.now;
+        if cx.own.is_running() {
+            self.swim.handle_timeout(now);
+            self.headcount.handle_timeout(self.swim.peers(), &cx.config, now);
+            while let Some(key) = self.notices.expire(now) {
+                self.show_change(key, cx);
+            }
+            self.run_pending_leaves(cx);
+            while let Some(key) = self.restarts.expire(now) {
+                self.check_ports(evidence, cx, |checks, cx| checks.begin(key, cx));
+                self.show_change(key, cx);
+            }
+            self.check_ports(evidence, cx, |checks, cx| checks.handle_timeout(cx));
+            self.run_avoidance(cx);
+        }
+        while cx.own.serves_host()
+            && let Some(key) = self.damping.release(now)
+        {
+            cx.out.emit(Event::MemberChanged(key));
+        }
+    }
+
+    /// The agent did not run for the time `stall`.
+    pub(crate) fn handle_stall(&mut self, stall: Duration, cx: &Cx) {
+        self.swim.postpone(stall, cx.now);
+        self.headcount.stop(cx.now);
+        // Callers may have left this host, and the datagrams that said so may be lost.
+        if cx.own.is_running() && cx.config.is_shoal() && !self.swim.has_just_refuted(cx.now) {
+            self.swim.refute(self.swim.own_update().incarnation, cx.now);
+        }
+    }
+
+    /// When the time of the next suspect to refute is over.
+    pub(crate) fn next_suspicion(&self) -> Option<(Instant, &'static str)> {
+        self.swim.next_suspicion()
+    }
+
+    pub(crate) fn run_suspicions(&mut self, now: Instant) {
+        self.swim.run_suspicions(now);
+    }
+
+    fn run_pending_leaves(&mut self, cx: &mut Cx) {
+        while let Some(step) = self.pending_leaves.run(cx.now) {
+            match step {
+                PendingLeaveStep::Ping(key, number) => {
+                    let Some(to) = self.peers().as_update(key) else { continue };
+                    let frame = self.swim.frame_to(key, to.epoch, SwimMessage::Ping(number));
+                    self.send_swim(to.addr, frame, false, cx);
+                }
+                PendingLeaveStep::Silent(key) => cx.out.emit(Event::FailureAwaited { key, is_silent: true }),
+            }
+        }
+    }
+
+    fn run_avoidance(&mut self, cx: &Cx) {
+        let Self { swim, port_checks, headcount, avoidance, .. } = self;
+        let facts = |key| ReportFacts {
+            is_reached: swim.was_refused(key)
+                || swim.peers().get(key).is_some_and(|peer| port_checks.is_reached(key, peer)),
+            is_confirmed: swim.is_confirmed(key) || (headcount.is_absent(key) && swim.accusers_of(key) == 0),
+        };
+        avoidance.handle_timeout(facts, &cx.config, cx.now);
+    }
+}

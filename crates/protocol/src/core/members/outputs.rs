@@ -1,0 +1,323 @@
+//! Carries out what SWIM, the headcount, avoidance and port checks ask for: passes it between them, or puts it into the
+//! outbox.
+
+use super::avoidance::AvoidanceOutput;
+use super::headcount::HeadcountOutput;
+use super::port_checks::{PortCheckContext, PortCheckOutput, PortChecks};
+use super::swim::SwimOutput;
+use super::{Evidence, MemberList};
+use crate::core::context::Cx;
+use crate::core::event::Event;
+use crate::core::signal::{OutgoingSwim, Signal};
+use crate::model::{NodeKey, NodeRecord};
+use crate::wire::Frame;
+use crate::wire::frame::{
+    Accusation, Charge, CoordinateMessage, Liveness, MemberUpdate, SilenceNotice, SwimFrame, SwimMessage,
+};
+use std::net::SocketAddr;
+
+impl MemberList {
+    /// Carries out one output. Returns false if there is none. The next one may depend on the signals that this one
+    /// leaves, so deliver those first.
+    pub(crate) fn carry_out_next(&mut self, evidence: Evidence<'_>, cx: &mut Cx) -> bool {
+        if let Some(output) = self.swim.poll() {
+            self.carry_out_swim(output, evidence, cx);
+        } else if let Some(output) = self.headcount.poll() {
+            self.carry_out_headcount(output, evidence, cx);
+        } else if let Some(output) = self.avoidance.poll() {
+            self.carry_out_avoidance(output, evidence, cx);
+        } else {
+            return false;
+        }
+        true
+    }
+
+    fn carry_out_swim(&mut self, output: SwimOutput, evidence: Evidence<'_>, cx: &mut Cx) {
+        match output {
+            // A displaced agent speaks for no member, so it drops these.
+            SwimOutput::Send(..)
+            | SwimOutput::SendAgain(..)
+            | SwimOutput::Tell(..)
+            | SwimOutput::Notice(..)
+            | SwimOutput::Accused(_)
+            | SwimOutput::TellAccusation(..)
+            | SwimOutput::Nack(..)
+            | SwimOutput::Remembered(_)
+            | SwimOutput::Rival(..)
+                if cx.own.is_displaced() => {}
+            SwimOutput::Send(addr, frame) => self.send_swim(addr, frame, false, cx),
+            SwimOutput::SendAgain(addr, frame) => self.send_swim(addr, frame, true, cx),
+            SwimOutput::Tell(addr, update) => cx.out.send(addr, &[Frame::Members(vec![update])]),
+            SwimOutput::Notice(addr, key, epoch) => cx.out.send(addr, &[Frame::DownNotice(key, epoch)]),
+            SwimOutput::News(update) => cx.out.rumours.member(update, cx.sender, cx.now),
+            SwimOutput::Accused(accusation) => self.spread_accusation(accusation, evidence, cx),
+            SwimOutput::Absolved(subject, accusers) => cx.out.rumours.absolve(subject, &accusers),
+            SwimOutput::TellAccusation(addr, own) => {
+                cx.out.send(addr, &[Frame::Accusations(Charge::group(&[own]))])
+            }
+            SwimOutput::Nack(addr, nack) => cx.out.send(addr, &[Frame::Nack(nack)]),
+            SwimOutput::Overdue(key) => {
+                self.check_ports(evidence, cx, |checks, cx| checks.handle_overdue(key, cx))
+            }
+            SwimOutput::Silent(key) => self.announce_silence(key, cx),
+            SwimOutput::SilentHelpers(key) => {
+                self.headcount.handle_failed_probe(key, self.swim.peers(), &cx.config, cx.now);
+            }
+            SwimOutput::Measured(key, rtt) => {
+                if let Some(peer) = self.swim.peers().get(key) {
+                    self.coordinates.handle_measured(key, peer.addr, rtt);
+                }
+            }
+            SwimOutput::Changed(key) => {
+                self.follow_change(key, evidence, cx);
+                self.end_pending_leave(key, cx);
+            }
+            SwimOutput::Neighbour(key) => {
+                self.check_ports(evidence, cx, |checks, cx| checks.handle_neighbour(key, cx));
+                cx.out.emit(Event::MemberChanged(key));
+            }
+            SwimOutput::Removed(key, addr) => {
+                self.coordinates.forget(key);
+                self.damping.forget(key);
+                self.restarts.remove(key);
+                self.avoidance.forget(key);
+                cx.out.signal(Signal::MemberRemoved { key, addr });
+            }
+            SwimOutput::Renewed(epoch) => {
+                tracing::info!(
+                    target: "shoal::core::agent",
+                    epoch = epoch.0,
+                    "other members marked this node failed; it continues in a new epoch"
+                );
+                cx.out.signal(Signal::MemberChanged(cx.own.key()));
+            }
+            SwimOutput::Remembered(epoch) => cx.out.signal(Signal::Remembered(epoch)),
+            SwimOutput::Rival(addr, epoch) => cx.out.signal(Signal::Rival(addr, epoch)),
+            SwimOutput::Asked(addr) => cx.out.signal(Signal::Rejected(addr)),
+        }
+    }
+
+    fn carry_out_headcount(&mut self, output: HeadcountOutput, evidence: Evidence<'_>, cx: &mut Cx) {
+        match output {
+            HeadcountOutput::Changed(key) => {
+                self.show_change(key, cx);
+                // This agent has verified a headcount before it shows it.
+                if self.headcount.is_absent(key) {
+                    self.avoidance.handle_unanswered(key, cx.now);
+                }
+            }
+            HeadcountOutput::Ping { to, is_of_all } => {
+                let Some((addr, ping)) = self.plain_ping(to) else { return };
+                let frames = [ping, Frame::Absent(Vec::new())];
+                cx.out.send(addr, if is_of_all { &frames } else { &frames[..1] });
+            }
+            HeadcountOutput::CheckPorts(key) => {
+                self.check_ports(evidence, cx, |checks, cx| checks.handle_overdue(key, cx))
+            }
+            HeadcountOutput::List(to, part) => {
+                let Some(peer) = self.peers().get(to) else { return };
+                cx.out.send(peer.addr, &[Frame::Absent(part.to_vec())]);
+            }
+        }
+    }
+
+    fn carry_out_avoidance(&mut self, output: AvoidanceOutput, evidence: Evidence<'_>, cx: &mut Cx) {
+        match output {
+            AvoidanceOutput::Changed(key) => cx.out.emit(Event::MemberChanged(key)),
+            AvoidanceOutput::TryPorts(key) if self.avoidance.needs_ports(key) => {
+                let is_trying = self.check_ports(evidence, cx, |checks, cx| checks.try_host(key, cx));
+                self.avoidance.handle_ports_tried(key, is_trying, &cx.config, cx.now);
+            }
+            AvoidanceOutput::TryPorts(_) => {}
+            AvoidanceOutput::Ping(key) => {
+                let Some(((addr, ping), known)) = self.plain_ping(key).zip(self.peers().as_update(key))
+                else {
+                    return;
+                };
+                let frames = [ping, Frame::Members(vec![known])];
+                cx.out.send(addr, if known.state == Liveness::Suspect { &frames } else { &frames[..1] });
+            }
+        }
+    }
+
+    /// Gives an input to the port checks, and carries out their outputs.
+    pub(super) fn check_ports<T>(
+        &mut self,
+        evidence: Evidence<'_>,
+        cx: &mut Cx,
+        input: impl FnOnce(&mut PortChecks, &PortCheckContext<'_>) -> T,
+    ) -> T {
+        let context = PortCheckContext {
+            own: cx.own.key(),
+            is_running: cx.own.is_running(),
+            config: &cx.config,
+            swim: &self.swim,
+            catalog: evidence.catalog,
+            proofs: evidence.proofs,
+            restarts: &self.restarts,
+            now: cx.now,
+        };
+        let result = input(&mut self.port_checks, &context);
+        while let Some(output) = self.port_checks.poll() {
+            match output {
+                PortCheckOutput::Connect(check) => cx.out.emit(Event::PortCheckDue(check)),
+                PortCheckOutput::Changed(key) => cx.out.emit(Event::MemberChanged(key)),
+                PortCheckOutput::Report(subject, report) => {
+                    cx.out.signal(Signal::PortsChecked { subject, report })
+                }
+            }
+        }
+        result
+    }
+
+    // ---- probes
+
+    /// Has a SWIM frame sent. The receiver is also told if it is suspect or has a successor.
+    pub(super) fn send_swim(&mut self, to: SocketAddr, frame: SwimFrame, is_repeated: bool, cx: &mut Cx) {
+        let location = self.location_beside(&frame, cx);
+        let update = self.peers().as_update(frame.to).filter(|update| {
+            let is_suspect = update.state == Liveness::Suspect && cx.config.tells_suspects();
+            // The rumours can contain records of the successor. Without the update, the receiver takes them for
+            // those of a former run of its own, and begins an epoch after the successor's.
+            let has_successor = update.epoch > frame.to_epoch && update.addr != to;
+            is_suspect || has_successor
+        });
+        cx.out.signal(Signal::SendSwim(OutgoingSwim { to, frame, is_repeated, update, location }));
+    }
+
+    fn location_beside(&mut self, frame: &SwimFrame, cx: &Cx) -> Option<CoordinateMessage> {
+        match frame.message {
+            SwimMessage::Ping(_) => {
+                let asks = cx.config.is_shoal() && self.coordinates.asks(frame.to, cx.now);
+                asks.then_some(CoordinateMessage::Wanted)
+            }
+            SwimMessage::Ack(_) => self.coordinates.answers(frame.to).map(CoordinateMessage::Told),
+            SwimMessage::PingRequest(..)
+            | SwimMessage::IndirectPing(..)
+            | SwimMessage::IndirectAck(..)
+            | SwimMessage::ForwardedAck(..)
+            | SwimMessage::Gossip
+            | SwimMessage::TurnUndead => None,
+        }
+    }
+
+    // ---- members that do not answer
+
+    fn spread_accusation(&mut self, accusation: Accusation, evidence: Evidence<'_>, cx: &mut Cx) {
+        cx.out.rumours.accusation(accusation, cx.sender, cx.now);
+        self.check_ports(evidence, cx, |checks, cx| checks.handle_accusation(&accusation, cx));
+        if accusation.accuser == cx.own.key() {
+            self.avoidance.handle_unanswered(accusation.subject, cx.now);
+        }
+        if accusation.refused {
+            cx.out.emit(Event::MemberChanged(accusation.subject));
+        }
+    }
+
+    fn announce_silence(&mut self, key: NodeKey, cx: &mut Cx) {
+        let Some(known) = self.peers().as_update(key) else { return };
+        let notice = SilenceNotice { key, epoch: known.epoch, incarnation: known.incarnation };
+        if !self.port_checks.was_reached_early(key, &cx.config, cx.now)
+            && self.spread_silence(notice, None, cx)
+        {
+            self.avoidance.handle_unanswered(key, cx.now);
+            self.ask_to_refute_silence(key, cx);
+        }
+    }
+
+    /// Shows and spreads a notice. Returns whether it was new.
+    pub(super) fn spread_silence(
+        &mut self,
+        notice: SilenceNotice,
+        from: Option<NodeKey>,
+        cx: &mut Cx,
+    ) -> bool {
+        let is_new = self.notices.handle_notice(notice, self.swim.peers(), cx.config.probe_interval, cx.now);
+        if is_new {
+            cx.out.rumours.silence(notice, from, cx.now);
+            self.show_change(notice.key, cx);
+        }
+        is_new
+    }
+
+    /// Tells a member that a notice about it holds. It may have missed the notice, and agents of earlier releases skip it.
+    pub(super) fn ask_to_refute_silence(&self, key: NodeKey, cx: &mut Cx) {
+        let peers = self.peers();
+        if peers.get(key).is_some_and(|peer| self.notices.is_silent(key, peer))
+            && let Some(known) = peers.as_update(key)
+        {
+            let claim = MemberUpdate { state: Liveness::Suspect, ..known };
+            cx.out.send(known.addr, &[Frame::Members(vec![claim])]);
+        }
+    }
+
+    // ---- changes
+
+    /// Call this when a report about the member may have begun or ended, although its state is the same.
+    pub(super) fn show_change(&mut self, key: NodeKey, cx: &mut Cx) {
+        self.review_reports(key, cx);
+        cx.out.emit(Event::MemberChanged(key));
+    }
+
+    fn review_reports(&mut self, key: NodeKey, cx: &Cx) {
+        let Some(peer) = self.swim.peers().get(key) else { return };
+        if self.is_reported_silent(key, peer, &cx.config) {
+            self.avoidance.handle_report(key, (peer.epoch, peer.incarnation), &cx.config, cx.now);
+        } else {
+            self.avoidance.handle_end(key, peer.state == Liveness::Alive, &cx.config, cx.now);
+        }
+    }
+
+    /// The state or the address of a member has changed.
+    fn follow_change(&mut self, key: NodeKey, evidence: Evidence<'_>, cx: &mut Cx) {
+        if let Some(peer) = self.swim.peers().get(key) {
+            // An isolated agent's failure verdicts say nothing about the links of other members.
+            let counts = !(self.swim.is_isolated(cx.now) || self.restarts.is_restarting(key, peer));
+            if cx.config.is_shoal() && (peer.state != Liveness::Down || counts) {
+                self.damping.note(key, peer.state, peer.epoch.generation(), &cx.config, cx.now);
+            }
+            self.coordinates.handle_member(key, peer.addr);
+            if peer.state == Liveness::Suspect {
+                // Its record may ask for more time to refute than this agent's own configuration gives.
+                let asked = evidence.catalog.node_record(key).as_ref().map(NodeRecord::suspicion_min);
+                self.swim.extend_suspicion(key, asked.unwrap_or_default());
+            }
+        }
+        if self.notices.handle_member(key, self.swim.peers()) {
+            cx.out.rumours.end_silence(key);
+        }
+        self.headcount.handle_member(key, self.swim.peers());
+        if let Some(notice) = self.restarts.handle_member(key, self.swim.peers(), cx.now)
+            && cx.config.is_shoal()
+        {
+            cx.out.rumours.restart(notice, None, cx.now);
+        }
+        self.check_ports(evidence, cx, |checks, cx| checks.handle_member(key, cx));
+        self.review_reports(key, cx);
+        cx.out.signal(Signal::MemberChanged(key));
+    }
+
+    /// The change of a member may be the failure that a caller waits for.
+    fn end_pending_leave(&mut self, key: NodeKey, cx: &mut Cx) {
+        let Some(known) = self.peers().as_update(key) else { return };
+        match known.state {
+            Liveness::Alive => {
+                let ended = self.pending_leaves.seen_alive(key, (known.epoch, known.incarnation));
+                if ended.is_some_and(|pending| !pending.is_reported) {
+                    cx.out.emit(Event::FailureAwaited { key, is_silent: false });
+                }
+            }
+            Liveness::Suspect => {}
+            Liveness::Down | Liveness::Left => {
+                let Some(pending) = self.pending_leaves.failed(key) else { return };
+                self.swim.mark_left(key, known.epoch.generation(), cx.now);
+                if pending.prune {
+                    self.swim.forget(key, cx.now);
+                }
+                if !pending.is_reported {
+                    cx.out.emit(Event::FailureAwaited { key, is_silent: true });
+                }
+            }
+        }
+    }
+}
