@@ -49,9 +49,9 @@ pub mod stats;
 mod transport;
 mod user_events;
 
+pub use agent::Agent;
 #[doc(hidden)]
 pub use agent::KeySwitch;
-pub use agent::{Agent, Knowledge};
 pub use config::{Config, ConfigError, Effective, Membership, SettingValue, Settings};
 pub use event::Event;
 pub use keys::keyring::Keyring;
@@ -62,6 +62,7 @@ pub use members::ForceLeaveError;
 pub use members::port_checks::PortCheck;
 pub use members::swim::{StockFoca, StockId};
 pub use outbox::datagrams::Outgoing;
+pub use replica::Knowledge;
 pub use replica::catalog::ServiceState;
 pub use stats::{AGE_BOUNDS_US, Ages, Stats};
 pub use transport::unknown_senders::UnknownSender;

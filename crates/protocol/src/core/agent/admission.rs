@@ -74,8 +74,8 @@ impl Agent {
             }
         }
         let generation = request.epoch.generation();
-        if let Some(table) = self.catalog.table(key)
-            && (table.generation > generation || self.catalog.left_in(key) == Some(generation))
+        if let Some(table) = self.replica.catalog().table(key)
+            && (table.generation > generation || self.replica.catalog().left_in(key) == Some(generation))
         {
             return JoinReply::Remembered { epoch: Epoch::first_of(table.generation) };
         }

@@ -26,14 +26,14 @@ impl Agent {
             Some(MemberStatus::Alive | MemberStatus::Suspect) => {}
         }
         if let Some(service) = &alias.service
-            && self.catalog.packed(node, &EntryKey::Service(service.clone())).is_none()
+            && self.replica.catalog().packed(node, &EntryKey::Service(service.clone())).is_none()
         {
             return critical(format!("no instance {:?} on node {name:?}", service.as_str()));
         }
         let mut worst = Worst::default();
         for key in self.entry_keys(node) {
             if let EntryKey::Check(_) = &key
-                && let Some((_, _, Entry::Check(check))) = self.catalog.entry(node, &key)
+                && let Some((_, _, Entry::Check(check))) = self.replica.catalog().entry(node, &key)
                 && (check.service_id.is_none() || check.service_id == alias.service)
             {
                 worst.take(&check.name, check.status, &check.output);

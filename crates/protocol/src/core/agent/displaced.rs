@@ -111,7 +111,7 @@ impl Agent {
             let contacts = self.contacts(2);
             compared = contacts.iter().copied().find(|peer| holder.compared != Some(*peer)).or(compared);
             if let Some(peer) = compared {
-                self.gossip.repair.begin(peer, false, false);
+                self.replica.compare_with(peer);
             }
         }
         self.naming.holder = Some(NameHolder { gone, due: now + wait, compared, ..holder });
@@ -133,7 +133,7 @@ impl Agent {
         let epoch = self.begin_generation_after(epoch.max(holder.epoch));
         self.members.resume(epoch, &mut self.cx);
         self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
-        self.announce_own_table(now);
+        self.replica.own_table(&self.members).announce(&mut self.cx);
         for contact in self.contacts(CONTACTS) {
             self.send_join_request(contact);
         }

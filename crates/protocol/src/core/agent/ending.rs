@@ -29,9 +29,7 @@ impl Agent {
         if !self.cx.own.is_running() {
             return;
         }
-        for key in self.catalog.keep_only_node(self.cx.own.key()) {
-            self.cx.out.emit(Event::EntryChanged(self.cx.own.key(), key));
-        }
+        self.replica.own_table(&self.members).clear(&mut self.cx);
         let record = self.write_own_node(true);
         self.cx.own.set_phase(Phase::Leaving);
         self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));

@@ -5,19 +5,15 @@ use crate::core::config::DATAGRAM_BYTES_MIN;
 use crate::core::event::Event;
 use crate::core::lifecycle::Phase;
 use crate::core::members::MemberFrames;
-use crate::core::outbox::rumours::Age;
-use crate::core::replica::catalog::{MergeOutcome, MergeRefusal};
-use crate::core::signal::Signal;
-use crate::model::{EntryKey, Generation, Instant, NodeKey};
+use crate::core::replica::Question;
+use crate::model::{Instant, NodeKey};
 use crate::wire::Dropped;
 use crate::wire::codec::Malformed;
-use crate::wire::datagram::{self, Frames, HEADER_BYTES};
-use crate::wire::frame::{
-    Digest, FRAME_OVERHEAD_BYTES, Frame, Head, Held, Item, JoinReply, Liveness, Record,
-};
+use crate::wire::datagram::{self, Frames};
+use crate::wire::frame::Answer;
+use crate::wire::frame::{Digest, Frame, Held, JoinReply};
 use crate::wire::packed::Packed;
 use std::net::SocketAddr;
-use std::time::Duration;
 
 /// The memory in which a received datagram is decrypted and sorted.
 #[derive(Default)]
@@ -138,11 +134,7 @@ impl Agent {
             transition.note(from, !sorted.is_former);
         }
         if sorted.held.is_some() || sorted.unpacked {
-            let peers = self.members.peers();
-            let sender = peers.live_at(from).and_then(|key| Some((key, peers.get(key)?.epoch.generation())));
-            if let Some((key, generation)) = sender {
-                self.gossip.packed_readers.note(key, generation);
-            }
+            self.replica.note_packed_reader(from, self.members.peers());
         }
         if let Some(bytes) = sorted.size_limit {
             // Probes are answered at the address that their sender gives.
@@ -176,7 +168,7 @@ impl Agent {
         let sender = sorted.members.swim.as_ref().map(|s| s.from);
         self.cx.sender = sender;
         if self.cx.own.is_running() {
-            self.members.handle_frames(from, &mut sorted.members, &self.catalog, &mut self.cx);
+            self.members.handle_frames(from, &mut sorted.members, self.replica.catalog(), &mut self.cx);
             self.drain(now);
             self.members.end_frames();
         }
@@ -187,7 +179,7 @@ impl Agent {
             self.drain(now);
         }
         sorted.others = others;
-        self.run_pulls(now);
+        self.replica.run_pulls(self.members.peers(), &mut self.cx);
         self.settle(now);
     }
 
@@ -233,14 +225,19 @@ impl Agent {
         (source, bytes): (SocketAddr, usize),
         now: Instant,
     ) {
-        let (sender, token) = (beside.members.swim.map(|swim| swim.from), beside.join_token);
+        let token = beside.join_token;
         match frame {
             Frame::Exam(exam) => self.handle_diagnostic(source, &exam, bytes, now),
             Frame::Ask(id, ask) if !self.cx.own.is_displaced() => {
                 let may_be_replayed =
                     self.keys.sealing.is_some() && beside.meant_for != Some(self.cx.own.key());
                 match self.proofs.handle_ask(from, may_be_replayed, self.members.peers(), now) {
-                    Ok(()) => self.answer(from, id, &ask, beside.held.as_deref(), now),
+                    Ok(()) => self.replica.answer(
+                        from,
+                        Question { id, ask: &ask, held: beside.held.as_deref() },
+                        &self.members,
+                        &mut self.cx,
+                    ),
                     Err(refusal) => self.refuse(refusal, None),
                 }
             }
@@ -286,21 +283,17 @@ impl Agent {
                 self.join.handle_unreached(asked, seen);
                 self.note_seen_at(seen, now);
             }
-            Frame::Records(records) => self.handle_records(from, sender, records, &beside.ages, now),
-            Frame::Heads(heads) => {
-                for head in heads {
-                    self.handle_head(from, sender, &head, now);
-                }
+            Frame::Records(records) => {
+                self.replica.handle_records(from, records, &beside.ages, &self.members, &mut self.cx)
             }
-            Frame::Root(theirs) => {
-                self.gossip.repair.on_root(from, theirs, self.gossip.tree.root(), &self.cx.config, now);
-            }
+            Frame::Heads(heads) => self.replica.handle_heads(from, &heads, &self.members, &mut self.cx),
+            Frame::Root(theirs) => self.replica.handle_root(from, theirs, &self.cx),
             Frame::DownNotice(key, epoch) => {
                 if key == self.cx.own.key() {
                     self.handle_down_notice(epoch, now);
                 }
             }
-            Frame::Leave(record) => self.handle_leave(from, record, now),
+            Frame::Leave(record) => self.replica.handle_leave(from, record, &self.members, &mut self.cx),
             Frame::Accusations(charges) => self.members.handle_charges(&charges, &self.cx),
             Frame::Silent(notice) => self.members.handle_silence(notice, &mut self.cx),
             Frame::Absent(list) => self.members.handle_absent(from, &list, &self.cx),
@@ -308,6 +301,22 @@ impl Agent {
             Frame::Restarting(notice) => self.members.handle_restarting(from, notice, &mut self.cx),
             Frame::UserEvent(event, age) => self.handle_user_event(from, event, age, now),
             other => debug_assert!(false, "a {} frame has a handler, or a field of `Sorted`", other.kind()),
+        }
+    }
+
+    fn handle_answer(&mut self, from: SocketAddr, id: u32, answer: Answer, now: Instant) {
+        let Some(content) = self.replica.handle_answer(from, id, answer, &mut self.cx) else { return };
+        for row in &content.rows {
+            if row.key != self.cx.own.key() || !self.handle_holder_row(row.member, now) {
+                self.members.handle_row(content.peer, row, self.replica.catalog(), &self.cx);
+                self.drain(now);
+                self.replica.handle_row(content.peer, row, &mut self.cx);
+            }
+            self.drain(now);
+        }
+        for progress in content.progress {
+            self.replica.handle_progress(content.peer, progress, &self.members, &mut self.cx);
+            self.drain(now);
         }
     }
 
@@ -337,151 +346,7 @@ impl Agent {
         }
         self.cx.out.send(from, &frames);
         self.members.handle_refusal(from, now);
-        for session in self.gossip.repair.sessions().filter(|x| x.peer == from) {
-            session.ask_again(now);
-        }
-    }
-
-    /// Whether to accept anything about `owner` in `generation`. Of an owner that left, only the node record
-    /// is accepted.
-    pub(super) fn admits(&self, owner: NodeKey, generation: Generation, item: Option<&Item>) -> bool {
-        let left = self
-            .members
-            .peers()
-            .get(owner)
-            .is_some_and(|p| p.state == Liveness::Left && generation <= p.epoch.generation());
-        owner != self.cx.own.key() && (!left || item.is_some_and(|item| item.key() == Ok(EntryKey::Node)))
-    }
-
-    /// Handles records, with their ages if the sender gave them.
-    fn handle_records(
-        &mut self,
-        from: SocketAddr,
-        sender: Option<NodeKey>,
-        records: Vec<Record>,
-        ages: &[u32],
-        now: Instant,
-    ) {
-        let peers = self.members.peers();
-        let way = peers.live_at(from).and_then(|key| peers.rtt(key)).unwrap_or_default() / 2;
-        let ages = ages.iter().copied().map(Age::from_wire).chain(std::iter::repeat(None));
-        for (record, age) in records.into_iter().zip(ages) {
-            self.handle_record(from, sender, record, age.map(|age| age + way), now);
-        }
-    }
-
-    fn handle_record(
-        &mut self,
-        from: SocketAddr,
-        sender: Option<NodeKey>,
-        record: Record,
-        age: Option<Duration>,
-        now: Instant,
-    ) {
-        let head = record.head;
-        if head.owner == self.cx.own.key() {
-            return self.cx.out.signal(Signal::OwnTableSeen(head));
-        }
-        if !self.admits(head.owner, head.generation, Some(&record.item)) {
-            return;
-        }
-        // Most records arrive several times, so copies must cost little.
-        if let Some(outcome) = self.catalog.repeated(&head) {
-            self.note_progress(head.owner, from, &outcome, false, now);
-            return self.report_left(head.owner);
-        }
-        let outcome = self.catalog.apply_record(&record);
-        let Some(outcome) = self.take_outcome(head.owner, outcome) else { return };
-        if outcome.news
-            && let Ok(key) = record.item.key()
-        {
-            if let Some(age) = age {
-                self.cx.out.stats.propagation.add(age);
-            }
-            self.cx.out.rumours.record(record, key, Age::new(age, now), sender, now);
-        }
-        self.note_progress(head.owner, from, &outcome, false, now);
-        self.report_left(head.owner);
-    }
-
-    fn handle_head(&mut self, from: SocketAddr, sender: Option<NodeKey>, head: &Head, now: Instant) {
-        if head.owner == self.cx.own.key() {
-            return self.cx.out.signal(Signal::OwnTableSeen(*head));
-        }
-        if !self.admits(head.owner, head.generation, None) {
-            return;
-        }
-        let outcome = self.catalog.apply_head(head);
-        let Some(outcome) = self.take_outcome(head.owner, outcome) else { return };
-        self.note_progress(head.owner, from, &outcome, true, now);
-        if outcome.news && outcome.behind {
-            self.gossip.repair.announce_later(head.owner);
-        } else if outcome.news {
-            self.cx.out.rumours.head(*head, sender, now);
-        }
-    }
-
-    /// Reports the entries that a merge changed. Returns `None` if the merge was refused.
-    pub(super) fn take_outcome(
-        &mut self,
-        owner: NodeKey,
-        outcome: Result<MergeOutcome, MergeRefusal>,
-    ) -> Option<MergeOutcome> {
-        match outcome {
-            Ok(outcome) => {
-                for key in &outcome.changed {
-                    self.cx.out.emit(Event::EntryChanged(owner, key.clone()));
-                }
-                if let Some(why) = outcome.refused {
-                    self.cx.out.count_drop(why.as_str());
-                }
-                self.touch(owner);
-                Some(outcome)
-            }
-            Err(why) => {
-                self.cx.out.count_drop(why.as_str());
-                None
-            }
-        }
-    }
-
-    pub(super) fn note_progress(
-        &mut self,
-        owner: NodeKey,
-        from: SocketAddr,
-        outcome: &MergeOutcome,
-        at_once: bool,
-        now: Instant,
-    ) {
-        if outcome.behind {
-            self.gossip.repair.note_behind(owner, from, at_once, now);
-        } else if self.gossip.repair.caught_up(owner)
-            && let Some(head) = self.catalog.head(owner)
-        {
-            self.cx.out.rumours.head(head, None, now);
-        }
-    }
-
-    /// Has an owner marked as left if its own record says that it left.
-    pub(super) fn report_left(&mut self, owner: NodeKey) {
-        if let Some(generation) = self.catalog.left_in(owner) {
-            self.cx.out.signal(Signal::OwnerLeft(owner, generation));
-        }
-    }
-
-    fn handle_leave(&mut self, from: SocketAddr, record: Record, now: Instant) {
-        let (owner, generation) = (record.head.owner, record.head.generation);
-        self.handle_record(from, Some(owner), record, None, now);
-        let known = self.catalog.left_in(owner) == Some(generation)
-            || self.members.peers().get(owner).is_some_and(|p| p.state == Liveness::Left);
-        if known {
-            self.cx.out.send(from, &[Frame::LeaveAck(self.cx.own.key(), generation)]);
-        }
-    }
-
-    /// Bytes available for the body of a frame that is alone in a datagram to `to`.
-    pub(super) fn frame_room(&self, to: SocketAddr) -> usize {
-        self.cx.out.datagrams.plain_bytes_to(to) - HEADER_BYTES - FRAME_OVERHEAD_BYTES
+        self.replica.ask_again(from, now);
     }
 }
 

@@ -142,7 +142,7 @@ impl Agent {
         for Member { key, .. } in
             self.members().filter(|it| it.status.is_live() && it.key != self.cx.own.key())
         {
-            let node = self.catalog.node_record(key);
+            let node = self.replica.catalog().node_record(key);
             let keys = node.as_ref().and_then(NodeRecord::keys).unwrap_or_default();
             if wrong(&keys) {
                 count += 1;
@@ -252,7 +252,8 @@ impl Agent {
         let Some(sealing) = &self.keys.sealing else { return };
         if sealing.other_key_of(to).is_some() {
             let primary = sealing.ring().primary().id();
-            let peer = self.members.peers().live_at(to).and_then(|key| self.catalog.node_record(key));
+            let peer =
+                self.members.peers().live_at(to).and_then(|key| self.replica.catalog().node_record(key));
             let has_ours = peer.and_then(|node| node.keys()).is_some_and(|keys| keys.contains(&primary));
             if has_ours && let Some(sealing) = &mut self.keys.sealing {
                 sealing.forget_other(to);

@@ -32,7 +32,7 @@ impl Agent {
     #[doc(hidden)]
     pub fn is_replacement_key(&self, key: KeyId) -> bool {
         let (own, live) = (self.key_ids(), self.members().filter(|member| member.status.is_live()));
-        let mut records = live.filter_map(|member| self.catalog.node_record(member.key));
+        let mut records = live.filter_map(|member| self.replica.catalog().node_record(member.key));
         records.any(|node| MigrationNotice::is_replacement(&node, &own, key))
     }
 
@@ -92,10 +92,10 @@ impl Agent {
             return None;
         }
         let key = self.members.peers().live_at(addr)?;
-        let (generation, ..) = self.catalog.packed(key, &EntryKey::Node)?;
+        let (generation, ..) = self.replica.catalog().packed(key, &EntryKey::Node)?;
         // The record of an earlier run says nothing.
         let is_current = generation == self.members.peers().get(key)?.epoch.generation();
-        let keys = self.catalog.node_record(key).filter(|_| is_current)?.keys().unwrap_or_default();
+        let keys = self.replica.catalog().node_record(key).filter(|_| is_current)?.keys().unwrap_or_default();
         match new {
             // A member can lack the primary key during a rotation, and still have another new one.
             Some(_) => Some(self.key_ids().iter().any(|id| keys.contains(id))),

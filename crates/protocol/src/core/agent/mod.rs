@@ -19,10 +19,7 @@ mod naming;
 mod other_entries;
 mod outputs;
 mod own_entries;
-mod pulls;
-mod records;
 mod sending;
-mod settled;
 mod sole_instances;
 mod stats;
 mod switching;
@@ -33,6 +30,7 @@ mod values;
 use super::context::Cx;
 use super::lifecycle::{Identity, OwnNode, Phase};
 use super::members::{Evidence, MemberList};
+use super::replica::Replica;
 use crate::core::config::Config;
 use crate::core::event::Event;
 use crate::core::keys::keyring::Keyring;
@@ -41,18 +39,12 @@ use crate::core::lifecycle::join::JoinState;
 use crate::core::lifecycle::leave::LeaveAnnouncement;
 use crate::core::outbox::Outbox;
 use crate::core::outbox::datagrams::Datagrams;
-use crate::core::outbox::packing::{PackedReaders, Packing};
 use crate::core::outbox::rumours::Rumours;
 use crate::core::registry::registrations::Registrations;
-use crate::core::replica::Gossip;
-use crate::core::replica::answer::{AnswerBudget, RepairTables};
-use crate::core::replica::catalog::Catalog;
-use crate::core::replica::digest::{DigestTree, row_digest};
-use crate::core::replica::repair::Repair;
 use crate::core::transport::detours::Detours;
 use crate::core::transport::proof::Proofs;
 use crate::core::user_events::SeenEvents;
-use crate::model::{Instant, LocalState, NodeKey};
+use crate::model::{Instant, LocalState};
 use crate::wire::ClusterHash;
 use diagnostics::PathDiagnostics;
 use keyring_gossip::Keys;
@@ -61,7 +53,6 @@ use rand::rngs::{SmallRng, StdRng};
 use rand::{RngExt, SeedableRng};
 use std::net::SocketAddr;
 
-pub use settled::Knowledge;
 pub use switching::KeySwitch;
 
 /// The state machine of one agent.
@@ -71,9 +62,9 @@ pub use switching::KeySwitch;
 pub struct Agent {
     cx: Cx,
     members: MemberList,
-    catalog: Catalog,
+    replica: Replica,
     pub(super) registrations: Registrations,
-    gossip: Gossip,
+    user_events: SeenEvents,
     join: JoinState,
     naming: Naming,
     leave: Option<LeaveAnnouncement>,
@@ -138,20 +129,12 @@ impl Agent {
         let rumours = Rumours::new(own, config.clone(), cluster, rumours, now);
         let out = Outbox::new(Datagrams::new(cluster, config.clone()), rumours);
         let cx = Cx { now, sender: None, own: OwnNode::new(identity), config, rng, out };
-        let (config, rng, repair, join) =
-            (&cx.config, &cx.rng, Repair::new(repair), JoinState::new(join, now));
+        let (rng, join) = (&cx.rng, JoinState::new(join, now));
         let mut agent = Self {
             members: MemberList::new(probes, &cx),
-            catalog: Catalog::new(config.clone()),
+            replica: Replica::new(repair, &cx),
             registrations: Registrations::new(own, local, rng.clone()),
-            gossip: Gossip {
-                repair,
-                answers: AnswerBudget::new(config, now),
-                packed_readers: PackedReaders::default(),
-                packing: Packing::default(),
-                tree: DigestTree::default(),
-                user_events: SeenEvents::new(rng.clone().random::<u64>() ^ own.0),
-            },
+            user_events: SeenEvents::new(rng.clone().random::<u64>() ^ own.0),
             join,
             naming: Naming::new(cx.own.generation()),
             leave: None,
@@ -188,11 +171,6 @@ impl Agent {
     /// Whether this agent has announced that it is leaving.
     pub fn is_leaving(&self) -> bool {
         self.cx.own.phase() == Phase::Leaving
-    }
-
-    /// The digest of everything that agents must agree on. It is equal on all agents of a converged cluster.
-    pub fn root_digest(&self) -> u64 {
-        self.gossip.tree.root().0
     }
 
     /// The last key that a received datagram was sealed with and that this agent lacks.
@@ -254,34 +232,7 @@ impl Agent {
     }
 
     fn with_members<T>(&mut self, input: impl FnOnce(&mut MemberList, Evidence<'_>, &mut Cx) -> T) -> T {
-        let evidence = Evidence { catalog: &self.catalog, proofs: &self.proofs };
+        let evidence = Evidence { catalog: self.replica.catalog(), proofs: &self.proofs };
         input(&mut self.members, evidence, &mut self.cx)
-    }
-
-    fn flush(&mut self, now: Instant) {
-        let need = self.members.need();
-        let max_to = |addr| self.cx.out.datagrams.plain_bytes_to(addr);
-        let (readers, peers) = (&self.gossip.packed_readers, self.members.peers());
-        let reads_packed = |key| readers.has(key, peers);
-        for out in self.cx.out.rumours.flush(self.members.peers(), need, now, &max_to, &reads_packed) {
-            self.cx.out.datagrams.push(out);
-        }
-    }
-
-    /// Updates the digest of a node's row.
-    fn touch(&mut self, key: NodeKey) {
-        let row = self.known().row(key);
-        let digest = (row.member.is_some() || row.table.is_some()).then(|| row_digest(&row));
-        self.gossip.tree.set(key, digest);
-    }
-
-    fn known(&self) -> RepairTables<'_> {
-        RepairTables {
-            tree: &self.gossip.tree,
-            peers: self.members.peers(),
-            own: self.members.own_update(),
-            catalog: &self.catalog,
-            held: &[],
-        }
     }
 }

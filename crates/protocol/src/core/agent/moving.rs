@@ -27,7 +27,7 @@ impl Agent {
         self.join.resume(now);
         self.members.change_epoch(self.members.epoch().next(), now);
         self.write_own_node(false);
-        self.announce_own_table(now);
+        self.replica.own_table(&self.members).announce(&mut self.cx);
         self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
         for contact in self.contacts(CONTACTS) {
             self.send_join_request(contact);

@@ -81,7 +81,7 @@ impl Agent {
     /// Rejects higher generations from now on; see [`Generation::max_at`].
     pub(super) const fn set_generation_max(&mut self, max: Generation) {
         self.members.set_generation_max(max);
-        self.catalog.generation_max = max;
+        self.replica.set_generation_max(max);
     }
 
     /// Starts an epoch after `epoch`, which other members remember for this node. Does nothing if the current
@@ -96,7 +96,7 @@ impl Agent {
         } else {
             let first = self.begin_generation_after(epoch);
             self.members.change_epoch(first, now);
-            self.announce_own_head(now);
+            self.replica.own_table(&self.members).announce_head(&mut self.cx);
         }
         // Whoever said so needs the news most.
         self.cx.sender = None;
@@ -112,9 +112,7 @@ impl Agent {
         let step = self.cx.rng.random_range(2..=GENERATION_STEP_MAX);
         let generation = Generation((latest.0 + step).min(Generation::MAX.0));
         self.cx.own.set_generation(generation);
-        for key in self.catalog.adopt_own(self.cx.own.key(), generation) {
-            self.cx.out.emit(Event::EntryChanged(self.cx.own.key(), key));
-        }
+        self.replica.own_table(&self.members).follow_generation(&mut self.cx);
         self.cx.out.emit(Event::GenerationRaised(generation));
         Epoch::first_of(generation)
     }

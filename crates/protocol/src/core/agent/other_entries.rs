@@ -2,17 +2,12 @@
 //! prepared queries. The core spreads them without reading them.
 
 use super::Agent;
-use crate::model::{EntryKey, Instant, NodeKey, NodeName, PreparedQuery};
-use crate::wire::{query, record};
+use crate::model::{EntryKey, Instant, PreparedQuery};
+use crate::wire::query;
 use bytes::Bytes;
 use std::collections::BTreeMap;
 
 impl Agent {
-    /// The bytes of an entry.
-    pub(crate) fn entry_bytes(&self, owner: NodeKey, entry: &EntryKey) -> Option<&[u8]> {
-        self.catalog.packed(owner, entry)?.2.raw_body()
-    }
-
     /// Writes or deletes an entry of this node. Returns false, and writes nothing, if the entry is too large, the node
     /// has too many entries, or the agent ends. Call [`Self::send_entries`] after the last one.
     #[doc(hidden)]
@@ -28,7 +23,7 @@ impl Agent {
             return false;
         }
         if !(is_new && body.is_none()) {
-            self.tell_own(entry, body, now);
+            self.replica.own_table(&self.members).tell(entry, body, &mut self.cx);
             self.drain(now);
         }
         true
@@ -52,13 +47,6 @@ impl Agent {
         }
         self.send_entries(now);
         has_room
-    }
-
-    /// The name of a node whose record has arrived.
-    #[doc(hidden)]
-    pub fn node_name(&self, key: NodeKey) -> Option<NodeName> {
-        let (_, _, entry) = self.catalog.packed(key, &EntryKey::Node)?;
-        record::unpack_node(entry).map(|node| node.name)
     }
 
     /// When the last valid datagram arrived.

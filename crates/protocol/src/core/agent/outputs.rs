@@ -8,9 +8,8 @@ use crate::core::members::MemberList;
 use crate::core::signal::Signal;
 use crate::core::transport::proof::ProofRefusal;
 use crate::model::Instant;
+use crate::wire::Frame;
 use crate::wire::frame::Digest;
-use crate::wire::port_report::report_key;
-use crate::wire::{Frame, record};
 use std::net::SocketAddr;
 
 impl Agent {
@@ -26,7 +25,7 @@ impl Agent {
             }
         }
         if self.cx.own.phase() != Phase::Stopped {
-            self.flush(now);
+            self.replica.flush_rumours(&self.members, &mut self.cx);
         }
     }
 
@@ -54,21 +53,16 @@ impl Agent {
                 });
             }
             Signal::MemberChanged(key) => {
-                self.follow_member(key);
+                self.replica.follow_member(key, &self.members, &mut self.cx);
                 self.cx.out.emit(Event::MemberChanged(key));
             }
             Signal::MemberRemoved { key, addr } => {
-                self.forget_owner(key);
+                self.replica.forget_member(key, &self.members, &mut self.cx);
                 self.cx.out.emit(Event::MemberRemoved(key));
                 addr.into_iter().for_each(|addr| self.join.remember(addr));
             }
             Signal::PortsChecked { subject, report } => {
-                let entry = report_key(subject);
-                let known =
-                    self.catalog.packed(self.cx.own.key(), &entry).and_then(|(_, _, it)| record::body(it));
-                if known != report {
-                    self.tell_own(entry, report, now);
-                }
+                self.replica.own_table(&self.members).tell_port_report(subject, report, &mut self.cx);
             }
             Signal::NodeChanged(key) => self.registrations.aliases.note_changed(key),
             Signal::OwnTableSeen(head) => self.handle_own_head(&head, now),
@@ -116,12 +110,8 @@ impl Agent {
             JoinStep::NameIsFree(epoch) => self.renew_after(epoch, now),
             JoinStep::NameHeld(epoch) => self.begin_contest(epoch > self.members.epoch(), now),
             JoinStep::Admitted(by) => {
-                let joining = !self.join.is_joined();
-                if self.gossip.repair.begin(by, joining, self.gossip.tree.has_only(self.cx.own.key())) {
+                if self.replica.pull_after_admission(by, !self.join.is_joined(), &self.cx) {
                     self.join.settled(by);
-                    if joining {
-                        self.gossip.repair.look_again(now);
-                    }
                 }
             }
             JoinStep::Remembered(by, epoch) => {
@@ -135,7 +125,7 @@ impl Agent {
             }
             JoinStep::Announce => {
                 self.cx.out.rumours.member(self.members.own_update(), None, now);
-                self.announce_own_table(now);
+                self.replica.own_table(&self.members).announce(&mut self.cx);
             }
             JoinStep::Leave => self.begin_leave(now),
             JoinStep::End => self.end_silently(),

@@ -24,9 +24,6 @@ use std::time::Duration;
 
 /// Bytes of a check's output that are sent with a change of its status.
 const OUTPUT_BYTES_SPREAD: usize = 512;
-/// A joining node announces its complete table if the table has at most this many bytes: one or two
-/// datagrams.
-const TABLE_BYTES_TOLD: usize = 800;
 
 impl Agent {
     // ---- commands
@@ -86,7 +83,7 @@ impl Agent {
     /// The number of this node's entries with these registrations, except its own record. Values and parts of
     /// large services count as well.
     pub(super) fn entries_with(&self, state: &LocalState) -> usize {
-        let other = self.catalog.owner(self.cx.own.key()).map_or(0, Owner::other_count);
+        let other = self.replica.catalog().owner(self.cx.own.key()).map_or(0, Owner::other_count);
         state.services.len() + state.checks.len() + state.holdings().entries() + other
     }
 
@@ -163,12 +160,12 @@ impl Agent {
 
     pub(super) fn run_local(&mut self, now: Instant) {
         while let Some(id) = self.registrations.damping.release(now) {
-            self.publish(&EntryKey::Check(id), now);
+            self.publish(&EntryKey::Check(id));
         }
         self.end_needless_holds(now);
         while let Some(id) = self.registrations.outdated_outputs.take_due(now) {
             if self.cx.out.rumours.waiting() < RUMOURS_MAX {
-                self.publish_output(&id, now);
+                self.publish_output(&id);
             } else {
                 self.registrations.outdated_outputs.note(&id, true, now);
             }
@@ -221,7 +218,7 @@ impl Agent {
         // disk.
         let mut told = changes.has_new_facts;
         for key in changes.entries {
-            told |= self.publish(&key, now);
+            told |= self.publish(&key);
             if let EntryKey::Check(id) = &key {
                 let is_outdated = self.has_outdated_output(id);
                 self.registrations.outdated_outputs.note(id, is_outdated, now);
@@ -247,23 +244,31 @@ impl Agent {
         let services: Vec<Arc<ServiceRecord>> = services.cloned().collect();
         for service in services {
             let split = self.split(&service);
-            self.write_own(EntryKey::Service(service.id.clone()), Some(Bytes::from(split.record)));
+            self.replica.own_table(&self.members).write(
+                EntryKey::Service(service.id.clone()),
+                Some(Bytes::from(split.record)),
+                &mut self.cx,
+            );
             parts.extend(split.parts);
         }
         let checks: Vec<EntryKey> =
             self.registrations.state().checks.keys().cloned().map(EntryKey::Check).collect();
         for key in checks {
             if let Some(body) = self.own_body(&key) {
-                self.write_own(key, Some(body));
+                self.replica.own_table(&self.members).write(key, Some(body), &mut self.cx);
             }
         }
         for (id, body) in parts {
-            self.write_own(EntryKey::from_parts(large::PART_KIND, &id), Some(Bytes::from(body)));
+            self.replica.own_table(&self.members).write(
+                EntryKey::from_parts(large::PART_KIND, &id),
+                Some(Bytes::from(body)),
+                &mut self.cx,
+            );
         }
     }
 
     /// Writes an entry if it differs from the last one written. Returns whether it did.
-    pub(super) fn publish(&mut self, key: &EntryKey, now: Instant) -> bool {
+    pub(super) fn publish(&mut self, key: &EntryKey) -> bool {
         let split = match key {
             EntryKey::Service(id) => {
                 let state = self.registrations.state();
@@ -276,7 +281,7 @@ impl Agent {
             Some(Split { record, parts }) => (Some(Bytes::from(record)), parts),
             None => (self.own_body(key), Vec::new()),
         };
-        let known = self.catalog.packed(self.cx.own.key(), key).map(|(_, _, entry)| entry);
+        let known = self.replica.catalog().packed(self.cx.own.key(), key).map(|(_, _, entry)| entry);
         if body == known.and_then(record::body) {
             return false;
         }
@@ -289,22 +294,22 @@ impl Agent {
         // writes has a complete service.
         for (part, body) in parts {
             if !kept.contains(&part) {
-                self.tell_own(part, Some(Bytes::from(body)), now);
+                self.replica.own_table(&self.members).tell(part, Some(Bytes::from(body)), &mut self.cx);
             }
         }
-        self.tell_own(key.clone(), body, now);
+        self.replica.own_table(&self.members).tell(key.clone(), body, &mut self.cx);
         for part in gone {
-            self.tell_own(part, None, now);
+            self.replica.own_table(&self.members).tell(part, None, &mut self.cx);
         }
         true
     }
 
     /// Writes a check with its current output, if others have an older one.
-    fn publish_output(&mut self, id: &CheckId, now: Instant) {
+    fn publish_output(&mut self, id: &CheckId) {
         let current = self.current_check(id).filter(|_| self.has_outdated_output(id));
         if let Some(record) = current {
             let body = Bytes::from(record::encode(&Entry::Check(record)));
-            self.tell_own(EntryKey::Check(id.clone()), Some(body), now);
+            self.replica.own_table(&self.members).tell(EntryKey::Check(id.clone()), Some(body), &mut self.cx);
         }
     }
 
@@ -313,14 +318,9 @@ impl Agent {
         let fails = |check: &Arc<LocalCheck>| check.status != CheckStatus::Passing;
         self.registrations.state().checks.get(id).is_some_and(fails)
             && self.current_check(id).is_some_and(|current| {
-                let known = self.catalog.entry(self.cx.own.key(), &EntryKey::Check(id.clone()));
+                let known = self.replica.catalog().entry(self.cx.own.key(), &EntryKey::Check(id.clone()));
                 matches!(known, Some((_, _, Entry::Check(known))) if known.output != current.output)
             })
-    }
-
-    pub(super) fn tell_own(&mut self, key: EntryKey, body: Option<Bytes>, now: Instant) {
-        let record = self.write_own(key.clone(), body);
-        self.cx.out.rumours.record(record, key, Age::none(now), None, now);
     }
 
     /// Splits a service into entries that other agents accept. A stored service that does not fit, because
@@ -329,16 +329,9 @@ impl Agent {
         Split::new(service, self.cx.config.max_record_bytes).unwrap_or_else(|_| Split::whole(service))
     }
 
-    fn write_own(&mut self, key: EntryKey, body: Option<Bytes>) -> Record {
-        let record = self.catalog.write_own(self.cx.own.key(), self.cx.own.generation(), key.clone(), body);
-        self.touch(self.cx.own.key());
-        self.cx.out.emit(Event::EntryChanged(self.cx.own.key(), key));
-        record
-    }
-
     pub(super) fn write_own_node(&mut self, left: bool) -> Record {
         let body = Bytes::from(record::encode(&Entry::Node(self.own_node(left))));
-        self.write_own(EntryKey::Node, Some(body))
+        self.replica.own_table(&self.members).write(EntryKey::Node, Some(body), &mut self.cx)
     }
 
     fn own_node(&self, left: bool) -> NodeRecord {
@@ -383,7 +376,7 @@ impl Agent {
         let mut record = check_record(id, check);
         record.status = self.registrations.damping.told(id, check.status);
         if let Some((_, _, Entry::Check(known))) =
-            self.catalog.entry(self.cx.own.key(), &EntryKey::Check(id.clone()))
+            self.replica.catalog().entry(self.cx.own.key(), &EntryKey::Check(id.clone()))
             && known.status == record.status
             && (known.status == CheckStatus::Passing
                 || !known.output.is_empty()
@@ -460,40 +453,13 @@ impl Agent {
         }
         let ahead = head.generation > self.cx.own.generation()
             || (head.generation == self.cx.own.generation() && head.version > self.own_version());
-        if ahead && head.generation <= self.catalog.generation_max {
+        if ahead && head.generation <= self.replica.catalog().generation_max {
             self.renew_after(crate::wire::frame::Epoch((head.generation.0 << 16) | 0xffff), now);
         }
     }
 
     fn own_version(&self) -> Version {
-        self.catalog.owner(self.cx.own.key()).map_or(Version(0), |o| o.complete_to())
-    }
-
-    /// Announces this node's entries to a cluster that does not know them: all of them if they are few,
-    /// otherwise the version of the table and the node's own record. Other members see a node by its own
-    /// record. If they had to pull it, each would pass it on a round trip later.
-    pub(super) fn announce_own_table(&mut self, now: Instant) {
-        self.touch(self.cx.own.key());
-        let Some(owner) = self.catalog.owner(self.cx.own.key()) else { return };
-        let whole = owner.bytes() <= TABLE_BYTES_TOLD;
-        let keys: Vec<EntryKey> = if whole { owner.keys().collect() } else { vec![EntryKey::Node] };
-        if !whole {
-            self.announce_own_head(now);
-        }
-        for key in keys {
-            if let Some(record) = self.catalog.record(self.cx.own.key(), &key) {
-                // The entry may have been written long before any member could receive it.
-                self.cx.out.rumours.record(record, key, Age::new(None, now), None, now);
-            }
-        }
-    }
-
-    /// Announces the version of this node's table. Members that lack entries pull them.
-    pub(super) fn announce_own_head(&mut self, now: Instant) {
-        self.touch(self.cx.own.key());
-        if let Some(head) = self.catalog.head(self.cx.own.key()) {
-            self.cx.out.rumours.head(head, None, now);
-        }
+        self.replica.catalog().owner(self.cx.own.key()).map_or(Version(0), |o| o.complete_to())
     }
 }
 

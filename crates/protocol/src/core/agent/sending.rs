@@ -48,7 +48,7 @@ impl Agent {
             datagram.push(&Frame::Members(vec![update]));
         }
         if probes {
-            datagram.push(&Frame::Root(self.gossip.tree.root()));
+            datagram.push(&Frame::Root(self.replica.root()));
             if let Some(digest) = self.keyring_digest() {
                 datagram.push(&digest);
             }

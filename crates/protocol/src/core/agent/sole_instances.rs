@@ -21,7 +21,7 @@ impl Agent {
         }
         let held = self.registrations.held();
         let mut missing: BTreeSet<InstanceRole> = held.iter().flat_map(|(_, roles)| roles).cloned().collect();
-        for (key, _) in self.catalog.owners() {
+        for (key, _) in self.replica.catalog().owners() {
             if missing.is_empty() {
                 return;
             }
@@ -34,13 +34,15 @@ impl Agent {
                 check = id.as_str(), "no other instance passes: the check is reported as it is"
             );
             self.registrations.damping.end_hold(&id);
-            self.publish(&EntryKey::Check(id), now);
+            self.publish(&EntryKey::Check(id));
         }
     }
 
     /// Removes the roles in which an instance on this node passes. One on a silent host replaces nothing.
     fn remove_passing(&self, key: NodeKey, roles: &mut BTreeSet<InstanceRole>) {
-        let (Some(owner), Some(member)) = (self.catalog.owner(key), self.member(key)) else { return };
+        let (Some(owner), Some(member)) = (self.replica.catalog().owner(key), self.member(key)) else {
+            return;
+        };
         if !matches!(member.status, MemberStatus::Alive | MemberStatus::Suspect)
             && member.open_ports.is_none()
         {

@@ -65,8 +65,11 @@ impl Agent {
         };
         // A member that has both keyrings is in the middle of a rotation, and will send the new key by itself.
         let shares_keyring = || {
-            let keys =
-                self.members.peers().live_at(from).and_then(|key| self.catalog.node_record(key)?.keys());
+            let keys = self
+                .members
+                .peers()
+                .live_at(from)
+                .and_then(|key| self.replica.catalog().node_record(key)?.keys());
             keys.is_some_and(|keys| self.key_ids().iter().any(|id| keys.contains(id)))
         };
         if finding == ScoutFinding::Response
@@ -101,7 +104,7 @@ impl Agent {
             self.accept_former(FormerEnvelope { cluster, keyring: Some(ring), until }, rng.random(), now);
         }
         self.set_migration(old.keys.migration.clone(), old.keys.passed_deadline, now);
-        self.set_generation_max(old.catalog.generation_max);
+        self.set_generation_max(old.replica.catalog().generation_max);
         self.cx.out.emit(Event::KeyringChanged);
         let switch =
             KeySwitch { responder, keyring: old.keyring()?.clone(), address_book: old.address_book() };

@@ -26,7 +26,7 @@ impl Agent {
                     late_ms = late.as_millis() as u64, why, "this agent did not run for a while"
                 );
                 self.members.handle_stall(late, &self.cx);
-                self.gossip.repair.postpone(late, now);
+                self.replica.handle_stall(late, now);
             }
         }
         self.cx.out.datagrams.path_sizes.expire(now);
@@ -50,7 +50,7 @@ impl Agent {
             self.run_link_tests(now);
         }
         self.drain(now);
-        self.run_pulls(now);
+        self.replica.run_pulls(self.members.peers(), &mut self.cx);
         self.settle(now);
     }
 
@@ -65,7 +65,7 @@ impl Agent {
         if self.cx.own.serves_host() {
             next = earliest(&[
                 next,
-                self.gossip.repair.next_deadline(),
+                self.replica.poll_timeout(&self.cx),
                 self.registrations.next_deadline(),
                 self.keys.next_deadline(),
                 self.diagnostics.next_deadline(),

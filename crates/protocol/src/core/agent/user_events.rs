@@ -41,13 +41,13 @@ impl Agent {
             return Err(UserEventError::Leaving);
         }
         content.check()?;
-        if self.gossip.user_events.is_full(now) && is_limited {
+        if self.user_events.is_full(now) && is_limited {
             return Err(UserEventError::TooMany { known: KNOWN_MAX });
         }
         let is_for_all = [&content.node_filter, &content.service_filter, &content.tag_filter]
             .iter()
             .all(|it| it.is_empty());
-        let id = self.gossip.user_events.add_own(is_for_all, now);
+        let id = self.user_events.add_own(is_for_all, now);
         let event = Arc::new(UserEvent { id, from: self.cx.own.identity().name.clone(), content });
         self.cx.out.rumours.user_event(Arc::clone(&event), Age::none(now), None, now);
         self.cx.out.emit(Event::UserEventHeard(Arc::clone(&event)));
@@ -62,7 +62,7 @@ impl Agent {
         let sender = self.members.peers().live_at(from);
         let way = sender.and_then(|key| self.members.peers().rtt(key)).unwrap_or_default() / 2;
         let age = Age::from_wire(age).map(|age| age + way);
-        match self.gossip.user_events.admit(event.id, age, now) {
+        match self.user_events.admit(event.id, age, now) {
             Ok(()) => {
                 let event = Arc::new(event);
                 self.cx.out.rumours.user_event(Arc::clone(&event), Age::new(age, now), sender, now);

@@ -4,19 +4,11 @@
 //! this run, and end with it.
 
 use super::Agent;
-use crate::model::{EntryKey, Generation, Instant, LocalError, NodeKey, ValueKey, Version};
+use crate::model::{Instant, LocalError, ValueKey};
 use crate::wire::value;
 use bytes::Bytes;
 
 impl Agent {
-    /// The value in an entry: its key, the generation and the version in which it was written, and its bytes.
-    /// `None` if there is none, or if the entry is none of a value.
-    pub fn value(&self, owner: NodeKey, entry: &EntryKey) -> Option<(ValueKey, Generation, Version, &[u8])> {
-        let key = value::key_of(entry)?;
-        let (generation, version, entry) = self.catalog.packed(owner, entry)?;
-        Some((key, generation, version, entry.raw_body()?))
-    }
-
     /// Publishes a value under `key`, or deletes it with `None`. An empty value is a value too. Nothing is sent
     /// if nothing changes. Values last until the agent ends: they are not part of [`Self::local`], which is
     /// saved.
@@ -31,14 +23,18 @@ impl Agent {
             return Err(LocalError::Leaving);
         }
         let entry = value::entry_key(key);
-        let known = self.catalog.packed(self.cx.own.key(), &entry).and_then(|(_, _, entry)| entry.raw_body());
+        let known = self
+            .replica
+            .catalog()
+            .packed(self.cx.own.key(), &entry)
+            .and_then(|(_, _, entry)| entry.raw_body());
         if known == value.as_deref() {
             return Ok(());
         }
         if let Some(value) = &value {
             self.validate_value(key, value, known.is_none())?;
         }
-        self.tell_own(entry, value, now);
+        self.replica.own_table(&self.members).tell(entry, value, &mut self.cx);
         self.settle(now);
         Ok(())
     }

@@ -10,6 +10,27 @@
 //! Membership and catalog have separate queues and separate shares of a datagram, so that a storm in one does
 //! not starve the other. Accusations have their own queue and get at most half of membership's share. User
 //! events get what is left.
+//!
+//! # Spreading
+//!
+//! A change goes to a few random members at once, and again after 5, 20, 80 and 320 ms, within a budget that
+//! grows with the logarithm of the cluster's size. Probes and their answers carry more rumours in their spare
+//! room. Bytes per second are capped and queues are bounded; repair delivers what they drop.
+//! `docs/protocol.md` (sections 15 and 16) has the numbers.
+//!
+//! - *Loss*: if probes show that a fifth of all datagrams or more is lost, everything is sent more often, up
+//!   to three times.
+//! - *Overload*: if more waits than a quarter of a second can carry, second copies would delay first ones.
+//!   Then each round goes to one member, first copies go first, no record is sent more than twice, and repair
+//!   delivers the rest.
+//! - *Bursts*: records of one owner resemble each other. Compressed, several times more of them fit into a datagram
+//!   ([`super::packing`], [`crate::wire::packed`]). The limit on bytes decides how long a burst takes.
+//! - *Large records* are announced by their head, and members pull them in chunks.
+//! - *Fired events* ([`crate::core::user_events`]) travel last in each datagram and are never repaired.
+//!
+//! Agents measure how long a change takes without a common clock. Each rumour carries its age. Each agent on
+//! the way adds the time that it kept the record and half of the round-trip time of the hop. Only news
+//! counts, not what came by repair.
 
 use crate::core::Outgoing;
 use crate::core::bucket::{Bucket, Rate};

@@ -1,28 +1,8 @@
-//! Gossip: spreads updates as rumours ([`super::outbox::rumours`]), and finds and repairs what rumours missed ([`repair`],
-//! [`session`], [`answer`]).
+//! The replica: this agent's copy of the [`catalog`], and how it is kept equal to the copies of others.
 //!
-//! Follows Demers et al. 1987: rumour mongering, backed by anti-entropy.
-//!
-//! # Spreading
-//!
-//! A change goes to a few random members at once, and again after 5, 20, 80 and 320 ms, within a budget that
-//! grows with the logarithm of the cluster's size. Probes and their answers carry more rumours in their spare
-//! room. Bytes per second are capped and queues are bounded; repair delivers what they drop.
-//! `docs/protocol.md` (sections 15 and 16) has the numbers.
-//!
-//! - *Loss*: if probes show that a fifth of all datagrams or more is lost, everything is sent more often, up
-//!   to three times.
-//! - *Overload*: if more waits than a quarter of a second can carry, second copies would delay first ones.
-//!   Then each round goes to one member, first copies go first, no record is sent more than twice, and repair
-//!   delivers the rest.
-//! - *Bursts*: records of one owner resemble each other. Compressed, several times more of them fit into a datagram
-//!   ([`super::outbox::packing`], [`crate::wire::packed`]). The limit on bytes decides how long a burst takes.
-//! - *Large records* are announced by their head, and members pull them in chunks.
-//! - *Fired events* ([`crate::core::user_events`]) travel last in each datagram and are never repaired.
-//!
-//! Agents measure how long a change takes without a common clock. Each rumour carries its age. Each agent on
-//! the way adds the time that it kept the record and half of the round-trip time of the hop. Only news
-//! counts, not what came by repair.
+//! Follows Demers et al. 1987: rumour mongering, backed by anti-entropy. [`Replica`] merges the records that arrive as
+//! rumours and passes the news on ([`crate::core::outbox::rumours`]). `pulls` finds and repairs what rumours missed
+//! ([`repair`], [`session`], [`answer`]). [`OwnTable`] writes this node's entries.
 //!
 //! # Repair
 //!
@@ -47,26 +27,309 @@
 pub(crate) mod answer;
 pub(crate) mod catalog;
 pub(crate) mod digest;
-pub(crate) mod pull;
+mod knowledge;
+mod own_table;
+mod pull;
+mod pulls;
 pub(crate) mod repair;
 pub(crate) mod session;
-pub(crate) mod window;
+mod window;
 
+pub use knowledge::Knowledge;
+pub(crate) use own_table::OwnTable;
+pub(crate) use pulls::Question;
+
+use crate::core::context::Cx;
+use crate::core::event::Event;
+use crate::core::members::{MemberList, Peers};
 use crate::core::outbox::packing::{PackedReaders, Packing};
-use crate::core::replica::digest::DigestTree;
-use crate::core::user_events::SeenEvents;
-use answer::AnswerBudget;
+use crate::core::outbox::rumours::Age;
+use crate::core::signal::Signal;
+use crate::core::stats::Stats;
+use crate::model::{EntryKey, Generation, NodeKey};
+use crate::wire::Frame;
+use crate::wire::frame::{Digest, Head, Item, Liveness, Record};
+use answer::{AnswerBudget, RepairTables};
+use catalog::{Catalog, MergeOutcome, MergeRefusal};
+use digest::{DigestTree, row_digest};
 use repair::Repair;
+use std::net::SocketAddr;
+use std::time::Duration;
 
-/// The parts of gossip.
-pub(crate) struct Gossip {
-    pub(crate) repair: Repair,
-    pub(crate) answers: AnswerBudget,
-    pub(crate) packed_readers: PackedReaders,
+/// The entries of all nodes, their digests, and the repairs that are under way.
+pub(crate) struct Replica {
+    catalog: Catalog,
+    /// Digests of everything that agents must agree on: the catalog and the member list.
+    tree: DigestTree,
+    repair: Repair,
+    answers: AnswerBudget,
+    packed_readers: PackedReaders,
     /// How much fits into packed answers.
-    pub(crate) packing: Packing,
-    /// Digests of everything that agents must agree on.
-    pub(crate) tree: DigestTree,
-    /// The user events that were delivered.
-    pub(crate) user_events: SeenEvents,
+    packing: Packing,
+}
+
+impl Replica {
+    /// `first_id` is that of the first question.
+    pub(crate) fn new(first_id: u32, cx: &Cx) -> Self {
+        Self {
+            catalog: Catalog::new(cx.config.clone()),
+            tree: DigestTree::default(),
+            repair: Repair::new(first_id),
+            answers: AnswerBudget::new(&cx.config, cx.now),
+            packed_readers: PackedReaders::default(),
+            packing: Packing::default(),
+        }
+    }
+
+    pub(crate) const fn catalog(&self) -> &Catalog {
+        &self.catalog
+    }
+
+    /// The digest of everything that agents must agree on.
+    pub(crate) fn root(&self) -> Digest {
+        self.tree.root()
+    }
+
+    pub(crate) fn add_stats(&self, stats: &mut Stats) {
+        stats.dropped.insert("record_refused", self.catalog.refused);
+        stats.records_hidden = self.catalog.hidden_count();
+        stats.sync_rounds = self.repair.rounds;
+        stats.last_difference = self.repair.last_difference;
+    }
+
+    pub(crate) const fn set_generation_max(&mut self, max: Generation) {
+        self.catalog.generation_max = max;
+    }
+
+    /// Lends this node's table for writing.
+    pub(crate) const fn own_table<'a>(&'a mut self, members: &'a MemberList) -> OwnTable<'a> {
+        OwnTable::new(self, members)
+    }
+
+    // ---- rumours
+
+    /// Sends the rumours that are due.
+    pub(crate) fn flush_rumours(&self, members: &MemberList, cx: &mut Cx) {
+        let (peers, out) = (members.peers(), &mut cx.out);
+        let max_to = |addr| out.datagrams.plain_bytes_to(addr);
+        let reads_packed = |key| self.packed_readers.has(key, peers);
+        for datagram in out.rumours.flush(peers, members.need(), cx.now, &max_to, &reads_packed) {
+            out.datagrams.push(datagram);
+        }
+    }
+
+    /// The member at `from` has shown that it reads packed frames.
+    pub(crate) fn note_packed_reader(&mut self, from: SocketAddr, peers: &Peers) {
+        if let Some((key, peer)) = peers.live_at(from).and_then(|key| Some((key, peers.get(key)?))) {
+            self.packed_readers.note(key, peer.epoch.generation());
+        }
+    }
+
+    /// Handles records, with their ages if the sender gave them.
+    pub(crate) fn handle_records(
+        &mut self,
+        from: SocketAddr,
+        records: Vec<Record>,
+        ages: &[u32],
+        members: &MemberList,
+        cx: &mut Cx,
+    ) {
+        let peers = members.peers();
+        let way = peers.live_at(from).and_then(|key| peers.rtt(key)).unwrap_or_default() / 2;
+        let ages = ages.iter().copied().map(Age::from_wire).chain(std::iter::repeat(None));
+        for (record, age) in records.into_iter().zip(ages) {
+            let way = RecordPath { from, sender: cx.sender, age: age.map(|age| age + way) };
+            self.handle_record(record, way, members, cx);
+        }
+    }
+
+    /// Handles the last record of a node that leaves, and confirms it.
+    pub(crate) fn handle_leave(
+        &mut self,
+        from: SocketAddr,
+        record: Record,
+        members: &MemberList,
+        cx: &mut Cx,
+    ) {
+        let (owner, generation) = (record.head.owner, record.head.generation);
+        self.handle_record(record, RecordPath { from, sender: Some(owner), age: None }, members, cx);
+        let is_known = self.catalog.left_in(owner) == Some(generation)
+            || members.peers().get(owner).is_some_and(|peer| peer.state == Liveness::Left);
+        if is_known {
+            cx.out.send(from, &[Frame::LeaveAck(cx.own.key(), generation)]);
+        }
+    }
+
+    fn handle_record(&mut self, record: Record, path: RecordPath, members: &MemberList, cx: &mut Cx) {
+        let head = record.head;
+        if head.owner == cx.own.key() {
+            return cx.out.signal(Signal::OwnTableSeen(head));
+        }
+        if !admits(members.peers(), head.owner, head.generation, Some(&record.item)) {
+            return;
+        }
+        // Most records arrive several times, so copies must cost little.
+        if let Some(outcome) = self.catalog.repeated(&head) {
+            self.note_progress(head.owner, path.from, &outcome, false, cx);
+            return self.report_left(head.owner, cx);
+        }
+        let outcome = self.catalog.apply_record(&record);
+        let Some(outcome) = self.take_outcome(head.owner, outcome, members, cx) else { return };
+        if outcome.news
+            && let Ok(key) = record.item.key()
+        {
+            if let Some(age) = path.age {
+                cx.out.stats.propagation.add(age);
+            }
+            cx.out.rumours.record(record, key, Age::new(path.age, cx.now), path.sender, cx.now);
+        }
+        self.note_progress(head.owner, path.from, &outcome, false, cx);
+        self.report_left(head.owner, cx);
+    }
+
+    pub(crate) fn handle_heads(
+        &mut self,
+        from: SocketAddr,
+        heads: &[Head],
+        members: &MemberList,
+        cx: &mut Cx,
+    ) {
+        for head in heads {
+            if head.owner == cx.own.key() {
+                cx.out.signal(Signal::OwnTableSeen(*head));
+            } else if admits(members.peers(), head.owner, head.generation, None) {
+                self.merge_head(from, head, members, cx);
+            }
+        }
+    }
+
+    fn merge_head(&mut self, from: SocketAddr, head: &Head, members: &MemberList, cx: &mut Cx) {
+        let outcome = self.catalog.apply_head(head);
+        let Some(outcome) = self.take_outcome(head.owner, outcome, members, cx) else { return };
+        self.note_progress(head.owner, from, &outcome, true, cx);
+        if outcome.news && outcome.behind {
+            self.repair.announce_later(head.owner);
+        } else if outcome.news {
+            cx.out.rumours.head(*head, cx.sender, cx.now);
+        }
+    }
+
+    // ---- changes of members
+
+    /// Adapts the catalog and the digests to the new state of a member.
+    pub(crate) fn follow_member(&mut self, key: NodeKey, members: &MemberList, cx: &mut Cx) {
+        if let Some(peer) = members.peers().get(key) {
+            let generation = peer.epoch.generation();
+            match peer.state {
+                Liveness::Alive | Liveness::Suspect => self.catalog.readmit(key, generation),
+                // The table may already be that of a later process, as when one of two nodes with the same name leaves.
+                Liveness::Left if self.catalog.owner(key).is_none_or(|it| it.generation() <= generation) => {
+                    report_entries(key, self.catalog.keep_only_node(key), cx);
+                }
+                Liveness::Left | Liveness::Down => {}
+            }
+        }
+        self.touch(key, members);
+    }
+
+    pub(crate) fn forget_member(&mut self, key: NodeKey, members: &MemberList, cx: &mut Cx) {
+        report_entries(key, self.catalog.forget(key), cx);
+        self.repair.caught_up(key);
+        self.touch(key, members);
+        self.packed_readers.forget(key);
+    }
+
+    // ---- after a merge
+
+    /// Reports the entries that a merge changed. Returns `None` if the merge was refused.
+    fn take_outcome(
+        &mut self,
+        owner: NodeKey,
+        outcome: Result<MergeOutcome, MergeRefusal>,
+        members: &MemberList,
+        cx: &mut Cx,
+    ) -> Option<MergeOutcome> {
+        let outcome = outcome.inspect_err(|why| cx.out.count_drop(why.as_str())).ok()?;
+        report_entries(owner, outcome.changed.iter().cloned(), cx);
+        if let Some(why) = outcome.refused {
+            cx.out.count_drop(why.as_str());
+        }
+        self.touch(owner, members);
+        Some(outcome)
+    }
+
+    fn note_progress(
+        &mut self,
+        owner: NodeKey,
+        from: SocketAddr,
+        outcome: &MergeOutcome,
+        at_once: bool,
+        cx: &mut Cx,
+    ) {
+        if outcome.behind {
+            self.repair.note_behind(owner, from, at_once, cx.now);
+        } else if self.repair.caught_up(owner)
+            && let Some(head) = self.catalog.head(owner)
+        {
+            cx.out.rumours.head(head, None, cx.now);
+        }
+    }
+
+    /// Has an owner marked as left if its own record says that it left.
+    fn report_left(&self, owner: NodeKey, cx: &mut Cx) {
+        if let Some(generation) = self.catalog.left_in(owner) {
+            cx.out.signal(Signal::OwnerLeft(owner, generation));
+        }
+    }
+
+    /// Updates the digest of a node's row.
+    fn touch(&mut self, key: NodeKey, members: &MemberList) {
+        let row = self.tables(members).row(key);
+        let digest = (row.member.is_some() || row.table.is_some()).then(|| row_digest(&row));
+        self.tree.set(key, digest);
+    }
+
+    fn tables<'a>(&'a self, members: &'a MemberList) -> RepairTables<'a> {
+        RepairTables {
+            tree: &self.tree,
+            peers: members.peers(),
+            own: members.own_update(),
+            catalog: &self.catalog,
+            held: &[],
+        }
+    }
+
+    // ---- settled clusters
+
+    /// Adds this node to what all agents know.
+    pub(crate) fn add_to(&self, knowledge: &mut Knowledge, members: &MemberList) {
+        let own = members.own_update();
+        knowledge.add_node(&own, self.catalog.shared_owner(own.key), self.tree.digest_of(own.key));
+    }
+
+    pub(crate) fn adopt(&mut self, knowledge: &Knowledge, cx: &Cx) {
+        self.tree = knowledge.share_with(&mut self.catalog, cx.own.key());
+    }
+}
+
+/// How a record has come here.
+#[derive(Clone, Copy)]
+struct RecordPath {
+    from: SocketAddr,
+    /// The member that need not be told the record.
+    sender: Option<NodeKey>,
+    age: Option<Duration>,
+}
+
+/// Whether to accept anything about another owner in `generation`. Of one that left, only the node record is accepted.
+fn admits(peers: &Peers, owner: NodeKey, generation: Generation, item: Option<&Item>) -> bool {
+    let has_left =
+        peers.get(owner).is_some_and(|it| it.state == Liveness::Left && generation <= it.epoch.generation());
+    !has_left || item.is_some_and(|item| item.key() == Ok(EntryKey::Node))
+}
+
+fn report_entries(owner: NodeKey, keys: impl IntoIterator<Item = EntryKey>, cx: &mut Cx) {
+    for key in keys {
+        cx.out.emit(Event::EntryChanged(owner, key));
+    }
 }

@@ -1,0 +1,352 @@
+//! Repair sessions: requests to other agents, their answers, and answers to the requests of others.
+
+use super::answer::RepairTables;
+use super::catalog::Owner;
+use super::session::{MissingEntries, RepairProgress};
+use super::{Replica, admits};
+use crate::core::context::Cx;
+use crate::core::members::{MemberList, Peers};
+use crate::core::signal::Signal;
+use crate::model::{Generation, Instant, Version};
+use crate::wire::datagram::HEADER_BYTES;
+use crate::wire::frame::{Answer, Ask, Digest, FRAME_OVERHEAD_BYTES, Head, Held, Restarting, Row, Want};
+use crate::wire::{Frame, codec};
+use rand::RngExt;
+use rand::rngs::SmallRng;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// Maximum size of what a question says about the entries that this agent has, in bytes. The question must fit
+/// into the smallest datagram.
+const HELD_BYTES_MAX: usize = 800;
+
+/// A repair request of another agent.
+#[derive(Clone, Copy)]
+pub(crate) struct Question<'a> {
+    pub(crate) id: u32,
+    pub(crate) ask: &'a Ask,
+    /// What the sender has of the tables that it asks for. `None` if it reads no packed answers.
+    pub(crate) held: Option<&'a [Held]>,
+}
+
+/// What an answer has brought. Each item can change the member list, and with it what the next one means.
+pub(crate) struct AnswerContent {
+    pub(crate) peer: SocketAddr,
+    /// For the member list, and then for [`Replica::handle_row`].
+    pub(crate) rows: Vec<Row>,
+    /// For [`Replica::handle_progress`].
+    pub(crate) progress: Vec<RepairProgress>,
+}
+
+impl Replica {
+    /// Whether this agent is fetching tables from another member.
+    pub(crate) fn is_pulling(&self) -> bool {
+        !self.repair.is_idle()
+    }
+
+    /// Whether the table of each live member is whole.
+    pub(crate) fn has_all_tables(&self, peers: &Peers) -> bool {
+        let is_whole = |owner: &Owner| owner.live_count() > 0 && !owner.is_behind();
+        peers.live().iter().all(|key| self.catalog.owner(*key).is_some_and(is_whole))
+    }
+
+    // ---- asking
+
+    /// Begins to pull from a member that has admitted this node. Returns false if there is no room for a session.
+    pub(crate) fn pull_after_admission(&mut self, peer: SocketAddr, is_first: bool, cx: &Cx) -> bool {
+        let has_begun = self.repair.begin(peer, is_first, self.tree.has_only(cx.own.key()));
+        if has_begun && is_first {
+            self.repair.look_again(cx.now);
+        }
+        has_begun
+    }
+
+    /// Compares all tables with a peer's.
+    pub(crate) fn compare_with(&mut self, peer: SocketAddr) {
+        self.repair.begin(peer, false, false);
+    }
+
+    pub(crate) fn handle_root(&mut self, from: SocketAddr, theirs: Digest, cx: &Cx) {
+        self.repair.on_root(from, theirs, self.tree.root(), &cx.config, cx.now);
+    }
+
+    /// Repeats the open questions to a peer that has refused them.
+    pub(crate) fn ask_again(&mut self, peer: SocketAddr, now: Instant) {
+        for session in self.repair.sessions().filter(|it| it.peer == peer) {
+            session.ask_again(now);
+        }
+    }
+
+    pub(crate) fn handle_stall(&mut self, stall: Duration, now: Instant) {
+        self.repair.postpone(stall, now);
+    }
+
+    /// When [`Self::run_pulls`] has something to do, unless a datagram comes first.
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
+        cx.own.serves_host().then(|| self.repair.next_deadline()).flatten()
+    }
+
+    /// Sends the requests that are due and ends the sessions that are finished.
+    pub(crate) fn run_pulls(&mut self, peers: &Peers, cx: &mut Cx) {
+        if !cx.own.serves_host() {
+            return;
+        }
+        let (catalog, own, now) = (&self.catalog, cx.own.key(), cx.now);
+        let want = |owner| {
+            let known = catalog.owner(owner).filter(|known| owner != own && known.is_behind())?;
+            let (generation, have) = (known.generation(), known.complete_to());
+            let want = Want { owner, generation, have, cursor: None };
+            Some(MissingEntries { want, upto: (generation, known.newest()) })
+        };
+        let mut other = || random_peer(peers, &mut cx.rng);
+        self.repair.share(&mut other);
+        self.repair.run_look(now, &mut other);
+        self.repair.pull_behind(now, want, other);
+        self.send_questions(peers, cx);
+        let ended = self.repair.ended(&cx.config, now);
+        for failed in ended.iter().filter(|it| it.has_failed()) {
+            self.repair.take_over(failed, || random_peer(peers, &mut cx.rng));
+        }
+        for ended in ended.iter().filter(|it| it.joining) {
+            cx.out.signal(Signal::FirstPullEnded { peer: ended.peer, has_failed: ended.has_failed() });
+        }
+    }
+
+    fn send_questions(&mut self, peers: &Peers, cx: &mut Cx) {
+        // Rumours may have brought the table already. When many nodes join at once, rumours are faster than a
+        // single peer that has to send everything.
+        let has_come = |wanted: &MissingEntries| {
+            let known = self.catalog.owner(wanted.want.owner);
+            known.is_some_and(|known| (known.generation(), known.complete_to()) >= wanted.upto)
+        };
+        let mut questions: Vec<(SocketAddr, bool, u32, Ask)> = Vec::new();
+        for session in self.repair.sessions() {
+            let peer = session.peer;
+            let lossy = cx.out.datagrams.path_sizes.is_lossy(peer);
+            let asked = session.questions(cx.now, has_come).into_iter();
+            questions.extend(asked.map(|(id, ask)| (peer, lossy || session.wants_small(id), id, ask)));
+        }
+        for (peer, small, id, ask) in questions {
+            let mut frames: Vec<Frame> = peers.live_at(peer).map(Frame::For).into_iter().collect();
+            frames.extend(cx.out.datagrams.size_limit().filter(|_| small));
+            frames.extend(self.held(peer, &ask, peers, cx).map(Frame::Held));
+            frames.push(Frame::Ask(id, ask));
+            cx.out.send(peer, &frames);
+        }
+    }
+
+    /// What this agent has above the gaps in the tables that it asks for, so that the peer sends only what is
+    /// missing. An empty list says that this agent reads packed frames.
+    fn held(&self, peer: SocketAddr, ask: &Ask, peers: &Peers, cx: &Cx) -> Option<Vec<Held>> {
+        let Ask::Records(wants) = ask else { return None };
+        if !cx.config.is_shoal() {
+            return None;
+        }
+        let reads_it = peers.live_at(peer).is_some_and(|key| self.packed_readers.has(key, peers));
+        let held = if reads_it { self.catalog.held(wants, HELD_BYTES_MAX) } else { Vec::new() };
+        let has_any = held.iter().any(|held| !held.runs.is_empty());
+        Some(if has_any { held } else { Vec::new() })
+    }
+
+    // ---- answering
+
+    /// Answers have the same limit on bytes per second as rumours.
+    pub(crate) fn answer(
+        &mut self,
+        from: SocketAddr,
+        question: Question<'_>,
+        members: &MemberList,
+        cx: &mut Cx,
+    ) {
+        if !self.answers.has_room(cx.now) {
+            return cx.out.count_drop("ask_over_rate");
+        }
+        let room = cx.out.datagrams.plain_bytes_to(from) - HEADER_BYTES - FRAME_OVERHEAD_BYTES;
+        let frames = self.answer_frames(question, room, members, cx.now);
+        self.answers.spend(cx.out.datagrams.send(from, &frames));
+    }
+
+    fn answer_frames(
+        &mut self,
+        question: Question<'_>,
+        room: usize,
+        members: &MemberList,
+        now: Instant,
+    ) -> Vec<Frame> {
+        let Question { id, ask, held } = question;
+        let mut answer =
+            RepairTables { held: held.unwrap_or_default(), ..self.tables(members) }.answer(ask, room);
+        if held.is_some()
+            && answer.is_part_of(ask)
+            && let Some(packed) = self.pack_answer(question, room, members)
+        {
+            return vec![packed];
+        }
+        let mut notices = restarts_in(&answer, members, now);
+        if !notices.is_empty() {
+            // They share the datagram, so that no member is shown as failed in between. Fewer rows then fit.
+            let size = |notice: &Restarting| codec::encode(notice).len() + FRAME_OVERHEAD_BYTES;
+            answer = self.tables(members).answer(ask, room.saturating_sub(notices.iter().map(size).sum()));
+            notices = restarts_in(&answer, members, now);
+        }
+        [Frame::Answer(id, answer)].into_iter().chain(notices.into_iter().map(Frame::Restarting)).collect()
+    }
+
+    /// A packed frame with more records than fit into a plain one.
+    fn pack_answer(&mut self, question: Question<'_>, room: usize, members: &MemberList) -> Option<Frame> {
+        let mut packing = self.packing;
+        let tables = RepairTables { held: question.held.unwrap_or_default(), ..self.tables(members) };
+        let packed = packing.fill(room, |plain| {
+            let answer = tables.answer(question.ask, plain.saturating_sub(FRAME_OVERHEAD_BYTES));
+            Some((vec![Frame::Answer(question.id, answer)], ()))
+        });
+        self.packing = packing;
+        packed.map(|(frame, ())| frame)
+    }
+
+    // ---- answers of others
+
+    pub(crate) fn handle_answer(
+        &mut self,
+        from: SocketAddr,
+        id: u32,
+        answer: Answer,
+        cx: &mut Cx,
+    ) -> Option<AnswerContent> {
+        let Some(session) = self.repair.asker(from, id) else {
+            cx.out.count_drop("answer_unasked");
+            return None;
+        };
+        let peer = session.peer;
+        if session.on_answer(id, cx.now) && cx.out.datagrams.path_sizes.note_lost(peer, cx.now) {
+            tracing::warn!(
+                target: "shoal::core::agent",
+                %peer,
+                bytes = cx.config.max_datagram_bytes,
+                "full-sized datagrams from this peer get lost; smaller ones arrive and are used (see `shoal doctor`)"
+            );
+        }
+        let mut content = AnswerContent { peer, rows: Vec::new(), progress: Vec::new() };
+        match answer {
+            Answer::Digests(theirs) => session.on_digests(id, &theirs, &self.tree),
+            Answer::Rows { rows, more } => {
+                if session.on_rows(id, rows.last().map(|row| row.key), more) {
+                    content.rows = rows;
+                }
+            }
+            Answer::Records(pages) => {
+                content.progress = session.on_records(id, pages, cx.config.max_record_bytes)
+            }
+            Answer::Chunk { total, bytes } => content.progress = session.on_chunk(id, total, &bytes),
+        }
+        Some(content)
+    }
+
+    /// Pulls the entries of a node that the peer's row about it shows to be missing.
+    pub(crate) fn handle_row(&mut self, peer: SocketAddr, row: &Row, cx: &mut Cx) {
+        let (owner, Some(table)) = (row.key, &row.table) else { return };
+        if owner == cx.own.key() {
+            let head = Head {
+                owner,
+                generation: table.generation,
+                version: table.complete_to,
+                digest: table.digest,
+            };
+            return cx.out.signal(Signal::OwnTableSeen(head));
+        }
+        // If two peers are asked for everything, each table is pulled from only one of them.
+        if !self.catalog.wants(owner, table) || self.repair.is_pulling(owner) {
+            return;
+        }
+        let known = self.catalog.owner(owner);
+        let (generation, have) =
+            known.map_or((Generation(0), Version(0)), |it| (it.generation(), it.complete_to()));
+        if let Some(session) = self.repair.sessions().find(|it| it.peer == peer) {
+            let want = Want { owner, generation, have, cursor: None };
+            session
+                .want(MissingEntries { want, upto: (table.generation, table.complete_to.max(table.newest)) });
+        }
+    }
+
+    /// Merges a piece of a table that was pulled.
+    pub(crate) fn handle_progress(
+        &mut self,
+        peer: SocketAddr,
+        progress: RepairProgress,
+        members: &MemberList,
+        cx: &mut Cx,
+    ) {
+        let owner = match &progress {
+            RepairProgress::Page(page) => page.owner,
+            RepairProgress::Item(owner, ..) => *owner,
+            RepairProgress::Complete(pulled) => pulled.owner,
+        };
+        if owner == cx.own.key() {
+            return;
+        }
+        let outcome = match progress {
+            RepairProgress::Page(mut page) => {
+                page.items.retain(|item| admits(members.peers(), owner, page.generation, Some(item)));
+                self.catalog.apply_page(&page)
+            }
+            RepairProgress::Item(_, generation, item)
+                if admits(members.peers(), owner, generation, Some(&item)) =>
+            {
+                self.catalog.apply_item(owner, generation, &item)
+            }
+            RepairProgress::Item(..) => return,
+            RepairProgress::Complete(pulled) => Ok(self.catalog.complete(&pulled)),
+        };
+        let Some(outcome) = self.take_outcome(owner, outcome, members, cx) else { return };
+        if outcome.news {
+            cx.out.stats.sync_records += 1;
+            if let Some(session) = self.repair.sessions().find(|it| it.peer == peer) {
+                session.useful = true;
+            }
+        }
+        if !outcome.behind && !self.catalog.owner(owner).is_some_and(Owner::is_behind) {
+            self.note_progress(owner, peer, &outcome, false, cx);
+        }
+        self.report_left(owner, cx);
+    }
+}
+
+/// The announced restarts of the members that the answer describes.
+fn restarts_in(answer: &Answer, members: &MemberList, now: Instant) -> Vec<Restarting> {
+    let Answer::Rows { rows, .. } = answer else { return Vec::new() };
+    rows.iter().filter_map(|row| members.restart_notice(row.key, now)).collect()
+}
+
+/// The address of a random live member.
+fn random_peer(peers: &Peers, rng: &mut SmallRng) -> Option<SocketAddr> {
+    let live = peers.live();
+    let key = *live.get(rng.random_range(0..live.len().max(1)))?;
+    peers.get(key).map(|p| p.addr)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::core::config::DATAGRAM_BYTES_MIN;
+    use crate::core::replica::session::WANTS_PER_ASK;
+    use crate::model::NodeKey;
+    use crate::wire::seal::SEAL_BYTES;
+    use crate::wire::{ClusterHash, DatagramBuilder};
+
+    #[test]
+    fn longest_question_fits_into_the_smallest_datagram() {
+        let most = Version(u64::MAX);
+        let want = Want { owner: NodeKey(1), generation: Generation(most.0), have: most, cursor: Some(most) };
+        // Short numbers, so that the lists are long.
+        let runs = vec![1; HELD_BYTES_MAX / WANTS_PER_ASK];
+        let frames = [
+            Frame::For(NodeKey(1)),
+            Frame::SizeLimit(u16::MAX),
+            Frame::Held(vec![Held { runs }; WANTS_PER_ASK]),
+            Frame::Ask(u32::MAX, Ask::Records(vec![want; WANTS_PER_ASK])),
+        ];
+        let max = DATAGRAM_BYTES_MIN - SEAL_BYTES;
+        let mut datagram = DatagramBuilder::new(ClusterHash::of("test"), max);
+        assert!(frames.iter().all(|frame| datagram.push(frame)));
+    }
+}
