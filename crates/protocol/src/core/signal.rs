@@ -48,8 +48,8 @@ pub(crate) enum Signal {
     Rejected(SocketAddr),
     /// The first pull from a member that admitted this node has ended.
     FirstPullEnded { peer: SocketAddr, has_failed: bool },
-    /// The ids of the accepted keys have changed.
-    KeyIdsChanged,
+    /// The ids of the accepted keys, or the migration, have changed. Both stand in this node's record.
+    KeysChanged,
 }
 
 /// A SWIM frame, and what the member list sends along with it.

@@ -5,10 +5,18 @@
 //! events within a minute are dropped, which limits the cost of a flood. The caller decides which events
 //! concern this node.
 
-use crate::model::{Instant, USER_EVENTS_PER_MINUTE_MAX, UserEventId};
+use crate::core::context::Cx;
+use crate::core::event::Event;
+use crate::core::members::Peers;
+use crate::core::outbox::rumours::Age;
+use crate::model::{
+    Instant, USER_EVENTS_PER_MINUTE_MAX, UserEvent, UserEventContent, UserEventError, UserEventId,
+};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::collections::{BTreeSet, VecDeque};
+use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// Event ids that are remembered at a time.
@@ -23,7 +31,7 @@ const _: () = assert!(REMEMBERED.as_secs() >= 2 * AGE_MAX.as_secs());
 
 /// Why an event was refused.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum EventRefusal {
+enum EventRefusal {
     /// It was received before. This is normal for most copies.
     Known,
     /// It is too old to tell whether it was received before.
@@ -57,7 +65,7 @@ impl SeenEvents {
     }
 
     /// Whether no further event can be accepted.
-    pub(crate) fn is_full(&mut self, now: Instant) -> bool {
+    fn is_full(&mut self, now: Instant) -> bool {
         while let Some((at, oldest)) = self.order.front()
             && now.since(*at) > REMEMBERED
         {
@@ -69,7 +77,7 @@ impl SeenEvents {
 
     /// Remembers an event of this node, even beyond the limit, and returns its id. Only events for all nodes are
     /// numbered, because receivers would wait for the others.
-    pub(crate) fn add_own(&mut self, is_for_all: bool, now: Instant) -> UserEventId {
+    fn add_own(&mut self, is_for_all: bool, now: Instant) -> UserEventId {
         let random = self.next_id();
         let id = if is_for_all { self.last.unwrap_or(random).successor() } else { random };
         self.last = is_for_all.then_some(id).or(self.last);
@@ -79,12 +87,7 @@ impl SeenEvents {
     }
 
     /// Accepts an event if it is new, and remembers it.
-    pub(crate) fn admit(
-        &mut self,
-        id: UserEventId,
-        age: Option<Duration>,
-        now: Instant,
-    ) -> Result<(), EventRefusal> {
+    fn admit(&mut self, id: UserEventId, age: Option<Duration>, now: Instant) -> Result<(), EventRefusal> {
         let is_full = self.is_full(now);
         if age.is_none_or(|age| age > AGE_MAX) {
             return Err(EventRefusal::Old);
@@ -98,6 +101,55 @@ impl SeenEvents {
         self.known.insert(id);
         self.order.push_back((now, id));
         Ok(())
+    }
+
+    /// Delivers an event of this host at once, and spreads it.
+    pub(crate) fn fire(
+        &mut self,
+        content: UserEventContent,
+        is_limited: bool,
+        cx: &mut Cx,
+    ) -> Result<Arc<UserEvent>, UserEventError> {
+        if !cx.own.serves_host() {
+            return Err(UserEventError::Leaving);
+        }
+        content.check()?;
+        if self.is_full(cx.now) && is_limited {
+            return Err(UserEventError::TooMany { known: KNOWN_MAX });
+        }
+        let filters = [&content.node_filter, &content.service_filter, &content.tag_filter];
+        let id = self.add_own(filters.iter().all(|it| it.is_empty()), cx.now);
+        let event = Arc::new(UserEvent { id, from: cx.own.identity().name.clone(), content });
+        cx.out.rumours.user_event(Arc::clone(&event), Age::none(cx.now), None, cx.now);
+        cx.out.emit(Event::UserEventHeard(Arc::clone(&event)));
+        Ok(event)
+    }
+
+    /// Delivers and spreads an event that arrives for the first time. `age` is as the sender gave it.
+    pub(crate) fn handle_event(
+        &mut self,
+        from: SocketAddr,
+        event: UserEvent,
+        age: u32,
+        peers: &Peers,
+        cx: &mut Cx,
+    ) {
+        if event.content.check().is_err() {
+            return cx.out.count_drop("user_event_refused");
+        }
+        let sender = peers.live_at(from);
+        let way = sender.and_then(|key| peers.rtt(key)).unwrap_or_default() / 2;
+        let age = Age::from_wire(age).map(|age| age + way);
+        match self.admit(event.id, age, cx.now) {
+            Ok(()) => {
+                let event = Arc::new(event);
+                cx.out.rumours.user_event(Arc::clone(&event), Age::new(age, cx.now), sender, cx.now);
+                cx.out.emit(Event::UserEventHeard(event));
+            }
+            Err(EventRefusal::Known) => {}
+            Err(EventRefusal::Old) => cx.out.count_drop("user_event_old"),
+            Err(EventRefusal::Flood) => cx.out.count_drop("user_event_flood"),
+        }
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::Agent;
 use crate::core::lifecycle::join::ELSEWHERE_MAX;
-use crate::core::transport::proof::ProofRefusal;
+use crate::core::transport::JoinSender;
 use crate::model::{Instant, NodeKey};
 use crate::wire::Frame;
 use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, Liveness, MemberUpdate};
@@ -17,55 +17,51 @@ impl Agent {
         now: Instant,
     ) {
         if self.cx.own.is_displaced() {
-            return self.refer_elsewhere(from, token, now);
+            return self.refer_elsewhere(from, token);
         }
         let key = request.name.key();
         if key == self.cx.own.key() {
             if request.epoch == self.members.epoch() && request.id == self.cx.own.identity().id {
                 // This agent's own request, which arrived through another of its addresses.
-                let asked = self.join.asked_for(from, token, &self.proofs).unwrap_or(from);
+                let asked = self.join.asked_for(from, token, self.transport.proofs()).unwrap_or(from);
                 self.join.settled(asked);
                 return;
             }
-            self.diagnostics.unknown_senders.note(request.addr, "name_taken", Some(&request.name), now);
+            self.transport.note_name_taken(request.addr, &request.name, now);
             let reply = JoinReply::NameHeld { holder: self.cx.own.addr(), epoch: self.members.epoch() };
-            return self.answer_join(from, Frame::JoinReply(reply), token);
+            return JoinSender { addr: from, token }.answer(Frame::JoinReply(reply), &mut self.cx);
         }
-        if let Err(refusal) = self.proofs.handle_join(from, request.addr, self.members.peers(), now) {
-            self.refuse(refusal, token);
-            if refusal != ProofRefusal::OverRate && from != request.addr {
-                self.answer_join(from, Frame::JoinUnreached(from), token);
-            }
+        if !self.transport.admits_join(
+            JoinSender { addr: from, token },
+            request.addr,
+            self.members.peers(),
+            &mut self.cx,
+        ) {
             return;
         }
         let reply = self.judge_join(key, request, now);
-        self.answer_join(from, Frame::JoinReply(reply), token);
+        JoinSender { addr: from, token }.answer(Frame::JoinReply(reply), &mut self.cx);
         if matches!(reply, JoinReply::Welcome { .. }) {
             self.cx.sender = Some(key);
         }
     }
 
-    pub(super) fn answer_join(&mut self, to: SocketAddr, answer: Frame, token: Option<Digest>) {
-        let frames: Vec<Frame> = [answer].into_iter().chain(token.map(Frame::JoinToken)).collect();
-        self.cx.out.send(to, &frames);
-    }
-
     /// A displaced agent cannot admit other nodes, because it speaks for no member. It names members that
     /// can.
-    fn refer_elsewhere(&mut self, from: SocketAddr, token: Option<Digest>, now: Instant) {
-        if let Err(refusal) = self.proofs.count_request(from, now) {
-            return self.refuse(refusal, token);
+    fn refer_elsewhere(&mut self, from: SocketAddr, token: Option<Digest>) {
+        if !self.transport.is_within_rate(JoinSender { addr: from, token }, &mut self.cx) {
+            return;
         }
         let members = self.members.random_addrs(ELSEWHERE_MAX, &mut self.cx.rng);
         if !members.is_empty() {
-            self.answer_join(from, Frame::JoinElsewhere(members), token);
+            JoinSender { addr: from, token }.answer(Frame::JoinElsewhere(members), &mut self.cx);
         }
     }
 
     fn judge_join(&mut self, key: NodeKey, request: &JoinRequest, now: Instant) -> JoinReply {
         if let Some(p) = self.members.peers().get(key) {
             if p.state.is_live() && p.addr != request.addr && !request.name_checked {
-                self.diagnostics.unknown_senders.note(request.addr, "name_taken", Some(&request.name), now);
+                self.transport.note_name_taken(request.addr, &request.name, now);
                 return JoinReply::NameHeld { holder: p.addr, epoch: p.epoch };
             }
             let over = p.epoch == request.epoch && (!p.state.is_live() || p.addr != request.addr);

@@ -2,12 +2,16 @@
 
 use super::Agent;
 use crate::core::config::Effective;
+use crate::core::keys::KeyEvidence;
 use crate::core::members::{ForceLeaveError, OpenPortsFound};
 use crate::core::replica::Knowledge;
 use crate::core::replica::catalog::{MergeRefusal, ServiceState};
+use crate::core::{FormerEnvelope, Keyring, MissingKey, Outgoing, UnknownSender};
 use crate::model::*;
 use crate::wire::frame::Epoch;
 use crate::wire::value;
+use std::net::SocketAddr;
+use std::sync::Arc;
 
 impl Knowledge {
     /// Adds a node with its registrations to the cluster. The node must not have met another member yet.
@@ -203,5 +207,155 @@ impl Agent {
         self.join.set_settled();
         self.registrations.aliases.note_all_changed();
         cx.out.clear();
+    }
+
+    // ---- user events
+
+    /// Fires an event. This agent delivers it at once. Other agents receive it by gossip, on a best-effort
+    /// basis: lost events are not repaired.
+    pub fn fire(
+        &mut self,
+        content: UserEventContent,
+        now: Instant,
+    ) -> Result<Arc<UserEvent>, UserEventError> {
+        self.input(now, |it| it.user_events.fire(content, true, &mut it.cx))
+    }
+
+    /// Like [`Self::fire`], for a caller that limits the rate of its events itself.
+    #[doc(hidden)]
+    pub fn fire_unlimited(
+        &mut self,
+        content: UserEventContent,
+        now: Instant,
+    ) -> Result<Arc<UserEvent>, UserEventError> {
+        self.input(now, |it| it.user_events.fire(content, false, &mut it.cx))
+    }
+
+    // ---- keys
+
+    /// The keyring, or `None` if datagrams are not encrypted.
+    pub fn keyring(&self) -> Option<&Keyring> {
+        self.keys.keyring()
+    }
+
+    /// The last key that a received datagram was sealed with and that this agent lacks.
+    pub fn missing_key(&self) -> Option<MissingKey> {
+        self.keys.missing_key()
+    }
+
+    /// Changes the cluster's keyring. Refuses a change that would cut off live members, unless it is forced.
+    pub fn change_keyring(&mut self, command: &KeyringCommand, now: Instant) -> Result<(), KeyringError> {
+        self.input(now, |it| it.with_keys(|keys, _, cluster, cx| keys.change(command, cluster, cx)))
+    }
+
+    /// Accepts the keys of a reloaded file. Returns the keys that were not accepted, each with the error, or
+    /// with `None` if the key was removed from the cluster's keyring.
+    pub fn add_file_keys(
+        &mut self,
+        keys: &[KeyMaterial],
+        now: Instant,
+    ) -> Vec<(KeyId, Option<KeyringError>)> {
+        self.input(now, |it| it.keys.add_from_file(keys, &it.members, &mut it.cx))
+    }
+
+    /// Whether a live member has replaced this agent's keys with `key`; see [`MigrationNotice::is_replacement`].
+    #[doc(hidden)]
+    pub fn is_replacement_key(&self, key: KeyId) -> bool {
+        let cluster = KeyEvidence { members: &self.members, catalog: self.replica.catalog() };
+        self.keys.is_replacement(key, cluster, &self.cx)
+    }
+
+    /// Keeps in touch with members that still have the cluster's former name or keys. Call this before the first
+    /// datagram is sent. `nonces` are 32 unpredictable bytes.
+    pub fn accept_former(&mut self, former: FormerEnvelope, nonces: [u8; 32], now: Instant) {
+        self.keys.accept_former(former, nonces, self.cx.at(now));
+    }
+
+    /// Until when the cluster's former name or keys are accepted, if they still are.
+    pub fn accepts_former_until(&self) -> Option<Instant> {
+        self.keys.transition().map(|transition| transition.until())
+    }
+
+    /// The peers whose last datagram had this agent's new name and keys, while it still accepts the former ones.
+    #[doc(hidden)]
+    pub fn heard_as_changed(&self) -> Vec<SocketAddr> {
+        self.keys.transition().into_iter().flat_map(|transition| transition.heard_as_changed()).collect()
+    }
+
+    /// The latest deadline of a migration that this host has seen pass, in milliseconds since 1970. Save it, so that a
+    /// clock that steps back cannot reopen that migration.
+    #[doc(hidden)]
+    pub const fn passed_deadline(&self) -> u64 {
+        self.keys.passed_deadline()
+    }
+
+    /// Publishes the migration for which this agent is configured.
+    pub(in crate::core) fn set_migration(
+        &mut self,
+        notice: Option<MigrationNotice>,
+        passed: u64,
+        now: Instant,
+    ) {
+        self.input(now, |it| it.keys.set_migration(notice, passed, &mut it.cx));
+    }
+
+    /// The keys of the key file, if this agent still waits for a member that uses them.
+    #[doc(hidden)]
+    pub fn awaited_keys(&self) -> Vec<KeyId> {
+        self.keys.awaited()
+    }
+
+    /// Begins to wait for a member that uses these keys, or stops if there are none.
+    pub(in crate::core) fn await_keys(&mut self, keys: &[KeyMaterial], nonces: [u8; 32], now: Instant) {
+        self.keys.await_keys(keys, nonces, self.cx.at(now));
+    }
+
+    // ---- diagnostics
+
+    /// Tests whether datagrams reach these members and come back. [`Event::Examined`] reports the result.
+    /// Unknown members are skipped. Returns `false` if a diagnostic is already under way or the agent is
+    /// leaving.
+    pub fn examine(&mut self, members: &[NodeKey], now: Instant) -> bool {
+        self.link_tests.examine(members, self.members.peers(), self.cx.at(now))
+    }
+
+    /// Senders whose datagrams are dropped, and why. Source addresses can be forged.
+    pub fn unknown_senders(&self) -> impl Iterator<Item = &UnknownSender> {
+        self.transport.unknown_senders()
+    }
+
+    /// The former name of [`Self::unknown_senders`].
+    #[deprecated(note = "renamed to `unknown_senders`")]
+    pub fn strangers(&self) -> impl Iterator<Item = &UnknownSender> {
+        self.unknown_senders()
+    }
+
+    /// Join addresses that did not answer, and at which no live member is known.
+    pub fn unanswered_joins(&self) -> impl Iterator<Item = SocketAddr> {
+        self.join.unanswered().filter(|addr| !self.members.peers().is_live_at(*addr))
+    }
+
+    /// When the last valid datagram arrived.
+    #[doc(hidden)]
+    pub fn last_heard(&self) -> Option<Instant> {
+        self.cx.out.stats.last_heard
+    }
+
+    /// Sets the wall clock time. Other agents compare it with theirs, and it limits generations and ends a migration.
+    pub fn set_wall_clock(&mut self, unix_ms: u64, now: Instant) {
+        self.link_tests.set_wall(unix_ms, now);
+        self.set_generation_max(Generation::max_at(unix_ms));
+        self.keys.follow_wall_clock(unix_ms, now);
+    }
+
+    /// Returns the next datagram to send.
+    pub fn poll_datagram(&mut self) -> Option<Outgoing> {
+        self.with_keys(|keys, transport, cluster, cx| transport.poll_datagram(keys, cluster, cx))
+    }
+
+    /// Returns the buffer of a sent [`Outgoing`] for reuse. This is optional: without it the agent allocates
+    /// new buffers.
+    pub fn recycle(&mut self, bytes: Vec<u8>) {
+        self.cx.out.datagrams.recycle(bytes);
     }
 }

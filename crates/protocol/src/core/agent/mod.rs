@@ -6,14 +6,11 @@
 
 mod admission;
 mod aliases;
-mod diagnostics;
 mod displaced;
 mod ending;
-pub(super) mod inbound;
+mod inbound;
 mod interface;
-mod keyring_gossip;
 mod members;
-mod migration;
 mod moving;
 mod naming;
 mod other_entries;
@@ -24,30 +21,28 @@ mod sole_instances;
 mod stats;
 mod switching;
 mod timing;
-mod user_events;
 mod values;
 
 use super::context::Cx;
+use super::diagnostics::LinkTests;
+use super::keys::{KeyEvidence, Keys};
 use super::lifecycle::{Identity, OwnNode, Phase};
 use super::members::{Evidence, MemberList};
 use super::replica::Replica;
+use super::transport::Transport;
 use crate::core::config::Config;
 use crate::core::event::Event;
 use crate::core::keys::keyring::Keyring;
-use crate::core::keys::sealing::{MissingKey, Sealing};
+use crate::core::keys::sealing::Sealing;
 use crate::core::lifecycle::join::JoinState;
 use crate::core::lifecycle::leave::LeaveAnnouncement;
 use crate::core::outbox::Outbox;
 use crate::core::outbox::datagrams::Datagrams;
 use crate::core::outbox::rumours::Rumours;
 use crate::core::registry::registrations::Registrations;
-use crate::core::transport::detours::Detours;
-use crate::core::transport::proof::Proofs;
 use crate::core::user_events::SeenEvents;
 use crate::model::{Instant, LocalState};
 use crate::wire::ClusterHash;
-use diagnostics::PathDiagnostics;
-use keyring_gossip::Keys;
 use naming::Naming;
 use rand::rngs::{SmallRng, StdRng};
 use rand::{RngExt, SeedableRng};
@@ -69,9 +64,8 @@ pub struct Agent {
     naming: Naming,
     leave: Option<LeaveAnnouncement>,
     keys: Keys,
-    proofs: Proofs,
-    detours: Detours,
-    diagnostics: PathDiagnostics,
+    transport: Transport,
+    link_tests: LinkTests,
 }
 
 impl Agent {
@@ -139,9 +133,8 @@ impl Agent {
             naming: Naming::new(cx.own.generation()),
             leave: None,
             keys: Keys::new(sealing),
-            proofs: Proofs::new(&secret),
-            detours: Detours::default(),
-            diagnostics: PathDiagnostics::new(now),
+            transport: Transport::new(&secret),
+            link_tests: LinkTests::new(now),
             cx,
         };
         agent.publish_all();
@@ -173,11 +166,6 @@ impl Agent {
         self.cx.own.phase() == Phase::Leaving
     }
 
-    /// The last key that a received datagram was sealed with and that this agent lacks.
-    pub fn missing_key(&self) -> Option<MissingKey> {
-        self.keys.sealing.as_ref().and_then(|s| s.last_missing)
-    }
-
     /// An agent that was asked to admit this one but does not reach it at its advertised address, and the
     /// address at which it sees this one.
     pub fn unreached_by(&self) -> Option<(SocketAddr, SocketAddr)> {
@@ -192,7 +180,7 @@ impl Agent {
         self.cx.at(now);
         for addr in addrs.iter().filter(|a| **a != self.cx.own.addr()) {
             self.join.add(*addr, now);
-            self.keys.scout.iter_mut().for_each(|scout| scout.hurry(now));
+            self.keys.hurry_scout(now);
         }
     }
 
@@ -231,8 +219,16 @@ impl Agent {
         result
     }
 
+    fn with_keys<T>(
+        &mut self,
+        input: impl FnOnce(&mut Keys, &mut Transport, KeyEvidence<'_>, &mut Cx) -> T,
+    ) -> T {
+        let cluster = KeyEvidence { members: &self.members, catalog: self.replica.catalog() };
+        input(&mut self.keys, &mut self.transport, cluster, &mut self.cx)
+    }
+
     fn with_members<T>(&mut self, input: impl FnOnce(&mut MemberList, Evidence<'_>, &mut Cx) -> T) -> T {
-        let evidence = Evidence { catalog: self.replica.catalog(), proofs: &self.proofs };
+        let evidence = Evidence { catalog: self.replica.catalog(), proofs: self.transport.proofs() };
         input(&mut self.members, evidence, &mut self.cx)
     }
 }

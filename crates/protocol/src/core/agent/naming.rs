@@ -180,15 +180,15 @@ impl Agent {
         if theirs.name.key() != self.cx.own.key() || theirs.addr == self.cx.own.addr() {
             return;
         }
-        self.diagnostics.unknown_senders.note(theirs.addr, "name_taken", Some(&theirs.name), now);
+        self.transport.note_name_taken(theirs.addr, &theirs.name, now);
         self.begin_contest(theirs.joined && theirs.epoch > self.members.epoch(), now);
         let ours = self.own_claim(now);
         let rank = |c: &NameClaim| (!c.joined, c.started, c.addr);
         if rank(theirs) < rank(&ours) {
             // The claim may be a recording. This node gives up its name only if the sender proves that it is
             // at that address now.
-            if let Err(refusal) = self.proofs.require(theirs.addr, now) {
-                return self.refuse(refusal, None);
+            if !self.transport.is_proven(theirs.addr, &mut self.cx) {
+                return;
             }
             return self.lose_name(theirs, now);
         }

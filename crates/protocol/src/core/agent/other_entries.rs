@@ -49,12 +49,6 @@ impl Agent {
         has_room
     }
 
-    /// When the last valid datagram arrived.
-    #[doc(hidden)]
-    pub fn last_heard(&self) -> Option<Instant> {
-        self.cx.out.stats.last_heard
-    }
-
     /// Sends what [`Self::put_entry`] wrote.
     #[doc(hidden)]
     pub fn send_entries(&mut self, now: Instant) {

@@ -6,10 +6,7 @@ use crate::core::lifecycle::Phase;
 use crate::core::lifecycle::join::JoinStep;
 use crate::core::members::MemberList;
 use crate::core::signal::Signal;
-use crate::core::transport::proof::ProofRefusal;
 use crate::model::Instant;
-use crate::wire::Frame;
-use crate::wire::frame::Digest;
 use std::net::SocketAddr;
 
 impl Agent {
@@ -44,8 +41,10 @@ impl Agent {
 
     fn deliver(&mut self, signal: Signal, now: Instant) {
         match signal {
-            Signal::SendSwim(swim) => self.send_swim(swim, now),
-            Signal::ScoutDue => self.ask_scout(now),
+            Signal::SendSwim(swim) => {
+                self.transport.send_swim(swim, self.replica.root(), &self.keys, &self.members, &mut self.cx)
+            }
+            Signal::ScoutDue => self.ask_scout(),
             Signal::OwnerLeft(key, generation) => self.members.mark_left(key, generation, now),
             Signal::PortReportChanged { by, entry } => {
                 self.with_members(|members, evidence, cx| {
@@ -70,8 +69,8 @@ impl Agent {
             Signal::Rival(addr, epoch) => self.handle_rival(addr, epoch, now),
             Signal::Rejected(addr) => self.send_join_request(addr),
             Signal::FirstPullEnded { peer, has_failed } => self.handle_first_pull(peer, has_failed, now),
-            Signal::KeyIdsChanged if self.cx.own.serves_host() => self.announce_own_node(now),
-            Signal::KeyIdsChanged => {}
+            Signal::KeysChanged if self.cx.own.serves_host() => self.announce_own_node(now),
+            Signal::KeysChanged => {}
         }
     }
 
@@ -99,7 +98,9 @@ impl Agent {
         match step {
             JoinStep::Announce | JoinStep::Leave if !self.cx.own.is_running() => {}
             JoinStep::Request { to, attempts } => {
-                self.vary_key(to, attempts);
+                if attempts != 1 && !self.members.peers().is_live_at(to) {
+                    self.keys.try_another(to);
+                }
                 self.send_join_request(to);
                 if attempts > 1 && !self.join.is_joined() {
                     self.join.explain_retry(to, attempts, self.cx.own.addr());
@@ -129,17 +130,6 @@ impl Agent {
             }
             JoinStep::Leave => self.begin_leave(now),
             JoinStep::End => self.end_silently(),
-        }
-    }
-
-    /// Drops a message, and asks for a proof if that helps. `token` is that of the join request that needs it.
-    pub(super) fn refuse(&mut self, refusal: ProofRefusal, token: Option<Digest>) {
-        match refusal {
-            ProofRefusal::OverRate => self.cx.out.count_drop("over_rate"),
-            ProofRefusal::Unproven { addr, cookie } => {
-                self.cx.out.count_drop("unproved");
-                self.answer_join(addr, Frame::Challenge(Digest(cookie)), token);
-            }
         }
     }
 }

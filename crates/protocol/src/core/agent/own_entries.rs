@@ -344,10 +344,9 @@ impl Agent {
             left,
             extensions: Extensions::new(),
         };
-        node.set_keys(&self.key_ids());
         node.set_on_agent_failure(self.cx.config.on_agent_failure());
         node.set_suspicion_min(self.cx.config.suspicion_min);
-        self.keys.migration.iter().for_each(|notice| notice.add_to(&mut node));
+        self.keys.describe(&mut node);
         node
     }
 

@@ -17,8 +17,8 @@ impl Agent {
             rumours_sent: self.cx.out.rumours.sent(),
             rumours_shed: self.cx.out.rumours.shed(),
             rumours_waiting: self.cx.out.rumours.waiting(),
-            challenges: self.proofs.challenges(),
-            keys: self.key_ids().len(),
+            challenges: self.transport.proofs().challenges(),
+            keys: self.keys.ids().len(),
             ..stats
         }
     }

@@ -29,11 +29,7 @@ impl Agent {
                 self.replica.handle_stall(late, now);
             }
         }
-        self.cx.out.datagrams.path_sizes.expire(now);
-        self.detours.expire(now);
-        if self.cx.own.is_running() {
-            self.greet_members(now);
-        }
+        self.transport.handle_timeout(&self.members, &mut self.cx);
         self.with_members(MemberList::handle_timeout);
         if self.cx.own.is_running() {
             for step in self.join.handle_timeout(&self.cx.config, self.members.peers(), now) {
@@ -44,11 +40,9 @@ impl Agent {
         self.run_leave(now);
         if self.cx.own.serves_host() {
             self.run_local(now);
-            self.run_keyring_rounds(now);
-            self.run_transition(now);
-            self.run_scout(now);
-            self.run_link_tests(now);
         }
+        self.keys.handle_timeout(&self.members, &mut self.cx);
+        self.link_tests.handle_timeout(self.members.peers(), &mut self.cx);
         self.drain(now);
         self.replica.run_pulls(self.members.peers(), &mut self.cx);
         self.settle(now);
@@ -67,13 +61,13 @@ impl Agent {
                 next,
                 self.replica.poll_timeout(&self.cx),
                 self.registrations.next_deadline(),
-                self.keys.next_deadline(),
-                self.diagnostics.next_deadline(),
+                self.keys.poll_timeout(&self.cx),
+                self.link_tests.poll_timeout(&self.cx),
                 self.naming.next_deadline(),
             ]);
         }
         if self.cx.own.is_running() {
-            let greeting = self.detours.next_greeting().map(|at| (at, "greeting"));
+            let greeting = self.transport.poll_timeout(&self.cx);
             next = earliest(&[next, self.join.next_deadline(), greeting]);
         }
         next

@@ -6,6 +6,8 @@
 //! members whether it arrived. If it did, the path back is broken, otherwise the path there. An answering
 //! agent remembers only the numbers of the last questions, and limits the rate of its answers.
 
+mod exchange;
+
 use crate::core::bucket::{Bucket, Rate};
 use crate::model::{Instant, NodeKey};
 use crate::wire::exam::QUESTION_BITS;

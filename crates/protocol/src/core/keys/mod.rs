@@ -1,7 +1,288 @@
 //! The keys that datagrams are sealed with.
+//!
+//! [`Keys`] changes the cluster's [`keyring`], announces it to other members and merges what they send. `envelopes`
+//! chooses how each datagram is opened and sealed: with [`sealing`], with the former name and keys during a migration
+//! ([`transition`]), or by the [`scout`] that looks for the keys of the key file.
 
+mod envelopes;
 pub(crate) mod keyring;
-pub(crate) mod scout;
+mod scout;
 pub(crate) mod sealing;
-pub(crate) mod seen;
+mod seen;
 pub(crate) mod transition;
+
+pub(crate) use envelopes::KeyEvidence;
+
+use crate::core::context::Cx;
+use crate::core::deadline::earliest;
+use crate::core::event::Event;
+use crate::core::members::MemberList;
+use crate::core::signal::Signal;
+use crate::model::{
+    Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, Member, MigrationNotice, NodeRecord,
+};
+use crate::wire::Frame;
+use crate::wire::frame::Digest;
+use crate::wire::keyring::SharedKeyring;
+use keyring::Keyring;
+use scout::KeyScout;
+use sealing::{MissingKey, Sealing};
+use std::net::SocketAddr;
+use std::time::Duration;
+use transition::Transition;
+
+/// Waits between the rounds in which a changed keyring is sent to a few random members. The first round
+/// starts at once. Members that the rounds miss notice the change by the digest in probes.
+const ROUNDS_MS: [u64; 5] = [5, 20, 80, 320, 1_000];
+/// Minimum time between two keyrings that are sent because of a differing digest.
+const ANSWER_INTERVAL: Duration = Duration::from_millis(20);
+/// Member names that an error lists.
+const NAMES_MAX: usize = 5;
+
+/// The keys that datagrams are sealed with, and the rounds in which a changed keyring is sent.
+pub(crate) struct Keys {
+    /// `None` if datagrams are not encrypted.
+    sealing: Option<Sealing>,
+    transition: Option<Box<Transition>>,
+    /// The migration for which this agent is configured, even after its deadline.
+    migration: Option<MigrationNotice>,
+    /// The latest deadline of a migration that has passed, in milliseconds since 1970.
+    passed_deadline: u64,
+    /// `Some` while the key file is unrelated to the keyring.
+    scout: Option<Box<KeyScout>>,
+    round: usize,
+    round_due: Option<Instant>,
+    /// When a keyring was last sent because of a differing digest.
+    sent_at: Option<Instant>,
+}
+
+impl Keys {
+    pub(crate) const fn new(sealing: Option<Sealing>) -> Self {
+        Self {
+            sealing,
+            transition: None,
+            migration: None,
+            passed_deadline: 0,
+            scout: None,
+            round: 0,
+            round_due: None,
+            sent_at: None,
+        }
+    }
+
+    // ---- getters
+
+    /// The keyring, or `None` if datagrams are not encrypted.
+    pub(crate) fn keyring(&self) -> Option<&Keyring> {
+        self.sealing.as_ref().map(Sealing::ring)
+    }
+
+    /// The ids of the accepted keys, the primary one first.
+    pub(crate) fn ids(&self) -> Vec<KeyId> {
+        self.keyring().map(Keyring::ids).unwrap_or_default()
+    }
+
+    pub(crate) fn missing_key(&self) -> Option<MissingKey> {
+        self.sealing.as_ref().and_then(|sealing| sealing.last_missing)
+    }
+
+    /// The keyring digest that accompanies probes, their answers and join requests.
+    pub(crate) fn digest_frame(&self) -> Option<Frame> {
+        self.keyring().map(|ring| Frame::KeyringDigest(Digest(ring.digest())))
+    }
+
+    /// Adds the key ids and the migration to this node's record.
+    pub(crate) fn describe(&self, node: &mut NodeRecord) {
+        node.set_keys(&self.ids());
+        self.migration.iter().for_each(|notice| notice.add_to(node));
+    }
+
+    /// Whether a live member has replaced this agent's keys with `key`.
+    pub(crate) fn is_replacement(&self, key: KeyId, cluster: KeyEvidence<'_>, cx: &Cx) -> bool {
+        let (own, live) = (self.ids(), cluster.members.iter(cx).filter(|member| member.status.is_live()));
+        let mut records = live.filter_map(|member| cluster.catalog.node_record(member.key));
+        records.any(|node| MigrationNotice::is_replacement(&node, &own, key))
+    }
+
+    // ---- commands
+
+    /// Refuses a change that would cut off live members, unless it is forced.
+    pub(crate) fn change(
+        &mut self,
+        command: &KeyringCommand,
+        cluster: KeyEvidence<'_>,
+        cx: &mut Cx,
+    ) -> Result<(), KeyringError> {
+        if !cx.own.serves_host() {
+            return Err(KeyringError::Leaving);
+        }
+        let mut ring = self.keyring().ok_or(KeyringError::Plaintext)?.clone();
+        let own = cx.own.key();
+        match command {
+            KeyringCommand::Install(key) => {
+                ring.install(key, own)?;
+            }
+            KeyringCommand::Use { id, force } => {
+                ring.choose(*id, own)?;
+                let (count, names) = members_where(|keys| !keys.contains(id), cluster, cx);
+                if count > 0 && !force {
+                    return Err(KeyringError::Missing { id: *id, count, names });
+                }
+            }
+            KeyringCommand::Remove { id, force } => {
+                ring.remove(*id, own)?;
+                let (count, names) =
+                    members_where(|keys| keys.first().is_none_or(|first| first == id), cluster, cx);
+                if count > 0 && !force {
+                    return Err(KeyringError::InUse { id: *id, count, names });
+                }
+            }
+        }
+        self.adopt(ring, cluster.members, cx);
+        Ok(())
+    }
+
+    /// Accepts the keys of a reloaded file. Returns those that were not accepted.
+    pub(crate) fn add_from_file(
+        &mut self,
+        keys: &[KeyMaterial],
+        members: &MemberList,
+        cx: &mut Cx,
+    ) -> Vec<(KeyId, Option<KeyringError>)> {
+        let Some(mut ring) = self.keyring().cloned() else { return Vec::new() };
+        // What the start kept apart must not be merged by reading the same file again.
+        if let Some(secret) = self.scout.as_mut().map(|scout| scout.secret()) {
+            let is_related = ring.is_related_to(keys);
+            self.await_keys(if is_related { &[] } else { keys }, secret, cx);
+            if !is_related {
+                return Vec::new();
+            }
+        }
+        let refused = ring.install_from_file(keys);
+        self.adopt(ring, members, cx);
+        refused
+    }
+
+    // ---- frames
+
+    /// `is_vouched_for` says whether the sender may be sent the keyring.
+    pub(crate) fn handle_digest(
+        &mut self,
+        from: SocketAddr,
+        theirs: Digest,
+        is_vouched_for: bool,
+        cx: &mut Cx,
+    ) {
+        let differs = self.keyring().is_some_and(|ring| ring.digest() != theirs.0);
+        let lately = self.sent_at.is_some_and(|at| cx.now.since(at) < ANSWER_INTERVAL);
+        if differs && !lately && is_vouched_for {
+            self.answer(from, cx);
+        }
+    }
+
+    /// `is_vouched_for` says whether the sender may be sent the keyring.
+    pub(crate) fn handle_keyring(
+        &mut self,
+        from: SocketAddr,
+        shared: &SharedKeyring,
+        is_vouched_for: bool,
+        members: &MemberList,
+        cx: &mut Cx,
+    ) {
+        let Some(ours) = self.keyring() else { return cx.out.count_drop("keyring_unasked") };
+        let Some(theirs) = Keyring::from_shared(shared) else { return cx.out.count_drop("keyring_refused") };
+        let mut merged = ours.clone();
+        if merged.merge(&theirs) {
+            tracing::info!(
+                target: "shoal::core::agent",
+                %from, keys = ?merged.ids(), "the cluster's keyring changed"
+            );
+            self.adopt(merged, members, cx);
+        }
+        // The sender lacks something that this agent has. After this answer both have the same keyring.
+        if self.keyring().is_some_and(|ring| *ring != theirs) && is_vouched_for {
+            self.answer(from, cx);
+        }
+    }
+
+    // ---- time
+
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
+        let transition = self.transition.as_ref().map(|it| (it.next_deadline(), "transition"));
+        let scout = self.scout.as_ref().map(|scout| (scout.due(), "key file"));
+        earliest(&[self.round_due.map(|at| (at, "keyring")), transition, scout])
+            .filter(|_| cx.own.serves_host())
+    }
+
+    pub(crate) fn handle_timeout(&mut self, members: &MemberList, cx: &mut Cx) {
+        if !cx.own.serves_host() {
+            return;
+        }
+        if self.round_due.is_some_and(|at| at <= cx.now) {
+            self.run_round(members, cx);
+        }
+        self.run_transition(cx.now);
+        if self.scout.as_ref().is_some_and(|scout| scout.due() <= cx.now) {
+            cx.out.signal(Signal::ScoutDue);
+        }
+    }
+
+    // ---- spreading
+
+    /// Switches to this keyring if it differs from the current one, has it saved, and announces it.
+    fn adopt(&mut self, ring: Keyring, members: &MemberList, cx: &mut Cx) {
+        let Some(sealing) = self.sealing.as_mut().filter(|it| *it.ring() != ring) else { return };
+        let has_other_ids = sealing.ring().ids() != ring.ids();
+        self.scout.take_if(|scout| ring.accepts_any(scout.keys()));
+        sealing.set_ring(ring, cx.now);
+        cx.out.emit(Event::KeyringChanged);
+        if has_other_ids {
+            cx.out.signal(Signal::KeysChanged);
+        }
+        self.round = 0;
+        self.run_round(members, cx);
+    }
+
+    /// Sends the keyring to a few members.
+    fn run_round(&mut self, members: &MemberList, cx: &mut Cx) {
+        self.round_due = ROUNDS_MS.get(self.round).map(|ms| cx.now + Duration::from_millis(*ms));
+        self.round += 1;
+        let Some(frame) = self.keyring_frame() else { return };
+        for to in members.random_addrs(cx.config.gossip_fanout, &mut cx.rng) {
+            cx.out.send(to, std::slice::from_ref(&frame));
+        }
+    }
+
+    fn answer(&mut self, to: SocketAddr, cx: &mut Cx) {
+        self.sent_at = Some(cx.now);
+        cx.out.send(to, self.keyring_frame().as_slice());
+    }
+
+    fn keyring_frame(&self) -> Option<Frame> {
+        self.keyring().map(|ring| Frame::Keyring(ring.to_shared()))
+    }
+}
+
+/// Finds live members whose keys match `wrong`. Returns their number and the names of some. The keys come
+/// from the members' own records, the primary key first. A member that publishes no keys has none.
+fn members_where(wrong: impl Fn(&[KeyId]) -> bool, cluster: KeyEvidence<'_>, cx: &Cx) -> (usize, String) {
+    let mut names = Vec::new();
+    let mut count = 0;
+    // Unlike SWIM's peers, these include members that have announced a restart. They return with their old keys.
+    for Member { key, .. } in
+        cluster.members.iter(cx).filter(|it| it.status.is_live() && it.key != cx.own.key())
+    {
+        let node = cluster.catalog.node_record(key);
+        let keys = node.as_ref().and_then(NodeRecord::keys).unwrap_or_default();
+        if wrong(&keys) {
+            count += 1;
+            if names.len() < NAMES_MAX {
+                names.push(node.map_or_else(|| format!("{:016x}", key.0), |n| n.name.to_string()));
+            }
+        }
+    }
+    if count > names.len() {
+        names.push("...".to_owned());
+    }
+    (count, names.join(", "))
+}

@@ -2,7 +2,6 @@
 //!
 //! New datagrams are built in the buffers of sent ones, so that an idle agent allocates none.
 
-use crate::core::agent::inbound::Received;
 use crate::core::config::{Config, DATAGRAM_BYTES_MIN};
 use crate::core::outbox::path_size::PathSizes;
 use crate::wire::{ClusterHash, DatagramBuilder, Frame};
@@ -28,8 +27,6 @@ pub(crate) struct Datagrams {
     /// Buffers of sent datagrams.
     spare: Vec<Vec<u8>>,
     pub(crate) path_sizes: PathSizes,
-    /// Reused for each received datagram.
-    pub(crate) received: Received,
 }
 
 impl Datagrams {
@@ -40,7 +37,6 @@ impl Datagrams {
             outgoing: VecDeque::new(),
             spare: Vec::new(),
             path_sizes: PathSizes::default(),
-            received: Received::default(),
         }
     }
 
