@@ -4,14 +4,17 @@ use super::Agent;
 use crate::core::config::Effective;
 use crate::core::keys::KeyEvidence;
 use crate::core::members::{ForceLeaveError, OpenPortsFound};
+use crate::core::registry::{self, RunResult};
 use crate::core::replica::Knowledge;
 use crate::core::replica::catalog::{MergeRefusal, ServiceState};
 use crate::core::{FormerEnvelope, Keyring, MissingKey, Outgoing, UnknownSender};
 use crate::model::*;
 use crate::wire::frame::Epoch;
 use crate::wire::value;
+use bytes::Bytes;
 use std::net::SocketAddr;
 use std::sync::Arc;
+use std::time::Duration;
 
 impl Knowledge {
     /// Adds a node with its registrations to the cluster. The node must not have met another member yet.
@@ -137,7 +140,7 @@ impl Agent {
 
     /// The keys of an owner's entries.
     pub fn entry_keys(&self, owner: NodeKey) -> impl Iterator<Item = EntryKey> + '_ {
-        self.replica.catalog().owner(owner).into_iter().flat_map(|o| o.keys())
+        self.replica.catalog().keys_of(owner)
     }
 
     /// Identifies the memory of an owner's table. Agents of a settled cluster share tables until they change.
@@ -162,11 +165,6 @@ impl Agent {
         let key = value::key_of(entry)?;
         let (generation, version, entry) = self.replica.catalog().packed(owner, entry)?;
         Some((key, generation, version, entry.raw_body()?))
-    }
-
-    /// The bytes of an entry.
-    pub(crate) fn entry_bytes(&self, owner: NodeKey, entry: &EntryKey) -> Option<&[u8]> {
-        self.replica.catalog().packed(owner, entry)?.2.raw_body()
     }
 
     /// The name of a node whose record has arrived.
@@ -205,7 +203,7 @@ impl Agent {
         self.members.adopt(knowledge.peers(), cx);
         self.replica.adopt(knowledge, cx);
         self.join.set_settled();
-        self.registrations.aliases.note_all_changed();
+        self.registry.note_all_changed();
         cx.out.clear();
     }
 
@@ -357,5 +355,126 @@ impl Agent {
     /// new buffers.
     pub fn recycle(&mut self, bytes: Vec<u8>) {
         self.cx.out.datagrams.recycle(bytes);
+    }
+
+    // ---- this host's registrations
+
+    /// What is registered on this host.
+    pub fn local(&self) -> &LocalState {
+        self.registry.state()
+    }
+
+    /// The published record of a check, but with its current output, which this host's users see at once. A check that
+    /// is reported as worse than it is keeps the output from that time.
+    #[doc(hidden)]
+    pub fn current_check(&self, id: &CheckId) -> Option<CheckRecord> {
+        self.registry.current_check(id, self.replica.catalog(), &self.cx)
+    }
+
+    /// Applies `command` to a copy of `state`. Returns the resulting state, or why the command is refused.
+    pub fn dry_run(
+        &self,
+        state: &LocalState,
+        command: &LocalCommand,
+        now: Instant,
+    ) -> Result<LocalState, LocalError> {
+        registry::dry_run(state, command, self.replica.catalog(), &self.cx, now)
+    }
+
+    /// Like [`Self::dry_run`], for the command of a holder.
+    #[doc(hidden)]
+    pub fn dry_run_holder(
+        &self,
+        state: &LocalState,
+        command: &HolderCommand,
+        now: Instant,
+    ) -> Result<LocalState, HolderError> {
+        registry::dry_run_holder(state, command, self.replica.catalog(), &self.cx, now)
+    }
+
+    /// The former name of [`Self::dry_run`].
+    #[deprecated(note = "renamed to `dry_run`")]
+    pub fn check(
+        &self,
+        state: &LocalState,
+        command: &LocalCommand,
+        now: Instant,
+    ) -> Result<LocalState, LocalError> {
+        self.dry_run(state, command, now)
+    }
+
+    /// Applies a command to this host's registrations.
+    pub fn apply(&mut self, command: &LocalCommand, now: Instant) -> Result<(), LocalError> {
+        let after = self.dry_run(self.local(), command, now)?;
+        self.input(now, |it| it.with_registry(|registry, table, cx| registry.set(after, table, cx)));
+        Ok(())
+    }
+
+    /// Replaces this host's registrations by `after`, which [`Self::dry_run`] returned for the state `before`. Returns
+    /// false, and changes nothing, if the registrations are no longer those in `before` or if the agent leaves.
+    pub fn apply_checked(&mut self, before: &LocalState, after: LocalState, now: Instant) -> bool {
+        let is_current = self.cx.own.serves_host() && self.local().is_clone_of(before);
+        if is_current {
+            self.input(now, |it| it.with_registry(|registry, table, cx| registry.set(after, table, cx)));
+        }
+        is_current
+    }
+
+    /// Handles the result of a check run that [`Event::ProbeDue`] asked for.
+    pub fn handle_finding(
+        &mut self,
+        id: &CheckId,
+        number: u64,
+        status: CheckStatus,
+        output: &str,
+        now: Instant,
+    ) {
+        let result = RunResult { id, number, status, output };
+        self.input(now, |it| {
+            it.with_registry(|registry, table, cx| registry.handle_result(result, table, cx))
+        });
+    }
+
+    /// The process did not run for the time `stall`. Heartbeats that were sent meanwhile get as long to arrive.
+    #[doc(hidden)]
+    pub fn handle_stall(&mut self, stall: Duration, now: Instant) {
+        self.input(now, |it| it.with_registry(|registry, table, cx| registry.handle_stall(stall, table, cx)));
+    }
+
+    /// Publishes a value under `key`, or deletes it with `None`. An empty value is a value too. Nothing is sent
+    /// if nothing changes. Values last until the agent ends: they are not part of [`Self::local`], which is
+    /// saved.
+    pub fn put_value(
+        &mut self,
+        key: &ValueKey,
+        value: Option<Bytes>,
+        now: Instant,
+    ) -> Result<(), LocalError> {
+        self.cx.at(now);
+        if self.with_registry(|registry, table, cx| registry.put_value(key, value, table, cx))? {
+            self.send_entries(now);
+        }
+        Ok(())
+    }
+
+    /// Replaces the prepared queries of this node. Returns false if there are too many entries.
+    pub fn set_queries(&mut self, queries: &[PreparedQuery], now: Instant) -> bool {
+        self.input(now, |it| it.with_registry(|registry, table, cx| registry.set_queries(queries, table, cx)))
+    }
+
+    /// Writes or deletes an entry of this node. Returns false, and writes nothing, if the entry is too large, the node
+    /// has too many entries, or the agent ends. Call [`Self::send_entries`] after the last one.
+    #[doc(hidden)]
+    pub fn put_entry(&mut self, entry: EntryKey, body: Option<Bytes>, now: Instant) -> bool {
+        self.cx.at(now);
+        let is_written = self.with_registry(|registry, table, cx| registry.put_entry(entry, body, table, cx));
+        self.drain(now);
+        is_written
+    }
+
+    /// Sends what [`Self::put_entry`] wrote.
+    #[doc(hidden)]
+    pub fn send_entries(&mut self, now: Instant) {
+        self.input(now, |_| {});
     }
 }

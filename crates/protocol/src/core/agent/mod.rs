@@ -5,7 +5,6 @@
 //! those belong to [`crate::core::members::swim`], [`crate::core::replica::catalog`] and [`crate::core::replica`].
 
 mod admission;
-mod aliases;
 mod displaced;
 mod ending;
 mod inbound;
@@ -13,21 +12,20 @@ mod interface;
 mod members;
 mod moving;
 mod naming;
-mod other_entries;
 mod outputs;
 mod own_entries;
 mod sending;
-mod sole_instances;
 mod stats;
 mod switching;
 mod timing;
-mod values;
 
 use super::context::Cx;
 use super::diagnostics::LinkTests;
 use super::keys::{KeyEvidence, Keys};
 use super::lifecycle::{Identity, OwnNode, Phase};
 use super::members::{Evidence, MemberList};
+use super::registry::LocalRegistry;
+use super::replica::OwnTable;
 use super::replica::Replica;
 use super::transport::Transport;
 use crate::core::config::Config;
@@ -39,7 +37,6 @@ use crate::core::lifecycle::leave::LeaveAnnouncement;
 use crate::core::outbox::Outbox;
 use crate::core::outbox::datagrams::Datagrams;
 use crate::core::outbox::rumours::Rumours;
-use crate::core::registry::registrations::Registrations;
 use crate::core::user_events::SeenEvents;
 use crate::model::{Instant, LocalState};
 use crate::wire::ClusterHash;
@@ -58,7 +55,7 @@ pub struct Agent {
     cx: Cx,
     members: MemberList,
     replica: Replica,
-    pub(super) registrations: Registrations,
+    registry: LocalRegistry,
     user_events: SeenEvents,
     join: JoinState,
     naming: Naming,
@@ -127,7 +124,7 @@ impl Agent {
         let mut agent = Self {
             members: MemberList::new(probes, &cx),
             replica: Replica::new(repair, &cx),
-            registrations: Registrations::new(own, local, rng.clone()),
+            registry: LocalRegistry::new(local, &cx),
             user_events: SeenEvents::new(rng.clone().random::<u64>() ^ own.0),
             join,
             naming: Naming::new(cx.own.generation()),
@@ -137,8 +134,8 @@ impl Agent {
             link_tests: LinkTests::new(now),
             cx,
         };
-        agent.publish_all();
-        agent.resume_checks(now);
+        agent.write_own_node(false);
+        agent.with_registry(LocalRegistry::start);
         agent.join(&address_book, now);
         agent.drain(now);
         agent
@@ -154,11 +151,6 @@ impl Agent {
     /// The configuration in use.
     pub fn config(&self) -> &Config {
         &self.cx.config
-    }
-
-    /// What is registered on this host.
-    pub fn local(&self) -> &LocalState {
-        self.registrations.state()
     }
 
     /// Whether this agent has announced that it is leaving.
@@ -225,6 +217,13 @@ impl Agent {
     ) -> T {
         let cluster = KeyEvidence { members: &self.members, catalog: self.replica.catalog() };
         input(&mut self.keys, &mut self.transport, cluster, &mut self.cx)
+    }
+
+    fn with_registry<T>(
+        &mut self,
+        input: impl FnOnce(&mut LocalRegistry, &mut OwnTable<'_>, &mut Cx) -> T,
+    ) -> T {
+        input(&mut self.registry, &mut self.replica.own_table(&self.members), &mut self.cx)
     }
 
     fn with_members<T>(&mut self, input: impl FnOnce(&mut MemberList, Evidence<'_>, &mut Cx) -> T) -> T {

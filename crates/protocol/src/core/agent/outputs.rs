@@ -5,6 +5,7 @@ use crate::core::event::Event;
 use crate::core::lifecycle::Phase;
 use crate::core::lifecycle::join::JoinStep;
 use crate::core::members::MemberList;
+use crate::core::registry::LocalRegistry;
 use crate::core::signal::Signal;
 use crate::model::Instant;
 use std::net::SocketAddr;
@@ -15,7 +16,7 @@ impl Agent {
         self.drain(now);
         self.cx.sender = None;
         loop {
-            self.follow_others(now);
+            self.with_registry(LocalRegistry::follow_others);
             self.follow_members(now);
             if !self.drain(now) {
                 break;
@@ -63,7 +64,7 @@ impl Agent {
             Signal::PortsChecked { subject, report } => {
                 self.replica.own_table(&self.members).tell_port_report(subject, report, &mut self.cx);
             }
-            Signal::NodeChanged(key) => self.registrations.aliases.note_changed(key),
+            Signal::NodeChanged(key) => self.registry.note_changed(key),
             Signal::OwnTableSeen(head) => self.handle_own_head(&head, now),
             Signal::Remembered(epoch) => self.renew_after(epoch, now),
             Signal::Rival(addr, epoch) => self.handle_rival(addr, epoch, now),

@@ -9,10 +9,8 @@ impl Agent {
         let mut stats = self.cx.out.stats.clone();
         self.members.add_stats(&mut stats);
         self.replica.add_stats(&mut stats);
+        self.registry.add_stats(&mut stats);
         Stats {
-            checks_held: self.registrations.damping.held(),
-            probes_scheduled: self.registrations.schedule.len(),
-            probe_runs: self.registrations.schedule.begun,
             rumours_queued: self.cx.out.rumours.queued(),
             rumours_sent: self.cx.out.rumours.sent(),
             rumours_shed: self.cx.out.rumours.shed(),

@@ -8,10 +8,8 @@ use crate::core::event::Event;
 use crate::core::keys::keyring::Keyring;
 use crate::core::keys::transition::FormerEnvelope;
 use crate::core::lifecycle::Phase;
-use crate::model::{EntryKey, Generation, Instant};
-use crate::wire::linked::LinkedKey;
-use crate::wire::{Frame, query, value};
-use bytes::Bytes;
+use crate::model::{Generation, Instant};
+use crate::wire::Frame;
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::net::SocketAddr;
@@ -50,7 +48,9 @@ impl Agent {
         let old = std::mem::replace(self, new);
         debug_assert_eq!(self.cx.own.phase(), Phase::Running);
         self.report_removal_of(&old);
-        self.take_own_entries(&old, now);
+        self.input(now, |it| {
+            it.with_registry(|registry, table, cx| registry.carry_over(old.replica.catalog(), table, cx))
+        });
         if let Some(transition) = old.keys.transition() {
             let (cluster, until) = (transition.name().to_owned(), transition.until());
             self.accept_former(FormerEnvelope { cluster, keyring: Some(ring), until }, rng.random(), now);
@@ -72,19 +72,5 @@ impl Agent {
             self.cx.out.emit(Event::MemberRemoved(member.key));
         }
         self.cx.out.emit(Event::MemberChanged(self.cx.own.key()));
-    }
-
-    /// Copies the entries that do not follow from the registrations.
-    fn take_own_entries(&mut self, old: &Self, now: Instant) {
-        let is_kept = |key: &EntryKey| {
-            value::key_of(key).is_some()
-                || query::name_of(key).is_some()
-                || LinkedKey::of(key) == Some(LinkedKey::Speaker)
-        };
-        for key in old.entry_keys(old.cx.own.key()).filter(is_kept) {
-            let body = old.entry_bytes(old.cx.own.key(), &key).map(Bytes::copy_from_slice);
-            self.put_entry(key, body, now);
-        }
-        self.send_entries(now);
     }
 }

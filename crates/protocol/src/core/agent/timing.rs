@@ -5,6 +5,7 @@ use crate::core::deadline::earliest;
 use crate::core::lifecycle::Phase;
 use crate::core::lifecycle::leave::LeaveAnnouncement;
 use crate::core::members::MemberList;
+use crate::core::registry::LocalRegistry;
 use crate::model::Instant;
 use std::time::Duration;
 
@@ -38,9 +39,7 @@ impl Agent {
         }
         self.run_displaced(now);
         self.run_leave(now);
-        if self.cx.own.serves_host() {
-            self.run_local(now);
-        }
+        self.with_registry(LocalRegistry::handle_timeout);
         self.keys.handle_timeout(&self.members, &mut self.cx);
         self.link_tests.handle_timeout(self.members.peers(), &mut self.cx);
         self.drain(now);
@@ -60,7 +59,7 @@ impl Agent {
             next = earliest(&[
                 next,
                 self.replica.poll_timeout(&self.cx),
-                self.registrations.next_deadline(),
+                self.registry.poll_timeout(&self.cx),
                 self.keys.poll_timeout(&self.cx),
                 self.link_tests.poll_timeout(&self.cx),
                 self.naming.next_deadline(),

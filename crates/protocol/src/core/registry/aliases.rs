@@ -9,11 +9,11 @@ use crate::model::{Alias, CheckId, CheckKind, CheckStatus, InstanceId, LocalChec
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The status of an alias check, and the reason for it.
-pub(crate) type AliasStatus = (CheckStatus, String);
+pub(super) type AliasStatus = (CheckStatus, String);
 
 /// All alias checks of this host.
 #[derive(Debug)]
-pub(crate) struct Aliases {
+pub(super) struct Aliases {
     own: NodeKey,
     targets: BTreeMap<CheckId, (NodeKey, Option<InstanceId>)>,
     by_node: BTreeMap<NodeKey, BTreeSet<CheckId>>,
@@ -25,26 +25,26 @@ pub(crate) struct Aliases {
 
 /// A change on this host.
 #[derive(Debug, Default)]
-pub(crate) struct Changed {
+pub(super) struct Changed {
     /// Instances that were added or removed, or that have other checks or results; `None` is the node itself.
-    pub(crate) of: BTreeSet<Option<InstanceId>>,
+    pub(super) of: BTreeSet<Option<InstanceId>>,
     /// Checks that are new or have a new definition.
-    pub(crate) defined: BTreeSet<CheckId>,
+    pub(super) defined: BTreeSet<CheckId>,
 }
 
 impl Changed {
     /// A change that may affect all alias checks.
-    pub(crate) fn all() -> Self {
+    pub(super) fn all() -> Self {
         Self { of: BTreeSet::from([None]), defined: BTreeSet::new() }
     }
 
-    pub(crate) fn is_empty(&self) -> bool {
+    pub(super) fn is_empty(&self) -> bool {
         self.of.is_empty() && self.defined.is_empty()
     }
 }
 
 /// The target of an alias check, or `None` for any other check.
-pub(crate) fn alias_of(check: &LocalCheck) -> Option<&Alias> {
+pub(super) fn alias_of(check: &LocalCheck) -> Option<&Alias> {
     match &check.definition.kind {
         CheckKind::Alias(alias) => Some(alias),
         CheckKind::Ttl { .. } | CheckKind::Maintenance | CheckKind::ActiveCheck(_) => None,
@@ -52,7 +52,7 @@ pub(crate) fn alias_of(check: &LocalCheck) -> Option<&Alias> {
 }
 
 impl Aliases {
-    pub(crate) const fn new(own: NodeKey) -> Self {
+    pub(super) const fn new(own: NodeKey) -> Self {
         Self {
             own,
             targets: BTreeMap::new(),
@@ -67,7 +67,7 @@ impl Aliases {
     }
 
     /// Adds or updates a check. Another node that it follows counts as changed, so that its current state is read.
-    pub(crate) fn put(&mut self, check: &LocalCheck) {
+    pub(super) fn put(&mut self, check: &LocalCheck) {
         let id = &check.definition.id;
         self.remove(id);
         let Some(alias) = alias_of(check) else { return };
@@ -80,7 +80,7 @@ impl Aliases {
         self.note_changed(node);
     }
 
-    pub(crate) fn remove(&mut self, id: &CheckId) {
+    pub(super) fn remove(&mut self, id: &CheckId) {
         let Some((node, service)) = self.targets.remove(id) else { return };
         remove_from(&mut self.by_node, &node, id);
         if node == self.own {
@@ -88,30 +88,30 @@ impl Aliases {
         }
     }
 
-    pub(crate) fn note_changed(&mut self, node: NodeKey) {
+    pub(super) fn note_changed(&mut self, node: NodeKey) {
         if node != self.own && self.by_node.contains_key(&node) {
             self.outdated.insert(node);
         }
     }
 
-    pub(crate) fn note_all_changed(&mut self) {
+    pub(super) fn note_all_changed(&mut self) {
         self.outdated.extend(self.by_node.keys().filter(|node| **node != self.own));
     }
 
     /// Returns another node that is followed, and has changed since it was last returned.
-    pub(crate) fn take_changed(&mut self) -> Option<NodeKey> {
+    pub(super) fn take_changed(&mut self) -> Option<NodeKey> {
         self.outdated.pop_first()
     }
 
     /// The alias checks with a target on `node`.
-    pub(crate) fn of_node(&self, node: NodeKey) -> Vec<CheckId> {
+    pub(super) fn of_node(&self, node: NodeKey) -> Vec<CheckId> {
         self.by_node.get(&node).into_iter().flatten().cloned().collect()
     }
 
     /// The alias checks with a target on this host whose status this change may affect. An alias check can
     /// belong to an instance that other alias checks follow, so the effect can spread. The node's own checks
     /// affect all alias checks.
-    pub(crate) fn reached(&self, state: &LocalState, changed: &Changed) -> Vec<CheckId> {
+    pub(super) fn reached(&self, state: &LocalState, changed: &Changed) -> Vec<CheckId> {
         if self.here.is_empty() {
             return Vec::new();
         }
@@ -136,7 +136,7 @@ impl Aliases {
     }
 
     /// The status of the alias check `id`, which has its target on this host.
-    pub(crate) fn verdict_here(&self, state: &LocalState, id: &CheckId, alias: &Alias) -> AliasStatus {
+    pub(super) fn verdict_here(&self, state: &LocalState, id: &CheckId, alias: &Alias) -> AliasStatus {
         if let Some(service) = &alias.service
             && !state.services.contains_key(service)
         {
@@ -186,14 +186,14 @@ fn remove_from<K: Ord>(index: &mut BTreeMap<K, BTreeSet<CheckId>>, key: &K, id: 
 
 /// The worst status of several checks.
 #[derive(Debug, Default)]
-pub(crate) struct Worst {
+pub(super) struct Worst {
     any: bool,
     failing: Option<AliasStatus>,
 }
 
 impl Worst {
     /// Takes one more check into account.
-    pub(crate) fn take(&mut self, name: &str, status: CheckStatus, output: &str) {
+    pub(super) fn take(&mut self, name: &str, status: CheckStatus, output: &str) {
         self.any = true;
         let known = self.failing.as_ref().map_or(CheckStatus::Passing, |(status, _)| *status);
         if status > known {
@@ -202,7 +202,7 @@ impl Worst {
     }
 
     /// The status that follows from all of them.
-    pub(crate) fn verdict(self) -> AliasStatus {
+    pub(super) fn verdict(self) -> AliasStatus {
         let fine = if self.any { "All checks passing." } else { "No checks found." };
         self.failing.unwrap_or_else(|| (CheckStatus::Passing, fine.to_owned()))
     }

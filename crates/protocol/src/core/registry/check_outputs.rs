@@ -19,11 +19,11 @@ use std::time::Duration;
 const DELAY_MIN: Duration = Duration::from_secs(20);
 const DELAY_MAX: Duration = Duration::from_secs(40);
 /// Number of waiting rumours from which on outputs wait.
-pub(crate) const RUMOURS_MAX: usize = 32;
+pub(super) const RUMOURS_MAX: usize = 32;
 
 /// The checks of this host of which other nodes have an old output, each with the time to send the new one.
 #[derive(Debug)]
-pub(crate) struct OutdatedOutputs {
+pub(super) struct OutdatedOutputs {
     rng: SmallRng,
     due: BTreeMap<CheckId, Instant>,
     by_due: BTreeSet<(Instant, CheckId)>,
@@ -32,32 +32,32 @@ pub(crate) struct OutdatedOutputs {
 }
 
 impl OutdatedOutputs {
-    pub(crate) fn new(rng: SmallRng) -> Self {
+    pub(super) fn new(rng: SmallRng) -> Self {
         Self { rng, due: BTreeMap::new(), by_due: BTreeSet::new(), resumed: BTreeSet::new() }
     }
 
     /// Notes a check of an earlier run.
-    pub(crate) fn resume(&mut self, check: &LocalCheck) {
+    pub(super) fn resume(&mut self, check: &LocalCheck) {
         if check.output.is_empty() {
             self.resumed.insert(check.definition.id.clone());
         }
     }
 
-    pub(crate) fn forget(&mut self, id: &CheckId) {
+    pub(super) fn forget(&mut self, id: &CheckId) {
         self.resumed.remove(id);
     }
 
     /// Whether also the first output of a check waits.
-    pub(crate) fn is_resumed(&self, id: &CheckId) -> bool {
+    pub(super) fn is_resumed(&self, id: &CheckId) -> bool {
         self.resumed.contains(id)
     }
 
-    pub(crate) fn next(&self) -> Option<Instant> {
+    pub(super) fn next(&self) -> Option<Instant> {
         self.by_due.first().map(|(at, _)| *at)
     }
 
     /// Notes whether other nodes have an old output of a check. One that is noted already keeps its time.
-    pub(crate) fn note(&mut self, id: &CheckId, is_outdated: bool, now: Instant) {
+    pub(super) fn note(&mut self, id: &CheckId, is_outdated: bool, now: Instant) {
         if !is_outdated {
             if let Some(at) = self.due.remove(id) {
                 self.by_due.remove(&(at, id.clone()));
@@ -70,7 +70,7 @@ impl OutdatedOutputs {
     }
 
     /// Removes and returns a check whose output is to be sent now.
-    pub(crate) fn take_due(&mut self, now: Instant) -> Option<CheckId> {
+    pub(super) fn take_due(&mut self, now: Instant) -> Option<CheckId> {
         let (_, id) = self.by_due.first().filter(|(at, _)| *at <= now).cloned()?;
         self.note(&id, false, now);
         Some(id)

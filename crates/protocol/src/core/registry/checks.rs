@@ -32,10 +32,10 @@ const PER_WAITING_CHECK: Duration = Duration::from_millis(10);
 
 /// A run that is due.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) struct DueCheck {
-    pub(crate) id: CheckId,
-    pub(crate) number: u64,
-    pub(crate) probe: Arc<ActiveCheck>,
+pub(super) struct DueCheck {
+    pub(super) id: CheckId,
+    pub(super) number: u64,
+    pub(super) probe: Arc<ActiveCheck>,
 }
 
 #[derive(Debug)]
@@ -81,37 +81,37 @@ fn probe_of(check: &LocalCheck) -> Option<&Arc<ActiveCheck>> {
 
 /// All checks that this host's agent runs.
 #[derive(Debug)]
-pub(crate) struct Schedule {
+pub(super) struct Schedule {
     rng: SmallRng,
     table: BTreeMap<CheckId, Scheduled>,
     by_due: BTreeSet<(Instant, CheckId)>,
     /// Checks that wait for their first success, with the time of their registration.
     waiting: BTreeMap<CheckId, Instant>,
     /// Runs of all checks that were started. It is also the number of the latest run.
-    pub(crate) begun: u64,
+    pub(super) begun: u64,
     /// Results that came after their check was replaced or removed.
-    pub(crate) stale: u64,
+    pub(super) stale: u64,
 }
 
 impl Schedule {
-    pub(crate) fn new(rng: SmallRng) -> Self {
+    pub(super) fn new(rng: SmallRng) -> Self {
         let (table, waiting) = (BTreeMap::new(), BTreeMap::new());
         Self { rng, table, by_due: BTreeSet::new(), waiting, begun: 0, stale: 0 }
     }
 
     /// The number of checks in the schedule.
-    pub(crate) fn len(&self) -> usize {
+    pub(super) fn len(&self) -> usize {
         self.table.len()
     }
 
-    pub(crate) fn next(&self) -> Option<Instant> {
+    pub(super) fn next(&self) -> Option<Instant> {
         self.by_due.first().map(|(at, _)| *at)
     }
 
     /// Adds or updates a check. If the agent runs the same as before, the check keeps its schedule, unless it
     /// was registered again after it had failed. Returns whether a replaced check has run; see
     /// [`Self::remove`].
-    pub(crate) fn put(&mut self, check: &LocalCheck, now: Instant) -> bool {
+    pub(super) fn put(&mut self, check: &LocalCheck, now: Instant) -> bool {
         let id = &check.definition.id;
         let Some(probe) = probe_of(check) else { return self.remove(id) };
         if self.table.get(id).is_some_and(|s| Arc::ptr_eq(&s.probe, probe) || s.probe == *probe) {
@@ -173,7 +173,7 @@ impl Schedule {
 
     /// Removes a check. Returns whether it has run: a run may be under way, or may have left processes
     /// behind.
-    pub(crate) fn remove(&mut self, id: &CheckId) -> bool {
+    pub(super) fn remove(&mut self, id: &CheckId) -> bool {
         let Some(old) = self.table.remove(id) else { return false };
         self.waiting.remove(id);
         if let Some(due) = old.due {
@@ -183,7 +183,7 @@ impl Schedule {
     }
 
     /// Starts a run that is due.
-    pub(crate) fn begin(&mut self, now: Instant) -> Option<DueCheck> {
+    pub(super) fn begin(&mut self, now: Instant) -> Option<DueCheck> {
         if self.next()? > now {
             return None;
         }
@@ -198,7 +198,7 @@ impl Schedule {
     }
 
     /// Handles the result of a run. Returns the new status of the check, if the result decides it.
-    pub(crate) fn end(
+    pub(super) fn end(
         &mut self,
         id: &CheckId,
         number: u64,

@@ -4,14 +4,14 @@
 //! The rules for commands are in [`crate::core::local`]. This module keeps the state that results from them, and
 //! says what a new state changes: which catalog entries, runs and alias checks it concerns.
 
+use super::aliases::{AliasStatus, Aliases, Changed, alias_of};
+use super::check_outputs::OutdatedOutputs;
+use super::checks::Schedule;
 use crate::core::config::Config;
 use crate::core::damping::CheckDamping;
 use crate::core::damping::InstanceRole;
 use crate::core::deadline::earliest;
 use crate::core::local;
-use crate::core::registry::aliases::{AliasStatus, Aliases, Changed, alias_of};
-use crate::core::registry::check_outputs::OutdatedOutputs;
-use crate::core::registry::checks::Schedule;
 use crate::model::{
     Alias, CheckId, CheckStatus, EntryKey, Instant, LocalCheck, LocalState, NodeKey, ServiceText,
 };
@@ -20,31 +20,31 @@ use imbl::ordset;
 use rand::rngs::SmallRng;
 use std::sync::Arc;
 
-pub(crate) struct Registrations {
+pub(super) struct Registrations {
     state: LocalState,
     /// When [`local::expire`] next has something to do.
     expires_at: Option<Instant>,
-    pub(crate) damping: CheckDamping,
-    pub(crate) schedule: Schedule,
-    pub(crate) outdated_outputs: OutdatedOutputs,
-    pub(crate) aliases: Aliases,
+    pub(super) damping: CheckDamping,
+    pub(super) schedule: Schedule,
+    pub(super) outdated_outputs: OutdatedOutputs,
+    pub(super) aliases: Aliases,
 }
 
 /// What a new state changes.
 #[derive(Debug, Default)]
-pub(crate) struct RegistrationDelta {
+pub(super) struct RegistrationDelta {
     /// The catalog entries that may differ, in the order in which to write them.
-    pub(crate) entries: Vec<EntryKey>,
+    pub(super) entries: Vec<EntryKey>,
     /// Checks whose last run has to end.
-    pub(crate) ended_runs: Vec<CheckId>,
+    pub(super) ended_runs: Vec<CheckId>,
     /// What alias checks of this host have to look at.
-    pub(crate) for_aliases: Changed,
+    pub(super) for_aliases: Changed,
     /// Whether facts about holders have changed, which no entry may show.
-    pub(crate) has_new_facts: bool,
+    pub(super) has_new_facts: bool,
 }
 
 impl Registrations {
-    pub(crate) fn new(own: NodeKey, state: LocalState, rng: SmallRng) -> Self {
+    pub(super) fn new(own: NodeKey, state: LocalState, rng: SmallRng) -> Self {
         Self {
             expires_at: local::next_deadline(&state),
             state,
@@ -55,11 +55,11 @@ impl Registrations {
         }
     }
 
-    pub(crate) const fn state(&self) -> &LocalState {
+    pub(super) const fn state(&self) -> &LocalState {
         &self.state
     }
 
-    pub(crate) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
+    pub(super) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
         let expiry = self.expires_at.map(|at| (at, "check expiry"));
         let due = self.schedule.next().map(|at| (at, "check due"));
         let held = self.damping.next().map(|at| (at, "held check"));
@@ -70,7 +70,7 @@ impl Registrations {
 
     /// The checks that are reported as worse than they are, each with the lower-case names of the services whose instances
     /// here it concerns.
-    pub(crate) fn held(&self) -> Vec<(CheckId, Vec<InstanceRole>)> {
+    pub(super) fn held(&self) -> Vec<(CheckId, Vec<InstanceRole>)> {
         let concerned = |id: &CheckId| {
             let of = self.state.checks.get(id).and_then(|check| check.definition.service_id.as_ref());
             let services = self.state.services.values();
@@ -83,7 +83,7 @@ impl Registrations {
     // ---- changes
 
     /// Resumes the checks of an earlier run of this agent.
-    pub(crate) fn resume(&mut self, now: Instant) {
+    pub(super) fn resume(&mut self, now: Instant) {
         for check in self.state.checks.values() {
             self.outdated_outputs.resume(check);
             self.schedule.put(check, now);
@@ -92,7 +92,7 @@ impl Registrations {
     }
 
     /// Replaces the state.
-    pub(crate) fn replace(&mut self, after: LocalState, config: &Config, now: Instant) -> RegistrationDelta {
+    pub(super) fn replace(&mut self, after: LocalState, config: &Config, now: Instant) -> RegistrationDelta {
         let before = std::mem::replace(&mut self.state, after);
         self.expires_at = local::next_deadline(&self.state);
         let (old, new) = (before.holdings(), self.state.holdings());
@@ -174,7 +174,7 @@ impl Registrations {
     // ---- new states, for `replace`
 
     /// The state after the checks that have expired.
-    pub(crate) fn expired(&self, now: Instant) -> Option<LocalState> {
+    pub(super) fn expired(&self, now: Instant) -> Option<LocalState> {
         if self.expires_at.is_none_or(|at| at > now) {
             return None;
         }
@@ -184,7 +184,7 @@ impl Registrations {
 
     /// The state after the result of a check run, unless the result decides nothing yet: output and status
     /// stay unchanged until there are enough successes or failures in a row.
-    pub(crate) fn finding(
+    pub(super) fn finding(
         &mut self,
         id: &CheckId,
         number: u64,
@@ -200,14 +200,14 @@ impl Registrations {
 
     /// The state after the alias checks with targets on this host followed these changes, or `None` if that
     /// changes nothing.
-    pub(crate) fn followed_here(&self, changed: &Changed, now: Instant) -> Option<LocalState> {
+    pub(super) fn followed_here(&self, changed: &Changed, now: Instant) -> Option<LocalState> {
         self.with_verdicts(self.aliases.reached(&self.state, changed), now, |id, alias| {
             self.aliases.verdict_here(&self.state, id, alias)
         })
     }
 
     /// The same for alias checks with targets on `node`. `verdict` returns their status.
-    pub(crate) fn followed_there(
+    pub(super) fn followed_there(
         &self,
         node: NodeKey,
         now: Instant,

@@ -31,6 +31,10 @@ impl<'a> OwnTable<'a> {
         &self.replica.catalog
     }
 
+    pub(crate) const fn members(&self) -> &MemberList {
+        self.members
+    }
+
     /// Writes or deletes an entry, and tells no other member.
     pub(crate) fn write(&mut self, key: EntryKey, body: Option<Bytes>, cx: &mut Cx) -> Record {
         let own = cx.own.key();

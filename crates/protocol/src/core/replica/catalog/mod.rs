@@ -161,6 +161,15 @@ impl Catalog {
         record::unpack(entry).ok().map(|entry| (generation, version, entry))
     }
 
+    /// The bytes of an entry that the core does not read.
+    pub(crate) fn bytes(&self, owner: NodeKey, key: &EntryKey) -> Option<&[u8]> {
+        self.packed(owner, key)?.2.raw_body()
+    }
+
+    pub(crate) fn keys_of(&self, owner: NodeKey) -> impl Iterator<Item = EntryKey> + use<'_> {
+        self.owner(owner).into_iter().flat_map(Owner::keys)
+    }
+
     /// A node's record of itself.
     pub(crate) fn node_record(&self, owner: NodeKey) -> Option<NodeRecord> {
         self.packed(owner, &EntryKey::Node).and_then(|(_, _, entry)| record::unpack_node(entry))
