@@ -15,10 +15,6 @@ pub(crate) enum Signal {
     /// A SWIM frame has to be sent.
     SendSwim(OutgoingSwim),
 
-    // ---- for the keys
-    /// It is time to look for a member that uses the keys of the key file.
-    ScoutDue,
-
     // ---- for the member list
     /// The record of a node says that it left in this generation.
     OwnerLeft(NodeKey, Generation),
@@ -50,6 +46,8 @@ pub(crate) enum Signal {
     FirstPullEnded { peer: SocketAddr, has_failed: bool },
     /// The ids of the accepted keys, or the migration, have changed. Both stand in this node's record.
     KeysChanged,
+    /// It is time to look for a member that uses the keys of the key file.
+    ScoutDue,
 }
 
 /// A SWIM frame, and what the member list sends along with it.

@@ -3,15 +3,18 @@
 use super::Agent;
 use crate::core::config::Effective;
 use crate::core::keys::KeyEvidence;
+use crate::core::lifecycle::{self, Identity, Lifecycle, Phase};
 use crate::core::members::{ForceLeaveError, OpenPortsFound};
 use crate::core::registry::{self, RunResult};
 use crate::core::replica::Knowledge;
 use crate::core::replica::catalog::{MergeRefusal, ServiceState};
-use crate::core::{FormerEnvelope, Keyring, MissingKey, Outgoing, UnknownSender};
+use crate::core::{Config, Stats};
+use crate::core::{FormerEnvelope, Keyring, MissingKey, UnknownSender};
 use crate::model::*;
 use crate::wire::frame::Epoch;
 use crate::wire::value;
 use bytes::Bytes;
+use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -202,7 +205,7 @@ impl Agent {
         let cx = self.cx.at(now);
         self.members.adopt(knowledge.peers(), cx);
         self.replica.adopt(knowledge, cx);
-        self.join.set_settled();
+        self.lifecycle.set_settled();
         self.registry.note_all_changed();
         cx.out.clear();
     }
@@ -330,7 +333,7 @@ impl Agent {
 
     /// Join addresses that did not answer, and at which no live member is known.
     pub fn unanswered_joins(&self) -> impl Iterator<Item = SocketAddr> {
-        self.join.unanswered().filter(|addr| !self.members.peers().is_live_at(*addr))
+        self.lifecycle.unanswered(self.members.peers())
     }
 
     /// When the last valid datagram arrived.
@@ -344,17 +347,6 @@ impl Agent {
         self.link_tests.set_wall(unix_ms, now);
         self.set_generation_max(Generation::max_at(unix_ms));
         self.keys.follow_wall_clock(unix_ms, now);
-    }
-
-    /// Returns the next datagram to send.
-    pub fn poll_datagram(&mut self) -> Option<Outgoing> {
-        self.with_keys(|keys, transport, cluster, cx| transport.poll_datagram(keys, cluster, cx))
-    }
-
-    /// Returns the buffer of a sent [`Outgoing`] for reuse. This is optional: without it the agent allocates
-    /// new buffers.
-    pub fn recycle(&mut self, bytes: Vec<u8>) {
-        self.cx.out.datagrams.recycle(bytes);
     }
 
     // ---- this host's registrations
@@ -468,7 +460,7 @@ impl Agent {
     pub fn put_entry(&mut self, entry: EntryKey, body: Option<Bytes>, now: Instant) -> bool {
         self.cx.at(now);
         let is_written = self.with_registry(|registry, table, cx| registry.put_entry(entry, body, table, cx));
-        self.drain(now);
+        self.drain();
         is_written
     }
 
@@ -476,5 +468,112 @@ impl Agent {
     #[doc(hidden)]
     pub fn send_entries(&mut self, now: Instant) {
         self.input(now, |_| {});
+    }
+
+    // ---- this node
+
+    /// This node's identity. Its generation may have been raised since the start.
+    pub fn identity(&self) -> &Identity {
+        self.cx.own.identity()
+    }
+
+    /// The configuration in use.
+    pub fn config(&self) -> &Config {
+        &self.cx.config
+    }
+
+    /// Whether this agent has announced that it is leaving.
+    pub fn is_leaving(&self) -> bool {
+        self.cx.own.phase() == Phase::Leaving
+    }
+
+    /// Whether this agent has completed its first exchange with a cluster.
+    pub fn has_joined(&self) -> bool {
+        self.lifecycle.is_joined()
+    }
+
+    /// Whether this agent has joined, and waits for no further tables. The first member that admits it may
+    /// have just started itself and know little, so all that have answered count.
+    pub fn is_up_to_date(&self) -> bool {
+        self.has_joined() && !self.is_pulling()
+    }
+
+    /// An agent that was asked to admit this one but does not reach it at its advertised address, and the
+    /// address at which it sees this one.
+    pub fn unreached_by(&self) -> Option<(SocketAddr, SocketAddr)> {
+        self.lifecycle.unreached_by()
+    }
+
+    /// The address of the node that holds this node's name, if there is one. Until that node has left or
+    /// failed, this agent serves only its own host. [`Event::MemberChanged`] for this node reports when this
+    /// begins and ends.
+    pub fn name_holder(&self) -> Option<SocketAddr> {
+        self.lifecycle.name_holder()
+    }
+
+    /// Addresses to try after a restart: live members first, then join addresses and failed members. At most
+    /// 256.
+    pub fn address_book(&self) -> Vec<SocketAddr> {
+        self.lifecycle.address_book(self.members.peers(), &self.cx)
+    }
+
+    /// Checks whether the node could have these tags.
+    pub fn check_tags(&self, tags: &BTreeMap<String, String>) -> Result<(), LocalError> {
+        lifecycle::check_tags(tags, &self.keys, &self.cx)
+    }
+
+    /// Replaces the node's tags.
+    pub fn set_tags(&mut self, tags: BTreeMap<String, String>, now: Instant) -> Result<(), LocalError> {
+        self.input(now, |it| it.with_lifecycle(|lifecycle, lower, cx| lifecycle.set_tags(tags, lower, cx)))
+    }
+
+    /// Replaces the version in the node's record.
+    #[doc(hidden)]
+    pub fn set_agent_version(&mut self, version: &str, now: Instant) {
+        self.input(now, |it| {
+            it.with_lifecycle(|lifecycle, lower, cx| lifecycle.set_agent_version(version, lower, cx))
+        });
+    }
+
+    /// Sends join requests to these addresses until each has answered. Keeps the addresses to reconnect after
+    /// a partition.
+    pub fn join(&mut self, addrs: &[SocketAddr], now: Instant) {
+        self.lifecycle.join(addrs, &mut self.keys, self.cx.at(now));
+    }
+
+    /// Changes the address at which other members reach this node. The node starts a new epoch, as after a
+    /// restart at that address. Members that know it as alive at the old address, or as failed, learn the new
+    /// address from that epoch, once the address is proven.
+    pub fn move_to(&mut self, addr: SocketAddr, now: Instant) {
+        self.input(now, |it| it.with_lifecycle(|lifecycle, lower, cx| lifecycle.move_to(addr, lower, cx)));
+    }
+
+    /// Leaves the cluster. [`Event::Left`] reports when enough members have confirmed, or the time for it is
+    /// over. Leaving cannot be undone.
+    pub fn leave(&mut self, now: Instant) {
+        self.input(now, |it| it.with_lifecycle(Lifecycle::leave));
+    }
+
+    /// Leaves as soon as a member has admitted this agent. A host that now belongs to another cluster ends its membership
+    /// in the former one with this. If the name belongs to another live host there, as after a clone, nothing happens to
+    /// that one. [`Event::Left`] reports the end in both cases.
+    pub fn leave_once_joined(&mut self) {
+        self.lifecycle.leave_once_joined();
+    }
+
+    /// Announces that this agent ends and starts again soon. Other members keep its instances in use for
+    /// `restart_grace`. [`Event::Left`] reports when enough members have confirmed, or the time for it is
+    /// over; end the process then.
+    pub fn announce_restart(&mut self, now: Instant) {
+        self.input(now, |it| it.lifecycle.announce_restart(&it.members, &mut it.cx));
+    }
+
+    /// Counters since the start, and a few current values.
+    pub fn stats(&self) -> Stats {
+        let mut stats = self.cx.out.stats();
+        self.members.add_stats(&mut stats);
+        self.replica.add_stats(&mut stats);
+        self.registry.add_stats(&mut stats);
+        Stats { challenges: self.transport.proofs().challenges(), keys: self.keys.ids().len(), ..stats }
     }
 }

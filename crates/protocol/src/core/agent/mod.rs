@@ -1,68 +1,60 @@
-//! The [`Agent`] state machine: it passes each input to the parts that it concerns and carries out their
-//! outputs.
+//! The [`Agent`]: it owns the parts, and lends each of them what it needs.
 //!
-//! The agent owns the parts, and the queues of datagrams and events. It makes no protocol decisions itself:
-//! those belong to [`crate::core::members::swim`], [`crate::core::replica::catalog`] and [`crate::core::replica`].
+//! The agent makes no protocol decisions. `dispatch` passes datagrams, timeouts and signals to the parts, and `interface`
+//! passes on the getters and commands.
 
-mod admission;
-mod displaced;
-mod ending;
-mod inbound;
+mod dispatch;
 mod interface;
-mod members;
-mod moving;
-mod naming;
-mod outputs;
-mod own_entries;
-mod sending;
-mod stats;
-mod switching;
-mod timing;
 
+use super::config::Config;
 use super::context::Cx;
 use super::diagnostics::LinkTests;
+use super::event::Event;
+use super::keys::keyring::Keyring;
+use super::keys::sealing::Sealing;
+use super::keys::transition::FormerEnvelope;
 use super::keys::{KeyEvidence, Keys};
-use super::lifecycle::{Identity, OwnNode, Phase};
+use super::lifecycle::{Identity, Lifecycle, LowerParts, OwnNode};
 use super::members::{Evidence, MemberList};
+use super::outbox::Outbox;
 use super::registry::LocalRegistry;
-use super::replica::OwnTable;
-use super::replica::Replica;
+use super::replica::{OwnTable, Replica};
 use super::transport::Transport;
-use crate::core::config::Config;
-use crate::core::event::Event;
-use crate::core::keys::keyring::Keyring;
-use crate::core::keys::sealing::Sealing;
-use crate::core::lifecycle::join::JoinState;
-use crate::core::lifecycle::leave::LeaveAnnouncement;
-use crate::core::outbox::Outbox;
-use crate::core::outbox::datagrams::Datagrams;
-use crate::core::outbox::rumours::Rumours;
-use crate::core::user_events::SeenEvents;
-use crate::model::{Instant, LocalState};
-use crate::wire::ClusterHash;
-use naming::Naming;
+use super::user_events::SeenEvents;
+use crate::model::{Generation, Instant, LocalState};
 use rand::rngs::{SmallRng, StdRng};
-use rand::{RngExt, SeedableRng};
+use rand::{RngExt as _, SeedableRng as _};
 use std::net::SocketAddr;
-
-pub use switching::KeySwitch;
 
 /// The state machine of one agent.
 ///
-/// After every input, drain [`Self::poll_datagram`] and [`Self::poll_event`]. Call [`Self::handle_timeout`]
-/// at the time that [`Self::poll_timeout`] returns.
+/// Drive it in this order:
+///
+/// 1. Give it one input: [`Self::handle_datagram`], [`Self::handle_timeout`], another `handle_*` method, or a command.
+/// 2. Send the datagrams that [`Self::poll_datagram`] returns, until there is none.
+/// 3. Handle the events that [`Self::poll_event`] returns, until there is none. The getters have the details.
+/// 4. Wait for the next input, at most until the time that [`Self::poll_timeout`] returns.
 pub struct Agent {
     cx: Cx,
-    members: MemberList,
-    replica: Replica,
-    registry: LocalRegistry,
-    user_events: SeenEvents,
-    join: JoinState,
-    naming: Naming,
-    leave: Option<LeaveAnnouncement>,
     keys: Keys,
     transport: Transport,
+    members: MemberList,
+    replica: Replica,
+    user_events: SeenEvents,
     link_tests: LinkTests,
+    registry: LocalRegistry,
+    lifecycle: Lifecycle,
+}
+
+/// What an agent has left behind by switching its keys.
+#[derive(Debug)]
+pub struct KeySwitch {
+    /// The member that responded to the keys of the file.
+    pub responder: SocketAddr,
+    /// The keyring before.
+    pub keyring: Keyring,
+    /// The addresses that the agent knew before.
+    pub address_book: Vec<SocketAddr>,
 }
 
 impl Agent {
@@ -114,102 +106,71 @@ impl Agent {
             secret = strong.random();
             Sealing::new(ring, &identity.cluster, strong.random())
         });
-        let own = identity.name.key();
-        let cluster = ClusterHash::of(&identity.cluster);
         let (probes, rumours, repair, join) = (rng.random(), rng.random(), rng.random(), rng.random());
-        let rumours = Rumours::new(own, config.clone(), cluster, rumours, now);
-        let out = Outbox::new(Datagrams::new(cluster, config.clone()), rumours);
+        let out = Outbox::new(&identity, &config, rumours, now);
         let cx = Cx { now, sender: None, own: OwnNode::new(identity), config, rng, out };
-        let (rng, join) = (&cx.rng, JoinState::new(join, now));
         let mut agent = Self {
-            members: MemberList::new(probes, &cx),
-            replica: Replica::new(repair, &cx),
-            registry: LocalRegistry::new(local, &cx),
-            user_events: SeenEvents::new(rng.clone().random::<u64>() ^ own.0),
-            join,
-            naming: Naming::new(cx.own.generation()),
-            leave: None,
             keys: Keys::new(sealing),
             transport: Transport::new(&secret),
+            members: MemberList::new(probes, &cx),
+            replica: Replica::new(repair, &cx),
+            user_events: SeenEvents::new(cx.rng.clone().random::<u64>() ^ cx.own.key().0),
             link_tests: LinkTests::new(now),
+            registry: LocalRegistry::new(local, &cx),
+            lifecycle: Lifecycle::new(join, &cx),
             cx,
         };
-        agent.write_own_node(false);
+        agent.with_lifecycle(Lifecycle::start);
         agent.with_registry(LocalRegistry::start);
         agent.join(&address_book, now);
-        agent.drain(now);
+        agent.drain();
         agent
     }
 
-    // ---- getters
-
-    /// This node's identity. Its generation may have been raised since the start.
-    pub fn identity(&self) -> &Identity {
-        self.cx.own.identity()
-    }
-
-    /// The configuration in use.
-    pub fn config(&self) -> &Config {
-        &self.cx.config
-    }
-
-    /// Whether this agent has announced that it is leaving.
-    pub fn is_leaving(&self) -> bool {
-        self.cx.own.phase() == Phase::Leaving
-    }
-
-    /// An agent that was asked to admit this one but does not reach it at its advertised address, and the
-    /// address at which it sees this one.
-    pub fn unreached_by(&self) -> Option<(SocketAddr, SocketAddr)> {
-        self.join.unreached_by()
-    }
-
-    // ---- commands
-
-    /// Sends join requests to these addresses until each has answered. Keeps the addresses to reconnect after
-    /// a partition.
-    pub fn join(&mut self, addrs: &[SocketAddr], now: Instant) {
-        self.cx.at(now);
-        for addr in addrs.iter().filter(|a| **a != self.cx.own.addr()) {
-            self.join.add(*addr, now);
-            self.keys.hurry_scout(now);
+    /// Switches to the awaited keys if a member has responded to them. Only this host's own entries stay; events report
+    /// everything else as removed. Call this after handling a datagram.
+    ///
+    /// The switch builds a new agent. Clearing the old one part by part would carry its cluster into the new one as soon as
+    /// somebody forgot a part.
+    #[doc(hidden)]
+    pub fn switch_keys(&mut self, now: Instant) -> Option<KeySwitch> {
+        let found = self.cx.own.serves_host().then(|| self.keys.take_found())??;
+        let (responder, ring, mut rng) = (found.responder, found.keyring, StdRng::from_seed(found.secret));
+        // The members may know this node's last run, if they are those of the same cluster.
+        let identity =
+            Identity { generation: Generation(self.cx.own.generation().0 + 1), ..self.identity().clone() };
+        let (config, local, seal) =
+            (self.cx.config.clone(), self.local().clone(), Some((ring.clone(), rng.random())));
+        let new = Self::build(identity, config, local, vec![responder], seal, rng.random(), now);
+        let old = std::mem::replace(self, new);
+        let (own, out) = (self.cx.own.key(), &mut self.cx.out);
+        for owner in old.owners() {
+            old.entry_keys(owner).for_each(|key| out.emit(Event::EntryChanged(owner, key)));
         }
-    }
-
-    // ---- inputs
-
-    /// Handles a report from the kernel that no process listens at `addr`. This alone does not mark a member
-    /// failed: the agent pings the member at that address at once, and accuses it if it does not answer.
-    pub fn handle_unreachable(&mut self, addr: SocketAddr, now: Instant) {
-        self.cx.at(now);
-        tracing::debug!(target: "shoal::core::agent", %addr, "a datagram could not be delivered");
-        *self.cx.out.stats.dropped.entry("unreachable").or_default() += 1;
-        self.members.handle_closed_port(addr, &self.cx);
-        if let (Phase::Leaving, Some(leave), Some(key)) =
-            (self.cx.own.phase(), &mut self.leave, self.members.peers().live_at(addr))
-        {
-            leave.handle_closed_port(key);
-            self.run_leave(now);
+        old.members().filter(|it| it.key != own).for_each(|it| out.emit(Event::MemberRemoved(it.key)));
+        out.emit(Event::MemberChanged(own));
+        let former = old.replica.catalog();
+        self.input(now, |it| it.with_registry(|registry, table, cx| registry.carry_over(former, table, cx)));
+        if let Some(transition) = old.keys.transition() {
+            let (cluster, until) = (transition.name().to_owned(), transition.until());
+            self.accept_former(FormerEnvelope { cluster, keyring: Some(ring), until }, rng.random(), now);
         }
-        self.settle(now);
+        self.set_migration(old.keys.migration().cloned(), old.keys.passed_deadline(), now);
+        self.set_generation_max(former.generation_max);
+        self.cx.out.emit(Event::KeyringChanged);
+        let switch =
+            KeySwitch { responder, keyring: old.keyring()?.clone(), address_book: old.address_book() };
+        self.cx.out.stats = old.cx.out.stats;
+        Some(switch)
     }
 
-    // ---- outputs
-
-    /// Returns the next event.
-    pub fn poll_event(&mut self) -> Option<Event> {
-        self.cx.out.poll_event()
+    /// Rejects higher generations from now on; see [`Generation::max_at`].
+    const fn set_generation_max(&mut self, max: Generation) {
+        self.members.set_generation_max(max);
+        self.replica.set_generation_max(max);
     }
 
-    // ---- effects of an input
-
-    /// Runs an input, and carries out its effects.
-    fn input<T>(&mut self, now: Instant, input: impl FnOnce(&mut Self) -> T) -> T {
-        self.cx.at(now);
-        let result = input(self);
-        self.settle(now);
-        result
-    }
+    // ---- what each part borrows
 
     fn with_keys<T>(
         &mut self,
@@ -229,5 +190,13 @@ impl Agent {
     fn with_members<T>(&mut self, input: impl FnOnce(&mut MemberList, Evidence<'_>, &mut Cx) -> T) -> T {
         let evidence = Evidence { catalog: self.replica.catalog(), proofs: self.transport.proofs() };
         input(&mut self.members, evidence, &mut self.cx)
+    }
+
+    fn with_lifecycle<T>(
+        &mut self,
+        input: impl FnOnce(&mut Lifecycle, &mut LowerParts<'_>, &mut Cx) -> T,
+    ) -> T {
+        let Self { transport, keys, members, replica, lifecycle, cx, .. } = self;
+        input(lifecycle, &mut LowerParts { transport, keys, members, replica }, cx)
     }
 }

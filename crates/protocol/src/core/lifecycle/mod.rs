@@ -1,8 +1,257 @@
-//! How this node joins and leaves.
+//! The lifecycle: how this node joins, keeps its name, moves, and ends.
+//!
+//! It is the only part that changes [`OwnNode`], and it steers the parts below it, which it borrows as [`LowerParts`].
+//! This file has the node's record and its end. `joining` asks for admission and grants it, and `naming` begins new
+//! epochs and settles contests for the name.
 
-pub(crate) mod join;
-pub(crate) mod leave;
+mod join;
+mod joining;
+mod leave;
+mod naming;
 mod own_node;
 
 pub use own_node::Identity;
 pub(crate) use own_node::{OwnNode, Phase};
+
+use crate::core::context::Cx;
+use crate::core::deadline::earliest;
+use crate::core::event::Event;
+use crate::core::keys::Keys;
+use crate::core::members::{MemberList, Peers};
+use crate::core::registry::limits::validate_size;
+use crate::core::replica::{OwnTable, Replica};
+use crate::core::transport::Transport;
+use crate::model::{Entry, EntryKey, Extensions, Generation, Instant, LocalError, NodeKey, NodeRecord};
+use crate::wire::frame::{Record, Restarting};
+use crate::wire::{Frame, record};
+use bytes::Bytes;
+use join::JoinState;
+use leave::{LeaveAnnouncement, LeaveOutput};
+use naming::Naming;
+use rand::seq::SliceRandom as _;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// How long an agent that ends for a restart waits for confirmations. Agents of earlier versions send none.
+const ANNOUNCE_MAX: Duration = Duration::from_millis(300);
+
+/// This node's membership, from its first join request to its last datagram.
+pub(crate) struct Lifecycle {
+    join: JoinState,
+    naming: Naming,
+    /// The announcement that this agent leaves or restarts.
+    leave: Option<LeaveAnnouncement>,
+}
+
+/// The parts that the lifecycle steers.
+pub(crate) struct LowerParts<'a> {
+    pub(crate) transport: &'a mut Transport,
+    pub(crate) keys: &'a mut Keys,
+    pub(crate) members: &'a mut MemberList,
+    pub(crate) replica: &'a mut Replica,
+}
+
+impl LowerParts<'_> {
+    const fn own_table(&mut self) -> OwnTable<'_> {
+        self.replica.own_table(self.members)
+    }
+
+    /// Writes this node's record, and tells no other member.
+    fn write_own_node(&mut self, has_left: bool, cx: &mut Cx) -> Record {
+        let node = NodeRecord { left: has_left, ..own_record(self.keys, cx) };
+        self.own_table().write(EntryKey::Node, Some(encode(node)), cx)
+    }
+}
+
+/// Checks whether the node could have these tags.
+pub(crate) fn check_tags(tags: &BTreeMap<String, String>, keys: &Keys, cx: &Cx) -> Result<(), LocalError> {
+    if !cx.own.serves_host() {
+        return Err(LocalError::Leaving);
+    }
+    validate_size(
+        "node tags",
+        &Entry::Node(NodeRecord { tags: tags.clone(), ..own_record(keys, cx) }),
+        &cx.config,
+    )
+}
+
+fn own_record(keys: &Keys, cx: &Cx) -> NodeRecord {
+    let identity = cx.own.identity();
+    let mut node = NodeRecord {
+        name: identity.name.clone(),
+        id: identity.id,
+        addr: identity.addr,
+        tags: identity.tags.clone(),
+        agent_version: cx.config.agent_version().to_owned(),
+        left: false,
+        extensions: Extensions::new(),
+    };
+    node.set_on_agent_failure(cx.config.on_agent_failure());
+    node.set_suspicion_min(cx.config.suspicion_min);
+    keys.describe(&mut node);
+    node
+}
+
+fn encode(node: NodeRecord) -> Bytes {
+    Bytes::from(record::encode(&Entry::Node(node)))
+}
+
+impl Lifecycle {
+    /// `seed` is that of the join requests.
+    pub(crate) fn new(seed: u64, cx: &Cx) -> Self {
+        Self { join: JoinState::new(seed, cx.now), naming: Naming::new(cx.own.generation()), leave: None }
+    }
+
+    // ---- this node's record
+
+    /// Writes the first entry of this node's table.
+    pub(crate) fn start(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        lower.write_own_node(false, cx);
+    }
+
+    /// Spreads this node's record after a change of what it says, unless the agent ends.
+    pub(crate) fn announce_record(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        if cx.own.serves_host() {
+            let body = encode(own_record(lower.keys, cx));
+            lower.own_table().tell(EntryKey::Node, Some(body), cx);
+        }
+    }
+
+    pub(crate) fn set_tags(
+        &mut self,
+        tags: BTreeMap<String, String>,
+        lower: &mut LowerParts<'_>,
+        cx: &mut Cx,
+    ) -> Result<(), LocalError> {
+        check_tags(&tags, lower.keys, cx)?;
+        if cx.own.identity().tags != tags {
+            cx.own.set_tags(tags);
+            self.announce_record(lower, cx);
+        }
+        Ok(())
+    }
+
+    pub(crate) fn set_agent_version(&mut self, version: &str, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        if cx.own.serves_host() && cx.config.agent_version() != version {
+            cx.config = cx.config.clone().with_agent_version(version);
+            self.announce_record(lower, cx);
+        }
+    }
+
+    /// Continues at another address, in a new epoch.
+    pub(crate) fn move_to(&mut self, addr: SocketAddr, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        if addr == cx.own.addr() {
+            return;
+        }
+        cx.own.set_addr(addr);
+        lower.members.set_own_addr(addr);
+        if !cx.own.is_running() {
+            return;
+        }
+        self.join.resume(cx.now);
+        lower.members.change_epoch(lower.members.epoch().next(), cx.now);
+        lower.write_own_node(false, cx);
+        lower.own_table().announce(cx);
+        cx.out.emit(Event::MemberChanged(cx.own.key()));
+        self.ask_contacts(lower, cx);
+    }
+
+    // ---- the end
+
+    pub(crate) fn leave(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        if cx.own.is_displaced() {
+            // To other members this name belongs to another node, which stays.
+            return end_silently(cx);
+        }
+        if !cx.own.is_running() {
+            return;
+        }
+        lower.own_table().clear(cx);
+        let record = lower.write_own_node(true, cx);
+        cx.own.set_phase(Phase::Leaving);
+        cx.out.emit(Event::MemberChanged(cx.own.key()));
+        self.announce_end(Frame::Leave(record), cx.config.leave_timeout, lower.members.peers(), cx);
+    }
+
+    pub(crate) fn announce_restart(&mut self, members: &MemberList, cx: &mut Cx) {
+        if cx.own.is_displaced() || cx.config.restart_grace.is_zero() {
+            return end_silently(cx);
+        }
+        if !cx.own.is_running() {
+            return;
+        }
+        cx.own.set_phase(Phase::Restarting);
+        let grace_ms = u32::try_from(cx.config.restart_grace.as_millis()).unwrap_or(u32::MAX);
+        let notice = Restarting { key: cx.own.key(), epoch: members.epoch(), grace_ms };
+        self.announce_end(Frame::Restarting(notice), ANNOUNCE_MAX, members.peers(), cx);
+    }
+
+    /// A member confirms the end of this node in `generation`.
+    pub(crate) fn handle_leave_ack(
+        &mut self,
+        by: NodeKey,
+        generation: Generation,
+        peers: &Peers,
+        cx: &mut Cx,
+    ) {
+        if let Some(leave) = self.leave.as_mut().filter(|_| generation == cx.own.generation()) {
+            leave.handle_ack(by);
+            self.run_leave(peers, cx);
+        }
+    }
+
+    /// No process listens at `addr`, so no confirmation will come from there.
+    pub(crate) fn handle_closed_port(&mut self, addr: SocketAddr, peers: &Peers, cx: &mut Cx) {
+        if let (Phase::Leaving, Some(leave), Some(key)) =
+            (cx.own.phase(), &mut self.leave, peers.live_at(addr))
+        {
+            leave.handle_closed_port(key);
+            self.run_leave(peers, cx);
+        }
+    }
+
+    /// Sends `message` to random members until enough have confirmed it, or `timeout` is over.
+    fn announce_end(&mut self, message: Frame, timeout: Duration, peers: &Peers, cx: &mut Cx) {
+        let mut targets = peers.live().to_vec();
+        targets.shuffle(&mut cx.rng);
+        self.leave = Some(LeaveAnnouncement::new(message, targets, &cx.config, timeout, cx.now));
+        self.run_leave(peers, cx);
+    }
+
+    fn run_leave(&mut self, peers: &Peers, cx: &mut Cx) {
+        match self.leave.as_mut().map(|leave| leave.poll(peers, cx.now)) {
+            Some(LeaveOutput::Send(message, addrs)) => {
+                addrs.into_iter().for_each(|to| cx.out.send(to, std::slice::from_ref(&message)));
+            }
+            Some(LeaveOutput::Done { acknowledged_by }) => cx.out.emit(Event::Left { acknowledged_by }),
+            None => {}
+        }
+    }
+
+    // ---- time
+
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
+        earliest(&[
+            cx.own.is_running().then(|| self.join.next_deadline()).flatten(),
+            self.naming.next_deadline().filter(|_| cx.own.serves_host()),
+            self.leave.as_ref().and_then(LeaveAnnouncement::next_deadline).map(|at| (at, "leave")),
+        ])
+    }
+
+    pub(crate) fn handle_timeout(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        if cx.own.is_running() {
+            for step in self.join.handle_timeout(&cx.config, lower.members.peers(), cx.now) {
+                self.take_step(step, lower, cx);
+            }
+        }
+        self.run_displaced(lower, cx);
+        self.run_leave(lower.members.peers(), cx);
+    }
+}
+
+/// Ends without a message to other members.
+fn end_silently(cx: &mut Cx) {
+    cx.own.set_phase(Phase::Stopped);
+    cx.out.emit(Event::Left { acknowledged_by: 0 });
+}

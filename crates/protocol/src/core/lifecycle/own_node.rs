@@ -82,19 +82,19 @@ impl OwnNode {
         matches!(self.phase, Phase::Running | Phase::Displaced)
     }
 
-    pub(crate) const fn set_phase(&mut self, phase: Phase) {
+    pub(super) const fn set_phase(&mut self, phase: Phase) {
         self.phase = phase;
     }
 
-    pub(crate) const fn set_addr(&mut self, addr: SocketAddr) {
+    pub(super) const fn set_addr(&mut self, addr: SocketAddr) {
         self.identity.addr = addr;
     }
 
-    pub(crate) const fn set_generation(&mut self, generation: Generation) {
+    pub(super) const fn set_generation(&mut self, generation: Generation) {
         self.identity.generation = generation;
     }
 
-    pub(crate) fn set_tags(&mut self, tags: BTreeMap<String, String>) {
+    pub(super) fn set_tags(&mut self, tags: BTreeMap<String, String>) {
         self.identity.tags = tags;
     }
 }

@@ -48,9 +48,13 @@ pub(crate) struct OpenPortsFound<'a> {
 impl MemberList {
     // ---- frames
 
-    /// A valid datagram has arrived from another address than this node's own.
-    pub(crate) fn note_heard(&mut self, now: Instant) {
-        self.swim.note_heard(now);
+    /// A valid datagram has arrived.
+    pub(crate) fn note_heard(&mut self, from: SocketAddr, cx: &mut Cx) {
+        // A former member may have had this node's address. What is sent to it comes back, and says nothing about others.
+        if from != cx.own.addr() {
+            cx.out.stats.last_heard = Some(cx.now);
+            self.swim.note_heard(cx.now);
+        }
     }
 
     /// Call [`Self::end_frames`] once the outputs are carried out.

@@ -9,7 +9,10 @@ pub(crate) mod rumours;
 use crate::core::event::Event;
 use crate::core::signal::Signal;
 use crate::core::stats::Stats;
+use crate::core::{Config, Identity};
 use crate::model::EntryKey;
+use crate::model::Instant;
+use crate::wire::ClusterHash;
 use crate::wire::Frame;
 use crate::wire::port_report::PORT_REPORT_KIND;
 use datagrams::Datagrams;
@@ -28,13 +31,26 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    pub(crate) fn new(datagrams: Datagrams, rumours: Rumours) -> Self {
+    /// `seed` is that of the rumours' targets.
+    pub(crate) fn new(identity: &Identity, config: &Config, seed: u64, now: Instant) -> Self {
+        let cluster = ClusterHash::of(&identity.cluster);
         Self {
-            datagrams,
-            rumours,
+            datagrams: Datagrams::new(cluster, config.clone()),
+            rumours: Rumours::new(identity.name.key(), config.clone(), cluster, seed, now),
             stats: Stats::default(),
             events: VecDeque::new(),
             signals: VecDeque::new(),
+        }
+    }
+
+    /// The counters, with those of the rumours.
+    pub(crate) fn stats(&self) -> Stats {
+        Stats {
+            rumours_queued: self.rumours.queued(),
+            rumours_sent: self.rumours.sent(),
+            rumours_shed: self.rumours.shed(),
+            rumours_waiting: self.rumours.waiting(),
+            ..self.stats.clone()
         }
     }
 

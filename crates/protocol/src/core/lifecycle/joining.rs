@@ -1,0 +1,334 @@
+//! Join requests: this node's own, whose schedule is in [`super::join`], and the answers to those of others. Answering
+//! keeps no state: the tables of members and entries decide.
+
+use super::join::{ADDRESSES_MAX, ELSEWHERE_MAX, JoinStep};
+use super::{Lifecycle, LowerParts, end_silently};
+use crate::core::context::Cx;
+use crate::core::event::Event;
+use crate::core::keys::Keys;
+use crate::core::members::{MemberList, Peers};
+use crate::core::transport::JoinSender;
+use crate::wire::Frame;
+use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, Liveness, MemberUpdate};
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
+
+/// Members that are asked to admit this node again, at a new address or under the name that it has taken back.
+const CONTACTS: usize = 3;
+
+impl Lifecycle {
+    // ---- getters
+
+    pub(crate) fn is_joined(&self) -> bool {
+        self.join.is_joined()
+    }
+
+    pub(crate) const fn unreached_by(&self) -> Option<(SocketAddr, SocketAddr)> {
+        self.join.unreached_by()
+    }
+
+    /// Join addresses that did not answer, and at which no live member is known.
+    pub(crate) fn unanswered(&self, peers: &Peers) -> impl Iterator<Item = SocketAddr> {
+        self.join.unanswered().filter(|addr| !peers.is_live_at(*addr))
+    }
+
+    /// Live members first, then join addresses and failed members.
+    pub(crate) fn address_book(&self, peers: &Peers, cx: &Cx) -> Vec<SocketAddr> {
+        let live = peers.live().iter().filter_map(|key| peers.get(*key)).map(|peer| peer.addr);
+        let failed = peers.failed().map(|(_, peer)| peer.addr);
+        let mut seen = BTreeSet::new();
+        live.take(ADDRESSES_MAX / 2)
+            .chain(self.join.addresses())
+            .chain(failed)
+            .filter(|addr| *addr != cx.own.addr() && seen.insert(*addr))
+            .take(ADDRESSES_MAX)
+            .collect()
+    }
+
+    // ---- commands and signals
+
+    pub(crate) fn join(&mut self, addrs: &[SocketAddr], keys: &mut Keys, cx: &Cx) {
+        for addr in addrs.iter().filter(|addr| **addr != cx.own.addr()) {
+            self.join.add(*addr, cx.now);
+            keys.hurry_scout(cx.now);
+        }
+    }
+
+    pub(crate) const fn leave_once_joined(&mut self) {
+        self.join.only_to_leave();
+    }
+
+    /// Counts as joined long ago.
+    pub(crate) fn set_settled(&mut self) {
+        self.join.set_settled();
+    }
+
+    /// A member that failed and is forgotten now may come back at this address.
+    pub(crate) fn remember(&mut self, addr: SocketAddr) {
+        self.join.remember(addr);
+    }
+
+    /// Call this at the end of each input: this node announces itself when it is no longer alone.
+    pub(crate) fn follow_members(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        let is_alone = lower.members.peers().live().is_empty();
+        self.naming.note_company(!is_alone);
+        for step in self.join.handle_members(is_alone) {
+            self.take_step(step, lower, cx);
+        }
+    }
+
+    pub(crate) fn handle_first_pull(
+        &mut self,
+        peer: SocketAddr,
+        has_failed: bool,
+        members: &MemberList,
+        cx: &mut Cx,
+    ) {
+        if self.join.is_joined() {
+            return;
+        }
+        if has_failed {
+            self.join.again(peer, cx.now);
+        } else {
+            self.join.set_joined();
+            cx.out.emit(Event::Joined { via: peer, members: members.live_count() });
+        }
+    }
+
+    /// Has the scout for the keys of the key file ask all known addresses.
+    pub(crate) fn send_scout(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        let request = Frame::Join(self.join.request(cx.own.identity(), &lower.members.own_update()));
+        lower.keys.scout(self.address_book(lower.members.peers(), cx), &request, cx);
+    }
+
+    // ---- this node's requests
+
+    pub(crate) fn send_request(&mut self, to: SocketAddr, lower: &LowerParts<'_>, cx: &mut Cx) {
+        self.join.note_asked(to);
+        cx.out.send(to, &self.request_frames(to, lower, cx));
+    }
+
+    /// They include the digest of this node's keyring, because the node may need the current keyring first.
+    fn request_frames(&self, to: SocketAddr, lower: &LowerParts<'_>, cx: &Cx) -> Vec<Frame> {
+        let token = Frame::JoinToken(Digest(lower.transport.proofs().join_token(to)));
+        let request = self.join.request(cx.own.identity(), &lower.members.own_update());
+        [Frame::Join(request), token].into_iter().chain(lower.keys.digest_frame()).collect()
+    }
+
+    /// Asks a few members to admit this node again.
+    pub(super) fn ask_contacts(&mut self, lower: &LowerParts<'_>, cx: &mut Cx) {
+        for contact in self.contacts(CONTACTS, lower.members, cx) {
+            self.send_request(contact, lower, cx);
+        }
+    }
+
+    /// Random addresses of live members or, if there are none, from the address book.
+    pub(super) fn contacts(&self, count: usize, members: &MemberList, cx: &mut Cx) -> Vec<SocketAddr> {
+        let live = members.random_addrs(count, &mut cx.rng);
+        if !live.is_empty() {
+            return live;
+        }
+        let known = self.address_book(members.peers(), cx);
+        let picks = rand::seq::index::sample(&mut cx.rng, known.len(), count.min(known.len()));
+        picks.into_iter().filter_map(|at| known.get(at).copied()).collect()
+    }
+
+    pub(super) fn take_step(&mut self, step: JoinStep, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        match step {
+            JoinStep::Announce | JoinStep::Leave if !cx.own.is_running() => {}
+            JoinStep::Request { to, attempts } => {
+                if attempts != 1 && !lower.members.peers().is_live_at(to) {
+                    lower.keys.try_another(to);
+                }
+                self.send_request(to, lower, cx);
+                if attempts > 1 && !self.join.is_joined() {
+                    self.join.explain_retry(to, attempts, cx.own.addr());
+                    cx.out.emit(Event::JoinRetried { addr: to, attempts });
+                }
+            }
+            JoinStep::AskHolder(holder) => self.naming.send_claim(holder, lower.members, cx),
+            JoinStep::NameIsFree(epoch) => self.renew_after(epoch, lower, cx),
+            JoinStep::NameHeld(epoch) => {
+                self.naming.begin_contest(epoch > lower.members.epoch(), lower.members, cx)
+            }
+            JoinStep::Admitted(by) => {
+                if lower.replica.pull_after_admission(by, !self.join.is_joined(), cx) {
+                    self.join.settled(by);
+                }
+            }
+            JoinStep::Remembered(by, epoch) => {
+                self.renew_after(epoch, lower, cx);
+                // Without a later epoch the answer would be the same again.
+                if lower.members.epoch() > epoch {
+                    self.join.again(by, cx.now);
+                    // A peer that this agent has marked failed is not among the join addresses, so ask it here.
+                    self.send_request(by, lower, cx);
+                }
+            }
+            JoinStep::Announce => {
+                cx.out.rumours.member(lower.members.own_update(), None, cx.now);
+                lower.own_table().announce(cx);
+            }
+            JoinStep::Leave => self.leave(lower, cx),
+            JoinStep::End => end_silently(cx),
+        }
+    }
+
+    // ---- answers to them
+
+    pub(crate) fn handle_reply(
+        &mut self,
+        sender: JoinSender,
+        reply: JoinReply,
+        lower: &mut LowerParts<'_>,
+        cx: &mut Cx,
+    ) {
+        let Some(asked) = self.asked_address(sender, lower, cx) else { return };
+        if matches!(reply, JoinReply::Welcome { .. }) {
+            lower.transport.note_admission(asked, sender.token);
+        }
+        let step = self.join.handle_reply(asked, reply, cx.now);
+        self.take_step(step, lower, cx);
+    }
+
+    /// A displaced agent names members that can admit this node.
+    pub(crate) fn handle_elsewhere(
+        &mut self,
+        sender: JoinSender,
+        addrs: &[SocketAddr],
+        lower: &mut LowerParts<'_>,
+        cx: &mut Cx,
+    ) {
+        if self.asked_address(sender, lower, cx).is_some() {
+            for step in self.join.handle_elsewhere(addrs, cx.own.addr(), lower.members.peers(), cx.now) {
+                self.take_step(step, lower, cx);
+            }
+        }
+    }
+
+    /// A member does not reach this node at its advertised address, and sees it at `seen`.
+    pub(crate) fn handle_unreached(
+        &mut self,
+        sender: JoinSender,
+        seen: SocketAddr,
+        lower: &mut LowerParts<'_>,
+        cx: &mut Cx,
+    ) {
+        let Some(asked) = self.asked_address(sender, lower, cx) else { return };
+        self.join.handle_unreached(asked, seen);
+        lower.transport.note_seen_at(seen, cx);
+    }
+
+    /// The address that was asked, for an answer to a join request. Other answers are counted as dropped.
+    fn asked_address(
+        &mut self,
+        sender: JoinSender,
+        lower: &LowerParts<'_>,
+        cx: &mut Cx,
+    ) -> Option<SocketAddr> {
+        let asked = self.join.asked_for(sender.addr, sender.token, lower.transport.proofs());
+        if asked.is_none() {
+            cx.out.count_drop("join_reply_unasked");
+        }
+        asked
+    }
+
+    /// Another agent asks for proof that this one receives here. Returns the cookie and repeats the message
+    /// that was refused.
+    pub(crate) fn handle_challenge(
+        &mut self,
+        sender: JoinSender,
+        cookie: Digest,
+        lower: &mut LowerParts<'_>,
+        cx: &mut Cx,
+    ) {
+        let proofs = lower.transport.proofs();
+        let asked = self.join.asked_for(sender.addr, sender.token, proofs);
+        if asked.is_none() && !proofs.is_contact(sender.addr) {
+            return cx.out.count_drop("challenge_unasked");
+        }
+        let peer = asked.unwrap_or(sender.addr);
+        let mut frames = vec![Frame::Echo(cookie, cx.own.addr())];
+        if cx.own.is_running() && asked.is_some() {
+            frames.extend(self.request_frames(peer, lower, cx));
+        }
+        frames.extend(self.naming.recent_claim(lower.members, cx).map(Frame::NameClaim));
+        cx.out.send(peer, &frames);
+        lower.members.handle_refusal(peer, cx.now);
+        lower.replica.ask_again(peer, cx.now);
+    }
+
+    // ---- requests of others
+
+    pub(crate) fn handle_request(
+        &mut self,
+        sender: JoinSender,
+        request: &JoinRequest,
+        lower: &mut LowerParts<'_>,
+        cx: &mut Cx,
+    ) {
+        if cx.own.is_displaced() {
+            return refer_elsewhere(sender, lower, cx);
+        }
+        let (key, epoch) = (request.name.key(), lower.members.epoch());
+        if key == cx.own.key() && request.epoch == epoch && request.id == cx.own.identity().id {
+            // This agent's own request, which arrived through another of its addresses.
+            let asked = self.join.asked_for(sender.addr, sender.token, lower.transport.proofs());
+            self.join.settled(asked.unwrap_or(sender.addr));
+        } else if key == cx.own.key() {
+            lower.transport.note_name_taken(request.addr, &request.name, cx.now);
+            sender.answer(Frame::JoinReply(JoinReply::NameHeld { holder: cx.own.addr(), epoch }), cx);
+        } else if lower.transport.admits_join(sender, request.addr, lower.members.peers(), cx) {
+            let reply = judge(request, lower, cx);
+            sender.answer(Frame::JoinReply(reply), cx);
+            if matches!(reply, JoinReply::Welcome { .. }) {
+                cx.sender = Some(key);
+            }
+        }
+    }
+}
+
+/// A displaced agent cannot admit other nodes, because it speaks for no member. It names members that can.
+fn refer_elsewhere(sender: JoinSender, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+    if !lower.transport.is_within_rate(sender, cx) {
+        return;
+    }
+    let members = lower.members.random_addrs(ELSEWHERE_MAX, &mut cx.rng);
+    if !members.is_empty() {
+        sender.answer(Frame::JoinElsewhere(members), cx);
+    }
+}
+
+/// Decides about another node's request, and adds the node to the members if it is welcome.
+fn judge(request: &JoinRequest, lower: &mut LowerParts<'_>, cx: &mut Cx) -> JoinReply {
+    let key = request.name.key();
+    if let Some(known) = lower.members.peers().get(key) {
+        if known.state.is_live() && known.addr != request.addr && !request.name_checked {
+            lower.transport.note_name_taken(request.addr, &request.name, cx.now);
+            return JoinReply::NameHeld { holder: known.addr, epoch: known.epoch };
+        }
+        let is_over = known.epoch == request.epoch && (!known.state.is_live() || known.addr != request.addr);
+        if known.epoch > request.epoch || is_over {
+            return JoinReply::Remembered { epoch: known.epoch };
+        }
+    }
+    let (catalog, generation) = (lower.replica.catalog(), request.epoch.generation());
+    if let Some(table) = catalog.table(key)
+        && (table.generation > generation || catalog.left_in(key) == Some(generation))
+    {
+        return JoinReply::Remembered { epoch: Epoch::first_of(table.generation) };
+    }
+    let update = MemberUpdate {
+        key,
+        epoch: request.epoch,
+        incarnation: request.incarnation,
+        state: Liveness::Alive,
+        addr: request.addr,
+    };
+    if lower.members.welcome(&update, cx.now) {
+        JoinReply::Welcome { from: cx.own.key() }
+    } else {
+        cx.out.count_drop("join_refused");
+        JoinReply::Remembered { epoch: request.epoch }
+    }
+}
