@@ -1,5 +1,6 @@
 //! Timings and limits of the protocol, and their validation. A [`Config`] that exists is valid.
 
+mod additions;
 mod derived;
 mod keys;
 mod profiles;
@@ -255,13 +256,7 @@ impl Config {
 
     /// The time between rounds of gossip, or `None` if rumours are sent at once.
     pub(crate) fn gossip_tick(&self) -> Option<Duration> {
-        (!self.is_shoal()).then_some(GOSSIP_TICK)
-    }
-
-    /// Whether the agent does what Shoal adds to SWIM and Lifeguard. Only simulations that compare them turn this off. An
-    /// adapter could not do that from outside: the additions change timers and verdicts, not only messages.
-    pub(crate) const fn is_shoal(&self) -> bool {
-        matches!(self.membership, Membership::Shoal)
+        (!self.gossips_at_once()).then_some(GOSSIP_TICK)
     }
 
     /// Whether suspicions name their accusers.

@@ -1,4 +1,63 @@
-//! The earliest of several deadlines.
+//! What the agent can wait for, and the earliest of several deadlines.
+
+macro_rules! timers {
+    ($($name:ident $text:literal,)+) => {
+        /// What is due at a deadline.
+        #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+        pub(crate) enum AgentTimer {
+            $($name,)+
+        }
+
+        impl AgentTimer {
+            /// The reason that callers and logs are given.
+            pub(crate) const fn as_str(self) -> &'static str {
+                match self {
+                    $(Self::$name => $text,)+
+                }
+            }
+        }
+    };
+}
+
+timers! {
+    AskAgain "ask again",
+    AwaitedFailure "awaited failure",
+    Check "check",
+    CheckDue "check due",
+    CheckExpiry "check expiry",
+    CheckOutput "check output",
+    Diagnostic "diagnostic",
+    Gossip "gossip",
+    Greeting "greeting",
+    Headcount "headcount",
+    Heal "heal",
+    HeldCheck "held check",
+    HeldMember "held member",
+    HolderOfTheName "holder of the name",
+    IndirectProbe "indirect probe",
+    Join "join",
+    KeyFile "key file",
+    Keyring "keyring",
+    LatePing "late ping",
+    Leave "leave",
+    Nack "nack",
+    NameCheck "name check",
+    OtherInstances "other instances",
+    Periodic "periodic",
+    PortCheck "port check",
+    Probe "probe",
+    ProbeAgain "probe again",
+    Pull "pull",
+    Reap "reap",
+    RestartOfAMember "restart of a member",
+    SecondLook "second look",
+    SilenceNotice "silence notice",
+    SilentMember "silent member",
+    Successor "successor",
+    Suspicion "suspicion",
+    Transition "transition",
+    Watchdog "watchdog",
+}
 
 /// The least of the deadlines that are set.
 ///

@@ -54,7 +54,7 @@ impl Referrer {
         let (header, body) = datagram::read(bytes, self.cluster, self.datagram_bytes_max).ok()?;
         let frames = match &mut self.sealing {
             Some(sealing) => {
-                sealing.open((from, false), header, bytes, &mut opened, now).ok()?;
+                sealing.open(from, false, header, bytes, &mut opened, now).ok()?;
                 Frames::new(&opened)
             }
             None if header.key.is_none() => Frames::new(body),

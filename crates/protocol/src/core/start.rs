@@ -135,7 +135,7 @@ impl StartDecision {
                 // The `former_` settings say which keys the cluster has, so a third keyring belongs to another one.
                 decision.keeps_address_book &= saved.keyring.is_none() || related.is_some();
                 let until = former.map_or(0, |former| former.until_unix_ms);
-                decision.change_keys(related, (keys, file), until, unix_ms)
+                decision.change_keys(related, keys, file, until, unix_ms)
             }
             (None, Some(ring)) if file.is_empty() => {
                 decision.notes.push(StartNote::KeyringWithoutFile);
@@ -175,7 +175,8 @@ impl StartDecision {
     fn change_keys(
         &mut self,
         related: Option<&Keyring>,
-        (former, file): (&[KeyMaterial], &[KeyMaterial]),
+        former: &[KeyMaterial],
+        file: &[KeyMaterial],
         until: u64,
         unix_ms: u64,
     ) -> Option<Option<Keyring>> {

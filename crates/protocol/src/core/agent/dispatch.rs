@@ -5,7 +5,7 @@
 
 use super::Agent;
 use crate::core::Outgoing;
-use crate::core::deadline::earliest;
+use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::event::Event;
 use crate::core::lifecycle::{Lifecycle, Phase};
 use crate::core::members::MemberList;
@@ -171,7 +171,7 @@ impl Agent {
     pub fn poll_timeout(&self) -> Option<(Instant, &'static str)> {
         let cx = &self.cx;
         let next = earliest(&[
-            cx.out.rumours.next_deadline().map(|at| (at, "gossip")),
+            cx.out.rumours.next_deadline().map(|at| (at, AgentTimer::Gossip)),
             self.transport.poll_timeout(cx),
             self.members.poll_timeout(cx),
             self.lifecycle.poll_timeout(cx),
@@ -180,7 +180,7 @@ impl Agent {
             self.link_tests.poll_timeout(cx),
             self.replica.poll_timeout(cx),
         ]);
-        next.filter(|_| cx.own.phase() != Phase::Stopped)
+        next.filter(|_| cx.own.phase() != Phase::Stopped).map(|(at, timer)| (at, timer.as_str()))
     }
 
     /// Does the work that is due. Call this at the time that [`Self::poll_timeout`] returns.
@@ -221,7 +221,10 @@ impl Agent {
     /// When to call [`Self::handle_timeout_aside`].
     #[doc(hidden)]
     pub fn poll_timeout_aside(&self) -> Option<(Instant, &'static str)> {
-        (!self.cx.config.is_shoal()).then(|| self.members.next_suspicion()).flatten()
+        (!self.cx.config.has_one_thread())
+            .then(|| self.members.next_suspicion())
+            .flatten()
+            .map(|(at, timer)| (at, timer.as_str()))
     }
 
     // ---- outputs

@@ -3,6 +3,7 @@
 use super::{DiagnosticStep, LinkTests};
 use crate::core::Outgoing;
 use crate::core::context::Cx;
+use crate::core::deadline::AgentTimer;
 use crate::core::event::Event;
 use crate::core::members::Peers;
 use crate::model::{Instant, NodeKey};
@@ -27,8 +28,8 @@ impl LinkTests {
         begins
     }
 
-    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
-        self.next().filter(|_| cx.own.serves_host()).map(|at| (at, "diagnostic"))
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
+        self.next().filter(|_| cx.own.serves_host()).map(|at| (at, AgentTimer::Diagnostic))
     }
 
     pub(crate) fn handle_timeout(&mut self, peers: &Peers, cx: &mut Cx) {
@@ -90,7 +91,7 @@ impl LinkTests {
                 }
             }
             Exam::Answer { number, from: key, saw, unix_ms } => {
-                if !self.answered((number, key), (saw, unix_ms), cx.now) {
+                if !self.answered(number, key, saw, unix_ms, cx.now) {
                     cx.out.count_drop("exam_refused");
                 }
             }

@@ -186,8 +186,10 @@ impl LinkTests {
     /// Handles an answer. Returns whether it was expected.
     pub(crate) fn answered(
         &mut self,
-        (number, from): (u32, NodeKey),
-        (saw, unix_ms): (SocketAddr, u64),
+        number: u32,
+        from: NodeKey,
+        saw: SocketAddr,
+        unix_ms: u64,
         now: Instant,
     ) -> bool {
         let own = self.wall(now);

@@ -63,7 +63,7 @@ impl Keys {
         let (header, body) = datagram::read(bytes, cx.out.datagrams.cluster, cx.config.max_datagram_bytes)?;
         match (&mut self.sealing, header.key) {
             (Some(sealing), _) => {
-                sealing.open((from, members.peers().is_live_at(from)), header, bytes, opened, cx.now)?;
+                sealing.open(from, members.peers().is_live_at(from), header, bytes, opened, cx.now)?;
                 Ok(Frames::new(opened))
             }
             (None, None) => Ok(Frames::new(body)),

@@ -14,7 +14,7 @@ pub(crate) mod transition;
 pub(crate) use envelopes::KeyEvidence;
 
 use crate::core::context::Cx;
-use crate::core::deadline::earliest;
+use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::event::Event;
 use crate::core::members::MemberList;
 use crate::core::signal::Signal;
@@ -207,10 +207,10 @@ impl Keys {
 
     // ---- time
 
-    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
-        let transition = self.transition.as_ref().map(|it| (it.next_deadline(), "transition"));
-        let scout = self.scout.as_ref().map(|scout| (scout.due(), "key file"));
-        earliest(&[self.round_due.map(|at| (at, "keyring")), transition, scout])
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
+        let transition = self.transition.as_ref().map(|it| (it.next_deadline(), AgentTimer::Transition));
+        let scout = self.scout.as_ref().map(|scout| (scout.due(), AgentTimer::KeyFile));
+        earliest(&[self.round_due.map(|at| (at, AgentTimer::Keyring)), transition, scout])
             .filter(|_| cx.own.serves_host())
     }
 

@@ -147,7 +147,8 @@ impl Sealing {
     /// know about the removal yet.
     pub(crate) fn open(
         &mut self,
-        (from, is_member): (SocketAddr, bool),
+        from: SocketAddr,
+        is_member: bool,
         header: Header,
         datagram: &[u8],
         body: &mut Vec<u8>,
@@ -214,7 +215,7 @@ mod tests {
 
     fn open(s: &mut Sealing, bytes: &[u8], now: Instant) -> Result<(), Dropped> {
         let (header, _) = datagram::read(bytes, ClusterHash::of("test"), 1_400)?;
-        s.open((addr(1), true), header, bytes, &mut Vec::new(), now)
+        s.open(addr(1), true, header, bytes, &mut Vec::new(), now)
     }
 
     #[test]

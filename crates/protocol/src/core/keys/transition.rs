@@ -139,7 +139,7 @@ impl Transition {
     ) -> Result<Frames<'a>, Dropped> {
         let (header, body) = datagram::read(bytes, self.cluster, bytes.len())?;
         let Some(sealing) = &mut self.sealing else { return Ok(Frames::new(body)) };
-        sealing.open((from, false), header, bytes, opened, now)?;
+        sealing.open(from, false, header, bytes, opened, now)?;
         Ok(Frames::new(opened))
     }
 

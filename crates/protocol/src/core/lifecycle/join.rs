@@ -12,7 +12,7 @@
 use crate::core::Identity;
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::Config;
-use crate::core::deadline::earliest;
+use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::members::swim::Peers;
 use crate::core::transport::proof::Proofs;
 use crate::model::Instant;
@@ -274,10 +274,10 @@ impl JoinState {
         self.targets.iter().filter(|(_, t)| !t.answered && t.attempts > 0).map(|(addr, _)| *addr)
     }
 
-    pub(crate) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
+    pub(crate) fn next_deadline(&self) -> Option<(Instant, AgentTimer)> {
         let tries = self.targets.values().filter(|t| !t.answered).map(|t| t.due).min();
-        let check = self.check.as_ref().map(|c| (c.due, "name check"));
-        earliest(&[tries.map(|at| (at, "join")), check, Some((self.heal_at, "heal"))])
+        let check = self.check.as_ref().map(|c| (c.due, AgentTimer::NameCheck));
+        earliest(&[tries.map(|at| (at, AgentTimer::Join)), check, Some((self.heal_at, AgentTimer::Heal))])
     }
 
     pub(crate) fn add(&mut self, addr: SocketAddr, now: Instant) {

@@ -14,7 +14,7 @@ pub use own_node::Identity;
 pub(crate) use own_node::{OwnNode, Phase};
 
 use crate::core::context::Cx;
-use crate::core::deadline::earliest;
+use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::event::Event;
 use crate::core::keys::Keys;
 use crate::core::members::{MemberList, Peers};
@@ -231,11 +231,11 @@ impl Lifecycle {
 
     // ---- time
 
-    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
         earliest(&[
             cx.own.is_running().then(|| self.join.next_deadline()).flatten(),
             self.naming.next_deadline().filter(|_| cx.own.serves_host()),
-            self.leave.as_ref().and_then(LeaveAnnouncement::next_deadline).map(|at| (at, "leave")),
+            self.leave.as_ref().and_then(LeaveAnnouncement::next_deadline).map(|at| (at, AgentTimer::Leave)),
         ])
     }
 

@@ -13,6 +13,7 @@
 
 use super::{Lifecycle, LowerParts, Phase};
 use crate::core::context::Cx;
+use crate::core::deadline::AgentTimer;
 use crate::core::event::Event;
 use crate::core::members::MemberList;
 use crate::model::{Generation, Instant, Version};
@@ -85,8 +86,8 @@ impl Naming {
         Self { started, contest: None, claimed_at: None, beaten: None, was_member: false, holder: None }
     }
 
-    pub(super) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
-        self.holder.map(|holder| (holder.due, "holder of the name"))
+    pub(super) fn next_deadline(&self) -> Option<(Instant, AgentTimer)> {
+        self.holder.map(|holder| (holder.due, AgentTimer::HolderOfTheName))
     }
 
     /// Notes whether this node knows another live member.

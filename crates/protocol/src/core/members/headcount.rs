@@ -160,7 +160,8 @@ impl Headcount {
     /// Handles the list of the member `from`, or the empty one beside its ping.
     pub(crate) fn handle_list(
         &mut self,
-        (from, own): (NodeKey, NodeKey),
+        from: NodeKey,
+        own: NodeKey,
         list: &[KeyPrefix],
         peers: &Peers,
         config: &Config,

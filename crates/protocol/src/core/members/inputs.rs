@@ -5,7 +5,7 @@ use super::avoidance::ReportFacts;
 use super::pending_leaves::PendingLeaveStep;
 use super::{Evidence, MemberList, Peers};
 use crate::core::context::Cx;
-use crate::core::deadline::earliest;
+use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::event::Event;
 use crate::core::replica::catalog::Catalog;
 use crate::model::{EntryKey, Generation, Instant, MemberStatus, NodeKey, NodeName, Port};
@@ -147,7 +147,7 @@ impl MemberList {
     pub(crate) fn handle_absent(&mut self, from: SocketAddr, list: &[[u8; 4]], cx: &Cx) {
         let peers = self.swim.peers();
         if let Some(counter) = cx.sender.or_else(|| peers.live_at(from)) {
-            self.headcount.handle_list((counter, cx.own.key()), list, peers, &cx.config, cx.now);
+            self.headcount.handle_list(counter, cx.own.key(), list, peers, &cx.config, cx.now);
         }
     }
 
@@ -290,19 +290,20 @@ impl MemberList {
 
     // ---- time
 
-    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
-        let held = self.damping.next().filter(|_| cx.own.serves_host()).map(|at| (at, "held member"));
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
+        let held =
+            self.damping.next().filter(|_| cx.own.serves_host()).map(|at| (at, AgentTimer::HeldMember));
         if !cx.own.is_running() {
             return held;
         }
         earliest(&[
             self.swim.next_deadline(),
-            self.headcount.next().map(|at| (at, "headcount")),
-            self.notices.next().map(|at| (at, "silence notice")),
-            self.pending_leaves.next().map(|at| (at, "awaited failure")),
-            self.restarts.next().map(|at| (at, "restart of a member")),
-            self.port_checks.next().map(|at| (at, "port check")),
-            self.avoidance.next().map(|at| (at, "silent member")),
+            self.headcount.next().map(|at| (at, AgentTimer::Headcount)),
+            self.notices.next().map(|at| (at, AgentTimer::SilenceNotice)),
+            self.pending_leaves.next().map(|at| (at, AgentTimer::AwaitedFailure)),
+            self.restarts.next().map(|at| (at, AgentTimer::RestartOfAMember)),
+            self.port_checks.next().map(|at| (at, AgentTimer::PortCheck)),
+            self.avoidance.next().map(|at| (at, AgentTimer::SilentMember)),
             held,
         ])
     }
@@ -335,13 +336,13 @@ impl MemberList {
         self.swim.postpone(stall, cx.now);
         self.headcount.stop(cx.now);
         // Callers may have left this host, and the datagrams that said so may be lost.
-        if cx.own.is_running() && cx.config.is_shoal() && !self.swim.has_just_refuted(cx.now) {
+        if cx.own.is_running() && cx.config.compensates_stalls() && !self.swim.has_just_refuted(cx.now) {
             self.swim.refute(self.swim.own_update().incarnation, cx.now);
         }
     }
 
     /// When the time of the next suspect to refute is over.
-    pub(crate) fn next_suspicion(&self) -> Option<(Instant, &'static str)> {
+    pub(crate) fn next_suspicion(&self) -> Option<(Instant, AgentTimer)> {
         self.swim.next_suspicion()
     }
 

@@ -190,7 +190,7 @@ impl MemberList {
 
     /// Whether a report about a live member stands, this agent's own or another one's.
     fn is_reported_silent(&self, key: NodeKey, peer: &Peer, config: &Config) -> bool {
-        config.is_shoal()
+        config.reports_silence()
             && peer.state.is_live()
             && (peer.state == Liveness::Suspect
                 || self.notices.is_silent(key, peer)

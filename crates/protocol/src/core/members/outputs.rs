@@ -188,7 +188,7 @@ impl MemberList {
     fn location_beside(&mut self, frame: &SwimFrame, cx: &Cx) -> Option<CoordinateMessage> {
         match frame.message {
             SwimMessage::Ping(_) => {
-                let asks = cx.config.is_shoal() && self.coordinates.asks(frame.to, cx.now);
+                let asks = cx.config.exchanges_coordinates() && self.coordinates.asks(frame.to, cx.now);
                 asks.then_some(CoordinateMessage::Wanted)
             }
             SwimMessage::Ack(_) => self.coordinates.answers(frame.to).map(CoordinateMessage::Told),
@@ -273,7 +273,7 @@ impl MemberList {
         if let Some(peer) = self.swim.peers().get(key) {
             // An isolated agent's failure verdicts say nothing about the links of other members.
             let counts = !(self.swim.is_isolated(cx.now) || self.restarts.is_restarting(key, peer));
-            if cx.config.is_shoal() && (peer.state != Liveness::Down || counts) {
+            if cx.config.damps_members() && (peer.state != Liveness::Down || counts) {
                 self.damping.note(key, peer.state, peer.epoch.generation(), &cx.config, cx.now);
             }
             self.coordinates.handle_member(key, peer.addr);
@@ -288,7 +288,7 @@ impl MemberList {
         }
         self.headcount.handle_member(key, self.swim.peers());
         if let Some(notice) = self.restarts.handle_member(key, self.swim.peers(), cx.now)
-            && cx.config.is_shoal()
+            && cx.config.spreads_restarts()
         {
             cx.out.rumours.restart(notice, None, cx.now);
         }

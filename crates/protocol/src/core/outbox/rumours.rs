@@ -471,7 +471,7 @@ impl Rumours {
         let mut due = due.each_ref().map(Vec::as_slice);
         // All targets get the same datagram. A few rumours fit into a plain one.
         let alone = if storm { &targets[..1] } else { targets.as_slice() };
-        let packs = self.config.is_shoal()
+        let packs = self.config.packs_records()
             && due[CATALOG].len() >= PACKED_MIN
             && alone.iter().all(|(key, _)| reads_packed(*key));
         while self.bytes.refill(self.byte_rate, now) > 0.0 && due.iter().any(|topics| !topics.is_empty()) {
@@ -485,7 +485,7 @@ impl Rumours {
                     out.push(Outgoing { to: *addr, bytes: bytes.clone() });
                 }
                 let times = u32::try_from(alone.len()).unwrap_or(u32::MAX);
-                self.note_sent(CATALOG, &topics, (times, budgets[CATALOG]), now);
+                self.note_sent(CATALOG, &topics, times, budgets[CATALOG], now);
                 continue;
             }
             let mut sample = DatagramBuilder::new(self.cluster, max);
@@ -514,14 +514,14 @@ impl Rumours {
             }
             let times = u32::try_from(targets.len()).unwrap_or(u32::MAX);
             for (queue, topics) in taken.iter().enumerate() {
-                self.note_sent(queue, topics, (times, budgets[queue]), now);
+                self.note_sent(queue, topics, times, budgets[queue], now);
             }
         }
         out
     }
 
     /// Records that rumours of a queue were sent in an eager round: how often, of how many times in all.
-    fn note_sent(&mut self, queue: usize, topics: &[RumourTopic], (times, budget): (u32, u32), now: Instant) {
+    fn note_sent(&mut self, queue: usize, topics: &[RumourTopic], times: u32, budget: u32, now: Instant) {
         let tick = self.config.gossip_tick();
         for topic in topics {
             self.queues[queue].next_round(topic, now, tick);
@@ -532,13 +532,13 @@ impl Rumours {
     /// Whether more catalog rumours wait than can be sent within [`STORM_AFTER`].
     fn is_storm(&self) -> bool {
         let soon = self.config.gossip_bytes_per_s_max as f64 * STORM_AFTER.as_secs_f64();
-        self.config.is_shoal() && self.queues[CATALOG].bytes() as f64 > soon
+        self.config.rations_rumours() && self.queues[CATALOG].bytes() as f64 > soon
     }
 
     /// How often each agent sends a rumour of each queue.
     fn budgets(&self, need: Need) -> [u32; QUEUES] {
         let budget = (f64::from(self.config.transmissions(need.live + 1)) * need.factor).ceil() as u32;
-        let brief = self.config.is_shoal();
+        let brief = self.config.rations_rumours();
         let accusations = if brief { budget / ACCUSATION_BUDGET_SHARE } else { budget };
         let catalog = if self.is_storm() { budget.min(STORM_SENDS) } else { budget };
         [accusations, budget, catalog, budget]
@@ -549,7 +549,7 @@ impl Rumours {
         let live = peers.live();
         let wanted = (self.config.gossip_fanout as f64 * need.factor).ceil() as usize;
         let wanted = wanted.min(live.len());
-        let on_ring = if self.config.is_shoal() { wanted / TARGETS_PER_SUCCESSOR } else { 0 };
+        let on_ring = if self.config.probes_ring() { wanted / TARGETS_PER_SUCCESSOR } else { 0 };
         let successors: Vec<NodeKey> = peers.successors(self.own).take(on_ring).collect();
         // As many as wanted, since successors may be among them.
         let drawn = rand::seq::index::sample(&mut self.rng, live.len(), wanted).into_iter();

@@ -15,6 +15,7 @@ mod remote_aliases;
 mod sole_instances;
 
 use crate::core::context::Cx;
+use crate::core::deadline::AgentTimer;
 use crate::core::event::Event;
 use crate::core::local;
 use crate::core::replica::OwnTable;
@@ -175,7 +176,7 @@ impl LocalRegistry {
 
     // ---- time
 
-    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
         cx.own.serves_host().then(|| self.registrations.next_deadline()).flatten()
     }
 

@@ -10,7 +10,7 @@ use super::checks::Schedule;
 use crate::core::config::Config;
 use crate::core::damping::CheckDamping;
 use crate::core::damping::InstanceRole;
-use crate::core::deadline::earliest;
+use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::local;
 use crate::model::{
     Alias, CheckId, CheckStatus, EntryKey, Instant, LocalCheck, LocalState, NodeKey, ServiceText,
@@ -59,12 +59,12 @@ impl Registrations {
         &self.state
     }
 
-    pub(super) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
-        let expiry = self.expires_at.map(|at| (at, "check expiry"));
-        let due = self.schedule.next().map(|at| (at, "check due"));
-        let held = self.damping.next().map(|at| (at, "held check"));
-        let look = self.damping.next_look().map(|at| (at, "other instances"));
-        let output = self.outdated_outputs.next().map(|at| (at, "check output"));
+    pub(super) fn next_deadline(&self) -> Option<(Instant, AgentTimer)> {
+        let expiry = self.expires_at.map(|at| (at, AgentTimer::CheckExpiry));
+        let due = self.schedule.next().map(|at| (at, AgentTimer::CheckDue));
+        let held = self.damping.next().map(|at| (at, AgentTimer::HeldCheck));
+        let look = self.damping.next_look().map(|at| (at, AgentTimer::OtherInstances));
+        let output = self.outdated_outputs.next().map(|at| (at, AgentTimer::CheckOutput));
         earliest(&[expiry, due, held, look, output])
     }
 

@@ -5,6 +5,7 @@ use super::catalog::Owner;
 use super::session::{MissingEntries, RepairProgress};
 use super::{Replica, admits};
 use crate::core::context::Cx;
+use crate::core::deadline::AgentTimer;
 use crate::core::members::{MemberList, Peers};
 use crate::core::signal::Signal;
 use crate::model::{Generation, Instant, Version};
@@ -82,7 +83,7 @@ impl Replica {
     }
 
     /// When [`Self::run_pulls`] has something to do, unless a datagram comes first.
-    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
         cx.own.serves_host().then(|| self.repair.next_deadline()).flatten()
     }
 
@@ -139,7 +140,7 @@ impl Replica {
     /// missing. An empty list says that this agent reads packed frames.
     fn held(&self, peer: SocketAddr, ask: &Ask, peers: &Peers, cx: &Cx) -> Option<Vec<Held>> {
         let Ask::Records(wants) = ask else { return None };
-        if !cx.config.is_shoal() {
+        if !cx.config.packs_records() {
             return None;
         }
         let reads_it = peers.live_at(peer).is_some_and(|key| self.packed_readers.has(key, peers));

@@ -6,7 +6,7 @@
 //! differences are updates that are still on their way.
 
 use crate::core::config::Config;
-use crate::core::deadline::earliest;
+use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::replica::session::{MissingEntries, RepairSession};
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::Digest;
@@ -97,14 +97,18 @@ impl Repair {
         }
     }
 
-    pub(crate) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
-        let asks =
-            self.sessions.iter().filter_map(RepairSession::next_deadline).min().map(|at| (at, "ask again"));
+    pub(crate) fn next_deadline(&self) -> Option<(Instant, AgentTimer)> {
+        let asks = self
+            .sessions
+            .iter()
+            .filter_map(RepairSession::next_deadline)
+            .min()
+            .map(|at| (at, AgentTimer::AskAgain));
         if !self.has_room() {
             return asks;
         }
-        let behind = self.behind.values().map(|b| b.due).min().map(|at| (at, "pull"));
-        let waiting = earliest(&[behind, self.look.map(|(at, _)| (at, "second look"))]);
+        let behind = self.behind.values().map(|b| b.due).min().map(|at| (at, AgentTimer::Pull));
+        let waiting = earliest(&[behind, self.look.map(|(at, _)| (at, AgentTimer::SecondLook))]);
         earliest(&[asks, waiting.map(|(at, why)| (at.max(self.room_since), why))])
     }
 
@@ -451,7 +455,7 @@ mod tests {
             let mut repair = Repair::new(1);
             repair.look_again(Instant::START);
             let mut began = 0;
-            while let Some((now, "second look")) = repair.next_deadline() {
+            while let Some((now, AgentTimer::SecondLook)) = repair.next_deadline() {
                 repair.run_look(now, || Some(addr(9)));
                 began += 1;
                 let x = &mut repair.sessions[0];

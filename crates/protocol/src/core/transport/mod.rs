@@ -14,6 +14,7 @@ pub(crate) use inbound::Inbound;
 use crate::core::Outgoing;
 use crate::core::config::DATAGRAM_BYTES_MIN;
 use crate::core::context::Cx;
+use crate::core::deadline::AgentTimer;
 use crate::core::keys::{KeyEvidence, Keys};
 use crate::core::members::{MemberList, Peers};
 use crate::core::signal::OutgoingSwim;
@@ -197,8 +198,8 @@ impl Transport {
 
     // ---- time
 
-    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, &'static str)> {
-        self.detours.next_greeting().filter(|_| cx.own.is_running()).map(|at| (at, "greeting"))
+    pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
+        self.detours.next_greeting().filter(|_| cx.own.is_running()).map(|at| (at, AgentTimer::Greeting))
     }
 
     pub(crate) fn handle_timeout(&mut self, members: &MemberList, cx: &mut Cx) {

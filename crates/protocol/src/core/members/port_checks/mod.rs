@@ -37,7 +37,7 @@ use crate::wire::frame::{Accusation, Liveness};
 use crate::wire::port_report::{PortReport, subject_of};
 use crate::wire::record;
 use bytes::Bytes;
-use results::{Accused, PORTS_MAX, PortCheckTimer, PortResults};
+use results::{Accused, PORTS_MAX, PortCheckTimer, PortResults, PortTarget};
 use std::collections::{BTreeSet, VecDeque};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -137,7 +137,9 @@ impl PortChecks {
         let ports = Self::ports_to_check(key, addr, cx);
         if !ports.is_empty() && cx.swim.loss_factor() <= 1.0 {
             self.output.extend(
-                self.results.begin_early(key, accused, (addr, ports), cx.now).map(PortCheckOutput::Connect),
+                self.results
+                    .begin_early(key, accused, PortTarget { addr, ports }, cx.now)
+                    .map(PortCheckOutput::Connect),
             );
         }
     }
@@ -153,8 +155,9 @@ impl PortChecks {
             return None;
         }
         let checkable = self.checkable(key, peer, cx);
-        let check =
-            checkable.and_then(|(accused, addr)| self.results.try_host(key, accused, (addr, ports), cx.now));
+        let check = checkable.and_then(|(accused, addr)| {
+            self.results.try_host(key, accused, PortTarget { addr, ports }, cx.now)
+        });
         Some(check.map(|check| self.output.push_back(PortCheckOutput::Connect(check))).is_some())
     }
 
@@ -193,7 +196,7 @@ impl PortChecks {
         }
         let ports = Self::ports_to_check(key, addr, cx);
         if !ports.is_empty() {
-            let check = self.results.begin(key, accused, (addr, ports), cx.now);
+            let check = self.results.begin(key, accused, PortTarget { addr, ports }, cx.now);
             self.output.push_back(PortCheckOutput::Connect(check));
         }
     }
@@ -214,7 +217,7 @@ impl PortChecks {
             || cx.proofs.was_admitted_by(peer.addr)
             || self.results.has_checked(key, peer.addr.ip());
         let may_check = cx.is_running
-            && cx.config.is_shoal()
+            && cx.config.checks_ports()
             && cx.config.on_agent_failure() == OnAgentFailure::Verify
             && is_proven
             && !cx.swim.is_replaced(key);

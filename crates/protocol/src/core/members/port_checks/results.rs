@@ -83,6 +83,12 @@ struct Subject {
     ends_at: Option<Instant>,
 }
 
+/// The ports to connect to.
+pub(super) struct PortTarget {
+    pub(super) addr: IpAddr,
+    pub(super) ports: Vec<Port>,
+}
+
 /// The checks of this agent and the reports of all members.
 #[derive(Debug, Default)]
 pub(super) struct PortResults {
@@ -149,11 +155,11 @@ impl PortResults {
         &mut self,
         node: NodeKey,
         accused: Accused,
-        (addr, ports): (IpAddr, Vec<Port>),
+        target: PortTarget,
         now: Instant,
     ) -> PortCheck {
         self.standing_in.insert(node, now + UNCONFIRMED_FOR);
-        self.start(node, accused, 1, (addr, ports), now)
+        self.start(node, accused, 1, target, now)
     }
 
     /// Begins the next round for a node, with the ports that are open. `None` if there are none. An agent without other
@@ -173,7 +179,7 @@ impl PortResults {
         let closed = subject.reports.values().flat_map(|report| &report.closed).copied();
         let closed: BTreeSet<Port> = closed.filter(|port| ports.binary_search(port).is_err()).collect();
         let round = if is_alone { last.max(2) } else { last.saturating_add(1) };
-        let check = self.start(node, accused, round, (addr, ports), now);
+        let check = self.start(node, accused, round, PortTarget { addr, ports }, now);
         if let Some(run) = self.runs.get_mut(&node) {
             run.closed_before = closed.into_iter().collect();
         }
@@ -185,7 +191,7 @@ impl PortResults {
         node: NodeKey,
         accused: Accused,
         round: u16,
-        (addr, ports): (IpAddr, Vec<Port>),
+        target: PortTarget,
         now: Instant,
     ) -> PortCheck {
         if self.runs.len() >= CHECKS_MAX
@@ -194,7 +200,7 @@ impl PortResults {
         {
             self.runs.remove(&oldest);
         }
-        let (run, check) = self.new_run(node, accused, round, (addr, ports), now);
+        let (run, check) = self.new_run(node, accused, round, target, now);
         self.runs.insert(node, run);
         check
     }
@@ -204,9 +210,10 @@ impl PortResults {
         node: NodeKey,
         accused: Accused,
         round: u16,
-        (addr, ports): (IpAddr, Vec<Port>),
+        target: PortTarget,
         now: Instant,
     ) -> (PortCheckRun, PortCheck) {
+        let PortTarget { addr, ports } = target;
         self.number += 1;
         let run = PortCheckRun {
             accused,
@@ -227,7 +234,7 @@ impl PortResults {
         &mut self,
         node: NodeKey,
         accused: Accused,
-        target: (IpAddr, Vec<Port>),
+        target: PortTarget,
         now: Instant,
     ) -> Option<PortCheck> {
         self.early.retain(|_, run| now.since(run.began) < EARLY_AGAIN_AFTER);
@@ -244,7 +251,7 @@ impl PortResults {
         &mut self,
         node: NodeKey,
         accused: Accused,
-        target: (IpAddr, Vec<Port>),
+        target: PortTarget,
         now: Instant,
     ) -> Option<PortCheck> {
         self.of_hosts.retain(|_, run| now.since(run.began) < AGAIN_AFTER);
@@ -460,7 +467,7 @@ mod tests {
     fn first_round_reports_open_ports_at_once_and_later_rounds_at_their_end() {
         let mut checks = PortResults::default();
         let (addr, now) = (IpAddr::from([10, 0, 0, 1]), Instant::START);
-        let check = checks.begin(NODE, ACCUSED, (addr, vec![80, 443]), now);
+        let check = checks.begin(NODE, ACCUSED, PortTarget { addr, ports: vec![80, 443] }, now);
         assert_eq!(checks.report(NODE, ACCUSED), None);
         assert!(checks.found(NODE, check.number, &[80, 22], false), "and a port that was not asked for");
         let first = checks.report(NODE, ACCUSED).expect("a port is open");

@@ -45,7 +45,8 @@ impl Swim {
         self.handle_update(&MemberUpdate { addr, ..as_update }, false, None, now);
         let begins = self.suspicions.get(a.subject).is_some_and(|s| s.is_unheard_of(a.incarnation));
         self.confirm(*a, now);
-        if begins && self.config.is_shoal() && self.is_witness(a.subject, a.accuser, a.incarnation) {
+        if begins && self.config.sends_extra_probes() && self.is_witness(a.subject, a.accuser, a.incarnation)
+        {
             self.begin_extra_probe(a.subject, false, now);
         }
         if begins {

@@ -37,7 +37,7 @@ impl Swim {
 
     /// A member appeared at its address. Others there are probably gone, so a few agents ping them at once.
     fn probe_predecessors(&mut self, u: &MemberUpdate, now: Instant) {
-        if !self.config.is_shoal() || self.following {
+        if !self.config.sends_extra_probes() || self.following {
             return;
         }
         let others =

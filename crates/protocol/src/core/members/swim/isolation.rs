@@ -27,14 +27,14 @@ impl Swim {
         let silence = now.since(self.isolation.last);
         self.isolation.last = now;
         let isolated_after = self.config.isolated_after();
-        if self.config.is_shoal() && silence >= isolated_after {
+        if self.config.notices_isolation() && silence >= isolated_after {
             self.forgive(silence - isolated_after, now);
         }
     }
 
     /// Whether this agent has received nothing for so long that it must assume to be cut off.
     pub(crate) fn is_isolated(&self, now: Instant) -> bool {
-        self.config.is_shoal() && now.since(self.isolation.last) >= self.config.isolated_after()
+        self.config.notices_isolation() && now.since(self.isolation.last) >= self.config.isolated_after()
     }
 
     /// Whether this agent has received nothing since `began`. If it is so, an unanswered probe proves nothing.

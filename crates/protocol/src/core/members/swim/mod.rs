@@ -88,7 +88,7 @@ pub(crate) use peers::{Peer, Peers};
 pub use stock::{StockFoca, StockId};
 
 use crate::core::config::Config;
-use crate::core::deadline::earliest;
+use crate::core::deadline::{AgentTimer, earliest};
 use crate::model::{Generation, Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, MemberUpdate, SwimFrame};
 use foca::{Foca, Member, NoCustomBroadcast, State, Timer};
@@ -251,20 +251,20 @@ impl Swim {
         self.output.pop_front()
     }
 
-    pub(crate) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
-        let watchdog = (!self.peers.live().is_empty()).then_some((self.watchdog_at, "watchdog"));
+    pub(crate) fn next_deadline(&self) -> Option<(Instant, AgentTimer)> {
+        let watchdog = (!self.peers.live().is_empty()).then_some((self.watchdog_at, AgentTimer::Watchdog));
         earliest(&[self.runtime.timers.next(), self.next_suspicion(), self.probing.next_deadline(), watchdog])
     }
 
     /// When the next suspicion timeout expires that this agent runs itself.
-    pub(crate) fn next_suspicion(&self) -> Option<(Instant, &'static str)> {
+    pub(crate) fn next_suspicion(&self) -> Option<(Instant, AgentTimer)> {
         let at = self.suspicions.next()?;
         // An isolated agent marks no suspect as failed before the isolation timeout is over.
         let isolated = self.is_isolated(at);
         let live = self.peers.live().len() + 1;
         let at =
             if isolated { at.max(self.isolation.last + self.config.isolation_timeout(live)) } else { at };
-        Some((at, "suspicion"))
+        Some((at, AgentTimer::Suspicion))
     }
 
     // ---- inputs
@@ -396,7 +396,7 @@ impl Swim {
 
     /// Moves every deadline by `stall`, a time in which this agent did not run and so received no answers.
     pub(crate) fn postpone(&mut self, stall: Duration, now: Instant) {
-        if !self.config.is_shoal() {
+        if !self.config.compensates_stalls() {
             return;
         }
         self.runtime.timers.postpone(stall, now);

@@ -32,14 +32,14 @@ impl Swim {
     /// Whether this node may start a new epoch now; if so, counts it. After a refusal, others will report the
     /// reason for a renewal again.
     pub(crate) fn may_renew(&mut self, now: Instant) -> bool {
-        !self.config.is_shoal() || self.renewals.bucket.take(RENEWALS, now)
+        !self.config.guards_epochs() || self.renewals.bucket.take(RENEWALS, now)
     }
 
     /// Whether a frame comes from an earlier epoch than the known one. If so, its sender gets the known
     /// entry. This also tells it if another node uses its name.
     pub(super) fn is_outdated(&mut self, frame: &SwimFrame, sender_addr: SocketAddr) -> bool {
         let known = self.peers.as_update(frame.from).filter(|u| u.epoch > frame.from_epoch);
-        let Some(known) = known.filter(|_| self.config.is_shoal()) else { return false };
+        let Some(known) = known.filter(|_| self.config.guards_epochs()) else { return false };
         self.output.push_back(SwimOutput::Tell(sender_addr, known));
         true
     }

@@ -12,7 +12,7 @@ impl Swim {
     /// Whether this is a `Down` from another member, about an epoch that is live here.
     pub(super) fn is_second_hand_down(&self, u: &MemberUpdate) -> bool {
         u.state == Liveness::Down
-            && self.config.is_shoal()
+            && self.config.verifies_reported_failures()
             && !self.following
             && self.peers.get(u.key).is_some_and(|p| p.epoch == u.epoch && p.state.is_live())
     }
@@ -21,7 +21,7 @@ impl Swim {
     pub(super) fn is_refuted_down(&self, u: &MemberUpdate) -> bool {
         // If the member is suspect here in a later incarnation, it may really have failed. Then a `Down`
         // about an earlier incarnation still counts.
-        let complete = self.config.is_shoal();
+        let complete = self.config.verifies_reported_failures();
         let stands = |p: &super::peers::Peer| {
             if complete { p.state == Liveness::Alive } else { p.state.is_live() }
         };
@@ -32,7 +32,8 @@ impl Swim {
     /// Sends the known entry to the member that reported a refuted `Down`. That member can then notify the
     /// subject.
     pub(super) fn contradict(&mut self, key: NodeKey, by: Option<NodeKey>) {
-        let teller = by.filter(|_| self.config.is_shoal()).and_then(|by| self.peers.get(by));
+        let teller =
+            by.filter(|_| self.config.verifies_reported_failures()).and_then(|by| self.peers.get(by));
         if let (Some(teller), Some(known)) = (teller, self.peers.as_update(key)) {
             self.output.push_back(super::SwimOutput::Tell(teller.addr, known));
         }

@@ -5,6 +5,7 @@
 //! knows members: it has no catalog, no join protocol of Shoal and no watchdog for timers.
 
 use super::timers::Timers;
+use crate::core::deadline::AgentTimer;
 use crate::core::{Event, Outgoing};
 use crate::model::{Generation, Incarnation, Instant, Member, MemberStatus, NodeKey};
 use crate::wire::frame::Epoch;
@@ -355,8 +356,8 @@ impl StockFoca {
 
     /// When to call [`Self::handle_timeout`], and why.
     pub fn poll_timeout(&self) -> Option<(Instant, &'static str)> {
-        let gone = self.gone_at.map(|at| (at, "leave"));
-        [self.outside.timers.next(), gone].into_iter().flatten().min()
+        let gone = self.gone_at.map(|at| (at, AgentTimer::Leave));
+        [self.outside.timers.next(), gone].into_iter().flatten().min().map(|(at, timer)| (at, timer.as_str()))
     }
 
     // ---- internals

@@ -35,7 +35,7 @@ impl Patience {
         if confirmations == 0 {
             return Self { min: unit, max: unit, confirmations };
         }
-        let min = if config.is_shoal() { config.suspicion_min.min(unit) } else { unit };
+        let min = if config.adapts_suspicions() { config.suspicion_min.min(unit) } else { unit };
         Self { min, max: unit * config.suspicion_stretch, confirmations }
     }
 
@@ -283,14 +283,14 @@ impl Swim {
     /// When several members of a small cluster fail together, too few are left for all confirmations.
     fn count_witnesses(&mut self, now: Instant) {
         let others = self.peers.live().len();
-        if self.config.is_shoal() && others <= SMALL_CLUSTER_OTHERS {
+        if self.config.adapts_suspicions() && others <= SMALL_CLUSTER_OTHERS {
             self.suspicions.expect_fewer(others, now);
         }
     }
 
     /// Gives a suspect at least the time to refute that it asks for, but no more than [`ASKED_MAX`].
     pub(crate) fn extend_suspicion(&mut self, key: NodeKey, asked: Duration) {
-        if asked <= self.config.suspicion_min || !self.config.is_shoal() {
+        if asked <= self.config.suspicion_min || !self.config.adapts_suspicions() {
             return;
         }
         self.suspicions.extend(key, asked.min(ASKED_MAX));
@@ -347,7 +347,7 @@ impl Swim {
     pub(crate) fn run_suspicions(&mut self, now: Instant) {
         let mut told = false;
         while let Some(key) = self.suspicions.due(now) {
-            if self.config.is_shoal() && self.must_wait(key, now) {
+            if self.config.notices_isolation() && self.must_wait(key, now) {
                 if self.suspicions.due(now) == Some(key) {
                     return;
                 }

@@ -1,6 +1,7 @@
 //! Foca's timers, in one ordered queue inside the process that cannot lose any.
 
 use super::identity::FocaId;
+use crate::core::deadline::AgentTimer;
 use crate::model::Instant;
 use foca::Timer;
 use std::collections::BTreeMap;
@@ -42,15 +43,15 @@ impl<T> Timers<T> {
         self.queue.insert((now + after, rank(&timer), self.sequence), (now, timer));
     }
 
-    pub(super) fn next(&self) -> Option<(Instant, &'static str)> {
+    pub(super) fn next(&self) -> Option<(Instant, AgentTimer)> {
         self.queue.first_key_value().map(|((at, ..), (_, timer))| {
             let why = match timer {
-                Timer::ProbeRandomMember(_) => "probe",
-                Timer::SendIndirectProbe { .. } => "indirect probe",
-                Timer::ChangeSuspectToDown { .. } => "suspicion",
-                Timer::RemoveDown(_) => "reap",
+                Timer::ProbeRandomMember(_) => AgentTimer::Probe,
+                Timer::SendIndirectProbe { .. } => AgentTimer::IndirectProbe,
+                Timer::ChangeSuspectToDown { .. } => AgentTimer::Suspicion,
+                Timer::RemoveDown(_) => AgentTimer::Reap,
                 Timer::PeriodicAnnounce(_) | Timer::PeriodicGossip(_) | Timer::PeriodicAnnounceDown(_) => {
-                    "periodic"
+                    AgentTimer::Periodic
                 }
             };
             (*at, why)
@@ -129,9 +130,9 @@ mod tests {
         timers.submit(Timer::ProbeRandomMember(0), at(14), Duration::from_secs(1));
         timers.submit(Timer::ProbeRandomMember(1), at(75), Duration::from_secs(1));
         timers.postpone(Duration::from_secs(60), at(75));
-        assert_eq!(timers.next(), Some((at(75), "probe")));
+        assert_eq!(timers.next(), Some((at(75), AgentTimer::Probe)));
         assert!(matches!(timers.pop(at(75)), Some(Timer::ProbeRandomMember(0))));
-        assert_eq!(timers.next(), Some((at(76), "probe")));
+        assert_eq!(timers.next(), Some((at(76), AgentTimer::Probe)));
         assert!(timers.has_probe(at(76)) && !timers.has_probe(at(75)));
     }
 
@@ -141,6 +142,6 @@ mod tests {
         timers.submit(Timer::ProbeRandomMember(0), at(14), Duration::from_secs(2));
         timers.hasten_probe(at(75), 0.0);
         timers.postpone(Duration::from_secs(60), at(75));
-        assert_eq!(timers.next(), Some((at(75), "probe")));
+        assert_eq!(timers.next(), Some((at(75), AgentTimer::Probe)));
     }
 }

@@ -62,7 +62,7 @@ impl Swim {
 
     fn follow_ping(&mut self, ping: &SwimFrame, number: u8, addr: SocketAddr, now: Instant) {
         self.counters.probes_sent += 1;
-        let adapts = self.config.is_shoal();
+        let adapts = self.config.adapts_to_network();
         if adapts {
             let wait = self.config.direct_wait(self.peers.rtt(ping.to));
             self.runtime.timers.hasten_indirect(now + self.runtime.health.stretch(wait));
@@ -157,7 +157,7 @@ impl Swim {
         now: Instant,
     ) {
         let since = self.probing.foca.as_ref().map(|foca| foca.probe.began);
-        if self.config.is_shoal() && since.is_some_and(|began| self.heard_nothing_since(began)) {
+        if self.config.notices_isolation() && since.is_some_and(|began| self.heard_nothing_since(began)) {
             return;
         }
         let cost = std::mem::take(&mut self.runtime.last_cost);

@@ -64,7 +64,7 @@ impl Swim {
     /// accused the subject.
     pub(in crate::core::members::swim) fn charge_health(&mut self, subject: NodeKey, cost: u32) {
         let Some(s) = self.suspicions.get_mut(subject) else { return };
-        if s.is_accused_by_others(self.id.key) && self.config.is_shoal() {
+        if s.is_accused_by_others(self.id.key) && self.config.refunds_health() {
             self.refund(cost);
         } else {
             s.cost += cost;
@@ -74,7 +74,7 @@ impl Swim {
     /// Refunds the cost of a failed probe, if it was another member that accused the subject just now.
     pub(in crate::core::members::swim) fn restore_health(&mut self, subject: NodeKey, accuser: NodeKey) {
         if accuser != self.id.key
-            && self.config.is_shoal()
+            && self.config.refunds_health()
             && let Some(s) = self.suspicions.get_mut(subject)
         {
             let cost = std::mem::take(&mut s.cost);

@@ -47,7 +47,7 @@ mod shoal_probes;
 mod witnesses;
 
 use super::{Counters, Peers, Swim, SwimOutput};
-use crate::core::deadline::earliest;
+use crate::core::deadline::{AgentTimer, earliest};
 use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, Nack, SwimFrame, SwimMessage};
 use foca_probe::FocaProbe;
@@ -77,13 +77,13 @@ pub(super) struct Probing {
 }
 
 impl Probing {
-    pub(super) fn next_deadline(&self) -> Option<(Instant, &'static str)> {
+    pub(super) fn next_deadline(&self) -> Option<(Instant, AgentTimer)> {
         earliest(&[
-            self.foca.as_ref().and_then(FocaProbe::next_ping).map(|at| (at, "probe again")),
-            self.shoal.next().map(|at| (at, "check")),
-            self.ring.next().map(|at| (at, "successor")),
-            self.expected.next().map(|at| (at, "late ping")),
-            self.owed.next().map(|at| (at, "nack")),
+            self.foca.as_ref().and_then(FocaProbe::next_ping).map(|at| (at, AgentTimer::ProbeAgain)),
+            self.shoal.next().map(|at| (at, AgentTimer::Check)),
+            self.ring.next().map(|at| (at, AgentTimer::Successor)),
+            self.expected.next().map(|at| (at, AgentTimer::LatePing)),
+            self.owed.next().map(|at| (at, AgentTimer::Nack)),
         ])
     }
 
@@ -207,7 +207,7 @@ impl Swim {
     /// Number of times to send something so that packet loss does not reduce what arrives. 1 on a normal
     /// network.
     pub(crate) fn loss_factor(&self) -> f64 {
-        if self.config.is_shoal() { self.probing.loss.factor() } else { 1.0 }
+        if self.config.adapts_to_network() { self.probing.loss.factor() } else { 1.0 }
     }
 
     /// Sends the pings, requests and nacks that are due, and ends the probes whose time is over.
@@ -265,7 +265,7 @@ impl Swim {
             .peers
             .get(nack.target)
             .is_some_and(|peer| (peer.epoch, peer.incarnation) == (probe.epoch, probe.incarnation));
-        if are_enough && is_same && !probe.answered && !ended && self.config.is_shoal() {
+        if are_enough && is_same && !probe.answered && !ended && self.config.reports_silence() {
             self.output.push_back(SwimOutput::Silent(nack.target));
         }
     }

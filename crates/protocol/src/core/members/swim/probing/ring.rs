@@ -58,7 +58,7 @@ impl ProbeRing {
 impl Swim {
     /// Whether this agent runs ring probes.
     pub(in crate::core::members::swim) fn walks_ring(&self) -> bool {
-        self.config.is_shoal() && self.peers.live().len() >= OTHERS_MIN
+        self.config.probes_ring() && self.peers.live().len() >= OTHERS_MIN
     }
 
     /// Schedules the next ring probe after foca has started a probe. Foca skips the rest of the cycle.

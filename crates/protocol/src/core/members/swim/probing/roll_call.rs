@@ -18,7 +18,7 @@ impl Swim {
     /// Probes all members if the regular `probe`, which has ended, suggests that several are gone.
     pub(super) fn call_roll_after(&mut self, probe: &SwimProbe, now: Instant) {
         if !probe.answered && probe.missing_nacks(&self.peers) > 0 {
-            if self.config.is_shoal() && self.loss_factor() <= 1.0 {
+            if self.config.calls_roll() && self.loss_factor() <= 1.0 {
                 self.output.push_back(SwimOutput::SilentHelpers(probe.target));
             }
             self.call_roll(now);
@@ -43,12 +43,12 @@ impl Swim {
 
     fn are_most_suspect(&self) -> bool {
         let others = self.peers.live().len();
-        self.config.is_shoal() && others <= SMALL_CLUSTER_OTHERS && self.suspicions.len() * 2 > others
+        self.config.calls_roll() && others <= SMALL_CLUSTER_OTHERS && self.suspicions.len() * 2 > others
     }
 
     fn call_roll(&mut self, now: Instant) {
         if self.peers.live().len() > SMALL_CLUSTER_OTHERS
-            || !self.config.is_shoal()
+            || !self.config.calls_roll()
             || self.loss_factor() > 1.0
             || self.probing.roll_call.is_some_and(|at| now.since(at) < self.config.probe_interval * PAUSE)
         {

@@ -182,7 +182,7 @@ impl Swim {
     /// Handles a report of the kernel that no process listens at `addr`. Anybody can forge such a report, so
     /// it only starts an extra probe or shortens the one that is running. A member has at most one at a time.
     pub(crate) fn handle_unreachable(&mut self, addr: SocketAddr, now: Instant) {
-        if !self.config.is_shoal() {
+        if !self.config.sends_extra_probes() {
             return;
         }
         let Some(key) = self.peers.live_at(addr) else { return };
