@@ -101,7 +101,7 @@ const SIDE_EFFECTS: &[&str] = &[
 
 /// Libraries that may be used only in these places.
 const ONLY_IN: &[(&str, &[&str])] = &[
-    ("foca", &["core/members/swim/"]),
+    ("foca", &["core/members/swim/adapter/"]),
     ("bincode", &["wire/codec.rs", "node/persist/"]),
     ("axum", &["api/", "agent/", "main.rs"]),
     ("domain", &["dns/"]),

@@ -3,11 +3,10 @@
 //! An agent needs this when it has only followed the cluster for a time and takes part again. Simulations use
 //! it to begin with a settled cluster.
 
-use super::identity::FocaId;
-use super::{Peers, Swim, SwimOutput, to_foca};
+use super::adapter::identity::FocaId;
+use super::{FocaMember, Peers, Swim, SwimOutput, to_foca};
 use crate::model::Instant;
 use crate::wire::frame::{Epoch, Liveness, MemberUpdate};
-use foca::Member;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 
@@ -76,7 +75,7 @@ impl Swim {
         let known = rand::seq::index::sample(rng, live.len(), live.len().min(ADOPTED_MAX));
         let members = known.into_iter().filter_map(|at| {
             let key = *live.get(at)?;
-            self.peers.get(key).map(|p| Member::alive(FocaId { key, epoch: p.epoch }))
+            self.peers.get(key).map(|p| FocaMember::alive(FocaId { key, epoch: p.epoch }))
         });
         self.runtime.now = now;
         let _ = self.foca.apply_many(members, false, &mut self.runtime);

@@ -1,12 +1,12 @@
 //! SWIM membership: probes members and decides which of them are alive, suspect or failed.
 //!
-//! This module wraps the library foca, which no other module uses. Foca runs the random probe cycle, orders
+//! [`adapter`] connects it to the library foca, which no other module names. Foca runs the random probe cycle, orders
 //! updates by incarnation, and gives this node a new identity after others have marked it failed. Shoal
 //! implements the rest: timers, suspicion timeouts, dissemination, joining, addresses, and the verification
 //! of `Down` updates that other members report.
 //!
 //! `Swim` sends nothing itself. [`Swim::poll`] returns what is to be sent or spread, and
-//! [`crate::core::replica`] packs it into datagrams.
+//! the [member list](super) puts it into the outbox.
 //!
 //! Follows Das, Gupta, Motivala: "SWIM" (DSN 2002).
 //!
@@ -63,46 +63,38 @@
 //! the node continues after that one. A clock that was once ahead therefore does no lasting harm.
 
 mod accuse;
+mod adapter;
 mod addresses;
 mod adopt;
-mod identity;
 mod isolation;
 mod output;
 mod peers;
 mod probing;
 mod renewal;
-mod runtime;
 mod second_hand;
 mod sender_addrs;
-mod stock;
 mod suspicion;
 #[cfg(test)]
 mod tests;
-mod timeouts;
-mod timers;
-mod translate;
 
+pub use adapter::stock::{StockFoca, StockId};
 pub(crate) use output::{Counters, SwimOutput};
 use peers::UpdateOrder;
 pub(crate) use peers::{Peer, Peers};
-pub use stock::{StockFoca, StockId};
 
 use crate::core::config::Config;
 use crate::core::deadline::{AgentTimer, earliest};
 use crate::model::{Generation, Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, MemberUpdate, SwimFrame};
-use foca::{Foca, Member, NoCustomBroadcast, State, Timer};
-use identity::{Adapter, FocaId};
+use adapter::identity::{self, FocaId};
+use adapter::runtime::FocaRuntime;
+use adapter::{FocaInstance, FocaMember, FocaTimer, liveness, to_foca};
 use isolation::Isolation;
 use probing::{LocalHealth, Probing};
-use rand::SeedableRng as _;
-use rand::rngs::SmallRng;
 use renewal::Renewals;
-use runtime::FocaRuntime;
 use sender_addrs::SenderAddrs;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use std::num::{NonZeroU8, NonZeroUsize};
 use std::sync::mpsc::{Receiver, channel};
 use std::time::Duration;
 use suspicion::Suspicions;
@@ -118,8 +110,8 @@ const WATCHDOG_INTERVALS: u32 = probing::CYCLE_INTERVALS + 1;
 pub(crate) const SMALL_CLUSTER_OTHERS: usize = 16;
 
 pub(crate) struct Swim {
-    foca: Foca<FocaId, Adapter, SmallRng, NoCustomBroadcast>,
-    updates: Receiver<Member<FocaId>>,
+    foca: FocaInstance,
+    updates: Receiver<FocaMember>,
     runtime: FocaRuntime,
     peers: Peers,
     config: Config,
@@ -142,23 +134,6 @@ pub(crate) struct Swim {
     counters: Counters,
 }
 
-fn to_foca(u: &MemberUpdate) -> Member<FocaId> {
-    let state = match u.state {
-        Liveness::Alive => State::Alive,
-        Liveness::Suspect => State::Suspect,
-        Liveness::Down | Liveness::Left => State::Down,
-    };
-    Member::new(FocaId { key: u.key, epoch: u.epoch }, u.incarnation, state)
-}
-
-const fn liveness(state: State) -> Liveness {
-    match state {
-        State::Alive => Liveness::Alive,
-        State::Suspect => Liveness::Suspect,
-        State::Down => Liveness::Down,
-    }
-}
-
 impl Swim {
     pub(crate) fn new(
         key: NodeKey,
@@ -170,24 +145,7 @@ impl Swim {
     ) -> Self {
         let (sender, updates) = channel();
         let id = FocaId { key, epoch };
-        let some = |n: usize| NonZeroUsize::new(n).expect("a checked configuration has no zero counts");
-        let foca_config = foca::Config {
-            probe_period: config.probe_interval,
-            probe_rtt: config.probe_timeout,
-            num_indirect_probes: some(config.indirect_probes),
-            // Shoal spreads updates itself, so entries in foca's queue are empty (see `identity::Adapter`).
-            // One transmission removes them.
-            max_transmissions: NonZeroU8::MIN,
-            suspect_to_down_after: config.suspicion_timeout(1),
-            remove_down_after: Some(config.reap_after),
-            max_packet_size: some(INTERNAL_BYTES_MAX),
-            notify_down_members: true,
-            periodic_announce: None,
-            periodic_announce_to_down_members: None,
-            periodic_gossip: None,
-        };
-        let rng = SmallRng::seed_from_u64(seed);
-        let foca = Foca::new(id, foca_config, rng, Adapter { updates: sender });
+        let foca = adapter::new_foca(id, &config, seed, sender);
         let watchdog_at = now + config.probe_interval * WATCHDOG_INTERVALS;
         Self {
             foca,
@@ -442,7 +400,7 @@ impl Swim {
         let Some(peer) = self.peers.get(key) else { return };
         if !peer.state.is_live() {
             let id = FocaId { key, epoch: peer.epoch };
-            self.handle_timer(Timer::RemoveDown(id), now);
+            self.handle_timer(FocaTimer::RemoveDown(id), now);
         }
     }
 
@@ -533,11 +491,7 @@ impl Swim {
         }
     }
 
-    fn with_foca<R>(
-        &mut self,
-        now: Instant,
-        f: impl FnOnce(&mut Foca<FocaId, Adapter, SmallRng, NoCustomBroadcast>, &mut FocaRuntime) -> R,
-    ) -> R {
+    fn with_foca<R>(&mut self, now: Instant, f: impl FnOnce(&mut FocaInstance, &mut FocaRuntime) -> R) -> R {
         self.runtime.now = now;
         self.runtime.isolated = self.is_isolated(now);
         let result = f(&mut self.foca, &mut self.runtime);

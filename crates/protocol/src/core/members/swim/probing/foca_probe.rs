@@ -4,7 +4,7 @@
 //! Until then late nacks still count, but answers do not: foca's timer has ended the probe.
 
 use super::{ProbeAck, SwimProbe};
-use crate::core::members::swim::identity::FocaId;
+use crate::core::members::swim::adapter::identity::FocaId;
 use crate::core::members::swim::{Swim, SwimOutput};
 use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::{SwimFrame, SwimMessage};

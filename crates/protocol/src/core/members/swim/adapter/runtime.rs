@@ -1,33 +1,33 @@
 //! Foca's interface to the outside: collects its messages, timers and notifications.
 
 use super::identity::{FocaId, get_header};
-use super::probing::LocalHealth;
 use super::timers::Timers;
+use crate::core::members::swim::probing::LocalHealth;
 use crate::model::Instant;
 use foca::{Header, Notification, Runtime, Timer};
 use std::time::Duration;
 
 #[derive(Debug)]
-pub(super) struct FocaRuntime {
-    pub(super) timers: Timers,
-    pub(super) now: Instant,
-    pub(super) health: LocalHealth,
+pub(in super::super) struct FocaRuntime {
+    pub(in super::super) timers: Timers,
+    pub(in super::super) now: Instant,
+    pub(in super::super) health: LocalHealth,
     /// While this agent is isolated, its health score does not slow down its probes.
-    pub(super) isolated: bool,
+    pub(in super::super) isolated: bool,
     /// Foca probes only once in a cycle of the ring.
-    pub(super) skips_intervals: bool,
+    pub(in super::super) skips_intervals: bool,
     /// Helpers of the current probe that have sent no nack.
-    pub(super) nacks_missing: u32,
-    pub(super) sends: Vec<Header<FocaId>>,
-    pub(super) renewed: Option<FocaId>,
+    pub(in super::super) nacks_missing: u32,
+    pub(in super::super) sends: Vec<Header<FocaId>>,
+    pub(in super::super) renewed: Option<FocaId>,
     /// Target of the probe that has just ended without an answer.
-    pub(super) unanswered: Option<FocaId>,
+    pub(in super::super) unanswered: Option<FocaId>,
     /// What that probe added to the health score.
-    pub(super) last_cost: u32,
+    pub(in super::super) last_cost: u32,
 }
 
 impl FocaRuntime {
-    pub(super) fn new(health: LocalHealth, now: Instant) -> Self {
+    pub(in super::super) fn new(health: LocalHealth, now: Instant) -> Self {
         Self {
             timers: Timers::default(),
             now,
@@ -72,7 +72,8 @@ impl Runtime<FocaId> for FocaRuntime {
     }
 
     fn submit_after(&mut self, timer: Timer<FocaId>, after: Duration) {
-        let intervals = if self.skips_intervals { super::probing::CYCLE_INTERVALS } else { 1 };
+        let intervals =
+            if self.skips_intervals { crate::core::members::swim::probing::CYCLE_INTERVALS } else { 1 };
         let stretch = |after| if self.isolated { after } else { self.health.stretch(after) };
         let after = match timer {
             // `suspicion` runs the timeouts of suspicions.

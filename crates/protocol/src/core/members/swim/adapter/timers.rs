@@ -11,7 +11,7 @@ use std::time::Duration;
 type TimerKey = (Instant, u8, u64);
 
 #[derive(Debug)]
-pub(super) struct Timers<T = FocaId> {
+pub(in super::super) struct Timers<T = FocaId> {
     /// Each timer with the time of its submission.
     queue: BTreeMap<TimerKey, (Instant, Timer<T>)>,
     sequence: u64,
@@ -38,12 +38,12 @@ const fn rank<T>(timer: &Timer<T>) -> u8 {
 }
 
 impl<T> Timers<T> {
-    pub(super) fn submit(&mut self, timer: Timer<T>, now: Instant, after: Duration) {
+    pub(in super::super) fn submit(&mut self, timer: Timer<T>, now: Instant, after: Duration) {
         self.sequence += 1;
         self.queue.insert((now + after, rank(&timer), self.sequence), (now, timer));
     }
 
-    pub(super) fn next(&self) -> Option<(Instant, AgentTimer)> {
+    pub(in super::super) fn next(&self) -> Option<(Instant, AgentTimer)> {
         self.queue.first_key_value().map(|((at, ..), (_, timer))| {
             let why = match timer {
                 Timer::ProbeRandomMember(_) => AgentTimer::Probe,
@@ -59,14 +59,14 @@ impl<T> Timers<T> {
     }
 
     /// Removes and returns the first timer that is due.
-    pub(super) fn pop(&mut self, now: Instant) -> Option<Timer<T>> {
+    pub(in super::super) fn pop(&mut self, now: Instant) -> Option<Timer<T>> {
         let first = self.queue.first_entry()?;
         (first.key().0 <= now).then(|| first.remove().1)
     }
 
     /// Moves every timer by `by`, a time in which this agent did not run. A timer that was submitted during
     /// that time moves by its age only.
-    pub(super) fn postpone(&mut self, by: Duration, now: Instant) {
+    pub(in super::super) fn postpone(&mut self, by: Duration, now: Instant) {
         self.queue = std::mem::take(&mut self.queue)
             .into_iter()
             .map(|((at, rank, sequence), (since, timer))| {
@@ -77,12 +77,12 @@ impl<T> Timers<T> {
     }
 
     /// Shortens the time until the next probe to `share` of it.
-    pub(super) fn hasten_probe(&mut self, now: Instant, share: f64) {
+    pub(in super::super) fn hasten_probe(&mut self, now: Instant, share: f64) {
         self.move_probe(now, |left| left.mul_f64(share));
     }
 
     /// Replaces the time that is left until the next probe.
-    pub(super) fn move_probe(&mut self, now: Instant, wait: impl FnOnce(Duration) -> Duration) {
+    pub(in super::super) fn move_probe(&mut self, now: Instant, wait: impl FnOnce(Duration) -> Duration) {
         let probe = self.queue.iter().find(|(_, (_, t))| matches!(t, Timer::ProbeRandomMember(_)));
         let Some((&(at, rank, sequence), _)) = probe else { return };
         if let Some((_, timer)) = self.queue.remove(&(at, rank, sequence)) {
@@ -93,7 +93,7 @@ impl<T> Timers<T> {
     }
 
     /// Starts the indirect stage of the current probe at `at`, if it would start later.
-    pub(super) fn hasten_indirect(&mut self, at: Instant) {
+    pub(in super::super) fn hasten_indirect(&mut self, at: Instant) {
         let later = |key: &TimerKey, (_, t): &(Instant, Timer<T>)| {
             key.0 > at && matches!(t, Timer::SendIndirectProbe { .. })
         };
@@ -104,12 +104,12 @@ impl<T> Timers<T> {
     }
 
     /// Whether a probe is scheduled until `end`. Without one, probing would never continue.
-    pub(super) fn has_probe(&self, end: Instant) -> bool {
+    pub(in super::super) fn has_probe(&self, end: Instant) -> bool {
         let until = self.queue.range(..=(end, u8::MAX, u64::MAX));
         until.into_iter().any(|(_, (_, t))| matches!(t, Timer::ProbeRandomMember(_)))
     }
 
-    pub(super) fn len(&self) -> usize {
+    pub(in super::super) fn len(&self) -> usize {
         self.queue.len()
     }
 }

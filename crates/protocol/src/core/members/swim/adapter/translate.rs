@@ -1,7 +1,7 @@
 //! Converts between foca's messages and the frames of the wire format.
 
 use super::identity::FocaId;
-use super::{Swim, SwimOutput};
+use crate::core::members::swim::{Swim, SwimOutput};
 use crate::model::Instant;
 use crate::wire::frame::{SwimFrame, SwimMessage, Third};
 use foca::{Header, Message};
@@ -13,7 +13,7 @@ impl Swim {
     }
 
     /// Sends a message of foca.
-    pub(super) fn send(&mut self, header: &Header<FocaId>, now: Instant) {
+    pub(in super::super) fn send(&mut self, header: &Header<FocaId>, now: Instant) {
         if header.src.key == self.id.key
             && header.src.epoch == self.id.epoch
             && header.src_incarnation > self.incarnation
@@ -61,7 +61,7 @@ impl Swim {
         })
     }
 
-    pub(super) fn header_of(&mut self, frame: &SwimFrame) -> Header<FocaId> {
+    pub(in super::super) fn header_of(&mut self, frame: &SwimFrame) -> Header<FocaId> {
         let mut id = |third: &Third| {
             self.sender_addrs.insert(third.key, third.addr);
             FocaId { key: third.key, epoch: third.epoch }

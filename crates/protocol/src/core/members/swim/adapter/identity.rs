@@ -12,9 +12,9 @@ use std::sync::mpsc::Sender;
 
 /// A node in one epoch, as foca compares it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct FocaId {
-    pub(super) key: NodeKey,
-    pub(super) epoch: Epoch,
+pub(in super::super) struct FocaId {
+    pub(in super::super) key: NodeKey,
+    pub(in super::super) epoch: Epoch,
 }
 
 impl foca::Identity for FocaId {
@@ -39,14 +39,14 @@ impl foca::Identity for FocaId {
 /// Foca calls `encode_member` to put an update into its own broadcast queue. This adapter sends the update to
 /// Shoal's queue instead and writes no bytes. Foca's queue is unbounded, and each datagram costs a pass over
 /// all of it, so it must stay small.
-pub(super) struct Adapter {
-    pub(super) updates: Sender<Member<FocaId>>,
+pub(in super::super) struct Adapter {
+    pub(in super::super) updates: Sender<Member<FocaId>>,
 }
 
 /// Never returned: encoding into memory cannot fail, and only values that were encoded here are decoded.
 #[derive(Debug, thiserror::Error)]
 #[error("internal SWIM message does not decode")]
-pub(super) struct FocaCodecError;
+pub(in super::super) struct FocaCodecError;
 
 const ID_BYTES: usize = 16;
 
@@ -90,7 +90,7 @@ impl foca::Codec<FocaId> for Adapter {
     }
 }
 
-pub(super) fn put_header(header: &Header<FocaId>, buf: &mut impl BufMut) {
+pub(in super::super) fn put_header(header: &Header<FocaId>, buf: &mut impl BufMut) {
     put_id(header.src, buf);
     buf.put_u16_le(header.src_incarnation);
     put_id(header.dst, buf);
@@ -114,7 +114,7 @@ pub(super) fn put_header(header: &Header<FocaId>, buf: &mut impl BufMut) {
     }
 }
 
-pub(super) fn get_header(buf: &mut impl Buf) -> Result<Header<FocaId>, FocaCodecError> {
+pub(in super::super) fn get_header(buf: &mut impl Buf) -> Result<Header<FocaId>, FocaCodecError> {
     let src = get_id(buf)?;
     if buf.remaining() < 2 {
         return Err(FocaCodecError);

@@ -1,13 +1,13 @@
 //! Timers of foca that are due, and a watchdog for its probes.
 
-use super::{FocaId, Swim, SwimOutput, WATCHDOG_INTERVALS};
+use crate::core::members::swim::{FocaId, Swim, SwimOutput, WATCHDOG_INTERVALS};
 use crate::model::Instant;
 use crate::wire::frame::Liveness;
 use foca::Timer;
 use std::time::Duration;
 
 impl Swim {
-    pub(super) fn handle_timer(&mut self, timer: Timer<FocaId>, now: Instant) {
+    pub(in super::super) fn handle_timer(&mut self, timer: Timer<FocaId>, now: Instant) {
         match &timer {
             // Foca would mark a healthy member down that has refuted the suspicion in the meantime. So foca
             // only gets the timer if the suspicion still stands.
@@ -52,13 +52,13 @@ impl Swim {
         self.runtime.skips_intervals = false;
     }
 
-    pub(super) fn watch_after(&self) -> Duration {
+    pub(in super::super) fn watch_after(&self) -> Duration {
         self.runtime.health.longest(self.config.probe_interval * WATCHDOG_INTERVALS)
     }
 
     /// Restarts probing if no probe is scheduled although there are members to probe. A new identity makes
     /// foca schedule a probe again.
-    pub(super) fn check_watchdog(&mut self, now: Instant) {
+    pub(in super::super) fn check_watchdog(&mut self, now: Instant) {
         if now < self.watchdog_at {
             return;
         }
