@@ -8,22 +8,21 @@
 //! so the simulator runs the same code as a real agent.
 //!
 //! ```text
-//!   handle_datagram ──► wire ──► swim ───────┐
-//!   handle_timeout  ───────────► catalog ────┼──► gossip ──► wire ──► poll_datagram
-//!   commands        ───────────► local ──────┘                        poll_event, poll_timeout
+//!                 Agent: dispatches inputs, delivers signals
+//!                   │                              ▲
+//!        lifecycle, registry                       │
+//!                   │                              │
+//!   keys, transport, members, replica ──────► outbox ──► poll_datagram, poll_event
 //! ```
 //!
-//! The design of each part, with reasons and limits, is documented there: membership in `core::members::swim`, the
-//! replicated service table in `core::replica::catalog`, spreading and repair in `core::replica`, keys in
-//! `core::keys::keyring`. `docs/protocol.md` is the specification.
+//! A part changes only itself, the outbox, and the parts below it that it is lent. It tells any other part something
+//! with a signal (`core::signal`). The design of each part, with reasons and limits, is documented in its folder.
+//! `docs/protocol.md` is the specification.
 //!
 //! **Flap damping** (`core::damping`) changes only what readers see; probing, gossip and repair go on. A
 //! member that keeps failing gets a worse rank and is not removed, since each agent counts for itself and its own
 //! link may be the one that fails. For checks, the owner delays the improvement, so a flapping check costs
 //! the cluster a few records and not one for each change.
-//!
-//! **Two live nodes with one name**: the node that the cluster holds keeps the name, then the one whose run
-//! began first. The other one stops if it was never a member. If it was, it goes on for its own host only.
 
 mod agent;
 mod bucket;
@@ -46,6 +45,8 @@ mod signal;
 #[doc(hidden)]
 pub mod start;
 pub mod stats;
+#[cfg(test)]
+mod testing;
 mod transport;
 mod user_events;
 

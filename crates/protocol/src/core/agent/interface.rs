@@ -10,7 +10,12 @@ use crate::core::replica::Knowledge;
 use crate::core::replica::catalog::{MergeRefusal, ServiceState};
 use crate::core::{Config, Stats};
 use crate::core::{FormerEnvelope, Keyring, MissingKey, UnknownSender};
-use crate::model::*;
+use crate::model::{
+    CheckId, CheckRecord, CheckStatus, Coordinate, Entry, EntryKey, Generation, HolderCommand, HolderError,
+    Incarnation, InstanceId, Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, LocalCommand,
+    LocalError, LocalState, Member, MigrationNotice, NodeKey, NodeName, PackedEntry, Port, PreparedQuery,
+    Rtt, UserEvent, UserEventContent, UserEventError, ValueKey, Version,
+};
 use crate::wire::frame::Epoch;
 use crate::wire::value;
 use bytes::Bytes;

@@ -9,6 +9,8 @@ pub(crate) mod keyring;
 mod scout;
 pub(crate) mod sealing;
 mod seen;
+#[cfg(test)]
+mod tests;
 pub(crate) mod transition;
 
 pub(crate) use envelopes::KeyEvidence;

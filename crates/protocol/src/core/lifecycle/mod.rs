@@ -9,6 +9,8 @@ mod joining;
 mod leave;
 mod naming;
 mod own_node;
+#[cfg(test)]
+mod tests;
 
 pub use own_node::Identity;
 pub(crate) use own_node::{OwnNode, Phase};

@@ -5,16 +5,18 @@
 //! [`avoidance`] decides which reports make callers avoid a host. [`MemberList`] connects them: this file has what it
 //! answers, `inputs` what it is given, and `outputs` what follows from that.
 
-pub(crate) mod avoidance;
-pub(crate) mod coordinates;
-pub(crate) mod headcount;
+mod avoidance;
+mod coordinates;
+mod headcount;
 mod inputs;
 mod outputs;
-pub(crate) mod pending_leaves;
+mod pending_leaves;
 pub(crate) mod port_checks;
 pub(crate) mod restarts;
-pub(crate) mod silence;
+mod silence;
 pub(crate) mod swim;
+#[cfg(test)]
+mod tests;
 
 pub use inputs::ForceLeaveError;
 pub(crate) use inputs::{MemberFrames, OpenPortsFound};

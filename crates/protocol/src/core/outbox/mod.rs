@@ -2,8 +2,8 @@
 
 pub(crate) mod datagrams;
 pub(crate) mod packing;
-pub(crate) mod path_size;
-pub(crate) mod queue;
+mod path_size;
+mod queue;
 pub(crate) mod rumours;
 
 use crate::core::event::Event;

@@ -13,6 +13,8 @@ mod publication;
 mod registrations;
 mod remote_aliases;
 mod sole_instances;
+#[cfg(test)]
+mod tests;
 
 use crate::core::context::Cx;
 use crate::core::deadline::AgentTimer;

@@ -24,15 +24,17 @@
 //! own capped rate. If one of them falls silent, another takes over. When many nodes join at once, each
 //! compares again until nothing differs.
 
-pub(crate) mod answer;
+mod answer;
 pub(crate) mod catalog;
-pub(crate) mod digest;
+mod digest;
 mod knowledge;
 mod own_table;
 mod pull;
 mod pulls;
-pub(crate) mod repair;
-pub(crate) mod session;
+mod repair;
+mod session;
+#[cfg(test)]
+mod tests;
 mod window;
 
 pub use knowledge::Knowledge;

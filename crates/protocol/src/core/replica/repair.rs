@@ -414,7 +414,7 @@ mod tests {
         repair.pull_behind(Instant::START, |owner| panic!("{owner:?} is looked up"), || None);
 
         repair.sessions.pop();
-        assert_eq!(repair.next_deadline(), Some((Instant::START, "pull")));
+        assert_eq!(repair.next_deadline(), Some((Instant::START, AgentTimer::Pull)));
         repair.pull_behind(Instant::START, |owner| Some(wanted(owner.0)), || None);
         assert!((0..1_000).all(|owner| repair.is_pulling(NodeKey(owner))));
     }
@@ -422,13 +422,13 @@ mod tests {
     #[test]
     fn work_that_waited_for_a_session_is_due_when_one_ends() {
         let later = Instant::START + Duration::from_secs(3);
-        for why in ["pull", "second look"] {
+        for why in [AgentTimer::Pull, AgentTimer::SecondLook] {
             let mut repair = Repair::new(1);
             assert!(
                 (1..).take(EXCHANGES_MAX).all(|n| repair.start(|id| RepairSession::targeted(addr(n), id)))
             );
             match why {
-                "pull" => repair.note_behind(NodeKey(1), addr(99), true, Instant::START),
+                AgentTimer::Pull => repair.note_behind(NodeKey(1), addr(99), true, Instant::START),
                 _ => repair.look_again(Instant::START),
             }
             assert_eq!(repair.ended(&Config::default(), later).len(), EXCHANGES_MAX);

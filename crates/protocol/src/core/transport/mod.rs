@@ -7,6 +7,8 @@
 mod detours;
 mod inbound;
 pub(crate) mod proof;
+#[cfg(test)]
+mod tests;
 pub(crate) mod unknown_senders;
 
 pub(crate) use inbound::Inbound;

@@ -445,8 +445,16 @@ mod tests {
     #[test]
     fn tries_a_limited_number_of_hosts() {
         let mut results = PortResults::default();
-        let mut tries =
-            |n, now| results.try_host(NodeKey(n), ACCUSED, ([10, 0, 0, 1].into(), vec![80]), now).is_some();
+        let mut tries = |n, now| {
+            results
+                .try_host(
+                    NodeKey(n),
+                    ACCUSED,
+                    PortTarget { addr: [10, 0, 0, 1].into(), ports: vec![80] },
+                    now,
+                )
+                .is_some()
+        };
         assert_eq!((0..100).filter(|n| tries(*n, Instant::START)).count(), HOSTS_MAX);
         assert!(tries(99, Instant::START + AGAIN_AFTER));
     }
@@ -524,7 +532,12 @@ mod tests {
         for n in 0..1_000 {
             checks.put_report(NODE, NodeKey(n), Some(report(1, &[80], &[])));
             if checks.may_begin(NodeKey(n), ACCUSED, Instant::START) {
-                checks.begin(NodeKey(n), ACCUSED, (IpAddr::from([10, 0, 0, 1]), vec![80]), Instant::START);
+                checks.begin(
+                    NodeKey(n),
+                    ACCUSED,
+                    PortTarget { addr: [10, 0, 0, 1].into(), ports: vec![80] },
+                    Instant::START,
+                );
             }
         }
         assert_eq!((checks.reporters(NODE).count(), checks.runs.len()), (REPORTS_MAX, CHECKS_MAX));
@@ -535,7 +548,12 @@ mod tests {
         for n in 0..1_000 {
             let now = Instant::START + Duration::from_secs(60) * n;
             assert!(checks.may_begin(NodeKey(n.into()), ACCUSED, now), "node {n}");
-            checks.begin(NodeKey(n.into()), ACCUSED, (IpAddr::from([10, 0, 0, 1]), vec![80]), now);
+            checks.begin(
+                NodeKey(n.into()),
+                ACCUSED,
+                PortTarget { addr: [10, 0, 0, 1].into(), ports: vec![80] },
+                now,
+            );
         }
         assert_eq!(checks.runs.len(), CHECKS_MAX);
         assert!(
