@@ -43,7 +43,8 @@ impl AgentProgram {
     pub(super) fn new(
         servers: Servers,
         live: Live,
-        (steps, requests): (Steps, mpsc::Sender<Request>),
+        steps: Steps,
+        requests: mpsc::Sender<Request>,
         socket_file: Option<SocketFile>,
         runtime: &Handle,
     ) -> Self {

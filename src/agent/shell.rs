@@ -149,7 +149,8 @@ impl Shell {
         let program = AgentProgram::new(
             Servers { api, dns },
             live,
-            (steps, requests),
+            steps,
+            requests,
             listeners.socket_file,
             wiring.runtime,
         );

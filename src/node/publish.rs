@@ -24,8 +24,21 @@ pub(super) struct LoopStats {
     pub(super) stall_longest_ms: u64,
     /// How late timers were handled.
     pub(super) late: Ages,
-    pub(super) state_writes: u64,
-    pub(super) state_writes_failed: u64,
+}
+
+/// Counts writes of the state file.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct WriteStats {
+    pub(super) finished: u64,
+    pub(super) failed: u64,
+}
+
+/// The counters in the status that the protocol does not keep.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct NodeCounters {
+    pub(super) socket: SocketStats,
+    pub(super) turns: LoopStats,
+    pub(super) writes: WriteStats,
 }
 
 /// Keeps the view up to date: the protocol's state through the mirror, and the agent's own status.
@@ -42,13 +55,7 @@ impl Publisher {
     }
 
     /// Updates the agent's own status.
-    pub(super) fn status(
-        &mut self,
-        agent: &Agent,
-        now: Instant,
-        (socket, turns): (SocketStats, LoopStats),
-        catching_up: bool,
-    ) {
+    pub(super) fn status(&mut self, agent: &Agent, now: Instant, counters: NodeCounters, catching_up: bool) {
         let stats = agent.stats();
         // The node's own coordinate changes with every probe. Copying it once per second is enough.
         self.mirror.member(agent, agent.identity().name.key());
@@ -67,8 +74,8 @@ impl Publisher {
             key_advice: self.key_trouble.clone().or_else(|| key_advice(agent, now)),
             effective: effective(agent.effective()),
             propagation: durations(&stats.propagation),
-            loop_late: durations(&turns.late),
-            counted: counted(&stats, socket, turns),
+            loop_late: durations(&counters.turns.late),
+            counted: counted(&stats, counters),
         });
     }
 
@@ -112,7 +119,8 @@ fn durations(ages: &Ages) -> Durations {
     Durations { buckets: ages.cumulative().collect(), count: ages.count, sum_us: ages.sum_us }
 }
 
-fn counted(stats: &Stats, socket: SocketStats, turns: LoopStats) -> Vec<Counted> {
+fn counted(stats: &Stats, counters: NodeCounters) -> Vec<Counted> {
+    let NodeCounters { socket, turns, writes } = counters;
     let plain = [
         ("shoal_datagrams_received_total", stats.datagrams_received),
         ("shoal_datagrams_received_bytes_total", stats.bytes_received),
@@ -151,8 +159,8 @@ fn counted(stats: &Stats, socket: SocketStats, turns: LoopStats) -> Vec<Counted>
         ("shoal_loop_turns_total", turns.turns),
         ("shoal_loop_stalls_total", turns.stalls),
         ("shoal_loop_stall_longest_milliseconds", turns.stall_longest_ms),
-        ("shoal_state_writes_total", turns.state_writes),
-        ("shoal_state_writes_failed_total", turns.state_writes_failed),
+        ("shoal_state_writes_total", writes.finished),
+        ("shoal_state_writes_failed_total", writes.failed),
     ];
     let mut counted: Vec<Counted> = Vec::with_capacity(256);
     counted.extend(plain.map(|(name, n)| Counted::new(name, n)));

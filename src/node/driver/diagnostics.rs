@@ -150,7 +150,7 @@ impl Driver {
             disk: self.data_dir.as_ref().map(|path| DiskFacts {
                 path: path.display().to_string(),
                 hangs_ms: self.commits.hangs_for(now).map(millis),
-                writes_failed: self.stats.state_writes_failed,
+                writes_failed: self.writes.failed,
                 keys_unsaved: self.keys_at_risk.iter().map(ToString::to_string).collect(),
                 ..DiskFacts::default()
             }),

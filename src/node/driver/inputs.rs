@@ -233,8 +233,10 @@ impl Driver {
             Event::ProbeDue { id, number, probe } => self.probe_due(id, number, probe, now),
             Event::PortCheckDue(check) => {
                 tracing::debug!(node = ?check.node, addr = %check.addr, ports = ?check.ports, "checking ports");
-                let way = self.interference.clone().zip(self.agent.member(check.node).map(|member| member.addr));
-                let is_reachable = move || way.as_ref().is_none_or(|(network, addr)| network.lets_connect(*addr));
+                let way =
+                    self.interference.clone().zip(self.agent.member(check.node).map(|member| member.addr));
+                let is_reachable =
+                    move || way.as_ref().is_none_or(|(network, addr)| network.lets_connect(*addr));
                 tokio::spawn(port_checks::run(check, is_reachable, self.to_background.clone()));
             }
             Event::ProbeEnded(id) => self.runner.forget(&id),

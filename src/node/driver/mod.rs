@@ -29,7 +29,7 @@ use super::member_log::MemberLog;
 use super::pending::{DeferredReply, answer_later};
 use super::port_checks;
 use super::program::NodeProgram;
-use super::publish::{LoopStats, Publisher};
+use super::publish::{LoopStats, NodeCounters, Publisher, WriteStats};
 use super::udp::GossipSocket;
 use super::user_events::{Evaluated, PendingEvents};
 use crate::core::Agent;
@@ -213,6 +213,7 @@ pub(crate) struct Driver {
     status_at: Instant,
     status_stale: bool,
     stats: LoopStats,
+    writes: WriteStats,
     /// Keys that are not on disk and would be missing after a restart.
     keys_at_risk: Vec<KeyId>,
     key_watch: keys::KeyWatch,
@@ -400,7 +401,12 @@ impl Driver {
             (self.status_stale, self.status_at) = (true, now);
         }
         if self.status_at <= now && self.wants_status() {
-            self.publisher.status(&self.agent, now, (self.socket.stats(), self.stats), catching_up);
+            self.publisher.status(
+                &self.agent,
+                now,
+                NodeCounters { socket: self.socket.stats(), turns: self.stats, writes: self.writes },
+                catching_up,
+            );
             self.publish_key_status();
             let moment = self.clock.moment();
             self.clock_watch.observe(moment);
@@ -461,7 +467,10 @@ impl Driver {
         for reply in self.leave_replies {
             self.answers.push(answer_later(reply, Ok(())));
         }
-        let (now, stats) = (self.clock.now(), (self.socket.stats(), self.stats));
+        let (now, stats) = (
+            self.clock.now(),
+            NodeCounters { socket: self.socket.stats(), turns: self.stats, writes: self.writes },
+        );
         self.publisher.status(&self.agent, now, stats, false);
         self.publisher.mirror.publish();
         for answer in self.answers {

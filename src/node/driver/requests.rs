@@ -111,7 +111,7 @@ impl Driver {
     }
 
     pub(super) fn written(&mut self, result: Result<(), String>, now: Instant) {
-        self.stats.state_writes += 1;
+        self.writes.finished += 1;
         for reply in self.commits.promised() {
             let result = result.clone().map_err(RequestError::NotKept);
             self.answers.push(answer_later(reply, result));
@@ -119,7 +119,7 @@ impl Driver {
         match self.commits.settle(result, now) {
             CommitResult::Durable(changes, tried) => self.apply_durable(changes, tried, now),
             CommitResult::Failed(changes, error) => {
-                self.stats.state_writes_failed += 1;
+                self.writes.failed += 1;
                 self.answer_unsaved(changes, &error, now);
             }
         }

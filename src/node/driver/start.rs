@@ -124,7 +124,7 @@ impl BoundNode {
         let Self { setup, clock, data_dir, saved, former, on_disk: mut kept, decision, socket, addr, .. } =
             self;
         let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
-        let mut run = InitialState::new(setup.node.clone(), (saved, self.holdings), former.clone(), clock);
+        let mut run = InitialState::new(setup.node.clone(), saved, self.holdings, former.clone(), clock);
         let advertise = without_zone(advertised(setup.addresses.advertise, addr));
         let has_moved = decision.has_moved;
         // Members of the former cluster do not answer in this one.
@@ -248,6 +248,7 @@ impl BoundNode {
             status_at: now,
             status_stale: true,
             stats: Default::default(),
+            writes: Default::default(),
             keys_at_risk: Vec::new(),
             key_watch,
             buffer: vec![0; DATAGRAM_BYTES_MAX],
@@ -440,7 +441,8 @@ struct InitialState {
 impl InitialState {
     fn new(
         node: NodeName,
-        (saved, holdings): (Option<Saved>, Option<FoundHoldings>),
+        saved: Option<Saved>,
+        holdings: Option<FoundHoldings>,
         former: Vec<FormerName>,
         clock: Clock,
     ) -> Self {
