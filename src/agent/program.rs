@@ -11,7 +11,7 @@ use super::unix_socket::SocketFile;
 use crate::api::access::Access;
 use crate::model::Instant;
 use crate::node::host::Purpose;
-use crate::node::{Driver, NodeProgram, Steps};
+use crate::node::{NodeProgram, StepScope, Steps};
 use crate::request::{Reply, Request, RequestError};
 use std::net::SocketAddr;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -124,7 +124,7 @@ impl Reloader {
         let read = read.map_err(|died| RequestError::Reload(died.to_string()))?;
         let new = Arc::new(read.map_err(|fault| RequestError::Reload(fault.to_string()))?);
         let config = Arc::clone(&new);
-        let prepare = move |driver: &mut Driver, now| reload::prepare(&config, driver.agent_mut(), now);
+        let prepare = move |scope: &mut StepScope<'_>, now| reload::prepare(&config, scope.agent_mut(), now);
         if let Some(command) = self.steps.run(prepare).await?? {
             let (reply, answer) = oneshot::channel();
             let requests = self.requests.upgrade().ok_or(RequestError::ShuttingDown)?;
@@ -132,13 +132,13 @@ impl Reloader {
             answer.await.map_err(|_| RequestError::ShuttingDown)??;
         }
         let live = Arc::clone(&self.live);
-        let apply = move |driver: &mut Driver, now| {
+        let apply = move |scope: &mut StepScope<'_>, now| {
             let live = &mut *live.lock().unwrap_or_else(PoisonError::into_inner);
             let parts = LiveParts { log: live.log.as_ref(), access: &live.access };
             let waiting =
-                reload::apply(&mut live.config, AgentConfig::clone(&new), driver.agent_mut(), &parts, now)?;
+                reload::apply(&mut live.config, AgentConfig::clone(&new), scope.agent_mut(), &parts, now)?;
             live.needs_restart.store(Arc::new(waiting));
-            driver.set_file_keys(live.config.keys().to_vec());
+            scope.set_file_keys(live.config.keys().to_vec());
             live.templates.keep(live.config.templates());
             Ok(())
         };

@@ -50,7 +50,7 @@ pub use crate::model::{CheckStatus, MemberStatus};
 pub use crate::request::RequestError;
 pub(crate) use commit_queue::warn_of_loopback;
 pub use driver::Ended;
-pub(crate) use driver::{CheckRules, Driver, Steps, start};
+pub(crate) use driver::{CheckRules, StepScope, Steps, start};
 pub use embed::{
     Builder, Error, Event, Events, Member, Members, Message, Messages, Node, Value, ValueEvent, Values, owner,
 };

@@ -58,7 +58,7 @@ impl Finding {
         Self { status: CheckStatus::Passing, output: output.into() }
     }
 
-    fn critical(why: impl ToString) -> Self {
+    pub(super) fn critical(why: impl ToString) -> Self {
         Self { status: CheckStatus::Critical, output: why.to_string() }
     }
 }

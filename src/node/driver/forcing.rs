@@ -1,37 +1,50 @@
-//! Requests to mark a failed member as left (force-leave).
+//! Marks failed members as left (force-leave): on request, and those that have a former name of this host.
 
-use super::{Driver, answer_later};
-use crate::core::ForceLeaveError;
+use super::callers::Callers;
+use crate::core::{Agent, ForceLeaveError};
 use crate::model::{Instant, MemberStatus, NodeKey, NodeName};
+use crate::node::former::{FormerName, FormerNames};
 use crate::request::{Reply, RequestError};
 
-/// Callers that wait until the protocol has decided whether the member responds.
-pub(super) type ForceLeaveCallers = Vec<(NodeName, Reply<()>)>;
+/// Members that will be marked as left once they have failed.
+pub(super) struct ForceLeaves {
+    /// Callers that wait until the protocol has decided whether the member responds.
+    waiting: Vec<(NodeName, Reply<()>)>,
+    former_names: FormerNames,
+}
 
-impl Driver {
-    pub(super) fn force_leave(&mut self, node: NodeName, prune: bool, reply: Reply<()>, now: Instant) {
-        let result = self.agent.force_leave(&node, prune, now);
+impl ForceLeaves {
+    pub(super) fn new(former_names: Vec<FormerName>) -> Self {
+        Self { waiting: Vec::new(), former_names: FormerNames::new(former_names) }
+    }
+
+    /// Marks a failed member as left. For a live one the caller waits for [`Self::failure_awaited`].
+    pub(super) fn request(
+        &mut self,
+        node: NodeName,
+        prune: bool,
+        reply: Reply<()>,
+        agent: &mut Agent,
+        callers: &mut Callers,
+        now: Instant,
+    ) {
+        let result = agent.force_leave(&node, prune, now);
         let is_live = matches!(&result, Err(ForceLeaveError::NotFailed(_, status)) if status.is_live());
         // The member may have died a moment ago, before a probe noticed.
-        if is_live && self.agent.await_failure(&node, prune, now) {
-            self.forcing.push((node, reply));
-            return self.drain(now);
+        if is_live && agent.await_failure(&node, prune, now) {
+            self.waiting.push((node, reply));
+            return;
         }
-        self.drain(now);
         match &result {
             Ok(()) => tracing::info!(%node, prune, "marked a failed member as left"),
             Err(error) => tracing::debug!(%node, %error, "cannot mark a member as left"),
         }
-        let result = result.map_err(|e| RequestError::ForceLeave(e.to_string()));
-        self.answers.push(answer_later(reply, result));
+        callers.respond(reply, result.map_err(|e| RequestError::ForceLeave(e.to_string())));
     }
 
     /// Answers the callers that waited for this member: it has responded, or it has not.
-    pub(super) fn failure_awaited(&mut self, key: NodeKey, is_silent: bool) {
-        let (decided, others): (ForceLeaveCallers, ForceLeaveCallers) =
-            std::mem::take(&mut self.forcing).into_iter().partition(|(node, _)| node.key() == key);
-        self.forcing = others;
-        for (node, reply) in decided {
+    pub(super) fn failure_awaited(&mut self, key: NodeKey, is_silent: bool, callers: &mut Callers) {
+        for (node, reply) in self.waiting.extract_if(.., |(node, _)| node.key() == key) {
             let result = if is_silent {
                 tracing::info!(%node, "a member does not respond and will be marked as left once it has failed");
                 Ok(())
@@ -39,7 +52,27 @@ impl Driver {
                 let error = ForceLeaveError::NotFailed(node, MemberStatus::Alive);
                 Err(RequestError::ForceLeave(error.to_string()))
             };
-            self.answers.push(answer_later(reply, result));
+            callers.respond(reply, result);
         }
+    }
+
+    /// Marks members with this host's former names as left once they have failed. Returns the names to save for
+    /// the next start, if they have changed.
+    pub(super) fn remove_former_names(&mut self, agent: &mut Agent, now: Instant) -> Option<Vec<FormerName>> {
+        if self.former_names.is_empty() {
+            return None;
+        }
+        let before = self.former_names.to_keep().len();
+        for name in self.former_names.check(|key| agent.member(key), now) {
+            match agent.force_leave(&name, false, now) {
+                Ok(()) => {
+                    tracing::info!(%name, "marked the failed member with this host's former name as left")
+                }
+                Err(error) => {
+                    tracing::debug!(%name, %error, "cannot mark the member with this host's former name as left")
+                }
+            }
+        }
+        Some(self.former_names.to_keep()).filter(|names| names.len() != before)
     }
 }

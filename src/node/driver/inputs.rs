@@ -1,196 +1,294 @@
-//! Inputs and outputs of the protocol: passes timers, datagrams and reports of closed ports to it, sends its
-//! datagrams, and handles its events.
+//! Passes each input of the loop, and each event that the protocol reports in return, to the parts that it concerns.
+//!
+//! [`Driver::handle`] is the only entry. It drains the protocol's outputs after each input, so no handler has to.
 
-use super::{Background, CheckRules, Driver, Ended, PER_TURN_MAX, answer_later};
-use crate::core::{Event, Outgoing};
-use crate::model::{ActiveCheck, CheckId, CheckStatus, CheckTarget, EntryKey, Instant, UserEvent};
+use super::Driver;
+use super::callers::CallerRequest;
+use super::gateway::ReceivedDatagram;
+use super::jobs::JobResult;
+use super::steps::StepScope;
+use super::termination::ShutdownSignal;
+use crate::core::diagnostics::Link;
+use crate::core::{Event, MissingKey};
+use crate::model::{Examination, Instant, NodeName};
 use crate::node::checks::{Finding, Outcome};
 use crate::node::farewell::Farewell;
-use crate::node::keys;
-use crate::node::port_checks;
-use crate::node::user_events::{Evaluated, PendingEventStep, evaluate};
-use std::sync::Arc;
+use crate::node::host_diagnostics::{SystemQuery, millis};
+use crate::node::port_checks::PortsFound;
+use crate::node::{clock, keys};
+use std::net::SocketAddr;
+use std::path::Path;
 use std::time::Duration;
 
-/// A timer that fires this late shows that the process was not running.
-const STALL: Duration = Duration::from_millis(250);
-/// Datagrams that are processed before late timers fire. After a stall, queued datagrams may refute the
-/// failures that those timers would declare.
-const AFTER_STALL_MAX: usize = 4_096;
 /// Number of unanswered join requests to one address after which a warning is logged.
 const WARN_ATTEMPT: u32 = 4;
 
+/// Anything that can change the protocol's state.
+pub(super) enum LoopInput {
+    Signal(ShutdownSignal),
+    Request(CallerRequest),
+    Datagram(ReceivedDatagram),
+    /// The network reports that the port at this address is closed.
+    Unreachable(SocketAddr),
+    /// A health check has finished.
+    Checked(Outcome),
+    Job(JobResult),
+    /// A write of the state has ended.
+    Written(Result<(), String>),
+    /// This host advertises another address.
+    Moved(SocketAddr),
+    /// The protocol's timer has fired. `stall` is the time for which the process did not run before.
+    AgentTimer {
+        timer: &'static str,
+        stall: Option<Duration>,
+    },
+    /// The timers of the parts may be due.
+    PartTimers,
+    /// The deadline of a migration may have passed by the wall clock.
+    MigrationDeadline,
+    /// Changes may have waited too long for a write.
+    DiskDeadline,
+    /// The status has been updated. Periodic work that needs no timer of its own follows it.
+    StatusUpdated,
+    /// A view has been published, which the links carry to other clusters.
+    ViewPublished,
+}
+
 impl Driver {
-    pub(super) fn timers(&mut self, now: Instant) {
-        if let Some((at, why)) = self.agent.poll_timeout()
-            && at <= now
-        {
-            let late = now.since(at);
-            self.stats.late.add(late);
-            if late >= STALL {
-                self.stats.stalls += 1;
-                let late_ms = u64::try_from(late.as_millis()).unwrap_or(u64::MAX);
-                self.stats.stall_longest_ms = self.stats.stall_longest_ms.max(late_ms);
-                tracing::warn!(late_ms, timer = why, "this agent did not run for a while");
-                self.datagrams(AFTER_STALL_MAX, now);
-                self.agent.handle_stall(late, now);
-            }
-            tracing::trace!(timer = why, "a timer fired");
-            // A start gives each saved holder a whole TTL, so one that has lapsed must not stay on disk as live.
-            if self.agent.local().holdings().next_lapse().is_some_and(|(at, _)| *at <= now) {
-                self.commits.changed_for_good(now);
-            }
-            self.agent.handle_timeout(now);
+    /// Handles an input with all its effects.
+    pub(super) fn handle(&mut self, input: LoopInput, now: Instant) {
+        self.dispatch(input, now);
+        self.drain(now);
+        while self.storage.apply_next(&mut self.agent, &mut self.callers, now) {
             self.drain(now);
-        }
-        self.link_timers(now);
-        if let Some(farewell) = &mut self.farewell {
-            farewell.handle_timeout(&self.agent, now);
-            self.drain(now);
-        }
-        if let Some(resolve) = self.joiner.due(now) {
-            self.resolve(resolve);
-        }
-        for (reply, result) in self.joiner.overdue(now) {
-            self.answers.push(answer_later(reply, result));
-        }
-        if self.leave_by.is_some_and(|at| at <= now) && self.ended.is_none() {
-            tracing::warn!("leaving took too long; other members will mark this node as failed");
-            self.ended = Some(Ended::Left);
+            self.reporter.local_changed(&self.agent);
         }
     }
 
-    pub(super) fn datagrams(&mut self, max: usize, now: Instant) {
-        for _ in 0..max {
-            let Some((length, from)) = self.socket.receive(&mut self.buffer) else { break };
-            tracing::trace!(%from, bytes = length, "received a datagram");
-            let bytes = &self.buffer[..length];
-            let is_of_former =
-                self.farewell.as_mut().is_some_and(|it| it.handle_datagram(from, bytes, &self.agent, now));
-            if !is_of_former && !self.links.links.handle_datagram(from, bytes, now) {
-                self.agent.handle_datagram(from, bytes, now);
-                self.switch_keys(now);
-            }
-            self.drain(now);
-        }
-        self.socket.take_reports();
-        for _ in 0..PER_TURN_MAX {
-            let Some(addr) = self.socket.next_unreachable() else { break };
-            tracing::debug!(%addr, "the network reports that the port is closed");
-            self.joiner.add_closed(addr);
-            self.agent.handle_unreachable(addr, now);
-            self.links.links.handle_unreachable(addr, now);
-            self.drain(now);
-        }
-    }
-
-    /// Handles results of health checks: `first` and others that are queued.
-    pub(super) fn checked(&mut self, first: Outcome, now: Instant) {
-        let mut taken = vec![first];
-        taken.extend(std::iter::from_fn(|| self.outcomes.try_recv().ok()).take(PER_TURN_MAX));
-        for (id, number, Finding { status, output }) in taken {
-            tracing::debug!(check = id.as_str(), status = status.as_str(), "a check finished");
-            self.agent.handle_finding(&id, number, status, &output, now);
-            self.drain(now);
-        }
-        // Output alone is not sent to other nodes, but this host's users see it.
-        self.publisher.mirror.local(&self.agent);
-    }
-
-    fn next_datagram(&mut self) -> Option<Outgoing> {
-        let of_former = || self.farewell.as_mut().and_then(Farewell::poll_datagram);
-        self.agent.poll_datagram().or_else(of_former).or_else(|| self.links.links.poll_datagram())
-    }
-
-    /// Sends all pending datagrams of the protocol and handles all its pending events.
+    /// Sends all pending datagrams of the protocol and handles all its pending events. Datagrams go first, so
+    /// that they are sent before an event ends the node.
     pub(super) fn drain(&mut self, now: Instant) {
         loop {
-            while let Some(out) = self.next_datagram() {
-                tracing::trace!(to = %out.to, bytes = out.bytes.len(), "sent a datagram");
-                if self.interference.as_ref().is_none_or(|i| i.lets_out(out.to, out.bytes.len())) {
-                    self.socket.send(out.to, &out.bytes);
-                }
-                self.agent.recycle(out.bytes);
-            }
-            self.farewell.take_if(|farewell| farewell.is_over(now));
+            self.gateway.flush(&mut self.agent, now);
             let Some(event) = self.agent.poll_event() else { return };
             self.event(event, now);
         }
     }
 
-    /// Receives a user event. A background job evaluates its filters, if it has any.
-    fn receive_user_event(&mut self, event: &Arc<UserEvent>) {
-        match self.pending_events.take(event) {
-            PendingEventStep::Show => self.show(event),
-            PendingEventStep::Later => self.evaluate_next_events(),
-            PendingEventStep::Shed => {
-                let name = &event.content.name;
-                tracing::warn!(name, id = %event.id, "too many user events wait for the evaluation of their filters; this one is dropped");
+    /// Counts and logs that the process did not run, so that `timer` is `late`.
+    pub(super) fn report_stall(&mut self, timer: &'static str, late: Duration) {
+        self.reporter.count_stall(late);
+        // docs/metrics.md shows this line with its target, which is this module.
+        tracing::warn!(late_ms = millis(late), timer, "this agent did not run for a while");
+    }
+
+    fn dispatch(&mut self, input: LoopInput, now: Instant) {
+        let Self { agent, callers, .. } = self;
+        match input {
+            LoopInput::Signal(ShutdownSignal::Abort) => self.termination.abort(),
+            LoopInput::Signal(_) if self.termination.is_ending() => {}
+            LoopInput::Signal(ShutdownSignal::Leave) => self.begin_leave(now),
+            LoopInput::Signal(ShutdownSignal::Restart) => self.termination.begin_restart(agent, now),
+            LoopInput::Request(request) => self.request(request, now),
+            LoopInput::Datagram(datagram) => {
+                if self.gateway.deliver(datagram, agent, now) && !self.termination.is_ending() {
+                    self.switch_keys(now);
+                }
+            }
+            LoopInput::Unreachable(addr) => {
+                tracing::debug!(%addr, "the network reports that the port is closed");
+                self.discovery.note_closed_port(addr);
+                self.gateway.deliver_unreachable(addr, agent, now);
+            }
+            LoopInput::Checked((id, number, Finding { status, output })) => {
+                tracing::debug!(check = id.as_str(), status = status.as_str(), "a check finished");
+                agent.handle_finding(&id, number, status, &output, now);
+            }
+            LoopInput::Job(result) => self.job_finished(result, now),
+            LoopInput::Written(result) => {
+                self.storage.written(result, callers, now);
+                if self.storage.update_keys_at_risk(agent) {
+                    self.reporter.set_key_trouble(self.storage.key_trouble());
+                }
+            }
+            LoopInput::Moved(addr) => {
+                self.discovery.advertise(addr, agent, &self.jobs, now);
+                self.reporter.expedite_status(now);
+            }
+            LoopInput::AgentTimer { timer, stall } => {
+                if let Some(length) = stall {
+                    agent.handle_stall(length, now);
+                }
+                tracing::trace!(timer, "a timer fired");
+                // A start gives each saved holder a whole TTL, so one that has lapsed must not stay on disk as live.
+                if agent.local().holdings().next_lapse().is_some_and(|(at, _)| *at <= now) {
+                    self.storage.save_now(now);
+                }
+                agent.handle_timeout(now);
+            }
+            LoopInput::PartTimers => {
+                self.gateway.handle_timeout(agent, &self.jobs, now);
+                self.discovery.handle_timeout(&self.jobs, callers, now);
+                self.termination.handle_timeout(now);
+                self.storage.handle_timeout(agent, now);
+            }
+            LoopInput::MigrationDeadline => {
+                if agent.accepts_former_until().is_some() {
+                    agent.set_wall_clock(clock::unix_millis(), now);
+                }
+                if self.storage.save_passed_deadline(agent, now) {
+                    self.reporter.expedite_status(now);
+                }
+            }
+            LoopInput::DiskDeadline => self.storage.bypass_hanging_disk(callers, now),
+            LoopInput::StatusUpdated => {
+                let moment = self.clock.moment();
+                self.reporter.observe_clock(moment);
+                agent.set_wall_clock(moment.unix_ms, moment.now);
+                if !self.termination.is_ending()
+                    && let Some(names) = self.force_leaves.remove_former_names(agent, now)
+                {
+                    self.storage.save_former_names(names, now);
+                }
+            }
+            LoopInput::ViewPublished => self.gateway.run_links(agent, callers, now),
+        }
+    }
+
+    pub(super) fn begin_leave(&mut self, now: Instant) {
+        self.termination.begin_leave(&mut self.agent, now);
+        self.gateway.leave_links(now);
+        self.reporter.expedite_status(now);
+    }
+
+    /// Switches to the keys of the key file if a member has responded to them.
+    fn switch_keys(&mut self, now: Instant) {
+        let Some(switch) = self.agent.switch_keys(now) else { return };
+        tracing::warn!(
+            member = %switch.responder,
+            former_key = %switch.keyring.primary().id(),
+            "a member uses the keys of the key file; this agent switches to them, and sets its saved keyring aside"
+        );
+        let (identity, config) = (self.agent.identity().clone(), self.agent.config().clone());
+        let farewell = Farewell::new(identity, config, switch.address_book, Some(switch.keyring), now);
+        self.gateway.begin_farewell(farewell);
+        // The view is empty again, so readers wait as they do after a start.
+        self.reporter.begin_catch_up(now);
+        self.discovery.start_over(now);
+        // The protocol has forgotten the diagnostic, and will not finish it.
+        if self.diagnostics.is_running() {
+            self.finish_diagnostic(&[], now);
+        }
+    }
+
+    fn job_finished(&mut self, result: JobResult, now: Instant) {
+        let Self { agent, callers, .. } = self;
+        match result {
+            JobResult::Resolved(resolved) => {
+                let addrs = self.discovery.resolved(resolved, callers);
+                // Whether all join addresses have live members may have changed.
+                self.reporter.request_recount();
+                if !addrs.is_empty() && !self.termination.is_ending() {
+                    tracing::debug!(?addrs, "joining");
+                    agent.join(&addrs, now);
+                }
+            }
+            JobResult::LinkAddresses(found) => self.gateway.join_links(found, now),
+            JobResult::PortsFound(PortsFound { node, number, open, is_last }) => {
+                agent.handle_port_check(node, number, &open, is_last, now);
+            }
+            JobResult::Evaluated(evaluated) => {
+                for event in self.jobs.filtered(evaluated, agent) {
+                    self.reporter.user_event(&event);
+                }
+            }
+            JobResult::Step(step) => {
+                let Self { storage, discovery, gateway, .. } = self;
+                step(&mut StepScope::new(agent, storage, discovery, gateway, callers.is_embedded()), now);
             }
         }
     }
 
-    fn evaluate_next_events(&mut self) {
-        let Some(events) = self.pending_events.next() else { return };
-        let (node, local) = (self.agent.identity().name.clone(), self.agent.local().clone());
-        self.spawn(async move {
-            let evaluated = tokio::task::spawn_blocking(move || evaluate(events, &node, &local)).await;
-            Background::Evaluated(evaluated.unwrap_or_default())
-        });
-    }
-
-    /// Publishes the user events that are meant for this node.
-    pub(super) fn evaluated(&mut self, evaluated: Vec<Evaluated>) {
-        self.pending_events.done();
-        for (event, verdict) in evaluated {
-            let name = &event.content.name;
-            match verdict {
-                Ok(true) => self.show(&event),
-                Ok(false) => {
-                    tracing::debug!(name, id = %event.id, "ignored a user event that is not meant for this node")
-                }
-                Err(error) => {
-                    tracing::debug!(name, id = %event.id, %error, "ignored a user event with an invalid filter")
+    fn event(&mut self, event: Event, now: Instant) {
+        let Self { agent, callers, reporter, .. } = self;
+        self.gateway.note_event(&event, agent);
+        match event {
+            Event::MemberChanged(key) => {
+                reporter.member_changed(key, agent);
+                if reporter.update_name_holder(agent, now) {
+                    self.name_holder_changed();
                 }
             }
+            Event::MemberRemoved(key) => reporter.member_removed(key, agent),
+            Event::EntryChanged(owner, key) => reporter.entry_changed(owner, &key, agent),
+            Event::LocalChanged => {
+                reporter.local_changed(agent);
+                self.storage.save_soon(now);
+            }
+            Event::Examined(links) => self.finish_diagnostic(&links, now),
+            Event::FailureAwaited { key, is_silent } => {
+                self.force_leaves.failure_awaited(key, is_silent, callers)
+            }
+            Event::UserEventHeard(event) => {
+                if let Some(event) = self.jobs.filter(event, agent) {
+                    reporter.user_event(&event);
+                }
+            }
+            Event::ProbeDue { id, number, probe } => {
+                if let Err(Finding { status, output }) = self.checks.start(&id, number, probe, agent) {
+                    agent.handle_finding(&id, number, status, &output, now);
+                    reporter.local_changed(agent);
+                }
+            }
+            Event::ProbeEnded(id) => self.checks.forget(&id),
+            Event::PortCheckDue(check) => {
+                let is_reachable =
+                    self.gateway.reachability(agent.member(check.node).map(|member| member.addr));
+                self.jobs.check_ports(check, is_reachable);
+            }
+            Event::GenerationRaised(generation) => {
+                tracing::info!(
+                    generation = generation.0,
+                    "peers know a later generation of this node; continuing with a greater one"
+                );
+                self.storage.save_now(now);
+            }
+            Event::KeyringChanged => {
+                self.storage.save_now(now);
+                reporter.expedite_status(now);
+            }
+            Event::KeyMissing(missing) => {
+                reporter.expedite_status(now);
+                self.log_missing_key(&missing);
+            }
+            Event::Joined { via, members } => {
+                tracing::info!(%via, members, "joined the cluster");
+                reporter.expedite_status(now);
+                self.discovery.joined(members, callers);
+            }
+            Event::JoinRetried { addr, attempts } => {
+                // Warn only after some seconds, because hosts may start at the same time. `shoal doctor` also
+                // reports this.
+                if attempts == WARN_ATTEMPT {
+                    let reason =
+                        self.discovery.why_no_answer(addr, agent, self.gateway.addr(), callers.is_embedded());
+                    tracing::warn!(%addr, %reason, "no answer from a join address; the agent keeps trying");
+                }
+            }
+            Event::NameTaken { name, holder } => self.name_taken(name, holder),
+            Event::Left { acknowledged_by } => {
+                let what = if agent.is_leaving() { "left the cluster" } else { "ready for the restart" };
+                tracing::info!(acknowledged_by, "{what}");
+                self.termination.left();
+            }
         }
-        self.evaluate_next_events();
     }
 
-    fn show(&mut self, event: &Arc<UserEvent>) {
-        tracing::info!(name = event.content.name, id = %event.id, from = %event.from, "received a user event");
-        self.publisher.mirror.user_event(event);
-    }
-
-    /// Runs a health check. A script check may have been registered and saved while scripts were allowed, so
-    /// the permission is checked again.
-    fn probe_due(&mut self, id: CheckId, number: u64, probe: Arc<ActiveCheck>, now: Instant) {
-        let is_script = matches!(probe.target, CheckTarget::Script { .. });
-        let from_file = self.agent.local().from_files.contains(&EntryKey::Check(id.clone()));
-        let CheckRules { scripts_from_callers: from_callers, scripts_from_files: from_files, .. } =
-            self.check_rules;
-        if is_script && !from_callers && !(from_file && from_files) {
-            let why = "Scripts are disabled on this agent: expected enable_script_checks = true, or deregister this check";
-            self.agent.handle_finding(&id, number, CheckStatus::Critical, why, now);
-            self.publisher.mirror.local(&self.agent);
-            return;
-        }
-        self.runner.start(id, number, probe);
-    }
-
-    /// Logs when another live node starts or stops using this node's name.
-    fn note_name_holder(&mut self, now: Instant) {
-        let holder = self.agent.name_holder();
-        let before = std::mem::replace(&mut self.name_holder, holder);
-        if before == holder {
-            return;
-        }
-        (self.status_stale, self.status_at) = (true, now);
+    /// Another live node has started or stopped using this node's name.
+    fn name_holder_changed(&mut self) {
         let node = &self.agent.identity().name;
-        match holder {
-            Some(holder) if self.is_embedded => {
-                self.event(Event::NameTaken { name: node.clone(), holder }, now)
-            }
+        match self.agent.name_holder() {
+            Some(holder) if self.callers.is_embedded() => self.name_taken(node.clone(), holder),
             Some(holder) => tracing::error!(
                 %node,
                 %holder,
@@ -201,102 +299,44 @@ impl Driver {
         }
     }
 
-    fn event(&mut self, event: Event, now: Instant) {
-        self.links.links.note(&self.agent, &event);
-        match event {
-            Event::MemberChanged(key) => {
-                if let Some(member) = self.agent.member(key) {
-                    self.member_log.changed(&self.agent, &member);
-                }
-                self.publisher.mirror.member(&self.agent, key);
-                self.note_name_holder(now);
-                self.members_changed = true;
-            }
-            Event::MemberRemoved(key) => {
-                self.member_log.removed(&self.agent, key);
-                self.publisher.mirror.member_removed(key);
-                self.members_changed = true;
-            }
-            Event::EntryChanged(owner, key) => {
-                if key == EntryKey::Node {
-                    self.member_log.named(&self.agent, owner);
-                }
-                self.publisher.mirror.entry(&self.agent, owner, &key);
-            }
-            Event::LocalChanged => {
-                self.publisher.mirror.local(&self.agent);
-                self.commits.changed(now);
-            }
-            Event::Examined(links) => self.finish_diagnostic(&links, now),
-            Event::FailureAwaited { key, is_silent } => self.failure_awaited(key, is_silent),
-            Event::UserEventHeard(event) => self.receive_user_event(&event),
-            Event::ProbeDue { id, number, probe } => self.probe_due(id, number, probe, now),
-            Event::PortCheckDue(check) => {
-                tracing::debug!(node = ?check.node, addr = %check.addr, ports = ?check.ports, "checking ports");
-                let way =
-                    self.interference.clone().zip(self.agent.member(check.node).map(|member| member.addr));
-                let is_reachable =
-                    move || way.as_ref().is_none_or(|(network, addr)| network.lets_connect(*addr));
-                tokio::spawn(port_checks::run(check, is_reachable, self.to_background.clone()));
-            }
-            Event::ProbeEnded(id) => self.runner.forget(&id),
-            Event::GenerationRaised(generation) => {
-                tracing::info!(
-                    generation = generation.0,
-                    "peers know a later generation of this node; continuing with a greater one"
-                );
-                self.commits.changed_for_good(now);
-            }
-            Event::KeyringChanged => {
-                self.commits.changed_for_good(now);
-                (self.status_stale, self.status_at) = (true, now);
-            }
-            Event::KeyMissing(missing) => {
-                self.status_stale = true;
-                self.status_at = now;
-                if let Some(ring) = self.agent.keyring() {
-                    let advice = if self.is_embedded {
-                        "if the sender belongs to this cluster, start both nodes with the same keys"
-                            .to_owned()
-                    } else {
-                        keys::advice(&missing, ring.primary().id())
-                    };
-                    tracing::warn!(key = %missing.id, from = %missing.from, %advice, "received a datagram with an unknown key");
-                }
-            }
-            Event::Joined { via, members } => {
-                tracing::info!(%via, members, "joined the cluster");
-                self.status_stale = true;
-                self.status_at = now;
-                for (reply, result) in self.joiner.joined(members) {
-                    self.answers.push(answer_later(reply, result));
-                }
-            }
-            Event::JoinRetried { addr, attempts } => {
-                // Warn only after some seconds, because hosts may start at the same time. `shoal doctor` also
-                // reports this.
-                if attempts == WARN_ATTEMPT {
-                    let reason = self.why_no_answer(addr);
-                    tracing::warn!(%addr, %reason, "no answer from a join address; the agent keeps trying");
-                }
-            }
-            Event::NameTaken { name, holder } if self.is_embedded => {
-                tracing::error!(node = %name, %holder, "another live node has this node's name; this one ends");
-                self.ended = Some(Ended::NameTaken { name, holder });
-            }
-            Event::NameTaken { name, holder } => {
-                tracing::error!(
-                    node = %name,
-                    %holder,
-                    "another live node has this node's name; give this one another with --node"
-                );
-                self.ended = Some(Ended::NameTaken { name, holder });
-            }
-            Event::Left { acknowledged_by } => {
-                let what = if self.agent.is_leaving() { "left the cluster" } else { "ready for the restart" };
-                tracing::info!(acknowledged_by, "{what}");
-                self.ended = self.ended.take().or(Some(Ended::Left));
-            }
+    fn name_taken(&mut self, name: NodeName, holder: SocketAddr) {
+        if self.callers.is_embedded() {
+            tracing::error!(node = %name, %holder, "another live node has this node's name; this one ends");
+        } else {
+            tracing::error!(
+                node = %name,
+                %holder,
+                "another live node has this node's name; give this one another with --node"
+            );
         }
+        self.termination.name_taken(name, holder);
+    }
+
+    fn log_missing_key(&self, missing: &MissingKey) {
+        let Some(ring) = self.agent.keyring() else { return };
+        let advice = if self.callers.is_embedded() {
+            "if the sender belongs to this cluster, start both nodes with the same keys".to_owned()
+        } else {
+            keys::advice(missing, ring.primary().id())
+        };
+        tracing::warn!(key = %missing.id, from = %missing.from, %advice, "received a datagram with an unknown key");
+    }
+
+    /// The protocol has measured the `links` to the members. Each part adds its own facts.
+    fn finish_diagnostic(&mut self, links: &[Link], now: Instant) {
+        let Self { agent, gateway, discovery, reporter, storage, diagnostics, callers, .. } = self;
+        let bound = gateway.addr();
+        let found = Examination {
+            bound: bound.map_or_else(String::new, |addr| addr.to_string()),
+            socket: gateway.socket_facts(agent),
+            others: reporter.other_members(),
+            process: reporter.process_facts(agent, self.clock.moment()),
+            disk: storage.disk_facts(now),
+            joins: discovery.join_facts(agent, bound, callers.is_embedded()),
+            lost_addresses: discovery.lost_addresses(),
+            ..diagnostics.protocol_facts(links, agent, now)
+        };
+        let query = SystemQuery { data_dir: storage.data_dir().map(Path::to_owned), inode: gateway.inode() };
+        diagnostics.finish(found, query, agent, callers, now);
     }
 }

@@ -8,27 +8,32 @@
 //!
 //! A failure in any step leaves nothing behind except directories.
 
+use super::callers::Callers;
+use super::diagnostics::DiagnosticQueue;
+use super::discovery::Discovery;
+use super::forcing::ForceLeaves;
+use super::gateway::Gateway;
+use super::health_checks::HealthChecks;
+use super::jobs::BackgroundJobs;
 use super::keys::KeyWatch;
-use super::{
-    BACKGROUND_MAX, CATCH_UP_MAX, CheckRules, DATAGRAM_BYTES_MAX, DiagnosticQueue, Driver, Ended, Shutdown,
-    Steps, VERSION_AFTER,
-};
+use super::reporter::StateReporter;
+use super::storage::StateKeeper;
+use super::termination::{ShutdownHandle, ShutdownSignal, Termination};
+use super::{CheckRules, Driver, Ended, Steps};
 use crate::core::start::{AgentParts, SavedMembership, StartDecision, WantedMembership};
 use crate::core::{Agent, Config, Identity};
 use crate::model::{Generation, KeyMaterial, LocalState, NodeId, NodeName};
 use crate::node::StartError;
 use crate::node::address::JoinAddress;
-use crate::node::checks::{Context, Runner};
 use crate::node::clock::{self, Clock};
 use crate::node::commit_queue::CommitQueue;
 use crate::node::farewell::Farewell;
-use crate::node::former::{self, FormerName, FormerNames};
-use crate::node::host::{AddressWatch, GossipAddresses, WatchedAddress};
+use crate::node::former::{self, FormerName};
+use crate::node::host::{GossipAddresses, WatchedAddress};
 use crate::node::interference::Interference;
 use crate::node::join::Joiner;
 use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
-use crate::node::member_log::MemberLog;
 use crate::node::persist::{DataDir, FoundHoldings, HoldersFile, Saved, StateAuthor, StateWriter};
 use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
@@ -42,9 +47,6 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use tokio::runtime::{Handle, Runtime};
 use tokio::sync::{mpsc, watch};
-
-/// Requests that can be queued for the driver loop. When the queue is full, callers wait.
-const REQUESTS_MAX: usize = 1_024;
 
 /// Everything that a node is made from.
 #[derive(Debug)]
@@ -181,77 +183,45 @@ impl BoundNode {
         let parts =
             AgentParts { identity: id, config: core, local, address_book: book, secret: rand::random() };
         let unreached = if setup.transition.is_some() { on_disk.clone() } else { Vec::new() };
-        let key_watch = KeyWatch { notes: decision.notes.clone(), unreached, ..KeyWatch::default() };
-        let key_status = Arc::clone(&key_watch.status);
+        let key_watch = KeyWatch::new(decision.notes.clone(), unreached);
+        let key_status = key_watch.status();
         let agent = decision.build(parts, clock::unix_millis(), now);
         let plan = setup.transition.as_ref();
         if let Some(plan) = plan.filter(|_| agent.accepts_former_until().is_some()) {
             tracing::warn!(former = plan.describe(), until = %plan.until, "datagrams of the former kind are accepted");
         }
-        let diagnostics = DiagnosticQueue::new(moved_from, plan);
-        let mut publisher = Publisher::new(builder, setup.withdraw_max);
-        publisher.mirror.set_clock(index_seed / 1_000);
-        let (requests, inbox) = mpsc::channel(REQUESTS_MAX);
-        let (holder_requests, holder_inbox) = mpsc::channel(REQUESTS_MAX);
-        let (to_background, background) = mpsc::channel(BACKGROUND_MAX);
-        let context = Context::new().with_udp_needs_answer(setup.check_rules.udp_needs_answer);
-        let (runner, outcomes) = Runner::new(runtime.clone(), context, Runner::RUNS_MAX);
+        let diagnostics = DiagnosticQueue::new(moved_from, plan, runtime.clone());
+        let publisher = Publisher::new(builder, setup.withdraw_max);
+        let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
+        reporter.set_clock(index_seed / 1_000);
+        if has_peers {
+            reporter.begin_catch_up(now);
+        }
+        let (callers, requests, holder_requests) = Callers::new();
         let start_writer = |dir| StateWriter::start(dir, kept, run.former.clone(), run.holders);
         let writer = data_dir.map(start_writer).transpose()?;
         let mut links = NodeLinks::new(setup.links, &identity, view.clone(), now);
         links.links.set_preference(setup.preference);
         let protocol = LoopRuntime::new()?;
+        let socket = {
+            let _inside = protocol.get().enter();
+            GossipSocket::new(socket)?
+        };
+        let commits = CommitQueue::new(writer, &on_disk, run.former.clone());
+        let joiner = Joiner::new(identity.addr, setup.join, now);
         let driver = Driver {
             agent,
             clock,
-            socket: {
-                let _inside = protocol.get().enter();
-                GossipSocket::new(socket)?
-            },
-            publisher,
-            member_log: MemberLog::new(identity.name.key()),
-            commits: CommitQueue::new(writer, &on_disk, run.former.clone()),
-            joiner: Joiner::new(identity.addr, setup.join, now),
-            pending_events: Default::default(),
-            requests: inbox,
-            requests_open: true,
-            holder_requests: holder_inbox,
-            background,
-            to_background,
-            runner,
-            outcomes,
-            check_rules: setup.check_rules,
-            file_keys: setup.keys,
-            data_dir: setup.data_dir,
-            has_own_advertise: setup.addresses.advertise.is_some(),
-            is_embedded: false,
-            reloads: Vec::new(),
-            interference: None,
-            runtime: runtime.clone(),
+            gateway: Gateway::new(socket, links, farewell),
+            reporter,
+            storage: StateKeeper::new(commits, setup.data_dir, setup.keys),
+            discovery: Discovery::new(joiner, setup.addresses.advertise.is_some()),
+            callers,
+            jobs: BackgroundJobs::new(),
+            checks: HealthChecks::new(setup.check_rules, runtime.clone()),
             diagnostics,
-            forcing: Default::default(),
-            clock_watch: Default::default(),
-            host: AddressWatch::default(),
-            former_names: FormerNames::new(run.former),
-            links,
-            farewell,
-            shutdown: Shutdown::default(),
-            answers: Vec::new(),
-            version_at: None,
-            leave_by: None,
-            leave_replies: Vec::new(),
-            catch_up_by: has_peers.then(|| now + CATCH_UP_MAX),
-            ended: None,
-            members_changed: true,
-            name_holder: None,
-            others: 0,
-            status_at: now,
-            status_stale: true,
-            stats: Default::default(),
-            writes: Default::default(),
-            keys_at_risk: Vec::new(),
-            key_watch,
-            buffer: vec![0; DATAGRAM_BYTES_MAX],
+            force_leaves: ForceLeaves::new(run.former),
+            termination: Termination::default(),
         };
         Ok(ReadyNode {
             identity,
@@ -329,16 +299,13 @@ impl ReadyNode {
 
     /// Publishes the first view. Readers see the restored state from then on.
     pub(crate) fn publish(&mut self) {
-        let Driver { agent, publisher, clock, catch_up_by, .. } = &mut self.driver;
-        publisher.mirror.everything(agent);
-        publisher.status(agent, clock.now(), Default::default(), catch_up_by.is_some());
-        publisher.mirror.publish();
-        self.driver.publish_key_status();
+        let Driver { agent, clock, reporter, storage, .. } = &mut self.driver;
+        reporter.publish_first(agent, storage, clock.now());
     }
 
     /// A handle for jobs of the program that need the protocol's state.
     pub(crate) fn steps(&self) -> Steps {
-        Steps(self.driver.to_background.clone())
+        self.driver.jobs.steps()
     }
 
     /// Starts the loop. `in_use` are the addresses that the host can lose.
@@ -350,17 +317,17 @@ impl ReadyNode {
     ) -> Result<RunningNode, StartError> {
         let Self { identity, requests, addr, mut driver, protocol, .. } = self;
         let now = driver.clock.now();
-        driver.host = AddressWatch::new(in_use, now);
-        driver.interference = interference;
-        driver.version_at =
-            (driver.agent.config().agent_version() != crate::VERSION).then(|| now + VERSION_AFTER);
+        driver.callers.set_embedded(program.is_embedded());
+        driver.discovery.watch(in_use, now);
+        driver.gateway.set_interference(interference);
+        driver.storage.schedule_version_update(&driver.agent, now);
         let (end, ended) = watch::channel(None);
         let running = RunningNode {
             gossip_addr: addr,
             join_addr: identity.addr,
             node: identity.name,
             requests,
-            shutdown: driver.shutdown.clone(),
+            shutdown: driver.termination.handle(),
             ended,
         };
         std::thread::Builder::new().name("shoal-protocol".to_owned()).spawn(move || {
@@ -382,30 +349,30 @@ pub(crate) struct RunningNode {
     pub(crate) node: NodeName,
     /// Sends requests to the loop. The channel is closed once the node has ended.
     pub(crate) requests: mpsc::Sender<Request>,
-    shutdown: Shutdown,
+    shutdown: ShutdownHandle,
     ended: watch::Receiver<Option<Ended>>,
 }
 
 impl RunningNode {
     /// Starts a graceful leave. [`wait`](Self::wait) returns when it is complete.
     pub(crate) fn stop(&self) {
-        self.shutdown.graceful.cancel();
+        self.shutdown.send(ShutdownSignal::Leave);
     }
 
     /// Whether [`stop`](Self::stop) was called.
     pub(crate) fn is_stopping(&self) -> bool {
-        self.shutdown.graceful.is_cancelled()
+        self.shutdown.is_leave_requested()
     }
 
     /// Ends the node for a restart: other members keep its instances in use for `restart_grace`.
     pub(crate) fn stop_for_restart(&self) {
-        self.shutdown.for_restart.cancel();
+        self.shutdown.send(ShutdownSignal::Restart);
     }
 
     /// Ends the node at once, as if its process had been killed. Changes that were confirmed as durable are
     /// kept.
     pub(crate) fn abort(&self) {
-        self.shutdown.at_once.cancel();
+        self.shutdown.send(ShutdownSignal::Abort);
     }
 
     /// Waits until the node has ended and has released its sockets and files.

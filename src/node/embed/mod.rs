@@ -163,7 +163,7 @@ impl Node {
         if let Ok(found) = tokio::time::timeout(timeout, found).await {
             return found;
         }
-        let joins = self.inner.steps.run(|driver, _| driver.join_facts()).await?;
+        let joins = self.inner.steps.run(|scope, _| scope.join_facts()).await?;
         let seen: Vec<String> = joins.iter().map(|join| format!("{}: {}", join.name, join.seen)).collect();
         let seen = if seen.is_empty() { "no join address".to_owned() } else { seen.join("; ") };
         Err(Error::Alone { timeout, seen })

@@ -1,0 +1,109 @@
+//! The loop's callers: the queues of their requests, and the responses that wait for the end of the turn.
+//!
+//! Responses are deferred until the view is published, so a caller can always read the change that was confirmed
+//! to it.
+
+use crate::node::pending::{DeferredReply, answer_later};
+use crate::request::{HolderRequest, Reply, Request, RequestError};
+use tokio::sync::mpsc;
+
+/// Requests that each queue holds. When a queue is full, its callers wait.
+const REQUESTS_MAX: usize = 1_024;
+
+/// A request from either queue.
+pub(super) enum CallerRequest {
+    General(Request),
+    Holder(HolderRequest),
+}
+
+/// Incoming requests and deferred responses.
+pub(super) struct Callers {
+    requests: mpsc::Receiver<Request>,
+    holder_requests: mpsc::Receiver<HolderRequest>,
+    responses: Vec<DeferredReply>,
+    /// Requests for the surrounding program.
+    reloads: Vec<Reply<()>>,
+    is_embedded: bool,
+}
+
+impl Callers {
+    /// Also returns the senders of both queues.
+    pub(super) fn new() -> (Self, mpsc::Sender<Request>, mpsc::Sender<HolderRequest>) {
+        let (sender, requests) = mpsc::channel(REQUESTS_MAX);
+        let (holder_sender, holder_requests) = mpsc::channel(REQUESTS_MAX);
+        let (responses, reloads) = (Vec::new(), Vec::new());
+        (Self { requests, holder_requests, responses, reloads, is_embedded: false }, sender, holder_sender)
+    }
+
+    pub(super) const fn set_embedded(&mut self, is_embedded: bool) {
+        self.is_embedded = is_embedded;
+    }
+
+    /// Whether the caller is a user's program that embeds the node; see
+    /// [`NodeProgram::is_embedded`](crate::node::NodeProgram::is_embedded).
+    pub(super) const fn is_embedded(&self) -> bool {
+        self.is_embedded
+    }
+
+    /// Waits for a request. Never returns once all senders are gone.
+    pub(super) async fn next(&mut self) -> CallerRequest {
+        tokio::select! {
+            biased;
+            Some(request) = self.requests.recv() => CallerRequest::General(request),
+            Some(request) = self.holder_requests.recv() => CallerRequest::Holder(request),
+            else => std::future::pending().await,
+        }
+    }
+
+    pub(super) fn poll_request(&mut self) -> Option<CallerRequest> {
+        self.requests.try_recv().ok().map(CallerRequest::General)
+    }
+
+    pub(super) fn poll_holder_request(&mut self) -> Option<CallerRequest> {
+        self.holder_requests.try_recv().ok().map(CallerRequest::Holder)
+    }
+
+    /// How many queued requests must be handled before a leave begins. An embedded node reports success when it
+    /// queues a message, so its leave must not overtake that message.
+    pub(super) fn due_before_leave(&self) -> usize {
+        if self.is_embedded { self.requests.len() } else { 0 }
+    }
+
+    /// Responds at the end of the turn.
+    pub(super) fn respond<T: Send + 'static>(&mut self, reply: Reply<T>, result: Result<T, RequestError>) {
+        self.defer(answer_later(reply, result));
+    }
+
+    /// Like [`Self::respond`], for several callers.
+    pub(super) fn respond_all<T: Send + 'static>(
+        &mut self,
+        responses: impl IntoIterator<Item = (Reply<T>, Result<T, RequestError>)>,
+    ) {
+        responses.into_iter().for_each(|(reply, result)| self.respond(reply, result));
+    }
+
+    /// Like [`Self::respond`], for a response that is already built.
+    pub(super) fn defer(&mut self, response: DeferredReply) {
+        self.responses.push(response);
+    }
+
+    /// Sends the deferred responses. The view must be published first.
+    pub(super) fn send_responses(&mut self) {
+        self.responses.drain(..).for_each(|send| send());
+    }
+
+    pub(super) fn queue_reload(&mut self, reply: Reply<()>) {
+        self.reloads.push(reply);
+    }
+
+    /// Returns the callers that want the configuration to be read again.
+    pub(super) fn take_reloads(&mut self) -> impl Iterator<Item = Reply<()>> {
+        self.reloads.drain(..)
+    }
+
+    /// Accepts no further requests.
+    pub(super) fn close(&mut self) {
+        self.requests.close();
+        self.holder_requests.close();
+    }
+}

@@ -1,0 +1,198 @@
+//! Keeps the node and its peers able to find each other: joins the cluster, explains failed attempts, and follows
+//! changes of this host's addresses.
+
+use super::callers::Callers;
+use super::jobs::BackgroundJobs;
+use crate::core::Agent;
+use crate::model::{Instant, JoinFacts, LostAddress};
+use crate::node::host::{AddressWatch, Purpose, WatchedAddress};
+use crate::node::join::{Joiner, Resolved};
+use crate::node::udp::without_zone;
+use crate::request::Reply;
+use std::net::SocketAddr;
+
+/// The search for peers, and the addresses at which they find this node.
+pub(super) struct Discovery {
+    joiner: Joiner,
+    host: AddressWatch,
+    /// Whether the node advertises another address than the one that it has bound.
+    has_own_advertise: bool,
+}
+
+impl Discovery {
+    pub(super) fn new(joiner: Joiner, has_own_advertise: bool) -> Self {
+        Self { joiner, host: AddressWatch::default(), has_own_advertise }
+    }
+
+    /// When [`Self::handle_timeout`] and [`Self::replacement_addresses`] must be called next.
+    pub(super) fn next_wake(&self) -> Option<Instant> {
+        self.joiner.next_wake().into_iter().chain(self.host.next()).min()
+    }
+
+    pub(super) fn handle_timeout(&mut self, jobs: &BackgroundJobs, callers: &mut Callers, now: Instant) {
+        if let Some(job) = self.joiner.due(now) {
+            jobs.resolve(job);
+        }
+        callers.respond_all(self.joiner.overdue(now));
+    }
+
+    /// Fails the joins that callers still wait for.
+    pub(super) fn close(self, callers: &mut Callers) {
+        callers.respond_all(self.joiner.close());
+    }
+
+    // ---- joining
+
+    /// Joins through `addrs` for a caller.
+    pub(super) fn join(
+        &mut self,
+        addrs: &[String],
+        reply: Reply<usize>,
+        jobs: &BackgroundJobs,
+        callers: &mut Callers,
+        now: Instant,
+    ) {
+        match self.joiner.ask(addrs, reply, now) {
+            Ok(job) => jobs.resolve(job),
+            Err((reply, refusal)) => callers.respond(reply, refusal),
+        }
+    }
+
+    /// Returns the resolved addresses that the protocol should join through.
+    pub(super) fn resolved(&mut self, resolved: Resolved, callers: &mut Callers) -> Vec<SocketAddr> {
+        let (addrs, refusal) = self.joiner.resolved(resolved);
+        callers.respond_all(refusal);
+        addrs
+    }
+
+    /// A cluster with this many members has responded.
+    pub(super) fn joined(&mut self, members: usize, callers: &mut Callers) {
+        callers.respond_all(self.joiner.joined(members));
+    }
+
+    /// `live` are the addresses of all live members, including this node.
+    pub(super) fn members_changed(&mut self, live: &[SocketAddr], callers: &mut Callers, now: Instant) {
+        callers.respond_all(self.joiner.members(live, now));
+    }
+
+    pub(super) fn note_closed_port(&mut self, addr: SocketAddr) {
+        self.joiner.add_closed(addr);
+    }
+
+    /// Joins through the configured addresses again, because the protocol has forgotten them.
+    pub(super) fn start_over(&mut self, now: Instant) {
+        self.joiner.start_over(now);
+    }
+
+    /// Whether the node has no peer to look for. The first host of a cluster often has a configuration that only
+    /// names itself.
+    pub(super) fn expects_no_peers(&self, agent: &Agent) -> bool {
+        self.joiner.found_only_this_node() && agent.address_book().is_empty()
+    }
+
+    /// Describes the join addresses that do not work. For the arguments see [`Self::why_no_answer`].
+    pub(super) fn join_facts(
+        &self,
+        agent: &Agent,
+        bound: Option<SocketAddr>,
+        is_embedded: bool,
+    ) -> Vec<JoinFacts> {
+        let why = |addr| self.why_no_answer(addr, agent, bound, is_embedded);
+        self.joiner.facts(agent.unanswered_joins().collect(), why)
+    }
+
+    /// Explains why a join address gave no answer. `bound` is the address of the gossip socket. Advice for an
+    /// embedded node names methods instead of flags.
+    pub(super) fn why_no_answer(
+        &self,
+        addr: SocketAddr,
+        agent: &Agent,
+        bound: Option<SocketAddr>,
+        is_embedded: bool,
+    ) -> String {
+        let setting = if is_embedded { "Builder::" } else { "--" };
+        if let Some((_, seen)) = agent.unreached_by().filter(|(asked, _)| *asked == addr) {
+            let advertised = agent.identity().addr;
+            return format!(
+                "it gets requests of this agent from {seen}, and does not reach it at {advertised}, which it advertises; \
+                 set {setting}advertise to an address at which other hosts reach this one"
+            );
+        }
+        let is_out_of_reach = !addr.ip().is_loopback() && bound.is_some_and(|own| own.ip().is_loopback());
+        let dropped = agent.unknown_senders().find(|sender| sender.addr == addr);
+        match dropped.map(|sender| sender.why) {
+            Some("unknown_key" | "forged") => "it encrypts its datagrams with another key".to_owned(),
+            Some("unsealed") => "it does not encrypt its datagrams, but this agent does".to_owned(),
+            Some("other_cluster") => "it belongs to another cluster".to_owned(),
+            Some("name_taken") | None if self.joiner.is_closed(addr) => {
+                "the network reports that no process listens there".to_owned()
+            }
+            Some("name_taken") | None if is_out_of_reach => {
+                format!(
+                    "this agent is bound to a loopback address, which other hosts cannot reach: expected {setting}bind"
+                )
+            }
+            Some("name_taken") | None => "nothing came back".to_owned(),
+            Some(why) => format!("its datagrams are dropped ({why})"),
+        }
+    }
+
+    // ---- this host's addresses
+
+    /// Starts to watch the addresses that the host can lose.
+    pub(super) fn watch(&mut self, in_use: impl IntoIterator<Item = WatchedAddress>, now: Instant) {
+        self.host = AddressWatch::new(in_use, now);
+    }
+
+    /// Returns replacements for lost addresses, if a check is due. Report each attempt to use one to
+    /// [`Self::note_move`].
+    pub(super) fn replacement_addresses(
+        &mut self,
+        agent: &Agent,
+        now: Instant,
+    ) -> Vec<(Purpose, SocketAddr)> {
+        let is_alone = || agent.members().filter(|member| member.status.is_live()).nth(1).is_none();
+        self.host.check(now, &is_alone)
+    }
+
+    /// Returns the address to advertise once `addr` serves `purpose`, if that changes it.
+    pub(super) fn advertised_after(&self, purpose: Purpose, addr: SocketAddr) -> Option<SocketAddr> {
+        match purpose {
+            Purpose::Advertise => Some(addr),
+            Purpose::Bind if !self.has_own_advertise => Some(without_zone(addr)),
+            Purpose::Bind | Purpose::Http | Purpose::Xds | Purpose::Dns => None,
+        }
+    }
+
+    /// Announces another address of this node to the cluster.
+    pub(super) fn advertise(
+        &mut self,
+        addr: SocketAddr,
+        agent: &mut Agent,
+        jobs: &BackgroundJobs,
+        now: Instant,
+    ) {
+        agent.move_to(addr, now);
+        if let Some(job) = self.joiner.moved(addr) {
+            jobs.resolve(job);
+        }
+    }
+
+    /// Records an attempt to use a replacement address. After a failure the next check returns the address again.
+    pub(super) fn note_move(&mut self, purpose: Purpose, addr: SocketAddr, result: Result<(), String>) {
+        match result {
+            Ok(()) => {
+                tracing::warn!(key = purpose.key(), %addr, "this host's address has changed; the agent uses the new one");
+                self.host.moved_to(purpose, addr);
+            }
+            Err(error) => {
+                tracing::debug!(key = purpose.key(), %addr, %error, "the new address cannot be used yet")
+            }
+        }
+    }
+
+    /// The addresses in use that this host does not have.
+    pub(super) fn lost_addresses(&self) -> Vec<LostAddress> {
+        self.host.lost()
+    }
+}

@@ -1,0 +1,71 @@
+//! Runs the health checks that the protocol schedules, and collects their outcomes.
+
+use crate::core::Agent;
+use crate::model::{ActiveCheck, CheckId, CheckTarget, EntryKey};
+use crate::node::checks::{Context, Finding, Outcome, Runner};
+use std::sync::Arc;
+use tokio::runtime::Handle;
+use tokio::sync::mpsc;
+
+/// How this node runs checks. A script check may have been registered and saved while more was allowed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct CheckRules {
+    /// Whether script checks that callers have registered may run.
+    pub(crate) scripts_from_callers: bool,
+    /// The same for those of definition files.
+    pub(crate) scripts_from_files: bool,
+    /// Whether a UDP check fails without an answer.
+    pub(crate) udp_needs_answer: bool,
+}
+
+/// The running health checks of this host.
+pub(super) struct HealthChecks {
+    runner: Runner,
+    outcomes: mpsc::Receiver<Outcome>,
+    rules: CheckRules,
+}
+
+impl HealthChecks {
+    /// Checks run on `runtime`.
+    pub(super) fn new(rules: CheckRules, runtime: Handle) -> Self {
+        let context = Context::new().with_udp_needs_answer(rules.udp_needs_answer);
+        let (runner, outcomes) = Runner::new(runtime, context, Runner::RUNS_MAX);
+        Self { runner, outcomes, rules }
+    }
+
+    /// Starts a run. If the rules forbid the check, the error is the finding to report instead.
+    pub(super) fn start(
+        &mut self,
+        id: &CheckId,
+        number: u64,
+        check: Arc<ActiveCheck>,
+        agent: &Agent,
+    ) -> Result<(), Finding> {
+        if matches!(check.target, CheckTarget::Script { .. }) && !self.allows_script(id, agent) {
+            return Err(Finding::critical(
+                "Scripts are disabled on this agent: expected enable_script_checks = true, or deregister this check",
+            ));
+        }
+        self.runner.start(id.clone(), number, check);
+        Ok(())
+    }
+
+    fn allows_script(&self, id: &CheckId, agent: &Agent) -> bool {
+        let is_from_file = agent.local().from_files.contains(&EntryKey::Check(id.clone()));
+        self.rules.scripts_from_callers || (is_from_file && self.rules.scripts_from_files)
+    }
+
+    /// Ends the run of a check that was removed.
+    pub(super) fn forget(&mut self, id: &CheckId) {
+        self.runner.forget(id);
+    }
+
+    /// Waits until a run has finished.
+    pub(super) async fn next(&mut self) -> Outcome {
+        self.outcomes.recv().await.expect("the runner holds a sender")
+    }
+
+    pub(super) fn poll_outcome(&mut self) -> Option<Outcome> {
+        self.outcomes.try_recv().ok()
+    }
+}

@@ -1,0 +1,133 @@
+//! Runs work that the loop must not wait for: name resolution, port checks and the filters of user events. Each
+//! result comes back as an input.
+
+use super::steps::{LoopStep, Steps};
+use crate::core::{Agent, PortCheck};
+use crate::model::UserEvent;
+use crate::node::address::JoinAddress;
+use crate::node::join::{ResolveJob, Resolved};
+use crate::node::links;
+use crate::node::port_checks::{self, PortsFound};
+use crate::node::user_events::{Evaluated, PendingEventStep, PendingEvents, evaluate};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// Results that can be queued. A full channel delays only the jobs.
+const RESULTS_MAX: usize = 64;
+
+/// The result of a job that ran outside the loop.
+pub(super) enum JobResult {
+    Resolved(Resolved),
+    /// Addresses of hosts in other clusters, by cluster.
+    LinkAddresses(Vec<(String, Vec<SocketAddr>)>),
+    /// What a port check found.
+    PortsFound(PortsFound),
+    /// User events, each with the decision whether it is meant for this node.
+    Evaluated(Vec<Evaluated>),
+    /// Part of a longer job of the surrounding program.
+    Step(LoopStep),
+}
+
+impl From<PortsFound> for JobResult {
+    fn from(found: PortsFound) -> Self {
+        Self::PortsFound(found)
+    }
+}
+
+/// Starts jobs on the loop's runtime, and queues their results.
+pub(super) struct BackgroundJobs {
+    results: mpsc::Receiver<JobResult>,
+    sender: mpsc::Sender<JobResult>,
+    /// User events whose filters have not been evaluated yet.
+    unfiltered: PendingEvents,
+}
+
+impl BackgroundJobs {
+    pub(super) fn new() -> Self {
+        let (sender, results) = mpsc::channel(RESULTS_MAX);
+        Self { results, sender, unfiltered: PendingEvents::default() }
+    }
+
+    /// A handle for jobs of the surrounding program.
+    pub(super) fn steps(&self) -> Steps {
+        Steps::new(self.sender.clone())
+    }
+
+    /// Waits for a result.
+    pub(super) async fn next(&mut self) -> JobResult {
+        self.results.recv().await.expect("this part holds a sender")
+    }
+
+    /// Resolves join addresses.
+    pub(super) fn resolve(&self, job: ResolveJob) {
+        self.spawn(async move { JobResult::Resolved(job.run().await) });
+    }
+
+    /// Resolves the names of hosts in other clusters.
+    pub(super) fn resolve_links(&self, names: Vec<(String, Vec<JoinAddress>)>) {
+        self.spawn(async move { JobResult::LinkAddresses(links::resolve(names).await) });
+    }
+
+    /// See [`port_checks::run`].
+    pub(super) fn check_ports(
+        &self,
+        check: PortCheck,
+        is_reachable: impl Fn() -> bool + Clone + Send + 'static,
+    ) {
+        tracing::debug!(node = ?check.node, addr = %check.addr, ports = ?check.ports, "checking ports");
+        tokio::spawn(port_checks::run(check, is_reachable, self.sender.clone()));
+    }
+
+    /// Returns a received user event if it can be published at once. Otherwise a job evaluates its filters, and
+    /// the result belongs in [`Self::filtered`].
+    pub(super) fn filter(&mut self, event: Arc<UserEvent>, agent: &Agent) -> Option<Arc<UserEvent>> {
+        match self.unfiltered.take(&event) {
+            PendingEventStep::Show => return Some(event),
+            PendingEventStep::Later => self.evaluate_next(agent),
+            PendingEventStep::Shed => {
+                let name = &event.content.name;
+                tracing::warn!(name, id = %event.id, "too many user events wait for the evaluation of their filters; this one is dropped");
+            }
+        }
+        None
+    }
+
+    /// Returns the evaluated events that are meant for this node, and starts to evaluate the next ones.
+    pub(super) fn filtered(&mut self, evaluated: Vec<Evaluated>, agent: &Agent) -> Vec<Arc<UserEvent>> {
+        self.unfiltered.done();
+        self.evaluate_next(agent);
+        let mut matching = Vec::new();
+        for (event, verdict) in evaluated {
+            let name = &event.content.name;
+            match verdict {
+                Ok(true) => matching.push(event),
+                Ok(false) => {
+                    tracing::debug!(name, id = %event.id, "ignored a user event that is not meant for this node")
+                }
+                Err(error) => {
+                    tracing::debug!(name, id = %event.id, %error, "ignored a user event with an invalid filter")
+                }
+            }
+        }
+        matching
+    }
+
+    fn evaluate_next(&mut self, agent: &Agent) {
+        let Some(events) = self.unfiltered.next() else { return };
+        let (node, local) = (agent.identity().name.clone(), agent.local().clone());
+        self.spawn(async move {
+            let evaluated = tokio::task::spawn_blocking(move || evaluate(events, &node, &local)).await;
+            JobResult::Evaluated(evaluated.unwrap_or_default())
+        });
+    }
+
+    fn spawn(&self, job: impl Future<Output = JobResult> + Send + 'static) {
+        let sender = self.sender.clone();
+        tokio::spawn(async move {
+            let result = job.await;
+            // Sending fails only when the loop has ended. The result is not needed then.
+            let _ = sender.send(result).await;
+        });
+    }
+}

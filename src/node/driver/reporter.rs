@@ -1,0 +1,238 @@
+//! Shows the node's state to others: the view for readers, the node's own status, and the log of members.
+//!
+//! Changes are copied into the next view as they happen, and become visible together with
+//! [`StateReporter::publish`].
+
+use super::keys::KeyWatch;
+use super::schedule::StatusSchedule;
+use super::storage::StateKeeper;
+use crate::core::Agent;
+use crate::model::{EntryKey, Instant, NodeKey, ProcessFacts, UserEvent};
+use crate::node::clock::ClockReading;
+use crate::node::host_diagnostics::{self, ClockWatch, millis};
+use crate::node::member_log::MemberLog;
+use crate::node::publish::{LoopStats, NodeCounters, Publisher, WriteStats};
+use crate::node::udp::SocketStats;
+use crate::view::LinkedCluster;
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// The writing end of the view, and the measurements that go into the status.
+pub(super) struct StateReporter {
+    publisher: Publisher,
+    member_log: MemberLog,
+    key_watch: KeyWatch,
+    clock_watch: ClockWatch,
+    schedule: StatusSchedule,
+    stats: LoopStats,
+    /// Members other than this node, in any state, at the last count.
+    others: usize,
+    needs_recount: bool,
+    /// The address of another node with this node's name, as last reported.
+    name_holder: Option<SocketAddr>,
+}
+
+impl StateReporter {
+    /// `own` is the key of this node.
+    pub(super) fn new(publisher: Publisher, key_watch: KeyWatch, own: NodeKey, now: Instant) -> Self {
+        Self {
+            publisher,
+            member_log: MemberLog::new(own),
+            key_watch,
+            clock_watch: ClockWatch::default(),
+            schedule: StatusSchedule::new(now),
+            stats: LoopStats::default(),
+            others: 0,
+            needs_recount: true,
+            name_holder: None,
+        }
+    }
+
+    pub(super) fn next_wake(&self) -> Option<Instant> {
+        self.schedule.next_wake()
+    }
+
+    // ---- the view
+
+    /// Publishes the restored state.
+    pub(super) fn publish_first(&mut self, agent: &Agent, storage: &StateKeeper, now: Instant) {
+        self.publisher.mirror.everything(agent);
+        self.publisher.status(agent, now, NodeCounters::default(), self.schedule.is_catching_up());
+        self.publish();
+        self.key_watch.publish(agent, storage.data_dir(), storage.has_key_file());
+    }
+
+    /// Makes all changes since the last call visible.
+    pub(super) fn publish(&mut self) {
+        self.publisher.mirror.publish();
+    }
+
+    /// Publishes the view that readers keep after the node has ended.
+    pub(super) fn publish_last(
+        &mut self,
+        agent: &Agent,
+        socket: SocketStats,
+        writes: WriteStats,
+        now: Instant,
+    ) {
+        self.publisher.status(agent, now, NodeCounters { socket, turns: self.stats, writes }, false);
+        self.publish();
+    }
+
+    /// Sets the time at which the following changes became known.
+    pub(super) fn set_clock(&mut self, unix_ms: u64) {
+        self.publisher.mirror.set_clock(unix_ms);
+    }
+
+    pub(super) fn member_changed(&mut self, key: NodeKey, agent: &Agent) {
+        if let Some(member) = agent.member(key) {
+            self.member_log.changed(agent, &member);
+        }
+        self.publisher.mirror.member(agent, key);
+        self.needs_recount = true;
+    }
+
+    pub(super) fn member_removed(&mut self, key: NodeKey, agent: &Agent) {
+        self.member_log.removed(agent, key);
+        self.publisher.mirror.member_removed(key);
+        self.needs_recount = true;
+    }
+
+    pub(super) fn entry_changed(&mut self, owner: NodeKey, key: &EntryKey, agent: &Agent) {
+        if *key == EntryKey::Node {
+            self.member_log.named(agent, owner);
+        }
+        self.publisher.mirror.entry(agent, owner, key);
+    }
+
+    /// Copies this host's registrations, including what other nodes never get, such as the output of checks.
+    pub(super) fn local_changed(&mut self, agent: &Agent) {
+        self.publisher.mirror.local(agent);
+    }
+
+    pub(super) fn clusters_changed(&mut self, clusters: Vec<LinkedCluster>) {
+        self.publisher.mirror.clusters(clusters);
+    }
+
+    /// Shows a user event that is meant for this node.
+    pub(super) fn user_event(&mut self, event: &Arc<UserEvent>) {
+        tracing::info!(name = event.content.name, id = %event.id, from = %event.from, "received a user event");
+        self.publisher.mirror.user_event(event);
+    }
+
+    // ---- members
+
+    /// Makes the next [`Self::recount_members`] count, even if no member has changed.
+    pub(super) const fn request_recount(&mut self) {
+        self.needs_recount = true;
+    }
+
+    /// Counts the members if any has changed, and then returns the addresses of the live ones. Members change in
+    /// bursts, so once a turn is enough.
+    pub(super) fn recount_members(&mut self, agent: &Agent) -> Option<Vec<SocketAddr>> {
+        if !std::mem::take(&mut self.needs_recount) {
+            return None;
+        }
+        let mut live = Vec::new();
+        let mut all = 0_usize;
+        for member in agent.members() {
+            all += 1;
+            if member.status.is_live() {
+                live.push(member.addr);
+            }
+        }
+        self.others = all.saturating_sub(1);
+        self.schedule.set_has_peers(self.others > 0);
+        Some(live)
+    }
+
+    pub(super) const fn other_members(&self) -> usize {
+        self.others
+    }
+
+    /// Returns whether another live node has started or stopped using this node's name since the last call.
+    pub(super) fn update_name_holder(&mut self, agent: &Agent, now: Instant) -> bool {
+        let holder = agent.name_holder();
+        let has_changed = std::mem::replace(&mut self.name_holder, holder) != holder;
+        if has_changed {
+            self.schedule.expedite(now);
+        }
+        has_changed
+    }
+
+    // ---- the status
+
+    /// Updates the status in this turn instead of at its regular time.
+    pub(super) const fn expedite_status(&mut self, now: Instant) {
+        self.schedule.expedite(now);
+    }
+
+    /// Tells readers that the view is incomplete, until the tables of other members have arrived.
+    pub(super) fn begin_catch_up(&mut self, now: Instant) {
+        self.schedule.begin_catch_up(now);
+    }
+
+    /// See [`StatusSchedule::check_catch_up`].
+    pub(super) fn check_catch_up(&mut self, is_complete: impl FnOnce() -> bool, now: Instant) {
+        self.schedule.check_catch_up(is_complete, now);
+    }
+
+    /// Sets advice about keys that could not be saved, or removes it.
+    pub(super) fn set_key_trouble(&mut self, advice: Option<String>) {
+        self.publisher.set_key_trouble(advice);
+        self.schedule.mark_stale();
+    }
+
+    /// Updates the status if it is due, and returns whether it was. Call this before [`Self::publish`].
+    pub(super) fn update_status(
+        &mut self,
+        agent: &Agent,
+        socket: SocketStats,
+        storage: &StateKeeper,
+        now: Instant,
+    ) -> bool {
+        if self.schedule.next_wake().is_none_or(|at| at > now) {
+            if self.publisher.mirror.is_dirty() {
+                self.schedule.mark_stale();
+            }
+            return false;
+        }
+        let counters = NodeCounters { socket, turns: self.stats, writes: storage.write_stats() };
+        self.publisher.status(agent, now, counters, self.schedule.is_catching_up());
+        self.key_watch.publish(agent, storage.data_dir(), storage.has_key_file());
+        self.schedule.published(now);
+        true
+    }
+
+    // ---- measurements
+
+    /// Returns the number of turns so far.
+    pub(super) const fn count_turn(&mut self) -> u64 {
+        self.stats.turns += 1;
+        self.stats.turns
+    }
+
+    pub(super) fn count_timer(&mut self, late: Duration) {
+        self.stats.late.add(late);
+    }
+
+    pub(super) fn count_stall(&mut self, length: Duration) {
+        self.stats.stalls += 1;
+        self.stats.stall_longest_ms = self.stats.stall_longest_ms.max(millis(length));
+    }
+
+    /// Notices when the wall clock has been set.
+    pub(super) fn observe_clock(&mut self, moment: ClockReading) {
+        self.clock_watch.observe(moment);
+    }
+
+    pub(super) fn process_facts(&self, agent: &Agent, moment: ClockReading) -> ProcessFacts {
+        ProcessFacts {
+            stalls: self.stats.stalls,
+            stall_longest_ms: self.stats.stall_longest_ms,
+            local_health: u64::from(agent.stats().local_health),
+            ..host_diagnostics::process(self.clock_watch, moment)
+        }
+    }
+}

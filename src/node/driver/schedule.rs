@@ -1,0 +1,72 @@
+//! Decides when the node publishes its own status.
+//!
+//! A node with peers publishes once a second, because counters and ages change all the time. A node that is alone
+//! publishes only after a change, so that it can sleep.
+
+use crate::model::Instant;
+use std::time::Duration;
+
+/// Interval at which the agent publishes its own status.
+const STATUS_EVERY: Duration = Duration::from_secs(1);
+/// How long this agent waits for other members at its start, before it treats its own view as complete. The wait
+/// is limited, because all others may be down.
+const CATCH_UP_MAX: Duration = Duration::from_secs(30);
+
+/// The timer of the status.
+#[derive(Debug)]
+pub(super) struct StatusSchedule {
+    /// The earliest time of the next status.
+    at: Instant,
+    is_stale: bool,
+    has_peers: bool,
+    /// Until this time the view may lack entries that other members have.
+    catch_up_by: Option<Instant>,
+}
+
+impl StatusSchedule {
+    pub(super) const fn new(now: Instant) -> Self {
+        Self { at: now, is_stale: true, has_peers: false, catch_up_by: None }
+    }
+
+    /// When the next status is due. The end of catching up depends on time alone, so the status is checked until
+    /// then.
+    pub(super) fn next_wake(&self) -> Option<Instant> {
+        (self.has_peers || self.is_stale || self.is_catching_up()).then_some(self.at)
+    }
+
+    pub(super) fn published(&mut self, now: Instant) {
+        self.at = now + STATUS_EVERY;
+        self.is_stale = false;
+    }
+
+    /// Asks for a status at the next regular time.
+    pub(super) const fn mark_stale(&mut self) {
+        self.is_stale = true;
+    }
+
+    /// Asks for a status in this turn.
+    pub(super) const fn expedite(&mut self, now: Instant) {
+        self.is_stale = true;
+        self.at = now;
+    }
+
+    pub(super) const fn set_has_peers(&mut self, has_peers: bool) {
+        self.has_peers = has_peers;
+    }
+
+    pub(super) fn begin_catch_up(&mut self, now: Instant) {
+        self.catch_up_by = Some(now + CATCH_UP_MAX);
+    }
+
+    pub(super) const fn is_catching_up(&self) -> bool {
+        self.catch_up_by.is_some()
+    }
+
+    /// Stops catching up if the view `is_complete`, or if the time is over.
+    pub(super) fn check_catch_up(&mut self, is_complete: impl FnOnce() -> bool, now: Instant) {
+        if self.catch_up_by.take_if(|by| *by <= now || is_complete()).is_some() {
+            // Readers wait for this.
+            self.expedite(now);
+        }
+    }
+}
