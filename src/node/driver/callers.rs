@@ -107,3 +107,38 @@ impl Callers {
         self.holder_requests.close();
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures_util::FutureExt;
+    use tokio::sync::oneshot;
+
+    #[test]
+    fn responses_wait_until_they_are_sent() {
+        let (mut callers, ..) = Callers::new();
+        let (reply, mut response) = oneshot::channel();
+        callers.respond(reply, Ok(7));
+        assert!(response.try_recv().is_err());
+        callers.send_responses();
+        assert_eq!(response.try_recv(), Ok(Ok(7)));
+    }
+
+    #[test]
+    fn only_requests_of_an_embedded_node_go_before_its_leave() {
+        let (mut callers, requests, _) = Callers::new();
+        requests.try_send(Request::Reload(oneshot::channel().0)).expect("has room");
+        assert_eq!(callers.due_before_leave(), 0);
+        callers.set_embedded(true);
+        assert_eq!(callers.due_before_leave(), 1);
+    }
+
+    #[test]
+    fn closed_queues_deliver_their_rest_and_then_never_wake_the_loop() {
+        let (mut callers, requests, holder_requests) = Callers::new();
+        requests.try_send(Request::Reload(oneshot::channel().0)).expect("has room");
+        drop((requests, holder_requests));
+        assert!(callers.next().now_or_never().is_some());
+        assert!(callers.next().now_or_never().is_none());
+    }
+}

@@ -188,3 +188,27 @@ fn trip(trip: Trip) -> TripFacts {
     let us = |rtt: std::time::Duration| u64::try_from(rtt.as_micros()).unwrap_or(u64::MAX);
     TripFacts { rtt_us: trip.rtt.map(us), arrived: trip.arrived }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::driver::testing::{NOW, lone_agent};
+    use tokio::sync::oneshot;
+
+    #[tokio::test]
+    async fn callers_beyond_the_limit_are_refused_while_the_others_wait() {
+        let (mut agent, (mut callers, ..)) = (lone_agent(), Callers::new());
+        let mut queue = DiagnosticQueue::new(None, None, Handle::current());
+        let mut responses = Vec::new();
+        for _ in 0..=WAITING_MAX {
+            let (reply, response) = oneshot::channel();
+            queue.request(Vec::new(), reply, &mut agent, &mut callers, NOW);
+            responses.push(response);
+        }
+        callers.send_responses();
+        assert!(queue.is_running());
+        let mut last = responses.pop().expect("was pushed");
+        assert!(matches!(last.try_recv(), Ok(Err(RequestError::Busy(_)))));
+        assert!(responses.iter_mut().all(|it| it.try_recv() == Err(oneshot::error::TryRecvError::Empty)));
+    }
+}

@@ -196,3 +196,32 @@ impl Discovery {
         self.host.lost()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::driver::testing::{NOW, addr, lone_agent};
+
+    fn discovery(has_own_advertise: bool) -> Discovery {
+        Discovery::new(Joiner::new(addr(1), Vec::new(), NOW), has_own_advertise)
+    }
+
+    #[test]
+    fn new_bound_address_is_advertised_unless_another_is_configured() {
+        assert_eq!(discovery(false).advertised_after(Purpose::Bind, addr(2)), Some(addr(2)));
+        assert_eq!(discovery(true).advertised_after(Purpose::Bind, addr(2)), None);
+        assert_eq!(discovery(true).advertised_after(Purpose::Advertise, addr(2)), Some(addr(2)));
+        assert_eq!(discovery(false).advertised_after(Purpose::Http, addr(2)), None);
+    }
+
+    #[test]
+    fn explains_a_silent_join_address() {
+        let (mut discovery, agent) = (discovery(false), lone_agent());
+        let loopback = Some(SocketAddr::from(([127, 0, 0, 1], 7946)));
+        assert_eq!(discovery.why_no_answer(addr(2), &agent, Some(addr(1)), false), "nothing came back");
+        assert!(discovery.why_no_answer(addr(2), &agent, loopback, false).ends_with("expected --bind"));
+        assert!(discovery.why_no_answer(addr(2), &agent, loopback, true).ends_with("expected Builder::bind"));
+        discovery.note_closed_port(addr(2));
+        assert!(discovery.why_no_answer(addr(2), &agent, loopback, false).contains("no process listens"));
+    }
+}

@@ -76,3 +76,35 @@ impl ForceLeaves {
         Some(self.former_names.to_keep()).filter(|names| names.len() != before)
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::driver::testing::{NOW, lone_agent, name};
+    use tokio::sync::oneshot;
+
+    #[test]
+    fn unknown_member_is_refused_without_waiting() {
+        let (mut leaves, (mut callers, ..)) = (ForceLeaves::new(Vec::new()), Callers::new());
+        let (reply, mut response) = oneshot::channel();
+        leaves.request(name("two"), false, reply, &mut lone_agent(), &mut callers, NOW);
+        callers.send_responses();
+        assert!(matches!(response.try_recv(), Ok(Err(RequestError::ForceLeave(_)))));
+    }
+
+    #[test]
+    fn verdict_goes_only_to_the_callers_that_wait_for_that_member() {
+        let (mut leaves, (mut callers, ..)) = (ForceLeaves::new(Vec::new()), Callers::new());
+        let [mut silent, mut alive, mut undecided] = ["silent", "alive", "undecided"].map(|node| {
+            let (reply, response) = oneshot::channel();
+            leaves.waiting.push((name(node), reply));
+            response
+        });
+        leaves.failure_awaited(name("silent").key(), true, &mut callers);
+        leaves.failure_awaited(name("alive").key(), false, &mut callers);
+        callers.send_responses();
+        assert_eq!(silent.try_recv(), Ok(Ok(())));
+        assert!(matches!(alive.try_recv(), Ok(Err(RequestError::ForceLeave(_)))));
+        assert_eq!(undecided.try_recv(), Err(oneshot::error::TryRecvError::Empty));
+    }
+}

@@ -69,3 +69,21 @@ impl HealthChecks {
         self.outcomes.try_recv().ok()
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::driver::testing::lone_agent;
+
+    #[tokio::test]
+    async fn script_of_a_caller_needs_more_than_the_permission_for_files() {
+        let (id, agent) = (CheckId::new("web").expect("valid"), lone_agent());
+        let allows = |scripts_from_callers| {
+            let rules =
+                CheckRules { scripts_from_callers, scripts_from_files: true, udp_needs_answer: false };
+            HealthChecks::new(rules, Handle::current()).allows_script(&id, &agent)
+        };
+        assert!(allows(true));
+        assert!(!allows(false));
+    }
+}

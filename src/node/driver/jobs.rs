@@ -131,3 +131,36 @@ impl BackgroundJobs {
         });
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::model::{UserEventContent, UserEventId};
+    use crate::node::driver::testing::{lone_agent, name};
+
+    fn event(title: &str, node_filter: &str) -> Arc<UserEvent> {
+        let content = UserEventContent {
+            name: title.to_owned(),
+            payload: Vec::new(),
+            node_filter: node_filter.to_owned(),
+            service_filter: String::new(),
+            tag_filter: String::new(),
+        };
+        Arc::new(UserEvent { id: UserEventId::from_random(1), from: name("two"), content })
+    }
+
+    #[tokio::test]
+    async fn user_events_keep_their_order_while_filters_are_evaluated() {
+        let (mut jobs, agent) = (BackgroundJobs::new(), lone_agent());
+        assert!(jobs.filter(event("at once", ""), &agent).is_some());
+        for (title, node_filter) in [("mine", "^one$"), ("other", "^two$"), ("all", "")] {
+            assert!(jobs.filter(event(title, node_filter), &agent).is_none());
+        }
+        let mut shown = Vec::new();
+        for _ in 0..2 {
+            let JobResult::Evaluated(evaluated) = jobs.next().await else { panic!("no other job runs") };
+            shown.extend(jobs.filtered(evaluated, &agent).iter().map(|event| event.content.name.clone()));
+        }
+        assert_eq!(shown, ["mine", "all"]);
+    }
+}

@@ -26,6 +26,8 @@ pub(crate) mod start;
 mod steps;
 mod storage;
 mod termination;
+#[cfg(test)]
+mod testing;
 
 pub(crate) use health_checks::CheckRules;
 pub(crate) use steps::{StepScope, Steps};

@@ -70,3 +70,52 @@ impl StatusSchedule {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::driver::testing::NOW;
+
+    fn just_published() -> StatusSchedule {
+        let mut schedule = StatusSchedule::new(NOW);
+        schedule.published(NOW);
+        schedule
+    }
+
+    #[test]
+    fn only_a_node_with_peers_wakes_up_without_a_change() {
+        let mut schedule = just_published();
+        assert_eq!(schedule.next_wake(), None);
+        schedule.set_has_peers(true);
+        assert_eq!(schedule.next_wake(), Some(NOW + STATUS_EVERY));
+    }
+
+    #[test]
+    fn stale_status_waits_for_the_interval_unless_it_is_expedited() {
+        let mut schedule = just_published();
+        schedule.mark_stale();
+        assert_eq!(schedule.next_wake(), Some(NOW + STATUS_EVERY));
+        schedule.expedite(NOW);
+        assert_eq!(schedule.next_wake(), Some(NOW));
+    }
+
+    #[test]
+    fn complete_view_ends_catching_up_and_is_published_at_once() {
+        let mut schedule = just_published();
+        schedule.begin_catch_up(NOW);
+        schedule.check_catch_up(|| false, NOW);
+        assert!(schedule.is_catching_up());
+        assert_eq!(schedule.next_wake(), Some(NOW + STATUS_EVERY));
+        schedule.check_catch_up(|| true, NOW);
+        assert!(!schedule.is_catching_up());
+        assert_eq!(schedule.next_wake(), Some(NOW));
+    }
+
+    #[test]
+    fn catching_up_ends_even_if_no_member_responds() {
+        let mut schedule = just_published();
+        schedule.begin_catch_up(NOW);
+        schedule.check_catch_up(|| false, NOW + CATCH_UP_MAX);
+        assert!(!schedule.is_catching_up());
+    }
+}

@@ -154,3 +154,43 @@ impl Termination {
         callers.respond_all(self.waiting.into_iter().map(|reply| (reply, Ok(()))));
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node::driver::testing::{NOW, addr, lone_agent, name};
+    use futures_util::FutureExt;
+
+    #[test]
+    fn leave_ends_at_its_deadline_if_the_protocol_does_not_finish() {
+        let mut termination = Termination::default();
+        assert_eq!(termination.next_wake(), None);
+        termination.begin_leave(&mut lone_agent(), NOW);
+        assert_eq!(termination.next_wake(), Some(NOW + LEAVE_MAX));
+        termination.handle_timeout(NOW + LEAVE_MAX / 2);
+        assert_eq!(termination.take_ended(), None);
+        termination.handle_timeout(NOW + LEAVE_MAX);
+        assert_eq!(termination.take_ended(), Some(Ended::Left));
+    }
+
+    #[test]
+    fn ending_node_reacts_only_to_an_abort() {
+        let mut termination = Termination::default();
+        let handle = termination.handle();
+        handle.send(ShutdownSignal::Restart);
+        assert_eq!(termination.signalled().now_or_never(), Some(ShutdownSignal::Restart));
+        termination.begin_restart(&mut lone_agent(), NOW);
+        handle.send(ShutdownSignal::Leave);
+        assert_eq!(termination.signalled().now_or_never(), None);
+        handle.send(ShutdownSignal::Abort);
+        assert_eq!(termination.signalled().now_or_never(), Some(ShutdownSignal::Abort));
+    }
+
+    #[test]
+    fn finished_leave_does_not_hide_a_lost_name() {
+        let mut termination = Termination::default();
+        termination.name_taken(name("one"), addr(2));
+        termination.left();
+        assert_eq!(termination.take_ended(), Some(Ended::NameTaken { name: name("one"), holder: addr(2) }));
+    }
+}
