@@ -99,12 +99,16 @@ pub mod cli;
 pub mod client;
 #[cfg(feature = "agent")]
 mod clusters;
+#[cfg(feature = "agent")]
+mod console;
 #[cfg(feature = "node")]
 mod definition;
 #[cfg(feature = "agent")]
 pub mod demo;
 #[cfg(feature = "agent")]
 pub mod dns;
+#[cfg(feature = "agent")]
+mod doctor;
 #[cfg(feature = "node")]
 mod follow;
 #[doc(hidden)]
@@ -116,6 +120,8 @@ pub mod node;
 mod os;
 #[cfg(feature = "agent")]
 mod outbound;
+#[cfg(feature = "agent")]
+mod registrar;
 #[cfg(feature = "node")]
 pub mod request;
 #[cfg(feature = "agent")]

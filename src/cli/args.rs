@@ -1,8 +1,8 @@
 //! Flags and values that several commands share.
 
-use super::failure::CliFailure;
-use super::output::{Output, OutputFormat};
 use crate::client::{CheckSpec, Client, Service, parse_duration};
+use crate::console::failure::CliFailure;
+use crate::console::output::{Output, OutputFormat};
 use crate::model::{CheckStatus, OnAgentFailure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use std::ffi::OsString;

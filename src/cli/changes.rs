@@ -2,7 +2,7 @@
 
 use super::checks::title;
 use super::reason;
-use super::table::on_one_line;
+use crate::console::table::on_one_line;
 use crate::model::CheckStatus;
 use serde_json::Value;
 

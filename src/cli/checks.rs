@@ -1,11 +1,11 @@
 use super::Exit;
 use super::args::{self, Common};
-use super::failure::CliFailure;
-use super::output::Output;
 use super::reason;
 use super::service_name;
 use super::since::{Troubles, ago};
 use crate::client::{Check, Query};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use crate::model::{CheckStatus, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 use serde::Serialize;
 

@@ -1,10 +1,10 @@
 use super::Exit;
 use super::args::{self, CheckFlags, Common, Definition};
-use super::failure::CliFailure;
-use super::output::Output;
-use super::suggest::did_you_mean;
 use super::wrap;
 use crate::client::{Client, Error};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::suggest::did_you_mean;
 use crate::model::CheckStatus;
 use std::ffi::OsString;
 use std::time::Duration;
@@ -81,8 +81,8 @@ pub(super) async fn heartbeat(args: Heartbeat, output: &mut Output<'_>) -> Resul
     let client = args.common.client(output)?;
     if !args.command.is_empty() {
         super::service_name::check_registration(&args.target, &args.definition, output)?;
-        let signals =
-            wrap::signals_of_command().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
+        let signals = crate::console::signals::signals_of_command()
+            .map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
         return wrap::run_command(args, &client, signals, output).await;
     }
     if args.definition.is_given()

@@ -1,8 +1,8 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::CliFailure;
-use super::output::Output;
 use crate::client::{Client, Error};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use crate::model::{KEY_WANT, KeyId, KeyMaterial, read_text};
 use std::fs::{File, Metadata, Permissions};
 use std::io::{self, ErrorKind, IsTerminal, Read, Write as _};

@@ -2,12 +2,12 @@
 
 use super::Exit;
 use super::args::Common;
-use super::failure::CliFailure;
-use super::members::short_millis;
-use super::output::Output;
 use super::since::ago;
-use super::suggest::did_you_mean;
 use crate::client::{Client, Query};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::spans::short_millis;
+use crate::console::suggest::did_you_mean;
 use crate::model::ClusterLink;
 
 /// Stands for the nearest cluster with usable instances.

@@ -2,11 +2,11 @@
 
 use super::Exit;
 use super::args::Common;
-use super::failure::CliFailure;
-use super::output::Output;
 use super::register::{print_warning, unknown_instance};
-use super::table::on_one_line;
 use crate::client::{Check, Client};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::table::on_one_line;
 use serde::Serialize;
 
 /// A longer reason may not fit into the URL of the request, where each byte can take three.

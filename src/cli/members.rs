@@ -1,15 +1,15 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::CliFailure;
 use super::link::ClusterFlag;
-use super::output::Output;
 use super::since::ago;
-use super::suggest::did_you_mean;
-use crate::client::{Error, format_duration};
+use crate::client::Error;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::spans::short_millis;
+use crate::console::suggest::did_you_mean;
 use crate::model::MemberStatus;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::Duration;
 
 /// Flags of `shoal members`.
 #[derive(Debug, clap::Args)]
@@ -96,14 +96,6 @@ pub(super) async fn members(args: Members, output: &mut Output<'_>) -> Result<Ex
         ));
     }
     Ok(Exit::Done)
-}
-
-/// Formats milliseconds as a duration with three significant digits.
-pub(super) fn short_millis(millis: f64) -> String {
-    let micros = Duration::from_secs_f64((millis / 1_000.0).clamp(0.0, 86_400.0)).as_micros();
-    let unit = 10_u128.pow(micros.checked_ilog10().unwrap_or(0).saturating_sub(2));
-    let rounded = u64::try_from(micros / unit * unit).unwrap_or(u64::MAX);
-    format_duration(Duration::from_micros(rounded))
 }
 
 /// Flags of `shoal join`.
@@ -211,19 +203,5 @@ pub(super) async fn force_leave(args: ForceLeave, output: &mut Output<'_>) -> Re
             Err(CliFailure::no(format!("{message}{near}")))
         }
         Err(e) => Err(e.into()),
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn formats_round_trip_times_with_three_digits() {
-        let table =
-            [(0.0, "0s"), (0.0427, "42us"), (0.4217, "421us"), (1.2345, "1.23ms"), (123.456, "123ms")];
-        for (millis, want) in table {
-            assert_eq!(short_millis(millis), want);
-        }
     }
 }

@@ -13,7 +13,6 @@ mod checks;
 mod consul;
 mod containers;
 mod doctor;
-mod failure;
 mod heartbeat;
 mod hold;
 mod job;
@@ -25,12 +24,10 @@ mod migration;
 mod monitor;
 mod names;
 mod node;
-mod output;
 mod place;
 mod pods;
 mod reason;
 mod register;
-mod registrar;
 mod render;
 mod resolve;
 mod rtt;
@@ -40,8 +37,6 @@ mod shell;
 mod simulate;
 mod since;
 mod status;
-mod suggest;
-mod table;
 mod target;
 #[cfg(test)]
 mod tests;
@@ -52,50 +47,16 @@ mod watch;
 mod wrap;
 mod xds;
 
+pub use crate::console::Exit;
 #[doc(hidden)]
 pub use usage::parse;
 
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use clap::{CommandFactory, Parser, Subcommand};
-use failure::CliFailure;
-use output::Output;
 use std::ffi::OsString;
 use std::io::Write;
 use std::process::ExitCode;
-
-/// The result of a command, which determines the exit code.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Exit {
-    /// 0: success.
-    Done,
-    /// 1: the answer is negative (an unknown id, no healthy instance), or the agent could not carry out the
-    /// request.
-    No,
-    /// 2: invalid arguments or configuration.
-    Usage,
-    /// 3: no agent at the socket.
-    NoAgent,
-    /// The exit code of the command that `heartbeat` ran.
-    Command(u8),
-}
-
-impl Exit {
-    /// The process's exit code.
-    pub const fn code(self) -> u8 {
-        match self {
-            Self::Done => 0,
-            Self::No => 1,
-            Self::Usage => 2,
-            Self::NoAgent => 3,
-            Self::Command(code) => code,
-        }
-    }
-}
-
-impl From<Exit> for ExitCode {
-    fn from(exit: Exit) -> Self {
-        Self::from(exit.code())
-    }
-}
 
 /// The commands. To add more, a program can flatten this enum into its own subcommand enum.
 #[derive(Debug, Subcommand)]

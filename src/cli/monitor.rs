@@ -1,8 +1,8 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::CliFailure;
-use super::output::Output;
 use crate::client::Error;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 
 /// Flags of `shoal monitor`.
 #[derive(Debug, clap::Args)]

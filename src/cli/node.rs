@@ -1,9 +1,9 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::CliFailure;
-use super::output::Output;
 use super::register::print_warning;
-use super::table::on_one_line;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::table::on_one_line;
 use serde_json::Value;
 
 /// Flags of `shoal info`.

@@ -1,8 +1,8 @@
 //! Notes about the address and the name of a service that was just registered.
 
 use super::args::Definition;
-use super::output::Output;
 use crate::client::{Client, Endpoint, ServiceInstance};
+use crate::console::output::Output;
 use crate::model::{fault_in_dns, is_loopback};
 use std::net::IpAddr;
 

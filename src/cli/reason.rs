@@ -4,7 +4,7 @@
 //! BODY`. If the text is too long, the request is left out first and then the beginning of the body, because
 //! errors are usually at its end.
 
-use super::table::{cut, on_one_line};
+use crate::console::table::{cut, on_one_line};
 
 /// Minimum number of characters for a part. Shorter parts are left out.
 const PART_MIN: usize = 12;

@@ -1,12 +1,12 @@
 use super::Exit;
 use super::args::{self, CheckFlags, Common, Definition};
-use super::failure::CliFailure;
-use super::output::Output;
 use super::place::{AddressArgument, warn_of_dns};
 use super::service_name;
-use super::suggest::did_you_mean;
 use super::target::{self, AddressAndPort};
 use crate::client::{Client, Instance, Query, Service};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::suggest::did_you_mean;
 use crate::model::CheckStatus;
 use serde_json::json;
 use std::time::Duration;

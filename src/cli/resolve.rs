@@ -1,12 +1,12 @@
 use super::Exit;
 use super::args::Common;
 use super::checks::title;
-use super::failure::CliFailure;
 use super::link::ClusterFlag;
-use super::output::Output;
 use super::reason;
 use super::services::{SelectionFlags, explain_no_match};
 use crate::client::{Check, Endpoint, Health, Instance, RankedInstance};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use crate::model::{CheckStatus, visible_line};
 use serde::Serialize;
 use std::collections::BTreeMap;

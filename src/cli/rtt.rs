@@ -1,10 +1,10 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::CliFailure;
-use super::members::short_millis;
-use super::output::Output;
-use super::suggest::did_you_mean;
 use crate::client::{Client, Error};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::spans::short_millis;
+use crate::console::suggest::did_you_mean;
 use serde::Serialize;
 
 /// Flags of `shoal rtt`.

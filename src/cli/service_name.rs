@@ -3,10 +3,10 @@
 //! Almost any text is a valid name, so the agent cannot tell: `shoal register web.json` would create a service.
 
 use super::args::Definition;
-use super::failure::CliFailure;
-use super::output::Output;
-use super::suggest::did_you_mean;
 use crate::client::Client;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::suggest::did_you_mean;
 use crate::model::PRIORITY_KEY;
 use std::path::Path;
 

@@ -1,10 +1,10 @@
 use super::Exit;
 use super::args::Common;
-use super::failure::CliFailure;
 use super::link::ClusterFlag;
-use super::output::Output;
 use super::service_name;
 use crate::client::{Client, Endpoint, Health, Instance, Query};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use crate::model::CheckStatus;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 use super::Exit;
-use super::failure::CliFailure;
 use super::names::{self, NameKind};
-use super::output::Output;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use clap_complete::Shell;
 use std::path::PathBuf;
 

@@ -1,6 +1,7 @@
 //! Prints how long something has had its status.
 
 use crate::client::Client;
+use crate::console::spans::short_age;
 use std::collections::BTreeMap;
 use std::time::{Duration, SystemTime};
 
@@ -38,15 +39,4 @@ pub(super) fn ago(since_unix_ms: u64) -> String {
 pub(super) fn unix_ms() -> u64 {
     let now = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
     u64::try_from(now.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Formats an age in whole units: `0s`, `59s`, `3m`, `5h`, `12d`.
-pub(super) fn short_age(age: Duration) -> String {
-    let seconds = age.as_secs();
-    match seconds {
-        0..60 => format!("{seconds}s"),
-        60..3_600 => format!("{}m", seconds / 60),
-        3_600..86_400 => format!("{}h", seconds / 3_600),
-        _ => format!("{}d", seconds / 86_400),
-    }
 }

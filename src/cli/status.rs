@@ -2,11 +2,12 @@
 
 use super::Exit;
 use super::args::Common;
-use super::failure::CliFailure;
-use super::output::Output;
-use super::since::{short_age, unix_ms};
-use super::table::on_one_line;
+use super::since::unix_ms;
 use crate::client::{Check, Client, Health, Query};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::spans::short_age;
+use crate::console::table::on_one_line;
 use crate::model::MemberStatus;
 use serde::Serialize;
 use serde_json::Value;

@@ -5,10 +5,10 @@
 
 use super::Exit;
 use super::args::{self, Common};
-use super::failure::CliFailure;
-use super::output::Output;
 use super::resolve::why_unhealthy;
 use crate::client::{Client, Endpoint, Error, HeldId, Instance, Query, ServiceInstance, format_duration};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use crate::os;
 use nix::unistd::Pid;
 use std::time::Duration;
@@ -156,7 +156,7 @@ fn print(instance: &Instance, output: &mut Output<'_>) -> Result<Exit, CliFailur
         let Endpoint { id, address, port, health, .. } = &endpoint;
         output.json(&serde_json::json!({"id": id, "address": address, "port": port, "status": health}))?;
     } else {
-        output.line(super::table::on_one_line(&endpoint.to_string()))?;
+        output.line(crate::console::table::on_one_line(&endpoint.to_string()))?;
     }
     Ok(Exit::Done)
 }

@@ -3,11 +3,11 @@
 use super::Exit;
 use super::args::{self, Common};
 use super::changes::describe;
-use super::failure::CliFailure;
 use super::link::ClusterFlag;
-use super::output::{Output, OutputFormat};
-use super::{service_name, wrap};
+use super::service_name;
 use crate::client::{Client, WatchEvent};
+use crate::console::failure::CliFailure;
+use crate::console::output::{Output, OutputFormat};
 use crate::follow::command_run::{CommandRun, ShellCommand};
 use crate::follow::debounce::Debounce;
 use crate::follow::exit::describe_exit;
@@ -96,7 +96,10 @@ pub(super) async fn watch(args: Watch, output: &mut Output<'_>) -> Result<Exit, 
     let client = args.elsewhere.client(&args.common, args.name.as_deref(), output).await?;
     // Without a command to wait for, the default action of the signals is right.
     let signals = match &args.exec {
-        Some(_) => Some(wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?),
+        Some(_) => Some(
+            crate::console::signals::signals()
+                .map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?,
+        ),
         None => None,
     };
     if let Some(name) = &args.name

@@ -5,13 +5,13 @@
 //! command's exit code is the result.
 
 use super::Exit;
-use super::failure::CliFailure;
 use super::heartbeat::Heartbeat;
 use super::hold::Hold;
 use super::job::ChildJob;
-use super::output::Output;
 use super::place::{AddressArgument, warn_of_dns};
 use crate::client::Client;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use nix::sys::signal::Signal;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
@@ -19,7 +19,6 @@ use std::pin::{Pin, pin};
 use std::process::ExitStatus;
 use std::time::Duration;
 use tokio::process::Command;
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Sleep;
 
@@ -28,24 +27,6 @@ const STOP_MAX: Duration = Duration::from_secs(2);
 /// The exit codes of shells for a missing command, and for one that cannot be executed.
 const NOT_FOUND: u8 = 127;
 const NOT_EXECUTABLE: u8 = 126;
-/// Receives the signals that end a command, and SIGHUP.
-pub(super) fn signals() -> io::Result<mpsc::UnboundedReceiver<Signal>> {
-    signals_of(&[Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP])
-}
-
-/// Receives the signals that a terminal or a service manager sends to a command.
-pub(super) fn signals_of_command() -> io::Result<mpsc::UnboundedReceiver<Signal>> {
-    signals_of(&[Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT, Signal::SIGTSTP])
-}
-
-fn signals_of(numbers: &[Signal]) -> io::Result<mpsc::UnboundedReceiver<Signal>> {
-    let (sender, receiver) = mpsc::unbounded_channel();
-    for &number in numbers {
-        let (mut arrivals, sender) = (signal(SignalKind::from_raw(number as i32))?, sender.clone());
-        tokio::spawn(async move { while arrivals.recv().await.is_some() && sender.send(number).is_ok() {} });
-    }
-    Ok(receiver)
-}
 
 /// Runs the command until it ends, and keeps the instance registered meanwhile.
 pub(super) async fn run_command(

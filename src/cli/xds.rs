@@ -2,9 +2,9 @@
 
 use super::Exit;
 use super::args::Common;
-use super::failure::CliFailure;
-use super::output::Output;
 use crate::client::Address;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use serde_json::{Value, json};
 
 /// Commands of `shoal xds`.

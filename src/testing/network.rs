@@ -156,7 +156,9 @@ mod tests {
         assert!(access.lets_out(addr(1), 100) && access.lets_out(addr(99), 100));
         network.cut(vec![0, 1, 0, 1, 0]);
         assert!(!access.lets_out(addr(1), 100) && access.lets_out(addr(2), 100));
-        assert!(!access.lets_connect(addr(1)) && access.lets_connect(addr(2)) && access.lets_connect(addr(99)));
+        assert!(
+            !access.lets_connect(addr(1)) && access.lets_connect(addr(2)) && access.lets_connect(addr(99))
+        );
         assert!(network.is_cut(1, 0) && !network.is_cut(1, 3));
         network.set_loss(1.0);
         assert!(!access.lets_out(addr(2), 100) && access.lets_out(addr(99), 100));

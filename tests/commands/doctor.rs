@@ -352,7 +352,7 @@ fn names_in(dir: &Path, names: &mut Vec<String>) {
 fn findings_match_the_sections_of_the_doctor_page() {
     let root = Path::new(env!("CARGO_MANIFEST_DIR"));
     let mut names = Vec::new();
-    names_in(&root.join("src/cli/doctor"), &mut names);
+    names_in(&root.join("src/doctor"), &mut names);
     names.retain(|name| !name.starts_with("shoal_"));
     names.sort();
     names.dedup();

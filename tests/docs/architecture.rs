@@ -22,7 +22,13 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("client", &["model"]),
     ("follow", &["model", "client", "os"]),
     ("screen", &["model"]),
-    ("cli", &["model", "client", "follow", "sim", "screen", "os", "outbound"]),
+    ("console", &["model", "client"]),
+    ("registrar", &["model", "client", "console", "os", "outbound"]),
+    ("doctor", &["model", "client", "console", "os"]),
+    (
+        "cli",
+        &["model", "client", "console", "registrar", "doctor", "follow", "sim", "screen", "os", "outbound"],
+    ),
     ("dns", &["model", "view"]),
     (
         "node",
@@ -105,7 +111,10 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("bincode", &["wire/codec.rs", "node/persist/"]),
     ("axum", &["api/", "agent/", "main.rs"]),
     ("domain", &["dns/"]),
-    ("clap", &["cli/", "agent/args.rs", "demo/args.rs", "main.rs"]),
+    (
+        "clap",
+        &["cli/", "console/output.rs", "registrar/pods/plan.rs", "agent/args.rs", "demo/args.rs", "main.rs"],
+    ),
     ("plotters", &["sim/report/chart", "sim/report/palette.rs"]),
     ("minijinja", &["sim/report/html.rs", "follow/render/"]),
     ("ratatui", &["screen/", "cli/top/", "demo/view/"]),

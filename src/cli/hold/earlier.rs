@@ -10,12 +10,12 @@
 use super::readiness::{SILENT_MAX, TCP_MAX, connect, pause_after, silent_port};
 use super::{NOT_IN_TIME, REGISTER_MAX, RETRY, TTL, is_temporary};
 use crate::cli::args::Definition;
-use crate::cli::failure::CliFailure;
 use crate::cli::heartbeat::Heartbeat;
 use crate::client::{
     Check, CheckSpec, Client, HEARTBEATS_PER_TTL, HeartbeatChange, HeldInstance, ServiceInstance,
     is_start_check,
 };
+use crate::console::failure::CliFailure;
 use crate::model::CheckStatus;
 use crate::os;
 use std::collections::BTreeMap;

@@ -6,13 +6,13 @@
 mod earlier;
 mod readiness;
 
-use super::failure::CliFailure;
 use super::heartbeat::Heartbeat;
-use super::output::Output;
 use super::register::print_warning;
 use crate::client::{
     ClaimPhase, ClaimTerms, Claimant, Client, Error, HeldInstance, ListenerOwner, Service, format_duration,
 };
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use earlier::EarlierHold;
 use readiness::Readiness;
 pub(super) use readiness::connect;

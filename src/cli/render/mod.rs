@@ -2,11 +2,10 @@
 
 use super::Exit;
 use super::args::{self, Common};
-use super::failure::CliFailure;
 use super::link::ClusterFlag;
-use super::output::Output;
-use super::wrap;
 use crate::client::Client;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use crate::follow::render::{
     self, EscapeFormat, RenderEnd, RenderPass, RenderPlan, RenderReporter, TemplateFile,
 };
@@ -140,7 +139,8 @@ pub(super) async fn render(args: Render, output: &mut Output<'_>) -> Result<Exit
         args.elsewhere.client(&args.common, None, output).await?
     };
     // Handle signals also with --once, so that an interrupted run leaves no temporary file.
-    let signals = wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
+    let signals = crate::console::signals::signals()
+        .map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
     keep_rendered(args, client, signals, output).await
 }
 

@@ -1,9 +1,9 @@
 //! `shoal simulate --from-cluster`: describes the running cluster as a scenario file.
 
 use crate::cli::Exit;
-use crate::cli::failure::CliFailure;
-use crate::cli::output::Output;
 use crate::client::{Client, Health, Instance, Member};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
 use crate::model::{ALL_INSTANCES_KEY, MemberStatus, PRIORITY_KEY};
 use crate::sim::file::{INSTANCES_MAX, LATENCIES_MAX, basic_string, is_service_name, quoted, settings_lines};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
@@ -51,7 +51,7 @@ pub(super) async fn export(
     let about = format!("The cluster {}, as {own} sees it.", status.cluster.unwrap_or_default());
     let mut text = "# Not learned from the cluster:\n".to_owned();
     for gap in &gaps {
-        let gap = crate::cli::table::on_one_line(gap);
+        let gap = crate::console::table::on_one_line(gap);
         output.note(format_args!("not learned: {gap}"));
         let _ = writeln!(text, "# - {gap}");
     }

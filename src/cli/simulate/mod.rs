@@ -20,8 +20,8 @@ mod workers;
 
 use super::Exit;
 use super::args;
-use super::failure::CliFailure;
-use super::output::{Output, OutputFormat};
+use crate::console::failure::CliFailure;
+use crate::console::output::{Output, OutputFormat};
 use crate::sim::questions::Question;
 use crate::sim::{Mode, report};
 use clap::builder::PossibleValuesParser;

@@ -2,8 +2,8 @@
 
 use super::record::RunRecord;
 use super::store;
-use crate::cli::failure::CliFailure;
 use crate::cli::shell::shell_word;
+use crate::console::failure::CliFailure;
 use crate::model::read_text;
 use crate::sim::Mode;
 use crate::sim::file::{self, FileError, Point, ScenarioFile};

@@ -5,7 +5,7 @@ use super::plan::{PlannedScenario, RunIndex};
 use super::record::{FigureSpread, RunRecord};
 use super::run::Finished;
 use super::store::{self, RunStore};
-use crate::cli::failure::CliFailure;
+use crate::console::failure::CliFailure;
 use crate::sim::{Happening, Journal, Report};
 use serde::{Deserialize, Serialize};
 use std::io;

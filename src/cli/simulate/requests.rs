@@ -1,7 +1,7 @@
 //! Requests that failed, over the time of a run.
 
 use super::reports::Results;
-use crate::cli::table::TextTable;
+use crate::console::table::TextTable;
 use crate::sim::{Cause, Report, Requests};
 
 /// Runs that are shown.

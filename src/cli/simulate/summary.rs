@@ -5,9 +5,9 @@ use super::progress::coarse;
 use super::record::{FigureSpread, RunRecord};
 use super::reports::Results;
 use super::requests;
-use crate::cli::failure::CliFailure;
-use crate::cli::output::Output;
-use crate::cli::table::TextTable;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::table::TextTable;
 use crate::sim::report::NOT_SIMULATED;
 use crate::sim::scenario::{FigureKind, GroupFigures, Unit};
 

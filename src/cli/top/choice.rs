@@ -2,10 +2,10 @@
 
 use super::super::checks::title;
 use super::super::reason;
-use super::super::since::short_age;
-use super::super::table::on_one_line;
 use super::model::{Model, Tab, TopAction};
 use crate::client::{Check, Health};
+use crate::console::spans::short_age;
+use crate::console::table::on_one_line;
 use crate::model::CheckStatus;
 use std::time::Duration;
 

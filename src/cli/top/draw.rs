@@ -5,12 +5,12 @@
 //! colour.
 
 use super::super::checks::title;
-use super::super::members::short_millis;
 use super::super::reason;
-use super::super::since::short_age;
-use super::super::table::on_one_line;
 use super::model::{Model, Tab};
 use crate::client::{Check, Member};
+use crate::console::spans::short_age;
+use crate::console::spans::short_millis;
+use crate::console::table::on_one_line;
 use crate::model::{CheckStatus, MemberStatus, visible};
 use crate::screen::{bold, dim, of_member, of_status, take_bottom, take_top};
 use ratatui::Frame;

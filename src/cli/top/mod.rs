@@ -14,11 +14,10 @@ mod testing;
 
 use super::Exit;
 use super::args::{self, Common};
-use super::failure::CliFailure;
-use super::output::Output;
-use super::table::on_one_line;
-use super::wrap;
 use crate::client::{Client, WatchEvent};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::table::on_one_line;
 use crate::screen::{Screen, as_text};
 use crossterm::event::EventStream;
 use feed::RefreshChecks;
@@ -78,7 +77,8 @@ pub(super) async fn top(args: Top, output: &mut Output<'_>) -> Result<Exit, CliF
     let began = Instant::now();
     model.apply_poll(feed::poll_once(&client, began, true).await?);
     let events = client.watch_all().await?;
-    let signals = wrap::signals().map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
+    let signals = crate::console::signals::signals()
+        .map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
     let screen = Screen::open()
         .map_err(|e| CliFailure::no(format!("cannot open a full-screen view on this terminal: {e}")))?;
     show(model, began, args.interval, &client, events, signals, screen).await

@@ -2,10 +2,10 @@
 
 use super::super::changes::describe;
 use super::super::since::Troubles;
-use super::super::table::on_one_line;
 use super::choice::Choice;
 use super::feed::Polled;
 use crate::client::{ChangeKind, Check, Health, Member, Snapshot, WatchEvent};
+use crate::console::table::on_one_line;
 use crate::model::{CheckStatus, MemberStatus};
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};

@@ -4,7 +4,7 @@ use super::habits::{ARGUMENTS, COMMANDS, FLAGS, PHRASES, lists};
 use super::help::{columns, wrapped};
 use super::rewrite::translated;
 use crate::cli::shell::shell_word;
-use crate::cli::suggest::nearest;
+use crate::console::suggest::nearest;
 use clap::error::{ContextKind, ContextValue, ErrorKind};
 use clap::{Arg, Command};
 

@@ -5,7 +5,7 @@
 
 use super::habits::lists;
 use super::mistakes::similar_flag;
-use crate::cli::suggest::nearest;
+use crate::console::suggest::nearest;
 use clap::{Arg, Command};
 
 /// First words, second words or nothing, and the command that they mean.

@@ -1,0 +1,121 @@
+//! The flags of `shoal consul`; see [`crate::registrar::consul`].
+
+use super::args::Common;
+use crate::client::Client;
+use crate::console::Exit;
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::outbound::{ServerUrl, TlsFiles};
+use crate::registrar::consul::{ConsulAgent, CopyDirections, deregister, diff, keep};
+use crate::registrar::settings::is_on;
+use crate::registrar::{server_url, until_signal};
+use std::path::PathBuf;
+
+/// Flags of `shoal consul`.
+#[derive(Debug, clap::Args)]
+#[command(
+    args_conflicts_with_subcommands = true,
+    after_help = "Each copy has the ID consul:ID or shoal:ID, and mirrors the checks of the original. An\n\
+    instance that is registered with both agents is not copied. After this command exits, the copies\n\
+    stay in use for a minute, and are removed ten minutes later. To migrate, see docs/consul.md.\n\n\
+    Consul's own environment variables are honoured, including CONSUL_HTTP_TOKEN and CONSUL_HTTP_SSL.\n\n\
+    Examples:\n  shoal consul\n  shoal consul --from --consul 127.0.0.1:8510\n  shoal consul diff"
+)]
+pub struct ConsulCommand {
+    #[command(subcommand)]
+    comparison: Option<ConsulComparison>,
+
+    /// Only copy from Consul to Shoal
+    #[arg(long, conflicts_with = "to")]
+    from: bool,
+
+    /// Only copy from Shoal to Consul
+    #[arg(long)]
+    to: bool,
+
+    /// Deregister the copies on this host and exit
+    #[arg(long)]
+    deregister: bool,
+
+    #[command(flatten)]
+    agents: BothAgents,
+}
+
+#[derive(Debug, clap::Subcommand)]
+enum ConsulComparison {
+    /// List instances that are missing from Consul or Shoal, or whose health differs
+    #[command(after_help = "Compares all instances in the cluster by service, address and port.\n\
+        JSON fields: service, address, node, consul, shoal (health in each, or null).\n\
+        Exit status 1: differences were found.")]
+    Diff(BothAgents),
+}
+
+#[derive(Debug, clap::Args)]
+struct BothAgents {
+    /// This host's Consul agent: HOST:PORT, https://HOST:PORT or unix:///PATH
+    #[allow(rustdoc::bare_urls, reason = "a help text")]
+    #[arg(long, value_name = "URL", env = "CONSUL_HTTP_ADDR", hide_env_values = true, default_value = "127.0.0.1:8500", value_parser = server_url)]
+    consul: ServerUrl,
+
+    /// File containing the Consul ACL token
+    #[arg(long, value_name = "FILE", env = "CONSUL_HTTP_TOKEN_FILE", hide_env_values = true)]
+    token_file: Option<PathBuf>,
+
+    /// CA certificate for verifying Consul [default: the host's trusted CAs]
+    #[arg(long, value_name = "FILE", env = "CONSUL_CACERT", hide_env_values = true)]
+    ca_file: Option<PathBuf>,
+
+    /// Client certificate to present to Consul
+    #[arg(long, value_name = "FILE", env = "CONSUL_CLIENT_CERT", hide_env_values = true)]
+    cert_file: Option<PathBuf>,
+
+    /// Private key for the client certificate
+    #[arg(long, value_name = "FILE", env = "CONSUL_CLIENT_KEY", hide_env_values = true)]
+    key_file: Option<PathBuf>,
+
+    /// Server name to expect in Consul's certificate [default: the host in the --consul URL]
+    #[arg(long, value_name = "NAME", env = "CONSUL_TLS_SERVER_NAME", hide_env_values = true)]
+    tls_server_name: Option<String>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+impl BothAgents {
+    fn connect(&self, output: &mut Output<'_>) -> Result<(ConsulAgent, Client), CliFailure> {
+        let files = TlsFiles {
+            ca: self.ca_file.clone(),
+            cert: self.cert_file.clone(),
+            key: self.key_file.clone(),
+            server_name: self.tls_server_name.clone(),
+        };
+        let mut url = self.consul.clone();
+        if let ServerUrl::Tcp { is_tls, .. } = &mut url {
+            *is_tls |= std::env::var("CONSUL_HTTP_SSL").is_ok_and(|on| is_on(&on));
+        }
+        let consul = ConsulAgent {
+            url,
+            tls: files.load().map_err(CliFailure::usage)?,
+            token_file: self.token_file.clone(),
+            token: std::env::var("CONSUL_HTTP_TOKEN").ok().filter(|token| !token.is_empty()),
+        };
+        Ok((consul, self.common.client(output)?))
+    }
+}
+
+pub(super) async fn consul(args: ConsulCommand, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+    if let Some(ConsulComparison::Diff(agents)) = args.comparison {
+        let (consul, shoal) = agents.connect(output)?;
+        return diff(&consul, &shoal, output).await;
+    }
+    let directions = CopyDirections { from_consul: !args.to, to_consul: !args.from };
+    if args.deregister {
+        let (consul, shoal) = args.agents.connect(output)?;
+        return deregister(&consul, &shoal, directions, output).await.map(|()| Exit::Done);
+    }
+    until_signal(async || {
+        let (consul, shoal) = args.agents.connect(output)?;
+        keep(&consul, &shoal, directions, output).await
+    })
+    .await
+}

@@ -1,0 +1,204 @@
+//! `doctor`: diagnoses an agent, its host and its network paths to other members, and suggests solutions.
+//!
+//! This module collects facts from the agent and from the host, and prints the findings. [`crate::doctor`]
+//! derives the findings from the facts.
+
+use super::Exit;
+use super::args::Common;
+use crate::client::{Address, Client, Error};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::console::table::on_one_line;
+use crate::doctor::finding::{DoctorFinding, DoctorReport, Severity};
+use crate::doctor::judge::{self, Facts, SocketPermissions, XdsFacts};
+use crate::doctor::offline;
+use serde_json::{Value, json};
+use std::os::unix::fs::PermissionsExt;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Time limit for the agent's answer. A healthy agent answers within milliseconds.
+const ANSWER_MAX: Duration = Duration::from_secs(5);
+/// Width of the text output in columns.
+const WIDTH: usize = 80;
+/// Width of the labels at the left.
+const MARGIN: usize = 9;
+
+/// Flags of `shoal doctor`.
+#[derive(Debug, clap::Args)]
+#[command(
+    after_help = "The agent examines itself, its host and the network paths to at most sixteen members,\n\
+    unhealthy ones first. This takes up to two seconds. Each finding says what was observed, what it\n\
+    means and what to do, and has its own section in docs/doctor.md. If no agent responds, the command\n\
+    examines the socket, the port and the configuration instead.\n\n\
+    Exit status: 0 no problems (there may be notes); 1 problems found; 3 no agent at the socket.\n\n\
+    With --format json, prints an object with node, cluster, version, examined, well, findings (name,\n\
+    severity, about, seen, means, do) and passed (what, seen).\n\n\
+    Examples:\n  shoal doctor\n  shoal doctor --node n2\n  shoal doctor --format json | jq -r '.findings[].name'"
+)]
+pub struct Doctor {
+    /// Examine only the network path to this member
+    #[arg(long, value_name = "NAME")]
+    node: Option<String>,
+
+    /// Agent configuration file to check if no agent responds; repeatable
+    #[arg(long = "config", value_name = "FILE")]
+    config_files: Vec<PathBuf>,
+
+    #[command(flatten)]
+    common: Common,
+}
+
+pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+    let client = args.common.client(output)?;
+    // A suspended agent never answers, hence the time limit.
+    match tokio::time::timeout(ANSWER_MAX, client.status()).await {
+        Ok(Ok(_)) => {}
+        Ok(Err(error)) if is_absent(&error) => {
+            return without_agent(&args, &client, Some(&error), output).await;
+        }
+        Ok(Err(error)) => return Err(error.into()),
+        Err(_) => return without_agent(&args, &client, None, output).await,
+    }
+    let examination = match client.examine(args.node.as_deref()).await {
+        Ok(examination) => examination,
+        Err(error) if is_absent(&error) => return without_agent(&args, &client, Some(&error), output).await,
+        Err(error) => return Err(error.into()),
+    };
+    let facts = Facts {
+        members: client.members().await?,
+        // The agent does not send the keys over TCP or to users without administrator rights. The other facts
+        // do not depend on them.
+        keys: client.keyring().await.unwrap_or_default(),
+        // An agent of an earlier version has neither of these.
+        key_report: crate::doctor::key_report::KeyReport::fetch(&client).await.unwrap_or_default(),
+        links: client.links().await.unwrap_or_default(),
+        xds: client.metrics().await.map(|metrics| XdsFacts::of(&metrics)).unwrap_or_default(),
+        unix_ms: super::since::unix_ms(),
+        socket: socket_file(&client),
+        examination,
+    };
+    let report = judge::judge(&facts);
+    let e = &facts.examination;
+    let head = json!({"node": e.node, "cluster": e.cluster, "version": e.version, "examined": e.links.len()});
+    let title = format!(
+        "{} of cluster {}, version {}: examined the network paths to {} of {} other members",
+        e.node,
+        e.cluster,
+        e.version,
+        e.links.len(),
+        e.others
+    );
+    print_report(&report, head, &title, output)?;
+    Ok(if report.is_well() { Exit::Done } else { Exit::No })
+}
+
+/// Whether no agent is running or it does not answer.
+const fn is_absent(error: &Error) -> bool {
+    matches!(error, Error::NoAgent { .. } | Error::Timeout { .. })
+}
+
+async fn without_agent(
+    args: &Doctor,
+    client: &Client,
+    error: Option<&Error>,
+    output: &mut Output<'_>,
+) -> Result<Exit, CliFailure> {
+    let facts = offline::gather(client.address(), error, &args.config_files).await;
+    let report = offline::judge(&facts);
+    let head = json!({"node": null, "cluster": null, "version": null, "examined": 0});
+    print_report(&report, head, &format!("no agent at {}", client.address()), output)?;
+    Ok(Exit::NoAgent)
+}
+
+fn socket_file(client: &Client) -> Option<SocketPermissions> {
+    let Address::Unix(path) = client.address() else { return None };
+    let mode = std::fs::metadata(path).ok()?.permissions().mode() & 0o7777;
+    Some(SocketPermissions { path: path.display().to_string(), mode })
+}
+
+fn print_report(
+    report: &DoctorReport,
+    mut head: Value,
+    title: &str,
+    output: &mut Output<'_>,
+) -> Result<(), CliFailure> {
+    if output.is_json() {
+        head["well"] = json!(report.is_well());
+        head["findings"] = json!(report.findings);
+        head["passed"] = json!(report.passed);
+        return output.json(&head);
+    }
+    output.line(on_one_line(title))?;
+    for finding in &report.findings {
+        output.line("")?;
+        for line in lines(finding) {
+            output.line(line)?;
+        }
+    }
+    if output.is_quiet() {
+        return Ok(());
+    }
+    output.line("")?;
+    for passed in &report.passed {
+        output.line(on_one_line(&format!("ok: {}: {}", passed.what, passed.seen)))?;
+    }
+    let problems = report.findings.iter().filter(|f| f.severity > Severity::Note).count();
+    match problems {
+        0 if report.passed.is_empty() => Ok(()),
+        0 => output.line("no problems found"),
+        1 => output.line("1 problem found"),
+        n => output.line(format_args!("{n} problems found")),
+    }
+}
+
+/// Formats a finding as text. The remedy stays on one line, so that commands in it can be copied.
+fn lines(finding: &DoctorFinding) -> Vec<String> {
+    let DoctorFinding { name, severity, about, .. } = finding;
+    let mut lines = vec![on_one_line(&format!("{}: {name}: {about}", severity.as_str().to_uppercase()))];
+    for (word, text) in [("seen", &finding.seen), ("means", &finding.means)] {
+        for (n, part) in wrapped(&on_one_line(text), WIDTH - MARGIN).into_iter().enumerate() {
+            let word = if n == 0 { word } else { "" };
+            lines.push(format!("  {word:<5}  {part}"));
+        }
+    }
+    lines.push(format!("  {:<5}  {}", "do", on_one_line(&finding.remedy)));
+    lines
+}
+
+/// Breaks `text` between words into lines of at most `width` characters.
+fn wrapped(text: &str, width: usize) -> Vec<String> {
+    let mut lines: Vec<String> = Vec::new();
+    for word in text.split_whitespace() {
+        match lines.last_mut() {
+            Some(last) if last.chars().count() + 1 + word.chars().count() <= width => {
+                last.push(' ');
+                last.push_str(word);
+            }
+            _ => lines.push(word.to_owned()),
+        }
+    }
+    lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn formats_findings_at_80_columns_with_the_remedy_on_one_line() {
+        let finding = DoctorFinding::new("clock_skew", Severity::Warning, "n2")
+            .seen("its clock is 1m30s behind this host's, ".repeat(4))
+            .means("logs\nlie")
+            .remedy(format!("`{}`", "timedatectl ".repeat(12).trim_end()));
+        let lines = lines(&finding);
+        assert_eq!(lines[0], "WARNING: clock_skew: n2");
+        assert!(
+            lines[1].starts_with("  seen   its clock is") && lines[2].starts_with("         "),
+            "{lines:#?}"
+        );
+        assert!(lines[..lines.len() - 1].iter().all(|line| line.chars().count() <= WIDTH), "{lines:#?}");
+        assert_eq!(lines[lines.len() - 2], "  means  logs lie");
+        assert!(lines.last().expect("has lines").ends_with("timedatectl`"));
+    }
+}

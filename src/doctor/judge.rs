@@ -1,0 +1,126 @@
+//! Derives findings from facts. Each submodule covers one topic and has no side effects.
+
+mod address;
+mod buffers;
+mod clock;
+mod disk;
+mod joining;
+mod keys;
+mod links;
+mod load;
+mod names;
+mod reach;
+mod records;
+mod size;
+mod socket;
+mod strangers;
+#[cfg(test)]
+mod testing;
+mod versions;
+mod xds;
+
+use super::finding::DoctorReport;
+use crate::client::{Key, Member};
+use crate::model::{ClusterLink, Examination, MemberStatus};
+pub(crate) use xds::XdsFacts;
+
+/// The file of the agent's socket.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct SocketPermissions {
+    pub(crate) path: String,
+    /// Permission bits.
+    pub(crate) mode: u32,
+}
+
+/// The facts about an agent that answers.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Facts {
+    pub(crate) examination: Examination,
+    /// All members that the agent knows, including itself.
+    pub(crate) members: Vec<Member>,
+    /// The cluster's keys. Empty if gossip is not encrypted or the agent did not send the keys.
+    pub(crate) keys: Vec<Key>,
+    /// The migration, and the agent's own warnings about its keys.
+    pub(crate) key_report: crate::doctor::key_report::KeyReport,
+    /// Links with other clusters.
+    pub(crate) links: Vec<ClusterLink>,
+    /// Clients of xDS.
+    pub(crate) xds: XdsFacts,
+    /// The time of the examination, in milliseconds since 1970.
+    pub(crate) unix_ms: u64,
+    /// `None` if the agent was asked over TCP.
+    pub(crate) socket: Option<SocketPermissions>,
+}
+
+impl Facts {
+    /// Whether no other member is live.
+    fn is_alone(&self) -> bool {
+        !self.members.iter().any(|m| m.name != self.examination.node && m.status.is_live())
+    }
+
+    /// The members at an address that are live, or that fail and return.
+    fn running_at(&self, address: &str) -> Vec<&str> {
+        let runs = |m: &&Member| m.status.is_live() || (m.flapping && m.status == MemberStatus::Failed);
+        self.members.iter().filter(|m| m.address == address).filter(runs).map(|m| m.name.as_str()).collect()
+    }
+}
+
+/// Runs all examinations.
+pub(crate) fn judge(facts: &Facts) -> DoctorReport {
+    let mut report = DoctorReport::default();
+    for examine in [
+        reach::judge,
+        joining::judge,
+        size::judge,
+        address::judge,
+        names::judge,
+        keys::judge,
+        links::judge,
+        strangers::judge,
+        clock::judge,
+        buffers::judge,
+        load::judge,
+        disk::judge,
+        socket::judge,
+        records::judge,
+        versions::judge,
+        xds::judge,
+    ] {
+        examine(facts, &mut report);
+    }
+    report.sort();
+    report
+}
+
+/// Formats microseconds as a duration with at most three digits.
+fn show_ms(us: u64) -> String {
+    crate::console::spans::short_millis(us as f64 / 1_000.0)
+}
+
+/// Formats milliseconds as a short duration.
+fn show_span(ms: u64) -> String {
+    crate::client::format_duration(match ms {
+        0..1_000 => std::time::Duration::from_millis(ms),
+        1_000..10_000 => std::time::Duration::from_millis(ms / 100 * 100),
+        _ => std::time::Duration::from_secs(ms / 1_000),
+    })
+}
+
+/// Formats a count, such as `1 member` or `2 members`.
+fn count(n: usize, what: &str) -> String {
+    format!("{n} {what}{}", if n == 1 { "" } else { "s" })
+}
+
+/// Formats how often something happened: `once`, `2 times`.
+fn times(n: u64) -> String {
+    if n == 1 { "once".to_owned() } else { format!("{n} times") }
+}
+
+/// Formats a number of bytes with a suitable unit.
+fn show_bytes(bytes: u64) -> String {
+    match bytes {
+        0..10_240 => format!("{bytes} bytes"),
+        10_240..10_485_760 => format!("{} KiB", bytes >> 10),
+        _ => format!("{} MiB", bytes >> 20),
+    }
+}

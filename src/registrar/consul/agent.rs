@@ -1,0 +1,128 @@
+//! The API of this host's Consul agent, from version 1.7.
+
+use super::original::{AgentNode, Directory};
+use crate::client::{Check, Error, ServiceInstance};
+use crate::outbound::{ServerUrl, TlsSettings, read_body, read_reason};
+use crate::registrar::instance::ReportedState;
+use crate::registrar::read_token;
+use crate::registrar::registrations::Registry;
+use bytes::Bytes;
+use http::{Method, Request};
+use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
+use serde::de::DeserializeOwned;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::path::PathBuf;
+use std::time::Duration;
+
+/// Maximum time for an answer. It is longer than the wait of the blocking queries.
+const CALL_TIMEOUT: Duration = Duration::from_secs(15);
+const ANSWER_BYTES_MAX: usize = 256 << 20;
+
+pub(super) fn encode(text: &str) -> PercentEncode<'_> {
+    utf8_percent_encode(text, NON_ALPHANUMERIC)
+}
+
+pub(crate) struct ConsulAgent {
+    pub(crate) url: ServerUrl,
+    pub(crate) tls: TlsSettings,
+    /// It has precedence over `token`.
+    pub(crate) token_file: Option<PathBuf>,
+    pub(crate) token: Option<String>,
+}
+
+impl ConsulAgent {
+    /// Returns the body of the answer, and its index.
+    async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<(Bytes, u64), Error> {
+        let failed = |problem: String| Error::Io {
+            request: self.describe(path),
+            source: std::io::Error::other(problem),
+        };
+        let call = async {
+            let mut request = Request::builder().method(method).uri(path);
+            let of_file = match &self.token_file {
+                Some(file) => Some(read_token(file).await.map_err(failed)?),
+                None => None,
+            };
+            if let Some(token) = of_file.as_ref().or(self.token.as_ref()) {
+                request = request.header("x-consul-token", token);
+            }
+            let request = request.body(body).map_err(|e| failed(e.to_string()))?;
+            let (head, body) =
+                self.url.send(&self.tls, request).await.map_err(|e| failed(e.to_string()))?.into_parts();
+            if !head.status.is_success() {
+                let message =
+                    format!("{}: {}: {}", self.describe(path), head.status, read_reason(body).await);
+                return Err(Error::Api { status: head.status.as_u16(), message });
+            }
+            let index = head.headers.get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
+            Ok((
+                read_body(body, ANSWER_BYTES_MAX).await.map_err(|e| failed(e.to_string()))?,
+                index.unwrap_or(0),
+            ))
+        };
+        let late = || failed(format!("no answer within {} s", CALL_TIMEOUT.as_secs()));
+        tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(|_| late())?
+    }
+
+    fn describe(&self, path: &str) -> String {
+        format!("Consul at {}: {}", self.url, path.split('?').next().unwrap_or_default())
+    }
+
+    async fn put(&self, path: &str, body: &Value) -> Result<(), Error> {
+        self.call(Method::PUT, path, body.to_string().into()).await.map(drop)
+    }
+}
+
+impl Directory for ConsulAgent {
+    const ORIGIN: &'static str = "consul";
+    /// Consul refuses fields that its version does not know.
+    const FIELDS: &'static [&'static str] = &["Tags", "Port", "Weights", "TaggedAddresses"];
+
+    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<(T, u64), Error> {
+        let (body, index) = self.call(Method::GET, path, Bytes::new()).await?;
+        let invalid = |e: serde_json::Error| Error::Io { request: self.describe(path), source: e.into() };
+        Ok((serde_json::from_slice(&body).map_err(invalid)?, index))
+    }
+
+    fn accept(&self, node: &AgentNode) -> Result<(), Error> {
+        if node.is_shoal {
+            let want = "Consul's agent, but Shoal answers there. Name Consul's new port with --consul";
+            return Err(Error::Invalid { what: "--consul", value: self.url.to_string(), want });
+        }
+        Ok(())
+    }
+}
+
+impl Registry for ConsulAgent {
+    const NAME: &'static str = "Consul's agent";
+
+    async fn run(&self) -> Result<Option<u64>, Error> {
+        self.node().await.map(|_| None)
+    }
+
+    async fn services(&self) -> Result<BTreeMap<String, ServiceInstance>, Error> {
+        Ok(self.read("/v1/agent/services").await?.0)
+    }
+
+    async fn checks(&self) -> Result<BTreeMap<String, Check>, Error> {
+        Ok(self.read("/v1/agent/checks").await?.0)
+    }
+
+    async fn register(&self, definition: &Value) -> Result<(), Error> {
+        self.put("/v1/agent/service/register?replace-existing-checks=true", definition).await
+    }
+
+    async fn deregister(&self, id: &str) -> Result<(), Error> {
+        match self.put(&format!("/v1/agent/service/deregister/{}", encode(id)), &Value::Null).await {
+            // Before version 1.11 an unknown id is a 500.
+            Err(Error::Api { status: 500, message }) if message.contains("Unknown service") => Ok(()),
+            result => result,
+        }
+    }
+
+    async fn report(&self, check: &str, state: &ReportedState) -> Result<(), Error> {
+        let body = json!({"Status": state.status.as_str(), "Output": state.output});
+        self.put(&format!("/v1/agent/check/update/{}", encode(check)), &body).await
+    }
+}

@@ -1,0 +1,143 @@
+//! Derives the copies that one agent should have from what the other one lists.
+//!
+//! A copy has an id of its own. If it had that of its original, a program that registers directly would inherit the copy's
+//! checks, and be deregistered when they expire.
+
+use super::original::{Directory, HostListing};
+use crate::model::CheckStatus;
+use crate::registrar::RegistrarPlan;
+use crate::registrar::instance::{ReportedState, STATE_TTL, WantedInstance};
+use serde_json::{Value, json};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// The key in the metadata of a copy. Its value names the directory of the original.
+pub(super) const MARK_KEY: &str = "shoal-copied-from";
+/// With a heartbeat every 5 s, a copy stays in use for a minute after this command has ended.
+const COPY_TTL: &str = "65s";
+const COPY_REMOVED_AFTER: &str = "10m";
+
+/// The copies of `source` for `target`. `is_outdated`: the source has not answered for too long, so nothing passes.
+pub(super) fn plan<Source: Directory, Target: Directory>(
+    source: &HostListing,
+    target: &HostListing,
+    is_outdated: bool,
+) -> RegistrarPlan {
+    let identity = |service: &Value| {
+        let address = service["Address"]
+            .as_str()
+            .filter(|it| ![&*source.node.address, &target.node.address].contains(it));
+        let name = service["Service"].as_str().unwrap_or_default().to_lowercase();
+        (name, address.unwrap_or_default().to_lowercase(), service["Port"].as_u64().unwrap_or(0))
+    };
+    let direct: BTreeSet<_> = target.originals.values().map(identity).collect();
+    let mut plan = RegistrarPlan::default();
+    for (id, service) in source.originals.iter().filter(|(_, service)| !direct.contains(&identity(service))) {
+        if let Some(kind) = service["Kind"].as_str().filter(|kind| !kind.is_empty()) {
+            plan.left_out.insert(id.clone(), format!("it is a {kind}, and Shoal has no mesh"));
+            continue;
+        }
+        let copy = format!("{}:{id}", Source::ORIGIN);
+        let own = format!("copy:{copy}");
+        let mut checks = vec![json!({
+            "CheckID": own, "Name": "shoal consul runs", "TTL": COPY_TTL, "DeregisterCriticalServiceAfter": COPY_REMOVED_AFTER,
+        })];
+        let heartbeat = ReportedState { is_heartbeat: true, ..ReportedState::new(CheckStatus::Passing, "") };
+        let mut states = BTreeMap::from([(own, heartbeat)]);
+        let mut add = |check: &str, name: &str, state: ReportedState| {
+            let check = format!("{copy}:{check}");
+            checks.push(json!({"CheckID": check, "Name": name, "TTL": STATE_TTL}));
+            states.insert(check, state);
+        };
+        for (check_id, check) in
+            source.checks.iter().filter(|(_, it)| it.service_id.is_empty() || it.service_id == *id)
+        {
+            // A maintenance has its reason in the notes.
+            let output = if check.output.is_empty() { &check.notes } else { &check.output };
+            add(check_id, &check.name, ReportedState::new(check.status, output));
+        }
+        if is_outdated {
+            let state =
+                ReportedState::new(CheckStatus::Critical, "the agent that has the original does not answer");
+            add("_outdated", "The original is known", state);
+        }
+        let mut definition =
+            json!({"ID": copy, "Name": service["Service"], "Meta": service["Meta"], "Checks": checks});
+        if !definition["Meta"].is_object() {
+            definition["Meta"] = json!({});
+        }
+        definition["Meta"][MARK_KEY] = Source::ORIGIN.into();
+        // An empty address stands for that of the node, which need not be the same in both directories.
+        definition["Address"] = match service["Address"].as_str().unwrap_or_default() {
+            "" if source.node.address != target.node.address => &source.node.address,
+            address => address,
+        }
+        .into();
+        for field in Target::FIELDS.iter().filter(|field| !service[**field].is_null()) {
+            definition[*field] = service[*field].clone();
+        }
+        plan.wanted.insert(copy.clone(), WantedInstance { id: copy, definition, states, run: None });
+    }
+    plan
+}
+
+#[cfg(test)]
+mod tests {
+    use super::super::agent::ConsulAgent;
+    use super::super::original::AgentNode;
+    use super::*;
+    use crate::client::Client;
+
+    fn listing(address: &str, services: Value, checks: Value) -> HostListing {
+        HostListing {
+            node: AgentNode { address: address.to_owned(), ..AgentNode::default() },
+            originals: serde_json::from_value(services).unwrap(),
+            checks: serde_json::from_value(checks).unwrap(),
+            copied: Vec::new(),
+        }
+    }
+
+    #[test]
+    fn copy_has_the_checks_of_its_original_and_of_the_node() {
+        let web =
+            json!({"Service": "web", "Port": 80, "Meta": null, "Tags": ["v2"], "Locality": {"Zone": "a"}});
+        let checks = json!({
+            "up": {"CheckID": "", "Status": "warning", "ServiceID": "web", "Output": "slow"},
+            "other": {"CheckID": "", "Status": "critical", "ServiceID": "db"},
+            "_node_maintenance": {"CheckID": "", "Status": "critical", "Notes": "new disk"},
+        });
+        let (source, target) =
+            (listing("10.0.0.1", json!({"web": web}), checks), listing("10.9.0.1", json!({}), json!({})));
+        let copy = &plan::<ConsulAgent, Client>(&source, &target, false).wanted["consul:web"];
+        let states: Vec<_> =
+            copy.states.iter().map(|(id, it)| format!("{id} {} {}", it.status.as_str(), it.output)).collect();
+        assert_eq!(
+            states,
+            [
+                "consul:web:_node_maintenance critical new disk",
+                "consul:web:up warning slow",
+                "copy:consul:web passing "
+            ]
+        );
+        assert_eq!((copy.endpoint().as_str(), &copy.definition["Tags"]), ("10.0.0.1:80", &json!(["v2"])));
+        assert_eq!(copy.definition["Locality"]["Zone"], "a");
+        let for_consul = &plan::<Client, ConsulAgent>(&source, &target, true).wanted["shoal:web"];
+        assert!(for_consul.definition.get("Locality").is_none());
+        assert_eq!(for_consul.states["shoal:web:_outdated"].status, CheckStatus::Critical);
+    }
+
+    #[test]
+    fn direct_registrations_and_proxies_are_not_copied() {
+        let services = json!({
+            "same": {"Service": "Web", "Port": 80, "Address": "10.0.0.1"},
+            "port": {"Service": "web", "Port": 81, "Address": ""},
+            "address": {"Service": "web", "Port": 80, "Address": "10.0.0.7"},
+            "proxy": {"Service": "web-sidecar-proxy", "Port": 21000, "Kind": "connect-proxy"},
+        });
+        let target =
+            listing("10.0.0.1", json!({"direct": {"Service": "web", "Port": 80, "Address": ""}}), json!({}));
+        let plan = plan::<ConsulAgent, Client>(&listing("10.0.0.1", services, json!({})), &target, false);
+        assert_eq!(plan.wanted.keys().collect::<Vec<_>>(), ["consul:address", "consul:port"]);
+        assert_eq!(plan.wanted["consul:port"].endpoint(), "NODE:81");
+        assert_eq!(plan.left_out["proxy"], "it is a connect-proxy, and Shoal has no mesh");
+    }
+}

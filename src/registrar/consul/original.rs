@@ -1,0 +1,140 @@
+//! Reads what an agent lists for its own host. The catalog can be older, and in Consul it needs servers.
+//!
+//! A list can lack entries that exist. Consul leaves out what a token may not read, and it empties its tables for a moment
+//! during a reload. So an entry counts as gone only if a second list lacks it too, and an instance only if the agent answers
+//! 404 for it.
+
+use super::agent::encode;
+use super::copies::MARK_KEY;
+use crate::client::{Check, Client, Error};
+use crate::registrar::RETRY_PAUSE;
+use crate::registrar::registrations::Registry;
+use serde::de::{DeserializeOwned, IgnoredAny};
+use serde_json::Value;
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::time::Duration;
+use tokio::sync::Notify;
+use tokio::time::sleep;
+
+/// Time between the two lists.
+const CONFIRM_AFTER: Duration = Duration::from_millis(200);
+/// Minimum time between two blocking queries. Changes on other nodes can end them too.
+const QUERY_PAUSE: Duration = Duration::from_millis(100);
+
+/// An agent of Consul or of Shoal. Both speak the same dialect.
+pub(super) trait Directory: Registry {
+    /// What copies of its instances are marked with.
+    const ORIGIN: &'static str;
+    /// The fields of an original that it gets unchanged.
+    const FIELDS: &'static [&'static str];
+
+    /// Returns the answer to a GET, and its index.
+    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<(T, u64), Error>;
+
+    /// Fails if another program answers than the expected one.
+    fn accept(&self, _: &AgentNode) -> Result<(), Error> {
+        Ok(())
+    }
+
+    async fn node(&self) -> Result<AgentNode, Error> {
+        let (own, _): (Value, _) = self.read("/v1/agent/self").await?;
+        let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        let node = AgentNode {
+            name: text(&own["Config"]["NodeName"]),
+            address: text(&own["Member"]["Addr"]),
+            is_shoal: own["Config"]["Revision"] == "shoal",
+        };
+        self.accept(&node).map(|()| node)
+    }
+}
+
+impl Directory for Client {
+    const ORIGIN: &'static str = "shoal";
+    const FIELDS: &'static [&'static str] =
+        &["Tags", "Port", "Weights", "TaggedAddresses", "Ports", "Locality"];
+
+    async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<(T, u64), Error> {
+        self.get_with_index(path).await
+    }
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(super) struct AgentNode {
+    pub(super) name: String,
+    pub(super) address: String,
+    pub(super) is_shoal: bool,
+}
+
+/// What an agent has, by id.
+#[derive(Debug, Clone, Default)]
+pub(super) struct HostListing {
+    pub(super) node: AgentNode,
+    /// Without the copies.
+    pub(super) originals: BTreeMap<String, Value>,
+    pub(super) checks: BTreeMap<String, Check>,
+    /// The ids of the originals that its copies were made of.
+    pub(super) copied: Vec<String>,
+}
+
+impl HostListing {
+    /// Reads the agent. `known` are the ids of the instances that it had, and `before` its last listing.
+    pub(super) async fn read(
+        agent: &impl Directory,
+        known: &[String],
+        before: Option<&Self>,
+    ) -> Result<Self, Error> {
+        let mut listing = Self::read_once(agent).await?;
+        let lacks_check = before.is_some_and(|before| {
+            let is_of_original = |check: &Check| {
+                check.service_id.is_empty() || before.originals.contains_key(&check.service_id)
+            };
+            before.checks.iter().any(|(id, check)| is_of_original(check) && !listing.checks.contains_key(id))
+        });
+        if lacks_check || known.iter().any(|id| !listing.originals.contains_key(id)) {
+            sleep(CONFIRM_AFTER).await;
+            listing = Self::read_once(agent).await?;
+        }
+        for id in known.iter().filter(|id| !listing.originals.contains_key(*id)) {
+            match agent.read::<IgnoredAny>(&format!("/v1/agent/service/{}", encode(id))).await {
+                Err(error) if error.is_unknown() => {}
+                Err(error) => return Err(error),
+                // It is back already.
+                Ok(_) => return Self::read_once(agent).await,
+            }
+        }
+        Ok(listing)
+    }
+
+    async fn read_once(agent: &impl Directory) -> Result<Self, Error> {
+        let node = agent.node().await?;
+        // In this order a new instance comes with its checks.
+        let (services, _): (BTreeMap<String, Value>, _) = agent.read("/v1/agent/services").await?;
+        let checks = agent.checks().await?;
+        let (copies, originals): (BTreeMap<_, _>, _) =
+            services.into_iter().partition(|(_, it)| it["Meta"][MARK_KEY].is_string());
+        let copied = copies.keys().filter_map(|id| Some(id.split_once(':')?.1.to_owned())).collect();
+        Ok(Self { node, originals, checks, copied })
+    }
+}
+
+/// Notifies whenever the catalog shows a change of the agent's own node.
+pub(super) async fn watch(agent: &impl Directory, changed: &Notify) -> Infallible {
+    let follow = async |path: &str| -> Infallible {
+        loop {
+            if let Ok(node) = agent.node().await {
+                let mut known = 0;
+                let query = |index| format!("{path}{}?stale&wait=10s&index={index}", encode(&node.name));
+                while let Ok((IgnoredAny, index)) = agent.read(&query(known)).await {
+                    if index != known {
+                        changed.notify_one();
+                    }
+                    known = if index < known { 0 } else { index };
+                    sleep(QUERY_PAUSE).await;
+                }
+            }
+            sleep(RETRY_PAUSE).await;
+        }
+    };
+    tokio::join!(follow("/v1/catalog/node/"), follow("/v1/health/node/")).0
+}

@@ -1,0 +1,201 @@
+//! An instance to register, and how labels describe it.
+
+use super::settings::{LabelSettings, is_on, split_list};
+use crate::model::CheckStatus;
+use serde_json::{Value, json};
+use std::collections::BTreeMap;
+use std::net::{IpAddr, SocketAddr};
+
+/// Default interval of checks, as in registrator.
+const INTERVAL: &str = "10s";
+/// TTL of a check that holds a state. The command reports each change. While it does not run, the state has to stay as it is.
+pub(crate) const STATE_TTL: &str = "87600h";
+
+/// An instance to register.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct WantedInstance {
+    pub(crate) id: String,
+    /// The definition, without the states.
+    pub(crate) definition: Value,
+    /// The checks whose state the command reports, by id.
+    pub(crate) states: BTreeMap<String, ReportedState>,
+    /// Distinguishes the runs of its program. If somebody deregisters the instance, it returns with the next run; with `None`
+    /// within seconds.
+    pub(crate) run: Option<String>,
+}
+
+/// The state of a TTL check.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ReportedState {
+    pub(crate) status: CheckStatus,
+    pub(crate) output: String,
+    /// It is reported every few seconds, not only when it changes.
+    pub(crate) is_heartbeat: bool,
+}
+
+impl ReportedState {
+    pub(crate) fn new(status: CheckStatus, output: impl Into<String>) -> Self {
+        Self { status, output: output.into(), is_heartbeat: false }
+    }
+}
+
+impl WantedInstance {
+    pub(crate) fn service(&self) -> &str {
+        self.definition["Name"].as_str().unwrap_or_default()
+    }
+
+    /// `ADDRESS:PORT`, with `NODE` for the address of the node.
+    pub(crate) fn endpoint(&self) -> String {
+        let address =
+            self.definition["Address"].as_str().filter(|address| !address.is_empty()).unwrap_or("NODE");
+        let (open, close) = if address.contains(':') { ("[", "]") } else { ("", "") };
+        format!("{open}{address}{close}:{}", self.definition["Port"])
+    }
+
+    /// The body of its registration.
+    pub(super) fn registration(&self) -> Value {
+        let mut body = self.definition.clone();
+        for check in body["Checks"].as_array_mut().into_iter().flatten() {
+            if let Some(state) = check["CheckID"].as_str().and_then(|id| self.states.get(id)) {
+                check["Status"] = state.status.as_str().into();
+            }
+        }
+        body
+    }
+}
+
+/// Where a port can be reached.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct ReachedAt {
+    /// The address for callers; empty for the address of the node.
+    pub(crate) address: String,
+    /// The address for checks of the agent on this host.
+    pub(crate) from_here: IpAddr,
+    pub(crate) port: u16,
+}
+
+/// What a command knows about the instance on one port. The labels add the rest.
+pub(crate) struct InstanceDraft<'a> {
+    pub(crate) settings: &'a LabelSettings,
+    /// The port by which labels name it.
+    pub(crate) port: u16,
+    pub(crate) id: String,
+    pub(crate) service: String,
+    pub(crate) at: &'a ReachedAt,
+    pub(crate) tags: Vec<String>,
+    pub(crate) meta: &'a [(&'a str, &'a str)],
+    /// The id and the name of the check that holds the state.
+    pub(crate) state_check: (String, String),
+    pub(crate) allow_scripts: bool,
+}
+
+impl InstanceDraft<'_> {
+    fn setting(&self, key: &str) -> Option<&str> {
+        self.settings.get(self.port, key)
+    }
+
+    fn number(&self, key: &str, min: u16) -> Result<Option<u16>, String> {
+        let parse = |text: &str| {
+            text.parse().map_err(|_| format!("{key} = {text:?}: expected a number from {min} to 65535"))
+        };
+        self.setting(key).map(parse).transpose()
+    }
+
+    /// The error says which label is wrong.
+    pub(crate) fn define(self, state: ReportedState, run: Option<String>) -> Result<WantedInstance, String> {
+        let mut meta = self.settings.meta(self.port);
+        meta.extend(self.meta.iter().map(|(key, value)| ((*key).to_owned(), (*value).to_owned())));
+        let mut tags = split_list(self.setting("tags").unwrap_or_default());
+        tags.extend(self.tags.iter().cloned());
+        let (check, name) = &self.state_check;
+        let mut checks = vec![json!({"CheckID": check, "Name": name, "TTL": STATE_TTL})];
+        checks.extend(self.checks()?);
+        let mut definition = json!({
+            "ID": self.id, "Name": self.service, "Address": self.at.address, "Port": self.at.port,
+            "Tags": tags, "Meta": meta, "Checks": checks,
+        });
+        if let Some(weight) = self.number("weight", 1)? {
+            definition["Weights"] = json!({"Passing": weight, "Warning": weight});
+        }
+        if let Some(priority) = self.number("priority", 0)? {
+            definition["Priority"] = priority.into();
+        }
+        if self.settings.is_on(self.port, "all_instances") {
+            definition["AllInstances"] = true.into();
+        }
+        if let Some(action) = self.setting("on_agent_failure") {
+            definition["OnAgentFailure"] = action.into();
+        }
+        Ok(WantedInstance { id: self.id, definition, states: [(self.state_check.0, state)].into(), run })
+    }
+
+    /// The checks that the settings name.
+    fn checks(&self) -> Result<Vec<Value>, String> {
+        let (id, place) = (&self.id, self.at);
+        let target = SocketAddr::new(place.from_here, place.port);
+        let mut checks = Vec::new();
+        for (key, scheme) in [("check_http", "http"), ("check_https", "https")] {
+            let Some(path) = self.setting(key) else { continue };
+            // Only a path: an image must not make the agent call other hosts.
+            let url = format!("{scheme}://{target}/{}", path.trim_start_matches('/'));
+            let mut check = json!({"CheckID": format!("service:{id}:{scheme}"), "HTTP": url});
+            if let Some(method) =
+                self.setting(&format!("{key}_method")).or_else(|| self.setting("check_http_method"))
+            {
+                check["Method"] = method.into();
+            }
+            checks.push(check);
+        }
+        if self.settings.is_on(self.port, "check_tcp") {
+            checks.push(json!({"CheckID": format!("service:{id}:tcp"), "TCP": target.to_string()}));
+        }
+        if let Some(service) = self.setting("check_grpc").filter(|value| is_on(value)) {
+            // registrator knows no names of gRPC services, only "on".
+            let service = if matches!(service, "true" | "1" | "yes" | "on") {
+                ""
+            } else {
+                service.trim_start_matches('/')
+            };
+            let target = if service.is_empty() { target.to_string() } else { format!("{target}/{service}") };
+            let tls = self.settings.is_on(self.port, "check_grpc_use_tls");
+            checks.push(json!({"CheckID": format!("service:{id}:grpc"), "GRPC": target, "GRPCUseTLS": tls}));
+        }
+        if self.setting("check_cmd").is_some() {
+            return Err("check_cmd runs a program in the container: use HEALTHCHECK instead".to_owned());
+        }
+        if let Some(script) = self.setting("check_script") {
+            if !self.allow_scripts {
+                return Err(
+                    "check_script runs a program on this host, which needs --allow-scripts".to_owned()
+                );
+            }
+            let script = script
+                .replace("$SERVICE_IP", &place.from_here.to_string())
+                .replace("$SERVICE_PORT", &place.port.to_string());
+            checks
+                .push(json!({"CheckID": format!("service:{id}:script"), "Args": ["/bin/sh", "-c", script]}));
+        }
+        let skips_verification = self.settings.is_on(self.port, "check_tls_skip_verify");
+        for check in &mut checks {
+            check["Interval"] = self.setting("check_interval").unwrap_or(INTERVAL).into();
+            if let Some(timeout) = self.setting("check_timeout") {
+                check["Timeout"] = timeout.into();
+            }
+            if skips_verification {
+                check["TLSSkipVerify"] = true.into();
+            }
+        }
+        if let Some(ttl) = self.setting("check_ttl") {
+            checks.push(json!({"CheckID": format!("service:{id}"), "TTL": ttl}));
+        }
+        for check in &mut checks {
+            if let Some(status) = self.setting("check_initial_status") {
+                check["Status"] = status.into();
+            }
+            if let Some(after) = self.setting("check_deregister_after") {
+                check["DeregisterCriticalServiceAfter"] = after.into();
+            }
+        }
+        Ok(checks)
+    }
+}

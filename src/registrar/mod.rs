@@ -1,0 +1,177 @@
+//! The daemons [`containers`], [`pods`] and [`consul`]: each derives instances from another program, and keeps them registered.
+//!
+//! [`settings`] reads labels and annotations, [`instance`] turns them into a definition, and [`registrations`] changes an agent
+//! until it has the wanted instances. [`Registrar`] tells the user what happens, and each problem once.
+
+pub(crate) mod consul;
+pub(crate) mod containers;
+mod instance;
+pub(crate) mod pods;
+mod registrations;
+pub(crate) mod settings;
+
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use instance::WantedInstance;
+use registrations::{OwnInstances, RegistrarNotice, Registry};
+use std::collections::BTreeMap;
+use std::fmt::Display;
+use std::time::Duration;
+use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until};
+
+/// Pause before asking a program again that did not answer.
+pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
+/// How often to check that the agent still has the registrations.
+const VERIFY_INTERVAL: Duration = Duration::from_secs(5);
+
+/// The instances that should be registered, by id, and what is left out, with the reason.
+#[derive(Debug, Default)]
+pub(crate) struct RegistrarPlan {
+    pub(crate) wanted: BTreeMap<String, WantedInstance>,
+    pub(crate) left_out: BTreeMap<String, String>,
+}
+
+/// Call [`Self::update`] after each change, and when [`Self::due`] returns.
+pub(crate) struct Registrar<'a, R> {
+    pub(crate) registrations: OwnInstances<'a, R>,
+    left_out: BTreeMap<String, String>,
+    agent: Outage,
+    verify_at: Instant,
+}
+
+impl<'a, R: Registry> Registrar<'a, R> {
+    /// Instances with this key and value in their metadata are its own.
+    pub(crate) fn new(agent: &'a R, mark: (&'a str, &'a str)) -> Self {
+        Self {
+            registrations: OwnInstances::new(agent, mark),
+            left_out: BTreeMap::new(),
+            agent: Outage::new(R::NAME),
+            verify_at: Instant::now(),
+        }
+    }
+
+    /// Own instances also have this key. For a mark that others may use by chance.
+    pub(crate) fn also_marked_by(mut self, key: &'a str) -> Self {
+        self.registrations.second_key = Some(key);
+        self
+    }
+
+    pub(crate) async fn due(&self) {
+        sleep_until(self.verify_at).await;
+    }
+
+    /// Brings the agent up to date. Fails only if the output is closed.
+    pub(crate) async fn update(
+        &mut self,
+        plan: &RegistrarPlan,
+        output: &mut Output<'_>,
+    ) -> Result<(), CliFailure> {
+        for (what, why) in plan.left_out.iter().filter(|(what, why)| self.left_out.get(*what) != Some(why)) {
+            output.note(format_args!("left out {what}: {why}"));
+        }
+        self.left_out.clone_from(&plan.left_out);
+        if self.verify_at <= Instant::now() {
+            self.registrations.distrust();
+            self.verify_at = Instant::now() + VERIFY_INTERVAL;
+        }
+        let result = self.registrations.apply(&plan.wanted).await;
+        self.print_notices(output)?;
+        match result {
+            Ok(()) => self.agent.end(output),
+            Err(error) => {
+                self.registrations.distrust();
+                self.verify_at = Instant::now() + RETRY_PAUSE;
+                self.agent.begin(format_args!("{error}; retrying"), output);
+            }
+        }
+        Ok(())
+    }
+
+    /// Deregisters all its own instances.
+    pub(crate) async fn clear(&mut self, output: &mut Output<'_>) -> Result<(), CliFailure> {
+        let result = self.registrations.apply(&BTreeMap::new()).await;
+        self.print_notices(output)?;
+        Ok(result?)
+    }
+
+    fn print_notices(&mut self, output: &mut Output<'_>) -> Result<(), CliFailure> {
+        for notice in self.registrations.take_notices() {
+            match notice {
+                RegistrarNotice::Registered(id) => output.done(format_args!("registered {id}"))?,
+                RegistrarNotice::Deregistered(id) => output.done(format_args!("deregistered {id}"))?,
+                RegistrarNotice::Problem(text) => output.error(text),
+            }
+        }
+        output.flush()
+    }
+}
+
+/// Says once that a program does not answer, and once that it is back.
+pub(crate) struct Outage {
+    program: &'static str,
+    since: Option<Instant>,
+}
+
+impl Outage {
+    pub(crate) const fn new(program: &'static str) -> Self {
+        Self { program, since: None }
+    }
+
+    /// Returns how long the outage has lasted.
+    pub(crate) fn begin(&mut self, error: impl Display, output: &mut Output<'_>) -> Duration {
+        if self.since.is_none() {
+            output.error(error);
+        }
+        self.since.get_or_insert_with(Instant::now).elapsed()
+    }
+
+    pub(crate) fn end(&mut self, output: &mut Output<'_>) {
+        if self.since.take().is_some() {
+            output.note(format_args!("{} is back", self.program));
+        }
+    }
+}
+
+pub(crate) fn ticks(every: Duration) -> Interval {
+    let mut ticks = interval_at(Instant::now() + every, every);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    ticks
+}
+
+/// Runs `work` until a signal ends the command. SIGHUP starts it again, so that it reads everything anew.
+pub(crate) async fn until_signal(
+    mut work: impl AsyncFnMut() -> Result<std::convert::Infallible, CliFailure>,
+) -> Result<crate::console::Exit, CliFailure> {
+    let mut signals = crate::console::signals::signals()
+        .map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
+    loop {
+        tokio::select! {
+            Err(failure) = work() => return Err(failure),
+            signal = signals.recv() => if signal != Some(nix::sys::signal::Signal::SIGHUP) {
+                return Ok(crate::console::Exit::Done);
+            },
+        }
+    }
+}
+
+/// Reads a token. Its issuer may replace the file at any time, so call this for each request.
+pub(crate) async fn read_token(path: &std::path::Path) -> Result<String, String> {
+    use tokio::io::AsyncReadExt as _;
+    let read = async {
+        let mut bytes = Vec::new();
+        tokio::fs::File::open(path).await?.take(64 << 10).read_to_end(&mut bytes).await?;
+        Ok(bytes)
+    };
+    let bytes = read.await.map_err(|e: std::io::Error| format!("cannot read {}: {e}", path.display()))?;
+    let text = String::from_utf8_lossy(&bytes);
+    let token = text.trim_start_matches('\u{feff}').trim();
+    if token.is_empty() || !token.bytes().all(|byte| byte.is_ascii_graphic()) {
+        return Err(format!("{}: expected a token of visible ASCII characters on one line", path.display()));
+    }
+    Ok(token.to_owned())
+}
+
+pub(crate) fn server_url(text: &str) -> Result<crate::outbound::ServerUrl, String> {
+    crate::outbound::ServerUrl::parse(text)
+        .ok_or_else(|| format!("expected {}", crate::outbound::ServerUrl::WANT))
+}
