@@ -79,6 +79,10 @@ pub(super) async fn checks(args: Checks, output: &mut Output<'_>) -> Result<Exit
         && checks.is_empty()
         && client.health(name, &Query::default()).await?.is_empty()
     {
+        if ["passing", "warning", "critical"].contains(&name.as_str()) {
+            let hint = format!("for the checks with this status, use `shoal checks --status {name}`");
+            return Err(CliFailure::no(format!("no service {name:?} is registered; {hint}")));
+        }
         return Err(CliFailure::no(service_name::unknown(&client, name).await?));
     }
     checks.retain(|check| args.status.is_none_or(|status| check.status == status));

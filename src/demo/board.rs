@@ -15,7 +15,7 @@ use super::truth::{DemoAgentState, ObservedState, Opinions, Thing, Truth};
 use crate::client::Health;
 use crate::model::MemberStatus;
 use episode::Episode;
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 /// Maximum number of lines kept; the oldest is dropped.
@@ -66,6 +66,8 @@ pub(super) struct DemoModel {
     truth: Truth,
     expected: Opinions,
     views: Opinions,
+    /// Instances that somebody else has changed, so that nothing is expected of them any more.
+    changed_outside: BTreeSet<DemoInstance>,
     episodes: Vec<Episode>,
     pub(super) sales: Sales,
     /// The host whose agent the shoppers query.
@@ -89,6 +91,7 @@ impl DemoModel {
             truth,
             expected,
             views: Opinions::new(),
+            changed_outside: BTreeSet::new(),
             episodes: vec![first],
             sales: Sales::default(),
             shoppers_at: DemoHost::all().next().expect("there are hosts"),
@@ -153,6 +156,7 @@ impl DemoModel {
         truth.apply(act)?;
         self.truth = truth;
         self.expected = self.truth.expected();
+        self.expect_nothing_of_changed();
         // A killed agent has no opinions any more.
         self.views.retain(|(observer, _), _| self.truth.agent(*observer) != DemoAgentState::Killed);
         for episode in &mut self.episodes {
@@ -237,6 +241,9 @@ impl DemoModel {
 
     /// Reports everything that is complete by `now`.
     pub(super) fn tick(&mut self, now: Duration) {
+        if self.episodes.iter().any(|episode| !episode.is_start() && episode.is_late(now, LONG)) {
+            self.notice_outside_changes(now);
+        }
         let mut lines = Vec::new();
         for episode in &mut self.episodes {
             let known = episode.known_to(&self.expected, &self.views, now);
@@ -261,6 +268,29 @@ impl DemoModel {
         for (tone, text) in lines.into_iter().chain(ended) {
             self.say(now, tone, text);
         }
+    }
+
+    /// An instance whose own agent has long shown another state than the demo caused is no matter of gossip.
+    fn notice_outside_changes(&mut self, now: Duration) {
+        for instance in DemoHost::all().flat_map(DemoHost::instances) {
+            let pair = (instance.host(), Thing::Instance(instance));
+            if let (Some(want), Some(seen)) = (self.expected.get(&pair), self.views.get(&pair))
+                && !want.is_met_by(*seen)
+            {
+                let text = format!(
+                    "{instance} is not {} on its own host: if another terminal has changed or deregistered it, undo that \
+                     there. The demo no longer waits for it",
+                    words(Some(want))
+                );
+                self.changed_outside.insert(instance);
+                self.say(now, Tone::Remark, text);
+            }
+        }
+        self.expect_nothing_of_changed();
+    }
+
+    fn expect_nothing_of_changed(&mut self) {
+        self.expected.retain(|(_, thing), _| !matches!(thing, Thing::Instance(it) if self.changed_outside.contains(it)));
     }
 
     /// Stops waiting for agreement and reports what is missing.

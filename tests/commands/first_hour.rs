@@ -139,3 +139,22 @@ fn mistakes_in_a_scenario_are_not_blamed_on_the_agents() {
         assert!(refused.code == Some(2) && refused.err.contains(cause), "{text}: {}", refused.err);
     }
 }
+
+#[test]
+fn value_of_another_kind_is_named_as_what_it_is() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    let file = place.path("web.toml");
+    fs::write(&file, "[service.web]\nport = 8080\n").expect("is written");
+    let socket = format!("--socket {}", agent.socket().display());
+    for (line, advice) in [
+        (format!("join 127.0.0.1 7946 {socket}"), "`shoal join 127.0.0.1:7946`"),
+        (format!("checks critical {socket}"), "`shoal checks --status critical`"),
+        (format!("force-leave 127.0.0.1 {socket}"), "expected a name: the node at 127.0.0.1:"),
+        ("simulate dead_host".to_owned(), "such as dead_host.toml"),
+        (format!("config check {}", file.display()), "write name = \"web\""),
+    ] {
+        let refused = run(&line);
+        assert!(refused.code != Some(0) && refused.err.contains(advice), "{line}: {}", refused.err);
+    }
+}

@@ -77,6 +77,10 @@ fn read_file(path: &Path) -> Result<String, String> {
     if path.is_dir() {
         return Err(unreadable(&"it is a directory: expected scenario files, such as DIR/*.toml"));
     }
+    if path.extension().is_none() && !path.exists() {
+        let wanted = path.with_extension("toml");
+        return Err(unreadable(&format_args!("no such file: expected a scenario file, such as {}", wanted.display())));
+    }
     let mut bytes = Vec::new();
     let read =
         std::fs::File::open(path).and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes));

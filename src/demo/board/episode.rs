@@ -120,10 +120,14 @@ impl Episode {
             .then(|| format!("all {} agents agree after {}", observers.len(), seconds(after)))
     }
 
+    /// Whether it has exceeded `long` without agreement.
+    pub(super) fn is_late(&self, now: Duration, long: Duration) -> bool {
+        self.known.is_none() && now.saturating_sub(self.at) >= long
+    }
+
     /// Whether it has just exceeded `long` without agreement.
     pub(super) fn takes_long(&mut self, now: Duration, long: Duration) -> bool {
-        let takes = self.known.is_none() && now.saturating_sub(self.at) >= long;
-        takes && !std::mem::replace(&mut self.reported_long, true)
+        self.is_late(now, long) && !std::mem::replace(&mut self.reported_long, true)
     }
 
     pub(super) const fn is_start(&self) -> bool {

@@ -135,3 +135,21 @@ fn bounds_lines_and_episodes_and_returns_new_lines_once() {
     }
     assert_eq!(board.episodes.len(), EPISODES_MAX);
 }
+
+#[test]
+fn change_from_another_terminal_is_no_disagreement() {
+    let mut board = open();
+    board.act(&Act::Kill(host("n3")), ms(5_000)).expect("makes sense");
+    board.act(&Act::Heal(None), ms(6_000)).expect("makes sense");
+    update_all_agents(&mut board, ms(7_000));
+    let drained = DemoInstance::named("catalog-1").expect("is there");
+    for observer in DemoHost::all() {
+        let health = BTreeMap::from([(drained, Health::Maintenance)]);
+        board.take(DemoEvent::Instances { observer, health }, ms(7_000));
+    }
+    board.tick(ms(6_000) + LONG);
+    board.tick(ms(6_000) + LONG + QUIET);
+    let story = texts(&board).join("\n");
+    assert!(story.contains("catalog-1 is not passing on its own host") && !story.contains("not all agents"), "{story}");
+    assert!(board.is_settled() && !board.unsettled, "{story}");
+}

@@ -148,5 +148,7 @@ impl<'a> ClusterOutline<'a> {
 
 /// Names as a TOML list.
 pub(super) fn list<'a>(names: impl IntoIterator<Item = &'a str>) -> String {
-    format!("[{}]", names.into_iter().map(crate::file::quoted).collect::<Vec<_>>().join(", "))
+    // The word alone selects all hosts.
+    let names = names.into_iter().map(|name| if name == "all" { "all#1" } else { name });
+    format!("[{}]", names.map(crate::file::quoted).collect::<Vec<_>>().join(", "))
 }

@@ -192,3 +192,17 @@ fn host_that_dies_is_one_that_gets_calls_and_weights_count() {
     let load = |weight| run(calls, &cluster(weight)).figure("instance_load_max").expect("applies");
     assert!((1.6..2.0).contains(&(load(9) / load(1))), "{} and {}", load(9), load(1));
 }
+
+#[test]
+fn answer_does_not_depend_on_the_name_of_a_host() {
+    let cluster = |name: &str| {
+        format!(
+            "lasts = \"60s\"\n[[nodes]]\nnames = [\"a1\", \"a2\"]\nstart = \"settled\"\ntags = {{ zone = \"a\" }}\nservices = 1\n\
+             [[nodes]]\nnames = [\"{name}\"]\nstart = \"settled\"\ntags = {{ zone = \"b\" }}\n"
+        )
+    };
+    for name in ["x", "all"] {
+        let answer = ask("zone-cut=b", &cluster(name));
+        assert!(answer.contains("fail throughout the cut"), "{name}: {answer}");
+    }
+}
