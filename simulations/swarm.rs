@@ -42,7 +42,7 @@ fn runs_are_deterministic() {
 /// - 4391, 8848: when another peer took over a pull after some of its pages, the agent forgot what the first
 ///   pages had listed, and dropped it (`core::replica::session`).
 /// - 1306: a node got no answer if its only contact had lost its name to another node
-///   (`core::agent::admission`).
+///   (`core::lifecycle::joining`).
 /// - 2744, 3661: after one of two hosts with the same name had left, the simulator missed what the other one
 ///   deregistered (`sim::oracle::catalog`).
 /// - 3618, 8934: a node that had left came back, and others accepted the services of its earlier generation again
@@ -60,4 +60,15 @@ fn seeds_that_failed_before_pass() {
     for seed in FALLEN {
         swarm("swarm::seeds_that_failed_before_pass", seed).run(seed).assert_met();
     }
+}
+
+/// A change that only moves code must leave this output the same.
+#[test]
+#[ignore = "prints the trace hashes, for a comparison between two commits"]
+fn trace_hashes() {
+    each_seed(200, |seed| {
+        let report = swarm("swarm::trace_hashes", seed).run(seed);
+        report.assert_met();
+        println!("{seed} {:016x}", report.trace_hash);
+    });
 }

@@ -272,6 +272,87 @@ fn source_files_have_at_most_700_lines() {
     assert!(long.is_empty(), "split these files:\n{}", long.join("\n"));
 }
 
+/// Types that once grew without bound: the name, its folder, and the most methods and files with an `impl` that it may
+/// have. Lower a limit when you can; never raise one. New behaviour goes into a part, or into a new one.
+const LARGE_TYPES: &[(&str, &str, usize, usize)] = &[
+    ("Agent", "core/", 102, 3),
+    ("Swim", "core/", 126, 19),
+    ("World", "sim/", 179, 22),
+    ("Driver", "node/", 26, 3),
+];
+/// The parts of `core::Agent`, each with its folder or file.
+const CORE_PARTS: &[(&str, &str)] = &[
+    ("Keys", "core/keys/"),
+    ("PeerTransport", "core/transport/"),
+    ("MemberList", "core/members/"),
+    ("Replica", "core/replica/"),
+    ("LocalRegistry", "core/registry/"),
+    ("Lifecycle", "core/lifecycle/"),
+    ("LinkTests", "core/diagnostics/"),
+    ("SeenEvents", "core/user_events.rs"),
+];
+
+/// The lines in the blocks that begin with `head` and end at the left margin, by file.
+fn blocks(code: &[(String, String)], folder: &str, head: &str) -> Vec<(String, Vec<String>)> {
+    let in_file = |(file, code): &(String, String)| {
+        let mut lines = code.lines();
+        let mut inside = Vec::new();
+        while lines.any(|line| !line.starts_with(' ') && line.ends_with(head)) {
+            inside.extend(lines.by_ref().take_while(|line| *line != "}").map(str::to_owned));
+        }
+        (!inside.is_empty()).then(|| (file.clone(), inside))
+    };
+    code.iter().filter(|(file, _)| file.starts_with(folder)).filter_map(in_file).collect()
+}
+
+/// The first line of each method of a type, and the number of files that they stand in.
+fn methods(code: &[(String, String)], folder: &str, name: &str) -> (Vec<String>, usize) {
+    let files = blocks(code, folder, &format!("impl {name} {{"));
+    let is_method = |line: &&String| !line.starts_with("     ") && names(line, "fn");
+    (files.iter().flat_map(|(_, lines)| lines).filter(is_method).cloned().collect(), files.len())
+}
+
+fn fields(code: &[(String, String)], folder: &str, name: &str) -> Vec<String> {
+    let lines = blocks(code, folder, &format!("struct {name} {{")).into_iter().flat_map(|(_, lines)| lines);
+    lines.filter(|line| line.contains(": ")).collect()
+}
+
+#[test]
+fn large_types_do_not_grow() {
+    let code = code();
+    for (name, folder, methods_max, files_max) in LARGE_TYPES {
+        let (methods, files) = methods(&code, folder, name);
+        assert!((1..=*methods_max).contains(&methods.len()), "{name} has {} methods", methods.len());
+        assert!(files <= *files_max, "{name} is implemented in {files} files");
+    }
+    let inner = methods(&code, "core/", "Agent").0.into_iter().filter(|line| !line.starts_with("    pub fn"));
+    let inner = Vec::from_iter(inner.filter(|line| !line.starts_with("    pub const fn")));
+    assert!(inner.len() <= 14, "methods of Agent that are not public: {inner:#?}");
+    let of_agent = code.iter().filter(|(file, _)| file.starts_with("core/agent/"));
+    let lines: usize = of_agent.map(|(_, code)| code.lines().count()).sum();
+    assert!(lines <= 1_200, "core/agent has {lines} lines");
+    let of_driver = fields(&code, "node/", "Driver");
+    assert!((1..=12).contains(&of_driver.len()), "fields of Driver: {of_driver:#?}");
+}
+
+#[test]
+fn parts_of_the_core_are_closed_and_do_not_know_the_agent() {
+    let code = code();
+    for (name, folder) in CORE_PARTS {
+        let fields = fields(&code, folder, name);
+        assert!(!fields.is_empty() && fields.iter().all(|field| !names(field, "pub")), "{name}: {fields:#?}");
+        let files = methods(&code, "core/", name).1;
+        assert!((1..=3).contains(&files), "{name} is implemented in {files} files");
+        assert_eq!(methods(&code, folder, name).1, files, "{name} is implemented outside {folder}");
+    }
+    // `core::start` builds an agent, and `Silence::Agent` is no type.
+    let may_know =
+        |file: &str| ["core/agent/", "core/mod.rs", "core/start.rs"].iter().any(|it| file.starts_with(it));
+    for (file, code) in code.iter().filter(|(file, _)| file.starts_with("core/") && !may_know(file)) {
+        assert!(!names(&code.replace("Silence::Agent", ""), "Agent"), "{file} names Agent");
+    }
+}
+
 /// Optimisation adds minutes to the first command of the README.
 #[test]
 fn quick_profile_optimises_nothing() {

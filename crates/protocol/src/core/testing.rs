@@ -9,7 +9,7 @@ use super::members::{Evidence, MemberList};
 use super::outbox::Outbox;
 use super::replica::Replica;
 use super::signal::Signal;
-use super::transport::Transport;
+use super::transport::PeerTransport;
 use crate::model::{Generation, Incarnation, Instant, NodeId, NodeKey, NodeName};
 use crate::wire::Frame;
 use crate::wire::datagram::frames_of_plain;
@@ -46,7 +46,7 @@ pub(super) fn alive(node: u8) -> MemberUpdate {
 pub(super) struct LooseParts {
     pub(super) cx: Cx,
     pub(super) keys: Keys,
-    pub(super) transport: Transport,
+    pub(super) transport: PeerTransport,
     pub(super) members: MemberList,
     pub(super) replica: Replica,
 }
@@ -73,7 +73,7 @@ impl LooseParts {
         };
         Self {
             keys: Keys::new(None),
-            transport: Transport::new(&[node; 32]),
+            transport: PeerTransport::new(&[node; 32]),
             members: MemberList::new(1, &cx),
             replica: Replica::new(1, &cx),
             cx,

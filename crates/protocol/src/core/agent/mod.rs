@@ -19,7 +19,7 @@ use super::members::{Evidence, MemberList};
 use super::outbox::Outbox;
 use super::registry::LocalRegistry;
 use super::replica::{OwnTable, Replica};
-use super::transport::Transport;
+use super::transport::PeerTransport;
 use super::user_events::SeenEvents;
 use crate::model::{Generation, Instant, LocalState};
 use rand::rngs::{SmallRng, StdRng};
@@ -37,7 +37,7 @@ use std::net::SocketAddr;
 pub struct Agent {
     cx: Cx,
     keys: Keys,
-    transport: Transport,
+    transport: PeerTransport,
     members: MemberList,
     replica: Replica,
     user_events: SeenEvents,
@@ -111,7 +111,7 @@ impl Agent {
         let cx = Cx { now, sender: None, own: OwnNode::new(identity), config, rng, out };
         let mut agent = Self {
             keys: Keys::new(sealing),
-            transport: Transport::new(&secret),
+            transport: PeerTransport::new(&secret),
             members: MemberList::new(probes, &cx),
             replica: Replica::new(repair, &cx),
             user_events: SeenEvents::new(cx.rng.clone().random::<u64>() ^ cx.own.key().0),
@@ -174,7 +174,7 @@ impl Agent {
 
     fn with_keys<T>(
         &mut self,
-        input: impl FnOnce(&mut Keys, &mut Transport, KeyEvidence<'_>, &mut Cx) -> T,
+        input: impl FnOnce(&mut Keys, &mut PeerTransport, KeyEvidence<'_>, &mut Cx) -> T,
     ) -> T {
         let cluster = KeyEvidence { members: &self.members, catalog: self.replica.catalog() };
         input(&mut self.keys, &mut self.transport, cluster, &mut self.cx)

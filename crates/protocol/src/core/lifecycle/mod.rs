@@ -22,7 +22,7 @@ use crate::core::keys::Keys;
 use crate::core::members::{MemberList, Peers};
 use crate::core::registry::limits::validate_size;
 use crate::core::replica::{OwnTable, Replica};
-use crate::core::transport::Transport;
+use crate::core::transport::PeerTransport;
 use crate::model::{Entry, EntryKey, Extensions, Generation, Instant, LocalError, NodeKey, NodeRecord};
 use crate::wire::frame::{Record, Restarting};
 use crate::wire::{Frame, record};
@@ -48,7 +48,7 @@ pub(crate) struct Lifecycle {
 
 /// The parts that the lifecycle steers.
 pub(crate) struct LowerParts<'a> {
-    pub(crate) transport: &'a mut Transport,
+    pub(crate) transport: &'a mut PeerTransport,
     pub(crate) keys: &'a mut Keys,
     pub(crate) members: &'a mut MemberList,
     pub(crate) replica: &'a mut Replica,

@@ -1,7 +1,7 @@
 //! Opens a received datagram, sorts its frames and finds out who sent it.
 
 use super::detours::Detours;
-use super::{JoinSender, Transport, refuse};
+use super::{JoinSender, PeerTransport, refuse};
 use crate::core::config::DATAGRAM_BYTES_MIN;
 use crate::core::context::Cx;
 use crate::core::keys::{KeyEvidence, Keys};
@@ -19,7 +19,7 @@ use std::net::SocketAddr;
 /// Frames that are processed in one datagram.
 const FRAMES_MAX: usize = 64;
 
-/// A datagram that is let in. Give it back to [`Transport::reuse`].
+/// A datagram that is let in. Give it back to [`PeerTransport::reuse`].
 pub(crate) struct Inbound {
     /// The address by which its sender is known.
     pub(crate) from: SocketAddr,
@@ -91,7 +91,7 @@ impl SortedFrames {
     }
 }
 
-impl Transport {
+impl PeerTransport {
     /// Returns `None` if the datagram is dropped. Errors are counted, and the rest of an invalid datagram is dropped.
     pub(crate) fn receive(
         &mut self,

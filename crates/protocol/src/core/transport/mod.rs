@@ -31,7 +31,7 @@ use std::net::SocketAddr;
 use unknown_senders::{UnknownSender, UnknownSenders};
 
 /// What this agent knows about the addresses that it exchanges datagrams with.
-pub(crate) struct Transport {
+pub(crate) struct PeerTransport {
     proofs: Proofs,
     detours: Detours,
     unknown_senders: UnknownSenders,
@@ -56,7 +56,7 @@ impl JoinSender {
     }
 }
 
-impl Transport {
+impl PeerTransport {
     /// `secret` is that of cookies and tokens.
     pub(crate) fn new(secret: &[u8; 32]) -> Self {
         Self {
