@@ -109,7 +109,9 @@ class Site:
             "restart all agents with the new configuration": partial(self.bring_in, self.trusted, everything),
             "give those that you trust the new configuration": partial(self.bring_in, self.trusted, everything),
             "only if you trust that host, make key \\w+ the only key": partial(self.bring_in, there, self.goal),
-            "lacks its cluster's current key, make that key the only": partial(self.bring_in, [here, *there], self.goal),
+            "lacks its cluster's current key, make that key the only": partial(
+                self.bring_in, [here, *there], self.goal
+            ),
             "start this agent with the cluster's key file": partial(self.bring_in, [here], self.goal),
             "start the agent at \\S+ with the cluster's key file": partial(self.bring_in, there, self.goal),
             "compare `shoal info`|compare `cluster`": partial(self.bring_in, [here, *there], self.goal),

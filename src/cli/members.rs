@@ -115,7 +115,9 @@ pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, Cl
     if let Some(at) = args.addresses.iter().position(|address| address.parse::<u16>().is_ok()) {
         let host = at.checked_sub(1).map_or("HOST", |before| &args.addresses[before]);
         let port = &args.addresses[at];
-        return Err(CliFailure::usage(format!("{port} is a port: expected an address, as in `shoal join {host}:{port}`")));
+        return Err(CliFailure::usage(format!(
+            "{port} is a port: expected an address, as in `shoal join {host}:{port}`"
+        )));
     }
     let client = args.common.client(output)?;
     let mut joined = false;
@@ -205,10 +207,14 @@ pub(super) async fn force_leave(args: ForceLeave, output: &mut Output<'_>) -> Re
             let members = client.members().await?;
             let names = members.iter().map(|member| member.name.as_str());
             let known = names.clone().any(|name| name.eq_ignore_ascii_case(&args.node));
-            let is_at = |address: &str| address == args.node || address.rsplit_once(':').is_some_and(|it| it.0 == args.node);
+            let is_at = |address: &str| {
+                address == args.node || address.rsplit_once(':').is_some_and(|it| it.0 == args.node)
+            };
             let near = match members.iter().find(|member| is_at(&member.address)) {
                 _ if known => String::new(),
-                Some(member) => format!("; expected a name: the node at {} is {}", member.address, member.name),
+                Some(member) => {
+                    format!("; expected a name: the node at {} is {}", member.address, member.name)
+                }
                 None => did_you_mean(&args.node, names),
             };
             Err(CliFailure::no(format!("{message}{near}")))

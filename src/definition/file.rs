@@ -77,7 +77,10 @@ impl Refusal {
             let is_of_check = !is_service || place.key.to_ascii_lowercase().starts_with("check");
             let mut hint = notations::hint(key, if is_of_check { check::CHECK } else { service::SERVICE });
             if !is_of_check && pair.ends_with("{...}") && hint.starts_with(": expected one of") {
-                hint = format!(": if that is the service's name, write name = {key:?} inside the definition; otherwise{}", &hint[1..]);
+                hint = format!(
+                    ": if that is the service's name, write name = {key:?} inside the definition; otherwise{}",
+                    &hint[1..]
+                );
             }
             let refusal = Self::new(Some(place.line), format!("unknown key {pair}{hint}"));
             return Self { unknown: Some(key.clone()), ..refusal };

@@ -290,7 +290,9 @@ impl DemoModel {
     }
 
     fn expect_nothing_of_changed(&mut self) {
-        self.expected.retain(|(_, thing), _| !matches!(thing, Thing::Instance(it) if self.changed_outside.contains(it)));
+        self.expected.retain(
+            |(_, thing), _| !matches!(thing, Thing::Instance(it) if self.changed_outside.contains(it)),
+        );
     }
 
     /// Stops waiting for agreement and reports what is missing.

@@ -79,7 +79,10 @@ fn read_file(path: &Path) -> Result<String, String> {
     }
     if path.extension().is_none() && !path.exists() {
         let wanted = path.with_extension("toml");
-        return Err(unreadable(&format_args!("no such file: expected a scenario file, such as {}", wanted.display())));
+        return Err(unreadable(&format_args!(
+            "no such file: expected a scenario file, such as {}",
+            wanted.display()
+        )));
     }
     let mut bytes = Vec::new();
     let read =

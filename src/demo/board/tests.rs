@@ -141,15 +141,17 @@ fn change_from_another_terminal_is_no_disagreement() {
     let mut board = open();
     board.act(&Act::Kill(host("n3")), ms(5_000)).expect("makes sense");
     board.act(&Act::Heal(None), ms(6_000)).expect("makes sense");
+    // The agents see a drain that the demo has not ordered.
+    let (truth, drained) = (board.truth.clone(), DemoInstance::named("catalog-1").expect("is there"));
+    board.truth.apply(&Act::Drain(MaintenanceTarget::Instance(drained))).expect("makes sense");
     update_all_agents(&mut board, ms(7_000));
-    let drained = DemoInstance::named("catalog-1").expect("is there");
-    for observer in DemoHost::all() {
-        let health = BTreeMap::from([(drained, Health::Maintenance)]);
-        board.take(DemoEvent::Instances { observer, health }, ms(7_000));
-    }
+    board.truth = truth;
     board.tick(ms(6_000) + LONG);
     board.tick(ms(6_000) + LONG + QUIET);
     let story = texts(&board).join("\n");
-    assert!(story.contains("catalog-1 is not passing on its own host") && !story.contains("not all agents"), "{story}");
+    assert!(
+        story.contains("catalog-1 is not passing on its own host") && !story.contains("not all agents"),
+        "{story}"
+    );
     assert!(board.is_settled() && !board.unsettled, "{story}");
 }

@@ -12,7 +12,9 @@
 //!                   │                              ▲
 //!        lifecycle, registry                       │
 //!                   │                              │
-//!   keys, transport, members, replica ──────► outbox ──► poll_datagram, poll_event
+//!      members, replica, transport ────────► outbox ──► poll_datagram, poll_event
+//!                            │
+//!                           keys
 //! ```
 //!
 //! A part changes only itself, the outbox, and the parts below it that it is lent. It tells any other part something

@@ -1,7 +1,7 @@
 //! What one part of the agent tells the others.
 //!
-//! A part never calls a part beside or above it. It leaves a [`Signal`] in the outbox, and the agent delivers it before
-//! the input is over.
+//! A part can read the parts that it is shown, and change only those that it is lent. For any other one it leaves a
+//! [`Signal`] in the outbox, and the agent delivers it before the input is over.
 
 use crate::model::{EntryKey, Generation, NodeKey};
 use crate::wire::frame::{CoordinateMessage, Epoch, Head, MemberUpdate, SwimFrame};
@@ -24,7 +24,7 @@ pub(crate) enum Signal {
     // ---- for the replica
     /// The state, the epoch or the address of a member has changed.
     MemberChanged(NodeKey),
-    /// A member was forgotten. One that had failed may come back at `addr`.
+    /// A member was forgotten. One that had failed may come back at `addr`, which the lifecycle remembers.
     MemberRemoved { key: NodeKey, addr: Option<SocketAddr> },
     /// This agent has a new report about the ports of a member, or withdraws it.
     PortsChecked { subject: NodeKey, report: Option<Bytes> },

@@ -10,7 +10,7 @@ use crate::core::event::Event;
 use crate::core::lifecycle::{Lifecycle, Phase};
 use crate::core::members::MemberList;
 use crate::core::registry::LocalRegistry;
-use crate::core::replica::Question;
+use crate::core::replica::RepairQuestion;
 use crate::core::signal::Signal;
 use crate::core::transport::Inbound;
 use crate::model::Instant;
@@ -18,7 +18,8 @@ use crate::wire::frame::{Answer, Frame};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A timeout that is handled this late means that the process did not run in between.
+/// A timeout that is handled this late means that the process did not run in between. Probes and repairs
+/// then get that time back. For heartbeats the caller measures stalls itself; see [`Agent::handle_stall`].
 const STALL_MIN: Duration = Duration::from_millis(400);
 
 impl Agent {
@@ -73,7 +74,7 @@ impl Agent {
                 if transport.admits_question(datagram, members.peers(), cx) {
                     replica.answer(
                         from,
-                        Question { id, ask: &ask, held: datagram.frames.held.as_deref() },
+                        RepairQuestion { id, ask: &ask, held: datagram.frames.held.as_deref() },
                         members,
                         cx,
                     );
@@ -206,6 +207,7 @@ impl Agent {
         self.keys.handle_timeout(&self.members, &mut self.cx);
         self.link_tests.handle_timeout(self.members.peers(), &mut self.cx);
         self.drain();
+        // These two serve the timers of the replica and of the rumours, and also run after each datagram.
         self.replica.run_pulls(self.members.peers(), &mut self.cx);
         self.settle();
     }

@@ -433,6 +433,7 @@ impl Agent {
     }
 
     /// The process did not run for the time `stall`. Heartbeats that were sent meanwhile get as long to arrive.
+    /// The other parts notice a stall by a late [`Self::handle_timeout`], which an idle agent may not have.
     #[doc(hidden)]
     pub fn handle_stall(&mut self, stall: Duration, now: Instant) {
         self.input(now, |it| it.with_registry(|registry, table, cx| registry.handle_stall(stall, table, cx)));

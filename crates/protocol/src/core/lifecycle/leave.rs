@@ -22,7 +22,7 @@ pub(crate) enum LeaveOutput {
     Done { acknowledged_by: usize },
 }
 
-/// The announcement of an agent that ends. Call [`Self::poll`] after each input and at [`Self::next_deadline`].
+/// The announcement of an agent that ends. Call [`Self::poll`] at the start, after each `handle_*` method and at [`Self::next_deadline`].
 pub(crate) struct LeaveAnnouncement {
     message: Frame,
     /// The members that receive the message, in this order.

@@ -21,7 +21,7 @@ pub struct Identity {
     pub tags: BTreeMap<String, String>,
 }
 
-/// The stages in the epoch of an agent.
+/// The stages in the life of an agent.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Phase {
     Running,
@@ -31,7 +31,7 @@ pub(crate) enum Phase {
     Restarting,
     /// Another node holds its name, so it serves only its own host.
     Displaced,
-    /// It has ended: another node holds its name, or it left while it was displaced.
+    /// It has ended without telling other members, for example because another node holds its name.
     Stopped,
 }
 

@@ -68,8 +68,7 @@ impl Registrations {
         earliest(&[expiry, due, held, look, output])
     }
 
-    /// The checks that are reported as worse than they are, each with the lower-case names of the services whose instances
-    /// here it concerns.
+    /// The checks that are reported as worse than they are, each with the roles of the instances here that it concerns.
     pub(super) fn held(&self) -> Vec<(CheckId, Vec<InstanceRole>)> {
         let concerned = |id: &CheckId| {
             let of = self.state.checks.get(id).and_then(|check| check.definition.service_id.as_ref());

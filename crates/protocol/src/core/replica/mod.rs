@@ -39,7 +39,7 @@ mod window;
 
 pub use knowledge::Knowledge;
 pub(crate) use own_table::OwnTable;
-pub(crate) use pulls::Question;
+pub(crate) use pulls::RepairQuestion;
 
 use crate::core::context::Cx;
 use crate::core::event::Event;

@@ -23,7 +23,7 @@ const HELD_BYTES_MAX: usize = 800;
 
 /// A repair request of another agent.
 #[derive(Clone, Copy)]
-pub(crate) struct Question<'a> {
+pub(crate) struct RepairQuestion<'a> {
     pub(crate) id: u32,
     pub(crate) ask: &'a Ask,
     /// What the sender has of the tables that it asks for. `None` if it reads no packed answers.
@@ -155,7 +155,7 @@ impl Replica {
     pub(crate) fn answer(
         &mut self,
         from: SocketAddr,
-        question: Question<'_>,
+        question: RepairQuestion<'_>,
         members: &MemberList,
         cx: &mut Cx,
     ) {
@@ -169,12 +169,12 @@ impl Replica {
 
     fn answer_frames(
         &mut self,
-        question: Question<'_>,
+        question: RepairQuestion<'_>,
         room: usize,
         members: &MemberList,
         now: Instant,
     ) -> Vec<Frame> {
-        let Question { id, ask, held } = question;
+        let RepairQuestion { id, ask, held } = question;
         let mut answer =
             RepairTables { held: held.unwrap_or_default(), ..self.tables(members) }.answer(ask, room);
         if held.is_some()
@@ -194,7 +194,12 @@ impl Replica {
     }
 
     /// A packed frame with more records than fit into a plain one.
-    fn pack_answer(&mut self, question: Question<'_>, room: usize, members: &MemberList) -> Option<Frame> {
+    fn pack_answer(
+        &mut self,
+        question: RepairQuestion<'_>,
+        room: usize,
+        members: &MemberList,
+    ) -> Option<Frame> {
         let mut packing = self.packing;
         let tables = RepairTables { held: question.held.unwrap_or_default(), ..self.tables(members) };
         let packed = packing.fill(room, |plain| {

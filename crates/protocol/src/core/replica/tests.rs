@@ -20,11 +20,11 @@ fn receive(node: &mut LooseParts, from: u8, record: &Record) {
 fn record_is_reported_and_passed_on_once() {
     let record = write(&mut LooseParts::new(2), "a");
     let mut node = LooseParts::new(1).knowing(&[2, 3]);
-    let root = node.replica.root();
+    let (root, queued) = (node.replica.root(), node.cx.out.rumours.queued());
     receive(&mut node, 2, &record);
     receive(&mut node, 3, &record);
     assert_eq!(node.events(), [Event::EntryChanged(key(2), entry("a"))]);
-    assert_eq!(node.cx.out.rumours.queued(), 1);
+    assert_eq!(node.cx.out.rumours.queued(), queued + 1);
     assert_ne!(node.replica.root(), root);
 }
 
@@ -57,7 +57,12 @@ fn gap_in_a_table_is_pulled_from_the_sender() {
     let (due, _) = node.replica.poll_timeout(&node.cx).expect("a pull is planned");
     node.replica.run_pulls(node.members.peers(), node.cx.at(due));
     let Some((_, Frame::Ask(id, ask))) = node.sent().pop() else { panic!("no question") };
-    owner.replica.answer(addr(1), Question { id, ask: &ask, held: None }, &owner.members, &mut owner.cx);
+    owner.replica.answer(
+        addr(1),
+        RepairQuestion { id, ask: &ask, held: None },
+        &owner.members,
+        &mut owner.cx,
+    );
     let Some((_, Frame::Answer(id, answer))) = owner.sent().pop() else { panic!("no answer") };
     let content = node.replica.handle_answer(addr(2), id, answer, &mut node.cx).expect("was asked for");
     for progress in content.progress {
