@@ -118,13 +118,18 @@ class Site:
             "point key_file to a file with only the cluster's current key": partial(self.deploy, here, self.goal),
             "if the new name is a mistake.*otherwise set `join`": partial(self.deploy, here, self.goal),
             "add the former_ settings": lambda: self.deploy(self.named(advice), everything),
-            "run `shoal doctor` on": lambda: [self.consult(it) for it in there if it in self.trusted],
+            "run `shoal doctor` on": partial(self.consult_trusted, there),
             "wait for the deadline|`shoal keyring list` shows": lambda: None,
         }
         known = [action for words, action in actions.items() if re.search(words, advice)]
         if not known:
             raise Failure(f"the operator does not understand {finding['name']} on {here.name}: {advice}")
         known[0]()
+
+    def consult_trusted(self, agents: list[Agent]) -> None:
+        for agent in agents:
+            if agent in self.trusted:
+                self.consult(agent)
 
     def consult(self, agent: Agent) -> None:
         """Follows the first piece of advice on a host that has not been followed yet."""
