@@ -157,6 +157,9 @@ impl Agent {
         }
         self.set_migration(old.keys.migration().cloned(), old.keys.passed_deadline(), now);
         self.set_generation_max(former.generation_max);
+        if old.members.shows_returns_at_once() {
+            self.members.show_returns_at_once();
+        }
         self.cx.out.emit(Event::KeyringChanged);
         let switch =
             KeySwitch { responder, keyring: old.keyring()?.clone(), address_book: old.address_book() };

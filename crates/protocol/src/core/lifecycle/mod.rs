@@ -148,6 +148,10 @@ impl Lifecycle {
         }
         cx.own.set_addr(addr);
         lower.members.set_own_addr(addr);
+        if cx.own.is_displaced() {
+            // The record is announced when the name is taken back.
+            lower.write_own_node(false, cx);
+        }
         if !cx.own.is_running() {
             return;
         }
@@ -177,11 +181,11 @@ impl Lifecycle {
     }
 
     pub(crate) fn announce_restart(&mut self, members: &MemberList, cx: &mut Cx) {
+        if !cx.own.serves_host() {
+            return;
+        }
         if cx.own.is_displaced() || cx.config.restart_grace.is_zero() {
             return end_silently(cx);
-        }
-        if !cx.own.is_running() {
-            return;
         }
         cx.own.set_phase(Phase::Restarting);
         let grace_ms = u32::try_from(cx.config.restart_grace.as_millis()).unwrap_or(u32::MAX);

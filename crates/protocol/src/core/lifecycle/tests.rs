@@ -1,6 +1,7 @@
 use super::*;
 use crate::core::testing::{GENERATION, LooseParts, addr, key, name};
 use crate::core::transport::JoinSender;
+use crate::core::{Config, Settings};
 use crate::model::{Incarnation, NodeId};
 use crate::wire::frame::{Epoch, JoinReply, JoinRequest, NameClaim};
 
@@ -117,4 +118,22 @@ fn displaced_member_takes_its_name_back_from_a_silent_holder() {
     }
     assert!(rig.node.cx.own.is_running() && rig.node.cx.own.generation() > GENERATION);
     assert_eq!(rig.lifecycle.name_holder(), None);
+}
+
+#[test]
+fn record_has_the_address_to_which_a_displaced_node_moved() {
+    let mut rig = LifecycleRig::knowing(&[2]);
+    rig.lose_name();
+    rig.with(|it, lower, cx| it.move_to(addr(7), lower, cx));
+    assert_eq!(rig.node.replica.catalog().node_record(key(1)).map(|node| node.addr), Some(addr(7)));
+}
+
+#[test]
+fn restart_without_grace_does_not_cut_a_leave_short() {
+    let mut rig = LifecycleRig::knowing(&[2]);
+    let settings = Settings { restart_grace: Duration::ZERO, ..Settings::lan() };
+    rig.node.cx.config = Config::new(settings).expect("valid");
+    rig.with(Lifecycle::leave);
+    rig.with(|it, lower, cx| it.announce_restart(lower.members, cx));
+    assert_eq!(rig.node.cx.own.phase(), Phase::Leaving);
 }

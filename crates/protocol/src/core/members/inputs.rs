@@ -238,6 +238,10 @@ impl MemberList {
         true
     }
 
+    pub(crate) const fn shows_returns_at_once(&self) -> bool {
+        self.damping.never_holds
+    }
+
     pub(crate) const fn show_returns_at_once(&mut self) {
         self.damping.never_holds = true;
     }
