@@ -127,6 +127,7 @@ class Site:
         known[0]()
 
     def consult_trusted(self, agents: list[Agent]) -> None:
+        """Consults the doctor on those of the hosts that the operator trusts."""
         for agent in agents:
             if agent in self.trusted:
                 self.consult(agent)
