@@ -1,5 +1,5 @@
-//! The rules of `shoal doctor`: pure functions from facts to findings. [`judge`] has those for an agent that answers,
-//! and [`offline`] those for one that does not.
+//! The rules of `shoal doctor`. [`judge`] has pure functions from the facts about a running agent to findings; the command
+//! collects those facts, among them the [`key_report`]. If no agent answers, [`offline`] examines the host instead.
 
 pub(crate) mod finding;
 pub(crate) mod judge;

@@ -6,7 +6,8 @@
 //! do not wait: they are applied at once and written later.
 //!
 //! A change that takes an instance out of use is also applied if the disk fails or hangs, and its caller is told that
-//! it is not saved. A host with a broken disk is just the one that operators have to drain.
+//! it is not saved. A host with a broken disk is just the one that operators have to drain. The same holds for a
+//! holder's claim on a known instance, so that its server can restart; see `DiskNeed` in [`super::pending`].
 
 use super::clock::Clock;
 use super::former::FormerName;

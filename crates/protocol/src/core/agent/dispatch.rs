@@ -18,8 +18,8 @@ use crate::wire::frame::{Answer, Frame};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A timeout that is handled this late means that the process did not run in between. Probes and repairs
-/// then get that time back. For heartbeats the caller measures stalls itself; see [`Agent::handle_stall`].
+/// A timeout that is handled this late means that the process did not run in between. Probes and open
+/// questions then wait that much longer. For heartbeats the caller measures stalls itself; see [`Agent::handle_stall`].
 const STALL_MIN: Duration = Duration::from_millis(400);
 
 impl Agent {

@@ -20,7 +20,7 @@
 //!
 //! A joining node has nothing to compare and asks for ranges of rows instead. It sends its own records itself
 //! if they fit into one datagram, because each agent that receives only a head has to pull them before it can
-//! pass them on. A list of 64 owners or more is shared with three other members, since each answers at its
+//! pass them on. A list of 100 owners or more is shared with three other members, since each answers at its
 //! own capped rate. If one of them falls silent, another takes over. When many nodes join at once, each
 //! compares again until nothing differs.
 

@@ -113,7 +113,8 @@ impl<T> QuestionWindow<T> {
         }
     }
 
-    /// Moves the timeouts by a time in which this agent did not run.
+    /// Moves the timeouts by a time in which this agent did not run. That time still counts as the peer's silence, so a
+    /// long stall can fail a session, which then begins again.
     pub(super) fn postpone(&mut self, by: Duration, now: Instant) {
         let timeout = self.timeout();
         for question in self.open.values_mut() {

@@ -243,7 +243,7 @@ impl PeerTransport {
                 %from, key = swim.from.0, "an unknown sender must prove its address first"
             );
             frames.swim = None;
-            // Only members may report about others.
+            // The updates beside a refused probe are dropped with it.
             frames.updates.clear();
         }
     }
