@@ -4,8 +4,8 @@
 //! needs as arguments. This file decides in which order inputs are taken; `inputs.rs` and `requests.rs` pass each to
 //! its parts, and then send the datagrams and handle the events that it has caused.
 //!
-//! Each turn handles shutdown, one event that ended the wait, due timers, at most 64 datagrams and at most 64
-//! requests from each queue. At the end of a turn the loop publishes the new view first and answers callers
+//! Each turn handles shutdown, one event that ended the wait, due timers, at most 64 datagrams (more after a stall) and
+//! at most 64 requests from each queue. At the end of a turn the loop publishes the new view first and answers callers
 //! afterwards, so a caller can always see the change that was confirmed to it. The loop never waits for a disk, a name
 //! server or a reader.
 

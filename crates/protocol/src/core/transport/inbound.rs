@@ -92,7 +92,8 @@ impl SortedFrames {
 }
 
 impl PeerTransport {
-    /// Returns `None` if the datagram is dropped. Errors are counted, and the rest of an invalid datagram is dropped.
+    /// Returns `None` if the datagram is dropped. Errors are counted. A malformed frame ends the datagram, or the
+    /// packed frame that it is in.
     pub(crate) fn receive(
         &mut self,
         source: SocketAddr,

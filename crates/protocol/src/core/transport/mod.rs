@@ -1,9 +1,9 @@
 //! The transport: which datagrams are let in, and how those in the outbox leave.
 //!
-//! `inbound` opens a datagram and sorts its frames. Probes, questions, join requests and claims for this node's name count
-//! only from a member or after a [`proof`] of the sender's address. Rumours need none: whoever can send a datagram that
-//! opens is trusted with them. [`detours`] follow a member whose port is translated, and [`unknown_senders`] remembers
-//! whose datagrams were dropped.
+//! `inbound` opens a datagram and sorts its frames. Probes, questions and join requests count only from a member or after
+//! a [`proof`] of the sender's address, and a claim that wins this node's name always needs one. Rumours, down notices and
+//! losing claims need none: whoever can send a datagram that opens is trusted with them. [`detours`] follow a member whose
+//! port is translated, and [`unknown_senders`] remembers whose datagrams were dropped.
 
 mod detours;
 mod inbound;

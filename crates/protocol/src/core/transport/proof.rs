@@ -6,7 +6,7 @@
 //! section 8.1) and in DTLS. Cookies are computed from a secret and the address, so nothing is stored about
 //! senders that do not answer. Every table here is bounded.
 //!
-//! A cookie is required before an agent starts a new epoch because of what an address says, before it gives
+//! A cookie is required before an agent accepts another node's epoch at an unknown address, before it gives
 //! up a name to a rival, and before it answers questions of non-members. The member that let a node in counts
 //! its address as verified. In sealed clusters a question names its receiver; otherwise a recorded one could
 //! be sent to every other member in the sender's name.
