@@ -69,6 +69,8 @@ pub(super) struct DemoModel {
     /// Instances that somebody else has changed, so that nothing is expected of them any more.
     changed_outside: BTreeSet<DemoInstance>,
     episodes: Vec<Episode>,
+    /// When an action last began while nothing was broken.
+    whole_until: Duration,
     pub(super) sales: Sales,
     /// The host whose agent the shoppers query.
     pub(super) shoppers_at: DemoHost,
@@ -93,6 +95,7 @@ impl DemoModel {
             views: Opinions::new(),
             changed_outside: BTreeSet::new(),
             episodes: vec![first],
+            whole_until: now,
             sales: Sales::default(),
             shoppers_at: DemoHost::all().next().expect("there are hosts"),
             is_standby_in_use: false,
@@ -154,7 +157,9 @@ impl DemoModel {
         let mut before = self.expected.clone();
         let mut truth = self.truth.clone();
         truth.apply(act)?;
-        self.truth = truth;
+        if std::mem::replace(&mut self.truth, truth).is_whole() {
+            self.whole_until = now;
+        }
         self.expected = self.truth.expected();
         self.expect_nothing_of_changed();
         // A killed agent has no opinions any more.
@@ -194,7 +199,11 @@ impl DemoModel {
     }
 
     /// Counts a request, and reports when the standby takes over or hands back.
-    pub(super) fn take_request(&mut self, request: SaleRequest, now: Duration) {
+    pub(super) fn take_request(&mut self, mut request: SaleRequest, now: Duration) {
+        if request.outcome.is_err() {
+            // A request that was under way when the fault began counts among its failures.
+            request.at = request.at.max(self.whole_until);
+        }
         self.sales.take(request);
         let Some(served) = request.instance.filter(|_| request.outcome.is_ok()) else { return };
         let standby = DemoInstance::all().find(|it| it.is_standby() && it.service() == served.service());

@@ -150,8 +150,21 @@ fn change_from_another_terminal_is_no_disagreement() {
     board.tick(ms(6_000) + LONG + QUIET);
     let story = texts(&board).join("\n");
     assert!(
-        story.contains("catalog-1 is not passing on its own host") && !story.contains("not all agents"),
+        story.contains("catalog-1 is not passing on its own host") && !story.contains("not all agents agree"),
         "{story}"
     );
     assert!(board.is_settled() && !board.unsettled, "{story}");
+}
+
+#[test]
+fn request_that_a_fault_interrupts_counts_among_its_failures() {
+    let mut board = open();
+    board.act(&Act::Unplug(host("n3")), ms(5_000)).expect("makes sense");
+    let request =
+        SaleRequest { at: ms(4_998), service: 0, instance: None, outcome: Err(SaleError::Unanswered) };
+    board.take_request(request, ms(5_500));
+    update_all_agents(&mut board, ms(7_000));
+    board.tick(ms(7_000) + QUIET);
+    let last = *texts(&board).last().expect("has a line");
+    assert!(last.contains("1 of 1 requests failed"), "{last}");
 }
