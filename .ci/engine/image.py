@@ -73,6 +73,8 @@ def check_sources(program: Path, sources: Path) -> None:
         names = [name.removeprefix(here) for name in used.read_text().split()[1:] if name.startswith(here)]
         # The image gets the name of the build as an argument.
         names = [name for name in names if not name.startswith(".git/")]
+        # The list may be from an earlier build, and name files that have been removed since.
+        names = [name for name in names if Path(name).exists()]
         missing = [name for name in names if not (sources / name).exists()]
         equal("files of the program that the Containerfile does not copy", missing, [])
 
