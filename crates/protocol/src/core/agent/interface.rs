@@ -1,6 +1,8 @@
 //! The agent's getters and commands. Each passes the call on to the part that it concerns.
 
 use super::Agent;
+#[cfg(doc)]
+use crate::core::Event;
 use crate::core::config::Effective;
 use crate::core::keys::KeyEvidence;
 use crate::core::lifecycle::{self, Identity, Lifecycle, Phase};
