@@ -39,7 +39,7 @@ pub(super) struct Machine {
     pub(super) host: DemoHost,
     socket: PathBuf,
     client: Client,
-    /// Its gossip address, which it keeps from the first start on.
+    /// Its gossip address, which it keeps from the first start on, unless another process takes the port.
     gossip: Option<SocketAddr>,
     /// The TCP address of its API. Only the first host has one.
     http: Option<SocketAddr>,
@@ -95,11 +95,14 @@ impl Machine {
         F: Fn(ApiParts) -> Api + Clone + Send + 'static,
     {
         if self.agent.is_none() {
-            let process = match self.launch(site, join, self.http).await {
-                // Another process may have taken its TCP port.
-                Err(_) if self.http.is_some() => self.launch(site, join, None).await,
-                launched => launched,
-            };
+            // Another process may have taken one of its ports while it was down.
+            let mut process = self.launch(site, join).await;
+            if process.is_err() && self.http.take().is_some() {
+                process = self.launch(site, join).await;
+            }
+            if process.is_err() && self.gossip.take().is_some() {
+                process = self.launch(site, join).await;
+            }
             let process = process.map_err(|e| format!("{}: cannot start the agent: {e}", self.host))?;
             self.gossip = Some(process.running.gossip_addr());
             self.http = process.running.http();
@@ -133,12 +136,7 @@ impl Machine {
         Ok(())
     }
 
-    async fn launch<F>(
-        &self,
-        site: &Site<F>,
-        join: &[SocketAddr],
-        http: Option<SocketAddr>,
-    ) -> Result<DemoProcess, String>
+    async fn launch<F>(&self, site: &Site<F>, join: &[SocketAddr]) -> Result<DemoProcess, String>
     where
         F: Fn(ApiParts) -> Api + Clone + Send + 'static,
     {
@@ -148,7 +146,7 @@ impl Machine {
             node: Some(self.host.name().to_owned()),
             cluster: Some("shop".to_owned()),
             bind: Some(self.gossip.map_or_else(any, |addr| addr.to_string())),
-            http: is_first.then(|| http.map_or_else(any, |addr| addr.to_string())),
+            http: is_first.then(|| self.http.map_or_else(any, |addr| addr.to_string())),
             join: join.iter().map(ToString::to_string).collect(),
             socket: Some(self.socket.clone()),
             data_dir: Some(site.dir.join(self.host.name())),

@@ -138,6 +138,29 @@ fn agent_that_leaves_on_a_command_from_outside_can_be_healed() {
 }
 
 #[test]
+fn host_whose_gossip_port_was_taken_returns_at_another() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let mut child = demo(dir.path(), &["--script", "settle; kill n2; settle; wait 3s; heal; settle"])
+        .stdout(Stdio::piped())
+        .spawn()
+        .expect("the binary starts");
+    let mut lines = BufReader::new(child.stdout.take().expect("is piped")).lines().map_while(Result::ok);
+    let mut running = Running::own(child);
+    let command = lines.find(|line| line.contains("n5.sock")).expect("the socket is printed");
+    let socket = command.split_whitespace().last().expect("has words");
+    lines.find(|line| line.contains("was killed")).expect("is reported");
+    let members = shoal().args(["members", "--socket", socket]).output().expect("it runs").stdout;
+    let members = String::from_utf8_lossy(&members).into_owned();
+    let row = members.lines().find(|line| line.starts_with("n2")).expect("is listed");
+    let address = row.split_whitespace().find(|cell| cell.starts_with("127.")).expect("has an address");
+    // If this fails, another process has taken the port.
+    let _taken = std::net::UdpSocket::bind(address);
+    let text = Vec::from_iter(lines).join("\n");
+    line_with(&text, &["healed: all 5 agents agree"]);
+    assert_eq!(running.code(), Some(0), "{text}");
+}
+
+#[test]
 fn full_screen_handles_keys_and_restores_the_terminal() {
     let dir = tempfile::tempdir().expect("a directory");
     for ends_by_key in [true, false] {
