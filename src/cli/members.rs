@@ -112,8 +112,11 @@ pub struct Join {
 
 pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     // The resolver would read a number as an IPv4 address.
-    if let Some(at) = args.addresses.iter().position(|address| address.parse::<u16>().is_ok()) {
-        let host = at.checked_sub(1).map_or("HOST", |before| &args.addresses[before]);
+    let is_number =
+        |text: &String| (1..=5).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_digit());
+    if let Some(at) = args.addresses.iter().position(is_number) {
+        let before = at.checked_sub(1).map(|before| args.addresses[before].as_str());
+        let host = before.filter(|host| !host.contains(':')).unwrap_or("HOST");
         let port = &args.addresses[at];
         return Err(CliFailure::usage(format!(
             "{port} is a port: expected an address, as in `shoal join {host}:{port}`"

@@ -149,6 +149,7 @@ fn value_of_another_kind_is_named_as_what_it_is() {
     let socket = format!("--socket {}", agent.socket().display());
     for (line, advice) in [
         (format!("join 127.0.0.1 7946 {socket}"), "`shoal join 127.0.0.1:7946`"),
+        (format!("join 127.0.0.1:1 79460 {socket}"), "`shoal join HOST:79460`"),
         (format!("checks critical {socket}"), "`shoal checks --status critical`"),
         (format!("force-leave 127.0.0.1 {socket}"), "expected a name: the node at 127.0.0.1:"),
         ("simulate dead_host".to_owned(), "such as dead_host.toml"),
