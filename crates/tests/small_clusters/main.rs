@@ -7,6 +7,7 @@ mod cuts;
 mod detours;
 mod diagnostics;
 mod forcing;
+mod goodbyes;
 mod joining;
 mod moving;
 mod packed;

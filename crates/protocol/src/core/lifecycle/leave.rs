@@ -1,5 +1,8 @@
 //! Saying goodbye: an agent that leaves, or ends for a restart, tells several members. It repeats this until
 //! enough of them have confirmed it or the time for it is over.
+//!
+//! Confirmations can arrive sooner than the next round of gossip. So the agent also waits until its last news has been
+//! sent once, because nobody else can spread it.
 
 use crate::core::config::Config;
 use crate::core::members::swim::Peers;
@@ -57,13 +60,15 @@ impl LeaveAnnouncement {
         }
     }
 
-    pub(crate) fn next_deadline(&self) -> Option<Instant> {
-        (!self.done).then(|| self.round_at.min(self.ends_at))
+    /// `has_news` says whether this node has news that it has not sent yet.
+    pub(crate) fn next_deadline(&self, has_news: bool, now: Instant) -> Option<Instant> {
+        let at = if self.is_confirmed() && !has_news { now } else { self.round_at.min(self.ends_at) };
+        (!self.done).then_some(at)
     }
 
-    pub(crate) fn poll(&mut self, peers: &Peers, now: Instant) -> LeaveOutput {
+    pub(crate) fn poll(&mut self, peers: &Peers, has_news: bool, now: Instant) -> LeaveOutput {
         let round = self.round(now);
-        if self.finished(now) {
+        if self.finished(has_news, now) {
             return LeaveOutput::Done { acknowledged_by: self.acks.len() };
         }
         let addrs = round.into_iter().filter_map(|key| peers.get(key)).map(|peer| peer.addr);
@@ -84,12 +89,16 @@ impl LeaveAnnouncement {
         }
     }
 
-    /// Whether leaving is over. Returns `true` only once.
-    fn finished(&mut self, now: Instant) -> bool {
+    fn is_confirmed(&self) -> bool {
         // A member that has confirmed spreads the news. The silent ones have probably failed.
         let are_others_silent = !self.acks.is_empty()
             && self.round * self.wanted * 2 > TRIES * self.targets.len().max(self.wanted * 2);
-        let over = !self.done && (self.acks.len() >= self.wanted || are_others_silent || now >= self.ends_at);
+        self.acks.len() >= self.wanted || are_others_silent
+    }
+
+    /// Whether leaving is over. Returns `true` only once.
+    fn finished(&mut self, has_news: bool, now: Instant) -> bool {
+        let over = !self.done && ((self.is_confirmed() && !has_news) || now >= self.ends_at);
         self.done |= over;
         over
     }
@@ -129,6 +138,6 @@ mod tests {
         assert_eq!(leave.round(start), [member]);
         let resumed = start + Duration::from_secs(60);
         assert_eq!(leave.round(resumed), [member]);
-        assert!(!leave.finished(resumed) && leave.finished(resumed + timeout));
+        assert!(!leave.finished(false, resumed) && leave.finished(false, resumed + timeout));
     }
 }

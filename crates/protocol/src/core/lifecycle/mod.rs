@@ -226,7 +226,7 @@ impl Lifecycle {
     }
 
     fn run_leave(&mut self, peers: &Peers, cx: &mut Cx) {
-        match self.leave.as_mut().map(|leave| leave.poll(peers, cx.now)) {
+        match self.leave.as_mut().map(|leave| leave.poll(peers, has_unsent_news(cx), cx.now)) {
             Some(LeaveOutput::Send(message, addrs)) => {
                 addrs.into_iter().for_each(|to| cx.out.send(to, std::slice::from_ref(&message)));
             }
@@ -241,7 +241,10 @@ impl Lifecycle {
         earliest(&[
             cx.own.is_running().then(|| self.join.next_deadline()).flatten(),
             self.naming.next_deadline().filter(|_| cx.own.serves_host()),
-            self.leave.as_ref().and_then(LeaveAnnouncement::next_deadline).map(|at| (at, AgentTimer::Leave)),
+            self.leave
+                .as_ref()
+                .and_then(|leave| leave.next_deadline(has_unsent_news(cx), cx.now))
+                .map(|at| (at, AgentTimer::Leave)),
         ])
     }
 
@@ -254,6 +257,12 @@ impl Lifecycle {
         self.run_displaced(lower, cx);
         self.run_leave(lower.members.peers(), cx);
     }
+}
+
+/// Whether something would be lost if the agent ended now. The records of a node that leaves no longer count.
+fn has_unsent_news(cx: &Cx) -> bool {
+    let rumours = &cx.out.rumours;
+    rumours.has_unsent_events() || (cx.own.phase() == Phase::Restarting && rumours.has_unsent_records())
 }
 
 /// Ends without a message to other members.

@@ -114,6 +114,11 @@ impl<K: Ord + Clone, V: Clone> RumourQueue<K, V> {
         first.filter(|key| self.rumours.get(*key).is_some_and(|r| r.due <= now)).cloned().collect()
     }
 
+    /// Whether a rumour that no other member is known to have is waiting for its first eager round.
+    pub(crate) fn has_unsent(&self) -> bool {
+        self.rumours.values().any(|r| r.round == 0 && r.from.is_none())
+    }
+
     /// Encoded size of all waiting rumours, in bytes.
     pub(crate) const fn bytes(&self) -> usize {
         self.bytes

@@ -222,6 +222,16 @@ impl Rumours {
         self.queues.iter().map(|queue| queue.shed).sum()
     }
 
+    /// Whether an event that this node has fired is waiting for its first round.
+    pub(crate) fn has_unsent_events(&self) -> bool {
+        self.queues[USER_EVENTS].has_unsent()
+    }
+
+    /// Whether a change of this node's table is waiting for its first round.
+    pub(crate) fn has_unsent_records(&self) -> bool {
+        self.queues[CATALOG].has_unsent()
+    }
+
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
         let [accusations, members, catalog, user_events] = self.queues.each_ref().map(RumourQueue::next_due);
         let members = earliest(&[accusations, members]);
