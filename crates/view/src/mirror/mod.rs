@@ -6,13 +6,19 @@
 //! that real ones would get.
 
 use crate::core::{Agent, ServiceState};
-use crate::model::{EntryKey, InstanceId, Instant, LocalChecks, NodeKey, PackedCheck, UserEvent};
-use crate::view::{AgentStatus, LinkedCluster, Value, ViewBuilder};
+use crate::model::{
+    CheckId, EntryKey, InstanceId, Instant, LocalCheck, LocalChecks, NodeKey, PackedCheck, UserEvent,
+    shorten_output, without_passwords,
+};
+use crate::view::{AgentStatus, LinkedCluster, Observation, ObservationScope, Value, ViewBuilder};
 use crate::wire::{large, query, record, value};
 use imbl::ordmap::DiffItem;
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 use std::sync::Arc;
+
+/// Bytes of a check's output in an observation. Other members get as many.
+const OUTPUT_BYTES_OBSERVED: usize = 512;
 
 /// Keeps a view equal to the state of one agent.
 #[derive(Debug)]
@@ -119,15 +125,39 @@ impl Mirror {
         let own = agent.identity().name.key();
         let before = std::mem::replace(&mut self.checks, agent.local().checks.clone());
         for item in before.diff(&agent.local().checks) {
+            let DiffItem::Update { old: (_, old), new: (id, new) } = item else { continue };
             // Other changes of checks are changes of their entries.
-            if let DiffItem::Update { old: (_, old), new: (id, new) } = item
-                && old.output != new.output
-            {
+            if old.output != new.output {
                 self.entry(agent, own, &EntryKey::Check(id.clone()));
+            }
+            // After a restart a critical check awaits a result too, but its reason is known.
+            let is_first_result = old.awaits_result() && !new.awaits_result() && old.output.is_empty();
+            if (old.status != new.status || is_first_result) && self.builder.observes_own_checks() {
+                self.observe_result(agent, id, old, new);
             }
         }
         self.builder.set_local(agent.local().clone());
         self.dirty = true;
+    }
+
+    /// The catalog hides the results of a flapping check, so this host's own are taken from its registrations.
+    fn observe_result(&mut self, agent: &Agent, id: &CheckId, old: &LocalCheck, new: &LocalCheck) {
+        let Some(mut record) = agent.current_check(id) else { return };
+        let reported = std::mem::replace(&mut record.status, new.status);
+        record.output = shorten_output(&without_passwords(&new.output), OUTPUT_BYTES_OBSERVED);
+        self.builder.observe_result(PackedCheck::new(&record), old.status, reported);
+    }
+
+    /// See [`ViewBuilder::set_observed`].
+    #[doc(hidden)]
+    pub const fn set_observed(&mut self, scope: ObservationScope) {
+        self.builder.set_observed(scope);
+    }
+
+    /// See [`ViewBuilder::take_observations`].
+    #[doc(hidden)]
+    pub fn take_observations(&mut self) -> Vec<Observation> {
+        self.builder.take_observations()
     }
 
     /// Publishes a user event that is meant for this node.

@@ -10,10 +10,12 @@ mod checks;
 mod instances;
 mod known;
 mod nodes;
+mod observations;
 mod unhealthy;
 mod values;
 mod withdrawal_limit;
 
+use super::events::{EventName, Observation, ObservationScope};
 use super::log::{Change, ChangeKind};
 use super::table::{Folded, Node, fold};
 use super::touched::Touched;
@@ -55,6 +57,9 @@ pub struct ViewBuilder {
     touched: BTreeSet<Touched>,
     /// The wall clock in milliseconds since 1970, for the log of changes.
     unix_ms: u64,
+    observed: ObservationScope,
+    /// The owner of the builder takes them at each publication.
+    observations: Vec<Observation>,
 }
 
 impl ViewBuilder {
@@ -82,6 +87,8 @@ impl ViewBuilder {
             wakes: false,
             touched: BTreeSet::new(),
             unix_ms: 0,
+            observed: ObservationScope::Nothing,
+            observations: Vec::new(),
         };
         (builder, reader)
     }
@@ -168,7 +175,7 @@ impl ViewBuilder {
         if let Some(name) = self.shown_name(owner) {
             let shown = self.next.nodes.get(&*name).and_then(|node| node.instances.get(id.as_str())).cloned();
             if let Some(shown) = shown {
-                self.remove_instance(owner, &name, &shown);
+                self.remove_instance(owner, &name, &shown, EventName::InstanceDeregistered);
             }
         }
         if let Some(known) = self.owners.get_mut(&owner) {
@@ -315,7 +322,7 @@ impl ViewBuilder {
         self.next.nodes.contains_key(&*name).then_some(name)
     }
 
-    fn log(&mut self, node: &NodeName, service: Option<Folded>, kind: ChangeKind) {
+    fn log(&mut self, node: &NodeName, service: Option<Folded>, event: EventName, kind: ChangeKind) {
         let index = self.stamp();
         let service_sequence = service.as_ref().map_or(0, |name| {
             self.touched.insert(Touched::Service(name.clone()));
@@ -327,7 +334,9 @@ impl ViewBuilder {
         });
         let node = node.clone();
         let at_unix_ms = self.unix_ms;
-        self.next.log.push(Change { sequence: 0, index, node, service, service_sequence, at_unix_ms, kind });
+        let change = Change { sequence: 0, index, node, service, service_sequence, at_unix_ms, kind };
+        let change = self.next.log.push(change, event);
+        self.observe(event, change);
     }
 
     fn edit_node(&mut self, name: &Folded, edit: impl FnOnce(&mut Node)) {

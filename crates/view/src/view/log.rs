@@ -3,6 +3,7 @@
 //! Sequence numbers are contiguous. They start at the agent's index seed, so the numbers of an earlier run
 //! are lower than all numbers of this run. A full log drops its oldest change. It never blocks.
 
+use super::events::EventName;
 use super::table::{Check, Folded, Instance, MemberView};
 use crate::model::{CheckStatus, Health, NodeName};
 use imbl::Vector;
@@ -64,7 +65,7 @@ pub struct Change {
 /// The latest changes, at most [`CHANGES_MAX`].
 #[derive(Debug, Clone)]
 pub struct ChangeLog {
-    entries: Vector<Arc<Change>>,
+    entries: Vector<(Arc<Change>, EventName)>,
     last: u64,
 }
 
@@ -83,13 +84,21 @@ impl ChangeLog {
     pub fn after(&self, sequence: u64) -> Option<impl Iterator<Item = &Arc<Change>>> {
         let missing = usize::try_from(self.last.checked_sub(sequence)?).ok()?;
         let skip = self.entries.len().checked_sub(missing)?;
-        Some(self.entries.focus().narrow(skip..).into_iter())
+        Some(self.entries.focus().narrow(skip..).into_iter().map(|(change, _)| change))
     }
 
     /// The newest changes, at most `most`, oldest first.
     pub fn newest(&self, most: usize) -> impl Iterator<Item = &Arc<Change>> {
         let skip = self.entries.len().saturating_sub(most);
-        self.entries.focus().narrow(skip..).into_iter()
+        self.entries.focus().narrow(skip..).into_iter().map(|(change, _)| change)
+    }
+
+    /// The name of a change that is still in this log.
+    #[doc(hidden)]
+    pub fn event_of(&self, change: &Change) -> Option<EventName> {
+        let newer = usize::try_from(self.last.checked_sub(change.sequence)?).ok()?;
+        let (_, event) = self.entries.get(self.entries.len().checked_sub(newer + 1)?)?;
+        Some(*event)
     }
 
     /// The changes of one service whose [`Change::service_sequence`] is higher than `sequence`, oldest first.
@@ -101,6 +110,7 @@ impl ChangeLog {
             .entries
             .iter()
             .rev()
+            .map(|(change, _)| change)
             .filter(|c| c.service.as_deref() == Some(service))
             .take(missing)
             .cloned()
@@ -112,13 +122,15 @@ impl ChangeLog {
     }
 
     /// Appends a change and sets its `sequence` to the next number.
-    pub(super) fn push(&mut self, mut change: Change) {
+    pub(super) fn push(&mut self, mut change: Change, event: EventName) -> Arc<Change> {
         self.last += 1;
         change.sequence = self.last;
         if self.entries.len() == CHANGES_MAX {
             self.entries.pop_front();
         }
-        self.entries.push_back(Arc::new(change));
+        let change = Arc::new(change);
+        self.entries.push_back((Arc::clone(&change), event));
+        change
     }
 }
 
@@ -148,8 +160,8 @@ mod tests {
         let mut log = ChangeLog::new(100);
         assert_eq!(sequences(&log, 100), Some(vec![]));
         assert_eq!(sequences(&log, 99), None, "a number of an earlier run");
-        log.push(change(None));
-        log.push(change(None));
+        log.push(change(None), EventName::MemberRemoved);
+        log.push(change(None), EventName::MemberRemoved);
         assert_eq!(sequences(&log, 100), Some(vec![101, 102]));
         assert_eq!(sequences(&log, 101), Some(vec![102]));
         assert_eq!(sequences(&log, 103), None, "the future");
@@ -161,7 +173,7 @@ mod tests {
     fn full_log_drops_the_oldest_change_and_reports_the_gap() {
         let mut log = ChangeLog::new(0);
         for _ in 0..=CHANGES_MAX {
-            log.push(change(None));
+            log.push(change(None), EventName::MemberRemoved);
         }
         assert_eq!(sequences(&log, 0), None);
         assert_eq!(sequences(&log, 1).map(|s| s.len()), Some(CHANGES_MAX));
@@ -170,10 +182,10 @@ mod tests {
     #[test]
     fn finds_the_changes_of_one_service() {
         let mut log = ChangeLog::new(0);
-        log.push(change(Some(("web", 1))));
-        log.push(change(Some(("db", 1))));
-        log.push(change(None));
-        log.push(change(Some(("web", 2))));
+        log.push(change(Some(("web", 1))), EventName::MemberRemoved);
+        log.push(change(Some(("db", 1))), EventName::MemberRemoved);
+        log.push(change(None), EventName::MemberRemoved);
+        log.push(change(Some(("web", 2))), EventName::MemberRemoved);
         let of = |s: &str, after, newest| {
             log.after_of_service(s, after, newest)
                 .map(|c| c.iter().map(|c| c.service_sequence).collect::<Vec<_>>())

@@ -28,6 +28,7 @@
 //! [`View::values_revision`] tells whether they changed.
 
 mod builder;
+mod events;
 mod gone;
 mod keyed;
 mod last_resort;
@@ -38,6 +39,7 @@ pub mod metrics;
 mod preference;
 mod queries;
 mod reader;
+mod routing;
 mod sorted;
 mod table;
 #[cfg(test)]
@@ -47,6 +49,8 @@ mod values;
 mod zones;
 
 pub use builder::{ViewBuilder, WITHDRAW_MAX};
+#[doc(hidden)]
+pub use events::{EventName, Observation, ObservationScope};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
 pub use linked::LinkedCluster;
 pub use log::{CHANGES_MAX, Change, ChangeKind, ChangeLog};
@@ -58,6 +62,8 @@ pub use lookup::{
 pub use metrics::Exposition;
 pub use preference::{Candidate, InstanceRank, PreferenceScope, PreferenceSettings, ZoneCallers};
 pub use reader::{Closed, FIRST_ANSWERS_WITHIN, ViewReader, ViewWaiter};
+#[doc(hidden)]
+pub use routing::{RoutedInstance, pair_instances};
 pub use sorted::{Order, Sorted, Values};
 pub use table::{Check, Folded, Instance, MemberView, Node, SERF_HEALTH, Service, Substitute, fold};
 pub use touched::Touched;

@@ -1,7 +1,7 @@
 //! Updates the checks of nodes and instances, and decides which changes are visible.
 
 use super::ViewBuilder;
-use crate::model::{CheckText, Health, PackedCheck};
+use crate::model::{CheckStatus, CheckText, Health, PackedCheck};
 use crate::view::log::ChangeKind;
 use crate::view::table::{Check, Folded, Node, fold};
 use std::sync::Arc;
@@ -37,6 +37,10 @@ impl ViewBuilder {
             self.next.checks += 1;
         }
         self.dirty = true;
+        let had_no_output = known.as_ref().is_some_and(|known| known.record.read().output.is_empty());
+        if quiet && had_no_output && check.record.status() != CheckStatus::Passing {
+            self.observe_first_output(name, &check.record);
+        }
         let previous = known.map(|known| known.record.status());
         self.track_status(name, &check.record, previous);
         self.edit_check(name, check.record.service_id(), quiet, &Edit::Put(&check), |health| {

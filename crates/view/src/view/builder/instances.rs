@@ -3,6 +3,7 @@
 
 use super::ViewBuilder;
 use crate::model::{Health, NodeKey, PackedService, ServiceName};
+use crate::view::events::EventName;
 use crate::view::gone::RemovalMark;
 use crate::view::keyed::Checks;
 use crate::view::log::ChangeKind;
@@ -21,7 +22,7 @@ impl ViewBuilder {
                 self.change_instance(name, &shown, record);
             }
             Some(shown) => {
-                self.remove_instance(key, name, &shown);
+                self.remove_instance(key, name, &shown, EventName::InstanceDeregistered);
                 self.add_instance(key, name, record);
             }
         }
@@ -63,10 +64,15 @@ impl ViewBuilder {
         self.next.catalog_index = stamp;
         self.log_instance(
             name,
-            folded,
+            folded.clone(),
             |health| ChangeKind::InstanceAdded(Arc::clone(&instance), health),
             &instance,
         );
+        // Watchers get the same events whether a check arrives before or after its instance.
+        for check in instance.checks.values() {
+            let kind = |health| ChangeKind::CheckChanged { check: check.clone(), previous: None, health };
+            self.log_instance(name, folded.clone(), kind, &instance);
+        }
         self.refresh_substitutes(name);
     }
 
@@ -100,14 +106,22 @@ impl ViewBuilder {
     }
 
     /// Removes an instance. Its checks are kept, in case it returns.
-    pub(super) fn remove_instance(&mut self, key: NodeKey, name: &Folded, shown: &Arc<Instance>) {
+    pub(super) fn remove_instance(
+        &mut self,
+        key: NodeKey,
+        name: &Folded,
+        shown: &Arc<Instance>,
+        event: EventName,
+    ) {
         let stamp = self.stamp();
         let folded = fold(shown.record.name());
         let id = shown.record.id();
         if let Some(owner) = self.owners.get_mut(&key) {
             shown.checks.values().for_each(|check| owner.checks.set_waiting(&check.record));
         }
-        self.log_instance(name, folded.clone(), |_| ChangeKind::InstanceRemoved(Arc::clone(shown)), shown);
+        if let Some(node) = self.next.nodes.get(&**name).map(|node| node.record.name.clone()) {
+            self.log(&node, Some(folded.clone()), event, ChangeKind::InstanceRemoved(Arc::clone(shown)));
+        }
         self.edit_node(name, |node| {
             node.instances.remove(id);
             node.index = stamp;
@@ -171,7 +185,7 @@ impl ViewBuilder {
         let Some(node) = self.next.nodes.get(&**name) else { return };
         let kind = kind(node.instance_health(instance));
         let node = node.record.name.clone();
-        self.log(&node, Some(folded), kind);
+        self.log(&node, Some(folded), EventName::of_kind(&kind), kind);
     }
 }
 

@@ -3,6 +3,7 @@
 use super::ViewBuilder;
 use super::agents::{AgentState, substitutes};
 use crate::model::{Health, InstanceId, MemberStatus, NodeKey, NodeRecord};
+use crate::view::events::EventName;
 use crate::view::gone::RemovalMark;
 use crate::view::keyed::IdSet;
 use crate::view::log::ChangeKind;
@@ -47,7 +48,7 @@ impl ViewBuilder {
                 self.next.members.remove(&**name);
                 self.next.values_revision += 1;
                 let node = known.record.name.clone();
-                self.log(&node, None, ChangeKind::MemberRemoved(node.clone()));
+                self.log(&node, None, EventName::MemberRemoved, ChangeKind::MemberRemoved(node.clone()));
             }
             return;
         };
@@ -56,14 +57,19 @@ impl ViewBuilder {
         if known.as_ref().is_some_and(|known| **known == member) {
             return;
         }
-        let is_visible = known.is_none_or(|known| known.differs_visibly(&member));
+        let is_visible = known.as_ref().is_none_or(|known| known.differs_visibly(&member));
+        let event = EventName::of_member(known.as_deref(), &member);
+        let has_restarted = known.is_some_and(|known| known.member.generation != member.member.generation);
         let member = Arc::new(member);
         self.next.members.insert(name.clone(), Arc::clone(&member));
         self.dirty = true;
         if is_visible {
             self.next.values_revision += 1;
             let node = member.record.name.clone();
-            self.log(&node, None, ChangeKind::MemberChanged(member));
+            self.log(&node, None, event, ChangeKind::MemberChanged(member));
+            if has_restarted && matches!(event, EventName::MemberReturned | EventName::MemberMoved) {
+                self.observe_also(EventName::MemberRestarted);
+            }
         }
     }
 
@@ -106,7 +112,7 @@ impl ViewBuilder {
         let Some(node) = self.next.nodes.get(&**name).cloned() else { return };
         let stamp = self.stamp();
         for instance in node.instances.values() {
-            self.remove_instance(key, name, instance);
+            self.remove_instance(key, name, instance, EventName::InstanceWithdrawn);
         }
         if let Some(owner) = self.owners.get_mut(&key) {
             for instance in node.instances.values() {
@@ -184,7 +190,8 @@ impl ViewBuilder {
         let substitutes_after = node.substitutes.clone();
         self.next.checks_index = stamp;
         self.touch_services_of(name, stamp);
-        self.log(&spelling, None, kind(after));
+        let kind = kind(after);
+        self.log(&spelling, None, EventName::of_kind(&kind), kind);
         if before.health() != after || before.substitutes != substitutes_after {
             self.log_affected_instances(&before);
         }
@@ -199,7 +206,7 @@ impl ViewBuilder {
             if health != before.instance_health(instance)
                 || node.is_held(instance) != before.is_held(instance)
             {
-                self.log_health(&node, instance, health);
+                self.log_health(&node, instance, EventName::InstanceHealth, health);
             }
         }
     }
@@ -207,13 +214,13 @@ impl ViewBuilder {
     fn log_all_instances(&mut self, name: &Folded) {
         let Some(node) = self.next.nodes.get(&**name).cloned() else { return };
         for instance in node.instances.values() {
-            self.log_health(&node, instance, node.instance_health(instance));
+            self.log_health(&node, instance, EventName::InstanceNodeUpdated, node.instance_health(instance));
         }
     }
 
-    fn log_health(&mut self, node: &Node, instance: &Arc<Instance>, health: Health) {
+    fn log_health(&mut self, node: &Node, instance: &Arc<Instance>, event: EventName, health: Health) {
         let service = fold(instance.record.name());
         let kind = ChangeKind::InstanceChanged(Arc::clone(instance), health);
-        self.log(&node.record.name, Some(service), kind);
+        self.log(&node.record.name, Some(service), event, kind);
     }
 }

@@ -1,0 +1,96 @@
+//! Collects [`Observation`]s for the agent's log and history.
+
+use super::ViewBuilder;
+use crate::model::{CheckStatus, PackedCheck};
+use crate::view::events::{EventName, Observation, ObservationScope};
+use crate::view::log::{Change, ChangeKind};
+use crate::view::table::{Check, Folded, fold};
+use std::sync::Arc;
+
+impl ViewBuilder {
+    /// Sets which observations to collect from now on. The caller must [take](Self::take_observations) them regularly.
+    #[doc(hidden)]
+    pub const fn set_observed(&mut self, scope: ObservationScope) {
+        self.observed = scope;
+    }
+
+    /// Removes and returns the observations so far, oldest first.
+    #[doc(hidden)]
+    pub fn take_observations(&mut self) -> Vec<Observation> {
+        std::mem::take(&mut self.observations)
+    }
+
+    pub(crate) fn observes_own_checks(&self) -> bool {
+        self.observed != ObservationScope::Nothing
+    }
+
+    /// Notes a result of a check of this host. `reported` is the status that the catalog has for the check.
+    pub(crate) fn observe_result(
+        &mut self,
+        result: PackedCheck,
+        previous: CheckStatus,
+        reported: CheckStatus,
+    ) {
+        let Some(own) = self.next.own_name.clone() else { return };
+        let event = EventName::of_status(result.status());
+        if let Some(change) = self.unlogged_check(&own, result, previous) {
+            self.observations.push(Observation { event, change, cause: None, reported: Some(reported) });
+        }
+    }
+
+    /// Notes the first output of a check that was registered as critical. It changes no status, but it is the reason.
+    pub(super) fn observe_first_output(&mut self, node: &Folded, record: &PackedCheck) {
+        if self.observed == ObservationScope::Everything
+            && let Some(change) = self.unlogged_check(node, record.clone(), record.status())
+        {
+            self.observe(EventName::of_status(record.status()), change);
+        }
+    }
+
+    /// Notes a second name for a change, such as the restart of a member that returns.
+    pub(super) fn observe_also(&mut self, event: EventName) {
+        if self.observed == ObservationScope::Everything
+            && let Some(last) = self.observations.last().cloned()
+        {
+            self.observations.insert(self.observations.len() - 1, Observation { event, ..last });
+        }
+    }
+
+    pub(super) fn observe(&mut self, event: EventName, change: Arc<Change>) {
+        if self.observed != ObservationScope::Everything {
+            return;
+        }
+        let cause = match &change.kind {
+            ChangeKind::InstanceAdded(instance, _) | ChangeKind::InstanceChanged(instance, _) => {
+                self.next.nodes.get(&**instance.node).and_then(|node| node.cause_for(instance)).cloned()
+            }
+            _ => None,
+        };
+        self.observations.push(Observation { event, change, cause, reported: None });
+    }
+
+    /// `None` if the view does not show the check's node or instance.
+    fn unlogged_check(
+        &self,
+        node: &Folded,
+        record: PackedCheck,
+        previous: CheckStatus,
+    ) -> Option<Arc<Change>> {
+        let node = self.next.nodes.get(node)?;
+        let instance = match record.service_id() {
+            Some(id) => Some(node.instances.get(id)?),
+            None => None,
+        };
+        let health = instance.map_or_else(|| node.health(), |instance| node.instance_health(instance));
+        let check = Check { record, create_index: 0, modify_index: 0 };
+        Some(Arc::new(Change {
+            sequence: 0,
+            index: 0,
+            node: node.record.name.clone(),
+            service: instance.map(|instance| fold(instance.record.name())),
+            service_sequence: 0,
+            at_unix_ms: self.unix_ms,
+            kind: ChangeKind::CheckChanged { check, previous: Some(previous), health },
+        }))
+    }
+}

@@ -1,0 +1,105 @@
+//! Says for each instance of a service whether callers on this host get it, and if not why.
+//!
+//! This is the [lookup](super::lookup) of `shoal resolve` and of DNS, with the instances that it drops.
+
+use super::table::{Check, Folded, Instance, Node};
+use super::{LookupRequest, Touched, View};
+use crate::model::Health;
+use std::cmp::Ordering;
+use std::collections::BTreeSet;
+use std::sync::Arc;
+
+/// An instance with its place in lookups.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub struct RoutedInstance {
+    /// The node that it runs on.
+    pub node: Arc<Node>,
+    /// The instance.
+    pub instance: Arc<Instance>,
+    /// Its health. A last resort has a warning while it is needed.
+    pub health: Health,
+    /// Why lookups do not return it: `critical`, `maintenance`, or an [`InstanceRank::reason`](super::InstanceRank).
+    pub exclusion: Option<&'static str>,
+    /// Its share of the traffic within its group.
+    pub weight: u16,
+}
+
+impl RoutedInstance {
+    /// Whether lookups return it.
+    pub const fn is_returned(&self) -> bool {
+        self.exclusion.is_none()
+    }
+
+    fn place(&self) -> (&str, &[u8]) {
+        (&self.instance.node, self.instance.record.id_bytes())
+    }
+}
+
+impl Node {
+    /// The check that explains the health of an instance: the worst one that is not passing, or else what keeps the
+    /// instance in use without its agent.
+    #[doc(hidden)]
+    pub fn cause_for<'a>(&'a self, instance: &'a Instance) -> Option<&'a Check> {
+        let checks = self.checks_for(instance, true).chain(instance.checks.values());
+        let worst = checks.min_by_key(|check| std::cmp::Reverse(check.health()));
+        worst
+            .filter(|check| check.health() != Health::Passing)
+            .or_else(|| Some(&self.substitute(instance)?.check))
+    }
+}
+
+impl View {
+    /// The instances of a service that have all these tags, ordered by node and ID.
+    #[doc(hidden)]
+    pub fn routing(&self, service: &str, tags: &[String]) -> Vec<RoutedInstance> {
+        let mut request = LookupRequest::new(service, Some(self.scope_for(None)));
+        request.tags = tags.to_vec();
+        let routed = self.lookup(&request).instances.into_iter().map(|it| RoutedInstance {
+            node: Arc::clone(it.node),
+            instance: Arc::clone(it.instance),
+            health: it.health,
+            exclusion: it.rank.map_or(Some(it.health.as_str()), |rank| rank.reason),
+            weight: it.weight,
+        });
+        let mut routed: Vec<RoutedInstance> = routed.collect();
+        // The lookup has moved those on flapping nodes to the end.
+        if routed.last().is_some_and(|it| it.node.flapping) {
+            routed.sort_by(|a, b| a.place().cmp(&b.place()));
+        }
+        routed
+    }
+
+    /// The services whose routing may differ from that in an `earlier` view.
+    #[doc(hidden)]
+    pub fn rerouted_since(&self, earlier: &Self) -> BTreeSet<Folded> {
+        let named = |it: &Touched| match it {
+            Touched::Service(name) => Some(Some(Folded::clone(name))),
+            Touched::Node(_) => None,
+            Touched::Absent => Some(None),
+        };
+        let touched = self.touched_after(earlier.index).and_then(|all| all.filter_map(named).collect());
+        touched.unwrap_or_else(|| {
+            let names = self.services.keys().chain(earlier.services.keys());
+            names.filter(|name| self.ranks_index(name) != earlier.ranks_index(name)).cloned().collect()
+        })
+    }
+}
+
+/// Pairs two results of [`View::routing`] by instance. One side is `None` if the instance was added or removed.
+pub fn pair_instances<'a>(
+    before: &'a [RoutedInstance],
+    after: &'a [RoutedInstance],
+) -> impl Iterator<Item = (Option<&'a RoutedInstance>, Option<&'a RoutedInstance>)> {
+    let (mut before, mut after) = (before.iter().peekable(), after.iter().peekable());
+    std::iter::from_fn(move || {
+        let order = match (before.peek(), after.peek()) {
+            (Some(old), Some(new)) if Arc::ptr_eq(&old.instance, &new.instance) => Ordering::Equal,
+            (Some(old), Some(new)) => old.place().cmp(&new.place()),
+            (Some(_), None) => Ordering::Less,
+            (None, Some(_)) => Ordering::Greater,
+            (None, None) => return None,
+        };
+        Some((before.next_if(|_| order.is_le()), after.next_if(|_| order.is_ge())))
+    })
+}
