@@ -114,6 +114,8 @@ mod follow;
 #[doc(hidden)]
 #[cfg(feature = "agent")]
 pub mod fuzzing;
+#[cfg(feature = "agent")]
+mod history;
 #[cfg(feature = "node")]
 pub mod node;
 #[cfg(feature = "node")]

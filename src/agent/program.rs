@@ -9,6 +9,7 @@ use super::systemd::Watchdog;
 use super::templates::Templates;
 use super::unix_socket::SocketFile;
 use crate::api::access::Access;
+use crate::history::History;
 use crate::model::Instant;
 use crate::node::host::Purpose;
 use crate::node::{NodeProgram, StepScope, Steps};
@@ -18,7 +19,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use tokio::runtime::Handle;
 use tokio::sync::{mpsc, oneshot};
 
-/// The parts of a running agent that a reload changes, besides the protocol.
+/// The parts of a running agent that a reload changes or that must end with it, besides the protocol and the servers.
 pub(super) struct Live {
     pub(super) config: AgentConfig,
     /// The log, if this agent controls it.
@@ -27,6 +28,7 @@ pub(super) struct Live {
     pub(super) access: Arc<Access>,
     pub(super) templates: Templates,
     pub(super) needs_restart: crate::api::ChangedKeys,
+    pub(super) history: Option<History>,
 }
 
 /// The agent around a node.
@@ -99,6 +101,10 @@ impl NodeProgram for AgentProgram {
     async fn ended(self) {
         let templates = self.reloader.live().templates.ended();
         templates.await;
+        let history = self.reloader.live().history.clone();
+        if let Some(history) = history {
+            history.settled().await;
+        }
         self.servers.stop().await;
     }
 }

@@ -21,6 +21,7 @@ use super::templates::{TemplateStats, Templates};
 use crate::api::{Api, MoreMetrics};
 use crate::clusters::ClusterReader;
 use crate::dns::Metrics as DnsMetrics;
+use crate::history::History;
 use crate::model::NodeName;
 use crate::node::host::{Purpose, WatchedAddress};
 use crate::node::start::{self, BoundNode, NodeSetup};
@@ -119,6 +120,9 @@ impl Shell {
         });
         let needs_restart = api.needs_restart();
         api.connect(ready.holder_requests.clone(), Arc::clone(&ready.key_status));
+        let on_call = config.on_call();
+        let history = on_call.history_bytes().map(|bytes| (History::new(config.data_dir()), bytes));
+        api.equip(history.as_ref().map(|(history, _)| history.clone()), on_call.service_metrics);
         let mut api = ApiServer::start(wiring.runtime, api, listeners.api, listeners.http)?;
         if let Some(xds) = listeners.xds {
             api.move_xds(xds)?;
@@ -145,7 +149,12 @@ impl Shell {
         let watched: Vec<WatchedAddress> = watched.collect();
         let socket = config.socket().to_owned();
         let (steps, requests) = (ready.steps(), ready.requests.clone());
-        let live = Live { config, log: wiring.log, access, templates, needs_restart };
+        // Last, so that a start that fails is not recorded as a crash.
+        if let Some((history, bytes)) = &history {
+            ready.set_observer(history.start(*bytes, ready.view.clone())?);
+        }
+        let history = history.map(|(history, _)| history);
+        let live = Live { config, log: wiring.log, access, templates, needs_restart, history };
         let program = AgentProgram::new(
             Servers { api, dns },
             live,

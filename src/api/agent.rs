@@ -111,17 +111,17 @@ pub(super) async fn join(call: Call) -> HandlerResult {
         return Err(Failure::internal("WAN join is not supported: there is one gossip pool"));
     }
     let addresses = vec![call.id.clone()];
-    call.app.ask(|reply| Request::Join(addresses, reply)).await?.map_err(refused)?;
+    call.ask(|reply| Request::Join(addresses, reply)).await?.map_err(refused)?;
     Ok(done())
 }
 
 pub(super) async fn leave(call: Call) -> HandlerResult {
-    call.app.ask(Request::Leave).await?.map_err(refused)?;
+    call.ask(Request::Leave).await?.map_err(refused)?;
     Ok(done())
 }
 
 pub(super) async fn stop(call: Call) -> HandlerResult {
-    call.app.ask(Request::Stop).await?.map_err(refused)?;
+    call.ask(Request::Stop).await?.map_err(refused)?;
     Ok(done())
 }
 
@@ -131,12 +131,12 @@ pub(super) async fn force_leave(call: Call) -> HandlerResult {
     let member = view.member(&call.id).ok_or_else(unknown)?;
     let node: NodeName = member.record.name.clone();
     let prune = call.query.has("prune");
-    call.app.ask(|reply| Request::ForceLeave { node, prune, reply }).await?.map_err(refused)?;
+    call.ask(|reply| Request::ForceLeave { node, prune, reply }).await?.map_err(refused)?;
     Ok(done())
 }
 
 pub(super) async fn reload(call: Call) -> HandlerResult {
-    call.app.ask(Request::Reload).await?.map_err(refused)?;
+    call.ask(Request::Reload).await?.map_err(refused)?;
     let keys = call.app.needs_restart.load().join(", ");
     let warning = (!keys.is_empty()).then(|| format!("these changes need a restart of the agent: {keys}"));
     Ok(super::reply::with_warning(done(), warning))

@@ -187,7 +187,7 @@ async fn execute(call: &Call, what: &str, commands: Vec<LocalCommand>) -> Handle
     permits(call, &commands)?;
     let mut warning = None;
     for command in commands {
-        match call.app.ask(|reply| Request::Local(command, reply)).await? {
+        match call.ask(|reply| Request::Local(command, reply)).await? {
             // Removing something that does not exist succeeds.
             Ok(()) | Err(RequestError::Local(LocalError::UnknownCheck(_))) => {}
             Err(RequestError::Local(LocalError::UnknownService(id))) => {

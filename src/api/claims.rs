@@ -8,6 +8,7 @@ use super::local_writes::{not_saved, refused};
 use super::reply::{Failure, HandlerResult, done, json, with_warning};
 use super::route::Call;
 use crate::definition::service_registration;
+use crate::history::{ChangeTarget, PendingChange};
 use crate::model::{
     CheckStatus, Holder, HolderClaim, HolderCommand, HolderError, HolderPhase, HolderReceipt, HolderRole,
     HolderStanding, Holding, InstanceId, LocalState, ServiceDefinition,
@@ -97,11 +98,15 @@ impl Call {
     pub(super) async fn ask_for_holder(&self, command: HolderCommand) -> Result<HolderResponse, Failure> {
         let requests = self.app.holder_requests.get().ok_or_else(not_supported)?;
         let (reply, answer) = oneshot::channel();
+        let held = |number| Some(self.app.view.load().local().holdings().of_holder(number)?.0.to_string());
+        let pending = self.expect_change(|| ChangeTarget::of_holder(&command, held));
         let exchange = async {
             requests.send(HolderRequest { command, reply }).await.ok()?;
             answer.await.ok()
         };
-        match self.app.within_timeout(exchange).await? {
+        let response = self.app.within_timeout(exchange).await?;
+        pending.into_iter().for_each(PendingChange::answered);
+        match response {
             Some(Ok(response)) => Ok(response),
             None => Err(refused(RequestError::ShuttingDown)),
             Some(Err(HolderRefusal::Request(error))) => Err(refused(error)),

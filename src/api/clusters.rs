@@ -61,8 +61,8 @@ fn part_of(endpoint: ApiEndpoint, id: &str) -> Option<Option<ClusterPart>> {
 }
 
 const fn is_shoals_own(endpoint: ApiEndpoint) -> bool {
-    use ApiEndpoint::{ShoalChanges, ShoalMembers, ShoalTroubles, ShoalWatch};
-    matches!(endpoint, ShoalChanges | ShoalMembers | ShoalTroubles | ShoalWatch)
+    use ApiEndpoint::{ShoalChanges, ShoalMembers, ShoalRouting, ShoalTroubles, ShoalWatch};
+    matches!(endpoint, ShoalChanges | ShoalMembers | ShoalRouting | ShoalTroubles | ShoalWatch)
 }
 
 /// What answers a request.
@@ -85,7 +85,7 @@ impl App {
         let Some(name) = wanted(&query, &self.info.datacenter) else { return here(self, query) };
         let part = match part_of(endpoint, id) {
             Some(part) => part,
-            None if endpoint == ApiEndpoint::ShoalWatch => {
+            None if matches!(endpoint, ApiEndpoint::ShoalWatch | ApiEndpoint::ShoalRouting) => {
                 let service = query.get("service");
                 (!service.is_empty()).then(|| ClusterPart::service(service))
             }
@@ -215,6 +215,8 @@ impl App {
             rendered: super::rendered::Rendered::default(),
             holder_requests: Default::default(),
             key_status: Default::default(),
+            history: std::sync::OnceLock::new(),
+            service_metrics: std::sync::OnceLock::new(),
             holders: super::holders::Holders::default(),
             clusters: Clusters::default(),
             needs_restart: self.needs_restart.clone(),

@@ -17,6 +17,6 @@ pub(super) async fn collect(call: Call) -> HandlerResult {
         let unknown = || Failure::not_found(format!("no node is named {name:?}"));
         vec![member.ok_or_else(unknown)?.record.name.clone()]
     };
-    let found = call.app.ask(|reply| Request::Examine(nodes, reply)).await?.map_err(refused)?;
+    let found = call.ask(|reply| Request::Examine(nodes, reply)).await?.map_err(refused)?;
     json(&*found, call.pretty())
 }

@@ -81,7 +81,7 @@ pub(super) async fn fire(mut call: Call) -> HandlerResult {
     check_filter("node", &content.node_filter)?;
     check_filter("service", &content.service_filter)?;
     check_filter("tag", &content.tag_filter)?;
-    let event = call.app.ask(|reply| Request::Fire(Box::new(content), reply)).await?.map_err(refused)?;
+    let event = call.ask(|reply| Request::Fire(Box::new(content), reply)).await?.map_err(refused)?;
     json(&EventObject::new(&event), call.pretty())
 }
 

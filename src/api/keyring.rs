@@ -135,5 +135,5 @@ fn key_id(call: &Call) -> Result<KeyId, Failure> {
 }
 
 async fn change(call: &Call, command: KeyringCommand) -> Result<(), Failure> {
-    call.app.ask(|reply| Request::Keyring(command, reply)).await?.map_err(refused)
+    call.ask(|reply| Request::Keyring(command, reply)).await?.map_err(refused)
 }

@@ -11,6 +11,7 @@ use super::reply::{Failure, HandlerResult, done, with_warning};
 use super::route::Call;
 use crate::definition::file::is_script;
 use crate::definition::{Invalid, check_registration, check_update, make_ids_unique, service_registration};
+use crate::history::{ChangeTarget, PendingChange};
 use crate::model::{
     CheckDefinition, CheckId, CheckStatus, HolderCommand, InstanceId, KeyringError, LocalCommand, LocalError,
     ServiceDefinition, ServiceRecord, fault_in_dns,
@@ -66,20 +67,6 @@ pub(super) fn refused(error: RequestError) -> Failure {
 }
 
 impl App {
-    /// Sends a request to the agent's loop and waits for the reply. The loop may execute the request even if
-    /// the caller has disconnected or the time is over.
-    pub(super) async fn ask<T>(
-        &self,
-        make: impl FnOnce(Reply<T>) -> Request,
-    ) -> Result<Result<T, RequestError>, Failure> {
-        let (reply, answer) = oneshot::channel();
-        let exchange = async {
-            self.requests.send(make(reply)).await.map_err(|_| RequestError::ShuttingDown)?;
-            answer.await.map_err(|_| RequestError::ShuttingDown)?
-        };
-        self.within_timeout(exchange).await
-    }
-
     /// Limits the time of an exchange with the agent's loop.
     pub(super) async fn within_timeout<T>(&self, exchange: impl Future<Output = T>) -> Result<T, Failure> {
         let patience = self.info.limits.request_timeout;
@@ -93,12 +80,30 @@ impl App {
 }
 
 impl Call {
+    /// Sends a request to the agent's loop and waits for the reply. The loop may execute the request even if
+    /// the caller has disconnected or the time is over.
+    pub(super) async fn ask<T>(
+        &self,
+        make: impl FnOnce(Reply<T>) -> Request,
+    ) -> Result<Result<T, RequestError>, Failure> {
+        let (reply, answer) = oneshot::channel();
+        let request = make(reply);
+        let pending = self.expect_change(|| ChangeTarget::of_request(&request));
+        let exchange = async {
+            self.app.requests.send(request).await.map_err(|_| RequestError::ShuttingDown)?;
+            answer.await.map_err(|_| RequestError::ShuttingDown)?
+        };
+        let result = self.app.within_timeout(exchange).await?;
+        pending.into_iter().for_each(PendingChange::answered);
+        Ok(result)
+    }
+
     async fn command(&self, command: LocalCommand) -> HandlerResult {
         if self.app.holder_requests.get().is_some() && self.holder()?.is_some() {
             let response = self.ask_for_holder(HolderCommand::Earlier(command)).await?;
             return Ok(with_warning(done(), response.unsaved.as_deref().map(not_saved)));
         }
-        match self.app.ask(|reply| Request::Local(command, reply)).await? {
+        match self.ask(|reply| Request::Local(command, reply)).await? {
             Ok(()) => Ok(done()),
             Err(RequestError::NotKept(reason)) => Ok(with_warning(done(), Some(not_saved(&reason)))),
             Err(error) => Err(refused(error)),
@@ -308,7 +313,7 @@ pub(super) async fn register_check(mut call: Call) -> HandlerResult {
     call.admits(&definition)?;
     call.may_register_check(&definition)?;
     let id = definition.id.clone();
-    let reply = call.app.ask(|reply| Request::Local(LocalCommand::RegisterCheck(definition), reply));
+    let reply = call.ask(|reply| Request::Local(LocalCommand::RegisterCheck(definition), reply));
     match reply.await? {
         Ok(()) => {
             access::changed(call.caller, "register check", id.as_str());

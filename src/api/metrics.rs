@@ -76,6 +76,8 @@ pub(super) fn prometheus(call: &Call) -> HandlerResult {
     }
     out.histogram("shoal_propagation_seconds", &status.propagation);
     out.histogram("shoal_loop_late_seconds", &status.loop_late);
+    call.app.service_metrics.get().copied().unwrap_or_default().expose(&view, &mut out);
+    call.app.history.get().into_iter().for_each(|reader| reader.history.expose(&mut out));
     call.app.counts.expose(&mut out);
     call.app.access.expose(&mut out);
     call.app.xds.expose(&mut out);

@@ -24,6 +24,7 @@ mod filter;
 mod forward;
 pub(crate) mod fuzzing;
 mod health;
+mod history;
 mod holders;
 mod keyring;
 mod local_reads;
@@ -40,6 +41,8 @@ mod rank_watch;
 mod rendered;
 mod reply;
 mod route;
+mod routing;
+mod service_metrics;
 mod shapes;
 mod shoal;
 mod snapshot;
@@ -57,10 +60,12 @@ mod xds;
 pub use crate::request;
 pub(crate) use forward::ConsulServers;
 pub use monitor::{LogFeed, LogStyle};
+pub(crate) use service_metrics::ServiceMetrics;
 #[cfg(test)]
 pub(crate) use xds::tests::first_priority;
 
 use crate::clusters::ClusterReader;
+use crate::history::History;
 use crate::model::{NodeId, NodeName};
 use crate::view::{Exposition, ViewReader};
 use access::{Access, Caller};
@@ -199,6 +204,9 @@ struct App {
     /// The loop's queue for holders. Without one, the API behaves like that of an earlier release.
     holder_requests: OnceLock<mpsc::Sender<HolderRequest>>,
     key_status: OnceLock<SharedKeyStatus>,
+    /// Unset if the history is off.
+    history: OnceLock<history::HistoryReader>,
+    service_metrics: OnceLock<ServiceMetrics>,
     /// What answers for linked clusters.
     clusters: clusters::Clusters,
     /// The streams of gRPC clients and Envoy.
@@ -261,6 +269,8 @@ impl Api {
             holders: holders::Holders::default(),
             holder_requests: OnceLock::new(),
             key_status: OnceLock::new(),
+            history: OnceLock::new(),
+            service_metrics: OnceLock::new(),
             clusters: clusters::Clusters::default(),
             xds: xds::XdsState::default(),
             needs_restart: ChangedKeys::default(),
@@ -277,6 +287,14 @@ impl Api {
     pub(crate) fn connect(&self, holder_requests: mpsc::Sender<HolderRequest>, key_status: SharedKeyStatus) {
         self.0.holder_requests.get_or_init(|| holder_requests);
         self.0.key_status.get_or_init(|| key_status);
+    }
+
+    /// Adds the history, unless it is off, and selects the services that have metrics.
+    pub(crate) fn equip(&self, history: Option<History>, service_metrics: ServiceMetrics) {
+        if let Some(history) = history {
+            self.0.history.get_or_init(|| history::HistoryReader::new(history));
+        }
+        self.0.service_metrics.get_or_init(|| service_metrics);
     }
 
     /// Answers a request.

@@ -10,8 +10,8 @@ use super::reply::{Failure, HandlerResult, HttpReply, set_header, text};
 use super::unread::UnreadBody;
 use super::{
     App, agent, catalog, catalog_writes, claims, clusters, coordinate, diagnostics, event, forward, health,
-    keyring, local_reads, local_writes, metrics, migration, monitor, openapi, origin, queries, shoal, ui,
-    unsupported, watch,
+    history, keyring, local_reads, local_writes, metrics, migration, monitor, openapi, origin, queries,
+    routing, shoal, ui, unsupported, watch,
 };
 use axum::body::Body;
 use http::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue, IF_NONE_MATCH};
@@ -69,6 +69,9 @@ pub(super) enum ApiEndpoint {
     ShoalTroubles,
     ShoalWatch,
     ShoalChanges,
+    ShoalHistory,
+    ShoalPastInstances,
+    ShoalRouting,
     ShoalRtt,
     ShoalLinks,
     ShoalDoctor,
@@ -142,6 +145,9 @@ const EXACT: &[(&str, &[Method], ApiEndpoint)] = &[
     ("/v1/shoal/troubles", GET, ApiEndpoint::ShoalTroubles),
     ("/v1/shoal/watch", GET, ApiEndpoint::ShoalWatch),
     ("/v1/shoal/changes", GET, ApiEndpoint::ShoalChanges),
+    ("/v1/shoal/history", GET, ApiEndpoint::ShoalHistory),
+    ("/v1/shoal/history/instances", GET, ApiEndpoint::ShoalPastInstances),
+    ("/v1/shoal/routing", GET, ApiEndpoint::ShoalRouting),
     ("/v1/shoal/rtt", GET, ApiEndpoint::ShoalRtt),
     ("/v1/shoal/links", GET, ApiEndpoint::ShoalLinks),
     ("/v1/shoal/doctor", GET, ApiEndpoint::ShoalDoctor),
@@ -339,6 +345,7 @@ const fn lists_cluster(endpoint: ApiEndpoint) -> bool {
             | ApiEndpoint::ShoalTroubles
             | ApiEndpoint::ShoalWatch
             | ApiEndpoint::ShoalChanges
+            | ApiEndpoint::ShoalRouting
             | ApiEndpoint::ShoalRtt
     )
 }
@@ -504,6 +511,9 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::ShoalTroubles => shoal::troubles(&call),
         ApiEndpoint::ShoalWatch => watch::stream(&call),
         ApiEndpoint::ShoalChanges => watch::newest_changes(&call),
+        ApiEndpoint::ShoalHistory => history::events(&call).await,
+        ApiEndpoint::ShoalPastInstances => history::instances(&call).await,
+        ApiEndpoint::ShoalRouting => routing::list(&call),
         ApiEndpoint::ShoalRtt => coordinate::rtt(&call),
         ApiEndpoint::ShoalLinks => clusters::links(&call).await,
         ApiEndpoint::ShoalDoctor => diagnostics::collect(call).await,

@@ -4,6 +4,7 @@
 //! the next piece. All pieces come from the same view, which is kept until the last one is written. It shares
 //! everything that has not changed since with the current view.
 
+use super::routing::RoutingCache;
 use super::shoal::member;
 use super::watch::{check_with_since, instance};
 use crate::view::{Instance, MemberView, Node, View};
@@ -27,7 +28,12 @@ pub(super) struct SnapshotBody(SnapshotParts);
 
 impl SnapshotBody {
     /// A snapshot of the whole cluster, with or without its instances. `index` is the number of the event.
-    pub(super) fn of_cluster(view: &Arc<View>, with_instances: bool, index: u64) -> Self {
+    pub(super) fn of_cluster(
+        view: &Arc<View>,
+        with_instances: bool,
+        index: u64,
+        mut routing: Option<RoutingCache>,
+    ) -> Self {
         let members: Vec<Arc<MemberView>> = view.members().cloned().collect();
         let nodes: Vec<Arc<Node>> = view.nodes().cloned().collect();
         let nodes_with_instances = if with_instances { nodes.clone() } else { Vec::new() };
@@ -36,11 +42,11 @@ impl SnapshotBody {
             node.node_checks().map(|check| check_with_since(&of, &node, None, check)).collect()
         });
         let of = Arc::clone(view);
-        let instances = nodes_with_instances.into_iter().flat_map(move |node| {
-            let (view, all): (_, Vec<Arc<Instance>>) =
-                (Arc::clone(&of), node.instances.values().cloned().collect());
-            all.into_iter().map(move |i| instance(&view, &node, &i))
+        let placed = nodes_with_instances.into_iter().flat_map(|node| {
+            let all: Vec<Arc<Instance>> = node.instances.values().cloned().collect();
+            all.into_iter().map(move |i| (Arc::clone(&node), i))
         });
+        let instances = placed.map(move |(node, i)| instance(&of, &node, &i, routing.as_mut()));
         let of = Arc::clone(view);
         let members = members.into_iter().map(move |m| member(&of, &m));
         let parts = text(head(index) + r#"{"checks":["#)
@@ -54,11 +60,16 @@ impl SnapshotBody {
     }
 
     /// A snapshot of the instances of one service.
-    pub(super) fn of_service(view: &Arc<View>, name: &str, index: u64) -> Self {
+    pub(super) fn of_service(
+        view: &Arc<View>,
+        name: &str,
+        index: u64,
+        mut routing: Option<RoutingCache>,
+    ) -> Self {
         let found: Vec<(Arc<Node>, Arc<Instance>)> =
             view.instances_of(name).map(|(node, i)| (Arc::clone(node), Arc::clone(i))).collect();
         let of = Arc::clone(view);
-        let instances = found.into_iter().map(move |(node, i)| instance(&of, &node, &i));
+        let instances = found.into_iter().map(move |(node, i)| instance(&of, &node, &i, routing.as_mut()));
         let parts = text(head(index) + &format!(r#"{{"index":{index},"instances":["#))
             .chain(list(instances))
             .chain(text(format!("],\"service\":{}}}\n\n", Value::from(name))));

@@ -9,6 +9,9 @@
 //! With `?service=` and `?ranks`, a `ranks-changed` event reports that lookups of the service return something else
 //! although no `change` was sent. It has no id, and a client that reconnects gets one in case it has missed any.
 //!
+//! With `?routing`, instances say whether callers on this host get them, and a `routing-changed` event without an id lists
+//! those for which that has changed although their health has not. This costs a lookup for each changed service.
+//!
 //! With `?snapshot=members` the snapshot contains no instances. This is for clients without enough memory,
 //! since a million instances take a gigabyte.
 //!
@@ -20,10 +23,13 @@ use super::App;
 use super::rank_watch::RankWatch;
 use super::reply::{Failure, HandlerResult, HttpReply, json};
 use super::route::Call;
+use super::routing::{self, RoutingCache};
 use super::shapes::{AgentService, HealthCheck};
 use super::shoal::member;
 use super::snapshot::SnapshotBody;
 use super::topics::{IndexScope, TopicSubscription};
+use crate::history::{HistoryEvent, Routing, RoutingRow};
+use crate::model::ServiceLocality;
 use crate::view::{Change, ChangeKind, Check, Folded, Health, Instance, Node, View, fold};
 use axum::body::Body;
 use axum::response::IntoResponse as _;
@@ -52,6 +58,8 @@ struct Watcher {
     service: Option<Folded>,
     /// The ranks of that service, with what wakes the stream when they may have changed.
     ranks: Option<(RankWatch, TopicSubscription)>,
+    /// With `?routing`: the view whose routing the client knows.
+    routed: Option<Arc<View>>,
     /// Number of the last event.
     last: u64,
     /// The number that the newest change of all services had when this stream was last up to date.
@@ -88,6 +96,7 @@ pub(super) fn stream(call: &Call) -> HandlerResult {
         last: newest(&view, service.as_deref()),
         service,
         ranks,
+        routed: call.query.has("routing").then(|| Arc::clone(&view)),
         seen: view.log().last(),
         ready: VecDeque::new(),
         ended: false,
@@ -95,14 +104,15 @@ pub(super) fn stream(call: &Call) -> HandlerResult {
     };
     let snapshot = match (&resume, &watcher.service) {
         (Some(_), _) => None,
-        (None, Some(name)) => Some(SnapshotBody::of_service(&view, name, watcher.last)),
-        (None, None) => Some(SnapshotBody::of_cluster(&view, instances, watcher.last)),
+        (None, Some(name)) => Some(SnapshotBody::of_service(&view, name, watcher.last, watcher.routing())),
+        (None, None) => Some(SnapshotBody::of_cluster(&view, instances, watcher.last, watcher.routing())),
     };
     if watcher.ranks.is_some() && resume.as_ref().is_some_and(Vec::is_empty) {
         watcher.ready.push_back(ranks_event(watcher.last, watcher.service.as_deref()));
     }
+    let mut routing = watcher.routing();
     for change in resume.into_iter().flatten() {
-        watcher.ready.push_back(change_event(&view, &change, watcher.service.is_some()));
+        watcher.ready.push_back(change_event(&view, &change, watcher.service.is_some(), routing.as_mut()));
     }
     let events = stream::unfold(watcher, |mut watcher| async move {
         let event = watcher.next().await?;
@@ -131,6 +141,10 @@ fn missed(view: &View, service: Option<&str>, last: u64, most: usize) -> Option<
 }
 
 impl Watcher {
+    fn routing(&self) -> Option<RoutingCache> {
+        self.routed.clone().map(RoutingCache::new)
+    }
+
     async fn next(&mut self) -> Option<Event> {
         loop {
             if let Some(event) = self.ready.pop_front() {
@@ -153,8 +167,16 @@ impl Watcher {
                 let service = self.service.as_deref();
                 let has_new_ranks = ranks.zip(service).is_some_and(|(ranks, name)| ranks.update(&view, name));
                 if newest(&view, service) == self.last {
-                    if has_new_ranks {
-                        return Some(ranks_event(self.last, service));
+                    self.ready.extend(has_new_ranks.then(|| ranks_event(self.last, service)));
+                    if let Some(before) =
+                        self.routed.as_mut().map(|known| std::mem::replace(known, Arc::clone(&view)))
+                    {
+                        let rows = routing::rerouted(&before, &view, self.service.as_ref());
+                        self.ready
+                            .extend(rows.chunks(BATCH_MAX).map(|rows| routing_event(&view, self.last, rows)));
+                    }
+                    if !self.ready.is_empty() {
+                        continue;
                     }
                     if is_closed {
                         // The agent has stopped, and the stream ends with it.
@@ -171,7 +193,8 @@ impl Watcher {
     }
 
     /// Converts the next changes to events. Ends the stream if the log has already dropped some of them.
-    fn gather(&mut self, view: &View) {
+    fn gather(&mut self, view: &Arc<View>) {
+        let mut routing = self.routed.as_ref().map(|_| RoutingCache::new(Arc::clone(view)));
         let changes = missed(view, self.service.as_deref(), self.last, BATCH_MAX);
         let newest = newest(view, self.service.as_deref());
         match changes {
@@ -179,7 +202,12 @@ impl Watcher {
                 for change in changes.iter().take(BATCH_MAX) {
                     self.last =
                         if self.service.is_some() { change.service_sequence } else { change.sequence };
-                    self.ready.push_back(change_event(view, change, self.service.is_some()));
+                    self.ready.push_back(change_event(
+                        view,
+                        change,
+                        self.service.is_some(),
+                        routing.as_mut(),
+                    ));
                 }
             }
             // The number of a service that does not exist can rise without a change.
@@ -239,26 +267,38 @@ pub(super) fn check_with_since(
     value
 }
 
-pub(super) fn instance(view: &View, node: &Node, i: &Instance) -> Value {
+pub(super) fn instance(view: &View, node: &Node, i: &Instance, routing: Option<&mut RoutingCache>) -> Value {
     let checks: Vec<Value> = i.checks.values().map(|c| check_with_since(view, node, Some(i), c)).collect();
-    let ip = node.record.addr.ip().to_string();
-    instance_object(view, node.record.name.as_str(), Some(&ip), i, Some((node.instance_health(i), checks)))
+    let health = node.instance_health(i);
+    let mut value = instance_object(view, node.record.name.as_str(), Some(node), i, Some((health, checks)));
+    if let Some(routing) = routing {
+        value["routing"] = json_of(&routing.of(node, i, health));
+    }
+    value
 }
 
 /// An instance with its address, which is its own or that of its node.
 fn instance_object(
     view: &View,
-    node: &str,
-    node_address: Option<&str>,
+    name: &str,
+    node: Option<&Node>,
     instance: &Instance,
     state: Option<(Health, Vec<Value>)>,
 ) -> Value {
     let record = instance.record.read();
-    let address = if record.address.is_empty() { node_address } else { Some(record.address) };
+    let node_address = node.map(|node| node.record.addr.ip().to_string());
+    let address = if record.address.is_empty() { node_address.as_deref() } else { Some(record.address) };
+    let locality =
+        node.map(|node| ServiceLocality::of_instance(&instance.record, &node.record)).unwrap_or_default();
+    let [region, zone] =
+        [locality.region, locality.zone].map(|name| Some(name).filter(|name| !name.is_empty()));
     let (health, checks) =
         state.map_or((None, None), |(health, checks)| (Some(health.as_str()), Some(checks)));
     object!({
-        "node": node,
+        "node": name,
+        "region": region,
+        "zone": zone,
+        "priority": instance.record.priority(),
         "address": address,
         "port": record.port,
         "status": health,
@@ -272,8 +312,32 @@ fn ranks_event(index: u64, service: Option<&str>) -> Event {
     Event::default().event("ranks-changed").data(object!({ "index": index, "service": service }).to_string())
 }
 
-fn change_event(view: &View, change: &Change, of_service: bool) -> Event {
-    let data = change_object(view, change, of_service);
+fn routing_event(view: &View, index: u64, instances: &[RoutingRow]) -> Event {
+    let at_unix_ms = view.log().newest(1).next().map(|change| change.at_unix_ms);
+    let data = object!({ "index": index, "at_unix_ms": at_unix_ms, "instances": instances });
+    Event::default().event("routing-changed").data(data.to_string())
+}
+
+/// The routing of the instance that a change is about. `None` if the instance is gone.
+fn routing_after(view: &View, change: &Change, routing: &mut RoutingCache) -> Option<Routing> {
+    let node = view.node(change.node.as_str())?;
+    let (instance, health) = match &change.kind {
+        ChangeKind::InstanceAdded(instance, health) | ChangeKind::InstanceChanged(instance, health) => {
+            (instance, health)
+        }
+        ChangeKind::CheckChanged { check, health, .. } | ChangeKind::CheckRemoved { check, health } => {
+            (node.instances.get(check.record.service_id()?)?, health)
+        }
+        _ => return None,
+    };
+    Some(routing.of(node, instance, *health))
+}
+
+fn change_event(view: &View, change: &Change, of_service: bool, routing: Option<&mut RoutingCache>) -> Event {
+    let mut data = change_object(view, change, of_service);
+    if let Some(routing) = routing.and_then(|routing| routing_after(view, change, routing)) {
+        data["routing"] = json_of(&routing);
+    }
     Event::default().event("change").id(data["index"].to_string()).data(data.to_string())
 }
 
@@ -283,7 +347,11 @@ fn change_object(view: &View, change: &Change, of_service: bool) -> Value {
     let mut data =
         object!({ "index": number, "at_unix_ms": change.at_unix_ms, "node": change.node.as_str() });
     let node = view.node(change.node.as_str());
-    let address = node.map(|node| node.record.addr.ip().to_string());
+    if let Some(name) = view.log().event_of(change) {
+        let event = HistoryEvent::of_change(name, change, node.map(|node| &**node), None);
+        (data["event"], data["subject"], data["text"]) =
+            (name.as_str().into(), event.subject().into(), event.text().into());
+    }
     let instance_at = |i: &Instance, health: Option<Health>| {
         let checks = |i: &Instance| -> Vec<Value> {
             let shape =
@@ -291,7 +359,7 @@ fn change_object(view: &View, change: &Change, of_service: bool) -> Value {
             node.map_or_else(Vec::new, |node| shape(node))
         };
         let state = health.map(|health| (health, checks(i)));
-        instance_object(view, change.node.as_str(), address.as_deref(), i, state)
+        instance_object(view, change.node.as_str(), node.map(|node| &**node), i, state)
     };
     let (kind, field, value) = match &change.kind {
         ChangeKind::MemberChanged(m) => ("member-changed", "member", member(view, m)),

@@ -14,6 +14,7 @@ mod consul;
 mod containers;
 mod doctor;
 mod heartbeat;
+mod history;
 mod hold;
 mod job;
 mod keyring;
@@ -30,6 +31,7 @@ mod reason;
 mod register;
 mod render;
 mod resolve;
+mod routing;
 mod rtt;
 mod service_name;
 mod services;
@@ -136,6 +138,8 @@ pub enum ExtraCommand {
     Migration(migration::Migration),
     /// Sum up the agent, its cluster and its services
     Status(status::StatusFlags),
+    /// Show what has happened to services and nodes, and who made the changes
+    History(Box<history::HistoryFlags>),
 }
 
 #[derive(Subcommand)]
@@ -204,6 +208,7 @@ pub fn execute(command: Command, program: clap::Command, out: &mut dyn Write, er
 /// Executes one of the further commands.
 pub fn execute_extra(command: ExtraCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
     let dispatch = async |output: &mut Output<'_>| match command {
+        ExtraCommand::History(args) => history::history(*args, output).await,
         ExtraCommand::Migration(args) => migration::migration(args, output).await,
         ExtraCommand::Status(args) => status::status(args, output).await,
         ExtraCommand::Wait(args) => wait::wait(args, output).await,

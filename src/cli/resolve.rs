@@ -4,12 +4,13 @@ use super::checks::title;
 use super::link::ClusterFlag;
 use super::reason;
 use super::services::{SelectionFlags, explain_no_match};
-use crate::client::{Check, Endpoint, Health, Instance, RankedInstance};
+use crate::client::{Check, Endpoint, Health, Instance, Query, RankedInstance};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use crate::history::explain_exclusion;
 use crate::model::{CheckStatus, visible_line};
 use serde::Serialize;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum number of unhealthy instances that are explained one by one.
 const EXPLAINED_MAX: usize = 5;
@@ -107,15 +108,22 @@ pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Ex
         }
     }
     if !endpoints.is_empty() {
-        for (it, why) in
-            found.iter().filter(|_| args.explain).filter_map(|it| Some((&it.instance, why_left_out(it)?)))
-        {
-            output.note(format_args!(
-                "excluded: {} ({} on {}): {why}",
-                Endpoint::from(it),
-                it.service.id,
-                it.node.name
-            ));
+        if args.explain {
+            let all = client.health(&args.name, &Query::default()).await?;
+            let left_out = found.iter().filter_map(|it| Some((&it.instance, why_left_out(it)?)));
+            let places: BTreeSet<_> = found.iter().map(|it| place(&it.instance)).collect();
+            let unmatched = all
+                .iter()
+                .filter(|it| !places.contains(&place(it)))
+                .filter_map(|it| Some((it, why_unmatched(it, &query, args.port.as_deref())?)));
+            for (it, why) in left_out.chain(unmatched) {
+                output.note(format_args!(
+                    "excluded: {} ({} on {}): {why}",
+                    Endpoint::from(it),
+                    it.service.id,
+                    it.node.name
+                ));
+            }
         }
         return Ok(Exit::Done);
     }
@@ -151,22 +159,33 @@ fn choose_port(service: &str, instances: &mut Vec<RankedInstance>, name: &str) -
     if instances.is_empty() && !is_empty { Err(refusal) } else { Ok(()) }
 }
 
+fn place(instance: &Instance) -> (&str, &str) {
+    (&instance.node.name, &instance.service.id)
+}
+
+/// Which flag drops an instance. `None` if it has changed since the lookup.
+fn why_unmatched(instance: &Instance, query: &Query, port: Option<&str>) -> Option<String> {
+    let service = &instance.service;
+    let tag =
+        query.tags.iter().find(|tag| service.tags.iter().all(|own| own.to_lowercase() != tag.to_lowercase()));
+    let node = query.node.as_ref().filter(|node| !instance.node.name.eq_ignore_ascii_case(node));
+    let port = port.filter(|name| service.ports.iter().all(|own| !own.name.eq_ignore_ascii_case(name)));
+    match (tag, node, port) {
+        (Some(tag), ..) => Some(format!("it lacks the tag {tag}")),
+        (_, Some(node), _) => Some(format!("it is not on {node}")),
+        (.., Some(port)) => Some(format!("it has no port named {port}")),
+        _ if !query.passing || instance.health() == Health::Passing => None,
+        _ if instance.health().is_usable() => Some("it has a warning, and --passing was given".to_owned()),
+        _ => Some(why_unhealthy(instance, Some(REASON_CHARS_MAX))),
+    }
+}
+
 /// `None` if the instance is returned.
 fn why_left_out(ranked: &RankedInstance) -> Option<String> {
     if !ranked.instance.health().is_usable() {
         return Some(why_unhealthy(&ranked.instance, Some(REASON_CHARS_MAX)));
     }
-    let why = match ranked.left_out.as_deref()? {
-        "standby" => "it is a standby, and an instance with a lower priority number is usable",
-        "silent" => "its host does not answer",
-        "flapping" => "its host keeps failing and returning",
-        "zone" => "it is in another zone",
-        "overflow" => {
-            "this zone has too few passing instances for all its hosts, so this host is sent elsewhere"
-        }
-        other => other,
-    };
-    Some(why.to_owned())
+    Some(explain_exclusion(ranked.left_out.as_deref()?).to_owned())
 }
 
 pub(super) fn why_unhealthy(instance: &Instance, room: Option<usize>) -> String {

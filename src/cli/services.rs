@@ -1,10 +1,13 @@
 use super::Exit;
 use super::args::Common;
 use super::link::ClusterFlag;
+use super::routing::{InstanceLine, NOTE_CHARS_MAX, RoutingTable, instances_at, print_instances};
 use super::service_name;
 use crate::client::{Client, Endpoint, Health, Instance, Query};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use crate::history::Routing;
+use crate::history::when::When;
 use crate::model::CheckStatus;
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -34,12 +37,15 @@ impl SelectionFlags {
 /// Flags of `shoal services`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "JSON fields without NAME: service, instances, passing, warning, critical, last_resort, tags.\n\
+    after_help = "With NAME, RETURNED says whether lookups on this host return the instance, and NOTE why not.\n\
+    JSON fields without NAME: service, instances, passing, warning, critical, last_resort, tags.\n\
     JSON fields with NAME: node, id, service, address, port, tags, meta, weight, status (passing,\n\
     warning, critical or maintenance), in_use_because (null while the node's agent is responding),\n\
     last_resort (true if no member could verify the instance), checks (each with id, name, status,\n\
-    output), reason (why the instance is critical or in maintenance, otherwise null).\n\
-    Exit status 1: NAME has no instances, or none that match the filters."
+    output), reason (why the instance is critical or in maintenance, otherwise null), returned, left_out\n\
+    (why not, in one word), why (the same in a sentence), zone, region, priority.\n\
+    JSON fields with --at: the same without meta, in_use_because, last_resort and checks.\n\
+    Exit status 1: NAME has no instances, or none that match the filters, or the history does not cover WHEN."
 )]
 pub struct Services {
     /// List the instances of this service
@@ -52,6 +58,10 @@ pub struct Services {
     #[arg(long, value_name = "NODE", requires = "name")]
     near: Option<String>,
 
+    /// Show the instances as this agent recorded them at that time: 2h, 02:50, a date, or RFC 3339
+    #[arg(long, value_name = "WHEN", requires = "name", conflicts_with_all = ["near", "cluster"], allow_hyphen_values = true)]
+    at: Option<When>,
+
     #[command(flatten)]
     elsewhere: ClusterFlag,
 
@@ -63,9 +73,10 @@ pub(super) async fn services(args: Services, output: &mut Output<'_>) -> Result<
     let query = args.selection.query(args.near);
     let client =
         args.elsewhere.client_for(&args.common, args.name.as_deref(), (&query, None), output).await?;
-    match args.name {
-        Some(name) => instances(&client, &name, &query, output).await,
-        None => summary(&client, &query, output).await,
+    match (args.name, args.at) {
+        (Some(name), Some(at)) => instances_at(&client, (&name, at), &args.selection, output).await,
+        (Some(name), None) => instances(&client, &name, &query, output).await,
+        (None, _) => summary(&client, &query, output).await,
     }
 }
 
@@ -135,6 +146,9 @@ struct InstanceRow<'a> {
     reason: Option<String>,
     last_resort: bool,
     checks: Vec<CheckRow<'a>>,
+    /// `None` if the agent is too old to say.
+    #[serde(flatten)]
+    routing: Option<&'a Routing>,
 }
 
 #[derive(Debug, Serialize)]
@@ -165,13 +179,14 @@ impl<'a> From<&'a Instance> for InstanceRow<'a> {
             checks: checks
                 .map(|c| CheckRow { id: &c.id, name: &c.name, status: c.status.as_str(), output: &c.output })
                 .collect(),
+            routing: None,
         }
     }
 }
 
 /// The reason of a maintenance, or else the first critical check.
 fn why_unusable(instance: &Instance) -> Option<String> {
-    const ROOM: Option<usize> = Some(80);
+    const ROOM: Option<usize> = Some(NOTE_CHARS_MAX);
     if let Some(check) = instance.checks.iter().find(|check| check.is_maintenance()) {
         let whole = if check.service_id.is_empty() { "whole node: " } else { "" };
         return Some(format!("{whole}{}", super::reason::one_line(&check.notes, ROOM)));
@@ -193,25 +208,27 @@ async fn instances(
         }
         return Err(explain_no_match(client, name, query).await?);
     }
-    let rows: Vec<InstanceRow<'_>> = found.iter().map(InstanceRow::from).collect();
-    let any_notes = rows.iter().any(|row| row.reason.is_some() || row.in_use_because.is_some());
-    let mut header = vec!["NODE", "ID", "ADDRESS", "STATUS", "TAGS", "NOTE"];
-    header.retain(|name| any_notes || *name != "NOTE");
-    output.list(
-        &rows,
-        &header,
-        |row| {
-            let address = Endpoint::join(row.address, row.port);
-            let mut cells = vec![row.node.to_owned(), row.id.to_owned(), address, row.status.to_string()];
-            cells.push(row.tags.join(","));
-            cells.extend(
-                any_notes
-                    .then(|| row.reason.as_deref().or(row.in_use_because).unwrap_or_default().to_owned()),
-            );
-            cells
-        },
-        "there are no instances",
-    )?;
+    let routing = RoutingTable::fetch(client, Some(name), &query.tags).await?;
+    let rows = found
+        .iter()
+        .map(|it| InstanceRow { routing: routing.get(&it.node.name, &it.service.id), ..it.into() });
+    let rows: Vec<InstanceRow<'_>> = rows.collect();
+    if output.is_json() {
+        output.json(&rows)?;
+    } else {
+        let lines = rows.iter().map(|row| InstanceLine {
+            cells: [
+                row.node.to_owned(),
+                row.id.to_owned(),
+                Endpoint::join(row.address, row.port),
+                row.status.to_string(),
+                row.tags.join(","),
+            ],
+            routing: row.routing,
+            note: row.reason.as_deref().or(row.in_use_because),
+        });
+        print_instances(&lines.collect::<Vec<_>>(), output)?;
+    }
     Ok(Exit::Done)
 }
 

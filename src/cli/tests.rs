@@ -386,7 +386,8 @@ fn prints_lists_as_tables_or_json_arrays() {
     let want = "SERVICE  INSTANCES  PASSING  WARNING  CRITICAL  TAGS\n\
                 web      1          1        0        0         v2\n";
     assert_eq!(answer(&agent, &["services"]), want);
-    let want = "NODE  ID   ADDRESS      STATUS   TAGS\nn1    web  10.0.0.1:80  passing  v2\n";
+    let want =
+        "NODE  ID   ADDRESS      STATUS   TAGS  RETURNED\nn1    web  10.0.0.1:80  passing  v2    yes\n";
     assert_eq!(answer(&agent, &["services", "web"]), want);
     let rows = answer_json(&agent, &["services", "web"]);
     assert_eq!(

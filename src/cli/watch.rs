@@ -2,7 +2,7 @@
 
 use super::Exit;
 use super::args::{self, Common};
-use super::changes::describe;
+use super::changes::{describe, describe_instance, describe_rerouted, is_redundant};
 use super::link::ClusterFlag;
 use super::service_name;
 use crate::client::{Client, WatchEvent};
@@ -30,9 +30,14 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The kind of line that says that lookups return something else, although no instance has changed.
 const RANKS_CHANGED: &str = "ranks-changed";
 
+/// The event with the instances that lookups treat differently. Scripts do not expect it, so only people get it.
+const ROUTING_CHANGED: &str = "routing-changed";
+
 /// Flags of `shoal watch`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Prints changes as JSON by default, or as text with --format table.\n\n\
+    A change has the fields event (a finer name, see docs/history.md), subject and text. For an instance\n\
+    or its check, routing says whether lookups on this host return the instance, and if not why.\n\n\
     Each line has the fields index and kind, plus member, instance or check depending on the kind:\n\
     member-*    a node joined, changed status or left: name, address, status, generation\n\
     instance-*  an instance was added, changed or removed: node, address, port, status, service, checks\n\
@@ -140,10 +145,7 @@ async fn follow(
     output: &mut Output<'_>,
 ) -> Result<Exit, CliFailure> {
     let for_people = args.common.format == Some(OutputFormat::Table);
-    let mut events = match &args.name {
-        Some(name) => client.watch_with_ranks(name).await?,
-        None => client.watch_all().await?,
-    };
+    let mut events = client.watch_with_routing(args.name.as_deref()).await?;
     let mut runner = args.exec.map(|command| {
         let debounce = Debounce::new(
             args.debounce.unwrap_or(Duration::from_millis(200)),
@@ -190,6 +192,13 @@ async fn follow(
                 let index = data["index"].as_u64().unwrap_or(0);
                 (index, json!({"index": index, "kind": event, "service": data["service"]}))
             }
+            WatchEvent::Other { event, data } if event == ROUTING_CHANGED => {
+                for text in describe_rerouted(&data).into_iter().filter(|_| prints && for_people) {
+                    output.line(time_of(&data) + &text)?;
+                }
+                output.flush()?;
+                continue;
+            }
             WatchEvent::Other { event, data } => {
                 let index = data["index"].as_u64().unwrap_or(0);
                 (index, json!({"kind": event, "data": data}))
@@ -205,8 +214,9 @@ async fn follow(
             _ => continue,
         };
         let text = (prints && for_people).then(|| as_text(&line));
+        let is_shown = !(for_people && is_redundant(&line));
         let line = visible_json(&line.to_string()).into_owned();
-        if prints {
+        if prints && is_shown {
             output.line(text.as_ref().unwrap_or(&line))?;
             output.flush()?;
         }
@@ -217,17 +227,23 @@ async fn follow(
     }
 }
 
-/// Describes a change with its time, or the size of a snapshot.
+/// Describes a change with its time, or the instances of a snapshot.
 fn as_text(line: &Value) -> String {
     let count = |key: &str| line[key].as_array().map_or(0, Vec::len);
     if line["kind"] == "snapshot" {
-        return format!("snapshot: {} members, {} instances", count("members"), count("instances"));
+        let instances = line["instances"].as_array().into_iter().flatten().filter_map(describe_instance);
+        let head = format!("snapshot: {} members, {} instances", count("members"), count("instances"));
+        return instances.fold(head, |text, instance| format!("{text}\n  {instance}"));
     }
     if line["kind"] == RANKS_CHANGED {
         return "lookups prefer other instances".to_owned();
     }
+    time_of(line) + &describe(line).0
+}
+
+fn time_of(line: &Value) -> String {
     let at = line["at_unix_ms"].as_i64().and_then(|ms| jiff::Timestamp::from_second(ms / 1_000).ok());
-    at.map_or_else(String::new, |at| format!("{at}  ")) + &describe(line).0
+    at.map_or_else(String::new, |at| format!("{at}  "))
 }
 
 /// Reports a failed command, also with `-q`.
@@ -399,8 +415,8 @@ mod tests {
     #[test]
     fn table_format_prints_changes_as_text_with_their_time() {
         let change = json!({"index": 7, "at_unix_ms": 1_700_000_000_500_u64, "kind": "member-changed", "node": "n2",
-            "member": {"status": "failed"}});
-        assert_eq!(as_text(&change), "2023-11-14T22:13:20Z  member-changed n2 failed");
+            "event": "member-failed", "subject": "n2", "text": "failed", "member": {"status": "failed"}});
+        assert_eq!(as_text(&change), "2023-11-14T22:13:20Z  n2 failed");
         let snapshot = json!({"kind": "snapshot", "members": [1, 2], "instances": []});
         assert_eq!(as_text(&snapshot), "snapshot: 2 members, 0 instances");
     }

@@ -16,6 +16,7 @@
 //! reader, a disk or a name server.
 
 pub(crate) mod address;
+mod check_log;
 pub mod checks;
 pub(crate) mod clock;
 mod commit_queue;
@@ -32,6 +33,7 @@ mod join;
 pub(crate) mod keys;
 pub(crate) mod links;
 mod member_log;
+mod observer;
 mod pending;
 pub(crate) mod persist;
 pub(crate) mod place;
@@ -56,6 +58,7 @@ pub use embed::{
 };
 pub use error::StartError;
 pub use interference::Interference;
+pub(crate) use observer::ViewObserver;
 pub use persist::DataDirError;
 pub(crate) use program::NodeProgram;
 

@@ -182,8 +182,12 @@ fn has_open(process: &Path, links: &[String]) -> bool {
 
 /// Names a process by its number and program.
 pub(crate) fn describe_process(id: u32) -> String {
-    let name = read(&format!("/proc/{id}/comm")).unwrap_or_default();
-    format!("process {id} ({})", name.trim())
+    format!("process {id} ({})", program_name(id.cast_signed()).unwrap_or_default())
+}
+
+/// The name of the program that a process runs. `None` if it has exited or is hidden.
+pub(crate) fn program_name(id: i32) -> Option<String> {
+    Some(read(&format!("/proc/{id}/comm"))?.trim().to_owned())
 }
 
 /// The interfaces with a default route.

@@ -65,6 +65,11 @@ pub(crate) fn describe_process(id: u32) -> String {
     format!("process {id}")
 }
 
+/// The programs of other processes are unknown.
+pub(crate) const fn program_name(_id: i32) -> Option<String> {
+    None
+}
+
 /// The interfaces whose addresses the kernel would use towards other networks.
 pub(crate) fn default_route_interfaces() -> BTreeSet<String> {
     // Connecting a UDP socket sends nothing. These addresses are for documentation (RFC 5737, RFC 3849).

@@ -12,6 +12,7 @@ mod crash_safety;
 mod definition_files;
 mod dns;
 mod failures;
+mod history;
 mod links;
 mod log_lines;
 mod metrics;

@@ -16,7 +16,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("request", &["model", "view"]),
     ("clusters", &["model", "view", "request"]),
     ("links", &["model", "wire", "core", "view"]),
-    ("api", &["model", "view", "definition", "request", "clusters", "outbound"]),
+    ("api", &["model", "view", "definition", "request", "clusters", "outbound", "history"]),
+    ("history", &["model", "view", "request", "client", "node", "os"]),
     ("mirror", &["model", "wire", "core", "view"]),
     ("sim", &[]),
     ("client", &["model"]),
@@ -27,7 +28,19 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("doctor", &["model", "client", "console", "os"]),
     (
         "cli",
-        &["model", "client", "console", "registrar", "doctor", "follow", "sim", "screen", "os", "outbound"],
+        &[
+            "model",
+            "client",
+            "console",
+            "registrar",
+            "doctor",
+            "follow",
+            "sim",
+            "screen",
+            "os",
+            "outbound",
+            "history",
+        ],
     ),
     ("dns", &["model", "view"]),
     (
@@ -63,6 +76,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "node",
             "os",
             "outbound",
+            "history",
         ],
     ),
     ("demo", &["model", "api", "client", "agent", "screen", "testing"]),
@@ -108,7 +122,7 @@ const SIDE_EFFECTS: &[&str] = &[
 /// Libraries that may be used only in these places.
 const ONLY_IN: &[(&str, &[&str])] = &[
     ("foca", &["core/members/swim/adapter/"]),
-    ("bincode", &["wire/codec.rs", "node/persist/"]),
+    ("bincode", &["wire/codec.rs", "node/persist/", "history/format.rs"]),
     ("axum", &["api/", "agent/", "main.rs"]),
     ("domain", &["dns/"]),
     (

@@ -128,11 +128,12 @@ impl Client {
 
     /// The path of a read, with the cluster that it is meant for.
     pub(super) fn located(&self, path: &str) -> String {
-        const OF_CLUSTERS: [&str; 6] = [
+        const OF_CLUSTERS: [&str; 7] = [
             "/v1/catalog/",
             "/v1/health/",
             "/v1/coordinate/",
             "/v1/shoal/members",
+            "/v1/shoal/routing",
             "/v1/shoal/troubles",
             "/v1/shoal/watch",
         ];
@@ -343,10 +344,12 @@ impl Client {
         Watch::open(self.clone(), &format!("?service={}", encode(service))).await
     }
 
-    /// Like [`Self::watch`], with an event `ranks-changed` when only the preference among the instances has changed.
+    /// Like [`Self::watch`] or [`Self::watch_all`], and says for each instance whether lookups return it. For a service,
+    /// an event `ranks-changed` reports when only the preference among the instances has changed.
     #[doc(hidden)]
-    pub async fn watch_with_ranks(&self, service: &str) -> Result<Watch, Error> {
-        Watch::open(self.clone(), &format!("?service={}&ranks", encode(service))).await
+    pub async fn watch_with_routing(&self, service: Option<&str>) -> Result<Watch, Error> {
+        let of_service = service.map(|name| format!("service={}&ranks&", encode(name))).unwrap_or_default();
+        Watch::open(self.clone(), &format!("?{of_service}routing")).await
     }
 
     /// Watches everything: members, instances and checks. See [`Watch`].

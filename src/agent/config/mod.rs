@@ -15,6 +15,7 @@ mod join_command;
 mod key_lines;
 mod links;
 mod location;
+mod on_call;
 mod preference;
 mod queries;
 mod raw;
@@ -53,6 +54,7 @@ use crate::node::{address, files};
 use crate::view::{PreferenceSettings, WITHDRAW_MAX};
 use access::AccessConfig;
 pub(super) use definitions::{Definitions, definitions_in};
+use on_call::OnCallConfig;
 use raw::RawConfig;
 use scripts::ScriptConfig;
 use std::collections::BTreeMap;
@@ -172,6 +174,7 @@ pub struct AgentConfig {
     withdraw_max: u8,
     preference: PreferenceSettings,
     udp_checks_need_answer: bool,
+    on_call: OnCallConfig,
     core: Config,
 }
 
@@ -296,6 +299,7 @@ impl AgentConfig {
             withdraw_max: withdraw_max(raw)?,
             preference: preference::from_raw(raw)?,
             udp_checks_need_answer: raw.flag("udp_checks_need_answer")?,
+            on_call: OnCallConfig::from_raw(raw)?,
             core,
         };
         config.join_out_of_reach().map_or(Ok(config), |want| Err(raw.fault("join", want)))
@@ -419,6 +423,10 @@ impl AgentConfig {
     /// For which answers the preference rule holds.
     pub const fn preference(&self) -> PreferenceSettings {
         self.preference
+    }
+    /// The settings of the history and of the metrics for services.
+    pub(super) const fn on_call(&self) -> OnCallConfig {
+        self.on_call
     }
     /// The configuration of the protocol.
     pub const fn core(&self) -> &Config {

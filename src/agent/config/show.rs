@@ -47,6 +47,7 @@ impl AgentConfig {
         if let Some(transition) = &self.transition {
             transition.show(&mut table);
         }
+        self.on_call.show(&mut table);
         self.scripts.show(&mut table);
         self.access.show(&mut table);
         self.dns.show(&mut table);

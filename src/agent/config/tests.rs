@@ -296,7 +296,7 @@ fn configuration_page_lists_every_key_with_its_default() {
     let (node_rows, rows): (Vec<&str>, Vec<&str>) = rows.into_iter().partition(has_flag);
     let flags = <AgentArgs as clap::Args>::augment_args(clap::Command::new("agent"));
     let flags: Vec<&str> = flags.get_arguments().filter_map(clap::Arg::get_long).collect();
-    let keys = || raw::KEYS.iter().chain(scripts::KEYS).chain(transition::KEYS);
+    let keys = || raw::KEYS.iter().chain(scripts::KEYS).chain(transition::KEYS).chain(on_call::KEYS);
     assert_eq!(node_rows.len(), keys().count(), "one row a key");
     for key in keys() {
         let flag = key.replace('_', "-");

@@ -158,7 +158,7 @@ impl Model {
                 let since = member.since_unix_ms.and_then(|since| self.age(since));
                 let since = since.map_or_else(String::new, |age| format!(" for {age}"));
                 let mut lines = vec![(
-                    format!("{} at {}: {}{since}", member.name, member.address, member.status.as_str()),
+                    format!("{} at {}: {}{since}", member.name, member.address, member.shown_status()),
                     None,
                 )];
                 lines.extend(member.tags.iter().map(|(key, value)| (format!("tag {key}={value}"), None)));
@@ -179,7 +179,13 @@ impl Model {
                     let checks: Vec<&Check> = self.checks.iter().filter(counts).collect();
                     let health = Health::of(checks.iter().copied());
                     let bad = checks.into_iter().filter(|check| check.status != CheckStatus::Passing);
-                    let head = (format!("{id} on {node}: {health}"), Some(status_of(health)));
+                    let routing = self
+                        .routing
+                        .get(node, id)
+                        .map(|it| format!("; {}", it.summary()))
+                        .unwrap_or_default();
+                    let head =
+                        (on_one_line(&format!("{id} on {node}: {health}{routing}")), Some(status_of(health)));
                     [head]
                         .into_iter()
                         .chain(bad.flat_map(|check| self.check_details(check)))
@@ -266,8 +272,11 @@ mod tests {
         );
         model.press(TopAction::Show(Tab::Services));
         let lines: Vec<String> = model.details().into_iter().map(|(line, _)| line).collect();
-        assert_eq!(lines[..2], ["web", "web on n1: passing"]);
-        assert!(lines.iter().any(|line| line == "web on n3: critical"), "{lines:?}");
+        assert_eq!(lines[..2], ["web", "web on n1: passing; returned (zone a)"]);
+        assert!(
+            lines.iter().any(|line| line == "web on n3: critical; not returned: it is critical (priority 1)"),
+            "{lines:?}"
+        );
     }
 
     #[test]

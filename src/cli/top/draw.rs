@@ -221,14 +221,19 @@ fn table(frame: &mut Frame<'_>, model: &Model, area: Rect) -> usize {
             shown.map(|at| member_row(model, &model.members[at], wide)).collect(),
         ),
         Tab::Services => (
-            vec!["SERVICE", "INSTANCES", "PASSING", "WARNING", "CRITICAL"],
-            [Constraint::Fill(1)].into_iter().chain([Constraint::Length(9); 4]).collect(),
+            vec!["SERVICE", "INSTANCES", "PASSING", "WARNING", "CRITICAL", "RETURNED"],
+            [Constraint::Fill(1)].into_iter().chain([Constraint::Length(9); 5]).collect(),
             shown
                 .map(|at| {
                     let service = &model.services[at];
                     let style = of_status(service.status());
                     let counts = [service.instances(), service.passing, service.warning, service.critical];
-                    let counts = counts.map(|n| Cell::new(format!("{n:>8}")));
+                    let returned = service.returned.map_or_else(|| "-".to_owned(), |n| n.to_string());
+                    let counts = counts
+                        .iter()
+                        .map(usize::to_string)
+                        .chain([returned])
+                        .map(|n| Cell::new(format!("{n:>8}")));
                     table_row(
                         [Cell::new(Span::styled(on_one_line(&service.name), style))]
                             .into_iter()

@@ -1,9 +1,10 @@
 //! Polls the agent in a separate task, so that the screen never waits for an answer.
 //!
 //! The stream of changes provides the instances. Everything else is polled: status and members at every
-//! interval, and the long list of checks after a change, or when it is old: the stream does not report new
+//! interval, and the long lists of checks and routing after a change, or when they are old: the stream does not report new
 //! outputs.
 
+use super::super::routing::RoutingTable;
 use super::super::since::{Troubles, unix_ms};
 use crate::client::{Check, Client, Error, Member};
 use serde_json::Value;
@@ -23,7 +24,7 @@ pub(super) struct Polled {
     pub(super) status: Value,
     pub(super) members: Vec<Member>,
     /// `None` if the list of the last poll is new enough.
-    pub(super) checks: Option<(Vec<Check>, Troubles)>,
+    pub(super) checks: Option<(Vec<Check>, Troubles, RoutingTable)>,
 }
 
 /// Maximum age of the list of checks.
@@ -36,7 +37,15 @@ pub(super) async fn poll_once(client: &Client, began: Instant, checks: bool) -> 
     let status = client.status().await?.all;
     let at = began.elapsed();
     let members = client.members().await?;
-    let checks = if checks { Some((client.checks().await?, Troubles::fetch(client).await)) } else { None };
+    let checks = if checks {
+        Some((
+            client.checks().await?,
+            Troubles::fetch(client).await,
+            RoutingTable::fetch(client, None, &[]).await?,
+        ))
+    } else {
+        None
+    };
     Ok(Polled { at, unix_ms: Some(unix_ms()), status, members, checks })
 }
 

@@ -76,7 +76,7 @@ pub(super) async fn top(args: Top, output: &mut Output<'_>) -> Result<Exit, CliF
     let mut model = Model::new();
     let began = Instant::now();
     model.apply_poll(feed::poll_once(&client, began, true).await?);
-    let events = client.watch_all().await?;
+    let events = client.watch_with_routing(None).await?;
     let signals = crate::console::signals::signals()
         .map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
     let screen = Screen::open()

@@ -1,6 +1,7 @@
 //! The state of the full-screen view, and how keys and answers change it.
 
-use super::super::changes::describe;
+use super::super::changes::{describe, describe_rerouted, is_redundant};
+use super::super::routing::RoutingTable;
 use super::super::since::Troubles;
 use super::choice::Choice;
 use super::feed::Polled;
@@ -103,6 +104,8 @@ pub(super) struct ServiceSummary {
     pub(super) warning: usize,
     /// Includes instances in maintenance.
     pub(super) critical: usize,
+    /// The instances that callers on this host get. `None` if the agent is too old to say.
+    pub(super) returned: Option<usize>,
 }
 
 impl ServiceSummary {
@@ -166,6 +169,7 @@ pub(super) struct Model {
     pub(super) services: Vec<ServiceSummary>,
     pub(super) checks: Vec<Check>,
     pub(super) troubles: Option<Troubles>,
+    pub(super) routing: RoutingTable,
     /// Wall clock time of the last answer, in milliseconds since 1970.
     pub(super) unix_ms: Option<u64>,
     pub(super) choice: Choice,
@@ -191,6 +195,7 @@ impl Model {
             services: Vec::new(),
             checks: Vec::new(),
             troubles: None,
+            routing: RoutingTable::default(),
             unix_ms: None,
             choice: Choice::default(),
             events: VecDeque::new(),
@@ -262,7 +267,8 @@ impl Model {
         self.status = status;
         self.members = members;
         self.unix_ms = unix_ms;
-        if let Some((checks, troubles)) = checks {
+        if let Some((checks, troubles, routing)) = checks {
+            self.routing = routing;
             self.checks = checks;
             self.troubles = Some(troubles);
         }
@@ -290,8 +296,14 @@ impl Model {
                         }
                     }
                 }
-                let (text, status) = describe(&change.raw);
-                self.push_event(text, status);
+                if !is_redundant(&change.raw) {
+                    let (text, status) = describe(&change.raw);
+                    self.push_event(text, status);
+                }
+                true
+            }
+            WatchEvent::Other { event, data } if event == "routing-changed" => {
+                describe_rerouted(data).into_iter().for_each(|text| self.push_event(text, None));
                 true
             }
             WatchEvent::Interrupted(error) => {
@@ -341,6 +353,9 @@ impl Model {
             let node_health = of_node.get(node.as_str()).copied().unwrap_or(Health::Passing);
             let own = of_instance.get(&(node.as_str(), id.as_str())).copied().unwrap_or(Health::Passing);
             let row = rows.entry(service).or_default();
+            if let Some(routing) = self.routing.get(node, id) {
+                *row.returned.get_or_insert(0) += usize::from(routing.returned);
+            }
             match own.max(node_health) {
                 Health::Passing => row.passing += 1,
                 Health::Warning => row.warning += 1,

@@ -4,6 +4,7 @@ use super::super::since::Troubles;
 use super::feed::Polled;
 use super::model::Model;
 use crate::client::{WatchEvent, WatchedInstance};
+use crate::history::RoutingRow;
 use serde_json::{Value, json};
 use std::time::Duration;
 
@@ -47,6 +48,13 @@ fn polled(seconds: u64, times: u64) -> Polled {
                 check("n3", "serfHealth", "", "critical"),
             ],
             Troubles::of(&[("n2", "service:web", 40_000), ("n3", "serfHealth", 100_000)]),
+            [
+                json!({"node": "n1", "id": "web", "returned": true, "zone": "a"}),
+                json!({"node": "n3", "id": "web", "why": "it is critical", "priority": 1}),
+            ]
+            .into_iter()
+            .map(|row| serde_json::from_value::<RoutingRow>(row).expect("a row"))
+            .collect(),
         )),
     }
 }
@@ -70,7 +78,7 @@ pub(super) fn busy() -> Model {
     model.apply_poll(polled(12, 2));
     model.now = Duration::from_secs(75);
     model.apply_event(&change(json!({"index": 5, "kind": "check-changed", "node": "n3", "service": "web",
-        "previous": "passing", "status": "critical",
+        "previous": "passing", "status": "critical", "subject": "web", "text": "check service:web is critical",
         "check": {"id": "service:web", "status": "critical", "service_id": "web"}})));
     model.now = Duration::from_secs(80);
     model

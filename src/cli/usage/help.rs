@@ -25,8 +25,11 @@ const TASKS: &[(&str, &[&str], &[&str])] = &[
     ("Find services", &["resolve", "services", "watch", "render", "xds"], &["shoal resolve web"]),
     (
         "Inspect the cluster",
-        &["status", "doctor", "top", "members", "checks", "link", "rtt", "monitor", "metrics", "info"],
-        &["shoal checks --status critical"],
+        &[
+            "status", "doctor", "history", "top", "members", "checks", "link", "rtt", "monitor", "metrics",
+            "info",
+        ],
+        &["shoal checks --status critical", "shoal history web --since 2h"],
     ),
     ("Manage keys", &["keygen", "keyring", "migration"], &["shoal keygen /etc/shoal/keys"]),
 ];

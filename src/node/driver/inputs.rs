@@ -106,6 +106,9 @@ impl Driver {
             }
             LoopInput::Job(result) => self.job_finished(result, now),
             LoopInput::Written(result) => {
+                if result.is_err() {
+                    self.reporter.write_failed();
+                }
                 self.storage.written(result, callers, now);
                 if self.storage.update_keys_at_risk(agent) {
                     self.reporter.set_key_trouble(self.storage.key_trouble());

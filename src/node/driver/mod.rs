@@ -248,12 +248,12 @@ impl Driver {
             self.handle(LoopInput::StatusUpdated, now);
         }
         // The links read the published view, and what they import needs another publication.
-        self.reporter.publish();
+        self.reporter.publish(now);
         self.handle(LoopInput::ViewPublished, now);
         if let Some(clusters) = self.gateway.take_clusters() {
             self.reporter.clusters_changed(clusters);
         }
-        self.reporter.publish();
+        self.reporter.publish(now);
         self.callers.send_responses();
     }
 

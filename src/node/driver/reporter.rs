@@ -1,4 +1,4 @@
-//! Shows the node's state to others: the view for readers, the node's own status, and the log of members.
+//! Shows the node's state to others: the view for readers, the node's own status, the log and the history.
 //!
 //! Changes are copied into the next view as they happen, and become visible together with
 //! [`StateReporter::publish`].
@@ -8,12 +8,14 @@ use super::schedule::StatusSchedule;
 use super::storage::StateKeeper;
 use crate::core::Agent;
 use crate::model::{EntryKey, Instant, NodeKey, ProcessFacts, UserEvent};
+use crate::node::ViewObserver;
+use crate::node::check_log::CheckLog;
 use crate::node::clock::ClockReading;
 use crate::node::host_diagnostics::{self, ClockWatch, millis};
 use crate::node::member_log::MemberLog;
 use crate::node::publish::{LoopStats, NodeCounters, Publisher, WriteStats};
 use crate::node::udp::SocketStats;
-use crate::view::LinkedCluster;
+use crate::view::{LinkedCluster, ObservationScope};
 use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,6 +24,8 @@ use std::time::Duration;
 pub(super) struct StateReporter {
     publisher: Publisher,
     member_log: MemberLog,
+    check_log: CheckLog,
+    observer: Option<Box<dyn ViewObserver>>,
     key_watch: KeyWatch,
     clock_watch: ClockWatch,
     schedule: StatusSchedule,
@@ -39,6 +43,8 @@ impl StateReporter {
         Self {
             publisher,
             member_log: MemberLog::new(own),
+            check_log: CheckLog::new(),
+            observer: None,
             key_watch,
             clock_watch: ClockWatch::default(),
             schedule: StatusSchedule::new(now),
@@ -50,7 +56,7 @@ impl StateReporter {
     }
 
     pub(super) fn next_wake(&self) -> Option<Instant> {
-        self.schedule.next_wake()
+        self.schedule.next_wake().into_iter().chain(self.check_log.next_wake()).min()
     }
 
     // ---- the view
@@ -59,13 +65,26 @@ impl StateReporter {
     pub(super) fn publish_first(&mut self, agent: &Agent, storage: &StateKeeper, now: Instant) {
         self.publisher.mirror.everything(agent);
         self.publisher.status(agent, now, NodeCounters::default(), self.schedule.is_catching_up());
-        self.publish();
+        self.publish(now);
         self.key_watch.publish(agent, storage.data_dir(), storage.has_key_file());
+        self.publisher.mirror.set_observed(ObservationScope::OwnChecks);
+    }
+
+    /// Passes all changes after the first publication to `observer`.
+    pub(super) fn set_observer(&mut self, observer: Box<dyn ViewObserver>) {
+        self.publisher.mirror.set_observed(ObservationScope::Everything);
+        self.observer = Some(observer);
     }
 
     /// Makes all changes since the last call visible.
-    pub(super) fn publish(&mut self) {
-        self.publisher.mirror.publish();
+    pub(super) fn publish(&mut self, now: Instant) {
+        let mirror = &mut self.publisher.mirror;
+        let (is_new, observations) = (mirror.is_dirty(), mirror.take_observations());
+        mirror.publish();
+        self.check_log.log(observations.iter().filter(|it| it.reported.is_some()).map(|it| &it.change), now);
+        if let Some(observer) = self.observer.as_mut().filter(|_| is_new) {
+            observer.published(observations);
+        }
     }
 
     /// Publishes the view that readers keep after the node has ended.
@@ -76,8 +95,10 @@ impl StateReporter {
         writes: WriteStats,
         now: Instant,
     ) {
+        // The observer must not mistake the last status for the end of catching up.
+        self.observer.iter_mut().for_each(|observer| observer.ended());
         self.publisher.status(agent, now, NodeCounters { socket, turns: self.stats, writes }, false);
-        self.publish();
+        self.publisher.mirror.publish();
     }
 
     /// Sets the time at which the following changes became known.
@@ -220,6 +241,12 @@ impl StateReporter {
     pub(super) fn count_stall(&mut self, length: Duration) {
         self.stats.stalls += 1;
         self.stats.stall_longest_ms = self.stats.stall_longest_ms.max(millis(length));
+        self.observer.iter_mut().for_each(|observer| observer.stalled(length));
+    }
+
+    /// The registrations could not be saved.
+    pub(super) fn write_failed(&mut self) {
+        self.observer.iter_mut().for_each(|observer| observer.write_failed());
     }
 
     /// Notices when the wall clock has been set.

@@ -34,6 +34,7 @@ use crate::node::interference::Interference;
 use crate::node::join::Joiner;
 use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
+use crate::node::observer::ViewObserver;
 use crate::node::persist::{DataDir, FoundHoldings, HoldersFile, Saved, StateAuthor, StateWriter};
 use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
@@ -301,6 +302,11 @@ impl ReadyNode {
     pub(crate) fn publish(&mut self) {
         let Driver { agent, clock, reporter, storage, .. } = &mut self.driver;
         reporter.publish_first(agent, storage, clock.now());
+    }
+
+    /// Passes all changes to `observer`. Call this after [`Self::publish`].
+    pub(crate) fn set_observer(&mut self, observer: Box<dyn ViewObserver>) {
+        self.driver.reporter.set_observer(observer);
     }
 
     /// A handle for jobs of the program that need the protocol's state.

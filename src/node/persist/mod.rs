@@ -187,6 +187,15 @@ impl DataDir {
         path.join(KEYRING).exists()
     }
 
+    /// The size of the files that grow with the registrations. Does not need the lock.
+    pub(crate) fn registration_bytes(path: &Path) -> u64 {
+        [STATE, JOURNAL, HOLDERS]
+            .iter()
+            .filter_map(|name| path.join(name).metadata().ok())
+            .map(|it| it.len())
+            .sum()
+    }
+
     /// Reads the saved state without the lock, so another agent may be using the directory. Returns an error
     /// if the state cannot be read.
     pub(crate) fn peek(path: &Path) -> io::Result<Option<Saved>> {

@@ -2,8 +2,8 @@
 //!
 //! The table lists each metric with its kind, labels, unit and help text. Code that writes a value gives only
 //! the name, so every value is exported with its help text. Names follow the conventions of Prometheus: base
-//! units, the unit at the end, `_total` for counters. No label has values that clients or other nodes can
-//! choose.
+//! units, the unit at the end, `_total` for counters. Only the label `service` has values that clients or other
+//! nodes can choose, and their number is limited.
 
 use super::Durations;
 use std::fmt::{Display, Write as _};
@@ -124,6 +124,11 @@ pub const METRICS: &[Metric] = &[
         "Instances kept for five minutes as a last resort because no member could check them when their agent failed.",
     ),
     gauge("shoal_catalog_checks", "checks", "Checks in the catalog."),
+    gauge("shoal_service_instances", "instances", "Instances of a service in the whole cluster, by health, as this agent sees them. service_metrics selects the services.").by(&["service", "status"]),
+    gauge("shoal_local_service_instances", "instances", "Instances of a service on this host, by health.").by(&["service", "status"]),
+    gauge("shoal_service_metrics_omitted", "services", "Services that have no metrics of their own because there are too many."),
+    gauge("shoal_history_bytes", "bytes", "Size of the history."),
+    gauge("shoal_history_unsaved_bytes", "bytes", "The part of the history that is only in memory."),
     gauge("shoal_linked_clusters", "clusters", "Linked clusters by state: `heard`, or `silent` for five seconds or more.").by(&["state"]),
     gauge(
         "shoal_catalog_hidden_records",

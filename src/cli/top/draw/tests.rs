@@ -30,14 +30,14 @@ fn shows_everything_at_80_by_24() {
     assert_eq!(words(&picture[5]), ["n3", "failed", "-", "2m", "10.0.0.3:7946", "rack=r3"]);
     assert_eq!(words(&picture[6]), ["n2", "suspect", "2ms", "2m", "10.0.0.2:7946", "rack=r2"]);
     assert_eq!(picture[17], "Latest events");
-    assert!(picture[18].ends_with("check-changed service:web on n3: passing to critical"), "{}", picture[18]);
+    assert!(picture[18].ends_with("web on n3 check service:web is critical"), "{}", picture[18]);
     assert_eq!(
         picture[23],
         "q quit  \u{2191}\u{2193} select  Enter details  / search  1-4 view  s sort (status)"
     );
     model.press(TopAction::Show(Tab::Services));
     let picture = as_text(&model, 80, 24);
-    assert_eq!(words(&picture[5]), ["web", "3", "1", "0", "2"]);
+    assert_eq!(words(&picture[5]), ["web", "3", "1", "0", "2", "1"]);
     model.press(TopAction::Show(Tab::Checks));
     let picture = as_text(&model, 80, 24);
     assert_eq!(words(&picture[5])[..3], ["serfHealth", "critical", "n3"]);

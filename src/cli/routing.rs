@@ -1,0 +1,175 @@
+//! Shows whether callers on this host get an instance, now or at a time in the past.
+
+use super::Exit;
+use super::history::{fetch, past_ms, path_with};
+use super::reason;
+use super::services::SelectionFlags;
+use crate::client::{Client, Endpoint, Error};
+use crate::console::failure::CliFailure;
+use crate::console::output::Output;
+use crate::history::when::{self, When};
+use crate::history::{PastInstances, Routing, RoutingRow};
+use jiff::Zoned;
+use std::collections::BTreeMap;
+
+/// Characters for the reason of an instance.
+pub(super) const NOTE_CHARS_MAX: usize = 80;
+
+/// The routing of instances, by node and ID.
+#[derive(Debug, Default)]
+pub(super) struct RoutingTable(BTreeMap<(String, String), Routing>);
+
+impl RoutingTable {
+    /// For the instances of a service or of all, as lookups with these tags rank them. Empty if the agent is too old to know.
+    pub(super) async fn fetch(
+        client: &Client,
+        service: Option<&str>,
+        tags: &[String],
+    ) -> Result<Self, Error> {
+        let of_service = service.map(|name| ("service", name.to_owned()));
+        let path = path_with(
+            "/v1/shoal/routing",
+            of_service.into_iter().chain(tags.iter().map(|tag| ("tag", tag.clone()))),
+        );
+        match client.get_with_index::<Vec<RoutingRow>>(&path).await {
+            Ok((rows, _)) => Ok(rows.into_iter().collect()),
+            Err(Error::Api { status: 404, .. }) => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn get(&self, node: &str, id: &str) -> Option<&Routing> {
+        self.0.get(&(node.to_owned(), id.to_owned()))
+    }
+}
+
+impl FromIterator<RoutingRow> for RoutingTable {
+    fn from_iter<I: IntoIterator<Item = RoutingRow>>(rows: I) -> Self {
+        Self(rows.into_iter().map(|row| ((row.node, row.id), row.routing)).collect())
+    }
+}
+
+/// One instance in the table of `shoal services NAME`.
+pub(super) struct InstanceLine<'a> {
+    /// Node, ID, address, status and tags.
+    pub(super) cells: [String; 5],
+    pub(super) routing: Option<&'a Routing>,
+    /// Why it is not healthy, or why it is in use without its agent.
+    pub(super) note: Option<&'a str>,
+}
+
+impl InstanceLine<'_> {
+    fn note(&self) -> String {
+        let is_usable = ["passing", "warning"].contains(&self.cells[3].as_str());
+        let excluded = self.routing.and_then(|it| it.why.as_deref()).filter(|_| is_usable);
+        let parts: Vec<String> =
+            excluded.map(str::to_owned).into_iter().chain(self.note.map(str::to_owned)).collect();
+        parts.join("; ")
+    }
+}
+
+/// Prints the table. Zones, priorities and notes get a column only if an instance has one.
+pub(super) fn print_instances(lines: &[InstanceLine<'_>], output: &mut Output<'_>) -> Result<(), CliFailure> {
+    let routings = || lines.iter().filter_map(|line| line.routing);
+    let optional = [
+        ("RETURNED", routings().next().is_some()),
+        ("ZONE", routings().any(|it| it.place().is_some())),
+        ("PRIORITY", routings().any(|it| it.priority > 0)),
+        ("NOTE", lines.iter().any(|line| !line.note().is_empty())),
+    ];
+    let mut header = vec!["NODE", "ID", "ADDRESS", "STATUS", "TAGS"];
+    header.extend(optional.iter().filter(|(_, is_shown)| *is_shown).map(|(name, _)| name));
+    let row = |line: &InstanceLine<'_>| {
+        let of_routing = |cell: fn(&Routing) -> String| line.routing.map(cell).unwrap_or_default();
+        let more = [
+            of_routing(|it| if it.returned { "yes" } else { "no" }.to_owned()),
+            of_routing(|it| it.place().unwrap_or_default().to_owned()),
+            of_routing(|it| it.priority.to_string()),
+            line.note(),
+        ];
+        let shown =
+            more.into_iter().zip(optional).filter(|(_, (_, is_shown))| *is_shown).map(|(cell, _)| cell);
+        line.cells.iter().cloned().chain(shown).collect()
+    };
+    output.list(
+        &lines.iter().map(row).collect::<Vec<Vec<String>>>(),
+        &header,
+        Vec::clone,
+        "there are no instances",
+    )
+}
+
+/// `shoal services NAME --at WHEN`.
+pub(super) async fn instances_at(
+    client: &Client,
+    (name, at): (&str, When),
+    selection: &SelectionFlags,
+    output: &mut Output<'_>,
+) -> Result<Exit, CliFailure> {
+    let now = when::now();
+    let at_ms = past_ms("--at", at, &now)?;
+    let path = path_with(
+        "/v1/shoal/history/instances",
+        [("service", name.to_owned()), ("at", when::rfc_3339(at_ms))],
+    );
+    let past: PastInstances = fetch(client, &path).await?;
+    let at = format!("{} {}", when::show(at_ms, &now), when::zone_name(at_ms, &now));
+    let Some(all) = &past.instances else { return Err(CliFailure::no(not_covered(&past, &at, &now))) };
+    let has_tag =
+        |row: &RoutingRow, tag: &String| row.tags.iter().any(|own| own.to_lowercase() == tag.to_lowercase());
+    let matches = |row: &&RoutingRow| {
+        (!selection.passing || row.status == "passing")
+            && selection.node.as_ref().is_none_or(|node| row.node.eq_ignore_ascii_case(node))
+            && selection.tags.iter().all(|tag| has_tag(row, tag))
+    };
+    let rows: Vec<&RoutingRow> = all.iter().filter(matches).collect();
+    if let Some(gap) = &past.gap {
+        output.note(format_args!(
+            "this may have been out of date; since {}, {}",
+            when::show(gap.at_unix_ms, &now),
+            gap.text
+        ));
+    }
+    if output.is_json() {
+        output.json(&rows)?;
+    }
+    if rows.is_empty() {
+        let what = if all.is_empty() { "no instance" } else { "no matching instance" };
+        return Err(CliFailure::no(format!("at {at} this agent knew {what} of {name}")));
+    }
+    if !output.is_json() {
+        let notes: Vec<Option<String>> = rows
+            .iter()
+            .map(|row| row.reason.as_ref().map(|it| reason::one_line(it, Some(NOTE_CHARS_MAX))))
+            .collect();
+        let lines = rows.iter().zip(&notes).map(|(row, note)| InstanceLine {
+            cells: [
+                row.node.clone(),
+                row.id.clone(),
+                Endpoint::join(&row.address, row.port),
+                row.status.clone(),
+                row.tags.join(","),
+            ],
+            routing: Some(&row.routing),
+            note: note.as_deref(),
+        });
+        print_instances(&lines.collect::<Vec<_>>(), output)?;
+    }
+    output.flush()?;
+    let of_tags = if selection.tags.is_empty() { "" } else { "; RETURNED is for lookups without tags" };
+    output.note(format_args!("as this agent saw it at {at}{of_tags}"));
+    Ok(Exit::Done)
+}
+
+fn not_covered(past: &PastInstances, at: &str, now: &Zoned) -> String {
+    let why = match (past.begins_unix_ms, &past.gap, past.not_covered.as_deref()) {
+        (Some(begin), ..) => format!("it goes back to {}", when::show(begin, now)),
+        (_, Some(gap), _) => {
+            let until = gap.until_unix_ms.map_or_else(|| "now".to_owned(), |until| when::show(until, now));
+            format!("from {} to {until} it has a {}", when::show(gap.at_unix_ms, now), gap.text)
+        }
+        (_, _, Some("too-large")) => "the catalog was too large for it; raise history_max_mb".to_owned(),
+        _ => "the records of that time are damaged".to_owned(),
+    };
+    format!("the history of this agent does not cover {at}: {why}. Another host may have that time")
+}

@@ -1,0 +1,262 @@
+//! Finds out who made a change on this host.
+//!
+//! A request to the loop cannot carry its caller, because its type is public and exhaustive. But the loop publishes a change
+//! before it responds. So the API lists each request here for as long as it waits, and a change belongs to the
+//! listed request that explains it most directly.
+
+use crate::model::{HolderCommand, LocalCommand};
+use crate::request::Request;
+use crate::view::{ChangeKind, EventName, Observation};
+use std::collections::{BTreeMap, VecDeque};
+use std::net::IpAddr;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// Requests that are listed at a time. The oldest one is dropped.
+const PENDING_MAX: usize = 4_096;
+/// How long the loop may still carry out a request whose caller has hung up.
+const ABANDONED_FOR: Duration = Duration::from_secs(5);
+/// Processes whose names are remembered, and for how long. A process can send thousands of requests a second.
+const PROGRAMS_MAX: usize = 256;
+const PROGRAM_KNOWN_FOR: Duration = Duration::from_secs(5);
+
+/// Who made a change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ChangeAuthor {
+    Process { uid: u32, pid: Option<i32>, program: Option<String> },
+    Remote(IpAddr),
+}
+
+/// What a request can change.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum ChangeTarget {
+    /// An instance with its checks, by ID.
+    Instance(String),
+    /// The maintenance of an instance, or with `None` of the node.
+    Maintenance(Option<String>),
+    Check(String),
+    /// The instances of this service, in lower case. The agent may choose a holder's ID.
+    Holder(String),
+    /// Whatever the configuration files define.
+    Configuration,
+    /// The run of this agent.
+    Agent,
+    /// The membership of another node, in lower case.
+    Member(String),
+}
+
+impl ChangeTarget {
+    pub(crate) fn of_request(request: &Request) -> Option<Self> {
+        match request {
+            Request::Local(command, _) => Some(Self::of_command(command)),
+            Request::Leave(_) | Request::Stop(_) => Some(Self::Agent),
+            Request::ForceLeave { node, .. } => Some(Self::Member(node.as_str().to_lowercase())),
+            Request::Reload(_) => Some(Self::Configuration),
+            _ => None,
+        }
+    }
+
+    /// `held` is the instance of the holder that a release names.
+    pub(crate) fn of_holder(
+        command: &HolderCommand,
+        held: impl FnOnce(u64) -> Option<String>,
+    ) -> Option<Self> {
+        match command {
+            HolderCommand::Claim(claim) => {
+                Some(Self::Holder(claim.service.service.name.as_str().to_lowercase()))
+            }
+            HolderCommand::Release(number) => held(*number).map(Self::Instance),
+            HolderCommand::Earlier(command) => Some(Self::of_command(command)),
+        }
+    }
+
+    fn of_command(command: &LocalCommand) -> Self {
+        match command {
+            LocalCommand::RegisterService { definition, .. } => {
+                Self::Instance(definition.service.id.as_str().to_owned())
+            }
+            LocalCommand::DeregisterService(id) => Self::Instance(id.as_str().to_owned()),
+            LocalCommand::RegisterCheck(check) => Self::Check(check.id.as_str().to_owned()),
+            LocalCommand::DeregisterCheck(id) | LocalCommand::UpdateCheck { id, .. } => {
+                Self::Check(id.as_str().to_owned())
+            }
+            LocalCommand::ServiceMaintenance { id, .. } => Self::Maintenance(Some(id.as_str().to_owned())),
+            LocalCommand::NodeMaintenance { .. } => Self::Maintenance(None),
+            LocalCommand::TakeFiles(_) => Self::Configuration,
+        }
+    }
+
+    /// How directly this explains an observation, 0 being the best. `None` if it cannot be the cause.
+    fn distance_to(&self, observation: &Observation, is_own: bool) -> Option<u8> {
+        use EventName as Name;
+        let (change, event) = (&observation.change, observation.event);
+        let (instance, check) = match &change.kind {
+            ChangeKind::InstanceAdded(it, _)
+            | ChangeKind::InstanceChanged(it, _)
+            | ChangeKind::InstanceRemoved(it) => (Some(it.record.id()), None),
+            ChangeKind::CheckChanged { check, .. } | ChangeKind::CheckRemoved { check, .. } => {
+                (check.record.service_id(), Some(check.record.id()))
+            }
+            ChangeKind::MemberChanged(_) | ChangeKind::MemberRemoved(_) => (None, None),
+        };
+        let is_maintenance = matches!(event, Name::MaintenanceOn | Name::MaintenanceOff);
+        let is_result = matches!(event, Name::CheckPassing | Name::CheckWarning | Name::CheckCritical);
+        match self {
+            Self::Member(node) => (matches!(event, Name::MemberLeft | Name::MemberRemoved)
+                && change.node.as_str().eq_ignore_ascii_case(node))
+            .then_some(0),
+            _ if !is_own || matches!(event, Name::InstanceHealth | Name::InstanceWithdrawn) => None,
+            Self::Maintenance(id) => (is_maintenance && id.as_deref() == instance).then_some(0),
+            Self::Check(id) => (Some(id.as_str()) == check).then_some(0),
+            Self::Agent => (event == Name::MemberLeft).then_some(0),
+            Self::Instance(id) => (Some(id.as_str()) == instance).then_some(1),
+            Self::Holder(service) => (Some(service.as_str()) == change.service.as_deref()).then_some(2),
+            Self::Configuration => (!is_maintenance && !is_result && event != Name::MemberLeft).then_some(3),
+        }
+    }
+}
+
+#[derive(Debug)]
+struct ListedRequest {
+    number: u64,
+    target: ChangeTarget,
+    author: Arc<ChangeAuthor>,
+    abandoned_at: Option<Instant>,
+}
+
+#[derive(Debug, Default)]
+struct RequestList {
+    requests: VecDeque<ListedRequest>,
+    count: u64,
+    programs: BTreeMap<(u32, i32), (Instant, Arc<ChangeAuthor>)>,
+}
+
+/// The requests that wait for the loop, oldest first.
+#[derive(Debug, Default)]
+pub(super) struct PendingChanges(Mutex<RequestList>);
+
+impl PendingChanges {
+    fn lock(&self) -> MutexGuard<'_, RequestList> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    pub(super) fn add(&self, target: ChangeTarget, author: ChangeAuthor) -> PendingChange<'_> {
+        let author = self.with_program(author);
+        let mut list = self.lock();
+        if list.requests.len() >= PENDING_MAX {
+            list.requests.pop_front();
+        }
+        list.count += 1;
+        let number = list.count;
+        list.requests.push_back(ListedRequest { number, target, author, abandoned_at: None });
+        PendingChange { list: self, number, is_answered: false }
+    }
+
+    /// Adds the name of a process now, because a command exits as soon as it has its response.
+    fn with_program(&self, author: ChangeAuthor) -> Arc<ChangeAuthor> {
+        let ChangeAuthor::Process { uid, pid: Some(pid), program: None } = author else {
+            return Arc::new(author);
+        };
+        let now = Instant::now();
+        if let Some((_, known)) =
+            self.lock().programs.get(&(uid, pid)).filter(|(at, _)| now < *at + PROGRAM_KNOWN_FOR)
+        {
+            return Arc::clone(known);
+        }
+        let author =
+            Arc::new(ChangeAuthor::Process { uid, pid: Some(pid), program: crate::os::program_name(pid) });
+        let programs = &mut self.lock().programs;
+        if programs.len() >= PROGRAMS_MAX {
+            programs.clear();
+        }
+        programs.insert((uid, pid), (now, Arc::clone(&author)));
+        author
+    }
+
+    /// The author of each observation. `is_own` says whether one is about this node.
+    pub(super) fn authors_of(
+        &self,
+        observations: &[Observation],
+        is_own: impl Fn(&Observation) -> bool,
+    ) -> Vec<Option<Arc<ChangeAuthor>>> {
+        let mut list = self.lock();
+        list.requests.retain(|it| it.abandoned_at.is_none_or(|at| at.elapsed() < ABANDONED_FOR));
+        // Changes mostly follow the order of their requests, so the search goes on where the last one ended.
+        let mut from = 0;
+        let author_of = |observation: &Observation| {
+            let (is_own, count) = (is_own(observation), list.requests.len());
+            // No request names the change of an instance more directly than one for that instance.
+            let is_of_check = matches!(
+                observation.change.kind,
+                ChangeKind::CheckChanged { .. } | ChangeKind::CheckRemoved { .. }
+            );
+            let least_possible = u8::from(!is_of_check);
+            let mut best: Option<(u8, usize)> = None;
+            for at in (from..count).chain(0..from) {
+                let Some(distance) = list.requests[at].target.distance_to(observation, is_own) else {
+                    continue;
+                };
+                best = Some(best.filter(|(least, _)| *least <= distance).unwrap_or((distance, at)));
+                if distance <= least_possible {
+                    break;
+                }
+            }
+            from = best?.1;
+            Some(Arc::clone(&list.requests[from].author))
+        };
+        observations.iter().map(author_of).collect()
+    }
+
+    /// Who has asked this agent to leave or to stop.
+    pub(super) fn author_of_end(&self) -> Option<Arc<ChangeAuthor>> {
+        self.lock()
+            .requests
+            .iter()
+            .find(|it| it.target == ChangeTarget::Agent)
+            .map(|it| Arc::clone(&it.author))
+    }
+}
+
+/// A listed request. Call [`Self::answered`] when the loop has responded.
+#[derive(Debug)]
+pub(crate) struct PendingChange<'a> {
+    list: &'a PendingChanges,
+    number: u64,
+    is_answered: bool,
+}
+
+impl PendingChange<'_> {
+    pub(crate) fn answered(mut self) {
+        self.is_answered = true;
+    }
+}
+
+impl Drop for PendingChange<'_> {
+    fn drop(&mut self) {
+        let requests = &mut self.list.lock().requests;
+        let Ok(at) = requests.binary_search_by_key(&self.number, |it| it.number) else { return };
+        if self.is_answered {
+            requests.remove(at);
+        } else {
+            requests[at].abandoned_at = Some(Instant::now());
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn keeps_only_the_newest_of_many_abandoned_requests() {
+        let (pending, author) = (PendingChanges::default(), ChangeAuthor::Remote([10, 0, 0, 1].into()));
+        pending.add(ChangeTarget::Agent, author.clone()).answered();
+        assert_eq!(pending.author_of_end(), None);
+        drop(pending.add(ChangeTarget::Agent, author.clone()));
+        assert_eq!(pending.author_of_end().as_deref(), Some(&author), "the loop may still carry it out");
+        (0..PENDING_MAX).for_each(|_| drop(pending.add(ChangeTarget::Configuration, author.clone())));
+        assert_eq!(pending.lock().requests.len(), PENDING_MAX);
+        assert_eq!(pending.author_of_end(), None);
+    }
+}

@@ -1,0 +1,335 @@
+//! An event of the history, and its words for people.
+
+use super::state::{explain_exclusion, explain_health};
+use crate::client::Endpoint;
+use crate::model::{Health, Silence};
+use crate::view::{Change, ChangeKind, Check, EventName, Instance, MemberView, Node};
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
+use std::time::Duration;
+
+/// Why the history has a gap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum GapReason {
+    Down,
+    Crashed,
+    CutOff,
+    Stalled,
+    Overloaded,
+    Damaged,
+}
+
+/// Each reason with its name and its words.
+const GAP_REASONS: [(GapReason, &str, &str); 6] = [
+    (GapReason::Down, "down", "this agent was not running, or had its history off"),
+    (GapReason::Crashed, "crashed", "this agent crashed or was killed, at some time after this last record"),
+    (GapReason::CutOff, "cut-off", "this agent heard from no other member"),
+    (GapReason::Stalled, "stalled", "this agent did not get to run"),
+    (GapReason::Overloaded, "overloaded", "changes arrived faster than this agent could record them"),
+    (GapReason::Damaged, "damaged", "the records are damaged or missing"),
+];
+
+impl GapReason {
+    pub(super) fn as_str(self) -> &'static str {
+        GAP_REASONS.iter().find(|(reason, ..)| *reason == self).map_or("", |(_, name, _)| name)
+    }
+}
+
+/// One event as it is stored; see [`super::format`]. A text that does not apply is empty.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct HistoryEvent {
+    /// The head of the record has it.
+    #[serde(skip)]
+    pub(super) at_ms: u64,
+    #[serde(serialize_with = "write_name", deserialize_with = "read_name")]
+    pub(crate) name: EventName,
+    pub(super) node: String,
+    pub(super) service: String,
+    /// The ID of the instance.
+    pub(super) id: String,
+    pub(super) check: String,
+    /// The new status of the check, instance or member.
+    pub(super) status: String,
+    pub(super) previous: String,
+    pub(super) address: String,
+    /// One word for programs, such as `standby` or `crashed`.
+    pub(super) reason: String,
+    /// Users' text, such as the output of a check.
+    pub(super) detail: String,
+    pub(super) by: String,
+    /// The agent learned it after a time without contact, so it may have happened earlier.
+    pub(super) is_late: bool,
+    /// The end of a gap, or the new time after a step of the clock.
+    pub(super) until_ms: Option<u64>,
+    /// For an event of a node: the services that ran there, in lower case.
+    pub(super) affected: Vec<String>,
+}
+
+fn write_name<S: Serializer>(name: &EventName, out: S) -> Result<S::Ok, S::Error> {
+    out.serialize_str(name.as_str())
+}
+
+fn read_name<'de, D: Deserializer<'de>>(input: D) -> Result<EventName, D::Error> {
+    EventName::parse(<&str>::deserialize(input)?)
+        .ok_or_else(|| serde::de::Error::custom("an event of a later version"))
+}
+
+impl HistoryEvent {
+    pub(super) const fn new(name: EventName, at_ms: u64) -> Self {
+        Self {
+            at_ms,
+            name,
+            node: String::new(),
+            service: String::new(),
+            id: String::new(),
+            check: String::new(),
+            status: String::new(),
+            previous: String::new(),
+            address: String::new(),
+            reason: String::new(),
+            detail: String::new(),
+            by: String::new(),
+            is_late: false,
+            until_ms: None,
+            affected: Vec::new(),
+        }
+    }
+
+    /// `until_ms` is `None` while the gap lasts.
+    pub(super) fn gap(reason: GapReason, from_ms: u64, until_ms: Option<u64>) -> Self {
+        let until_ms = until_ms.map(|until| until.max(from_ms));
+        Self { reason: reason.as_str().to_owned(), until_ms, ..Self::new(EventName::Gap, from_ms) }
+    }
+
+    /// `node` is the node of the change, if it is still known. `cause` explains the health of an instance.
+    pub(crate) fn of_change(
+        name: EventName,
+        change: &Change,
+        node: Option<&Node>,
+        cause: Option<&Check>,
+    ) -> Self {
+        let mut event = Self::new(name, change.at_unix_ms);
+        change.node.as_str().clone_into(&mut event.node);
+        match &change.kind {
+            ChangeKind::MemberChanged(member) => event.describe_member(member),
+            ChangeKind::MemberRemoved(_) => {}
+            ChangeKind::InstanceAdded(instance, health) | ChangeKind::InstanceChanged(instance, health) => {
+                event.describe_instance(instance, node);
+                health.as_str().clone_into(&mut event.status);
+                event.detail = cause.map(explain_health).unwrap_or_default();
+            }
+            ChangeKind::InstanceRemoved(instance) => event.describe_instance(instance, node),
+            ChangeKind::CheckChanged { check, previous, .. } => {
+                event.describe_check(check, change);
+                let record = check.record.read();
+                check.health().as_str().clone_into(&mut event.status);
+                previous.map_or("", |status| status.as_str()).clone_into(&mut event.previous);
+                let detail = if check.health() == Health::Maintenance { record.notes } else { record.output };
+                detail.clone_into(&mut event.detail);
+            }
+            ChangeKind::CheckRemoved { check, .. } => event.describe_check(check, change),
+        }
+        event
+    }
+
+    fn describe_member(&mut self, MemberView { member, record, .. }: &MemberView) {
+        member.status.as_str().clone_into(&mut self.status);
+        self.address = member.addr.to_string();
+        match self.name {
+            EventName::MemberSilent => {
+                self.reason.push_str(if member.silence == Some(Silence::Agent) { "agent" } else { "host" });
+            }
+            EventName::MemberTags => {
+                let tags: Vec<String> =
+                    record.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
+                self.detail = tags.join(", ");
+            }
+            EventName::MemberVersion => self.detail.clone_from(&record.agent_version),
+            _ => {}
+        }
+    }
+
+    fn describe_instance(&mut self, instance: &Instance, node: Option<&Node>) {
+        let record = instance.record.read();
+        (self.service, self.id) = (record.name.to_owned(), record.id.to_owned());
+        self.address = match node {
+            _ if !record.address.is_empty() => Endpoint::join(record.address, record.port),
+            Some(node) => Endpoint::join(&node.record.addr.ip().to_string(), record.port),
+            None => String::new(),
+        };
+    }
+
+    fn describe_check(&mut self, check: &Check, change: &Change) {
+        change.service.as_deref().unwrap_or_default().clone_into(&mut self.service);
+        check.record.service_id().unwrap_or_default().clone_into(&mut self.id);
+        check.record.id().clone_into(&mut self.check);
+    }
+
+    /// What the event is about: an instance, a service or a node. Empty for the history itself.
+    pub(crate) fn subject(&self) -> String {
+        if self.service.is_empty() { self.node.clone() } else { instance_name(&self.service, &self.id) }
+    }
+
+    /// What happened to the subject, without detail and author.
+    pub(crate) fn text(&self) -> String {
+        let Self { status, check, address, reason, .. } = self;
+        let at = if address.is_empty() { String::new() } else { format!(" at {address}") };
+        let flaps =
+            if reason.is_empty() { String::new() } else { format!(" (reported as {reason} while it flaps)") };
+        match self.name {
+            EventName::MemberJoined => format!("joined{at}"),
+            EventName::MemberFound => format!("is known to have {status}"),
+            EventName::MemberSilent if reason == "agent" => {
+                "went silent (its agent only; the host responds)".into()
+            }
+            EventName::MemberSilent => "went silent".into(),
+            EventName::MemberSuspect => "is suspected of having failed".into(),
+            EventName::MemberResponding => "responds again".into(),
+            EventName::MemberFailed => "failed".into(),
+            EventName::MemberReturned => "returned".into(),
+            EventName::MemberRestarting => "stopped for a restart".into(),
+            EventName::MemberRestarted => "restarted".into(),
+            EventName::MemberLeft => "left the cluster".into(),
+            EventName::MemberRemoved => "was removed from the member list".into(),
+            EventName::MemberMoved => format!("moved to {address}"),
+            EventName::MemberFlapping => "keeps failing and returning, so lookups prefer other hosts".into(),
+            EventName::MemberStable => "stopped flapping".into(),
+            EventName::MemberTags => "changed its tags".into(),
+            EventName::MemberVersion => "runs another version".into(),
+            EventName::MemberPorts => "had its ports checked by other members".into(),
+            EventName::MemberUpdated => "had its member entry updated".into(),
+            EventName::InstanceRegistered => format!("registered{at}, {status}"),
+            EventName::InstanceFound => format!("was already registered{at}, {status}"),
+            EventName::InstanceUpdated => format!("changed its registration{at}, {status}"),
+            EventName::InstanceDeregistered => "deregistered".into(),
+            EventName::InstanceWithdrawn => "left the catalog with its node".into(),
+            EventName::InstanceHealth if status == "maintenance" => "is in maintenance".into(),
+            EventName::InstanceHealth => format!("became {status}"),
+            EventName::InstanceNodeUpdated => "had its node updated".into(),
+            EventName::InstanceExcluded => {
+                format!("is no longer returned, because {}", explain_exclusion(reason))
+            }
+            EventName::InstanceIncluded if reason == "standby" => {
+                "is now returned: the standby took over".into()
+            }
+            EventName::InstanceIncluded => "is now returned".into(),
+            EventName::ServiceUnavailable if reason == "empty" => "has no instance left".into(),
+            EventName::ServiceUnavailable => "has no healthy instance".into(),
+            EventName::ServiceAvailable => "has a usable instance".into(),
+            EventName::CheckAdded => format!("check {check} was added, {status}"),
+            EventName::CheckPassing | EventName::CheckWarning | EventName::CheckCritical => {
+                format!("check {check} is {status}{flaps}")
+            }
+            EventName::CheckStable => format!("check {check} is reported as {status} again"),
+            EventName::CheckUpdated => format!("check {check} was redefined"),
+            EventName::CheckRemoved => format!("check {check} was removed"),
+            EventName::CheckOfAgent => format!("check {check} is {status}"),
+            EventName::MaintenanceOn => "entered maintenance".into(),
+            EventName::MaintenanceOff => "left maintenance".into(),
+            EventName::AgentStarted => "agent started".into(),
+            EventName::AgentStopped => "agent stopped".into(),
+            EventName::ClockStepped => self.clock_text(),
+            EventName::Gap => self.gap_text(),
+            EventName::HistoryBegins => "the history of this agent begins here".into(),
+            EventName::HistoryTruncated => "earlier events exceed the limit, and are not shown".into(),
+        }
+    }
+
+    /// Like [`Self::text`], after the word "each". The subjects have different checks and addresses.
+    pub(super) fn text_of_many(&self) -> String {
+        let text = self.text();
+        match text.strip_prefix(&format!("check {} ", self.check)) {
+            Some(rest) => format!("has a check that {rest}"),
+            None if self.name == EventName::MemberMoved => "moved to another address".to_owned(),
+            None => text,
+        }
+    }
+
+    fn clock_text(&self) -> String {
+        let until = self.until_ms.unwrap_or(self.at_ms);
+        let length = length_text(until.abs_diff(self.at_ms));
+        if until < self.at_ms {
+            format!("the clock was set back by {length}")
+        } else {
+            format!("the clock was set forward by {length}, or the host was suspended")
+        }
+    }
+
+    fn gap_text(&self) -> String {
+        let why =
+            GAP_REASONS.iter().find(|(_, name, _)| *name == self.reason).map_or("", |(.., words)| words);
+        match self.until_ms {
+            Some(until) => format!("gap of {}: {why}", length_text(until.saturating_sub(self.at_ms))),
+            None => format!("gap until now: {why}"),
+        }
+    }
+}
+
+/// The service, and the ID unless that says the same.
+pub(crate) fn instance_name(service: &str, id: &str) -> String {
+    if id.is_empty() || id.eq_ignore_ascii_case(service) {
+        service.to_owned()
+    } else {
+        format!("{service}/{id}")
+    }
+}
+
+/// A duration with the precision that a reader needs: `850ms`, `42s`, `1h5m`.
+pub(super) fn length_text(ms: u64) -> String {
+    let unit = match ms {
+        0..1_000 => 1,
+        1_000..3_600_000 => 1_000,
+        _ => 60_000,
+    };
+    crate::client::format_duration(Duration::from_millis(ms / unit * unit))
+}
+
+/// An event, or several that are folded into one line, as the API and `shoal history` write it.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub(crate) struct HistoryEntry {
+    pub(crate) at: String,
+    pub(crate) at_unix_ms: u64,
+    pub(crate) event: String,
+    pub(crate) subject: String,
+    pub(crate) text: String,
+    pub(crate) node: Option<String>,
+    pub(crate) service: Option<String>,
+    pub(crate) id: Option<String>,
+    pub(crate) check: Option<String>,
+    pub(crate) status: Option<String>,
+    pub(crate) previous: Option<String>,
+    pub(crate) address: Option<String>,
+    pub(crate) reason: Option<String>,
+    pub(crate) detail: Option<String>,
+    pub(crate) by: Option<String>,
+    pub(crate) late: bool,
+    pub(crate) until_unix_ms: Option<u64>,
+    /// The number of events that it stands for.
+    pub(crate) count: usize,
+}
+
+impl From<HistoryEvent> for HistoryEntry {
+    fn from(event: HistoryEvent) -> Self {
+        let given = |text: String| (!text.is_empty()).then_some(text);
+        Self {
+            at: super::when::rfc_3339(event.at_ms),
+            at_unix_ms: event.at_ms,
+            event: event.name.as_str().to_owned(),
+            subject: event.subject(),
+            text: event.text(),
+            node: given(event.node),
+            service: given(event.service),
+            id: given(event.id),
+            check: given(event.check),
+            status: given(event.status),
+            previous: given(event.previous),
+            address: given(event.address),
+            reason: given(event.reason),
+            detail: given(event.detail),
+            by: given(event.by),
+            late: event.is_late,
+            until_unix_ms: event.until_ms,
+            count: 1,
+        }
+    }
+}

@@ -1,0 +1,167 @@
+//! The history's part in the agent's loop: passes observations on, and notices when the agent cannot observe.
+
+use super::authors::PendingChanges;
+use super::event::{GapReason, HistoryEvent};
+use super::inbox::{FeedItem, HistoryInbox};
+use crate::model::{Instant, MemberStatus};
+use crate::node::ViewObserver;
+use crate::node::clock::{Clock, ClockReading};
+use crate::view::{ChangeKind, EventName, Observation, View, ViewReader};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// Shorter stalls are no gap, because the datagrams of that time wait in the socket.
+const STALL_MIN: Duration = Duration::from_secs(1);
+/// The agent is cut off after this many probe intervals without a datagram, and no sooner than after `CUT_OFF_MIN_MS`.
+const CUT_OFF_INTERVALS: u64 = 3;
+const CUT_OFF_MIN_MS: u64 = 3_000;
+/// A smaller correction of the wall clock is not worth an event.
+const CLOCK_STEP_MIN_MS: u64 = 2_000;
+
+pub(super) struct HistoryFeed {
+    inbox: Arc<HistoryInbox>,
+    pending: Arc<PendingChanges>,
+    view: ViewReader,
+    clock: Clock,
+    last: ClockReading,
+    is_catching_up: bool,
+    /// Since when this agent has heard nobody, if that is a gap.
+    cut_off_at: Option<u64>,
+    /// The start, or the end of the last stall. The agent cannot have heard anything before.
+    listening_since: Instant,
+}
+
+impl HistoryFeed {
+    pub(super) fn new(inbox: Arc<HistoryInbox>, pending: Arc<PendingChanges>, view: ViewReader) -> Self {
+        let (clock, is_catching_up) = (Clock::start(), view.load().status().catching_up);
+        Self {
+            inbox,
+            pending,
+            view,
+            clock,
+            last: clock.moment(),
+            is_catching_up,
+            cut_off_at: None,
+            listening_since: Instant::START,
+        }
+    }
+
+    fn clock_step(&mut self) -> Option<HistoryEvent> {
+        let before = std::mem::replace(&mut self.last, self.clock.moment());
+        let expected = before.unix_ms + millis(self.last.now.since(before.now));
+        let step = HistoryEvent {
+            until_ms: Some(self.last.unix_ms),
+            ..HistoryEvent::new(EventName::ClockStepped, expected)
+        };
+        (expected.abs_diff(self.last.unix_ms) >= CLOCK_STEP_MIN_MS).then_some(step)
+    }
+
+    /// Returns a gap when it begins, and again when it ends.
+    fn isolation(&mut self, view: &View) -> Option<HistoryEvent> {
+        let (status, now_ms) = (view.status(), self.last.unix_ms);
+        let silent_ms =
+            status.since_heard_ms.unwrap_or(u64::MAX).min(millis(self.last.now.since(self.listening_since)));
+        let interval = status.effective.get("probe_interval_ms").copied().unwrap_or(0);
+        let is_silent = silent_ms >= CUT_OFF_MIN_MS.max(CUT_OFF_INTERVALS * interval);
+        let own = view.own_member().map(|own| own.member.key);
+        let expects_some = || {
+            let mut others = view.members().map(|it| &it.member).filter(|it| Some(it.key) != own);
+            let is_waiting =
+                status.since_heard_ms.is_none() && (status.catching_up || self.cut_off_at.is_some());
+            is_waiting || others.any(|it| it.status != MemberStatus::Left && !it.restarting)
+        };
+        match (is_silent && expects_some(), self.cut_off_at) {
+            (true, None) => {
+                let from = *self.cut_off_at.insert(now_ms.saturating_sub(silent_ms));
+                Some(HistoryEvent::gap(GapReason::CutOff, from, None))
+            }
+            (false, Some(from)) => {
+                self.cut_off_at = None;
+                Some(HistoryEvent::gap(GapReason::CutOff, from, Some(now_ms)))
+            }
+            (true, Some(_)) | (false, None) => None,
+        }
+    }
+
+    fn note(&self, event: HistoryEvent) {
+        self.inbox.push(vec![noted(event)], self.view.load());
+    }
+}
+
+fn noted(event: HistoryEvent) -> FeedItem {
+    FeedItem::Noted(Box::new(event), None)
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Whether an agent that catches up observes this without anything having happened. What has changed meanwhile follows
+/// from [`super::resume`].
+fn is_catching_up_only(observation: &Observation) -> bool {
+    matches!(
+        observation.change.kind,
+        ChangeKind::InstanceAdded(..)
+            | ChangeKind::CheckChanged { previous: None, .. }
+            | ChangeKind::MemberRemoved(_)
+    ) || matches!(
+        observation.event,
+        EventName::MemberJoined | EventName::MemberFound | EventName::InstanceWithdrawn
+    )
+}
+
+impl ViewObserver for HistoryFeed {
+    fn published(&mut self, mut observations: Vec<Observation>) {
+        let view = self.view.load();
+        let own = view.own_member().map(|own| &own.record.name);
+        let is_own = |it: &Observation| Some(&it.change.node) == own;
+        let was_catching_up = std::mem::replace(&mut self.is_catching_up, view.status().catching_up);
+        let has_changed = !observations.is_empty() || was_catching_up != self.is_catching_up;
+        if was_catching_up || self.is_catching_up {
+            observations.retain(|it| is_own(it) || !is_catching_up_only(it));
+        }
+        let mut items: Vec<FeedItem> =
+            self.clock_step().into_iter().chain(self.isolation(&view)).map(noted).collect();
+        if !observations.is_empty() {
+            let authors = self.pending.authors_of(&observations, is_own);
+            items.extend(
+                observations.into_iter().zip(authors).map(|(it, author)| FeedItem::Observed(it, author)),
+            );
+        }
+        if has_changed || !items.is_empty() {
+            self.inbox.push(items, view);
+        }
+    }
+
+    fn stalled(&mut self, length: Duration) {
+        if length >= STALL_MIN {
+            let ClockReading { now, unix_ms: now_ms } = self.clock.moment();
+            // An agent that was cut off before the stall still is.
+            self.listening_since = if self.cut_off_at.is_none() { now } else { self.listening_since };
+            self.note(HistoryEvent::gap(
+                GapReason::Stalled,
+                now_ms.saturating_sub(millis(length)),
+                Some(now_ms),
+            ));
+        }
+    }
+
+    fn write_failed(&mut self) {
+        self.inbox.request_room();
+    }
+
+    fn ended(&mut self) {
+        let now_ms = self.clock.moment().unix_ms;
+        if let Some(from) = self.cut_off_at.take() {
+            self.note(HistoryEvent::gap(GapReason::CutOff, from, Some(now_ms)));
+        }
+        let stop = Box::new(HistoryEvent::new(EventName::AgentStopped, now_ms));
+        self.inbox.push(vec![FeedItem::Noted(stop, self.pending.author_of_end())], self.view.load());
+    }
+}
+
+impl Drop for HistoryFeed {
+    fn drop(&mut self) {
+        self.inbox.close();
+    }
+}

@@ -1,0 +1,211 @@
+//! Folds events into lines that a person can read: first whatever flaps, then whatever happens to many at once.
+
+use super::event::{HistoryEntry, HistoryEvent, length_text};
+use crate::view::EventName;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Something flaps if it falls this often, with at most `FLAP_PAUSE_MS` between two of its events.
+const FALLS_MIN: usize = 3;
+const FLAP_PAUSE_MS: u64 = 120_000;
+/// A mass event has this many like events of different subjects, at most `MASS_PAUSE_MS` apart. It ends after
+/// `MASS_LENGTH_MS`, so that steady churn does not hide an hour in one line.
+const MASS_MIN: usize = 5;
+const MASS_PAUSE_MS: u64 = 2_000;
+const MASS_LENGTH_MS: u64 = 60_000;
+/// Names that a folded line lists.
+const NAMES_MAX: usize = 4;
+
+/// What can flap.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum FlapKind {
+    Check,
+    Member,
+    Registration,
+    Health,
+    Routing,
+    Service,
+}
+
+/// What flaps in such an event, and whether the event is a change for the worse.
+fn flap_of(event: &HistoryEvent) -> Option<(FlapKind, bool)> {
+    use EventName as Name;
+    Some(match event.name {
+        Name::CheckCritical | Name::CheckWarning => (FlapKind::Check, true),
+        Name::CheckPassing => (FlapKind::Check, false),
+        Name::MemberSilent | Name::MemberSuspect | Name::MemberFailed => (FlapKind::Member, true),
+        Name::MemberResponding | Name::MemberReturned | Name::MemberRestarted => (FlapKind::Member, false),
+        Name::InstanceDeregistered => (FlapKind::Registration, true),
+        Name::InstanceRegistered => (FlapKind::Registration, false),
+        Name::InstanceHealth if event.status != "maintenance" => {
+            (FlapKind::Health, event.status != "passing")
+        }
+        Name::InstanceExcluded => (FlapKind::Routing, true),
+        Name::InstanceIncluded => (FlapKind::Routing, false),
+        Name::ServiceUnavailable => (FlapKind::Service, true),
+        Name::ServiceAvailable => (FlapKind::Service, false),
+        _ => return None,
+    })
+}
+
+/// Groups the positions of events that have the same key and follow each other closely. A gap ends all groups.
+fn runs<'a, K: Ord>(
+    events: &'a [HistoryEvent],
+    key: impl Fn(usize, &'a HistoryEvent) -> Option<K>,
+    (pause_ms, length_ms): (u64, u64),
+) -> Vec<Vec<usize>> {
+    let (mut open, mut runs) = (BTreeMap::<K, usize>::new(), Vec::<Vec<usize>>::new());
+    for (at, event) in events.iter().enumerate() {
+        if event.name == EventName::Gap {
+            open.clear();
+        }
+        let Some(key) = key(at, event) else { continue };
+        let age = |of: Option<&usize>| of.map_or(0, |of| event.at_ms.abs_diff(events[*of].at_ms));
+        match open.get(&key).map(|run| &mut runs[*run]) {
+            Some(run) if age(run.last()) <= pause_ms && age(run.first()) <= length_ms => run.push(at),
+            _ => {
+                open.insert(key, runs.len());
+                runs.push(vec![at]);
+            }
+        }
+    }
+    runs
+}
+
+/// Returns the lines for `events`, in the order of their first events.
+pub(crate) fn fold_events(events: Vec<HistoryEvent>) -> Vec<HistoryEntry> {
+    let mut is_folded = vec![false; events.len()];
+    let mut lines: BTreeMap<usize, HistoryEntry> = BTreeMap::new();
+    let members = |run: &[usize]| -> Vec<&HistoryEvent> { run.iter().map(|at| &events[*at]).collect() };
+    let flapping = runs(
+        &events,
+        |_, it| Some((flap_of(it)?.0, &it.node, &it.service, &it.id, &it.check)),
+        (FLAP_PAUSE_MS, u64::MAX),
+    );
+    for run in flapping.into_iter().filter(|run| run.len() >= FALLS_MIN) {
+        if let Some(line) = flap_line(&members(&run)) {
+            run.iter().for_each(|at| is_folded[*at] = true);
+            lines.insert(run[0], line);
+        }
+    }
+    let masses = runs(
+        &events,
+        |at, it| {
+            (!is_folded[at]).then_some((
+                it.name,
+                &it.status,
+                &it.reason,
+                it.is_late,
+                it.service.is_empty(),
+                user_of(&it.by),
+            ))
+        },
+        (MASS_PAUSE_MS, MASS_LENGTH_MS),
+    );
+    for run in masses.into_iter().filter(|run| run.len() >= MASS_MIN) {
+        if let Some(line) = mass_line(&members(&run)) {
+            run.iter().for_each(|at| is_folded[*at] = true);
+            lines.insert(run[0], line);
+        }
+    }
+    let line = |(at, event): (usize, HistoryEvent)| {
+        if is_folded[at] { lines.remove(&at) } else { Some(event.into()) }
+    };
+    events.into_iter().enumerate().filter_map(line).collect()
+}
+
+/// `None` unless the events of one subject are flapping.
+fn flap_line(run: &[&HistoryEvent]) -> Option<HistoryEntry> {
+    let is_bad = |event: &HistoryEvent| flap_of(event).is_some_and(|(_, is_bad)| is_bad);
+    let is_fall = |(at, event): &(usize, &&HistoryEvent)| {
+        let before = at.checked_sub(1).map(|before| run[before]);
+        is_bad(event)
+            && before.is_none_or(|it| !is_bad(it) || (it.status == "warning" && event.status == "critical"))
+    };
+    let falls = run.iter().enumerate().filter(is_fall).count();
+    let (first, last, last_bad) = (run.first()?, run.last()?, run.iter().rfind(|it| is_bad(it))?);
+    let what = match flap_of(first)?.0 {
+        _ if falls < FALLS_MIN => return None,
+        FlapKind::Check => format!("check {} flapped: it failed", first.check),
+        FlapKind::Member => "flapped: it stopped responding".to_owned(),
+        FlapKind::Registration => "flapped: it was deregistered".to_owned(),
+        FlapKind::Health => "flapped: it became unhealthy".to_owned(),
+        FlapKind::Routing => "flapped: lookups excluded it".to_owned(),
+        FlapKind::Service => "flapped: it had no healthy instance".to_owned(),
+    };
+    let end = match last.name {
+        EventName::InstanceExcluded => "was not returned".to_owned(),
+        EventName::InstanceIncluded => "was returned".to_owned(),
+        _ if first.check.is_empty() => last.text(),
+        _ => format!("was {}", last.status),
+    };
+    let bad_ms =
+        run.windows(2).filter(|pair| is_bad(pair[0])).map(|pair| pair[1].at_ms.abs_diff(pair[0].at_ms)).sum();
+    let detail = match run.iter().find(|it| is_bad(it) && !it.detail.is_empty()) {
+        Some(earliest) if earliest.detail != last_bad.detail => {
+            format!("first {}; last {}", earliest.detail, last_bad.detail)
+        }
+        _ => last_bad.detail.clone(),
+    };
+    let length = length_text(last.at_ms.abs_diff(first.at_ms));
+    let line = HistoryEntry::from(HistoryEvent { at_ms: first.at_ms, detail, ..(*last).clone() });
+    let text =
+        format!("{what} {falls} times in {length}, for {} in all, and then {end}", length_text(bad_ms));
+    Some(HistoryEntry { text, ..summary_of(run, line) })
+}
+
+/// `None` unless the like events have enough different subjects.
+fn mass_line(run: &[&HistoryEvent]) -> Option<HistoryEntry> {
+    let first = *run.first()?;
+    let subjects: BTreeSet<(&str, &str, &str)> =
+        run.iter().map(|it| (&*it.node, &*it.service, &*it.id)).collect();
+    let nodes: BTreeSet<&str> = run.iter().map(|it| &*it.node).filter(|name| !name.is_empty()).collect();
+    let services: BTreeSet<&str> =
+        run.iter().map(|it| &*it.service).filter(|name| !name.is_empty()).collect();
+    let (noun, names) = match () {
+        () if subjects.len() < MASS_MIN => return None,
+        () if services.is_empty() => ("nodes", listed(&nodes)),
+        () if nodes.is_empty() => ("services", listed(&services)),
+        () if nodes.len() == 1 => ("instances", listed(&services)),
+        () => ("instances", format!("{} on {}", listed(&services), listed(&nodes))),
+    };
+    let shared = |field: fn(&HistoryEvent) -> &String| {
+        if run.iter().all(|it| field(it) == field(first)) { field(first).clone() } else { String::new() }
+    };
+    let example = HistoryEvent {
+        node: shared(|it| &it.node),
+        service: shared(|it| &it.service),
+        id: shared(|it| &it.id),
+        check: shared(|it| &it.check),
+        address: shared(|it| &it.address),
+        ..first.clone()
+    };
+    let text = format!("each {} ({names})", example.text_of_many());
+    let mut line = summary_of(run, example.into());
+    if shared(|it| &it.detail).is_empty() {
+        line.detail = line.detail.map(|detail| format!("for example {detail}"));
+    }
+    Some(HistoryEntry { subject: format!("{} {noun}", subjects.len()), text, ..line })
+}
+
+/// Adds the number of events and their end to a line. It keeps its author only if all have the same user.
+fn summary_of(run: &[&HistoryEvent], line: HistoryEntry) -> HistoryEntry {
+    let authors: BTreeSet<&str> = run.iter().map(|it| &*it.by).collect();
+    let users: BTreeSet<&str> = authors.iter().map(|by| user_of(by)).collect();
+    let by = [authors, users].into_iter().find(|all| all.len() == 1).and_then(|all| all.first().copied());
+    let (by, until_unix_ms) =
+        (by.filter(|by| !by.is_empty()).map(str::to_owned), run.last().map(|last| last.at_ms));
+    HistoryEntry { by, until_unix_ms, count: run.len(), ..line }
+}
+
+/// An author without the process.
+fn user_of(by: &str) -> &str {
+    by.split(" (").next().unwrap_or(by)
+}
+
+fn listed(names: &BTreeSet<&str>) -> String {
+    let shown: Vec<&str> = names.iter().copied().take(NAMES_MAX).collect();
+    match names.len() - shown.len() {
+        0 => shown.join(", "),
+        more => format!("{} and {more} more", shown.join(", ")),
+    }
+}

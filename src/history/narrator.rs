@@ -1,0 +1,222 @@
+//! Turns observations into events: drops those that say nothing new, and adds what only their context shows.
+
+use super::authors::ChangeAuthor;
+use super::event::HistoryEvent;
+use super::inbox::FeedItem;
+use crate::model::{CheckStatus, EntryKey, InstanceId};
+use crate::view::{ChangeKind, EventName, Observation, View};
+use nix::unistd::{Uid, User};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+
+/// The table of a member arrives within this time of contact with it.
+const TABLE_WITHIN_MS: u64 = 2_000;
+/// A member that started within this time has nothing old to tell.
+const NEW_RUN_MS: u64 = 10_000;
+/// The deletions of a leaving node arrive within this time of its announcement.
+const LEAVE_WITHIN_MS: u64 = 20;
+const USER_NAMES_MAX: usize = 1_024;
+
+pub(super) const DEFINITION_FILE: &str = "a definition file";
+
+/// What the other observations of a batch say about one of them.
+#[derive(Default)]
+pub(super) struct BatchContext {
+    /// The ID, status and time of each result of a check of this host.
+    results: BTreeSet<(String, CheckStatus, u64)>,
+    /// The node, the ID and the index of each registration that has checks.
+    registrations: BTreeSet<(String, String, u64)>,
+    /// The ID and time of each new check of a node. Such a check appears with its first result.
+    node_checks: BTreeSet<(String, u64)>,
+    leaves: BTreeMap<String, u64>,
+}
+
+impl BatchContext {
+    pub(super) fn of(items: &[FeedItem]) -> Self {
+        let mut context = Self::default();
+        for item in items {
+            let FeedItem::Observed(Observation { event, change, reported, .. }, _) = item else { continue };
+            let (node, at_ms) = (change.node.as_str(), change.at_unix_ms);
+            match &change.kind {
+                ChangeKind::CheckChanged { check, .. } if reported.is_some() => {
+                    context.results.insert((check.record.id().to_owned(), check.record.status(), at_ms));
+                }
+                ChangeKind::CheckChanged { check, previous: None, .. } if change.service.is_none() => {
+                    context.node_checks.insert((check.record.id().to_owned(), at_ms));
+                }
+                ChangeKind::InstanceAdded(instance, _) if !instance.checks.is_empty() => {
+                    context.registrations.insert((
+                        node.to_owned(),
+                        instance.record.id().to_owned(),
+                        change.index,
+                    ));
+                }
+                _ if *event == EventName::MemberLeft => drop(context.leaves.insert(node.to_owned(), at_ms)),
+                _ => {}
+            }
+        }
+        context
+    }
+}
+
+/// The views before and after a batch.
+#[derive(Clone, Copy)]
+pub(super) struct ViewPair<'a> {
+    pub(super) before: &'a View,
+    pub(super) after: &'a View,
+}
+
+impl ViewPair<'_> {
+    fn both(&self) -> [&View; 2] {
+        [self.after, self.before]
+    }
+
+    pub(super) fn own_name(&self) -> &str {
+        self.after.own_member().map_or("", |own| own.record.name.as_str())
+    }
+
+    /// The services on a node, in lower case.
+    pub(super) fn services_on(&self, node: &str) -> Vec<String> {
+        let instances =
+            self.both().into_iter().filter_map(|view| view.node(node)).flat_map(|it| it.instances.values());
+        let names: BTreeSet<&str> = instances.map(|instance| instance.record.name()).collect();
+        names.into_iter().map(str::to_lowercase).collect()
+    }
+
+    pub(super) fn is_from_file(&self, id: &str) -> bool {
+        let is_listed = |key: EntryKey| self.both().iter().any(|view| view.local().from_files.contains(&key));
+        InstanceId::new(id).map(EntryKey::Service).is_ok_and(is_listed)
+    }
+}
+
+#[derive(Default)]
+pub(super) struct Narrator {
+    /// When this agent got in touch with members that had been running without it.
+    contacts: BTreeMap<String, u64>,
+    users: BTreeMap<u32, String>,
+    last_author: Option<(Arc<ChangeAuthor>, String)>,
+}
+
+impl Narrator {
+    /// `None` if the observation is of no interest, or another one says the same.
+    pub(super) fn narrate(
+        &mut self,
+        observation: &Observation,
+        author: Option<&Arc<ChangeAuthor>>,
+        context: &BatchContext,
+        views: ViewPair<'_>,
+    ) -> Option<HistoryEvent> {
+        let change = &observation.change;
+        let is_own = change.node.as_str() == views.own_name();
+        let name = rename(observation, is_own, author.is_some(), context)?;
+        let node = views.both().into_iter().find_map(|view| view.node(change.node.as_str()));
+        let mut event =
+            HistoryEvent::of_change(name, change, node.map(|it| &**it), observation.cause.as_ref());
+        if event.service.is_empty() {
+            event.affected = views.services_on(&event.node);
+        }
+        if let Some(reported) = observation.reported.filter(|it| it.as_str() != event.status) {
+            reported.as_str().clone_into(&mut event.reason);
+        }
+        event.is_late = !is_own && self.is_late(observation);
+        let is_registration = matches!(
+            name,
+            EventName::InstanceRegistered | EventName::InstanceUpdated | EventName::InstanceDeregistered
+        );
+        event.by = match author {
+            Some(author) => self.describe(author),
+            None if is_own && is_registration && views.is_from_file(&event.id) => DEFINITION_FILE.to_owned(),
+            None if is_own && is_registration => "the agent".to_owned(),
+            None => String::new(),
+        };
+        Some(event)
+    }
+
+    fn is_late(&mut self, observation: &Observation) -> bool {
+        let (node, at_ms) = (observation.change.node.as_str(), observation.change.at_unix_ms);
+        match (&observation.change.kind, observation.event) {
+            (ChangeKind::MemberChanged(it), EventName::MemberJoined | EventName::MemberReturned) => {
+                self.contacts.retain(|_, since| *since + TABLE_WITHIN_MS > at_ms);
+                // A generation is the time of the start.
+                if it.member.generation.0.saturating_add(NEW_RUN_MS) < at_ms {
+                    self.contacts.insert(node.to_owned(), at_ms);
+                }
+                false
+            }
+            (_, EventName::InstanceHealth) | (ChangeKind::MemberChanged(_), _) => false,
+            _ => self.contacts.get(node).is_some_and(|since| at_ms < since + TABLE_WITHIN_MS),
+        }
+    }
+
+    /// Such as `alice (curl, pid 4711)`.
+    pub(super) fn describe(&mut self, author: &Arc<ChangeAuthor>) -> String {
+        if let Some((_, text)) = self.last_author.as_ref().filter(|(last, _)| last == author) {
+            return text.clone();
+        }
+        let text = match &**author {
+            ChangeAuthor::Remote(ip) => format!("{ip} over TCP"),
+            ChangeAuthor::Process { uid, pid, program } => {
+                let user = self.user_name(*uid);
+                match (program, pid) {
+                    (Some(program), Some(pid)) => format!("{user} ({program}, pid {pid})"),
+                    (None, Some(pid @ 1..)) => format!("{user} (pid {pid})"),
+                    _ => user,
+                }
+            }
+        };
+        self.last_author = Some((Arc::clone(author), text.clone()));
+        text
+    }
+
+    fn user_name(&mut self, uid: u32) -> String {
+        if self.users.len() >= USER_NAMES_MAX {
+            self.users.clear();
+        }
+        let look_up = || {
+            User::from_uid(Uid::from_raw(uid))
+                .ok()
+                .flatten()
+                .map_or_else(|| format!("uid {uid}"), |it| it.name)
+        };
+        self.users.entry(uid).or_insert_with(look_up).clone()
+    }
+}
+
+/// The name under which the history lists an observation, if it does.
+fn rename(
+    observation: &Observation,
+    is_own: bool,
+    has_author: bool,
+    context: &BatchContext,
+) -> Option<EventName> {
+    use EventName as Name;
+    let (change, name) = (&observation.change, observation.event);
+    let (node, at_ms) = (change.node.as_str(), change.at_unix_ms);
+    let is_leaving = || {
+        !has_author && context.leaves.get(node).is_some_and(|left| left.abs_diff(at_ms) <= LEAVE_WITHIN_MS)
+    };
+    match (name, &change.kind) {
+        (Name::MemberUpdated | Name::MemberPorts | Name::InstanceNodeUpdated | Name::CheckOfAgent, _) => None,
+        (Name::InstanceDeregistered, _) if is_leaving() => Some(Name::InstanceWithdrawn),
+        (Name::CheckRemoved | Name::MaintenanceOff, _) if is_leaving() => None,
+        (Name::CheckAdded, ChangeKind::CheckChanged { check, .. }) => {
+            let registration =
+                check.record.service_id().map(|id| (node.to_owned(), id.to_owned(), change.index));
+            registration.is_none_or(|it| !context.registrations.contains(&it)).then_some(name)
+        }
+        (
+            Name::CheckPassing | Name::CheckWarning | Name::CheckCritical,
+            ChangeKind::CheckChanged { check, previous, .. },
+        ) if is_own => {
+            let (id, status) = (check.record.id().to_owned(), check.record.status());
+            match observation.reported {
+                Some(_) => (!context.node_checks.contains(&(id, at_ms))).then_some(name),
+                None if context.results.contains(&(id, status, at_ms)) => None,
+                // No result has changed, so the catalog has caught up with one that it had hidden.
+                None if previous.is_some_and(|previous| previous > status) => Some(Name::CheckStable),
+                None => Some(name),
+            }
+        }
+        _ => Some(name),
+    }
+}

@@ -1,0 +1,117 @@
+//! Tells what changed while the agent was down.
+//!
+//! An agent that starts learns the whole catalog, which is no news. Once it has caught up, it compares the catalog with
+//! the last states of its previous run. It claims a difference only if both sides are known.
+
+use super::event::HistoryEvent;
+use super::format::{RecordKind, SegmentHead, records};
+use super::narrator::{DEFINITION_FILE, ViewPair};
+use super::state::{InstanceKey, InstanceState, instance_key};
+use super::store::SegmentList;
+use crate::model::MemberStatus;
+use crate::view::EventName;
+use std::collections::BTreeMap;
+
+/// The comparison needs the old states in memory, so it is skipped for a larger catalog.
+const STATES_MAX: usize = 100_000;
+
+/// The end of the previous run, and what has been told since.
+#[derive(Default)]
+pub(super) struct PreviousRun {
+    states: BTreeMap<InstanceKey, InstanceState>,
+    /// Whether the states of this host are known, and those of all others.
+    knows_own: bool,
+    knows_all: bool,
+    /// Instances that have had an event in this run, and whether one was about the registration itself.
+    told: BTreeMap<InstanceKey, bool>,
+}
+
+impl PreviousRun {
+    /// Reads the newest segment. Knows nothing if that is damaged, or belongs to another cluster.
+    pub(super) fn load(segments: &SegmentList, cluster: &str) -> Self {
+        let mut bytes = Vec::new();
+        segments.newest_first().first().into_iter().for_each(|newest| segments.read(newest, &mut bytes));
+        let (mut run, mut has_damage) = (Self::default(), false);
+        for record in records(&bytes) {
+            // A torn end is harmless, but not a hole.
+            let Some(record) = record else {
+                has_damage = true;
+                continue;
+            };
+            let is_foreign = record.is(RecordKind::Begin)
+                && record.decode::<SegmentHead>().is_none_or(|it| it.cluster != cluster);
+            if has_damage || is_foreign || run.states.len() > STATES_MAX {
+                return Self::default();
+            } else if record.is(RecordKind::State) {
+                run.states.extend(record.decode::<InstanceState>().map(|state| (state.key(), state)));
+            } else if let Some(key) =
+                record.is(RecordKind::Gone).then(|| record.decode::<InstanceKey>()).flatten()
+            {
+                run.states.remove(&key);
+            } else if record.is(RecordKind::SnapshotEnd) {
+                run.knows_own = record.decode::<Option<String>>() == Some(None);
+            } else if record.is(RecordKind::CaughtUp) {
+                run.knows_all = run.knows_own;
+            }
+        }
+        run
+    }
+
+    pub(super) fn note_told(&mut self, event: &HistoryEvent) {
+        if !event.id.is_empty() && self.told.len() < STATES_MAX {
+            let is_registration = event.check.is_empty() && event.name != EventName::InstanceHealth;
+            *self.told.entry(instance_key(&event.service, &event.node, &event.id)).or_default() |=
+                is_registration;
+        }
+    }
+
+    /// The events that lead from the previous run to the later view.
+    pub(super) fn differences(mut self, views: ViewPair<'_>, at_ms: u64) -> Vec<HistoryEvent> {
+        let (view, mut events) = (views.after, Vec::new());
+        for routed in view.services().flat_map(|service| view.routing(service.name.as_str(), &[])) {
+            let state = InstanceState::from(&routed);
+            let (key, is_own) = (state.key(), state.node == views.own_name());
+            let old = self.states.remove(&key);
+            let name = match &old {
+                _ if self.told.get(&key).is_some_and(|of_registration| *of_registration || old.is_some()) => {
+                    continue;
+                }
+                Some(old) if old.status != state.status => EventName::InstanceHealth,
+                Some(old)
+                    if (&old.address, old.port, &old.tags, old.priority)
+                        != (&state.address, state.port, &state.tags, state.priority) =>
+                {
+                    EventName::InstanceUpdated
+                }
+                None if self.knows_all || (is_own && self.knows_own) => EventName::InstanceRegistered,
+                None if is_own || state.status != "passing" => EventName::InstanceFound,
+                Some(_) | None => continue,
+            };
+            let by = match name {
+                EventName::InstanceHealth => "",
+                _ if is_own && views.is_from_file(&state.id) => DEFINITION_FILE,
+                EventName::InstanceRegistered if is_own => "the saved state",
+                _ => "",
+            };
+            let (previous, is_late) =
+                (old.map(|old| old.status).unwrap_or_default(), !is_own && name != EventName::InstanceFound);
+            events.push(HistoryEvent { previous, by: by.to_owned(), is_late, ..state.event(name, at_ms) });
+        }
+        for (_, old) in self.states.iter().filter(|(key, _)| self.told.get(*key) != Some(&true)) {
+            // Without a member, its table may only be missing.
+            let name = match view.member(&old.node).map(|it| it.member.status) {
+                Some(MemberStatus::Left) => EventName::InstanceWithdrawn,
+                Some(_) => EventName::InstanceDeregistered,
+                None => continue,
+            };
+            let (status, detail) = (String::new(), String::new());
+            events.push(HistoryEvent {
+                status,
+                detail,
+                is_late: old.node != views.own_name(),
+                ..old.event(name, at_ms)
+            });
+        }
+        events
+    }
+}

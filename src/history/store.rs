@@ -1,0 +1,269 @@
+//! Keeps the segments of the history within their limit, in files or in memory.
+//!
+//! A new block goes to memory first, where queries find it, and from there to the end of its file. So a disk that is full,
+//! read-only or absent needs no other path: the blocks just stay in memory, under a smaller limit.
+//!
+//! Registrations matter more than the history. It never writes into a reserve of free space, and it deletes its oldest
+//! segments to restore that reserve.
+
+use crate::node::files::{self, NO_WAITING};
+use crate::node::persist::DataDir;
+use std::collections::VecDeque;
+use std::fs::{self, DirBuilder, File, OpenOptions};
+use std::io::{self, Read as _};
+use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+const DIRECTORY: &str = "history";
+/// The limit for blocks in memory is this many times smaller than that of the history.
+const MEMORY_SHARE: u64 = 8;
+/// A file takes at least this much of the disk. Counting it bounds the number of files after many restarts.
+const FILE_BYTES_MIN: u64 = 4_096;
+/// Free space that is left to registrations, in addition to what a new copy of them needs.
+const RESERVE_BYTES: u64 = 4 << 20;
+/// A history of this size is not what has filled the disk, and it explains the outage that follows. So it is kept.
+const KEPT_BYTES: u64 = 1 << 20;
+
+#[derive(Debug, Clone)]
+pub(super) struct Segment {
+    pub(super) number: u64,
+    /// The length of its file.
+    saved: u64,
+    /// The blocks that follow those in the file.
+    unsaved: Vec<Arc<[u8]>>,
+    unsaved_bytes: u64,
+}
+
+impl Segment {
+    const fn new(number: u64, saved: u64) -> Self {
+        Self { number, saved, unsaved: Vec::new(), unsaved_bytes: 0 }
+    }
+}
+
+/// The segments, oldest first. Only the [`SegmentStore`] changes them, and nobody holds the lock during I/O.
+#[derive(Debug)]
+pub(super) struct SegmentList {
+    data_dir: Option<PathBuf>,
+    segments: Mutex<VecDeque<Segment>>,
+}
+
+impl SegmentList {
+    pub(super) fn new(data_dir: Option<&Path>) -> Self {
+        Self { data_dir: data_dir.map(Path::to_owned), segments: Mutex::default() }
+    }
+
+    fn lock(&self) -> MutexGuard<'_, VecDeque<Segment>> {
+        self.segments.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    fn path(&self, number: u64) -> Option<PathBuf> {
+        Some(self.data_dir.as_ref()?.join(DIRECTORY).join(format!("{number:010}")))
+    }
+
+    pub(super) fn newest_first(&self) -> Vec<Segment> {
+        self.lock().iter().rev().cloned().collect()
+    }
+
+    /// The bytes in files, and those in memory.
+    pub(super) fn sizes(&self) -> (u64, u64) {
+        self.lock().iter().fold((0, 0), |(saved, unsaved), it| (saved + it.saved, unsaved + it.unsaved_bytes))
+    }
+
+    /// Replaces `bytes` with the content of a segment. What cannot be read looks like a damaged block.
+    pub(super) fn read(&self, segment: &Segment, bytes: &mut Vec<u8>) {
+        bytes.clear();
+        if let Some(path) = self.path(segment.number).filter(|_| segment.saved > 0) {
+            bytes.reserve_exact(usize::try_from(segment.saved + segment.unsaved_bytes).unwrap_or(0));
+            let read = files::open_own(&path).and_then(|file| file.take(segment.saved).read_to_end(bytes));
+            if !read.is_ok_and(|length| length as u64 == segment.saved) {
+                bytes.push(0);
+            }
+        }
+        segment.unsaved.iter().for_each(|block| bytes.extend_from_slice(block));
+    }
+}
+
+/// The writing end of the segments.
+#[derive(Debug)]
+pub(super) struct SegmentStore {
+    list: Arc<SegmentList>,
+    bytes_max: u64,
+    /// The current segment has lost its file, and with it its snapshot.
+    is_broken: bool,
+    /// The segments that were written since the last sync begin with this one.
+    unsynced_from: Option<u64>,
+    is_failing: bool,
+}
+
+impl SegmentStore {
+    /// Finds the segments of earlier runs.
+    pub(super) fn open(list: Arc<SegmentList>, bytes_max: u64) -> Self {
+        let entries = list.data_dir.iter().filter_map(|dir| fs::read_dir(dir.join(DIRECTORY)).ok()).flatten();
+        let mut found: Vec<Segment> = entries
+            .filter_map(|entry| {
+                let entry = entry.ok()?;
+                let number = entry.file_name().to_str()?.parse::<u32>().ok()?.into();
+                (list.path(number)? == entry.path())
+                    .then_some(Segment::new(number, entry.metadata().ok()?.len()))
+            })
+            .collect();
+        found.sort_unstable_by_key(|segment| segment.number);
+        *list.lock() = found.into();
+        let bytes_max = if list.data_dir.is_some() { bytes_max } else { bytes_max / MEMORY_SHARE };
+        Self { list, bytes_max, is_broken: false, unsynced_from: None, is_failing: false }
+    }
+
+    pub(super) fn list(&self) -> &SegmentList {
+        &self.list
+    }
+
+    pub(super) const fn bytes_max(&self) -> u64 {
+        self.bytes_max
+    }
+
+    /// Whether the next block belongs in a new segment.
+    pub(super) const fn is_broken(&self) -> bool {
+        self.is_broken
+    }
+
+    /// Whether [`Self::save`] or [`Self::sync`] has work left.
+    pub(super) const fn is_behind(&self) -> bool {
+        self.is_failing || self.unsynced_from.is_some()
+    }
+
+    pub(super) fn begin_segment(&mut self) {
+        let mut segments = self.list.lock();
+        let number = segments.back().map_or(1, |last| last.number + 1);
+        segments.push_back(Segment::new(number, 0));
+        self.is_broken = false;
+    }
+
+    /// Adds a block to the current segment, and drops old segments that exceed the limit.
+    pub(super) fn append(&mut self, block: Vec<u8>) {
+        if let Some(current) = self.list.lock().back_mut() {
+            current.unsaved_bytes += block.len() as u64;
+            current.unsaved.push(block.into());
+        }
+        let size = |it: &Segment| (it.saved + it.unsaved_bytes).next_multiple_of(FILE_BYTES_MIN);
+        let mut bytes: u64 = self.list.lock().iter().map(size).sum();
+        while bytes > self.bytes_max
+            && let Some(oldest) = self.drop_oldest()
+        {
+            bytes -= size(&oldest);
+        }
+        if self.is_failing {
+            self.limit_memory();
+        } else {
+            self.save();
+        }
+    }
+
+    /// Drops the unsaved blocks of old segments. Queries show a gap in their place.
+    fn limit_memory(&self) {
+        let mut excess = self.list.sizes().1.saturating_sub(self.bytes_max / MEMORY_SHARE);
+        let mut segments = self.list.lock();
+        let current = segments.back().map(|it| it.number);
+        segments.retain_mut(|it| {
+            if excess > 0 && Some(it.number) != current {
+                excess = excess.saturating_sub(it.unsaved_bytes);
+                *it = Segment::new(it.number, it.saved);
+                return it.saved > 0;
+            }
+            true
+        });
+    }
+
+    /// Never drops the current segment.
+    fn drop_oldest(&self) -> Option<Segment> {
+        let oldest = {
+            let mut segments = self.list.lock();
+            (segments.len() > 1).then(|| segments.pop_front())??
+        };
+        if let Some(path) = self.list.path(oldest.number)
+            && let Err(error) = fs::remove_file(&path)
+        {
+            tracing::debug!(file = %path.display(), %error, "cannot remove a segment of the history");
+        }
+        Some(oldest)
+    }
+
+    /// Writes the blocks that are in memory, if the disk has room for them.
+    pub(super) fn save(&mut self) {
+        let Some(data_dir) = self.list.data_dir.clone() else { return };
+        let result = self.make_room(&data_dir).and_then(|()| {
+            let unsaved: Vec<Segment> =
+                self.list.lock().iter().filter(|it| it.unsaved_bytes > 0).cloned().collect();
+            unsaved.iter().try_for_each(|segment| self.write(segment))
+        });
+        match (&result, std::mem::replace(&mut self.is_failing, result.is_err())) {
+            (Err(error), false) => tracing::warn!(
+                dir = %data_dir.join(DIRECTORY).display(),
+                %error,
+                "cannot save the history; the newest part stays in memory until this works again"
+            ),
+            (Ok(()), true) => tracing::info!("the history is saved again"),
+            (Err(_), true) | (Ok(()), false) => {}
+        }
+    }
+
+    fn make_room(&self, data_dir: &Path) -> io::Result<()> {
+        // The next state file is written alongside the old one, and its journal grows as large again.
+        let reserve = RESERVE_BYTES + 2 * DataDir::registration_bytes(data_dir);
+        loop {
+            let space = rustix::fs::statvfs(data_dir)?;
+            let (free, (saved, unsaved)) = (space.f_bavail.saturating_mul(space.f_frsize), self.list.sizes());
+            // Some file systems have no size.
+            if free >= reserve + unsaved || space.f_blocks == 0 {
+                return Ok(());
+            }
+            if saved <= KEPT_BYTES || self.drop_oldest().is_none() {
+                return Err(io::Error::other(format!(
+                    "{free} bytes are free: expected {reserve} for registrations, and {unsaved} more"
+                )));
+            }
+        }
+    }
+
+    fn write(&mut self, segment: &Segment) -> io::Result<()> {
+        let Some(path) = self.list.path(segment.number) else { return Ok(()) };
+        // The file is not kept open, so that its removal is noticed and the file system can be unmounted.
+        let file = open_for_writing(&path).or_else(|_| {
+            path.parent().map_or(Ok(()), |dir| DirBuilder::new().recursive(true).mode(0o700).create(dir))?;
+            open_for_writing(&path)
+        })?;
+        let about = file.metadata()?;
+        files::require_regular_file(&about)?;
+        let start = about.len().min(segment.saved);
+        self.is_broken |= start < segment.saved;
+        // After an error, the next attempt overwrites the part that was written.
+        file.write_all_at(&segment.unsaved.concat(), start)?;
+        self.unsynced_from.get_or_insert(segment.number);
+        if let Some(stored) = self.list.lock().iter_mut().rfind(|it| it.number == segment.number) {
+            *stored = Segment::new(segment.number, start + segment.unsaved_bytes);
+        }
+        Ok(())
+    }
+
+    /// Makes the files survive a power failure.
+    pub(super) fn sync(&mut self) {
+        let Some(from) = self.unsynced_from.take() else { return };
+        let written: Vec<u64> =
+            self.list.lock().iter().map(|it| it.number).filter(|number| *number >= from).collect();
+        for path in written.into_iter().filter_map(|number| self.list.path(number)) {
+            if let Err(error) = files::open_own(&path).and_then(|file| file.sync_data()) {
+                tracing::debug!(file = %path.display(), %error, "cannot sync a segment of the history");
+            }
+        }
+    }
+}
+
+fn open_for_writing(path: &Path) -> io::Result<File> {
+    OpenOptions::new()
+        .write(true)
+        .create(true)
+        .truncate(false)
+        .mode(0o600)
+        .custom_flags(NO_WAITING)
+        .open(path)
+}
