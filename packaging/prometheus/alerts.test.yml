@@ -23,6 +23,58 @@ tests:
               summary: "The agent at n1:8500 does not answer"
               description: "Programs on its host cannot look up services. If the agent does not run, other agents check its services only by connecting to their ports."
               runbook_url: "docs/alerts.md#shoalagentdown"
+  - name: ShoalServiceDown
+    interval: 1m
+    input_series:
+      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="failing",status="passing"}'
+        values: '1x5 0x30'
+      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="failing",status="critical"}'
+        values: '0x5 1x30'
+      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="gone",status="passing"}'
+        values: '1x5 stale'
+      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="warns",status="passing"}'
+        values: '0x35'
+      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="warns",status="warning"}'
+        values: '1x35'
+      # Only an agent that is cut off misses it.
+      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="split",status="passing"}'
+        values: '0x35'
+      - series: 'shoal_service_instances{instance="n2:8500", job="shoal",service="split",status="passing"}'
+        values: '1x35'
+    alert_rule_test:
+      - eval_time: 6m
+        alertname: ShoalServiceDown
+        exp_alerts: []
+      - eval_time: 8m
+        alertname: ShoalServiceDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              job: "shoal"
+              service: "failing"
+            exp_annotations:
+              summary: "The service failing of shoal has no healthy instance"
+              description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
+              runbook_url: "docs/alerts.md#shoalservicedown"
+          - exp_labels:
+              severity: critical
+              job: "shoal"
+              service: "gone"
+            exp_annotations:
+              summary: "The service gone of shoal has no healthy instance"
+              description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
+              runbook_url: "docs/alerts.md#shoalservicedown"
+      - eval_time: 30m
+        alertname: ShoalServiceDown
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              job: "shoal"
+              service: "failing"
+            exp_annotations:
+              summary: "The service failing of shoal has no healthy instance"
+              description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
+              runbook_url: "docs/alerts.md#shoalservicedown"
   - name: ShoalMemberFailed
     interval: 1m
     input_series:

@@ -12,6 +12,23 @@ groups:
           summary: "The agent at {{ $labels.instance }} does not answer"
           description: "Programs on its host cannot look up services. If the agent does not run, other agents check its services only by connecting to their ports."
           runbook_url: "docs/alerts.md#shoalagentdown"
+      - alert: ShoalServiceDown
+        # No agent sees a healthy instance, or the service has vanished. Its metrics can also vanish at an agent's limit.
+        expr: |
+          max by (job, service) (sum without (status) (shoal_service_instances{status=~"passing|warning"})) == 0
+          or
+          (
+            0 * max by (job, service) (max_over_time(shoal_service_instances[15m]))
+            unless on (job, service) shoal_service_instances
+            unless on (job) shoal_service_metrics_omitted > 0
+          )
+        for: 1m
+        labels:
+          severity: critical
+        annotations:
+          summary: "The service {{ $labels.service }} of {{ $labels.job }} has no healthy instance"
+          description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
+          runbook_url: "docs/alerts.md#shoalservicedown"
       - alert: ShoalMemberFailed
         expr: max by (job) (shoal_members{state="failed"}) > 0
         for: 2m
