@@ -1,6 +1,7 @@
 """What somebody sees who opens the dashboard: each check is a story of its own, told by its name."""
 
 import os
+import re
 import sys
 import time
 
@@ -146,6 +147,54 @@ class Checks:
         at = page.eval("document.querySelector('.event time').dateTime")
         assert at.endswith("Z"), at
         self.settle(page)
+
+    def routing_and_timelines_tell_why_an_instance_is_not_used(self):
+        def start(name, zone, **options):
+            return self.cluster.start(name, config=self.cluster.file(f"{name}.toml", f"tag = {{ zone = '{zone}' }}\n"), **options)
+
+        def row(name):
+            return f"[...document.querySelectorAll('.detail tbody tr')].find((r) => r.innerText.startsWith('{name}'))?.innerText"
+
+        port = free_port()
+        base = f"http://127.0.0.1:{port}"
+        here = start("here", "a", http_port=port)
+        near, far = start("near", "a", join=here.gossip), start("far", "b", join=here.gossip)
+        for agent, name in [(here, "pay-here"), (near, "pay-near"), (far, "pay-far")]:
+            agent.register("pay", ID=name)
+        far.register("pay", ID="pay-spare", Meta={"shoal-priority": "1"})
+        page = self.browser.page(f"{base}/ui/#/services/pay", height=900)
+        page.wait(f"{row('pay-spare')}.includes('no: standby') && {row('pay-spare')}.includes('priority 1')", "the standby")
+        page.wait(f"{row('pay-far')}.includes('no: other zone') && {row('pay-far')}.includes('zone b')", "the other zone")
+        page.wait(f"{row('pay-near')}.includes('yes')", "the near one")
+        here.put("/v1/agent/service/maintenance/pay-here?enable=true&reason=new%20disks")
+        timeline = "document.querySelector('.timeline').innerText"
+        page.wait(f"/entered maintenance, by .*: new disks/.test({timeline})", "who did it, and why")
+        here.put("/v1/agent/service/maintenance/pay-here?enable=false")
+        with near.paused():
+            page.wait(f"{row('pay-near')}.includes('no: host is silent')", "the silent host")
+            page.wait(f"{timeline}.includes('near went silent') && {timeline}.includes('near failed')", "its failure")
+            self.picture(page, "timeline")
+            self.goto(page, "#/members/near")
+            page.wait(f"{timeline}.includes('near failed') && !{timeline}.includes('new disks')", "the node's timeline")
+            self.picture(page, "timeline-node")
+            self.goto(page, "#/events")
+            page.wait("document.querySelector('.events').innerText.includes('near went silent')", "the event")
+            assert "tags" not in page.eval("document.querySelector('.events').innerText")
+        self.settle(page, base)
+        for agent in (here, near, far):
+            agent.kill()
+
+    def nothing_is_claimed_while_it_loads(self):
+        page = self.browser.page("about:blank")
+        page.call("Fetch.enable", patterns=[{"urlPattern": "*/v1/*"}])
+        page.go(f"{self.base}/ui/")
+        page.wait("document.querySelector('main').innerText.includes('Loading')", "the page")
+        for route in [*ROUTES, "#/links", "#/services/cart/n1/cart", "#/members/n2"]:
+            self.goto(page, route)
+            page.eval("new Promise((done) => requestAnimationFrame(() => requestAnimationFrame(done)))")
+            text = page.eval("document.body.innerText")
+            assert not re.search(r"\b(0|[Nn]o|[Nn]othing|none|All instances)\b", text), f"{route}: {text}"
+        page.close()
 
     # ---- who may see it
 
@@ -428,6 +477,8 @@ class Checks:
             self.a_service_that_registers_is_on_the_page_within_a_second,
             self.an_agent_that_dies_is_on_the_page_within_a_second_of_the_agent_knowing,
             self.events_wait_while_they_are_paused,
+            self.routing_and_timelines_tell_why_an_instance_is_not_used,
+            self.nothing_is_claimed_while_it_loads,
             self.the_keyboard_reaches_everything,
             self.a_slash_searches_and_escape_leaves,
             self.a_drained_host_is_marked_and_its_services_are_not_in_trouble,

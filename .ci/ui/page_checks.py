@@ -135,10 +135,10 @@ UNITS = {
         const instance = (id, status) => ({ node: 'N1', address: 'x', port: 1, status, service: { ID: id, Service: 'Web', Tags: [], Meta: {} }, checks: [] });
         store.takeSnapshot({ index: 1, members: [member('alive')], instances: [instance('a', 'passing'), instance('b', 'passing')], checks: [] });
         const change = (index, more) => store.takeChange({ index, at_unix_ms: 1000, node: 'N1', service: 'web', ...more });
-        change(2, { kind: 'member-changed', member: member('failed') });
-        change(3, { kind: 'check-changed', previous: 'passing', status: 'critical', check: { id: 'serfHealth', status: 'critical', service_id: null } });
-        change(4, { kind: 'instance-changed', instance: instance('a', 'critical') });
-        change(5, { kind: 'instance-changed', instance: instance('b', 'critical') });
+        change(2, { kind: 'member-changed', text: 'failed', member: member('failed') });
+        change(3, { kind: 'check-changed', event: 'check-of-agent', previous: 'passing', status: 'critical', check: { id: 'serfHealth', status: 'critical', service_id: null } });
+        change(4, { kind: 'instance-changed', text: 'became critical', instance: instance('a', 'critical') });
+        change(5, { kind: 'instance-changed', text: 'became critical', instance: instance('b', 'critical') });
         const told = store.events.map(({ subject, text, count }) => `${subject} ${text} ${count}`);
         if (JSON.stringify(told) !== '["a became critical 2","N1 failed 1"]') return JSON.stringify(told);
         if ([...store.services.get('web').instances.values()].some(({ status }) => status !== 'critical')) return 'status';
@@ -152,15 +152,15 @@ UNITS = {
         const { Store } = await import('/ui/store.js');
         const store = new Store();
         const member = (status) => ({ name: 'n1', status, tags: {}, generation: 1, address: 'a' });
-        const change = (index, status) => ({ index, at_unix_ms: index * 1000, node: 'n1', service: null, kind: 'member-changed', member: member(status) });
-        const serf = { index: 4, at_unix_ms: 4000, node: 'n1', service: null, kind: 'check-changed', previous: 'passing', status: 'critical', check: { id: 'serfHealth', status: 'critical', service_id: null } };
+        const change = (index, status) => ({ index, at_unix_ms: index * 1000, node: 'n1', service: null, kind: 'member-changed', text: `${index} ${status}`, member: member(status) });
+        const serf = { index: 4, at_unix_ms: 4000, node: 'n1', service: null, kind: 'check-changed', event: 'check-of-agent', previous: 'passing', status: 'critical', check: { id: 'serfHealth', status: 'critical', service_id: null } };
         const history = [change(1, 'alive'), change(2, 'suspect'), change(3, 'failed'), serf, change(5, 'alive'), change(6, 'left')];
         store.takeSnapshot({ index: 6, members: [member('left')], instances: [], checks: [] });
         store.takeChange(change(7, 'alive'));
         store.takeHistory([...history, change(7, 'alive')], 6);
         store.takeHistory(history, 6);
         const told = store.events.map(({ text }) => text).join();
-        const want = 'joined again,left,is back,failed,does not answer and is suspect,joined';
+        const want = '7 alive,6 left,5 alive,3 failed,2 suspect,1 alive';
         return told === want || told;
     """,
     "of a large directory only what is looked at is kept": """

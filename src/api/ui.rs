@@ -5,8 +5,8 @@
 //! else: other origins, inline scripts and styles, frames, and (with trusted types) any conversion of text to
 //! markup.
 //!
-//! The page follows the stream of changes, like `shoal top`, and redraws at most every 80 ms. It polls only
-//! figures, round-trip times and coordinates. It reads the stream with `fetch`, because an `EventSource`
+//! The page follows the stream of changes, like `shoal top`, and redraws at most every 80 ms. It polls metrics,
+//! round-trip times and coordinates, and requests routing and timelines after changes. It reads the stream with `fetch`, because an `EventSource`
 //! cannot send a token. Its memory is bounded: 10,000 instances (in larger clusters only those of the service
 //! on view), 500 events, 150 readings, and 100 rows of a table. `.ci/ui` tests it in Chromium.
 
@@ -57,6 +57,7 @@ const FILES: &[File] = files![
     "map.js",
     "projection.js",
     "events.js",
+    "timeline.js",
     "figures.js",
     "charts.js",
 ];

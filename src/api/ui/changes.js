@@ -45,11 +45,13 @@ export function readInstance(raw) {
     tags: service.Tags ?? [],
     meta: service.Meta ?? {},
     weights: service.Weights ?? null,
+    zone: raw.zone ?? raw.region ?? "",
+    priority: raw.priority ?? 0,
     status: raw.status ?? "passing",
     checks: new Map(checks.map((check) => [check.id, check])),
   };
   const meta = Object.entries(instance.meta).map(([key, value]) => `${key}=${value}`);
-  const words = [instance.service, instance.id, instance.node, endpoint(instance.address, instance.port)];
+  const words = [instance.service, instance.id, instance.node, endpoint(instance.address, instance.port), instance.zone];
   instance.words = fold([...words, ...instance.tags, ...meta].join("\n"));
   return instance;
 }
@@ -59,77 +61,48 @@ export function readMember(raw) {
   return { ...raw, key: fold(raw.name), words: fold([raw.name, raw.address, raw.status, ...tags].join("\n")) };
 }
 
-const RETURNED = { suspect: "answers again", failed: "is back", left: "joined again" };
+/** The tones of events that their status does not give. */
+const EVENT_TONES = {
+  "member-silent": "warn",
+  "member-flapping": "warn",
+  "member-restarting": "quiet",
+  "member-moved": "quiet",
+  "member-tags": "quiet",
+  "member-version": "quiet",
+  "member-ports": "quiet",
+  "member-updated": "quiet",
+  "instance-updated": "quiet",
+  "instance-excluded": "quiet",
+  "check-updated": "quiet",
+  "check-removed": "quiet",
+  "maintenance-on": "quiet",
+  "maintenance-off": "good",
+  "service-unavailable": "bad",
+  "service-available": "good",
+  gap: "warn",
+};
 
-function ofMember(change, before) {
-  const { member } = change;
-  if (!member) return { text: "was removed from the list", tone: "quiet" };
-  const now = member.status;
-  if (!before) return { text: now === "alive" ? "joined" : `is ${now}`, tone: tone(now) };
-  if (before.status !== now) {
-    const words = {
-      alive: RETURNED[before.status] ?? "is alive",
-      suspect: "does not answer and is suspect",
-      failed: "failed",
-      left: "left",
-    };
-    return { text: words[now] ?? `is ${now}`, tone: tone(now) };
-  }
-  if (before.generation !== member.generation) return { text: "restarted", tone: "good" };
-  if (before.address !== member.address) return { text: `moved to ${member.address}`, tone: "quiet" };
-  return { text: "changed its tags or version", tone: "quiet" };
+/** The tone of an event with this name, for something that has this status afterwards. */
+export function eventTone(name, status) {
+  return EVENT_TONES[name] ?? tone(status);
 }
 
-function ofInstance(change, before) {
-  const status = change.instance.status ?? "";
-  if (change.kind === "instance-removed") return { text: "deregistered", tone: "quiet" };
-  if (change.kind === "instance-added") return { text: `registered, ${status}`, tone: tone(status) };
-  if (before && before.status === status) return { text: "registered again", tone: "quiet" };
-  return { text: `became ${status}`, tone: tone(status) };
-}
-
-const MAINTENANCE = /^_(node_maintenance$|service_maintenance:)/;
-
-function ofCheck(change) {
-  const { id, name, output, notes } = readCheck(change.check);
-  const status = change.check.status;
-  if (MAINTENANCE.test(id)) {
-    if (change.kind === "check-removed") return { text: "is back from maintenance", tone: "good" };
-    return { text: `was put into maintenance${notes ? `: ${notes.slice(0, 200)}` : ""}`, tone: "quiet" };
+/** Returns a line for the list of events, or `null` if another change already says the same. The agent names the event. */
+export function describe(change) {
+  const { event: name, check, instance, member } = change;
+  const isImplied = name === "check-of-agent" || name === "instance-node-updated" || (name === "check-added" && check.status === "passing");
+  if (isImplied) return null;
+  const said = { text: change.text, tone: eventTone(name, (check ?? instance ?? member)?.status) };
+  const event = { index: change.index, at: change.at_unix_ms, node: change.node, name, service: null, count: 1, group: null, ...said };
+  if (check) {
+    const why = name === "maintenance-on" ? check.notes : change.kind === "check-removed" ? "" : check.output;
+    const text = why ? `${said.text}: ${reason(why)}` : said.text;
+    return { ...event, kind: "check", subject: check.service_id || change.node, service: check.service_id ? change.service : null, text };
   }
-  const what = name || id;
-  if (change.kind === "check-removed") return { text: `lost its check ${what}`, tone: "quiet" };
-  if (change.previous === status) return { text: `changed its check ${what}`, tone: "quiet" };
-  const was = change.previous ? ` (was ${change.previous})` : "";
-  const why = output ? `: ${reason(output)}` : "";
-  return { text: `${what} is ${status}${was}${why}`, tone: tone(status) };
-}
-
-/**
- * Returns a line for the list of events, or `null` if another change already says the same. `before` is the
- * previous state of the member or instance, if it is known.
- */
-export function describe(change, before) {
-  const event = { index: change.index, at: change.at_unix_ms, node: change.node, service: null, count: 1 };
-  if (change.kind.startsWith("member")) {
-    return { ...event, kind: "member", subject: change.node, group: null, ...ofMember(change, before) };
-  }
-  if (change.check) {
-    // The change of the member says the same.
-    if (change.check.id === "serfHealth") return null;
-    // The event for the new instance contains its health.
-    const isNew = change.kind === "check-changed" && !change.previous;
-    if (isNew && change.check.status === "passing") return null;
-    const owner = change.check.service_id;
-    const subject = owner ? owner : change.node;
-    const service = owner ? change.service : null;
-    return { ...event, kind: "check", subject, service, group: null, ...ofCheck(change) };
-  }
-  const said = ofInstance(change, before);
-  const subject = change.instance.service?.ID ?? change.service;
-  const service = change.instance.service?.Service ?? change.service;
+  if (!instance) return { ...event, kind: "member", subject: change.node };
   // When a host fails, all its instances change at the same time and with the same text.
-  return { ...event, kind: "service", subject, service, group: `${change.node}\u0000${said.text}`, ...said };
+  const text = name === "instance-registered" ? `registered, ${instance.status}` : said.text;
+  return { ...event, kind: "service", subject: instance.service.ID, service: instance.service.Service, text, group: `${change.node}\u0000${text}` };
 }
 
 /** Whether `event` is the same change as `last`, of another instance. The list shows both as one line. */

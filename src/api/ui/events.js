@@ -85,9 +85,10 @@ export class Events {
     );
     keyed(this.#list, shown, (event) => event.key ?? event.index, () => h("li", {}), (element, event) => this.#fill(element, event));
     const narrowed = shown.length < all.length;
-    setText(this.#found, narrowed ? `${count(shown.length)} of ${plural(all.length, "event")}` : `${plural(all.length, "event")}${all.length === EVENTS_MAX ? ", the latest" : ""}`);
+    const isKnown = this.#store.hasEarlierEvents;
+    setText(this.#found, !isKnown ? "" : narrowed ? `${count(shown.length)} of ${plural(all.length, "event")}` : `${plural(all.length, "event")}${all.length === EVENTS_MAX ? ", the latest" : ""}`);
     this.#empty.hidden = shown.length > 0;
-    setText(this.#empty, all.length === 0 ? "Nothing has changed yet." : "No event matches.");
+    setText(this.#empty, !isKnown ? "Loading …" : all.length === 0 ? "Nothing has changed since the agent started." : "No event matches.");
   }
 
   #fill(element, event) {

@@ -61,7 +61,7 @@ export class Header {
       ["propagation", "99 % of changes within"],
       ["health", "Agent's own health"],
     ]) {
-      this.#tiles[name] = h("dd", {});
+      this.#tiles[name] = h("dd", {}, "…");
       summary.append(h("div", { class: `tile tile-${name}` }, h("dt", {}, label), this.#tiles[name]));
     }
     this.#theme();
@@ -102,6 +102,7 @@ export class Header {
 
   #counts() {
     const store = this.#store;
+    if (!store.ready) return;
     const members = memberCounts(store);
     const instances = store.large ? null : tally(store.instances.values());
     refill(this.#tiles.members, JSON.stringify(members), () =>
@@ -110,12 +111,14 @@ export class Header {
       ),
     );
     const catalog = store.status?.catalog;
-    refill(this.#tiles.instances, JSON.stringify(instances ?? catalog?.instances), () =>
+    const avoided = store.large ? 0 : [...store.instances.values()].filter((instance) => store.isAvoided(instance)).length;
+    refill(this.#tiles.instances, JSON.stringify([instances ?? catalog?.instances, avoided]), () =>
       instances === null
         ? h("span", { class: "part" }, count(catalog?.instances))
         : ["passing", "warning", "critical", "maintenance"]
             .filter((status) => status === "passing" || instances[status] > 0)
-            .map((status) => counted(instances[status], status, status === "maintenance" ? "in maintenance" : status)),
+            .map((status) => counted(instances[status], status, status === "maintenance" ? "in maintenance" : status))
+            .concat(avoided > 0 ? [counted(avoided, "warning", "avoided")] : []),
     );
     this.#tabs(members);
     this.#title(members);
@@ -128,7 +131,7 @@ export class Header {
       : [...store.services.values()].filter((s) => severity(healthOf(tally(s.instances.values()))) >= 2).length;
     const down = members.failed + members.suspect;
     const services = store.large ? store.names.length : store.services.size;
-    this.#tab("services", services, troubled, plural(troubled, "service needs", "services need") + " attention");
+    if (!store.large || store.hasNames) this.#tab("services", services, troubled, plural(troubled, "service needs", "services need") + " attention");
     this.#tab("members", store.members.size, down, `${down} not answering`);
   }
 
@@ -174,7 +177,7 @@ export class Header {
   }
 
   #isAlone() {
-    if (cluster() !== null) {
+    if (cluster() !== null || !this.#store.ready) {
       const { alive = 0, suspect = 0, failed = 0 } = this.#store.status?.members ?? {};
       return alive + suspect + failed <= 1;
     }
@@ -234,7 +237,7 @@ export class Header {
 
   /** Announces important events to screen readers. Events that occur together are announced together. */
   announce(event) {
-    const matters = event.tone === "bad" || (event.kind === "member" && event.text !== "changed its tags or version");
+    const matters = event.tone === "bad" || (event.kind === "member" && (event.tone !== "quiet" || event.name === "member-left"));
     if (!matters) return;
     this.#news.push(`${event.subject} ${event.text}`);
     if (this.#newsTimer !== null) return;

@@ -51,6 +51,22 @@ function reason(store, instance) {
   return { name: (check.name || check.id) + began, text: inOneLine(output), output, isNotes: !check.output };
 }
 
+/** Short forms of the agent's reasons, for a cell. */
+const LEFT_OUT = { standby: "standby", silent: "host is silent", flapping: "host flaps", zone: "other zone", overflow: "zone is full" };
+
+/** Whether callers on the agent's host get an instance. `inFull` adds the whole reason instead of the short one. */
+function routingOf(store, instance, inFull = false) {
+  const routing = store.routingOf(instance);
+  if (routing === null) return h("span", { class: "muted" }, "…");
+  if (routing.returned) return h("span", { class: "routing" }, instance.status === "critical" ? "yes, as a last resort" : "yes");
+  const why = inFull ? routing.why : (LEFT_OUT[routing.left_out] ?? routing.why);
+  return h("span", { class: `routing is-${store.isAvoided(instance) ? "avoided" : "excluded"}`, title: routing.why }, why ? `no: ${why}` : "no");
+}
+
+function placeOf({ zone, priority }) {
+  return [zone && `zone ${zone}`, priority > 0 && `priority ${priority}`].filter(Boolean).join(", ");
+}
+
 /** The columns of instances. `withService` adds the service, for tables with several services. */
 export function columns(store, { withService }) {
   const service = {
@@ -64,8 +80,11 @@ export function columns(store, { withService }) {
     id: "id",
     label: "Instance",
     class: "mono",
-    value: (i) => i.id,
-    cell: (i) => h("a", { href: `#/services/${encodeURIComponent(i.service)}/${encodeURIComponent(i.node)}/${encodeURIComponent(i.id)}` }, i.id),
+    value: (i) => `${i.id} ${placeOf(i)}`,
+    cell: (i) => [
+      h("a", { href: `#/services/${encodeURIComponent(i.service)}/${encodeURIComponent(i.node)}/${encodeURIComponent(i.id)}` }, i.id),
+      placeOf(i) && h("span", { class: "place" }, placeOf(i)),
+    ],
     order: (a, b) => byName(a.id, b.id),
   };
   const status = {
@@ -80,6 +99,14 @@ export function columns(store, { withService }) {
     id,
     ...(withService ? [service] : []),
     status,
+    {
+      id: "returned",
+      label: "Returned",
+      class: "tight",
+      value: (i) => `${i.status} ${JSON.stringify(store.routingOf(i))}`,
+      cell: (i) => routingOf(store, i),
+      order: (a, b) => Number(store.routingOf(b)?.returned ?? 0) - Number(store.routingOf(a)?.returned ?? 0) || byName(a.id, b.id),
+    },
     {
       id: "node",
       label: "Node",
@@ -129,7 +156,10 @@ export function instanceCard(store, instance) {
   const weights = instance.weights;
   const { container, image } = instance.meta;
   const facts = [
+    ["Returned to callers here", routingOf(store, instance, true)],
     ["Node", link("members", instance.node)],
+    instance.zone && ["Zone", instance.zone],
+    ["Priority", String(instance.priority)],
     container && image && ["Container", `${container}, image ${image}`],
     ["Address", h("span", { class: "mono" }, instance.socket || endpoint(instance.address, instance.port))],
     ["Tags", tags(instance.tags) ?? "–"],
@@ -158,5 +188,5 @@ export function instanceCard(store, instance) {
 /** A text that changes whenever the details of an instance must be drawn again. */
 export function cardSignature(store, instance) {
   const node = nodeChecks(store, instance.node);
-  return JSON.stringify([instance.id, instance.status, instance.address, instance.port, instance.tags, instance.meta, inUseBecause(store, instance), [...instance.checks.values()], node]);
+  return JSON.stringify([instance.id, instance.status, instance.address, instance.port, instance.tags, instance.meta, instance.zone, store.routingOf(instance), inUseBecause(store, instance), [...instance.checks.values()], node]);
 }

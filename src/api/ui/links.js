@@ -57,7 +57,7 @@ export class Links {
       ],
       key: (link) => link.cluster,
       order: "cluster",
-      empty: "This cluster has no links.",
+      empty: "Loading …",
     });
     this.element = h("section", { "aria-label": "Links" }, h("h2", { tabindex: "-1" }, "Links with other clusters"), this.#table.element);
   }
@@ -67,6 +67,7 @@ export class Links {
     const refresh = async () => {
       try {
         this.#table.show(await getJson("/v1/shoal/links"));
+        this.#table.setEmpty("This cluster has no links.");
       } catch {
         // The header reports an agent that cannot be reached.
       }

@@ -25,6 +25,8 @@ const REST_AFTER_MS = 60000;
 const HISTORY = 300;
 /** If the stream is behind the agent's status for longer than this, it is broken and is opened again. */
 const BEHIND_MAX_MS = 4000;
+/** Minimum time between two requests for the routing while changes continue. */
+const ROUTING_EVERY_MS = 250;
 
 const store = new Store();
 const header = new Header(store);
@@ -46,6 +48,8 @@ let running = 0;
 let naming = null;
 let hiddenSince = null;
 let behindSince = null;
+/** `idle`, `asking`, or `again` if something has changed since the pending request for the routing was sent. */
+let routing = "idle";
 
 // ---- navigation
 
@@ -186,6 +190,29 @@ function take(type, data) {
     if (event) header.announce(event);
     if (!store.large && store.instances.size > INSTANCES_MAX * 1.2) follow(true);
   }
+  views[shown]?.timeline?.notice(type === "change" ? data : null);
+  refreshRouting();
+}
+
+/** Requests the instances that lookups exclude although they are healthy. Any change can cause that. */
+async function refreshRouting() {
+  const isIdle = routing === "idle";
+  routing = "again";
+  if (!isIdle) return;
+  while (routing === "again") {
+    routing = "asking";
+    const service = store.large && parts()[0] === "services" ? parts()[1][0] : undefined;
+    try {
+      if (!store.large) store.takeExceptions(await getJson("/v1/shoal/routing?exceptions"));
+      else if (service !== undefined) store.takeExceptions(await getJson(`/v1/shoal/routing?exceptions&service=${encodeURIComponent(service)}`));
+    } catch {
+      // The page claims nothing, and asks again with the outputs of the checks.
+      store.exceptions = null;
+      store.changed("services");
+    }
+    await new Promise((resolve) => setTimeout(resolve, ROUTING_EVERY_MS));
+  }
+  routing = "idle";
 }
 
 async function takeHistory(upTo) {
@@ -194,6 +221,7 @@ async function takeHistory(upTo) {
     store.takeHistory(changes, upTo);
   } catch {
     // Without the history, the list starts when the page was opened.
+    store.takeHistory([], upTo);
   }
 }
 
@@ -207,6 +235,7 @@ async function followNames(run) {
     try {
       const answer = await getIndexed(`/v1/catalog/services?wait=55s&index=${index}`, { patience: 70000, signal });
       store.names = Object.keys(answer.body);
+      store.hasNames = true;
       index = answer.index;
       store.changed("services");
     } catch {
@@ -222,7 +251,9 @@ function choose(service) {
   focused?.stop();
   focused = null;
   store.takeSnapshot({ service: "", instances: [] });
+  store.exceptions = null;
   if (service === null) return;
+  refreshRouting();
   focused = new Stream(
     `/v1/shoal/watch?service=${encodeURIComponent(service)}`,
     (type, data) => (type === "snapshot" ? store.takeSnapshot(data) : store.apply(data)),
@@ -282,6 +313,7 @@ async function refreshPlaces() {
 /** Requests the current reasons of all checks that do not pass. */
 async function refreshOutputs() {
   if (store.link.state !== "live" || !store.ready) return;
+  refreshRouting();
   try {
     for (const status of ["critical", "warning"]) store.takeOutputs(await getJson(`/v1/health/state/${status}`));
   } catch {

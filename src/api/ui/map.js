@@ -83,7 +83,6 @@ export class NetworkMap {
       key: (row) => row.name,
       order: "rtt",
       rowClass: (row) => (row.self ? "is-chosen" : ""),
-      empty: "No member has a coordinate yet. Agents measure them with their probes, within a minute or two.",
     });
     this.element = h(
       "div",
@@ -123,7 +122,7 @@ export class NetworkMap {
 
   #show() {
     const store = this.#store;
-    const located = store.coordinates
+    const located = (store.coordinates ?? [])
       .map(({ Node: name, Coord: coord }) => ({ name, coord, member: store.members.get(fold(name)) }))
       .filter(({ member, coord }) => member && Array.isArray(coord?.Vec));
     const own = fold(store.status?.node ?? "");
@@ -141,6 +140,8 @@ export class NetworkMap {
       const measured = fold(origin?.name ?? "") === own && member.rtt_ms !== null ? member.rtt_ms / 1000 : null;
       return { name, status: member.status, self, error: coord.Error, rtt: self ? -1 : (measured ?? distance(origin.coord, coord)) };
     });
+    const isKnown = store.ready && store.coordinates !== null;
+    this.#table.setEmpty(isKnown ? "No member has a coordinate yet. Agents measure them with their probes, within a minute or two." : "Loading …");
     this.#table.show(this.#rows);
     this.#frame.hidden = located.length === 0;
     const share = `${Math.round(kept * 100)} %`;

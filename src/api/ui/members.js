@@ -6,8 +6,9 @@ import { badge } from "./header.js";
 import { checkItem, columns, isDrained, nodeChecks, pairs } from "./instances.js";
 import { severity, tally } from "./store.js";
 import { Table } from "./table.js";
+import { Timeline } from "./timeline.js";
 
-const STATES = ["alive", "suspect", "restarting", "failed", "left"];
+const STATES = ["alive", "silent", "suspect", "restarting", "failed", "left"];
 
 function rtt(member) {
   return member.rtt_ms === null || member.rtt_ms === undefined ? null : member.rtt_ms / 1000;
@@ -23,9 +24,13 @@ function away(member) {
   return member.status !== "alive" && member.since_unix_ms > 0 ? h("span", { class: "muted since" }, `since ${since(member.since_unix_ms)}`) : null;
 }
 
-/** The state as shown: a suspect that announced its return is restarting. */
+/** The state as shown: a suspect that announced its return is restarting, and a live member that missed a probe is silent. */
 function shownState(member) {
-  return member.restarting ? "restarting" : member.status;
+  return member.restarting ? "restarting" : member.silent && member.status === "alive" ? "silent" : member.status;
+}
+
+function stateBadge(member) {
+  return badge(shownState(member) === "silent" ? "suspect" : member.status, shownState(member));
 }
 
 export class Members {
@@ -40,6 +45,7 @@ export class Members {
   #heading = h("h2", { tabindex: "-1" });
   #facts = h("div", {});
   #services = h("h3", {});
+  timeline = new Timeline("node");
 
   constructor(store) {
     this.#store = store;
@@ -82,7 +88,7 @@ export class Members {
       h("option", { value: "" }, "All"),
       STATES.map((value) => h("option", { value }, value)),
     );
-    this.#detail.append(this.#heading, this.#facts, this.#services, this.#instances.element);
+    this.#detail.append(this.#heading, this.#facts, this.#services, this.#instances.element, this.timeline.element);
     this.element = h(
       "div",
       { class: "panes panes-wide" },
@@ -117,7 +123,7 @@ export class Members {
         label: "State",
         class: "tight",
         value: (m) => `${shownState(m)} ${m.flapping} ${m.since_unix_ms} ${isDrained(this.#store, m.name)}`,
-        cell: (m) => [badge(m.status, shownState(m)), isDrained(this.#store, m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "It fails and returns again and again, so answers prefer other instances" }, "flapping")],
+        cell: (m) => [stateBadge(m), isDrained(this.#store, m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "It fails and returns again and again, so answers prefer other instances" }, "flapping")],
         order: (a, b) => severity(b.status) - severity(a.status) || byName(a.name, b.name),
       },
       {
@@ -164,8 +170,13 @@ export class Members {
     this.#chosen = name ?? null;
     setAttribute(this.element, "data-open", name === undefined ? null : "");
     this.#instances.reset();
+    this.timeline.open(this.#chosen);
     this.#show();
     if (focus && name !== undefined) this.#heading.focus();
+  }
+
+  close() {
+    this.timeline.open(null);
   }
 
   update(topics) {
@@ -186,7 +197,7 @@ export class Members {
     );
     const all = store.members.size;
     setAttribute(this.#found, "role", this.#query !== "" || this.#state !== "" ? "status" : null);
-    setText(this.#found, rows.length === all ? plural(all, "member") : `${count(rows.length)} of ${plural(all, "member")}`);
+    setText(this.#found, !store.ready ? "" : rows.length === all ? plural(all, "member") : `${count(rows.length)} of ${plural(all, "member")}`);
     this.#table.setEmpty(all === 0 && !store.ready ? "Loading …" : "No member fits.");
     this.#table.show(rows);
     this.#showDetail(onNode);
@@ -204,7 +215,7 @@ export class Members {
       const close = h("a", { class: "close", href: "#/members", "aria-label": "Close this member" }, icon("close"));
       if (!member) return [back, h("p", { class: "empty" }, store.ready ? "There is no member with this name." : "Loading …")];
       const facts = [
-        ["State", [badge(member.status, shownState(member)), isDrained(store, member.name) && badge("maintenance"), away(member), member.flapping && h("span", { class: "tag" }, "flapping: answers prefer other instances")]],
+        ["State", [stateBadge(member), isDrained(store, member.name) && badge("maintenance"), away(member), member.flapping && h("span", { class: "tag" }, "flapping: answers prefer other instances")]],
         ["Round trip", member.rtt_ms === null ? "not measured yet" : `${shortTime(rtt(member))} from here`],
         ["Address", h("span", { class: "mono" }, member.address)],
         ["Tags", pairs(member.tags) ?? "–"],
@@ -222,8 +233,8 @@ export class Members {
       ];
     });
     const instances = onNode.get(fold(this.#chosen)) ?? [];
-    setText(this.#services, store.large ? "Instances" : plural(instances.length, "instance"));
-    this.#instances.setEmpty(store.large ? "This cluster has too many instances to list them here." : "Nothing is registered here.");
+    setText(this.#services, store.large || !store.ready ? "Instances" : plural(instances.length, "instance"));
+    this.#instances.setEmpty(!store.ready ? "" : store.large ? "This cluster has too many instances to list them here." : "Nothing is registered here.");
     this.#instances.show(instances);
   }
 }

@@ -6,6 +6,7 @@ import { badge } from "./header.js";
 import { cardSignature, columns, instanceCard, link, nodeChecks, tags } from "./instances.js";
 import { healthOf, severity, tally } from "./store.js";
 import { Table } from "./table.js";
+import { Timeline } from "./timeline.js";
 
 const PAGE = 200;
 /** Maximum number of hosts that are listed above the instances. The members view lists all of them. */
@@ -42,6 +43,10 @@ function causesOf(store) {
   const causes = [];
   for (const member of store.members.values()) {
     const bad = nodeChecks(store, member.name).filter(({ status }) => status !== "passing");
+    if (member.silent && !member.restarting && member.status !== "failed" && member.status !== "left") {
+      causes.push({ node: member.name, status: "suspect", word: "silent", text: "it has missed a probe", on: 0 });
+      continue;
+    }
     if (bad.length === 0 || member.status === "left") continue;
     const check = bad.sort((a, b) => severity(b.status) - severity(a.status))[0];
     const drained = check.id === "_node_maintenance";
@@ -52,16 +57,16 @@ function causesOf(store) {
   const byNode = new Map(causes.map((cause) => [fold(cause.node), cause]));
   for (const instance of store.instances.values()) {
     const cause = byNode.get(fold(instance.node));
-    if (cause && instance.status !== "passing") cause.on += 1;
+    if (cause && (instance.status !== "passing" || store.isAvoided(instance))) cause.on += 1;
   }
   return causes.sort((a, b) => severity(b.status) - severity(a.status) || byName(a.node, b.node)).slice(0, CAUSES_MAX);
 }
 
-function causeItem({ node, status, text, on }) {
+function causeItem({ node, status, word, text, on }) {
   return h(
     "li",
     { class: `cause is-${status}` },
-    h("span", { class: "cause-head" }, badge(status), link("members", node), h("span", {}, text)),
+    h("span", { class: "cause-head" }, badge(status, word), link("members", node), h("span", {}, text)),
     on > 0 && h("span", { class: "muted" }, plural(on, "instance")),
   );
 }
@@ -84,6 +89,7 @@ export class Services {
   #attention;
   #instances;
   onChoose = () => {};
+  timeline = new Timeline("service");
 
   constructor(store) {
     this.#store = store;
@@ -124,7 +130,7 @@ export class Services {
       });
     this.#attention = table(true, "Instances that need attention", "All matching instances pass their checks.");
     this.#instances = table(false, "Instances", "No instance matches.");
-    this.#detail.append(this.#heading, this.#about, this.#card, this.#attention.element, this.#instances.element);
+    this.#detail.append(this.#heading, this.#about, this.#card, this.#attention.element, this.#instances.element, this.timeline.element);
     this.element = h(
       "div",
       { class: "panes" },
@@ -181,8 +187,13 @@ export class Services {
       this.#instances.reset();
       this.onChoose(service ?? null);
     }
+    this.timeline.open(service ?? null);
     this.#show();
     if (focus || wasInList) (this.#card.querySelector("h3") ?? this.#heading).focus({ preventScroll: false });
+  }
+
+  close() {
+    this.timeline.open(null);
   }
 
   update(topics) {
@@ -197,7 +208,7 @@ export class Services {
   #fits(instance) {
     const { status } = instance;
     const filtered =
-      this.#filter === "" || status === this.#filter || (this.#filter === "attention" && severity(status) >= 2);
+      this.#filter === "" || status === this.#filter || (this.#filter === "attention" && (severity(status) >= 2 || this.#store.isAvoided(instance)));
     return filtered && (this.#query === "" || instance.words.includes(this.#query));
   }
 
@@ -228,7 +239,8 @@ export class Services {
     const narrowed = this.#query !== "" || this.#filter !== "";
     // Announce the number of results only while the user searches.
     setAttribute(this.#found, "role", narrowed ? "status" : null);
-    setText(this.#found, narrowed ? `${count(rows.length)} of ${plural(all, "service")}` : plural(all, "service"));
+    const isKnown = this.#store.large ? this.#store.hasNames : this.#store.ready;
+    setText(this.#found, !isKnown ? "Loading …" : narrowed ? `${count(rows.length)} of ${plural(all, "service")}` : plural(all, "service"));
   }
 
   #fillRow(element, row) {
@@ -275,20 +287,21 @@ export class Services {
     const name = service?.name ?? chosen.service;
     setText(this.#heading, name);
     const labels = [...new Set(instances.flatMap((instance) => instance.tags))].sort(byName).slice(0, 24);
-    refill(this.#about, JSON.stringify([name, counts, labels, store.ready]), () => [
+    const returned = store.exceptions === null ? null : instances.filter((instance) => store.routingOf(instance).returned).length;
+    refill(this.#about, JSON.stringify([name, counts, labels, returned, store.hasInstances]), () => [
       h("a", { class: "back", href: "#/services" }, icon("back"), "Services"),
       service
-        ? h("span", { class: "about-sum" }, badge(healthOf(counts)), sumOf(counts))
-        : h("span", { class: "about-sum" }, store.ready ? "It has no instances." : "Loading …"),
+        ? h("span", { class: "about-sum" }, badge(healthOf(counts)), sumOf(counts) + (returned === null ? "" : `; callers here get ${count(returned)}`))
+        : h("span", { class: "about-sum" }, store.hasInstances ? "It has no instances." : "Loading …"),
       labels.length > 0 && tags(labels),
     ]);
     const open = chosen.id === undefined ? null : store.instances.get(`${fold(chosen.node)}\u0000${chosen.id}`);
-    const missing = chosen.id !== undefined && !open;
+    const missing = chosen.id !== undefined && !open && store.hasInstances;
     refill(this.#card, open ? cardSignature(store, open) : String(missing), () =>
       open ? instanceCard(store, open) : missing ? h("p", { class: "empty" }, `${chosen.id} on ${chosen.node} is no longer registered.`) : null,
     );
     const fitting = instances.filter((instance) => this.#fits(instance));
-    this.#instances.setEmpty(instances.length > 0 ? "No instance matches the search and the filter." : "It has no instances.");
+    this.#instances.setEmpty(instances.length > 0 ? "No instance matches the search and the filter." : "");
     setText(this.#instances.caption, `Instances of ${name}`);
     this.#instances.show(fitting);
   }
@@ -305,11 +318,11 @@ export class Services {
       return;
     }
     let rows = [...store.instances.values()].filter((instance) =>
-      narrowed ? this.#fits(instance) : severity(instance.status) >= 1,
+      narrowed ? this.#fits(instance) : severity(instance.status) >= 1 || store.isAvoided(instance),
     );
     setText(this.#heading, narrowed ? "Instances found" : "Needs attention");
     const all = count(store.instances.size);
-    const sum = narrowed ? `${plural(rows.length, "instance")} of ${all} match.` : `${plural(rows.length, "instance")} of ${all} have a failing check or are in maintenance.`;
+    const sum = narrowed ? `${plural(rows.length, "instance")} of ${all} match.` : `${plural(rows.length, "instance")} of ${all} have a failing check, are in maintenance or are avoided.`;
     refill(this.#about, `${sum} ${store.ready}`, () => h("p", { class: "muted" }, !store.ready ? "Loading …" : rows.length === 0 ? "" : sum));
     if (causes.length > 0) {
       // Instances with no problem except that of their host are not listed again.

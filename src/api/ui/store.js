@@ -55,7 +55,8 @@ export class Store {
   /** When the pending status request was sent; `null` if there is none. */
   owedSince = null;
   readings = [];
-  coordinates = [];
+  /** `null` until they have arrived. */
+  coordinates = null;
   /** Index of the newest change in the tables. */
   last = 0;
   link = { state: "connecting", since: Date.now(), error: null };
@@ -63,7 +64,15 @@ export class Store {
   large = false;
   /** In a large cluster: the names of all services, without their instances. */
   names = [];
+  /** Whether the first snapshot has arrived. Until then the empty tables mean nothing. */
   ready = false;
+  /** In a large cluster: whether the names have arrived, and the instances of the displayed service. */
+  hasNames = false;
+  hasChosen = false;
+  /** Whether the events from before the page was opened have arrived. */
+  hasEarlierEvents = false;
+  /** The routing of the instances whose status alone would mislead, by key; `null` until it has arrived. */
+  exceptions = null;
   #listeners = new Set();
   #dirty = new Set();
   #timer = null;
@@ -108,14 +117,15 @@ export class Store {
       this.services = new Map();
       for (const raw of snapshot.instances) this.#putInstance(readInstance(raw));
     }
-    this.ready = true;
+    this.ready ||= Boolean(snapshot.members);
+    this.hasChosen = snapshot.service === undefined ? this.hasChosen : snapshot.service !== "";
     this.changed("members", "services");
   }
 
   /** Applies a change from the main stream. Returns the event for it, or `null`. */
   takeChange(change) {
     this.last = change.index;
-    const event = describe(change, this.#subjectOf(change));
+    const event = describe(change);
     if (event) this.#pushEvent(event);
     const ofInstance = change.instance || change.check?.service_id;
     if (!(this.large && ofInstance)) this.apply(change);
@@ -126,13 +136,9 @@ export class Store {
   takeHistory(changes, upTo) {
     const known = this.events.reduce((most, event) => Math.max(most, event.index), 0);
     const floor = known > upTo ? 0 : known;
-    const before = new Map();
     const told = [];
     for (const change of changes) {
-      const key = this.#keyOf(change);
-      const event = describe(change, before.get(key));
-      if (change.member) before.set(key, change.member);
-      else if (change.instance) before.set(key, { status: change.instance.status });
+      const event = describe(change);
       if (!event || change.index > upTo || change.index <= floor) continue;
       const last = told[told.length - 1];
       if (joins(event, last)) told[told.length - 1] = { ...last, count: last.count + 1, index: event.index };
@@ -141,7 +147,33 @@ export class Store {
     const seen = new Set(this.events.map((event) => event.index));
     const all = [...this.events, ...told.filter((event) => !seen.has(event.index))];
     this.events = all.sort((a, b) => b.index - a.index).slice(0, EVENTS_MAX);
+    this.hasEarlierEvents = true;
     this.changed("events");
+  }
+
+  /** Whether the tables have all the instances that a view can ask for. */
+  get hasInstances() {
+    return this.ready && (!this.large || this.hasChosen);
+  }
+
+  takeExceptions(rows) {
+    this.exceptions = new Map(rows.map((row) => [`${fold(row.node)}\u0000${row.id}`, row]));
+    this.changed("services");
+  }
+
+  /** Whether callers on the agent's host get an instance, and `why` if they do not; `null` while that is unknown. */
+  routingOf(instance) {
+    if (this.exceptions === null) return null;
+    const isUsable = instance.status === "passing" || instance.status === "warning";
+    const exception = this.exceptions.get(instance.key);
+    // The status is newer than the exceptions.
+    if (exception && exception.returned !== isUsable) return exception;
+    return { returned: isUsable, left_out: null, why: null };
+  }
+
+  /** Whether lookups avoid an instance because of doubts about its host. */
+  isAvoided(instance) {
+    return ["silent", "flapping"].includes(this.routingOf(instance)?.left_out);
   }
 
   apply(change) {
@@ -223,15 +255,6 @@ export class Store {
     const service = this.services.get(name);
     service?.instances.delete(key);
     if (service?.instances.size === 0) this.services.delete(name);
-  }
-
-  #keyOf(change) {
-    const node = fold(change.node);
-    return change.instance ? `${node}\u0000${change.instance.service?.ID}` : node;
-  }
-
-  #subjectOf(change) {
-    return change.instance ? this.instances.get(this.#keyOf(change)) : this.members.get(this.#keyOf(change));
   }
 
   #pushEvent(event) {
