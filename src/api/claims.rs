@@ -99,7 +99,11 @@ impl Call {
         let requests = self.app.holder_requests.get().ok_or_else(not_supported)?;
         let (reply, answer) = oneshot::channel();
         let held = |number| Some(self.app.view.load().local().holdings().of_holder(number)?.0.to_string());
-        let pending = self.expect_change(|| ChangeTarget::of_holder(&command, held));
+        let reason = matches!(command, HolderCommand::Release(_)).then(|| match self.query.get("reason") {
+            "" => "its holder ended",
+            given => given,
+        });
+        let pending = self.expect_change(|| ChangeTarget::of_holder(&command, held), reason);
         let exchange = async {
             requests.send(HolderRequest { command, reply }).await.ok()?;
             answer.await.ok()

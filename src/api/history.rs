@@ -35,6 +35,7 @@ impl Call {
     pub(super) fn expect_change(
         &self,
         target: impl FnOnce() -> Option<ChangeTarget>,
+        reason: Option<&str>,
     ) -> Option<PendingChange<'_>> {
         let history = &self.app.history.get()?.history;
         let author = match self.caller {
@@ -42,7 +43,7 @@ impl Call {
             Caller::Tcp(addr) => ChangeAuthor::Remote(addr.ip()),
             Caller::Unknown => return None,
         };
-        Some(history.expect_change(target()?, author))
+        Some(history.expect_change(target()?, author, reason))
     }
 
     /// Runs a query on a thread that may block on the disk. The query returns the body of the response.

@@ -88,7 +88,7 @@ impl Call {
     ) -> Result<Result<T, RequestError>, Failure> {
         let (reply, answer) = oneshot::channel();
         let request = make(reply);
-        let pending = self.expect_change(|| ChangeTarget::of_request(&request));
+        let pending = self.expect_change(|| ChangeTarget::of_request(&request), None);
         let exchange = async {
             self.app.requests.send(request).await.map_err(|_| RequestError::ShuttingDown)?;
             answer.await.map_err(|_| RequestError::ShuttingDown)?

@@ -3,7 +3,9 @@
 use super::reply::{HandlerResult, json};
 use super::route::Call;
 use crate::history::{InstanceState, Routing, RoutingRow};
-use crate::view::{Folded, Health, Instance, Node, RoutedInstance, View, fold, pair_instances};
+use crate::view::{
+    Folded, Health, Instance, LookupRequest, Node, RoutedInstance, View, fold, pair_instances,
+};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
@@ -34,7 +36,12 @@ pub(super) fn list(call: &Call) -> HandlerResult {
         (node.is_empty() || it.instance.node.eq_ignore_ascii_case(node))
             && (!call.query.has("exceptions") || is_exception(it))
     };
-    let routed = services.iter().flat_map(|service| view.routing(service, &tags)).filter(is_listed);
+    let look_up = |service: &Folded| {
+        let mut request = LookupRequest::new(service, Some(view.scope_for(None)));
+        (request.tags, request.only_passing) = (tags.clone(), call.query.has("passing"));
+        view.routing_for(&request)
+    };
+    let routed = services.iter().flat_map(look_up).filter(is_listed);
     json(&routed.map(|it| row(&it)).collect::<Vec<_>>(), call.pretty())
 }
 
@@ -54,7 +61,7 @@ impl RoutingCache {
     pub(super) fn of(&mut self, node: &Node, instance: &Instance, health: Health) -> Routing {
         let place = |it: &Instance| (Folded::clone(&it.node), it.record.id().to_owned());
         let exceptions = self.exceptions.entry(fold(instance.record.name())).or_insert_with_key(|service| {
-            let routed = self.view.routing(service, &[]).into_iter().filter(is_exception);
+            let routed = self.view.routing(service).into_iter().filter(is_exception);
             routed.map(|it| (place(&it.instance), it.exclusion)).collect()
         });
         let exclusion = match exceptions.get(&place(instance)) {
@@ -74,7 +81,7 @@ pub(super) fn rerouted(before: &View, after: &View, service: Option<&Folded>) ->
     };
     let mut rows = Vec::new();
     for name in services {
-        let [old, new] = [before, after].map(|view| view.routing(&name, &[]));
+        let [old, new] = [before, after].map(|view| view.routing(&name));
         let pairs = pair_instances(&old, &new).filter_map(|(old, new)| old.zip(new));
         let health = |it: &RoutedInstance| it.node.instance_health(&it.instance);
         rows.extend(

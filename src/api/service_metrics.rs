@@ -2,6 +2,7 @@
 
 use crate::view::{Exposition, Folded, Health, View, fold};
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 /// Services with metrics of their own.
 const SERVICES_MAX: usize = 1_000;
@@ -26,12 +27,10 @@ fn count(counts: &mut HealthCounts, health: Health) {
 
 impl ServiceMetrics {
     pub(super) fn expose(self, view: &View, out: &mut Exposition) {
-        let mut local: BTreeMap<Folded, HealthCounts> = BTreeMap::new();
         let own = view.own_member().and_then(|own| view.node(own.record.name.as_str()));
-        for (node, instance) in own.iter().flat_map(|node| node.instances.values().map(move |it| (node, it)))
-        {
-            count(local.entry(fold(instance.record.name())).or_default(), node.instance_health(instance));
-        }
+        let instances = own.iter().flat_map(|node| node.instances.values());
+        let mut local: BTreeMap<Folded, HealthCounts> =
+            instances.map(|it| (fold(it.record.name()), HealthCounts::default())).collect();
         let names: Vec<Folded> = match self {
             Self::None => return,
             Self::Local => local.keys().cloned().collect(),
@@ -39,7 +38,12 @@ impl ServiceMetrics {
         };
         let in_cluster = |name: Folded| {
             let mut counts = HealthCounts::default();
-            view.instances_of(&name).for_each(|(node, it)| count(&mut counts, node.instance_health(it)));
+            for routed in view.routing(&name) {
+                count(&mut counts, routed.health);
+                if own.is_some_and(|own| Arc::ptr_eq(own, &routed.node)) {
+                    count(local.entry(Folded::clone(&name)).or_default(), routed.health);
+                }
+            }
             (name, counts)
         };
         let mut services: Vec<(Folded, HealthCounts)> = names.into_iter().map(in_cluster).collect();

@@ -348,7 +348,13 @@ fn change_object(view: &View, change: &Change, of_service: bool) -> Value {
         object!({ "index": number, "at_unix_ms": change.at_unix_ms, "node": change.node.as_str() });
     let node = view.node(change.node.as_str());
     if let Some(name) = view.log().event_of(change) {
-        let event = HistoryEvent::of_change(name, change, node.map(|node| &**node), None);
+        let cause = match &change.kind {
+            ChangeKind::InstanceChanged(instance, _) => {
+                node.filter(|it| it.is_held(instance)).and_then(|it| it.cause_for(instance))
+            }
+            _ => None,
+        };
+        let event = HistoryEvent::of_change(name, change, node.map(|node| &**node), cause);
         (data["event"], data["subject"], data["text"]) =
             (name.as_str().into(), event.subject().into(), event.text().into());
     }

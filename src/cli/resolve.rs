@@ -212,18 +212,18 @@ fn why_none_is_healthy(name: &str, instances: &[Instance], room: Option<usize>) 
     lines.join("\n")
 }
 
-/// Explains a critical check, with at most `room` characters of its output. `None` means no limit.
+/// Explains a check that is not passing, with at most `room` characters of its output. `None` means no limit.
 pub(super) fn reason(check: &Check, room: Option<usize>) -> String {
     let name = title(&check.id, &check.name);
     let why = reason::one_line(if check.is_maintenance() { &check.notes } else { &check.output }, room);
     if !why.is_empty() {
-        return format!("{name} is critical ({why})");
+        return format!("{name} is {} ({why})", check.status.as_str());
     }
     match check.kind.as_str() {
         // A run that fails always has an output, so this check has not run yet.
         "http" | "tcp" | "udp" | "grpc" | "h2ping" | "script" => {
             format!("{name} has not run yet, first run within {FIRST_RUN_WITHIN}")
         }
-        _ => format!("{name} is critical"),
+        _ => format!("{name} is {}", check.status.as_str()),
     }
 }

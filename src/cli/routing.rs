@@ -4,7 +4,7 @@ use super::Exit;
 use super::history::{fetch, past_ms, path_with};
 use super::reason;
 use super::services::SelectionFlags;
-use crate::client::{Client, Endpoint, Error};
+use crate::client::{Client, Endpoint, Error, Query};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::history::when::{self, When};
@@ -20,17 +20,13 @@ pub(super) const NOTE_CHARS_MAX: usize = 80;
 pub(super) struct RoutingTable(BTreeMap<(String, String), Routing>);
 
 impl RoutingTable {
-    /// For the instances of a service or of all, as lookups with these tags rank them. Empty if the agent is too old to know.
-    pub(super) async fn fetch(
-        client: &Client,
-        service: Option<&str>,
-        tags: &[String],
-    ) -> Result<Self, Error> {
+    /// For the instances of a service or of all, as lookups with the tags and the health of `query` rank them.
+    /// Empty if the agent is too old to know.
+    pub(super) async fn fetch(client: &Client, service: Option<&str>, query: &Query) -> Result<Self, Error> {
         let of_service = service.map(|name| ("service", name.to_owned()));
-        let path = path_with(
-            "/v1/shoal/routing",
-            of_service.into_iter().chain(tags.iter().map(|tag| ("tag", tag.clone()))),
-        );
+        let tags = query.tags.iter().map(|tag| ("tag", tag.clone()));
+        let passing = query.passing.then(|| ("passing", "true".to_owned()));
+        let path = path_with("/v1/shoal/routing", of_service.into_iter().chain(tags).chain(passing));
         match client.get_with_index::<Vec<RoutingRow>>(&path).await {
             Ok((rows, _)) => Ok(rows.into_iter().collect()),
             Err(Error::Api { status: 404, .. }) => Ok(Self::default()),
@@ -140,7 +136,7 @@ pub(super) async fn instances_at(
     if !output.is_json() {
         let notes: Vec<Option<String>> = rows
             .iter()
-            .map(|row| row.reason.as_ref().map(|it| reason::one_line(it, Some(NOTE_CHARS_MAX))))
+            .map(|row| row.reason.as_ref().map(|it| reason::one_line(it, Some(2 * NOTE_CHARS_MAX))))
             .collect();
         let lines = rows.iter().zip(&notes).map(|(row, note)| InstanceLine {
             cells: [
@@ -156,8 +152,12 @@ pub(super) async fn instances_at(
         print_instances(&lines.collect::<Vec<_>>(), output)?;
     }
     output.flush()?;
-    let of_tags = if selection.tags.is_empty() { "" } else { "; RETURNED is for lookups without tags" };
-    output.note(format_args!("as this agent saw it at {at}{of_tags}"));
+    let caveat = if selection.tags.is_empty() && !selection.passing {
+        ""
+    } else {
+        "; RETURNED is for lookups without --tag and --passing"
+    };
+    output.note(format_args!("as this agent saw it at {at}{caveat}"));
     Ok(Exit::Done)
 }
 

@@ -195,6 +195,11 @@ fn why_unusable(instance: &Instance) -> Option<String> {
     Some(super::resolve::reason(critical, ROOM))
 }
 
+fn first_warning(instance: &Instance) -> Option<String> {
+    let check = instance.checks.iter().find(|check| check.status == CheckStatus::Warning)?;
+    Some(super::resolve::reason(check, Some(NOTE_CHARS_MAX)))
+}
+
 async fn instances(
     client: &Client,
     name: &str,
@@ -208,7 +213,7 @@ async fn instances(
         }
         return Err(explain_no_match(client, name, query).await?);
     }
-    let routing = RoutingTable::fetch(client, Some(name), &query.tags).await?;
+    let routing = RoutingTable::fetch(client, Some(name), query).await?;
     let rows = found
         .iter()
         .map(|it| InstanceRow { routing: routing.get(&it.node.name, &it.service.id), ..it.into() });
@@ -216,7 +221,8 @@ async fn instances(
     if output.is_json() {
         output.json(&rows)?;
     } else {
-        let lines = rows.iter().map(|row| InstanceLine {
+        let warnings: Vec<Option<String>> = found.iter().map(first_warning).collect();
+        let lines = rows.iter().zip(&warnings).map(|(row, warning)| InstanceLine {
             cells: [
                 row.node.to_owned(),
                 row.id.to_owned(),
@@ -225,7 +231,7 @@ async fn instances(
                 row.tags.join(","),
             ],
             routing: row.routing,
-            note: row.reason.as_deref().or(row.in_use_because),
+            note: row.reason.as_deref().or(row.in_use_because).or(warning.as_deref()),
         });
         print_instances(&lines.collect::<Vec<_>>(), output)?;
     }

@@ -236,7 +236,8 @@ fn as_text(line: &Value) -> String {
         return instances.fold(head, |text, instance| format!("{text}\n  {instance}"));
     }
     if line["kind"] == RANKS_CHANGED {
-        return "lookups prefer other instances".to_owned();
+        let now = jiff::Timestamp::now().as_millisecond();
+        return time_of(&json!({"at_unix_ms": now})) + "lookups prefer other instances";
     }
     time_of(line) + &describe(line).0
 }

@@ -12,6 +12,7 @@ use super::place::{AddressArgument, warn_of_dns};
 use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use crate::follow::exit::describe_exit;
 use nix::sys::signal::Signal;
 use std::io;
 use std::os::unix::process::ExitStatusExt;
@@ -46,7 +47,7 @@ pub(super) async fn run_command(
     let mut job = match ChildJob::start(command) {
         Ok(job) => job,
         Err(e) => {
-            held.release(output).await;
+            held.release(&format!("cannot run {program}: {e}"), output).await;
             let hint = if program.contains(' ') { "; omit the quotes, or write -- sh -c '...'" } else { "" };
             output.error(format_args!("cannot run {program}: {e}{hint}"));
             let code = if e.kind() == io::ErrorKind::NotFound { NOT_FOUND } else { NOT_EXECUTABLE };
@@ -94,7 +95,8 @@ pub(super) async fn run_command(
         tokio::time::timeout(STOP_MAX, keeping).await.ok();
         ended
     };
-    held.release(output).await;
+    let how = ended.as_ref().map_or_else(ToString::to_string, |status| describe_exit(*status));
+    held.release(&format!("its process stopped: {how}"), output).await;
     let status = ended.map_err(|e| CliFailure::no(format!("cannot wait for {program}: {e}")))?;
     Ok(Exit::Command(exit_code(status)))
 }

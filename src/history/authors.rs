@@ -4,7 +4,7 @@
 //! before it responds. So the API lists each request here for as long as it waits, and a change belongs to the
 //! listed request that explains it most directly.
 
-use crate::model::{HolderCommand, LocalCommand};
+use crate::model::{HolderCommand, LocalCommand, shorten_output};
 use crate::request::Request;
 use crate::view::{ChangeKind, EventName, Observation};
 use std::collections::{BTreeMap, VecDeque};
@@ -20,12 +20,19 @@ const ABANDONED_FOR: Duration = Duration::from_secs(5);
 /// Processes whose names are remembered, and for how long. A process can send thousands of requests a second.
 const PROGRAMS_MAX: usize = 256;
 const PROGRAM_KNOWN_FOR: Duration = Duration::from_secs(5);
+const REASON_BYTES_MAX: usize = 200;
 
 /// Who made a change.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum ChangeAuthor {
-    Process { uid: u32, pid: Option<i32>, program: Option<String> },
+    Process {
+        uid: u32,
+        pid: Option<i32>,
+        program: Option<String>,
+    },
     Remote(IpAddr),
+    /// One of the others, with what the change itself does not show, such as the exit code of a process.
+    WithReason(Arc<Self>, String),
 }
 
 /// What a request can change.
@@ -87,6 +94,15 @@ impl ChangeTarget {
         }
     }
 
+    /// What tells a request for this target from others with the same effect.
+    const fn reason(&self) -> Option<&'static str> {
+        match self {
+            Self::Configuration => Some("reload of the configuration"),
+            Self::Member(_) => Some("force-leave"),
+            _ => None,
+        }
+    }
+
     /// How directly this explains an observation, 0 being the best. `None` if it cannot be the cause.
     fn distance_to(&self, observation: &Observation, is_own: bool) -> Option<u8> {
         use EventName as Name;
@@ -141,8 +157,16 @@ impl PendingChanges {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    pub(super) fn add(&self, target: ChangeTarget, author: ChangeAuthor) -> PendingChange<'_> {
-        let author = self.with_program(author);
+    pub(super) fn add(
+        &self,
+        target: ChangeTarget,
+        author: ChangeAuthor,
+        reason: Option<&str>,
+    ) -> PendingChange<'_> {
+        let mut author = self.with_program(author);
+        if let Some(reason) = reason.or_else(|| target.reason()) {
+            author = Arc::new(ChangeAuthor::WithReason(author, shorten_output(reason, REASON_BYTES_MAX)));
+        }
         let mut list = self.lock();
         if list.requests.len() >= PENDING_MAX {
             list.requests.pop_front();
@@ -251,11 +275,11 @@ mod tests {
     #[test]
     fn keeps_only_the_newest_of_many_abandoned_requests() {
         let (pending, author) = (PendingChanges::default(), ChangeAuthor::Remote([10, 0, 0, 1].into()));
-        pending.add(ChangeTarget::Agent, author.clone()).answered();
+        pending.add(ChangeTarget::Agent, author.clone(), None).answered();
         assert_eq!(pending.author_of_end(), None);
-        drop(pending.add(ChangeTarget::Agent, author.clone()));
+        drop(pending.add(ChangeTarget::Agent, author.clone(), None));
         assert_eq!(pending.author_of_end().as_deref(), Some(&author), "the loop may still carry it out");
-        (0..PENDING_MAX).for_each(|_| drop(pending.add(ChangeTarget::Configuration, author.clone())));
+        (0..PENDING_MAX).for_each(|_| drop(pending.add(ChangeTarget::Configuration, author.clone(), None)));
         assert_eq!(pending.lock().requests.len(), PENDING_MAX);
         assert_eq!(pending.author_of_end(), None);
     }

@@ -3,9 +3,11 @@
 use super::state::{explain_exclusion, explain_health};
 use crate::client::Endpoint;
 use crate::model::{Health, Silence};
-use crate::view::{Change, ChangeKind, Check, EventName, Instance, MemberView, Node};
+use crate::view::{Change, ChangeKind, Check, EventName, Instance, MemberView, Node, RoutedInstance};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::time::Duration;
+
+const LAST_RESORT: &str = "last-resort";
 
 /// Why the history has a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -100,6 +102,21 @@ impl HistoryEvent {
         Self { reason: reason.as_str().to_owned(), until_ms, ..Self::new(EventName::Gap, from_ms) }
     }
 
+    /// An event if a service has lost its last usable instance, or has got its first. `instances` are those that it has now.
+    pub(super) fn of_availability(
+        service: &str,
+        was_usable: bool,
+        instances: &[RoutedInstance],
+        at_ms: u64,
+    ) -> Option<Self> {
+        let (name, reason) = match (was_usable, instances.iter().any(RoutedInstance::is_returned)) {
+            (true, false) => (EventName::ServiceUnavailable, if instances.is_empty() { "empty" } else { "" }),
+            (false, true) => (EventName::ServiceAvailable, ""),
+            _ => return None,
+        };
+        Some(Self { service: service.to_owned(), reason: reason.to_owned(), ..Self::new(name, at_ms) })
+    }
+
     /// `node` is the node of the change, if it is still known. `cause` explains the health of an instance.
     pub(crate) fn of_change(
         name: EventName,
@@ -116,17 +133,27 @@ impl HistoryEvent {
                 event.describe_instance(instance, node);
                 health.as_str().clone_into(&mut event.status);
                 event.detail = cause.map(explain_health).unwrap_or_default();
+                // Only a last resort is worse than its worst check.
+                if *health == Health::Critical && cause.is_some_and(|check| check.health().is_usable()) {
+                    LAST_RESORT.clone_into(&mut event.reason);
+                }
+                if name == EventName::InstanceUpdated && instance.record.tags().next().is_some() {
+                    event.prepend_detail(&format!(
+                        "tags {}",
+                        instance.record.tags().collect::<Vec<_>>().join(",")
+                    ));
+                }
             }
             ChangeKind::InstanceRemoved(instance) => event.describe_instance(instance, node),
             ChangeKind::CheckChanged { check, previous, .. } => {
-                event.describe_check(check, change);
+                event.describe_check(check, change, node);
                 let record = check.record.read();
                 check.health().as_str().clone_into(&mut event.status);
                 previous.map_or("", |status| status.as_str()).clone_into(&mut event.previous);
                 let detail = if check.health() == Health::Maintenance { record.notes } else { record.output };
                 detail.clone_into(&mut event.detail);
             }
-            ChangeKind::CheckRemoved { check, .. } => event.describe_check(check, change),
+            ChangeKind::CheckRemoved { check, .. } => event.describe_check(check, change, node),
         }
         event
     }
@@ -158,10 +185,18 @@ impl HistoryEvent {
         };
     }
 
-    fn describe_check(&mut self, check: &Check, change: &Change) {
-        change.service.as_deref().unwrap_or_default().clone_into(&mut self.service);
+    fn describe_check(&mut self, check: &Check, change: &Change, node: Option<&Node>) {
+        let instance = check.record.service_id().and_then(|id| node?.instances.get(id));
+        let folded = change.service.as_deref().unwrap_or_default();
+        let spelled = instance.map(|it| it.record.name()).filter(|name| name.eq_ignore_ascii_case(folded));
+        spelled.unwrap_or(folded).clone_into(&mut self.service);
         check.record.service_id().unwrap_or_default().clone_into(&mut self.id);
         check.record.id().clone_into(&mut self.check);
+    }
+
+    pub(super) fn prepend_detail(&mut self, text: &str) {
+        self.detail =
+            if self.detail.is_empty() { text.to_owned() } else { format!("{text}; {}", self.detail) };
     }
 
     /// What the event is about: an instance, a service or a node. Empty for the history itself.
@@ -203,6 +238,9 @@ impl HistoryEvent {
             EventName::InstanceDeregistered => "deregistered".into(),
             EventName::InstanceWithdrawn => "left the catalog with its node".into(),
             EventName::InstanceHealth if status == "maintenance" => "is in maintenance".into(),
+            EventName::InstanceHealth if reason == LAST_RESORT => {
+                "became a last resort, returned only while no other instance passes".into()
+            }
             EventName::InstanceHealth => format!("became {status}"),
             EventName::InstanceNodeUpdated => "had its node updated".into(),
             EventName::InstanceExcluded => {

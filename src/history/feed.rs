@@ -27,7 +27,9 @@ pub(super) struct HistoryFeed {
     is_catching_up: bool,
     /// Since when this agent has heard nobody, if that is a gap.
     cut_off_at: Option<u64>,
-    /// The start, or the end of the last stall. The agent cannot have heard anything before.
+    /// Whether there is a member that the agent should hear from.
+    expects_some: bool,
+    /// Since when that is so, or the end of the last stall. The agent cannot have heard anything before.
     listening_since: Instant,
 }
 
@@ -42,6 +44,7 @@ impl HistoryFeed {
             last: clock.moment(),
             is_catching_up,
             cut_off_at: None,
+            expects_some: false,
             listening_since: Instant::START,
         }
     }
@@ -59,18 +62,18 @@ impl HistoryFeed {
     /// Returns a gap when it begins, and again when it ends.
     fn isolation(&mut self, view: &View) -> Option<HistoryEvent> {
         let (status, now_ms) = (view.status(), self.last.unix_ms);
+        let own = view.own_member().map(|own| own.member.key);
+        let mut others = view.members().map(|it| &it.member).filter(|it| Some(it.key) != own);
+        let is_waiting = status.since_heard_ms.is_none() && (status.catching_up || self.cut_off_at.is_some());
+        let expects_some = is_waiting || others.any(|it| it.status != MemberStatus::Left && !it.restarting);
+        if !std::mem::replace(&mut self.expects_some, expects_some) {
+            self.listening_since = self.last.now;
+        }
         let silent_ms =
             status.since_heard_ms.unwrap_or(u64::MAX).min(millis(self.last.now.since(self.listening_since)));
         let interval = status.effective.get("probe_interval_ms").copied().unwrap_or(0);
-        let is_silent = silent_ms >= CUT_OFF_MIN_MS.max(CUT_OFF_INTERVALS * interval);
-        let own = view.own_member().map(|own| own.member.key);
-        let expects_some = || {
-            let mut others = view.members().map(|it| &it.member).filter(|it| Some(it.key) != own);
-            let is_waiting =
-                status.since_heard_ms.is_none() && (status.catching_up || self.cut_off_at.is_some());
-            is_waiting || others.any(|it| it.status != MemberStatus::Left && !it.restarting)
-        };
-        match (is_silent && expects_some(), self.cut_off_at) {
+        match (expects_some && silent_ms >= CUT_OFF_MIN_MS.max(CUT_OFF_INTERVALS * interval), self.cut_off_at)
+        {
             (true, None) => {
                 let from = *self.cut_off_at.insert(now_ms.saturating_sub(silent_ms));
                 Some(HistoryEvent::gap(GapReason::CutOff, from, None))

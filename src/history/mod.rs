@@ -82,8 +82,13 @@ impl History {
     }
 
     /// Attributes changes of `target` to `author` until the result is dropped.
-    pub(crate) fn expect_change(&self, target: ChangeTarget, author: ChangeAuthor) -> PendingChange<'_> {
-        self.pending.add(target, author)
+    pub(crate) fn expect_change(
+        &self,
+        target: ChangeTarget,
+        author: ChangeAuthor,
+        reason: Option<&str>,
+    ) -> PendingChange<'_> {
+        self.pending.add(target, author, reason)
     }
 
     /// Returns when everything that readers of the view can see is recorded.

@@ -123,6 +123,9 @@ impl Narrator {
             name,
             EventName::InstanceRegistered | EventName::InstanceUpdated | EventName::InstanceDeregistered
         );
+        if let Some(ChangeAuthor::WithReason(_, reason)) = author.map(|it| &**it) {
+            event.prepend_detail(reason);
+        }
         event.by = match author {
             Some(author) => self.describe(author),
             None if is_own && is_registration && views.is_from_file(&event.id) => DEFINITION_FILE.to_owned(),
@@ -154,6 +157,7 @@ impl Narrator {
             return text.clone();
         }
         let text = match &**author {
+            ChangeAuthor::WithReason(author, _) => self.describe(author),
             ChangeAuthor::Remote(ip) => format!("{ip} over TCP"),
             ChangeAuthor::Process { uid, pid, program } => {
                 let user = self.user_name(*uid);

@@ -206,7 +206,7 @@ impl HistoryRecorder {
         services.extend(changed_at.keys().cloned());
         for service in services {
             let at_ms = changed_at.get(&service).copied().unwrap_or(self.now_ms);
-            let (before, after) = (earlier.routing(&service, &[]), view.routing(&service, &[]));
+            let (before, after) = (earlier.routing(&service), view.routing(&service));
             let mut events = Vec::new();
             for pair in pair_instances(&before, &after) {
                 events.extend(self.compare(&service, pair, at_ms));
@@ -261,13 +261,7 @@ impl HistoryRecorder {
     }
 }
 
-/// An event if a service has lost its last usable instance, or has one again.
 fn availability(before: &[RoutedInstance], after: &[RoutedInstance], at_ms: u64) -> Option<HistoryEvent> {
-    let service = before.first()?.instance.record.name().to_owned();
-    let (name, reason) = match [before, after].map(|all| all.iter().any(RoutedInstance::is_returned)) {
-        [true, false] => (EventName::ServiceUnavailable, if after.is_empty() { "empty" } else { "" }),
-        [false, true] => (EventName::ServiceAvailable, ""),
-        _ => return None,
-    };
-    Some(HistoryEvent { service, reason: reason.to_owned(), ..HistoryEvent::new(name, at_ms) })
+    let service = before.first().or_else(|| after.first())?.instance.record.name();
+    HistoryEvent::of_availability(service, before.iter().any(RoutedInstance::is_returned), after, at_ms)
 }

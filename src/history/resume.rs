@@ -9,11 +9,12 @@ use super::narrator::{DEFINITION_FILE, ViewPair};
 use super::state::{InstanceKey, InstanceState, instance_key};
 use super::store::SegmentList;
 use crate::model::MemberStatus;
-use crate::view::EventName;
+use crate::view::{EventName, Folded, View, fold};
 use std::collections::BTreeMap;
 
 /// The comparison needs the old states in memory, so it is skipped for a larger catalog.
 const STATES_MAX: usize = 100_000;
+const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
 /// The end of the previous run, and what has been told since.
 #[derive(Default)]
@@ -30,7 +31,9 @@ impl PreviousRun {
     /// Reads the newest segment. Knows nothing if that is damaged, or belongs to another cluster.
     pub(super) fn load(segments: &SegmentList, cluster: &str) -> Self {
         let mut bytes = Vec::new();
-        segments.newest_first().first().into_iter().for_each(|newest| segments.read(newest, &mut bytes));
+        if let Some(newest) = segments.newest_first().first().filter(|it| it.size() <= SEGMENT_BYTES_MAX) {
+            segments.read(newest, &mut bytes);
+        }
         let (mut run, mut has_damage) = (Self::default(), false);
         for record in records(&bytes) {
             // A torn end is harmless, but not a hole.
@@ -68,7 +71,8 @@ impl PreviousRun {
     /// The events that lead from the previous run to the later view.
     pub(super) fn differences(mut self, views: ViewPair<'_>, at_ms: u64) -> Vec<HistoryEvent> {
         let (view, mut events) = (views.after, Vec::new());
-        for routed in view.services().flat_map(|service| view.routing(service.name.as_str(), &[])) {
+        let of_services = self.availabilities(view, at_ms);
+        for routed in view.services().flat_map(|service| view.routing(service.name.as_str())) {
             let state = InstanceState::from(&routed);
             let (key, is_own) = (state.key(), state.node == views.own_name());
             let old = self.states.remove(&key);
@@ -112,6 +116,27 @@ impl PreviousRun {
                 ..old.event(name, at_ms)
             });
         }
+        events.extend(of_services);
         events
+    }
+
+    /// The services that have lost their last usable instance, or have got their first.
+    fn availabilities(&self, view: &View, at_ms: u64) -> Vec<HistoryEvent> {
+        let is_alone = view.member_count() <= 1;
+        if !(self.knows_all || (self.knows_own && is_alone)) {
+            return Vec::new();
+        }
+        // Whether each service was usable. `None` if that was due to a node whose table may only be missing.
+        let mut services: BTreeMap<Folded, Option<bool>> =
+            view.services().map(|it| (fold(it.name.as_str()), Some(false))).collect();
+        for old in self.states.values().filter(|it| it.exclusion.is_empty()) {
+            let was_usable = services.entry(fold(&old.service)).or_insert(Some(false));
+            *was_usable = was_usable.and(view.member(&old.node)).map(|_| true);
+        }
+        let event = |(service, was_usable): (Folded, Option<bool>)| {
+            let event = HistoryEvent::of_availability(&service, was_usable?, &view.routing(&service), at_ms)?;
+            Some(HistoryEvent { is_late: !is_alone, ..event })
+        };
+        services.into_iter().filter_map(event).collect()
     }
 }

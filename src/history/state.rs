@@ -7,7 +7,7 @@ use crate::view::{Check, EventName, Instance, Node, RoutedInstance};
 use serde::{Deserialize, Serialize};
 
 /// Bytes of a check's output in the state of an instance. The event of the check has more.
-const DETAIL_BYTES_MAX: usize = 200;
+const DETAIL_BYTES_MAX: usize = 600;
 
 /// One instance at one time; see [`super::format`]. A text that does not apply is empty.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -100,6 +100,7 @@ pub(super) fn explain_health(check: &Check) -> String {
 pub(crate) fn explain_exclusion(reason: &str) -> &str {
     match reason {
         "critical" => "it is critical",
+        "warning" => "it has a warning, and the lookup asks for passing instances",
         "maintenance" => "it is in maintenance",
         "standby" => "it is a standby, and an instance with a lower priority number is usable",
         "silent" => "its host does not answer",

@@ -39,6 +39,10 @@ impl Segment {
     const fn new(number: u64, saved: u64) -> Self {
         Self { number, saved, unsaved: Vec::new(), unsaved_bytes: 0 }
     }
+
+    pub(super) const fn size(&self) -> u64 {
+        self.saved + self.unsaved_bytes
+    }
 }
 
 /// The segments, oldest first. Only the [`SegmentStore`] changes them, and nobody holds the lock during I/O.

@@ -31,8 +31,8 @@ fn start(place: &Place, node: &str, config: &str, more: &[&str]) -> Agent {
 fn cluster(config: &str) -> (Vec<Place>, Vec<Agent>) {
     let places: Vec<Place> = (0..3).map(|_| Place::new()).collect();
     let mut agents = vec![start(&places[0], "n0", config, &[])];
-    for n in 1..3 {
-        agents.push(start(&places[n], &format!("n{n}"), config, &["--join", &agents[0].gossip()]));
+    for (n, place) in places.iter().enumerate().skip(1) {
+        agents.push(start(place, &format!("n{n}"), config, &["--join", &agents[0].gossip()]));
     }
     for agent in &agents {
         agent.get_until("/v1/shoal/status", |status| {
@@ -281,6 +281,67 @@ fn services_at_a_time_shows_what_callers_got_then_even_after_a_restart() {
         "{}",
         agent.log()
     );
+}
+
+#[test]
+fn exit_of_a_process_and_a_reload_are_named_as_the_cause() {
+    let place = Place::new();
+    let agent = start(&place, "n0", "", &[]);
+    let socket = agent.socket().to_str().expect("is text");
+    let line = ["heartbeat", "web", "--socket", socket, "--", "/bin/sh", "-c", "kill -9 $$"];
+    assert_eq!(finish(&line.map(str::to_owned)).code, Some(137));
+    std::fs::write(place.path("shoal.toml"), "[[service]]\nname = 'db'\nport = 5432\n").expect("is writable");
+    assert_eq!(command(&agent, &["reload"]).code, Some(0));
+
+    let told = told(&agent.get(HISTORY).json(), &["instance-"], "detail");
+    assert_eq!(
+        told[told.len() - 2..],
+        [
+            "instance-deregistered its process stopped: ended by SIGKILL",
+            "instance-registered reload of the configuration"
+        ]
+    );
+}
+
+#[test]
+fn failing_check_of_a_node_comes_before_its_effect() {
+    let place = Place::new();
+    let agent = place.start("n0", &[]);
+    register(&agent, "web", 0);
+    put(&agent, "/v1/agent/check/register", &json!({"Name": "disk", "TTL": "1h", "Status": "passing"}));
+    put(&agent, "/v1/agent/check/fail/disk", &Value::Null);
+
+    let told = told(&agent.get(HISTORY).json(), &["check-critical", "instance-health"], "status");
+    assert_eq!(told, ["check-critical critical", "instance-health critical"]);
+}
+
+#[test]
+fn standby_is_returned_to_a_lookup_of_passing_instances_while_the_primary_has_a_warning() {
+    let place = Place::new();
+    let agent = place.start("n0", &[]);
+    register(&agent, "primary", 0);
+    register(&agent, "standby", 1);
+    report(&agent, "primary", "warning", "slow disk");
+
+    let all = command(&agent, &["services", "web"]).out;
+    assert!(all.contains("slow disk") && all.contains("it is a standby"), "{all}");
+    let passing = command(&agent, &["services", "web", "--passing"]).out;
+    assert!(passing.contains(" yes ") && !passing.contains("it is a standby"), "{passing}");
+}
+
+#[test]
+fn last_resort_is_named_and_counted_as_callers_get_it() {
+    let (_places, agents) = cluster("service_metrics = 'all'");
+    put(&agents[1], "/v1/agent/service/register", &json!({"Name": "batch"}));
+    agents[0].get_until("/v1/catalog/service/batch", |found| list(found).len() == 1);
+    agents[1].signal(Signal::SIGKILL);
+
+    agents[0].get_until(HISTORY, |events| {
+        told(events, &["instance-health"], "reason") == ["instance-health last-resort"]
+    });
+    assert_eq!(command(&agents[0], &["resolve", "batch"]).code, Some(0));
+    let metrics = command(&agents[0], &["metrics"]).out;
+    assert!(metrics.contains(r#"shoal_service_instances{service="batch",status="warning"} 1"#), "{metrics}");
 }
 
 #[test]

@@ -284,6 +284,12 @@ impl Claimant {
     pub async fn release(&self) -> Result<(), Error> {
         self.client.exchange(Method::DELETE, &self.path, Bytes::new()).await.map(drop)
     }
+
+    /// Like [`Self::release`], with a reason for the agent's history.
+    pub async fn release_because(&self, reason: &str) -> Result<(), Error> {
+        let path = format!("{}?reason={}", self.path, super::calls::encode(reason));
+        self.client.exchange(Method::DELETE, &path, Bytes::new()).await.map(drop)
+    }
 }
 
 /// An instance id with holders or with an operator's order.

@@ -161,12 +161,13 @@ impl Hold {
         }
     }
 
-    pub(super) async fn release(&self, output: &mut Output<'_>) {
+    /// `reason` is for the agent's history.
+    pub(super) async fn release(&self, reason: &str, output: &mut Output<'_>) {
         // An earlier response may have left one.
         self.client.take_warning();
         let released = match self.earlier_instance() {
             Some(instance) => instance.release().await,
-            None => self.claimant.release().await,
+            None => self.claimant.release_because(reason).await,
         };
         print_warning(&self.client, output);
         if let Err(e) = released {

@@ -6,7 +6,7 @@
 
 use super::super::routing::RoutingTable;
 use super::super::since::{Troubles, unix_ms};
-use crate::client::{Check, Client, Error, Member};
+use crate::client::{Check, Client, Error, Member, Query};
 use serde_json::Value;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -41,7 +41,7 @@ pub(super) async fn poll_once(client: &Client, began: Instant, checks: bool) -> 
         Some((
             client.checks().await?,
             Troubles::fetch(client).await,
-            RoutingTable::fetch(client, None, &[]).await?,
+            RoutingTable::fetch(client, None, &Query::default()).await?,
         ))
     } else {
         None

@@ -27,7 +27,11 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
         "`shoal maintenance on` takes this host out of lookups, and `shoal maintenance on --service ID` one instance",
     ),
     ("undrain uncordon enable resume", "`shoal maintenance off [--service ID]` ends maintenance"),
-    ("events event follow subscribe changes", "`shoal watch` prints changes as they happen"),
+    (
+        "events event follow subscribe changes",
+        "`shoal watch` prints changes as they happen, and `shoal history` past ones",
+    ),
+    ("audit timeline journal", "`shoal history [SERVICE]` lists what happened"),
     ("logs log tail", "`shoal monitor` streams the agent's log"),
     (
         "health healthcheck healthz check",
@@ -189,6 +193,10 @@ pub(super) const FLAGS: &[(&str, &str, &str)] = &[
     ),
     ("deregister", "id name service", "omit the flag: the instance's ID is the argument"),
     ("render", "template", "omit the flag: write `shoal render TEMPLATE:OUT`"),
+    ("history", "at", "use `shoal services NAME --at WHEN` for the instances at a time"),
+    ("history", "follow", "`shoal watch` prints changes as they happen"),
+    ("history", "from after start last", "use `--since WHEN`"),
+    ("history", "to before end", "use `--until WHEN`"),
     ("watch", "type", "omit it: `shoal watch NAME` follows a service, and `shoal watch` everything"),
     ("force-leave rtt", "node name", "omit the flag: the name of the node is the argument"),
     ("register", "ttl", "use `--check-ttl DURATION`"),

@@ -127,7 +127,7 @@ impl SegmentWriter {
         self.mark(RecordKind::Begin, &SegmentHead { is_run_start, cluster: view.datacenter().to_owned() });
         let omitted = view.services().map(|it| it.name.as_str().to_lowercase()).find(|service| {
             let mask = NameMask::default().with_service(service);
-            view.routing(service, &[]).iter().any(|routed| {
+            view.routing(service).iter().any(|routed| {
                 self.push(RecordKind::State, self.last_ms, mask, &InstanceState::from(routed));
                 self.size() > history_max / SNAPSHOT_SHARE
             })

@@ -151,6 +151,23 @@ fn run(seed: u64) {
         assert!(found.iter().all(|(.., id)| id.is_empty() || id.starts_with(service)), "seed {seed}");
         assert_eq!(of_instances(found), of_instances(truth.told.clone()), "seed {seed}: {service}");
     }
+    for service in SERVICES {
+        let lookups = truth.lookups.iter().filter(|(_, of, _)| *of == service);
+        let mut was_usable = false;
+        let turns =
+            lookups.map(|(at_ms, _, seen)| (*at_ms, seen.iter().any(|(.., is_returned)| *is_returned)));
+        let turns = turns.filter(|(at_ms, is_usable)| {
+            std::mem::replace(&mut was_usable, *is_usable) != *is_usable && *at_ms > begin
+        });
+        let told = events.iter().filter(|it| it.at_ms > begin && it.service == service && it.id.is_empty());
+        let told: Vec<(u64, bool)> =
+            told.map(|it| (it.at_ms, it.name == EventName::ServiceAvailable)).collect();
+        assert_eq!(
+            told,
+            turns.collect::<Vec<_>>(),
+            "seed {seed}: each outage of {service} has its begin and its end"
+        );
+    }
     truth.gaps.retain(|(_, at_ms)| *at_ms > begin);
     let gaps = bench.gaps();
     let gaps: Vec<(&str, u64)> = gaps
@@ -194,6 +211,27 @@ fn what_changed_while_the_agent_was_down_follows_its_start() {
     assert_eq!(
         late,
         ["fails became critical disk full", "new registered at 10.0.0.1:80, passing ", "goes deregistered "]
+    );
+}
+
+#[test]
+fn outage_that_began_or_ended_while_the_agent_was_down_follows_its_start() {
+    let mut bench = Bench::new(true, 1_000_000);
+    for service in ["stays", "fails", "goes"] {
+        bench.register("n1", service, service);
+    }
+    bench.record();
+    bench.stop();
+    bench.set_check("n1", "fails", CheckStatus::Critical, "disk full");
+    bench.builder.remove_service(key("n1"), &InstanceId::new("goes").expect("valid"));
+    bench.register("n1", "new", "new");
+    bench.start();
+
+    let late = bench.events(None).into_iter().filter(|it| it.is_late && it.id.is_empty());
+    let late: Vec<String> = late.map(|it| format!("{} {}", it.service, it.text())).collect();
+    assert_eq!(
+        late,
+        ["fails has no healthy instance", "goes has no instance left", "new has a usable instance"]
     );
 }
 

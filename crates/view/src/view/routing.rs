@@ -19,7 +19,7 @@ pub struct RoutedInstance {
     pub instance: Arc<Instance>,
     /// Its health. A last resort has a warning while it is needed.
     pub health: Health,
-    /// Why lookups do not return it: `critical`, `maintenance`, or an [`InstanceRank::reason`](super::InstanceRank).
+    /// Why lookups do not return it: its health, or an [`InstanceRank::reason`](super::InstanceRank).
     pub exclusion: Option<&'static str>,
     /// Its share of the traffic within its group.
     pub weight: u16,
@@ -50,12 +50,16 @@ impl Node {
 }
 
 impl View {
-    /// The instances of a service that have all these tags, ordered by node and ID.
+    /// The instances of a service, ordered by node and ID.
     #[doc(hidden)]
-    pub fn routing(&self, service: &str, tags: &[String]) -> Vec<RoutedInstance> {
-        let mut request = LookupRequest::new(service, Some(self.scope_for(None)));
-        request.tags = tags.to_vec();
-        let routed = self.lookup(&request).instances.into_iter().map(|it| RoutedInstance {
+    pub fn routing(&self, service: &str) -> Vec<RoutedInstance> {
+        self.routing_for(&LookupRequest::new(service, Some(self.scope_for(None))))
+    }
+
+    /// Like [`Self::routing`], for a lookup with conditions.
+    #[doc(hidden)]
+    pub fn routing_for(&self, request: &LookupRequest) -> Vec<RoutedInstance> {
+        let routed = self.lookup(request).instances.into_iter().map(|it| RoutedInstance {
             node: Arc::clone(it.node),
             instance: Arc::clone(it.instance),
             health: it.health,

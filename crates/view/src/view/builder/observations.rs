@@ -33,8 +33,15 @@ impl ViewBuilder {
     ) {
         let Some(own) = self.next.own_name.clone() else { return };
         let event = EventName::of_status(result.status());
+        // The catalog has taken the result already. Its effects on instances belong after it.
+        let is_this_check = |it: &Observation| matches!(&it.change.kind, ChangeKind::CheckChanged { check, .. } if it.reported.is_none() && check.record.id() == result.id());
+        let last = self.observations.iter().rposition(|it| it.event != EventName::InstanceHealth);
+        let at = last
+            .filter(|at| is_this_check(&self.observations[*at]))
+            .map_or(self.observations.len(), |at| at + 1);
         if let Some(change) = self.unlogged_check(&own, result, previous) {
-            self.observations.push(Observation { event, change, cause: None, reported: Some(reported) });
+            self.observations
+                .insert(at, Observation { event, change, cause: None, reported: Some(reported) });
         }
     }
 
