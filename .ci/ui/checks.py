@@ -157,7 +157,7 @@ class Checks:
 
         port = free_port()
         base = f"http://127.0.0.1:{port}"
-        here = start("here", "a", http_port=port)
+        here = start("home", "a", http_port=port)
         near, far = start("near", "a", join=here.gossip), start("far", "b", join=here.gossip)
         for agent, name in [(here, "pay-here"), (near, "pay-near"), (far, "pay-far")]:
             agent.register("pay", ID=name)
@@ -170,10 +170,14 @@ class Checks:
         timeline = "document.querySelector('.timeline').innerText"
         page.wait(f"/entered maintenance, by .*: new disks/.test({timeline})", "who did it, and why")
         here.put("/v1/agent/service/maintenance/pay-here?enable=false")
+        near.put("/v1/agent/service/register", {"Name": "batch"})
+        poll("batch", lambda: here.get("/v1/catalog/service/batch"))
         with near.paused():
             page.wait(f"{row('pay-near')}.includes('no: host is silent')", "the silent host")
             page.wait(f"{timeline}.includes('near went silent') && {timeline}.includes('near failed')", "its failure")
             self.picture(page, "timeline")
+            self.goto(page, "#/services/batch")
+            page.wait(f"/warning[^]*yes, as a last resort/.test({row('batch')})", "a last resort has a warning")
             self.goto(page, "#/members/near")
             page.wait(f"{timeline}.includes('near failed') && !{timeline}.includes('new disks')", "the node's timeline")
             self.picture(page, "timeline-node")

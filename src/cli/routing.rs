@@ -9,6 +9,7 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::history::when::{self, When};
 use crate::history::{PastInstances, Routing, RoutingRow};
+use crate::model::Health;
 use jiff::Zoned;
 use std::collections::BTreeMap;
 
@@ -36,6 +37,13 @@ impl RoutingTable {
 
     pub(super) fn get(&self, node: &str, id: &str) -> Option<&Routing> {
         self.0.get(&(node.to_owned(), id.to_owned()))
+    }
+
+    /// The health that lookups see. A last resort is critical by its checks, but has a warning while it is returned.
+    pub(super) fn health_of(&self, node: &str, id: &str, of_checks: Health) -> Health {
+        let is_last_resort =
+            of_checks == Health::Critical && self.get(node, id).is_some_and(|it| it.returned);
+        if is_last_resort { Health::Warning } else { of_checks }
     }
 }
 

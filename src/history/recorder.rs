@@ -98,6 +98,8 @@ pub(super) struct HistoryRecorder {
     changed_at: BTreeMap<Folded, u64>,
     /// The time of the last event. Times never go back, except at a step of the clock.
     now_ms: u64,
+    /// What was observed until this time was found at the start. It is reset by a step of the clock.
+    started_ms: u64,
     /// `Some` while the agent is catching up.
     previous: Option<PreviousRun>,
 }
@@ -107,8 +109,16 @@ impl HistoryRecorder {
         let previous = Some(PreviousRun::load(store.list(), view.datacenter()));
         let writer = SegmentWriter::start(store, Arc::clone(&view), now_ms);
         let (passed, changed_at) = (Arc::clone(&view), BTreeMap::new());
-        let mut recorder =
-            Self { writer, narrator: Narrator::default(), view, passed, changed_at, now_ms, previous };
+        let mut recorder = Self {
+            writer,
+            narrator: Narrator::default(),
+            view,
+            passed,
+            changed_at,
+            now_ms,
+            started_ms: now_ms,
+            previous,
+        };
         let version = recorder.view.own_member().map(|_| format!("version {}", crate::VERSION));
         recorder.note(HistoryEvent {
             detail: version.unwrap_or_default(),
@@ -137,7 +147,8 @@ impl HistoryRecorder {
                     if let Some(event) = self.narrator.narrate(&observation, author.as_ref(), &context, views)
                     {
                         self.previous.iter_mut().for_each(|previous| previous.note_told(&event));
-                        self.writer.event(&HistoryEvent { at_ms: self.now_ms, ..event });
+                        let is_late = event.is_late || event.at_ms <= self.started_ms;
+                        self.writer.event(&HistoryEvent { at_ms: self.now_ms, is_late, ..event });
                     }
                 }
                 FeedItem::Noted(event, author) => {
@@ -186,7 +197,7 @@ impl HistoryRecorder {
         match (event.name, event.until_ms) {
             (EventName::AgentStopped, _) => self.writer.end(),
             (EventName::ClockStepped, Some(now_ms)) => {
-                self.now_ms = now_ms;
+                (self.now_ms, self.started_ms) = (now_ms, 0);
                 self.writer.roll(now_ms);
             }
             _ => {}
@@ -208,9 +219,17 @@ impl HistoryRecorder {
             let at_ms = changed_at.get(&service).copied().unwrap_or(self.now_ms);
             let (before, after) = (earlier.routing(&service), view.routing(&service));
             let mut events = Vec::new();
+            let mut has_stayed = false;
             for pair in pair_instances(&before, &after) {
+                has_stayed |=
+                    pair.0.zip(pair.1).is_some_and(|(old, new)| old.is_returned() && new.is_returned());
                 events.extend(self.compare(&service, pair, at_ms));
             }
+            // A standby that joins the instances in use has taken nothing over.
+            let has_joined = |it: &&mut HistoryEvent| {
+                has_stayed && it.name == EventName::InstanceIncluded && it.reason == "standby"
+            };
+            events.iter_mut().filter(has_joined).for_each(|event| event.reason.clear());
             events.extend(availability(&before, &after, at_ms));
             // An agent that is catching up knows only some of the instances.
             events.iter().filter(|_| self.previous.is_none()).for_each(|event| self.writer.event(event));

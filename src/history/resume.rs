@@ -10,7 +10,7 @@ use super::state::{InstanceKey, InstanceState, instance_key};
 use super::store::SegmentList;
 use crate::model::MemberStatus;
 use crate::view::{EventName, Folded, View, fold};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The comparison needs the old states in memory, so it is skipped for a larger catalog.
 const STATES_MAX: usize = 100_000;
@@ -97,8 +97,10 @@ impl PreviousRun {
                 EventName::InstanceRegistered if is_own => "the saved state",
                 _ => "",
             };
-            let (previous, is_late) =
-                (old.map(|old| old.status).unwrap_or_default(), !is_own && name != EventName::InstanceFound);
+            let (previous, is_late) = (
+                old.map(|old| old.status).unwrap_or_default(),
+                by != DEFINITION_FILE && name != EventName::InstanceFound,
+            );
             events.push(HistoryEvent { previous, by: by.to_owned(), is_late, ..state.event(name, at_ms) });
         }
         for (_, old) in self.states.iter().filter(|(key, _)| self.told.get(*key) != Some(&true)) {
@@ -109,21 +111,21 @@ impl PreviousRun {
                 None => continue,
             };
             let (status, detail) = (String::new(), String::new());
-            events.push(HistoryEvent {
-                status,
-                detail,
-                is_late: old.node != views.own_name(),
-                ..old.event(name, at_ms)
-            });
+            events.push(HistoryEvent { status, detail, is_late: true, ..old.event(name, at_ms) });
         }
-        events.extend(of_services);
+        let late: BTreeSet<Folded> =
+            events.iter().filter(|it| it.is_late).map(|it| fold(&it.service)).collect();
+        events.extend(
+            of_services
+                .into_iter()
+                .map(|it| HistoryEvent { is_late: late.contains(&fold(&it.service)), ..it }),
+        );
         events
     }
 
     /// The services that have lost their last usable instance, or have got their first.
     fn availabilities(&self, view: &View, at_ms: u64) -> Vec<HistoryEvent> {
-        let is_alone = view.member_count() <= 1;
-        if !(self.knows_all || (self.knows_own && is_alone)) {
+        if !(self.knows_all || (self.knows_own && view.member_count() <= 1)) {
             return Vec::new();
         }
         // Whether each service was usable. `None` if that was due to a node whose table may only be missing.
@@ -134,8 +136,7 @@ impl PreviousRun {
             *was_usable = was_usable.and(view.member(&old.node)).map(|_| true);
         }
         let event = |(service, was_usable): (Folded, Option<bool>)| {
-            let event = HistoryEvent::of_availability(&service, was_usable?, &view.routing(&service), at_ms)?;
-            Some(HistoryEvent { is_late: !is_alone, ..event })
+            HistoryEvent::of_availability(&service, was_usable?, &view.routing(&service), at_ms)
         };
         services.into_iter().filter_map(event).collect()
     }

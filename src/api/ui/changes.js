@@ -47,7 +47,7 @@ export function readInstance(raw) {
     weights: service.Weights ?? null,
     zone: raw.zone ?? raw.region ?? "",
     priority: raw.priority ?? 0,
-    status: raw.status ?? "passing",
+    health: raw.status ?? "passing",
     checks: new Map(checks.map((check) => [check.id, check])),
   };
   const meta = Object.entries(instance.meta).map(([key, value]) => `${key}=${value}`);

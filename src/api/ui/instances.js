@@ -58,7 +58,7 @@ const LEFT_OUT = { standby: "standby", silent: "host is silent", flapping: "host
 function routingOf(store, instance, inFull = false) {
   const routing = store.routingOf(instance);
   if (routing === null) return h("span", { class: "muted" }, "…");
-  if (routing.returned) return h("span", { class: "routing" }, instance.status === "critical" ? "yes, as a last resort" : "yes");
+  if (routing.returned) return h("span", { class: "routing" }, instance.isLastResort ? "yes, as a last resort" : "yes");
   const why = inFull ? routing.why : (LEFT_OUT[routing.left_out] ?? routing.why);
   return h("span", { class: `routing is-${store.isAvoided(instance) ? "avoided" : "excluded"}`, title: routing.why }, why ? `no: ${why}` : "no");
 }

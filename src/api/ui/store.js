@@ -158,13 +158,16 @@ export class Store {
 
   takeExceptions(rows) {
     this.exceptions = new Map(rows.map((row) => [`${fold(row.node)}\u0000${row.id}`, row]));
+    for (const instance of [...this.instances.values()]) {
+      if (instance.isLastResort !== this.#isLastResort(instance)) this.#putInstance(instance);
+    }
     this.changed("services");
   }
 
   /** Whether callers on the agent's host get an instance, and `why` if they do not; `null` while that is unknown. */
   routingOf(instance) {
     if (this.exceptions === null) return null;
-    const isUsable = instance.status === "passing" || instance.status === "warning";
+    const isUsable = instance.health === "passing" || instance.health === "warning";
     const exception = this.exceptions.get(instance.key);
     // The status is newer than the exceptions.
     if (exception && exception.returned !== isUsable) return exception;
@@ -210,7 +213,7 @@ export class Store {
     const checks = new Map(instance.checks);
     if (removed) checks.delete(check.id);
     else checks.set(check.id, check);
-    this.#putInstance({ ...instance, checks, status: change.status ?? instance.status });
+    this.#putInstance({ ...instance, checks, health: change.status ?? instance.health });
   }
 
   /** Takes the current outputs of checks. The stream contains those from the last change of a status. */
@@ -234,7 +237,14 @@ export class Store {
     this.nodeChecks.get(key).set(check.id, check);
   }
 
-  #putInstance(instance) {
+  #isLastResort(instance) {
+    return instance.health === "critical" && this.exceptions?.get(instance.key)?.returned === true;
+  }
+
+  /** The stream reports a last resort as critical. Its `status` is a warning while lookups return it. */
+  #putInstance(reported) {
+    const isLastResort = this.#isLastResort(reported);
+    const instance = { ...reported, isLastResort, status: isLastResort ? "warning" : reported.health };
     const before = this.instances.get(instance.key);
     if (before && fold(before.service) !== fold(instance.service)) this.#removeInstance(instance.key);
     this.instances.set(instance.key, instance);

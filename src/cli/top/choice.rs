@@ -177,15 +177,19 @@ impl Model {
                         check.node == *node && (check.service_id.is_empty() || check.service_id == *id)
                     };
                     let checks: Vec<&Check> = self.checks.iter().filter(counts).collect();
-                    let health = Health::of(checks.iter().copied());
+                    let of_checks = Health::of(checks.iter().copied());
+                    let health = self.routing.health_of(node, id, of_checks);
+                    let kept = if health == of_checks { "" } else { ", a last resort" };
                     let bad = checks.into_iter().filter(|check| check.status != CheckStatus::Passing);
                     let routing = self
                         .routing
                         .get(node, id)
                         .map(|it| format!("; {}", it.summary()))
                         .unwrap_or_default();
-                    let head =
-                        (on_one_line(&format!("{id} on {node}: {health}{routing}")), Some(status_of(health)));
+                    let head = (
+                        on_one_line(&format!("{id} on {node}: {health}{kept}{routing}")),
+                        Some(status_of(health)),
+                    );
                     [head]
                         .into_iter()
                         .chain(bad.flat_map(|check| self.check_details(check)))

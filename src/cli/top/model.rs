@@ -356,7 +356,7 @@ impl Model {
             if let Some(routing) = self.routing.get(node, id) {
                 *row.returned.get_or_insert(0) += usize::from(routing.returned);
             }
-            match own.max(node_health) {
+            match self.routing.health_of(node, id, own.max(node_health)) {
                 Health::Passing => row.passing += 1,
                 Health::Warning => row.warning += 1,
                 Health::Critical | Health::Maintenance => row.critical += 1,

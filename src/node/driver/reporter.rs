@@ -7,7 +7,7 @@ use super::keys::KeyWatch;
 use super::schedule::StatusSchedule;
 use super::storage::StateKeeper;
 use crate::core::Agent;
-use crate::model::{EntryKey, Instant, NodeKey, ProcessFacts, UserEvent};
+use crate::model::{CheckId, CheckStatus, EntryKey, Instant, NodeKey, ProcessFacts, UserEvent};
 use crate::node::ViewObserver;
 use crate::node::check_log::CheckLog;
 use crate::node::clock::ClockReading;
@@ -68,6 +68,11 @@ impl StateReporter {
         self.publish(now);
         self.key_watch.publish(agent, storage.data_dir(), storage.has_key_file());
         self.publisher.mirror.set_observed(ObservationScope::OwnChecks);
+    }
+
+    /// Reports those of these checks whose TTL ended while the node was down. Each comes with its status before.
+    pub(super) fn report_expired(&mut self, agent: &Agent, checks: &[(CheckId, CheckStatus)]) {
+        checks.iter().for_each(|(id, status)| self.publisher.mirror.observe_expiry(agent, id, *status));
     }
 
     /// Passes all changes after the first publication to `observer`.

@@ -22,7 +22,7 @@ use super::termination::{ShutdownHandle, ShutdownSignal, Termination};
 use super::{CheckRules, Driver, Ended, Steps};
 use crate::core::start::{AgentParts, SavedMembership, StartDecision, WantedMembership};
 use crate::core::{Agent, Config, Identity};
-use crate::model::{Generation, KeyMaterial, LocalState, NodeId, NodeName};
+use crate::model::{CheckId, CheckStatus, Generation, KeyMaterial, LocalState, NodeId, NodeName};
 use crate::node::StartError;
 use crate::node::address::JoinAddress;
 use crate::node::clock::{self, Clock};
@@ -127,6 +127,7 @@ impl BoundNode {
         let Self { setup, clock, data_dir, saved, former, on_disk: mut kept, decision, socket, addr, .. } =
             self;
         let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
+        let running_ttls = saved.as_ref().map(Saved::running_ttls).unwrap_or_default();
         let mut run = InitialState::new(setup.node.clone(), saved, self.holdings, former.clone(), clock);
         let advertise = without_zone(advertised(setup.addresses.advertise, addr));
         let has_moved = decision.has_moved;
@@ -232,6 +233,7 @@ impl BoundNode {
             key_status,
             started_unix_ms: index_seed / 1_000,
             addr,
+            running_ttls,
             driver,
             protocol,
         })
@@ -271,6 +273,8 @@ pub(crate) struct ReadyNode {
     pub(crate) started_unix_ms: u64,
     /// The bound gossip address.
     pub(crate) addr: SocketAddr,
+    /// The checks that may have expired while the node was down.
+    running_ttls: Vec<(CheckId, CheckStatus)>,
     driver: Driver,
     protocol: LoopRuntime,
 }
@@ -302,6 +306,7 @@ impl ReadyNode {
     pub(crate) fn publish(&mut self) {
         let Driver { agent, clock, reporter, storage, .. } = &mut self.driver;
         reporter.publish_first(agent, storage, clock.now());
+        reporter.report_expired(agent, &std::mem::take(&mut self.running_ttls));
     }
 
     /// Passes all changes to `observer`. Call this after [`Self::publish`].

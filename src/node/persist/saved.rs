@@ -197,6 +197,12 @@ impl Saved {
         local::expire(&mut state, moment.now);
         (state, holdings)
     }
+
+    /// The checks whose TTL had not ended yet, with their status.
+    pub(crate) fn running_ttls(&self) -> Vec<(CheckId, CheckStatus)> {
+        let running = self.checks.iter().filter(|check| check.expires_unix_ms.is_some());
+        running.filter_map(|check| Some((CheckId::new(&check.id).ok()?, check.status))).collect()
+    }
 }
 
 /// Encodes the [`Saved`] of this state. It is not built as a whole, because it could take much memory.

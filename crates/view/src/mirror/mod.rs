@@ -7,8 +7,8 @@
 
 use crate::core::{Agent, ServiceState};
 use crate::model::{
-    CheckId, EntryKey, InstanceId, Instant, LocalCheck, LocalChecks, NodeKey, PackedCheck, UserEvent,
-    shorten_output, without_passwords,
+    CheckId, CheckStatus, EntryKey, InstanceId, Instant, LocalCheck, LocalChecks, NodeKey, PackedCheck,
+    UserEvent, shorten_output, without_passwords,
 };
 use crate::view::{AgentStatus, LinkedCluster, Observation, ObservationScope, Value, ViewBuilder};
 use crate::wire::{large, query, record, value};
@@ -133,19 +133,29 @@ impl Mirror {
             // After a restart a critical check awaits a result too, but its reason is known.
             let is_first_result = old.awaits_result() && !new.awaits_result() && old.output.is_empty();
             if (old.status != new.status || is_first_result) && self.builder.observes_own_checks() {
-                self.observe_result(agent, id, old, new);
+                self.observe_result(agent, id, old.status, new);
             }
         }
         self.builder.set_local(agent.local().clone());
         self.dirty = true;
     }
 
+    /// Observes the change of a check if its TTL ended while the agent was down.
+    #[doc(hidden)]
+    pub fn observe_expiry(&mut self, agent: &Agent, id: &CheckId, previous: CheckStatus) {
+        let Some(check) = agent.local().checks.get(id) else { return };
+        if check.deadline.is_none() && check.status == CheckStatus::Critical && previous != check.status {
+            self.observe_result(agent, id, previous, check);
+            self.dirty = true;
+        }
+    }
+
     /// The catalog hides the results of a flapping check, so this host's own are taken from its registrations.
-    fn observe_result(&mut self, agent: &Agent, id: &CheckId, old: &LocalCheck, new: &LocalCheck) {
+    fn observe_result(&mut self, agent: &Agent, id: &CheckId, previous: CheckStatus, new: &LocalCheck) {
         let Some(mut record) = agent.current_check(id) else { return };
         let reported = std::mem::replace(&mut record.status, new.status);
         record.output = shorten_output(&without_passwords(&new.output), OUTPUT_BYTES_OBSERVED);
-        self.builder.observe_result(PackedCheck::new(&record), old.status, reported);
+        self.builder.observe_result(PackedCheck::new(&record), previous, reported);
     }
 
     /// See [`ViewBuilder::set_observed`].
