@@ -54,7 +54,7 @@ def save_shop(shoal: Path, browser: Any, work: Path, directory: Path) -> None:
         save_screen(browser, top, work, directory / "top.png")
 
         page = browser.page(url, width=1340, height=540)
-        page.wait("document.querySelector('a.service')", "the services")
+        page.wait("document.querySelector('a.service') && document.querySelector('.routing')", "the services")
         save(page, directory / "dashboard.png")
 
 
