@@ -73,6 +73,11 @@ impl CheckLog {
         self.admit(results, now).iter().for_each(write_line);
     }
 
+    /// Logs the skipped changes, so that the log of a run ends with the true status of each check.
+    pub(super) fn finish(&mut self) {
+        self.checks.values_mut().filter_map(|it| it.waiting.take()).for_each(|line| write_line(&line));
+    }
+
     fn admit<'a>(&mut self, results: impl Iterator<Item = &'a Arc<Change>>, now: Instant) -> Vec<CheckLine> {
         let mut lines = Vec::new();
         for change in results {

@@ -330,6 +330,20 @@ fn ttl_that_ended_while_the_agent_was_down_is_logged_once_and_listed_as_late() {
 }
 
 #[test]
+fn log_of_a_run_ends_with_the_true_status_of_a_check_that_was_over_its_limit() {
+    let place = Place::new();
+    let mut agent = place.start("n0", &[]);
+    register(&agent, "web", 0);
+    (0..9).for_each(|n| report(&agent, "web", ["critical", "passing"][n % 2], &format!("result {n}")));
+    put(&agent, "/v1/shoal/stop", &Value::Null);
+    agent.exit_code(PATIENCE);
+
+    let log = agent.log();
+    let last = log.lines().rfind(|line| line.contains("a check is")).unwrap_or_default();
+    assert!(last.contains("result 8") && last.contains("skipped=2"), "{log}");
+}
+
+#[test]
 fn standby_that_joins_the_primary_takes_nothing_over() {
     let place = Place::new();
     let agent = place.start("n0", &[]);

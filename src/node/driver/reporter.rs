@@ -100,6 +100,7 @@ impl StateReporter {
         writes: WriteStats,
         now: Instant,
     ) {
+        self.check_log.finish();
         // The observer must not mistake the last status for the end of catching up.
         self.observer.iter_mut().for_each(|observer| observer.ended());
         self.publisher.status(agent, now, NodeCounters { socket, turns: self.stats, writes }, false);
