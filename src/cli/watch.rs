@@ -30,7 +30,7 @@ const RETRY_PAUSE: Duration = Duration::from_millis(500);
 /// The kind of line that says that lookups return something else, although no instance has changed.
 const RANKS_CHANGED: &str = "ranks-changed";
 
-/// The event with the instances that lookups treat differently. Scripts do not expect it, so only people get it.
+/// The event with the instances that lookups treat differently. Scripts do not expect it, so they must ask for it.
 const ROUTING_CHANGED: &str = "routing-changed";
 
 /// Flags of `shoal watch`.
@@ -44,6 +44,8 @@ const ROUTING_CHANGED: &str = "routing-changed";
     check-*     a check changed status: id, status, output, service_id\n\
     ranks-changed  with NAME: `shoal resolve` prints something else although no instance has changed,\n\
     \x20           for example because a host is silent or this host has another zone\n\
+    routing-changed  with --routing: lookups now return or exclude these instances, although their\n\
+    \x20           health is the same, for example because another one has failed\n\
     snapshot    the full state (members, instances): printed first with --snapshot, and whenever\n\
     \x20           changes were missed, for example after an agent restart\n\n\
     CMD runs in /bin/sh, with the batch's lines on standard input and these environment variables:\n\
@@ -76,6 +78,10 @@ pub struct Watch {
     /// Print the current state first
     #[arg(long)]
     snapshot: bool,
+
+    /// Also print routing-changed lines, as --format table always does
+    #[arg(long)]
+    routing: bool,
 
     /// Exit after this many changes
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
@@ -191,6 +197,12 @@ async fn follow(
             WatchEvent::Other { event, data } if event == RANKS_CHANGED => {
                 let index = data["index"].as_u64().unwrap_or(0);
                 (index, json!({"index": index, "kind": event, "service": data["service"]}))
+            }
+            WatchEvent::Other { event, mut data }
+                if event == ROUTING_CHANGED && args.routing && !for_people =>
+            {
+                data["kind"] = event.into();
+                (data["index"].as_u64().unwrap_or(0), data)
             }
             WatchEvent::Other { event, data } if event == ROUTING_CHANGED => {
                 for text in describe_rerouted(&data).into_iter().filter(|_| prints && for_people) {

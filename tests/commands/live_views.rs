@@ -114,6 +114,32 @@ fn watch_runs_its_command_for_changes_and_ends_on_a_signal() {
 }
 
 #[test]
+fn watch_with_routing_names_the_standby_that_takes_over() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    register(&agent, "primary", 80);
+    assert!(
+        asking(&agent, &["register", "web", "81", "--id", "standby", "--priority", "1", "-q"])
+            .status()
+            .expect("runs")
+            .success()
+    );
+    let file = place.path("lines");
+    let mut watch = asking(&agent, &["watch", "web", "--snapshot", "--routing"]);
+    let _watch = Running::start(watch.stdout(fs::File::create(&file).expect("is writable")));
+    let line_of = |kind: &str| {
+        let text = fs::read_to_string(&file).ok()?;
+        let mut lines = text.lines().filter_map(|line| serde_json::from_str::<serde_json::Value>(line).ok());
+        lines.find(|line| line["kind"] == kind)
+    };
+    poll(PATIENCE, || line_of("snapshot")).expect("the watch begins");
+    assert_eq!(agent.put("/v1/agent/service/deregister/primary", "").status, 200);
+
+    let rerouted = &poll(PATIENCE, || line_of("routing-changed")).expect("is printed")["instances"][0];
+    assert!(rerouted["id"] == "standby" && rerouted["returned"] == true, "{rerouted}");
+}
+
+#[test]
 fn top_restores_the_terminal_after_a_key_or_a_signal() {
     let place = Place::new();
     let agent = place.start("one", &[]);
