@@ -103,7 +103,7 @@ pub(crate) fn explain_exclusion(reason: &str) -> &str {
         "warning" => "it has a warning, and the lookup asks for passing instances",
         "maintenance" => "it is in maintenance",
         "standby" => "it is a standby, and an instance with a lower priority number is usable",
-        "silent" => "its host does not answer",
+        "silent" => "the agent on its host does not answer",
         "flapping" => "its host keeps failing and returning",
         "zone" => "it is in another zone",
         "overflow" => {
