@@ -45,12 +45,12 @@ impl Host {
         }
     }
 
-    /// Seconds until `CALLERS` connections have made these requests, and the history has recorded them.
+    /// Seconds until `CALLERS` connections have made these requests, and seconds until the history has recorded them.
     fn time(
         &self,
         numbers: std::ops::Range<usize>,
         request: impl Fn(&mut Connection, usize) -> u16 + Sync,
-    ) -> f64 {
+    ) -> [f64; 2] {
         let began = Instant::now();
         std::thread::scope(|scope| {
             for caller in 0..CALLERS {
@@ -61,7 +61,7 @@ impl Host {
         });
         let seconds = began.elapsed().as_secs_f64();
         self.agent.get("/v1/shoal/history?limit=1");
-        seconds
+        [seconds, began.elapsed().as_secs_f64()]
     }
 
     fn history_bytes(&self) -> u64 {
@@ -104,7 +104,7 @@ fn median(mut values: Vec<f64>) -> f64 {
 }
 
 /// Each measurement without and with the history.
-fn round(number: usize) -> [[f64; 2]; 5] {
+fn round(number: usize) -> [[f64; 2]; 6] {
     let order = |slice: usize| if (number + slice).is_multiple_of(2) { [0, 1] } else { [1, 0] };
     let owners = [0, 64].map(|mb| Host::start("owner", mb, None));
     let others = [(0, 0), (1, 64)].map(|(at, mb)| Host::start("other", mb, Some(&owners[at])));
@@ -121,16 +121,19 @@ fn round(number: usize) -> [[f64; 2]; 5] {
     }
     drop((owners, others));
     let hosts = [0, 64].map(|mb| Host::start("alone", mb, None));
-    let (mut registering, mut reading) = ([0.0; 2], [0.0; 2]);
+    let (mut registering, mut recording, mut reading) = ([0.0; 2], [0.0; 2], [0.0; 2]);
     for (slice, at) in (0..SLICES).flat_map(|slice| order(slice).map(|at| (slice, at))) {
         let numbers = slice * REGISTRATIONS_PER_SLICE..(slice + 1) * REGISTRATIONS_PER_SLICE;
-        registering[at] += hosts[at].time(numbers, |line, n| register(line, n, None));
+        let [answered, recorded] = hosts[at].time(numbers, |line, n| register(line, n, None));
+        registering[at] += answered;
+        recording[at] += recorded;
         reading[at] += hosts[at]
-            .time(0..READS_PER_SLICE, |line, _| line.ask("GET", "/v1/health/service/web1?passing", ""));
+            .time(0..READS_PER_SLICE, |line, _| line.ask("GET", "/v1/health/service/web1?passing", ""))[0];
     }
     let rate = |count: usize, seconds: [f64; 2]| seconds.map(|seconds| (SLICES * count) as f64 / seconds);
     [
         rate(REGISTRATIONS_PER_SLICE, registering),
+        rate(REGISTRATIONS_PER_SLICE, recording),
         rate(READS_PER_SLICE, reading),
         spread.map(|it| median(it) * 1e3),
         memory,
@@ -197,6 +200,7 @@ fn main() {
     );
     let names = [
         "registrations a second",
+        "the same, until all are recorded",
         "reads a second",
         "propagation, ms",
         "idle: resident memory, MB",

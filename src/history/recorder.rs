@@ -26,6 +26,8 @@ const BATCH_PAUSE: Duration = Duration::from_millis(50);
 const PASS_SHARE: u32 = 100;
 const PASS_BURST: Duration = Duration::from_millis(20);
 const PASS_PAUSE_MAX: Duration = Duration::from_millis(800);
+/// Changes in one batch from which the agent needs the processor more than the passes do.
+const FLOOD_MIN: usize = 256;
 /// Time from a write to its sync, and between attempts to write to a disk that has failed.
 const SYNC_AFTER: Duration = Duration::from_secs(5);
 
@@ -34,6 +36,8 @@ struct PassBudget {
     clock: Clock,
     /// When the whole burst is available again.
     refilled_at: Instant,
+    /// When the states were last up to date.
+    passed_at: Instant,
 }
 
 impl PassBudget {
@@ -42,9 +46,15 @@ impl PassBudget {
         self.refilled_at.since(self.clock.now()).saturating_sub(PASS_BURST * PASS_SHARE)
     }
 
+    /// Gives up what is left of the burst, so that the next pass covers as much as possible.
+    fn give_way(&mut self) {
+        self.refilled_at = self.passed_at + PASS_BURST * PASS_SHARE + PASS_PAUSE_MAX;
+    }
+
     fn pass(&mut self, recorder: &mut HistoryRecorder) {
         let began = self.clock.now();
         recorder.pass();
+        self.passed_at = began;
         let refilled_at = self.refilled_at.max(began) + self.clock.now().since(began) * PASS_SHARE;
         self.refilled_at = refilled_at.min(began + PASS_BURST * PASS_SHARE + PASS_PAUSE_MAX);
     }
@@ -54,7 +64,8 @@ impl PassBudget {
 pub(super) fn run(inbox: &HistoryInbox, store: SegmentStore, first: Arc<View>, started_ms: u64) {
     let clock = Clock::start();
     let mut recorder = HistoryRecorder::start(store, first, started_ms);
-    let (mut budget, mut sync_at) = (PassBudget { clock, refilled_at: Instant::START }, None::<Instant>);
+    let (mut budget, mut sync_at) =
+        (PassBudget { clock, refilled_at: Instant::START, passed_at: Instant::START }, None::<Instant>);
     loop {
         if recorder.writer.store().is_behind() {
             sync_at.get_or_insert(clock.now() + SYNC_AFTER);
@@ -63,6 +74,12 @@ pub(super) fn run(inbox: &HistoryInbox, store: SegmentStore, first: Arc<View>, s
         let timeout = until_sync.into_iter().chain(recorder.needs_pass().then(|| budget.wait())).min();
         let mut batch = inbox.take(BATCH_PAUSE, timeout, budget.wait().is_zero());
         let (flushes, is_closed) = (std::mem::take(&mut batch.flushes), batch.is_closed);
+        if !recorder.needs_pass() {
+            budget.passed_at = clock.now();
+        }
+        if batch.items.len() >= FLOOD_MIN {
+            budget.give_way();
+        }
         if batch.needs_room {
             recorder.writer.store().save();
         }
