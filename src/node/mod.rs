@@ -42,6 +42,7 @@ mod program;
 mod publish;
 mod reply_source;
 pub(crate) mod rules;
+mod subprocess;
 pub(crate) mod transition;
 mod udp;
 mod user_events;

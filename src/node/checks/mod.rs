@@ -20,7 +20,6 @@
 mod capture;
 #[cfg(feature = "agent")]
 mod connection;
-mod family;
 mod fault;
 #[cfg(feature = "agent")]
 mod grpc;
@@ -42,6 +41,7 @@ mod tests;
 pub use runner::{Outcome, Runner};
 
 use crate::model::{ActiveCheck, CheckStatus, CheckTarget, without_passwords};
+use crate::node::subprocess::Subprocesses;
 use fault::CheckFault;
 
 /// The result of one run of a check.
@@ -69,7 +69,7 @@ pub struct Context {
     #[cfg(feature = "agent")]
     roots: tls::Roots,
     lookups: net::Lookups,
-    scripts: script::ScriptRuns,
+    scripts: Subprocesses,
     udp_needs_answer: bool,
 }
 

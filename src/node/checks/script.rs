@@ -2,31 +2,23 @@
 //!
 //! The program is started directly, without a shell, and its standard input is empty. If the run ends before
 //! the program, because of a timeout, a removed check or the end of the agent, the program and all its
-//! descendants are killed (see [`super::family`]).
+//! descendants are killed (see [`crate::node::subprocess`]).
 //!
 //! The result is available when the program has ended. Background processes that still hold its output belong
 //! to the run ([`Rest`]) and are killed at the end of the timeout. Background processes with other outputs
 //! are left alone, such as a daemon that the program has restarted.
 
 use super::capture::OutputTail;
-use super::family::{self, ProcessMark};
 use super::{CheckFault, Context, Finding, fault};
 use crate::follow::exit::describe_exit;
 use crate::model::{ActiveCheck, CheckStatus, show_duration};
-use crate::os;
-use nix::unistd::Pid;
-use rustix::process::WaitIdOptions;
-use std::collections::BTreeMap;
+use crate::node::subprocess::{Subprocess, Subprocesses};
 use std::io;
 use std::os::fd::OwnedFd;
-use std::os::unix::process::ExitStatusExt;
-use std::process::{ExitStatus, Stdio};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::process::ExitStatus;
 use std::time::Duration;
 use tokio::io::AsyncReadExt;
 use tokio::net::unix::pipe;
-use tokio::process::{Child, Command};
-use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::Instant;
 
 /// Size of one read in bytes, the capacity of a pipe.
@@ -39,17 +31,13 @@ const READ_FREELY_BYTES_MAX: u64 = 1 << 20;
 /// Pause between reads after that.
 const READ_PAUSE: Duration = Duration::from_millis(1);
 
-/// How long the agent waits for a killed program. If the kernel does not release it, for example because of a
-/// failed disk, it is reaped whenever it ends.
-const REAP_MAX: Duration = Duration::from_secs(1);
-
 /// How long the agent waits for remaining output after the program has ended.
 const OUTPUT_REST_MAX: Duration = Duration::from_millis(200);
 
 /// Processes that still hold the output of a run whose program has ended. Dropping it kills them.
 #[derive(Debug)]
 pub(super) struct Rest {
-    program: ScriptProcess,
+    program: Subprocess,
     output: pipe::Receiver,
     until: Instant,
 }
@@ -91,10 +79,7 @@ pub(super) async fn run(args: &[String], check: &ActiveCheck, context: &Context)
         }
         Ok((_, false)) => (finding, Some(Rest { program, output, until })),
         Err(_) => {
-            program.kill();
-            if tokio::time::timeout(REAP_MAX, program.child.wait()).await.is_err() {
-                tracing::debug!(program = args[0], "the killed program of a check has not ended yet");
-            }
+            program.kill_and_reap().await;
             (finding, None)
         }
     }
@@ -129,7 +114,7 @@ fn finding(
     }
 }
 
-fn start(args: &[String], runs: &ScriptRuns) -> Result<(ScriptProcess, pipe::Receiver), CheckFault> {
+fn start(args: &[String], runs: &Subprocesses) -> Result<(Subprocess, pipe::Receiver), CheckFault> {
     let Some((name, rest)) = args.split_first() else {
         return Err(CheckFault::new("args is empty: expected a program and its arguments"));
     };
@@ -142,18 +127,8 @@ fn start(args: &[String], runs: &ScriptRuns) -> Result<(ScriptProcess, pipe::Rec
     // One pipe for standard output and standard error, to keep their lines in order.
     let (reader, writer) = io::pipe().map_err(failed)?;
     let output = pipe::Receiver::from_owned_fd(OwnedFd::from(reader)).map_err(failed)?;
-    let mark = ProcessMark::new();
-    let mut command = Command::new(name);
-    command
-        .args(rest)
-        .env(family::VARIABLE, mark.value())
-        .stdin(Stdio::null())
-        .stdout(writer.try_clone().map_err(failed)?)
-        .stderr(writer)
-        .process_group(0)
-        .kill_on_drop(true);
-    let child = command.spawn().map_err(failed)?;
-    Ok((ScriptProcess::new(child, mark, runs)?, output))
+    let outputs = [writer.try_clone().map_err(failed)?, writer];
+    Ok((Subprocess::start(name, rest, outputs, runs).map_err(failed)?, output))
 }
 
 /// Reads until all writers have closed the pipe.
@@ -167,97 +142,5 @@ async fn read(output: &mut pipe::Receiver, capture: &mut OutputTail) {
         if capture.total() > READ_FREELY_BYTES_MAX {
             tokio::time::sleep(READ_PAUSE).await;
         }
-    }
-}
-
-/// A started program. Dropping it kills the program and all its descendants, unless it was reaped. Until then
-/// the kernel does not reuse its process ID, so killing its process group is safe.
-#[derive(Debug)]
-struct ScriptProcess {
-    child: Child,
-    group: Option<Pid>,
-    mark: ProcessMark,
-    runs: ScriptRuns,
-}
-
-impl ScriptProcess {
-    fn new(child: Child, mark: ProcessMark, runs: &ScriptRuns) -> Result<Self, CheckFault> {
-        let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
-        let is_ending = group.is_some_and(|group| !runs.enter(group, &mark));
-        let program = Self { child, group, mark, runs: runs.clone() };
-        // If the agent is ending, dropping `program` kills it.
-        if is_ending { Err(CheckFault::new("the agent is ending")) } else { Ok(program) }
-    }
-
-    /// Waits until the program has ended, without reaping it. The future can be dropped and created again.
-    async fn ended(&self) -> io::Result<ExitStatus> {
-        let group = self.group.ok_or(io::ErrorKind::NotFound)?;
-        let mut children = signal(SignalKind::child())?;
-        loop {
-            if let Some(ended) = os::child_status(group, WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)? {
-                let code = ended.exit_status().map(|code| (code & 0xff) << 8);
-                let status = code.or(ended.terminating_signal()).ok_or(io::ErrorKind::InvalidData)?;
-                return Ok(ExitStatus::from_raw(status));
-            }
-            children.recv().await;
-        }
-    }
-
-    /// Reaps a program that has ended. Processes that it left behind are not killed.
-    async fn reap(&mut self) {
-        // The program has ended, so this returns at once.
-        let _ = self.child.wait().await;
-    }
-
-    fn kill(&self) {
-        // A program that was reaped no longer has a process ID.
-        if self.child.id().is_some()
-            && let Some(group) = self.group
-        {
-            family::end(&BTreeMap::from([(group, self.mark.clone())]));
-        }
-    }
-}
-
-impl Drop for ScriptProcess {
-    fn drop(&mut self) {
-        self.kill();
-        if let Some(group) = self.group {
-            self.runs.leave(group);
-        }
-    }
-}
-
-/// The programs of all runs. This allows killing them without waiting for their tasks.
-#[derive(Debug, Clone, Default)]
-pub(super) struct ScriptRuns(Arc<Mutex<ScriptTable>>);
-
-#[derive(Debug, Default)]
-struct ScriptTable {
-    running: BTreeMap<Pid, ProcessMark>,
-    is_ending: bool,
-}
-
-impl ScriptRuns {
-    /// Kills all programs, and lets no further program run.
-    pub(super) fn end(&self) {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.is_ending = true;
-        if !state.running.is_empty() {
-            family::end(&state.running);
-        }
-    }
-
-    /// Registers a program that has just started. Returns false if it must be killed because the agent is
-    /// ending.
-    fn enter(&self, group: Pid, mark: &ProcessMark) -> bool {
-        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
-        state.running.insert(group, mark.clone());
-        !state.is_ending
-    }
-
-    /// Removes a program that was reaped or killed.
-    fn leave(&self, group: Pid) {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).running.remove(&group);
     }
 }

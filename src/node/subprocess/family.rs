@@ -1,4 +1,4 @@
-//! Finds and kills all processes of a script check.
+//! Finds and kills all processes of one run of a program.
 //!
 //! A process can leave its process group (`timeout`, an interactive shell), its session (`setsid`) and its
 //! parent (a daemon), so no single ID identifies all descendants of a program. Each run therefore puts a

@@ -1,0 +1,139 @@
+//! Programs that the node runs: script checks and join programs.
+//!
+//! A program is started directly, without a shell, and its standard input is empty. If its run ends first, the program
+//! and all its descendants are killed (see [`family`]).
+
+mod family;
+
+use crate::os;
+use family::ProcessMark;
+use nix::unistd::Pid;
+use rustix::process::WaitIdOptions;
+use std::collections::BTreeMap;
+use std::io::{self, PipeWriter};
+use std::os::unix::process::ExitStatusExt;
+use std::process::{ExitStatus, Stdio};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::process::{Child, Command};
+use tokio::signal::unix::{SignalKind, signal};
+
+/// How long the agent waits for a killed program. If the kernel does not release it, for example because of a
+/// failed disk, it is reaped whenever it ends.
+const REAP_MAX: Duration = Duration::from_secs(1);
+
+/// A started program. Dropping it kills the program and all its descendants, unless it was reaped. Until then
+/// the kernel does not reuse its process ID, so killing its process group is safe.
+#[derive(Debug)]
+pub(super) struct Subprocess {
+    child: Child,
+    group: Option<Pid>,
+    mark: ProcessMark,
+    runs: Subprocesses,
+}
+
+impl Subprocess {
+    /// Starts `program`. `outputs` are its standard output and standard error.
+    pub(super) fn start(
+        program: &str,
+        args: &[String],
+        outputs: [PipeWriter; 2],
+        runs: &Subprocesses,
+    ) -> io::Result<Self> {
+        let ([stdout, stderr], mark) = (outputs, ProcessMark::new());
+        let child = Command::new(program)
+            .args(args)
+            .env(family::VARIABLE, mark.value())
+            .stdin(Stdio::null())
+            .stdout(stdout)
+            .stderr(stderr)
+            .process_group(0)
+            .kill_on_drop(true)
+            .spawn()?;
+        let group = child.id().and_then(|id| i32::try_from(id).ok()).map(Pid::from_raw);
+        let is_ending = group.is_some_and(|group| !runs.enter(group, &mark));
+        let program = Self { child, group, mark, runs: runs.clone() };
+        // If the agent is ending, dropping `program` kills it.
+        if is_ending { Err(io::Error::other("the agent is ending")) } else { Ok(program) }
+    }
+
+    /// Waits until the program has ended, without reaping it. The future can be dropped and created again.
+    pub(super) async fn ended(&self) -> io::Result<ExitStatus> {
+        let group = self.group.ok_or(io::ErrorKind::NotFound)?;
+        let mut children = signal(SignalKind::child())?;
+        loop {
+            if let Some(ended) = os::child_status(group, WaitIdOptions::EXITED | WaitIdOptions::NOWAIT)? {
+                let code = ended.exit_status().map(|code| (code & 0xff) << 8);
+                let status = code.or(ended.terminating_signal()).ok_or(io::ErrorKind::InvalidData)?;
+                return Ok(ExitStatus::from_raw(status));
+            }
+            children.recv().await;
+        }
+    }
+
+    /// Reaps a program that has ended. Processes that it left behind are not killed.
+    pub(super) async fn reap(&mut self) {
+        // The program has ended, so this returns at once.
+        let _ = self.child.wait().await;
+    }
+
+    /// Kills the program and all its descendants.
+    pub(super) async fn kill_and_reap(&mut self) {
+        self.kill();
+        if tokio::time::timeout(REAP_MAX, self.child.wait()).await.is_err() {
+            tracing::debug!(pid = self.child.id(), "a killed program has not ended yet");
+        }
+    }
+
+    fn kill(&self) {
+        // A program that was reaped no longer has a process ID.
+        if self.child.id().is_some()
+            && let Some(group) = self.group
+        {
+            family::end(&BTreeMap::from([(group, self.mark.clone())]));
+        }
+    }
+}
+
+impl Drop for Subprocess {
+    fn drop(&mut self) {
+        self.kill();
+        if let Some(group) = self.group {
+            self.runs.leave(group);
+        }
+    }
+}
+
+/// The programs of all runs. This allows killing them without waiting for their tasks.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Subprocesses(Arc<Mutex<SubprocessTable>>);
+
+#[derive(Debug, Default)]
+struct SubprocessTable {
+    running: BTreeMap<Pid, ProcessMark>,
+    is_ending: bool,
+}
+
+impl Subprocesses {
+    /// Kills all programs, and lets no further program run.
+    pub(super) fn end(&self) {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.is_ending = true;
+        if !state.running.is_empty() {
+            family::end(&state.running);
+        }
+    }
+
+    /// Registers a program that has just started. Returns false if it must be killed because the agent is
+    /// ending.
+    fn enter(&self, group: Pid, mark: &ProcessMark) -> bool {
+        let mut state = self.0.lock().unwrap_or_else(PoisonError::into_inner);
+        state.running.insert(group, mark.clone());
+        !state.is_ending
+    }
+
+    /// Removes a program that was reaped or killed.
+    fn leave(&self, group: Pid) {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner).running.remove(&group);
+    }
+}
