@@ -1,6 +1,6 @@
 //! Acknowledged changes survive any crash, and changes that cannot be stored are refused.
 
-use crate::support::{Agent, Place, finish, poll, request};
+use crate::support::{Agent, Place, copy_dir, finish, poll, request};
 use nix::sys::signal::Signal;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -266,14 +266,6 @@ fn refuses_to_start_without_a_writable_data_directory() {
     assert!(refused.err.contains("--data-dir and --no-persist"), "{}", refused.err);
 }
 
-fn copy(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("creates");
-    for entry in std::fs::read_dir(from).expect("lists") {
-        let entry = entry.expect("is there");
-        std::fs::copy(entry.path(), to.join(entry.file_name())).expect("copies");
-    }
-}
-
 #[test]
 fn detects_a_cloned_data_directory() {
     let (a, b, c) = (Place::new(), Place::new(), Place::new());
@@ -281,7 +273,7 @@ fn detects_a_cloned_data_directory() {
     assert_eq!(first.put("/v1/agent/service/register", r#"{"Name": "web"}"#).status, 200);
     let id = |agent: &Agent| agent.get("/v1/agent/self").json()["Config"]["NodeID"].clone();
     // Under another name it is another node, whatever the disk says.
-    copy(&a.path("data"), &b.path("data"));
+    copy_dir(&a.path("data"), &b.path("data"));
     let second = b.start("two", &["--join", &first.gossip()]);
     assert_ne!(id(&second), id(&first));
     assert!(second.log().contains("the data directory belongs to another node"), "{}", second.log());
@@ -291,7 +283,7 @@ fn detects_a_cloned_data_directory() {
     let second = b.start("two", &["--join", &first.gossip()]);
     assert_eq!(id(&second), own, "it keeps its new id");
     // Under the same name it is refused while the first one runs.
-    copy(&a.path("data"), &c.path("data"));
+    copy_dir(&a.path("data"), &c.path("data"));
     let mut third = c.start("one", &["--join", &first.gossip()]);
     assert_eq!(third.exit_code(crate::support::PATIENCE), 2, "{}", third.log());
     assert!(third.log().contains("another live node has this node's name"), "{}", third.log());

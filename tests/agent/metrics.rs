@@ -19,6 +19,7 @@ fn agents() -> (Place, Place, Agent, Agent) {
     let web = r#"{"Name": "web", "Port": 80, "Check": {"TTL": "1h"}}"#;
     assert_eq!(second.put("/v1/agent/service/register", web).status, 200);
     first.get_until("/v1/catalog/services", |services| services.get("web").is_some());
+    assert_eq!(first.put("/v1/agent/service/register", web).status, 200);
     // The first request takes the longer path, and the second one finds a prepared answer.
     for _ in 0..2 {
         assert_eq!(first.get("/v1/health/service/web").status, 200);

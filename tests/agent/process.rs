@@ -1,6 +1,6 @@
 //! The binary as a process: start, invalid use, exit and restart.
 
-use crate::support::{Agent, Answer, PATIENCE, Place, finish, poll, write_request};
+use crate::support::{Agent, Answer, PATIENCE, Place, copy_dir, finish, poll, write_request};
 use nix::sys::signal::Signal;
 use serde_json::Value;
 use std::os::unix::fs::PermissionsExt;
@@ -336,18 +336,6 @@ fn renamed_host_removes_its_old_name_from_the_cluster() {
     becomes(&first, "twin", "alive");
     becomes(&twin, "new", "alive");
     assert_eq!(status(&first, "new").as_deref(), Some("alive"));
-}
-
-/// Copies the files, like a clone of the disk. The agent that runs there can replace a file meanwhile.
-fn copy_dir(from: &Path, to: &Path) {
-    std::fs::create_dir_all(to).expect("is made");
-    for entry in std::fs::read_dir(from).expect("lists") {
-        let path = entry.expect("is there").path();
-        match std::fs::copy(&path, to.join(path.file_name().expect("has a name"))) {
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
-            copied => assert!(copied.is_ok(), "{}: {copied:?}", path.display()),
-        }
-    }
 }
 
 #[test]

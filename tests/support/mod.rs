@@ -16,6 +16,20 @@ pub(crate) mod terminal;
 pub(crate) use agent_process::*;
 pub(crate) use own_process::{is_in_own_process, resident_kib};
 
+/// Copies a directory, like a clone of the disk. The agent that runs there can replace a file meanwhile.
+pub(crate) fn copy_dir(from: &std::path::Path, to: &std::path::Path) {
+    std::fs::create_dir_all(to).expect("is made");
+    for entry in std::fs::read_dir(from).expect("lists") {
+        let path = entry.expect("is there").path();
+        let target = to.join(path.file_name().expect("has a name"));
+        if path.is_dir() {
+            copy_dir(&path, &target);
+        } else if let Err(error) = std::fs::copy(&path, target) {
+            assert_eq!(error.kind(), std::io::ErrorKind::NotFound, "{}", path.display());
+        }
+    }
+}
+
 /// The subcommands that a help text lists, under one heading or under several.
 pub(crate) fn subcommands(help: &str) -> Vec<String> {
     let (listed, _) = help.split_once("\nOptions:\n").unwrap_or((help, ""));
