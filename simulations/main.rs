@@ -18,6 +18,7 @@ mod endurance;
 mod events;
 mod faults;
 mod files;
+mod fleets;
 mod lifecycle;
 mod membership;
 mod names;

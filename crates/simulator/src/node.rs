@@ -164,6 +164,7 @@ pub(crate) struct SimNode {
     pub(crate) replaced_by: Option<SocketAddr>,
     /// Addresses that the join names stood for since the agent started or was last alone.
     pub(crate) resolved: BTreeSet<SocketAddr>,
+    pub(crate) join_program_runs: u64,
     pub(crate) left_acknowledged_by: Option<usize>,
     /// The process that left the cluster last, as counted by `runs`.
     pub(crate) left_in: u64,

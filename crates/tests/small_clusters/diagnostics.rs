@@ -132,3 +132,44 @@ fn remembers_dropped_senders_with_the_reason() {
     let by_second = net.agent(2).unknown_senders().any(|s| s.why == "name_taken" && s.name.is_some());
     assert!(by_second, "who has the name hears of it too");
 }
+
+#[test]
+fn random_loss_is_measured_with_more_questions_and_a_sound_path_gets_few() {
+    let mut net = net(5, |_, _, _| false);
+    examined(&mut net, 1, &[2, 3, 4, 5]);
+    assert!(
+        net.agent(1).inspect().link_samples().iter().all(|it| it.sent == [3, 3] && it.answered == it.sent)
+    );
+    let seen = std::cell::Cell::new(0_u32);
+    net.lost = Box::new(move |_, to, _| to == addr(1) && seen.replace(seen.get() + 1).is_multiple_of(5));
+    examined(&mut net, 1, &[2, 3, 4, 5]);
+    let samples = net.agent(1).inspect().link_samples();
+    let sent: u32 = samples.iter().flat_map(|it| it.sent).sum();
+    let answered: u32 = samples.iter().flat_map(|it| it.answered).sum();
+    assert!(sent == 4 * 48 && (145..=162).contains(&answered), "{samples:?}");
+}
+
+#[test]
+fn one_hub_among_many_members_tells_that_another_spoke_is_running() {
+    let side = |at: SocketAddr| (at.port() != 9).then_some(at.port() < 9);
+    let mut net = net(13, move |from, to, _| side(from).zip(side(to)).is_some_and(|(from, to)| from != to));
+    let links = examined(&mut net, 1, &Vec::from_iter(2..=13));
+    let told = links.iter().filter(|link| link.small == unanswered(Some(false))).count();
+    assert!(told >= 1, "{links:?}");
+}
+
+#[test]
+fn diagnostics_on_all_hosts_at_once_stay_within_the_rate_limit() {
+    for hosts in [9, 17] {
+        let mut net = net(hosts, |_, _, _| false);
+        for by in 1..=hosts {
+            let others: Vec<NodeKey> = (1..=hosts).filter(|n| *n != by).map(key).collect();
+            assert!(net.with(by, |agent, now| agent.examine(&others, now)));
+        }
+        net.run(Duration::from_secs(3));
+        for by in 1..=hosts {
+            let samples = net.agent(by).inspect().link_samples();
+            assert!(samples.iter().all(|it| it.sent[0] >= 2 && it.answered == it.sent), "{samples:?}");
+        }
+    }
+}

@@ -12,6 +12,7 @@ mod joining;
 mod moving;
 mod packed;
 mod port_checks;
+mod programs;
 mod records;
 mod restarts;
 mod starts;

@@ -132,6 +132,7 @@ pub struct Config {
     membership: Membership,
     sealed: bool,
     on_agent_failure: OnAgentFailure,
+    has_join_program: bool,
     /// `None` stands for [`FIRST_VERSION`].
     agent_version: Option<Arc<str>>,
 }
@@ -198,6 +199,7 @@ impl Config {
             membership: Membership::Shoal,
             sealed: false,
             on_agent_failure: Default::default(),
+            has_join_program: false,
             agent_version: None,
         })
     }
@@ -218,6 +220,20 @@ impl Config {
     /// What happens to the services of this node when its agent fails.
     pub const fn on_agent_failure(&self) -> OnAgentFailure {
         self.on_agent_failure
+    }
+
+    /// The same configuration for a node that has a join program; see
+    /// [`Agent::poll_join_program`](crate::core::Agent::poll_join_program).
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_join_program(self, has_join_program: bool) -> Self {
+        Self { has_join_program, ..self }
+    }
+
+    /// Whether the node has a join program.
+    #[doc(hidden)]
+    pub const fn has_join_program(&self) -> bool {
+        self.has_join_program
     }
 
     /// The same configuration with another version in the node's record.

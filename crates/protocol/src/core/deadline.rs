@@ -36,6 +36,7 @@ timers! {
     HolderOfTheName "holder of the name",
     IndirectProbe "indirect probe",
     Join "join",
+    JoinProgram "join program",
     KeyFile "key file",
     Keyring "keyring",
     LatePing "late ping",

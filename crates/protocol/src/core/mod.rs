@@ -34,6 +34,8 @@ mod damping;
 mod deadline;
 pub mod diagnostics;
 pub mod event;
+#[doc(hidden)]
+pub mod inspection;
 mod keys;
 mod lifecycle;
 pub mod local;

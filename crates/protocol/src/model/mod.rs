@@ -20,6 +20,7 @@ mod local_state;
 mod locality;
 mod member;
 mod migration;
+mod network_facts;
 mod node;
 mod output;
 mod packed;
@@ -63,6 +64,9 @@ pub use member::Silence;
 pub use member::{Incarnation, Member};
 #[doc(hidden)]
 pub use migration::{MIGRATION_CUT_OFF_MS, MIGRATION_MS_MAX, MigrationNotice};
+#[doc(hidden)]
+pub use network_facts::{JoinProgramFacts, NetworkFacts, PathSample, RefusedSend};
+pub(crate) use node::JoinProgramStatus;
 pub use node::NodeRecord;
 pub use output::{OUTPUT_BYTES_MAX, captured_output, shorten_output, truncate_output};
 pub use packed::{CheckText, PackedCheck, PackedEntry, PackedService, ServiceText};

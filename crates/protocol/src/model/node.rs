@@ -26,8 +26,18 @@ pub struct NodeRecord {
 const KEYS_FIELD: u16 = 1;
 /// The extension field with the node's `suspicion_min` in milliseconds.
 const SUSPICION_MIN_FIELD: u16 = 3;
+/// The extension field of a node that has a join program.
+const JOIN_PROGRAM_FIELD: u16 = 5;
 /// The `suspicion_min` of nodes whose record has no such field.
 const SUSPICION_MIN: Duration = Duration::from_secs(2);
+
+/// The result of the last run of a node's join program.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum JoinProgramStatus {
+    /// It printed addresses, or has not ended yet.
+    Works = 0,
+    Fails = 1,
+}
 
 impl NodeRecord {
     /// Creates the record of a node without tags, with an empty version.
@@ -60,6 +70,20 @@ impl NodeRecord {
             let bytes = ids.iter().flat_map(|id| id.0.to_le_bytes()).collect();
             self.extensions.insert(KEYS_FIELD, bytes);
         }
+    }
+
+    /// `None` if the node has no join program.
+    pub(crate) fn join_program(&self) -> Option<JoinProgramStatus> {
+        let works =
+            self.extensions.get(&JOIN_PROGRAM_FIELD)?.first() == Some(&(JoinProgramStatus::Works as u8));
+        Some(if works { JoinProgramStatus::Works } else { JoinProgramStatus::Fails })
+    }
+
+    pub(crate) fn set_join_program(&mut self, status: Option<JoinProgramStatus>) {
+        match status {
+            Some(status) => self.extensions.insert(JOIN_PROGRAM_FIELD, vec![status as u8]),
+            None => self.extensions.remove(&JOIN_PROGRAM_FIELD),
+        };
     }
 
     /// The node's own setting of `suspicion_min`: the time that it needs to refute a suspicion.

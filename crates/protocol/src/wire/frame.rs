@@ -115,7 +115,7 @@ frames! {
     /// See [`CoordinateMessage`].
     17 "coordinate" Coordinate(body: CoordinateMessage);
     /// The age of each record in the frame before: microseconds since its owner wrote it. See
-    /// [`AGE_UNKNOWN`].
+    /// [`AGE_UNKNOWN`]. After an [`Answer::Rows`]: for each row of a member that failed or left, the seconds since then.
     18 "ages" Ages(body: Vec<u32>);
     /// The cluster's keyring, as far as the sender knows it. Only sent in sealed datagrams.
     19 "keyring" Keyring(body: SharedKeyring);

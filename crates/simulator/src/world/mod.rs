@@ -367,6 +367,7 @@ impl World {
             name_taken: false,
             replaced_by: None,
             resolved: BTreeSet::new(),
+            join_program_runs: 0,
             left_acknowledged_by: None,
             left_in: 0,
             changes_cluster: false,

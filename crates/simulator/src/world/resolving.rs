@@ -1,4 +1,4 @@
-//! Join names: to which addresses they resolve, and when agents resolve them again.
+//! Join names and join programs: which addresses they yield, and when agents ask again.
 
 use super::World;
 use crate::HostId;
@@ -32,6 +32,23 @@ impl World {
         addrs.retain(|addr| resolved.insert(*addr));
         if !addrs.is_empty() {
             self.call(host, |agent, now| agent.join(&addrs, now));
+        }
+    }
+
+    /// How often the agents of `host` have run their join program.
+    #[doc(hidden)]
+    pub fn join_program_runs(&self, host: HostId) -> u64 {
+        self.node(host).join_program_runs
+    }
+
+    /// Runs the join program if it is due. It takes no time, and prints all hosts of the cluster, with or without an agent.
+    pub(super) fn run_join_program(&mut self, host: HostId) {
+        if self.call(host, |agent, _| agent.poll_join_program()) == Some(true) {
+            self.node_mut(host).join_program_runs += 1;
+            let is_listed = |other: &HostId| self.node(*other).spec.cluster == self.node(host).spec.cluster;
+            let printed: Vec<SocketAddr> = self.hosts().filter(is_listed).map(|it| self.addr(it)).collect();
+            self.call(host, |agent, now| agent.handle_join_program(&printed, now));
+            self.handle_events();
         }
     }
 

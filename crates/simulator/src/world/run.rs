@@ -290,10 +290,14 @@ impl World {
         }
         let node = &mut self.nodes[host.index()];
         let Some(agent) = program.agent() else { return };
+        let has_join_program = agent.config().has_join_program();
         if node.book_dirty && now.since(node.book_saved) >= BOOK_INTERVAL {
             node.book_dirty = false;
             node.book_saved = now;
             node.disk.book = agent.address_book();
+        }
+        if has_join_program {
+            self.run_join_program(host);
         }
     }
 

@@ -62,7 +62,7 @@ impl Mirror {
     /// Copies a new or changed member.
     pub fn member(&mut self, agent: &Agent, key: NodeKey) {
         if let Some(member) = agent.member(key) {
-            self.builder.set_member(member);
+            self.builder.set_member_since(member, agent.inspect().earlier_absence(key));
             self.dirty = true;
         }
     }

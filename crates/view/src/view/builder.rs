@@ -30,6 +30,7 @@ use known::OwnerState;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::time::Duration;
 use tokio::sync::watch;
 use values::OwnerValues;
 pub use withdrawal_limit::WITHDRAW_MAX;
@@ -72,7 +73,8 @@ impl ViewBuilder {
         let (wake, waked) = watch::channel(0);
         let (behind, is_behind) = watch::channel(false);
         let created = tokio::time::Instant::now();
-        let reader = ViewReader { shared: Arc::clone(&shared), wake: waked, behind: is_behind, created };
+        let reader =
+            ViewReader { shared: Arc::clone(&shared), wake: waked, behind: is_behind, created, search: None };
         let builder = Self {
             next,
             owners: BTreeMap::new(),
@@ -113,8 +115,14 @@ impl ViewBuilder {
 
     /// Adds or updates a member.
     pub fn set_member(&mut self, member: Member) {
+        self.set_member_since(member, Duration::ZERO);
+    }
+
+    /// Like [`Self::set_member`], for a member whose status began that much `earlier`.
+    pub(crate) fn set_member_since(&mut self, member: Member, earlier: Duration) {
         let key = member.key;
-        self.owners.entry(key).or_default().member = Some(member);
+        let owner = self.owners.entry(key).or_default();
+        (owner.member, owner.earlier_ms) = (Some(member), earlier.as_secs().saturating_mul(1_000));
         self.refresh_node(key);
     }
 

@@ -10,6 +10,8 @@ use tokio::time::Instant;
 /// How long after the start of an agent its first readers wait for the catalog of the cluster. Without a
 /// limit, an agent whose peers are all down would not answer.
 pub const FIRST_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
+/// The same for an agent that searches for its peers. The tools of cloud providers take a few seconds.
+const SEARCH_MAX: Duration = Duration::from_secs(8);
 
 /// Loads the current view. Cheap to clone, and never blocks.
 #[derive(Debug, Clone)]
@@ -19,6 +21,8 @@ pub struct ViewReader {
     /// Whether the published status says that the agent is catching up.
     pub(super) behind: watch::Receiver<bool>,
     pub(super) created: Instant,
+    /// Closed when the agent's search for peers is over; see [`Self::wait_for_search`].
+    pub(super) search: Option<watch::Receiver<()>>,
 }
 
 impl ViewReader {
@@ -34,7 +38,27 @@ impl ViewReader {
         let mut behind = self.behind.clone();
         let caught_up = behind.wait_for(|behind| !behind);
         // Answer anyway if the time is over, or if the agent has ended.
-        let _ = tokio::time::timeout_at(self.created + FIRST_ANSWERS_WITHIN, caught_up).await;
+        let mut caught_up = std::pin::pin!(caught_up);
+        if tokio::time::timeout_at(self.created + FIRST_ANSWERS_WITHIN, &mut caught_up).await.is_ok() {
+            return;
+        }
+        let Some(mut search) = self.search.clone() else { return };
+        let _ = tokio::time::timeout_at(self.created + SEARCH_MAX, async {
+            tokio::select! {
+                _ = caught_up => {}
+                _ = search.changed() => {}
+            }
+        })
+        .await;
+    }
+
+    /// Makes [`Self::caught_up`] wait longer, for an agent that first has to search for its peers: until the returned value is
+    /// dropped, or for eight seconds. Only later clones of this reader do so too.
+    #[doc(hidden)]
+    pub fn wait_for_search(&mut self) -> watch::Sender<()> {
+        let (sender, search) = watch::channel(());
+        self.search = Some(search);
+        sender
     }
 
     /// Like [`Self::caught_up`], but without that limit, for readers that have an older answer to go on with. An agent

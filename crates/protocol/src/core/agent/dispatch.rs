@@ -103,7 +103,7 @@ impl Agent {
                 let is_vouched_for = transport.proofs().is_vouched_for(from, members.peers(), cx.now);
                 keys.handle_digest(from, theirs, is_vouched_for, cx);
             }
-            Frame::Answer(id, answer) => self.handle_answer(from, id, answer),
+            Frame::Answer(id, answer) => self.handle_answer(from, id, answer, &datagram.frames.ages),
 
             // A displaced agent only pulls tables, and takes no part in the cluster.
             _ if cx.own.is_displaced() => {}
@@ -139,11 +139,13 @@ impl Agent {
     }
 
     /// Each row and each page of an answer can change what the next one means, so its signals are delivered first.
-    fn handle_answer(&mut self, from: SocketAddr, id: u32, answer: Answer) {
+    fn handle_answer(&mut self, from: SocketAddr, id: u32, answer: Answer, ages: &[u32]) {
         let Some(content) = self.replica.handle_answer(from, id, answer, &mut self.cx) else { return };
+        let mut ages = ages.iter().copied();
         for row in &content.rows {
+            let absent_s = row.member.filter(|it| !it.state.is_live()).and_then(|_| ages.next());
             if !self.lifecycle.takes_row(row, &mut self.cx) {
-                self.members.handle_row(content.peer, row, self.replica.catalog(), &self.cx);
+                self.members.handle_row(content.peer, row, absent_s, self.replica.catalog(), &self.cx);
                 self.drain();
                 self.replica.handle_row(content.peer, row, &mut self.cx);
             }

@@ -4,6 +4,7 @@ use super::Agent;
 #[cfg(doc)]
 use crate::core::Event;
 use crate::core::config::Effective;
+use crate::core::inspection::Inspection;
 use crate::core::keys::KeyEvidence;
 use crate::core::lifecycle::{self, Identity, Lifecycle, Phase};
 use crate::core::members::{ForceLeaveError, OpenPortsFound};
@@ -153,12 +154,6 @@ impl Agent {
         self.replica.catalog().keys_of(owner)
     }
 
-    /// Identifies the memory of an owner's table. Agents of a settled cluster share tables until they change.
-    #[doc(hidden)]
-    pub fn table_address(&self, owner: NodeKey) -> Option<usize> {
-        self.replica.catalog().owner(owner).map(|o| std::ptr::from_ref(o).addr())
-    }
-
     /// All nodes with known entries, ordered by key.
     pub fn owners(&self) -> impl Iterator<Item = NodeKey> + '_ {
         self.replica.catalog().owners().map(|(key, _)| key)
@@ -284,19 +279,6 @@ impl Agent {
         self.keys.transition().map(|transition| transition.until())
     }
 
-    /// The peers whose last datagram had this agent's new name and keys, while it still accepts the former ones.
-    #[doc(hidden)]
-    pub fn heard_as_changed(&self) -> Vec<SocketAddr> {
-        self.keys.transition().into_iter().flat_map(|transition| transition.heard_as_changed()).collect()
-    }
-
-    /// The latest deadline of a migration that this host has seen pass, in milliseconds since 1970. Save it, so that a
-    /// clock that steps back cannot reopen that migration.
-    #[doc(hidden)]
-    pub const fn passed_deadline(&self) -> u64 {
-        self.keys.passed_deadline()
-    }
-
     /// Publishes the migration for which this agent is configured.
     pub(in crate::core) fn set_migration(
         &mut self,
@@ -305,12 +287,6 @@ impl Agent {
         now: Instant,
     ) {
         self.input(now, |it| it.keys.set_migration(notice, passed, &mut it.cx));
-    }
-
-    /// The keys of the key file, if this agent still waits for a member that uses them.
-    #[doc(hidden)]
-    pub fn awaited_keys(&self) -> Vec<KeyId> {
-        self.keys.awaited()
     }
 
     /// Begins to wait for a member that uses these keys, or stops if there are none.
@@ -352,6 +328,7 @@ impl Agent {
     /// Sets the wall clock time. Other agents compare it with theirs, and it limits generations and ends a migration.
     pub fn set_wall_clock(&mut self, unix_ms: u64, now: Instant) {
         self.link_tests.set_wall(unix_ms, now);
+        self.lifecycle.set_wall(unix_ms, now);
         self.set_generation_max(Generation::max_at(unix_ms));
         self.keys.follow_wall_clock(unix_ms, now);
     }
@@ -549,6 +526,24 @@ impl Agent {
         self.lifecycle.join(addrs, &mut self.keys, self.cx.at(now));
     }
 
+    /// Returns whether the join program is to run now. Pass what it printed to [`Self::handle_join_program`].
+    #[doc(hidden)]
+    pub fn poll_join_program(&mut self) -> bool {
+        self.lifecycle.poll_program(&self.cx)
+    }
+
+    /// The join program has ended. A run that failed has printed no addresses.
+    #[doc(hidden)]
+    pub fn handle_join_program(&mut self, printed: &[SocketAddr], now: Instant) {
+        self.input(now, |it| it.with_lifecycle(|it, lower, cx| it.handle_program_end(printed, lower, cx)));
+    }
+
+    /// Has the join program run out of turn, unless it is running.
+    #[doc(hidden)]
+    pub fn rerun_join_program(&mut self, now: Instant) {
+        self.input(now, |it| it.lifecycle.rerun_program());
+    }
+
     /// Changes the address at which other members reach this node. The node starts a new epoch, as after a
     /// restart at that address. Members that know it as alive at the old address, or as failed, learn the new
     /// address from that epoch, once the address is proven.
@@ -574,6 +569,13 @@ impl Agent {
     /// over; end the process then.
     pub fn announce_restart(&mut self, now: Instant) {
         self.input(now, |it| it.lifecycle.announce_restart(&it.members, &mut it.cx));
+    }
+
+    /// Details of the parts, for other packages of Shoal.
+    #[doc(hidden)]
+    pub fn inspect(&self) -> Inspection<'_> {
+        let (peers, catalog) = (self.members.peers(), self.replica.catalog());
+        Inspection { keys: &self.keys, peers, catalog, link_tests: &self.link_tests }
     }
 
     /// Counters since the start, and a few current values.

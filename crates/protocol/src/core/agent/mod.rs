@@ -122,7 +122,7 @@ impl Agent {
         };
         agent.with_lifecycle(Lifecycle::start);
         agent.with_registry(LocalRegistry::start);
-        agent.join(&address_book, now);
+        agent.lifecycle.recall(&address_book, &agent.cx);
         agent.drain();
         agent
     }

@@ -44,14 +44,14 @@ impl LinkTests {
                         send_padded(addr, exam, size, SMALL_PADDING, cx);
                     }
                 }
-                DiagnosticStep::Inquire => self.inquire(peers, cx),
+                DiagnosticStep::Inquire(attempt) => self.inquire(attempt, peers, cx),
                 DiagnosticStep::End => cx.out.emit(Event::Examined(self.end().unwrap_or_default())),
             }
         }
     }
 
-    fn inquire(&mut self, peers: &Peers, cx: &mut Cx) {
-        for (number, about, helpers) in self.inquiries(peers.live()) {
+    fn inquire(&mut self, attempt: usize, peers: &Peers, cx: &mut Cx) {
+        for (number, about, helpers) in self.inquiries(attempt, peers) {
             for to in helpers {
                 if let Some(addr) = peers.get(to).map(|peer| peer.addr) {
                     let exam = Exam::Inquiry { number, asker: cx.own.key(), to, about };

@@ -1,18 +1,20 @@
 //! Diagnostics of the paths to other members: whether datagrams arrive and come back, up to which size, and
 //! in which direction they get lost. The results do not change what this agent believes about its members.
 //!
-//! The agent sends each tested member a small and a full-sized question, up to three times while there is no
-//! answer. The member answers with as many bytes. If a question stays unanswered, the agent asks other
-//! members whether it arrived. If it did, the path back is broken, otherwise the path there. An answering
-//! agent remembers only the numbers of the last questions, and limits the rate of its answers.
+//! The agent sends each tested member two or three questions of two sizes, and the member answers each with as many
+//! bytes. A few questions cannot tell random loss from a size limit or a firewall. So if a member answers only some,
+//! all members that answer get 42 more. If a member answers none of one size, the agent asks other members whether they
+//! arrived. If they did, the path back is broken, otherwise the path there. An answering agent remembers only the numbers
+//! of the last questions, and limits the rate of its answers.
 
 mod exchange;
 
 use crate::core::bucket::{Bucket, Rate};
+use crate::core::members::Peers;
 use crate::model::{Instant, NodeKey};
 use crate::wire::exam::QUESTION_BITS;
-use std::collections::VecDeque;
-use std::net::SocketAddr;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 /// Members that one diagnostic can test.
@@ -23,25 +25,33 @@ pub(crate) const HELPERS: usize = 3;
 const ARRIVED_MAX: usize = 256;
 /// Rate limit for answers to others, and for datagrams that are forwarded for them.
 const ANSWERS: Rate = Rate { at_once: 100.0, per_s: 50.0 };
-/// The number of the first full-sized question.
+/// The bit in the number of a full-sized question.
 const LARGE: u32 = 4;
+/// The bits that distinguish the questions of one diagnostic. To the member that answers, each four rounds are a
+/// diagnostic of their own, and inquiries are about the first four.
+const OWN_BITS: u32 = 0b1_1111;
+/// Rounds of questions.
+const ROUNDS: u32 = 10;
+/// Questions of each size in a later round that measures loss.
+const MEASURING_QUESTIONS: u32 = 3;
 
 /// The steps of a diagnostic, with their time in milliseconds after its start.
-const PLAN: [(u64, DiagnosticStep); 6] = [
-    (0, DiagnosticStep::Ask(0)),
-    (300, DiagnosticStep::Ask(1)),
-    (600, DiagnosticStep::Ask(2)),
-    (1_000, DiagnosticStep::Inquire),
-    (1_400, DiagnosticStep::Inquire),
-    (2_000, DiagnosticStep::End),
-];
+fn planned(step: u32) -> Option<(u64, DiagnosticStep)> {
+    match step.checked_sub(ROUNDS) {
+        None => Some((u64::from(step) * 100, DiagnosticStep::Ask(step))),
+        Some(0) => Some((1_100, DiagnosticStep::Inquire(0))),
+        Some(1) => Some((1_500, DiagnosticStep::Inquire(1))),
+        Some(2) => Some((2_000, DiagnosticStep::End)),
+        Some(_) => None,
+    }
+}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DiagnosticStep {
-    /// Send the questions of this round to all members that have not answered.
+    /// Send the questions of this round.
     Ask(u32),
-    /// Ask other members which questions arrived.
-    Inquire,
+    /// Ask other members which questions arrived. Each attempt has other helpers, if there are enough.
+    Inquire(usize),
     End,
 }
 
@@ -73,20 +83,48 @@ pub struct Link {
     pub skew_ms: Option<i64>,
 }
 
+/// How many questions a member got, and how many it answered.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub struct LinkSample {
+    /// Small questions, then full-sized ones.
+    pub sent: [u32; 2],
+    pub answered: [u32; 2],
+}
+
+impl LinkSample {
+    fn is_silent(&self) -> bool {
+        self.answered == [0; 2]
+    }
+}
+
 /// A diagnostic that is under way.
 #[derive(Debug)]
 struct RunningDiagnostic {
     number: u32,
     began: Instant,
-    step: usize,
+    step: u32,
     links: Vec<Link>,
-    /// When the question of each number was sent.
-    sent: [Option<Instant>; 8],
+    /// Whether a member has answered only some of its questions.
+    measures_loss: bool,
+    /// When the questions of each round were sent.
+    sent: [Option<Instant>; ROUNDS as usize],
+}
+
+impl RunningDiagnostic {
+    /// The rounds that every member gets. A question that [`ANSWERS`] refuses looks like loss, so the limit must admit
+    /// these rounds even if all hosts run a diagnostic at once.
+    fn first_rounds(&self) -> u32 {
+        if self.links.len() <= SUBJECTS_MAX / 2 { 3 } else { 2 }
+    }
 }
 
 #[derive(Debug)]
 pub(crate) struct LinkTests {
     running: Option<RunningDiagnostic>,
+    /// One for each link of the running diagnostic, or of the last one.
+    samples: Vec<LinkSample>,
     arrived: VecDeque<(NodeKey, u32, u8)>,
     answers: Bucket,
     /// The last known wall clock time, and when it was set.
@@ -95,7 +133,13 @@ pub(crate) struct LinkTests {
 
 impl LinkTests {
     pub(crate) const fn new(now: Instant) -> Self {
-        Self { running: None, arrived: VecDeque::new(), answers: Bucket::new(ANSWERS, now), wall: None }
+        Self {
+            running: None,
+            samples: Vec::new(),
+            arrived: VecDeque::new(),
+            answers: Bucket::new(ANSWERS, now),
+            wall: None,
+        }
     }
 
     pub(crate) fn set_wall(&mut self, unix_ms: u64, now: Instant) {
@@ -110,6 +154,10 @@ impl LinkTests {
 
     // ---- sending questions
 
+    pub(crate) fn samples(&self) -> &[LinkSample] {
+        &self.samples
+    }
+
     /// Starts a diagnostic, unless one is under way. Returns whether it did. `number` is random.
     pub(crate) fn begin(&mut self, number: u32, subjects: &[(NodeKey, SocketAddr)], now: Instant) -> bool {
         if self.running.is_some() {
@@ -123,64 +171,84 @@ impl LinkTests {
             saw: None,
             skew_ms: None,
         };
-        let links = subjects.iter().take(SUBJECTS_MAX).map(link).collect();
-        let number = number & !QUESTION_BITS;
-        self.running = Some(RunningDiagnostic { number, began: now, step: 0, links, sent: [None; 8] });
+        let links: Vec<Link> = subjects.iter().take(SUBJECTS_MAX).map(link).collect();
+        self.samples = vec![LinkSample::default(); links.len()];
+        let (number, sent) = (number & !OWN_BITS, [None; ROUNDS as usize]);
+        self.running =
+            Some(RunningDiagnostic { number, began: now, step: 0, links, measures_loss: false, sent });
         true
     }
 
     pub(crate) fn next(&self) -> Option<Instant> {
         let running = self.running.as_ref()?;
-        PLAN.get(running.step).map(|(ms, _)| running.began + Duration::from_millis(*ms))
+        planned(running.step).map(|(ms, _)| running.began + Duration::from_millis(ms))
     }
 
-    /// Returns the step that is due; each step is returned once. If all members have answered, the diagnostic
-    /// ends instead.
+    /// Returns the step that is due; each step is returned once. If the first rounds are over and all questions are
+    /// answered, the diagnostic ends instead.
     pub(crate) fn due(&mut self, now: Instant) -> Option<DiagnosticStep> {
         self.next().filter(|at| *at <= now)?;
         let running = self.running.as_mut()?;
-        let (_, step) = PLAN.get(running.step)?;
+        let (_, step) = planned(running.step)?;
+        let may_end = running.step >= running.first_rounds() || running.links.is_empty();
         running.step += 1;
-        let complete = running.links.iter().all(|l| l.small.rtt.is_some() && l.large.rtt.is_some());
-        Some(if complete { DiagnosticStep::End } else { *step })
+        Some(if may_end && self.samples.iter().all(|it| it.answered == it.sent) {
+            DiagnosticStep::End
+        } else {
+            step
+        })
     }
 
     /// The questions of a round: the member, its address, the number, and whether the question is full-sized.
     pub(crate) fn questions(&mut self, round: u32, now: Instant) -> Vec<(NodeKey, SocketAddr, u32, bool)> {
         let Some(running) = &mut self.running else { return Vec::new() };
-        let (small, large) = (round, LARGE + round);
-        for bits in [small, large] {
-            if let Some(sent) = running.sent.get_mut(bits as usize) {
-                *sent = Some(now);
+        running.sent[round as usize] = Some(now);
+        let is_first = round < running.first_rounds();
+        running.measures_loss |=
+            !is_first && self.samples.iter().any(|it| !it.is_silent() && it.answered != it.sent);
+        let number = running.number | ((round / 4) << 3) | (round % 4);
+        let mut questions = Vec::new();
+        for (link, sample) in running.links.iter().zip(&mut self.samples) {
+            let more = if running.measures_loss { MEASURING_QUESTIONS } else { 0 };
+            for _ in 0..if is_first || sample.is_silent() { 1 } else { more } {
+                sample.sent = sample.sent.map(|sent| sent + 1);
+                questions.extend([
+                    (link.key, link.addr, number, false),
+                    (link.key, link.addr, number | LARGE, true),
+                ]);
             }
         }
-        let number = running.number;
-        let of = |l: &Link| {
-            let small = l.small.rtt.is_none().then_some((l.key, l.addr, number | small, false));
-            let large = l.large.rtt.is_none().then_some((l.key, l.addr, number | large, true));
-            [small, large]
-        };
-        running.links.iter().flat_map(of).flatten().collect()
+        questions
     }
 
     /// Which members to ask about missing questions: the number of the diagnostic, the tested member, and the
     /// members to ask.
-    pub(crate) fn inquiries(&self, others: &[NodeKey]) -> Vec<(u32, NodeKey, Vec<NodeKey>)> {
+    pub(crate) fn inquiries(&self, attempt: usize, peers: &Peers) -> Vec<(u32, NodeKey, Vec<NodeKey>)> {
         let Some(running) = &self.running else { return Vec::new() };
-        let answers = |key: &NodeKey| running.links.iter().any(|l| l.key == *key && l.small.rtt.is_some());
-        let silent = |key: &NodeKey| running.links.iter().any(|l| l.key == *key && l.small.rtt.is_none());
+        // Members of one network tend to reach the same hosts, so the helpers come from different ones.
+        let mut seen_in: BTreeMap<IpAddr, usize> = BTreeMap::new();
+        let answers =
+            |key: NodeKey| running.links.iter().find(|l| l.key == key).map(|l| l.small.rtt.is_some());
+        let mut helpers: Vec<NodeKey> =
+            peers.live().iter().copied().filter(|key| answers(*key) != Some(false)).collect();
+        helpers.sort_by_key(|key| answers(*key).is_none());
+        helpers.sort_by_cached_key(|key| {
+            let seen = seen_in.entry(network_of(peers.get(*key).expect("it is live").addr.ip())).or_default();
+            *seen += 1;
+            (*seen > 1, answers(*key).is_none())
+        });
+        let helpers: Vec<NodeKey> = helpers
+            .iter()
+            .cycle()
+            .skip(attempt * HELPERS)
+            .take(HELPERS.min(helpers.len()))
+            .copied()
+            .collect();
+        // If small datagrams get through, the member can report itself which others arrived.
         let of = |l: &Link| {
-            if l.small.rtt.is_some() {
-                // Small datagrams get through, so the member can report itself which others arrived.
-                return (running.number, l.key, vec![l.key]);
-            }
-            let not_subject = || others.iter().copied().filter(|key| *key != l.key);
-            let known_good = not_subject().filter(answers);
-            let unknown = not_subject().filter(|key| !answers(key) && !silent(key));
-            (running.number, l.key, known_good.chain(unknown).take(HELPERS).collect())
+            (running.number, l.key, if l.small.rtt.is_some() { vec![l.key] } else { helpers.clone() })
         };
-        let incomplete = running.links.iter().filter(|l| l.small.rtt.is_none() || l.large.rtt.is_none());
-        incomplete.map(of).collect()
+        running.links.iter().filter(|l| l.small.rtt.is_none() || l.large.rtt.is_none()).map(of).collect()
     }
 
     /// Handles an answer. Returns whether it was expected.
@@ -193,14 +261,18 @@ impl LinkTests {
         now: Instant,
     ) -> bool {
         let own = self.wall(now);
-        let Some(running) = self.running.as_mut().filter(|r| r.number == number & !QUESTION_BITS) else {
+        let Some(running) = self.running.as_mut().filter(|r| r.number == number & !OWN_BITS) else {
             return false;
         };
-        let bits = number & QUESTION_BITS;
-        let sent = running.sent.get(bits as usize).copied().flatten();
-        let Some((link, sent)) = running.links.iter_mut().find(|l| l.key == from).zip(sent) else {
+        let round = ((number & OWN_BITS) >> 3) * 4 + number % 4;
+        let sent = running.sent.get(round as usize).copied().flatten();
+        let mut links = running.links.iter_mut().zip(&mut self.samples);
+        let Some(((link, sample), sent)) = links.find(|(l, _)| l.key == from).zip(sent) else {
             return false;
         };
+        let size = usize::from(number & LARGE != 0);
+        // The network may duplicate datagrams.
+        sample.answered[size] = sample.sent[size].min(sample.answered[size] + 1);
         let rtt = now.since(sent);
         link.saw = Some(saw);
         if let Some(own) = own.filter(|_| unix_ms != 0 && link.skew_ms.is_none()) {
@@ -208,7 +280,7 @@ impl LinkTests {
             let ms = |n: u64| i64::try_from(n).unwrap_or(i64::MAX);
             link.skew_ms = Some(ms(unix_ms).saturating_add(half).saturating_sub(ms(own)));
         }
-        let trip = if bits < LARGE { &mut link.small } else { &mut link.large };
+        let trip = if size == 0 { &mut link.small } else { &mut link.large };
         trip.rtt.get_or_insert(rtt);
         trip.arrived = Some(true);
         true
@@ -256,6 +328,14 @@ impl LinkTests {
     /// Whether another datagram may be sent on behalf of others.
     pub(crate) fn admits(&mut self, now: Instant) -> bool {
         self.answers.take(ANSWERS, now)
+    }
+}
+
+/// The first address of the /24 or /64 that `ip` is in. It stands for the host's network, whose real size is not known.
+fn network_of(ip: IpAddr) -> IpAddr {
+    match ip {
+        IpAddr::V4(ip) => Ipv4Addr::from_bits(ip.to_bits() >> 8 << 8).into(),
+        IpAddr::V6(ip) => Ipv6Addr::from_bits(ip.to_bits() >> 64 << 64).into(),
     }
 }
 

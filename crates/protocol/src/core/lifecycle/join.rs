@@ -1,14 +1,16 @@
 //! Joining a cluster and reconnecting to it: join addresses, addresses of lost members, and names that other
 //! nodes hold.
 //!
-//! The agent sends requests to all addresses in parallel, with growing waits, until they answer. It never
-//! gives up an address that does not answer, so that a partition of any length heals.
+//! The agent sends requests to all join addresses in parallel, with growing waits, until they answer. It never
+//! gives up one that does not answer, so that a partition of any length heals. Addresses from the address book may belong
+//! to hosts that are long gone, so a joined agent soon leaves them to [`super::healing`].
 //!
 //! An answer may come from another address than the one that was asked: behind address translation, or from a
 //! host with several addresses. Each request therefore carries a token, which the answer repeats. An answer
 //! with the token of an address counts as if it came from there, and this agent continues to use the address
 //! that it asked.
 
+use super::healing::{self, ForgottenAddresses};
 use crate::core::Identity;
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::Config;
@@ -30,10 +32,10 @@ const FIRST_WAIT: Duration = Duration::from_millis(200);
 const NAME_TRIES: u32 = 3;
 const NAME_WAIT: Duration = Duration::from_millis(400);
 
-/// Addresses of members that failed and were forgotten.
-const REMEMBERED_MAX: usize = 64;
-/// Destinations of join requests that are remembered.
-const ASKED_MAX: usize = 64;
+/// Requests of a joined agent to an address that is no join address. They take about two minutes.
+const HINT_TRIES: u32 = 10;
+/// Destinations of join requests that are remembered: all join addresses, and some that were asked once.
+const ASKED_MAX: usize = ADDRESSES_MAX + 64;
 
 /// Members that a displaced agent names in its answer to a join request.
 pub(crate) const ELSEWHERE_MAX: usize = 3;
@@ -45,6 +47,10 @@ struct JoinTarget {
     attempts: u32,
     due: Instant,
     answered: bool,
+    /// When it was added, as a number that rises.
+    order: u64,
+    /// For an address that no user gave: the requests that remain once the agent has joined.
+    tries_left: Option<u32>,
 }
 
 /// Tests whether the node that other members know by this node's name is still alive.
@@ -82,8 +88,8 @@ pub(crate) enum JoinStep {
 /// This node's requests to be admitted. Its inputs return the steps that the caller has to take.
 pub(crate) struct JoinState {
     targets: BTreeMap<SocketAddr, JoinTarget>,
-    /// Addresses of forgotten members, the longest forgotten first.
-    remembered: VecDeque<SocketAddr>,
+    targets_added: u64,
+    forgotten: ForgottenAddresses,
     check: Option<NameCheck>,
     /// The holder of this node's name did not answer. Join requests say so.
     name_checked: bool,
@@ -106,7 +112,8 @@ impl JoinState {
     pub(crate) fn new(seed: u64, now: Instant) -> Self {
         Self {
             targets: BTreeMap::new(),
-            remembered: VecDeque::new(),
+            targets_added: 0,
+            forgotten: ForgottenAddresses::default(),
             check: None,
             name_checked: false,
             joined: false,
@@ -123,6 +130,10 @@ impl JoinState {
     /// Whether this agent takes part, or has taken part, in a cluster with other members.
     pub(crate) fn is_joined(&self) -> bool {
         self.joined
+    }
+
+    pub(crate) const fn was_alone(&self) -> bool {
+        self.was_alone
     }
 
     pub(crate) fn set_joined(&mut self) {
@@ -245,7 +256,7 @@ impl JoinState {
         if self.next_deadline().is_none_or(|(at, _)| at > now) {
             return Vec::new();
         }
-        let lost = peers.failed().map(|(_, peer)| peer.addr);
+        let lost = || healing::failed_by_recency(peers, now);
         self.steps(config, lost, &|addr| peers.is_live_at(*addr), peers.live().is_empty(), now)
     }
 
@@ -264,9 +275,14 @@ impl JoinState {
         }
     }
 
-    /// Join addresses, and addresses of forgotten members.
+    /// Join addresses, and those from the address book that are still asked regularly.
     pub(crate) fn addresses(&self) -> impl Iterator<Item = SocketAddr> {
-        self.targets.keys().chain(&self.remembered).copied()
+        self.targets.keys().copied()
+    }
+
+    /// Addresses of forgotten members, the last forgotten first.
+    pub(crate) fn forgotten(&self) -> impl Iterator<Item = SocketAddr> {
+        self.forgotten.iter().rev()
     }
 
     /// Join addresses that were asked and did not answer.
@@ -280,23 +296,34 @@ impl JoinState {
         earliest(&[tries.map(|at| (at, AgentTimer::Join)), check, Some((self.heal_at, AgentTimer::Heal))])
     }
 
+    /// Adds a join address. If there are too many, it replaces a hint, or else the oldest one.
     pub(crate) fn add(&mut self, addr: SocketAddr, now: Instant) {
         if self.targets.len() >= ADDRESSES_MAX && !self.targets.contains_key(&addr) {
-            return;
+            let least = self.targets.iter().min_by_key(|(_, t)| (t.tries_left.is_none(), t.order));
+            let least = *least.expect("the table is full").0;
+            self.targets.remove(&least);
+            self.forgotten.add(least);
         }
-        self.targets.insert(addr, JoinTarget { attempts: 0, due: now, answered: false });
+        self.targets_added += 1;
+        let order = self.targets_added;
+        self.targets
+            .insert(addr, JoinTarget { attempts: 0, due: now, answered: false, order, tries_left: None });
+    }
+
+    /// Adds an address at which a member may be, to be asked at `due`.
+    pub(crate) fn add_hint(&mut self, addr: SocketAddr, due: Instant) {
+        if !self.targets.contains_key(&addr) {
+            self.add(addr, due);
+            self.targets.entry(addr).and_modify(|target| target.tries_left = Some(HINT_TRIES));
+        }
     }
 
     /// Keeps the address of a failed member that was forgotten. It is still tried from time to time, because
     /// a partition may last longer than failed members are remembered.
     pub(crate) fn remember(&mut self, addr: SocketAddr) {
-        if self.targets.contains_key(&addr) || self.remembered.contains(&addr) {
-            return;
+        if !self.targets.contains_key(&addr) {
+            self.forgotten.add(addr);
         }
-        if self.remembered.len() >= REMEMBERED_MAX {
-            self.remembered.pop_front();
-        }
-        self.remembered.push_back(addr);
     }
 
     /// Continues after a time without requests, so that nothing counts as late.
@@ -327,12 +354,12 @@ impl JoinState {
         self.check = None;
     }
 
-    /// Returns the steps that are due. `lost` are the addresses of failed members. `reached` tells whether a
-    /// live member is at an address. `alone` means that there are no live members.
+    /// Returns the steps that are due. `lost` returns the addresses of failed members, the last to fail first.
+    /// `reached` tells whether a live member is at an address. `alone` means that there are no live members.
     fn steps(
         &mut self,
         config: &Config,
-        lost: impl Iterator<Item = SocketAddr>,
+        lost: impl FnOnce() -> Vec<SocketAddr>,
         reached: &impl Fn(&SocketAddr) -> bool,
         alone: bool,
         now: Instant,
@@ -352,21 +379,24 @@ impl JoinState {
                 t.answered = true;
             } else {
                 steps.push(JoinStep::Request { to: *addr, attempts: t.attempts });
+                t.tries_left = t.tries_left.map(|left| left.saturating_sub(u32::from(self.joined && !alone)));
             }
         }
+        // The member table takes over, so a member that leaves is not asked again.
+        self.targets
+            .retain(|addr, t| !(self.joined && t.answered && t.tries_left.is_some() && reached(addr)));
+        let spent = self.targets.iter().filter(|(_, t)| t.tries_left == Some(0));
+        spent.for_each(|(addr, _)| self.forgotten.add(*addr));
+        self.targets.retain(|_, t| t.tries_left != Some(0));
         if self.heal_at <= now {
             self.heal_at = now + config.heal_interval.mul_f64(self.rng.random_range(0.8..1.2));
-            let candidates: Vec<SocketAddr> = lost
-                .chain(self.targets.iter().filter(|(_, t)| t.answered).map(|(a, _)| *a))
-                .chain(self.remembered.iter().copied())
-                .filter(|a| !reached(a))
-                .collect();
-            // Without live members it is worth asking several addresses at once.
-            let picks = if alone { 3 } else { 1 };
-            for _ in 0..picks.min(candidates.len()) {
-                let to = candidates[self.rng.random_range(0..candidates.len())];
-                steps.push(JoinStep::Request { to, attempts: 0 });
-            }
+            let mut candidates = lost();
+            candidates.retain(|a| !reached(a));
+            let failed = candidates.len();
+            let answered = self.targets.iter().filter(|(_, t)| t.answered).map(|(a, _)| *a);
+            candidates.extend(answered.chain(self.forgotten.iter()).filter(|a| !reached(a)));
+            let picks = healing::pick(&candidates, failed, alone, &mut self.rng);
+            steps.extend(picks.into_iter().map(|to| JoinStep::Request { to, attempts: 0 }));
         }
         steps
     }
@@ -401,7 +431,7 @@ mod tests {
 
     fn asked(join: &mut JoinState, reached: u16, now: Instant) -> Vec<SocketAddr> {
         let reached = |a: &SocketAddr| *a == addr(reached);
-        let steps = join.steps(&Config::default(), std::iter::empty(), &reached, false, now);
+        let steps = join.steps(&Config::default(), Vec::new, &reached, false, now);
         let to = steps.into_iter().filter_map(|step| match step {
             JoinStep::Request { to, .. } => Some(to),
             _ => None,
@@ -426,27 +456,23 @@ mod tests {
     }
 
     #[test]
-    fn drops_the_longest_forgotten_of_too_many_members() {
+    fn keeps_the_last_256_join_addresses() {
         let mut join = JoinState::new(1, Instant::START);
-        for n in 0..1_000 {
-            join.remember(addr(n));
-            join.remember(addr(n));
-        }
-        let kept: Vec<SocketAddr> = join.addresses().collect();
-        assert_eq!(kept.len(), REMEMBERED_MAX);
-        assert_eq!((kept.first(), kept.last()), (Some(&addr(936)), Some(&addr(999))));
-        join.add(addr(5), Instant::START);
-        join.remember(addr(5));
-        assert_eq!(join.addresses().filter(|a| *a == addr(5)).count(), 1);
+        (0..1_000).for_each(|n| join.add(addr(n), Instant::START));
+        assert!(join.addresses().eq((744..1_000).map(addr)));
     }
 
     #[test]
-    fn keeps_the_first_256_join_addresses() {
+    fn full_address_book_leaves_room_for_join_addresses_and_is_soon_asked_rarely() {
         let mut join = JoinState::new(1, Instant::START);
-        for n in 0..1_000 {
-            join.add(addr(n), Instant::START);
-        }
-        assert_eq!(join.addresses().count(), ADDRESSES_MAX);
-        assert!(join.addresses().all(|a| a.port() < 256), "who came first stays");
+        join.add(addr(1), Instant::START);
+        (1_000..1_256).for_each(|n| join.add_hint(addr(n), Instant::START));
+        join.add(addr(2), Instant::START);
+        join.set_joined();
+        let mut round = |n: u64| asked(&mut join, 0, Instant::START + Duration::from_secs(20 * n));
+        let first = round(0);
+        assert!(first.contains(&addr(1)) && first.contains(&addr(2)) && first.len() >= ADDRESSES_MAX);
+        let later = (1..=12).map(round).last().expect("twelve rounds");
+        assert!(later.starts_with(&[addr(1), addr(2)]) && later.len() == 3, "{later:?}");
     }
 }

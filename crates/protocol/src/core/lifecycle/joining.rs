@@ -2,12 +2,13 @@
 //! keeps no state: the tables of members and entries decide.
 
 use super::join::{ADDRESSES_MAX, ELSEWHERE_MAX, JoinStep};
-use super::{Lifecycle, LowerParts, end_silently};
+use super::{Lifecycle, LowerParts, end_silently, healing};
 use crate::core::context::Cx;
 use crate::core::event::Event;
 use crate::core::keys::Keys;
 use crate::core::members::{MemberList, Peers};
 use crate::core::transport::JoinSender;
+use crate::model::{Instant, JoinProgramStatus};
 use crate::wire::Frame;
 use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, Liveness, MemberUpdate};
 use std::collections::BTreeSet;
@@ -29,17 +30,19 @@ impl Lifecycle {
 
     /// Join addresses that did not answer, and at which no live member is known.
     pub(crate) fn unanswered(&self, peers: &Peers) -> impl Iterator<Item = SocketAddr> {
-        self.join.unanswered().filter(|addr| !peers.is_live_at(*addr))
+        // In a cluster it is normal that the program prints hosts without an agent.
+        let printed = self.printed.asked().filter(|_| peers.live().is_empty());
+        self.join.unanswered().chain(printed).filter(|addr| !peers.is_live_at(*addr))
     }
 
-    /// Live members first, then join addresses and failed members.
+    /// Live members first, then join addresses, failed members and forgotten ones.
     pub(crate) fn address_book(&self, peers: &Peers, cx: &Cx) -> Vec<SocketAddr> {
         let live = peers.live().iter().filter_map(|key| peers.get(*key)).map(|peer| peer.addr);
-        let failed = peers.failed().map(|(_, peer)| peer.addr);
         let mut seen = BTreeSet::new();
         live.take(ADDRESSES_MAX / 2)
             .chain(self.join.addresses())
-            .chain(failed)
+            .chain(healing::failed_by_recency(peers, cx.now))
+            .chain(self.join.forgotten())
             .filter(|addr| *addr != cx.own.addr() && seen.insert(*addr))
             .take(ADDRESSES_MAX)
             .collect()
@@ -54,6 +57,64 @@ impl Lifecycle {
         }
     }
 
+    /// Asks the addresses that an earlier run knew.
+    pub(crate) fn recall(&mut self, address_book: &[SocketAddr], cx: &Cx) {
+        let others = address_book.iter().filter(|addr| **addr != cx.own.addr());
+        others.take(ADDRESSES_MAX).for_each(|addr| self.join.add_hint(*addr, cx.now));
+    }
+
+    /// Returns whether the join program is to run now.
+    pub(crate) fn poll_program(&mut self, cx: &Cx) -> bool {
+        cx.own.is_running() && self.program.as_mut().is_some_and(|program| program.poll_run(cx.now))
+    }
+
+    /// The join program has ended. After a run without addresses, those of the run before still count.
+    pub(crate) fn handle_program_end(
+        &mut self,
+        printed: &[SocketAddr],
+        lower: &mut LowerParts<'_>,
+        cx: &mut Cx,
+    ) {
+        let status = if printed.is_empty() { JoinProgramStatus::Fails } else { JoinProgramStatus::Works };
+        if self.program.as_mut().is_some_and(|program| program.handle_end(status, cx.now)) {
+            cx.own.set_join_program(status);
+            self.announce_record(lower, cx);
+        }
+        if !printed.is_empty() {
+            self.printed.replace(printed, cx.now);
+            lower.keys.hurry_scout(cx.now);
+        }
+    }
+
+    pub(crate) fn rerun_program(&mut self) {
+        self.program.iter_mut().for_each(|program| program.rerun());
+    }
+
+    pub(crate) fn set_wall(&mut self, unix_ms: u64, now: Instant) {
+        self.program.iter_mut().for_each(|program| program.set_wall(unix_ms, now));
+    }
+
+    /// Continues after a time without requests, so that nothing counts as late.
+    pub(super) fn resume_joining(&mut self, now: Instant) {
+        self.join.resume(now);
+        self.program.iter_mut().for_each(|program| program.resume(now));
+        self.printed.hurry(now);
+    }
+
+    /// Sends the requests that are due, and decides whether the join program is.
+    pub(super) fn run_joining(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        let peers = lower.members.peers();
+        if let Some(program) = &mut self.program {
+            program.handle_timeout(cx.own.key(), peers, lower.replica.catalog(), cx.now);
+        }
+        let mut steps = self.join.handle_timeout(&cx.config, peers, cx.now);
+        let printed = self.printed.handle_timeout(cx.own.addr(), peers, cx.config.heal_interval, cx.now);
+        steps.extend(printed.into_iter().map(|(to, attempts)| JoinStep::Request { to, attempts }));
+        for step in steps {
+            self.take_step(step, lower, cx);
+        }
+    }
+
     pub(crate) const fn leave_once_joined(&mut self) {
         self.join.only_to_leave();
     }
@@ -61,6 +122,7 @@ impl Lifecycle {
     /// Counts as joined long ago.
     pub(crate) fn set_settled(&mut self) {
         self.join.set_settled();
+        self.program.iter_mut().for_each(|program| program.set_settled());
     }
 
     /// A member that failed and is forgotten now may come back at this address.
@@ -72,6 +134,10 @@ impl Lifecycle {
     pub(crate) fn follow_members(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
         let is_alone = lower.members.peers().live().is_empty();
         self.naming.note_company(!is_alone);
+        if let Some(program) = self.program.as_mut().filter(|_| is_alone != self.join.was_alone()) {
+            program.handle_company(is_alone, cx.now);
+            self.printed.follow_up(cx.now);
+        }
         for step in self.join.handle_members(is_alone) {
             self.take_step(step, lower, cx);
         }
@@ -98,7 +164,9 @@ impl Lifecycle {
     /// Has the scout for the keys of the key file ask all known addresses.
     pub(crate) fn send_scout(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
         let request = Frame::Join(self.join.request(cx.own.identity(), &lower.members.own_update()));
-        lower.keys.scout(self.address_book(lower.members.peers(), cx), &request, cx);
+        let mut addrs = self.address_book(lower.members.peers(), cx);
+        addrs.extend(self.printed.sample().into_iter().filter(|addr| *addr != cx.own.addr()));
+        lower.keys.scout(addrs, &request, cx);
     }
 
     // ---- this node's requests
@@ -186,6 +254,10 @@ impl Lifecycle {
         let Some(asked) = self.asked_address(sender, lower, cx) else { return };
         if matches!(reply, JoinReply::Welcome { .. }) {
             lower.transport.note_admission(asked, sender.token);
+        }
+        if !self.join.is_joined() && self.printed.contains(asked) {
+            // Joining takes more steps, and each can be lost.
+            self.join.add_hint(asked, cx.now + cx.config.probe_timeout);
         }
         let step = self.join.handle_reply(asked, reply, cx.now);
         self.take_step(step, lower, cx);

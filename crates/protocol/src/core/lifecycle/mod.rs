@@ -4,11 +4,13 @@
 //! This file has the node's record and its end. `joining` asks for admission and grants it, and `naming` begins new
 //! epochs and settles contests for the name.
 
+mod healing;
 mod join;
 mod joining;
 mod leave;
 mod naming;
 mod own_node;
+mod program;
 #[cfg(test)]
 mod tests;
 
@@ -30,6 +32,7 @@ use bytes::Bytes;
 use join::JoinState;
 use leave::{LeaveAnnouncement, LeaveOutput};
 use naming::Naming;
+use program::{PrintedAddresses, ProgramSchedule};
 use rand::seq::SliceRandom as _;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -41,6 +44,9 @@ const ANNOUNCE_MAX: Duration = Duration::from_millis(300);
 /// This node's membership, from its first join request to its last datagram.
 pub(crate) struct Lifecycle {
     join: JoinState,
+    /// `None` if the node has no join program.
+    program: Option<ProgramSchedule>,
+    printed: PrintedAddresses,
     naming: Naming,
     /// The announcement that this agent leaves or restarts.
     leave: Option<LeaveAnnouncement>,
@@ -91,6 +97,7 @@ fn own_record(keys: &Keys, cx: &Cx) -> NodeRecord {
     };
     node.set_on_agent_failure(cx.config.on_agent_failure());
     node.set_suspicion_min(cx.config.suspicion_min);
+    node.set_join_program(cx.config.has_join_program().then(|| cx.own.join_program()));
     keys.describe(&mut node);
     node
 }
@@ -102,7 +109,17 @@ fn encode(node: NodeRecord) -> Bytes {
 impl Lifecycle {
     /// `seed` is that of the join requests.
     pub(crate) fn new(seed: u64, cx: &Cx) -> Self {
-        Self { join: JoinState::new(seed, cx.now), naming: Naming::new(cx.own.generation()), leave: None }
+        // A generation is the wall clock at the start, unless that was set back.
+        let schedule = || ProgramSchedule::new(!seed, cx.own.generation().0, cx.now);
+        let (program, printed) =
+            (cx.config.has_join_program().then(schedule), PrintedAddresses::new(seed ^ 1));
+        Self {
+            join: JoinState::new(seed, cx.now),
+            program,
+            printed,
+            naming: Naming::new(cx.own.generation()),
+            leave: None,
+        }
     }
 
     // ---- this node's record
@@ -155,7 +172,7 @@ impl Lifecycle {
         if !cx.own.is_running() {
             return;
         }
-        self.join.resume(cx.now);
+        self.resume_joining(cx.now);
         lower.members.change_epoch(lower.members.epoch().next(), cx.now);
         lower.write_own_node(false, cx);
         lower.own_table().announce(cx);
@@ -240,6 +257,11 @@ impl Lifecycle {
     pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
         earliest(&[
             cx.own.is_running().then(|| self.join.next_deadline()).flatten(),
+            self.program
+                .as_ref()
+                .filter(|_| cx.own.is_running())
+                .map(|it| (it.next_deadline(), AgentTimer::JoinProgram)),
+            self.printed.next_deadline().filter(|_| cx.own.is_running()).map(|at| (at, AgentTimer::Join)),
             self.naming.next_deadline().filter(|_| cx.own.serves_host()),
             self.leave
                 .as_ref()
@@ -250,9 +272,7 @@ impl Lifecycle {
 
     pub(crate) fn handle_timeout(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
         if cx.own.is_running() {
-            for step in self.join.handle_timeout(&cx.config, lower.members.peers(), cx.now) {
-                self.take_step(step, lower, cx);
-            }
+            self.run_joining(lower, cx);
         }
         self.run_displaced(lower, cx);
         self.run_leave(lower.members.peers(), cx);

@@ -325,7 +325,7 @@ impl Lifecycle {
         cx.sender = None;
         // The next claim describes the situation at that time.
         self.naming.contest = None;
-        self.join.resume(cx.now);
+        self.resume_joining(cx.now);
         cx.out.rumours.mute(None);
         let epoch = begin_generation_after(epoch.max(holder.epoch), lower, cx);
         lower.members.resume(epoch, cx);

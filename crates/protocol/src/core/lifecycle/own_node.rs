@@ -1,6 +1,6 @@
 //! Who this node is, and at which stage. All parts read this, and only the lifecycle changes it.
 
-use crate::model::{Generation, NodeId, NodeKey, NodeName};
+use crate::model::{Generation, JoinProgramStatus, NodeId, NodeKey, NodeName};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
@@ -41,11 +41,18 @@ pub(crate) struct OwnNode {
     key: NodeKey,
     identity: Identity,
     phase: Phase,
+    /// What the node's record says about its join program, if it has one.
+    join_program: JoinProgramStatus,
 }
 
 impl OwnNode {
     pub(crate) fn new(identity: Identity) -> Self {
-        Self { key: identity.name.key(), identity, phase: Phase::Running }
+        Self {
+            key: identity.name.key(),
+            identity,
+            phase: Phase::Running,
+            join_program: JoinProgramStatus::Works,
+        }
     }
 
     pub(crate) const fn key(&self) -> NodeKey {
@@ -80,6 +87,14 @@ impl OwnNode {
     /// Whether this agent accepts commands of its host.
     pub(crate) const fn serves_host(&self) -> bool {
         matches!(self.phase, Phase::Running | Phase::Displaced)
+    }
+
+    pub(super) const fn join_program(&self) -> JoinProgramStatus {
+        self.join_program
+    }
+
+    pub(super) const fn set_join_program(&mut self, status: JoinProgramStatus) {
+        self.join_program = status;
     }
 
     pub(super) const fn set_phase(&mut self, phase: Phase) {

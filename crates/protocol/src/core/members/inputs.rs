@@ -110,8 +110,16 @@ impl MemberList {
         }
     }
 
-    /// Merges what the peer at `from` has answered about a member during a repair.
-    pub(crate) fn handle_row(&mut self, from: SocketAddr, row: &Row, catalog: &Catalog, cx: &Cx) {
+    /// Merges what the peer at `from` has answered about a member during a repair. `absent_s` is the time since the member
+    /// failed or left, if the peer gave it.
+    pub(crate) fn handle_row(
+        &mut self,
+        from: SocketAddr,
+        row: &Row,
+        absent_s: Option<u32>,
+        catalog: &Catalog,
+        cx: &Cx,
+    ) {
         let Some(known) = row.member else { return };
         let update = MemberUpdate {
             key: row.key,
@@ -121,8 +129,11 @@ impl MemberList {
             addr: known.addr,
         };
         if !self.is_about_the_forgotten(&update, catalog) {
-            let by = self.peers().live_at(from);
+            let (by, is_new) = (self.peers().live_at(from), self.peers().get(row.key).is_none());
             self.swim.handle_update(&update, false, by, cx.now);
+            if let Some(seconds) = absent_s.filter(|seconds| is_new && *seconds > 0) {
+                self.swim.backdate(row.key, seconds, cx.now);
+            }
         }
     }
 

@@ -9,9 +9,9 @@ use crate::core::deadline::AgentTimer;
 use crate::core::members::{MemberList, Peers};
 use crate::core::signal::Signal;
 use crate::model::{Generation, Instant, Version};
+use crate::wire::Frame;
 use crate::wire::datagram::HEADER_BYTES;
-use crate::wire::frame::{Answer, Ask, Digest, FRAME_OVERHEAD_BYTES, Head, Held, Restarting, Row, Want};
-use crate::wire::{Frame, codec};
+use crate::wire::frame::{Answer, Ask, Digest, FRAME_OVERHEAD_BYTES, Head, Held, Row, Want};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use std::net::SocketAddr;
@@ -183,14 +183,14 @@ impl Replica {
         {
             return vec![packed];
         }
-        let mut notices = restarts_in(&answer, members, now);
-        if !notices.is_empty() {
-            // They share the datagram, so that no member is shown as failed in between. Fewer rows then fit.
-            let size = |notice: &Restarting| codec::encode(notice).len() + FRAME_OVERHEAD_BYTES;
-            answer = self.tables(members).answer(ask, room.saturating_sub(notices.iter().map(size).sum()));
-            notices = restarts_in(&answer, members, now);
+        let mut notes = notes_on(&answer, members, now);
+        if !notes.is_empty() {
+            // They share the datagram, so that no member is shown wrongly in between. Fewer rows then fit.
+            answer =
+                self.tables(members).answer(ask, room.saturating_sub(notes.iter().map(note_bytes).sum()));
+            notes = notes_on(&answer, members, now);
         }
-        [Frame::Answer(id, answer)].into_iter().chain(notices.into_iter().map(Frame::Restarting)).collect()
+        [Frame::Answer(id, answer)].into_iter().chain(notes).collect()
     }
 
     /// A packed frame with more records than fit into a plain one.
@@ -317,10 +317,20 @@ impl Replica {
     }
 }
 
-/// The announced restarts of the members that the answer describes.
-fn restarts_in(answer: &Answer, members: &MemberList, now: Instant) -> Vec<Restarting> {
+/// What rows cannot hold about the members in an answer: announced restarts, and the seconds since each failure or leave.
+fn notes_on(answer: &Answer, members: &MemberList, now: Instant) -> Vec<Frame> {
     let Answer::Rows { rows, .. } = answer else { return Vec::new() };
-    rows.iter().filter_map(|row| members.restart_notice(row.key, now)).collect()
+    let restarts = rows.iter().filter_map(|row| members.restart_notice(row.key, now)).map(Frame::Restarting);
+    let absent = rows.iter().filter(|row| row.member.is_some_and(|member| !member.state.is_live()));
+    let seconds = |row: &Row| members.peers().get(row.key).map_or(0, |peer| peer.in_state_for(now).as_secs());
+    let ages: Vec<u32> = absent.map(|row| u32::try_from(seconds(row)).unwrap_or(u32::MAX)).collect();
+    restarts.chain(ages.iter().any(|age| *age > 0).then_some(Frame::Ages(ages))).collect()
+}
+
+fn note_bytes(frame: &Frame) -> usize {
+    let mut bytes = Vec::new();
+    frame.encode_into(&mut bytes);
+    bytes.len()
 }
 
 /// The address of a random live member.

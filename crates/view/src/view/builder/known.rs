@@ -12,6 +12,8 @@ use std::sync::Arc;
 #[derive(Debug, Default)]
 pub(super) struct OwnerState {
     pub(super) member: Option<Member>,
+    /// Milliseconds for which the member had had its status when the agent first learned of it.
+    pub(super) earlier_ms: u64,
     pub(super) node: Option<(Generation, Arc<NodeRecord>)>,
     /// The node's lower-case name, from its first record. A key stands for one name only, so it never changes.
     pub(super) name: Option<Folded>,

@@ -17,7 +17,7 @@ impl ViewBuilder {
     pub(super) fn refresh_node(&mut self, key: NodeKey) {
         let Some(owner) = self.owners.get(&key) else { return };
         let Some(name) = owner.name.clone() else { return };
-        let member = owner.as_member();
+        let (member, earlier_ms) = (owner.as_member(), owner.earlier_ms);
         self.place_waiting_values(key, &name);
         if key == self.next.own && self.next.own_name.is_none() {
             self.next.own_name = Some(name.clone());
@@ -30,7 +30,7 @@ impl ViewBuilder {
         if in_catalog.is_none() {
             self.hide_node(key, &name);
         }
-        self.refresh_member(&name, member);
+        self.refresh_member(&name, member, earlier_ms);
         if let Some((record, state)) = in_catalog {
             if self.next.nodes.contains_key(&*name) {
                 self.change_node(&name, record, &state);
@@ -40,7 +40,7 @@ impl ViewBuilder {
         }
     }
 
-    fn refresh_member(&mut self, name: &Folded, member: Option<MemberView>) {
+    fn refresh_member(&mut self, name: &Folded, member: Option<MemberView>, earlier_ms: u64) {
         let known = self.next.members.get(&**name).cloned();
         self.hosts.replace(known.as_deref(), member.as_ref());
         let Some(mut member) = member else {
@@ -53,7 +53,8 @@ impl ViewBuilder {
             return;
         };
         let same = known.as_ref().filter(|known| known.member.status == member.member.status);
-        member.since_unix_ms = same.map_or(self.unix_ms, |known| known.since_unix_ms);
+        member.since_unix_ms =
+            same.map_or(self.unix_ms.saturating_sub(earlier_ms), |known| known.since_unix_ms);
         if known.as_ref().is_some_and(|known| **known == member) {
             return;
         }

@@ -104,6 +104,9 @@ use suspicion::Suspicions;
 const INTERNAL_BYTES_MAX: usize = 256;
 /// Minimum time between two notices to one member that it is marked failed.
 const NOTICE_INTERVAL: Duration = Duration::from_secs(1);
+/// How long a member is kept at least. Its table has to arrive first, because the generation that keeps a reaped member
+/// from coming back is that of its table.
+const REAP_WAIT_MIN: Duration = Duration::from_secs(10);
 /// The watchdog acts after this many probe intervals without a scheduled probe.
 const WATCHDOG_INTERVALS: u32 = probing::CYCLE_INTERVALS + 1;
 /// With up to this many other live members, an agent can afford to look at all of them at once.
@@ -251,7 +254,7 @@ impl Swim {
             return;
         }
         let own = self.id.key;
-        self.handle_updates_where(updates, by, now, |u| u.key == own);
+        updates.iter().filter(|u| u.key == own).for_each(|u| self.handle_update(u, true, by, now));
         if frame.to != self.id.key || frame.to_epoch != self.id.epoch {
             // The frame is for an earlier epoch of this node, or for a node that had this address before.
             // Reply with this node's current entry.
@@ -272,7 +275,7 @@ impl Swim {
         // for this node itself. Its state is unchanged then.
         let _ = self.with_foca(now, |foca, runtime| foca.handle_data(&room[..length], runtime));
         if self.peers.get(frame.from).is_some_and(|p| p.state.is_live() && p.epoch == frame.from_epoch) {
-            self.handle_updates_where(updates, by, now, |u| u.key != own);
+            updates.iter().filter(|u| u.key != own).for_each(|u| self.handle_update(u, true, by, now));
             self.note_help(frame, sender_addr, now);
             self.note_ping(frame, now);
         }
@@ -281,19 +284,7 @@ impl Swim {
     /// Handles member updates that came without a SWIM frame, from the node at `from`.
     pub(crate) fn handle_updates(&mut self, updates: &[MemberUpdate], from: SocketAddr, now: Instant) {
         let by = self.peers.live_at(from);
-        self.handle_updates_where(updates, by, now, |_| true);
-    }
-
-    fn handle_updates_where(
-        &mut self,
-        updates: &[MemberUpdate],
-        by: Option<NodeKey>,
-        now: Instant,
-        wanted: impl Fn(&MemberUpdate) -> bool,
-    ) {
-        for u in updates.iter().filter(|u| wanted(u)) {
-            self.handle_update(u, true, by, now);
-        }
+        updates.iter().for_each(|u| self.handle_update(u, true, by, now));
     }
 
     /// Handles one update about one member, reported by `by`. `spread` says whether the update is passed on
@@ -395,6 +386,14 @@ impl Swim {
         }
     }
 
+    /// A member that this agent has just learned of has failed or left `seconds` ago. It is reaped when the others reap
+    /// it. Otherwise each new host would keep it for a whole `reap_after` and pass it on, without end.
+    pub(crate) fn backdate(&mut self, key: NodeKey, seconds: u32, now: Instant) {
+        let Some(peer) = self.peers.backdate(key, seconds) else { return };
+        let rest = self.config.reap_after.saturating_sub(peer.earlier()).max(REAP_WAIT_MIN);
+        self.runtime.timers.submit(FocaTimer::RemoveDown(FocaId { key, epoch: peer.epoch }), now, rest);
+    }
+
     /// Removes a member that is not live.
     pub(crate) fn forget(&mut self, key: NodeKey, now: Instant) {
         let Some(peer) = self.peers.get(key) else { return };
@@ -428,7 +427,7 @@ impl Swim {
         if self.peers.get(key).is_some() || self.peers.len() < self.config.max_members {
             return true;
         }
-        if let Some(gone) = self.peers.longest_gone() {
+        if let Some(gone) = self.peers.longest_gone(now) {
             self.forget(gone, now);
             return true;
         }

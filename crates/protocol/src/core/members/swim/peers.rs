@@ -10,6 +10,7 @@
 use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::{Epoch, Liveness, MemberUpdate};
 use imbl::{OrdMap, OrdSet};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -23,6 +24,19 @@ pub(crate) struct Peer {
     pub(crate) addr: SocketAddr,
     /// When `state` began, as seen by this agent.
     pub(crate) since: Instant,
+    /// Seconds that `state` had lasted by then, according to the member from which this agent learned it.
+    earlier_s: u32,
+}
+
+impl Peer {
+    pub(crate) fn earlier(&self) -> Duration {
+        Duration::from_secs(self.earlier_s.into())
+    }
+
+    /// For how long the member has been in its state.
+    pub(crate) fn in_state_for(&self, now: Instant) -> Duration {
+        now.since(self.since) + self.earlier()
+    }
 }
 
 /// Result of comparing an update with the table.
@@ -120,9 +134,9 @@ impl Peers {
     }
 
     /// The member that failed or left the longest time ago.
-    pub(crate) fn longest_gone(&self) -> Option<NodeKey> {
+    pub(crate) fn longest_gone(&self, now: Instant) -> Option<NodeKey> {
         let gone = self.table.iter().filter(|(_, p)| !p.state.is_live());
-        gone.min_by_key(|(key, p)| (p.since, **key)).map(|(key, _)| *key)
+        gone.min_by_key(|(key, p)| (Reverse(p.in_state_for(now)), **key)).map(|(key, _)| *key)
     }
 
     /// The smoothed round-trip time to the member, if it was measured.
@@ -164,16 +178,16 @@ impl Peers {
     /// Stores an update that was accepted.
     pub(crate) fn put(&mut self, u: &MemberUpdate, now: Instant) {
         let known = self.table.get(&u.key);
-        let since = match known {
-            Some(p) if p.state == u.state && p.epoch == u.epoch => p.since,
-            Some(_) | None => now,
+        let (since, earlier_s) = match known {
+            Some(p) if p.state == u.state && p.epoch == u.epoch => (p.since, p.earlier_s),
+            Some(_) | None => (now, 0),
         };
         let former = known.map(|p| p.addr);
         if former.is_some_and(|addr| addr != u.addr) {
             self.rtts.remove(&u.key);
         }
         let MemberUpdate { key, epoch, incarnation, state, addr } = *u;
-        self.table.insert(key, Peer { epoch, incarnation, state, addr, since });
+        self.table.insert(key, Peer { epoch, incarnation, state, addr, since, earlier_s });
         if former != Some(addr) {
             former.and_then(|former| self.at.remove(&(former, key)));
             self.at.insert((addr, key));
@@ -184,6 +198,13 @@ impl Peers {
         } else {
             self.failed.remove(&u.key);
         }
+    }
+
+    /// Sets for how long a member had been in its state when it was stored, and returns it.
+    pub(crate) fn backdate(&mut self, key: NodeKey, seconds: u32) -> Option<&Peer> {
+        let peer = self.table.get_mut(&key)?;
+        peer.earlier_s = seconds;
+        Some(peer)
     }
 
     pub(crate) fn remove(&mut self, key: NodeKey) -> Option<Peer> {

@@ -1,0 +1,57 @@
+//! The part of a diagnostic for which `Examination` cannot get fields. In JSON it is that object's field `network`.
+
+use serde::{Deserialize, Serialize};
+
+/// What an agent knows about loss, its own sends and its join programs.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct NetworkFacts {
+    /// One for each examined member.
+    pub samples: Vec<PathSample>,
+    /// Addresses to which the kernel refused the last send.
+    pub refused_sends: Vec<RefusedSend>,
+    /// One for each configured program.
+    pub join_programs: Vec<JoinProgramFacts>,
+}
+
+/// The test datagrams to one member.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct PathSample {
+    /// The member.
+    pub node: String,
+    /// Small datagrams that were sent.
+    pub small_sent: u32,
+    /// Those that were answered.
+    pub small_answered: u32,
+    /// Datagrams of the largest size that were sent.
+    pub large_sent: u32,
+    /// Those that were answered.
+    pub large_answered: u32,
+}
+
+/// An address to which the kernel refused the last send.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RefusedSend {
+    /// `IP:PORT`.
+    pub address: String,
+    /// The kernel's error.
+    pub error: String,
+    /// Whether a packet filter refused it, and not the routing table.
+    pub by_firewall: bool,
+}
+
+/// The last run of a join program.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct JoinProgramFacts {
+    /// The program without its arguments, which may hold secrets.
+    pub program: String,
+    /// When the run ended; `None` during the first one.
+    pub ago_ms: Option<u64>,
+    /// How many addresses it printed.
+    pub addresses: usize,
+    /// What went wrong, with the exit status and the last line.
+    pub trouble: Option<String>,
+}
