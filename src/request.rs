@@ -2,7 +2,7 @@
 
 use crate::model::{
     ClusterPart, Examination, HolderCommand, HolderError, HolderStanding, KeyId, KeyringCommand,
-    KeyringError, LinkCounts, LocalCommand, LocalError, NodeName, UserEvent, UserEventContent,
+    KeyringError, LinkCounts, LocalCommand, LocalError, NetworkFacts, NodeName, UserEvent, UserEventContent,
     UserEventError, ValueKey,
 };
 use crate::view::ViewReader;
@@ -117,6 +117,9 @@ pub(crate) enum HolderRefusal {
     Rules(HolderError),
     Request(RequestError),
 }
+
+/// The rest of the diagnostic whose [`Examination`] was sent last.
+pub(crate) type SharedNetworkFacts = Arc<arc_swap::ArcSwap<NetworkFacts>>;
 
 /// What the loop tells the API about its keys, beyond the view's exhaustive status.
 pub(crate) type SharedKeyStatus = Arc<arc_swap::ArcSwap<KeyStatus>>;

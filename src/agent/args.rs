@@ -35,8 +35,9 @@ pub struct AgentArgs {
     #[arg(long, value_name = "ADDR[:PORT]")]
     pub advertise: Option<String>,
 
-    /// IP address or DNS name of an agent in the cluster to join; repeatable [env: SHOAL_JOIN=]
-    #[arg(long, value_name = "HOST[:PORT]", value_delimiter = ',')]
+    /// IP address or DNS name of an agent in the cluster to join, or 'exec=PROGRAM ARGS' for a program that prints such
+    /// addresses; repeatable [env: SHOAL_JOIN=]
+    #[arg(long, value_name = "HOST[:PORT]")]
     pub join: Vec<String>,
 
     /// Unix socket for the API [default: /run/shoal/agent.sock, or a per-user path] [env: SHOAL_SOCKET=]

@@ -144,6 +144,7 @@ impl Reloader {
             let waiting =
                 reload::apply(&mut live.config, AgentConfig::clone(&new), scope.agent_mut(), &parts, now)?;
             live.needs_restart.store(Arc::new(waiting));
+            scope.retry_join_programs(now);
             scope.set_file_keys(live.config.keys().to_vec());
             live.templates.keep(live.config.templates());
             Ok(())

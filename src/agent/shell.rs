@@ -119,7 +119,7 @@ impl Shell {
             access: Arc::clone(&access),
         });
         let needs_restart = api.needs_restart();
-        api.connect(ready.holder_requests.clone(), Arc::clone(&ready.key_status));
+        api.connect(ready.holder_requests.clone(), Arc::clone(&ready.key_status), ready.network_facts());
         let on_call = config.on_call();
         let history = on_call.history_bytes().map(|bytes| (History::new(config.data_dir()), bytes));
         api.equip(history.as_ref().map(|(history, _)| history.clone()), on_call.service_metrics);
@@ -174,6 +174,7 @@ fn setup(config: &AgentConfig, addresses: &AgentAddresses) -> NodeSetup {
         cluster: config.cluster().to_owned(),
         addresses: addresses.gossip,
         join: config.join().to_vec(),
+        join_programs: config.join_programs(),
         keys: config.keys().to_vec(),
         allow_plaintext: config.allow_plaintext(),
         transition: config.transition().cloned(),
@@ -206,6 +207,7 @@ fn shown(config: &AgentConfig, dns: Option<SocketAddr>) -> serde_json::Value {
     let mut table = config.to_toml();
     // Readers of the configuration may not be entitled to see the templates' commands.
     table.remove("template");
+    table.insert("join".to_owned(), config.join_without_arguments().into());
     // `consul debug` and Nomad read these keys. A port of -1 is closed; Nomad would expect a mesh at a port for gRPC.
     let dns_port = dns.map_or(-1, |addr| i32::from(addr.port()));
     let dns_addrs: Vec<String> =

@@ -215,6 +215,7 @@ impl App {
             rendered: super::rendered::Rendered::default(),
             holder_requests: Default::default(),
             key_status: Default::default(),
+            network_facts: Default::default(),
             history: std::sync::OnceLock::new(),
             service_metrics: std::sync::OnceLock::new(),
             holders: super::holders::Holders::default(),

@@ -4,7 +4,15 @@
 use super::local_writes::refused;
 use super::reply::{Failure, HandlerResult, json};
 use super::route::Call;
+use crate::model::{Examination, NetworkFacts};
 use crate::request::Request;
+
+#[derive(serde::Serialize)]
+struct WholeDiagnostic<'a> {
+    #[serde(flatten)]
+    examination: &'a Examination,
+    network: &'a NetworkFacts,
+}
 
 /// Tests the path to the member in the parameter `node`, or to a sample of members.
 pub(super) async fn collect(call: Call) -> HandlerResult {
@@ -18,5 +26,6 @@ pub(super) async fn collect(call: Call) -> HandlerResult {
         vec![member.ok_or_else(unknown)?.record.name.clone()]
     };
     let found = call.ask(|reply| Request::Examine(nodes, reply)).await?.map_err(refused)?;
-    json(&*found, call.pretty())
+    let network = call.app.network_facts.get().map(|facts| facts.load_full()).unwrap_or_default();
+    json(&WholeDiagnostic { examination: &found, network: &network }, call.pretty())
 }

@@ -72,7 +72,7 @@ use access::{Access, Caller};
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use futures_util::future::{Either, Ready, ready};
-use request::{HolderRequest, KeyStatus, Request, SharedKeyStatus};
+use request::{HolderRequest, KeyStatus, Request, SharedKeyStatus, SharedNetworkFacts};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -204,6 +204,7 @@ struct App {
     /// The loop's queue for holders. Without one, the API behaves like that of an earlier release.
     holder_requests: OnceLock<mpsc::Sender<HolderRequest>>,
     key_status: OnceLock<SharedKeyStatus>,
+    network_facts: OnceLock<SharedNetworkFacts>,
     /// Unset if the history is off.
     history: OnceLock<history::HistoryReader>,
     service_metrics: OnceLock<ServiceMetrics>,
@@ -269,6 +270,7 @@ impl Api {
             holders: holders::Holders::default(),
             holder_requests: OnceLock::new(),
             key_status: OnceLock::new(),
+            network_facts: OnceLock::new(),
             history: OnceLock::new(),
             service_metrics: OnceLock::new(),
             clusters: clusters::Clusters::default(),
@@ -284,7 +286,13 @@ impl Api {
     }
 
     /// Adds the connections to the loop for which [`Context`] cannot get fields.
-    pub(crate) fn connect(&self, holder_requests: mpsc::Sender<HolderRequest>, key_status: SharedKeyStatus) {
+    pub(crate) fn connect(
+        &self,
+        holder_requests: mpsc::Sender<HolderRequest>,
+        key_status: SharedKeyStatus,
+        network_facts: SharedNetworkFacts,
+    ) {
+        self.0.network_facts.get_or_init(|| network_facts);
         self.0.holder_requests.get_or_init(|| holder_requests);
         self.0.key_status.get_or_init(|| key_status);
     }

@@ -9,6 +9,12 @@ use std::str::FromStr;
 pub(crate) const GOSSIP_WANT: &str = "ADDR[:PORT] with an IP address, such as 10.0.0.5 or [fd00::5]:7946, or with an \
     interface of this host (eth0), a network (10.0.0.0/8) or private";
 
+/// Whether a value of `join` is a program, or a line for Consul's cloud auto-join, and not an address.
+pub(crate) fn is_program_line(text: &str) -> bool {
+    let is_provider = |word: &str| word == "provider" || word.starts_with("provider=");
+    text.trim_start().starts_with("exec=") || (text.contains('=') && text.split_whitespace().any(is_provider))
+}
+
 /// Parses a gossip address. The port is optional.
 pub(crate) fn gossip(text: &str) -> Option<SocketAddr> {
     with_port(text, GOSSIP_PORT)

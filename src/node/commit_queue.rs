@@ -276,7 +276,7 @@ impl CommitQueue {
             content: Content { author: agent.into(), local: state, address_book },
             moment,
             keyring: agent.keyring().cloned(),
-            passed_deadline: agent.passed_deadline(),
+            passed_deadline: agent.inspect().passed_deadline(),
             former_names: self.former_names.clone(),
             is_last: false,
         });
@@ -341,7 +341,7 @@ impl CommitQueue {
             },
             moment: clock.moment(),
             keyring: agent.keyring().cloned(),
-            passed_deadline: agent.passed_deadline(),
+            passed_deadline: agent.inspect().passed_deadline(),
             former_names: self.former_names.clone(),
             is_last: true,
         });

@@ -6,8 +6,8 @@
 //! off from each other have no other way to meet. The protocol core sends the join requests to the resulting
 //! addresses. Callers of `shoal join` wait here for the result.
 
-use super::address::JoinAddress;
-use super::host;
+use super::address::{JoinAddress, is_program_line};
+use super::host::{self, Families};
 use super::udp::without_zone;
 use crate::model::{Instant, JoinFacts};
 use crate::request::{Reply, RequestError};
@@ -25,7 +25,7 @@ const RETRY_JOINED: Duration = Duration::from_secs(60);
 const RESOLVE_TIMEOUT: Duration = Duration::from_secs(4);
 /// How long a caller waits for an answer from the cluster.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(5);
-/// Maximum number of addresses that are passed to the protocol, which accepts no more.
+/// Maximum number of addresses that the protocol keeps.
 const HANDED_MAX: usize = 256;
 /// Maximum number of waiting callers.
 const CALLERS_MAX: usize = 64;
@@ -33,6 +33,10 @@ const CALLERS_MAX: usize = 64;
 const FACTS_MAX: usize = 32;
 /// Maximum number of addresses that are remembered as closed.
 const CLOSED_MAX: usize = 256;
+
+/// Why a caller of the API cannot join through a program.
+const PROGRAM_REFUSED: &str =
+    "expected HOST[:PORT]: a join program (exec=) can be set only in the agent's configuration or flags";
 
 /// The result of a name resolution.
 #[derive(Debug)]
@@ -72,6 +76,8 @@ pub(super) struct Joiner {
     handed: BTreeSet<SocketAddr>,
     /// The latest addresses of the configured names.
     found: Vec<(JoinAddress, ResolvedName)>,
+    /// Their IP versions, usable or not.
+    families: Families,
     /// Addresses with a closed port, as reported by the network.
     closed: BTreeSet<SocketAddr>,
     /// Whether a warning about unusable join addresses was logged.
@@ -93,6 +99,7 @@ impl Joiner {
             names,
             handed: BTreeSet::new(),
             found: Vec::new(),
+            families: Families::default(),
             closed: BTreeSet::new(),
             is_told: false,
             is_alone: true,
@@ -172,6 +179,8 @@ impl Joiner {
         for text in texts {
             match text.parse() {
                 Ok(name) => names.push(name),
+                // The text may hold secrets.
+                Err(()) if is_program_line(text) => return refuse(reply, PROGRAM_REFUSED.to_owned()),
                 Err(()) => return refuse(reply, format!("address {text:?}: expected HOST[:PORT]")),
             }
         }
@@ -185,6 +194,10 @@ impl Joiner {
     /// none of its addresses is usable.
     pub(super) fn resolved(&mut self, resolved: Resolved) -> (Vec<SocketAddr>, Option<JoinAnswer>) {
         let Resolved { caller, names } = resolved;
+        let families = Families::of(names.iter().flat_map(|(_, found)| found.iter().flatten().copied()));
+        if caller.is_none() && !families.is_empty() {
+            self.families = families;
+        }
         let usable = |(name, found): (JoinAddress, ResolvedName)| {
             let found = found.and_then(|found| self.usable(&name, &found));
             (name, found)
@@ -205,7 +218,14 @@ impl Joiner {
                 tracing::warn!(%errors, "cannot use some join addresses; the agent keeps trying");
             }
             self.found = names;
-            addrs.retain(|a| self.handed.len() < HANDED_MAX && self.handed.insert(*a));
+            addrs.truncate(HANDED_MAX);
+            if self.handed.len() + addrs.iter().filter(|addr| !self.handed.contains(addr)).count()
+                > HANDED_MAX
+            {
+                // The names stand for other hosts by now. The protocol keeps the addresses that it got last.
+                self.handed.clear();
+            }
+            addrs.retain(|a| self.handed.insert(*a));
             return (addrs, None);
         };
         let Some(at) = self.callers.iter().position(|c| c.number == number) else { return (addrs, None) };
@@ -252,9 +272,14 @@ impl Joiner {
         }
     }
 
-    /// Whether the configured names have been resolved, to no other node than this one.
+    pub(super) const fn families(&self) -> Families {
+        self.families
+    }
+
+    /// Whether the configured names, if any, have been resolved, to no other node than this one.
     pub(super) fn found_only_this_node(&self) -> bool {
-        !self.found.is_empty() && self.found.iter().all(|(_, found)| found.as_ref().is_ok_and(Vec::is_empty))
+        self.found.len() == self.names.len()
+            && self.found.iter().all(|(_, found)| found.as_ref().is_ok_and(Vec::is_empty))
     }
 
     /// Remembers that the network reported a closed port at this address.
@@ -568,6 +593,6 @@ mod tests {
         let handed: usize = (0..1_000)
             .map(|n| j.resolved(found(None, &[&format!("10.0.{}.{}:1", n / 250, 2 + n % 250)])).0.len())
             .sum();
-        assert_eq!((handed, j.handed.len()), (HANDED_MAX, HANDED_MAX));
+        assert!(handed == 1_000 && j.handed.len() <= HANDED_MAX, "{handed}, {}", j.handed.len());
     }
 }

@@ -12,7 +12,7 @@ use crate::os;
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
-use std::net::{SocketAddr, SocketAddrV6};
+use std::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::AsFd;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
@@ -133,6 +133,23 @@ impl GossipSocket {
         Ok(())
     }
 
+    /// Makes a socket on all IPv6 addresses serve peers of the IP version of `advertised`. Other sockets stay as they are.
+    pub(super) fn follow_family(&mut self, advertised: SocketAddr) -> Result<(), StartError> {
+        let bound = self.socket.local_addr()?;
+        if bound.ip() != Ipv6Addr::UNSPECIFIED || self.edge.dual == advertised.is_ipv4() {
+            return Ok(());
+        }
+        // The option is fixed once a socket is bound, and the port is free only when the old socket is closed.
+        self.replace(bind((Ipv6Addr::UNSPECIFIED, 0).into(), self.edge.dual)?)?;
+        match bind(bound, advertised.is_ipv4()) {
+            Ok(socket) => Ok(self.replace(socket)?),
+            Err(error) => {
+                self.replace(bind(bound, self.edge.dual)?)?;
+                Err(error)
+            }
+        }
+    }
+
     pub(super) const fn stats(&self) -> SocketStats {
         self.stats
     }
@@ -198,24 +215,24 @@ impl GossipSocket {
         }
     }
 
-    /// Sends a datagram. If that fails, the datagram is lost.
-    pub(super) fn send(&mut self, to: SocketAddr, bytes: &[u8]) {
+    /// Sends a datagram. If that fails, the datagram is lost, and the error is returned.
+    pub(super) fn send(&mut self, to: SocketAddr, bytes: &[u8]) -> Option<io::Error> {
         // Call the kernel directly, whatever readiness the runtime has recorded: if the buffer is full, the
         // datagram is lost in any case.
         let there = self.edge.to_kernel(to);
-        let Err(error) = self.try_send(there, bytes) else { return };
+        let error = self.try_send(there, bytes).err()?;
         if error.kind() == io::ErrorKind::WouldBlock {
             self.stats.sends_failed += 1;
-            return;
+            return Some(error);
         }
         // The error can belong to an earlier datagram to another peer. In that case this one was not sent, so
         // send it again.
         self.stats.sends_retried += 1;
         self.take_reports();
-        if let Err(error) = self.try_send(there, bytes) {
-            self.stats.sends_failed += 1;
-            tracing::debug!(%to, bytes = bytes.len(), %error, "cannot send a datagram");
-        }
+        let error = self.try_send(there, bytes).err()?;
+        self.stats.sends_failed += 1;
+        tracing::debug!(%to, bytes = bytes.len(), %error, "cannot send a datagram");
+        Some(error)
     }
 
     fn try_send(&mut self, there: SocketAddr, bytes: &[u8]) -> io::Result<usize> {

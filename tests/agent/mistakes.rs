@@ -145,3 +145,17 @@ fn longest_filter_is_answered_and_a_longer_one_refused() {
 fn endless_scenario_file_is_refused() {
     assert!(errors(&Place::new(), &["simulate", "/dev/zero"]).contains("larger than 16777216 bytes"));
 }
+
+#[test]
+fn links_that_differ_in_speakers_cause_a_warning_and_their_key_files_none() {
+    let place = Place::new();
+    let key = place.path("link.key");
+    assert!(shoal().arg("keygen").arg(&key).output().expect("runs").status.success());
+    let link = |cluster: &str| {
+        format!("[[link]]\ncluster = '{cluster}'\nspeakers = '{cluster}=yes'\nkey_file = {key:?}\n")
+    };
+    std::fs::write(place.path("a.toml"), link("a") + &link("b")).expect("is written");
+    let ended = shoal().args(["config", "check", "--no-persist"]).arg(place.path("")).output().expect("runs");
+    let said = String::from_utf8_lossy(&[ended.stdout, ended.stderr].concat()).into_owned();
+    assert!(said.contains("differ in speakers") && !said.contains("is not read"), "{said}");
+}

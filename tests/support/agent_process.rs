@@ -53,7 +53,15 @@ impl Place {
         let mut flags = self.flags(node);
         flags[3] = gossip.to_owned();
         flags.extend(more.iter().map(|&f| f.to_owned()));
-        Agent::start(&flags, self.path("log"))
+        Agent::start(shoal(), &flags, self.path("log"))
+    }
+
+    /// Like [`Self::start`], with this `PATH`.
+    pub(crate) fn start_with_path(&self, node: &str, more: &[&str], path: &str) -> Agent {
+        let (mut command, mut flags) = (shoal(), self.flags(node));
+        command.env("PATH", path);
+        flags.extend(more.iter().map(|&f| f.to_owned()));
+        Agent::start(command, &flags, self.path("log"))
     }
 }
 
@@ -130,9 +138,9 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    fn start(flags: &[String], log: PathBuf) -> Self {
+    fn start(mut command: Command, flags: &[String], log: PathBuf) -> Self {
         let stderr = std::fs::OpenOptions::new().create(true).append(true).open(&log).expect("a log file");
-        let mut child = shoal()
+        let mut child = command
             .arg("agent")
             .args(flags)
             .stdout(Stdio::piped())

@@ -90,7 +90,9 @@ impl AgentConfig {
             (!ip.is_loopback() && !host::is_own(ip)).then_some(ip)
         };
         let far: Vec<IpAddr> = self.join.iter().map_while(far).collect();
-        let first = far.first().filter(|_| self.bind.is_loopback() && far.len() == self.join.len())?;
+        let first = far
+            .first()
+            .filter(|_| self.bind.is_loopback() && far.len() == self.join.len() + self.join_programs.len())?;
         Some(format!(
             "an agent of this host, since gossip is received at {} only; to join another host: {}",
             self.bind,

@@ -12,7 +12,7 @@ use crate::node::links::{Bounds, Exports, LinkSetup, LinkSpec};
 use crate::node::rules::{CLUSTER_WANT, is_cluster};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// The key of the tables.
 pub(super) const KEY: &str = "link";
@@ -95,6 +95,22 @@ impl LinkConfig {
         }
     }
 
+    pub(super) fn key_files(&self) -> impl Iterator<Item = &Path> {
+        self.links.iter().filter_map(|link| link.key_file.as_deref())
+    }
+
+    /// Says that the links do not agree on who may be a gateway host. A cluster has one set of them for all its links.
+    pub(super) fn mixed_speakers(&self) -> Option<Remark> {
+        let first = self.links.first()?;
+        let other = self.links.iter().find(|link| link.speakers != first.speakers)?;
+        let text = format!(
+            "the links with {:?} and {:?} differ in speakers: expected the same, because a host that one of them admits is a \
+             gateway host for all links",
+            first.spec.cluster, other.spec.cluster
+        );
+        Some(Remark::new(text, false))
+    }
+
     /// Says which linked clusters have names that cannot be part of a DNS name.
     pub(super) fn remarks(&self) -> impl Iterator<Item = Remark> {
         let names = self.links.iter().map(|link| link.spec.cluster.as_str());
@@ -158,6 +174,10 @@ impl ConfiguredLink {
         }
         let join = table.value("join", address::GOSSIP_WANT, section::texts)?.unwrap_or_default();
         let parse = |text: &String| {
+            if address::is_program_line(text) {
+                return Err("join: expected HOST[:PORT] of a host there; a link cannot have a join program"
+                    .to_owned());
+            }
             text.parse().map_err(|()| format!("join = {text:?}: expected HOST[:PORT] of a host there"))
         };
         let join: Vec<JoinAddress> = join.iter().map(parse).collect::<Result<_, _>>()?;

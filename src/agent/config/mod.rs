@@ -5,12 +5,14 @@
 //! here.
 
 mod access;
+mod cloud_providers;
 pub(super) mod consul;
 mod definitions;
 mod dns;
 mod environment;
 mod fault;
 mod hcl;
+mod join;
 mod join_command;
 mod key_lines;
 mod links;
@@ -151,6 +153,7 @@ pub struct AgentConfig {
     bind: Place,
     advertise: Option<Place>,
     join: Vec<JoinAddress>,
+    join_programs: Vec<join::ProgramLine>,
     socket: PathBuf,
     socket_mode: u32,
     socket_group: Option<SocketGroup>,
@@ -257,14 +260,21 @@ impl AgentConfig {
         let transition = TransitionConfig::from_raw(raw, &cluster, &keys, allow_plaintext)?;
         used.extend(transition.as_ref().and_then(|transition| transition.key_file.as_deref()));
         let links = LinkConfig::from_raw(raw, &cluster, bind.port(), allow_plaintext)?;
+        used.extend(links.key_files());
         let of_dns = dns.addr().map(|_| definitions.faults_in_dns());
-        let remarks = raw.remarks(&used).into_iter().chain(of_definitions).chain(links.remarks());
+        let remarks = raw
+            .remarks(&used)
+            .into_iter()
+            .chain(of_definitions)
+            .chain(links.remarks())
+            .chain(links.mixed_speakers());
         let (tags, queries) = (tags(raw)?, queries::from_raw(raw)?);
         let remarks =
             remarks.chain(transition.as_ref().and_then(|it| it.remark(crate::node::clock::unix_millis())));
         let remarks =
             remarks.chain(links.unknown_clusters(&queries, &cluster)).chain(links.shared_keys(&keys));
         let remarks = remarks.chain(of_dns.into_iter().flatten()).chain(location::remarks(&tags)).collect();
+        let (join, join_programs) = join::from_raw(raw)?;
         let config = Self {
             args: args.clone(),
             has_sources: raw.has_sources,
@@ -275,7 +285,8 @@ impl AgentConfig {
             queries,
             advertise: advertise(raw, &bind)?,
             bind,
-            join: join(raw)?,
+            join,
+            join_programs,
             socket: socket(raw)?,
             socket_mode,
             socket_group: raw.parsed("socket_group", "the name of a group on this host", group)?,
@@ -491,12 +502,6 @@ fn advertise(raw: &RawConfig, bind: &Place) -> Result<Option<Place>, ConfigFault
     let advertise = raw.parsed("advertise", address::GOSSIP_WANT, parse)?;
     check_advertise(bind, advertise.as_ref()).map_err(|(key, want)| raw.fault(key, want))?;
     Ok(advertise)
-}
-
-fn join(raw: &RawConfig) -> Result<Vec<JoinAddress>, ConfigFault> {
-    const WANT: &str = "HOST[:PORT], an IP address or a DNS name (or a list of them)";
-    let texts = raw.texts("join", WANT)?;
-    texts.iter().map(|t| t.parse().map_err(|()| raw.fault("join", WANT))).collect()
 }
 
 fn socket(raw: &RawConfig) -> Result<PathBuf, ConfigFault> {

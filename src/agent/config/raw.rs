@@ -219,9 +219,19 @@ impl RawConfig {
 
     /// Reads a string or a list of strings.
     pub(super) fn texts(&self, key: &str, want: &str) -> Result<Vec<String>, ConfigFault> {
+        self.texts_split_by(key, want, environment::list)
+    }
+
+    /// Like [`Self::texts`]. `split` makes a list of the text of a variable.
+    pub(super) fn texts_split_by(
+        &self,
+        key: &str,
+        want: &str,
+        split: fn(&str) -> Vec<String>,
+    ) -> Result<Vec<String>, ConfigFault> {
         match self.values.get(key) {
             None => Ok(Vec::new()),
-            Some((toml::Value::String(text), Origin::Variable(_))) => Ok(environment::list(text)),
+            Some((toml::Value::String(text), Origin::Variable(_))) => Ok(split(text)),
             Some((value, _)) => super::section::texts(value).ok_or_else(|| self.fault(key, want)),
         }
     }
@@ -469,7 +479,7 @@ impl RawConfig {
         let list = |items: &[String]| -> Vec<toml::Value> {
             items.iter().filter(|i| !i.is_empty()).cloned().map(toml::Value::String).collect()
         };
-        let join = list(&args.join);
+        let join = list(&args.join.iter().flat_map(|text| super::join::split(text)).collect::<Vec<_>>());
         if !join.is_empty() {
             self.values.insert("join", (toml::Value::Array(join), Origin::Flag));
         }

@@ -15,7 +15,7 @@ impl AgentConfig {
         if let Some(advertise) = &self.advertise {
             put("advertise", advertise.to_string().into());
         }
-        put("join", self.join.iter().map(ToString::to_string).collect::<Vec<_>>().into());
+        put("join", self.join_texts().into());
         put("socket", self.socket.to_string_lossy().into_owned().into());
         put("socket_mode", format!("{:04o}", self.socket_mode).into());
         if let Some(group) = &self.socket_group {

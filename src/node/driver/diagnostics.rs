@@ -4,15 +4,16 @@ use super::callers::Callers;
 use crate::core::Agent;
 use crate::core::diagnostics::{Link, SUBJECTS_MAX, Trip};
 use crate::model::{
-    EntryKey, Examination, Instant, LinkFacts, MemberStatus, NodeKey, NodeName, RecordFacts, StrangerFacts,
-    TripFacts,
+    EntryKey, Examination, Instant, LinkFacts, MemberStatus, NetworkFacts, NodeKey, NodeName, PathSample,
+    RecordFacts, StrangerFacts, TripFacts,
 };
 use crate::node::clock;
 use crate::node::host_diagnostics::{self, SystemQuery, millis};
 use crate::node::transition::TransitionPlan;
-use crate::request::{Reply, RequestError};
+use crate::request::{Reply, RequestError, SharedNetworkFacts};
 use crate::wire::record;
 use std::collections::VecDeque;
+use std::sync::Arc;
 use tokio::runtime::Handle;
 
 /// Callers that can be queued. A diagnostic takes two seconds.
@@ -42,12 +43,24 @@ pub(super) struct DiagnosticQueue {
     former: Option<String>,
     /// The runtime of the surrounding program. That of the loop ends with the loop, without waiting for its jobs.
     runtime: Handle,
+    network: SharedNetworkFacts,
 }
 
 impl DiagnosticQueue {
     pub(super) fn new(moved_from: Option<String>, plan: Option<&TransitionPlan>, runtime: Handle) -> Self {
         let former = plan.map(|plan| format!("{} until {}", plan.describe(), plan.until));
-        Self { waiting: VecDeque::new(), is_running: false, moved_from, former, runtime }
+        Self {
+            waiting: VecDeque::new(),
+            is_running: false,
+            moved_from,
+            former,
+            runtime,
+            network: Default::default(),
+        }
+    }
+
+    pub(super) fn network_facts(&self) -> SharedNetworkFacts {
+        Arc::clone(&self.network)
     }
 
     pub(super) const fn is_running(&self) -> bool {
@@ -74,7 +87,8 @@ impl DiagnosticQueue {
 
     fn start_next(&mut self, agent: &mut Agent, callers: &mut Callers, now: Instant) {
         let Some(DiagnosticCaller { nodes, .. }) = self.waiting.front() else { return };
-        let keys = if nodes.is_empty() { sample(agent) } else { nodes.iter().map(NodeName::key).collect() };
+        let keys =
+            if nodes.is_empty() { sample(agent, now) } else { nodes.iter().map(NodeName::key).collect() };
         agent.set_wall_clock(clock::unix_millis(), now);
         self.is_running = agent.examine(&keys, now);
         if !self.is_running
@@ -88,7 +102,7 @@ impl DiagnosticQueue {
     /// `found`, and responds to the caller.
     pub(super) fn finish(
         &mut self,
-        found: Examination,
+        (found, network): (Examination, NetworkFacts),
         query: SystemQuery,
         agent: &mut Agent,
         callers: &mut Callers,
@@ -96,8 +110,10 @@ impl DiagnosticQueue {
     ) {
         self.is_running = false;
         if let Some(caller) = self.waiting.pop_front() {
+            let shared = self.network_facts();
             self.runtime.spawn(async move {
                 let found = host_diagnostics::with_system(query, found).await;
+                shared.store(Arc::new(network));
                 // Ignore a caller that no longer waits.
                 drop(caller.reply.send(Ok(Box::new(found))));
             });
@@ -135,14 +151,15 @@ impl DiagnosticQueue {
     }
 }
 
-/// Selects members to diagnose: suspect and failed ones first, up to half of the limit, then random live
+/// Selects members to diagnose: those that became suspect or failed last, up to half of the limit, then random live
 /// ones.
-fn sample(agent: &Agent) -> Vec<NodeKey> {
+fn sample(agent: &Agent, now: Instant) -> Vec<NodeKey> {
     let own = agent.identity().name.key();
     let of = |matches: &dyn Fn(MemberStatus) -> bool| -> Vec<NodeKey> {
         agent.members().filter(|m| m.key != own && matches(m.status)).map(|m| m.key).collect()
     };
-    let troubled = of(&|status| matches!(status, MemberStatus::Suspect | MemberStatus::Failed));
+    let mut troubled = of(&|status| matches!(status, MemberStatus::Suspect | MemberStatus::Failed));
+    troubled.sort_by_cached_key(|key| agent.inspect().in_state_for(*key, now));
     let mut alive = of(&|status| status == MemberStatus::Alive);
     let first = troubled.len().min(SUBJECTS_MAX / 2);
     let room = (SUBJECTS_MAX - first).min(alive.len());
@@ -182,6 +199,15 @@ fn link_facts(link: &Link, agent: &Agent) -> LinkFacts {
         saw: link.saw.map(|addr| addr.to_string()),
         skew_ms: link.skew_ms,
     }
+}
+
+/// How many of the test datagrams to each of these members were answered.
+pub(super) fn path_samples(links: &[Link], agent: &Agent) -> Vec<PathSample> {
+    let samples = links.iter().zip(agent.inspect().link_samples()).map(|(link, sample)| {
+        let ([small_sent, large_sent], [small_answered, large_answered]) = (sample.sent, sample.answered);
+        PathSample { node: name_of(link.key, agent), small_sent, small_answered, large_sent, large_answered }
+    });
+    samples.collect()
 }
 
 fn trip(trip: Trip) -> TripFacts {

@@ -3,10 +3,12 @@
 
 use super::callers::Callers;
 use super::jobs::BackgroundJobs;
+use super::join_programs::JoinPrograms;
 use crate::core::Agent;
-use crate::model::{Instant, JoinFacts, LostAddress};
-use crate::node::host::{AddressWatch, Purpose, WatchedAddress};
+use crate::model::{Instant, JoinFacts, JoinProgramFacts, LostAddress};
+use crate::node::host::{AddressWatch, Families, Family, Purpose, WatchedAddress};
 use crate::node::join::{Joiner, Resolved};
+use crate::node::join_program::ProgramRun;
 use crate::node::udp::without_zone;
 use crate::request::Reply;
 use std::net::SocketAddr;
@@ -14,14 +16,15 @@ use std::net::SocketAddr;
 /// The search for peers, and the addresses at which they find this node.
 pub(super) struct Discovery {
     joiner: Joiner,
+    programs: JoinPrograms,
     host: AddressWatch,
     /// Whether the node advertises another address than the one that it has bound.
     has_own_advertise: bool,
 }
 
 impl Discovery {
-    pub(super) fn new(joiner: Joiner, has_own_advertise: bool) -> Self {
-        Self { joiner, host: AddressWatch::default(), has_own_advertise }
+    pub(super) fn new(joiner: Joiner, programs: JoinPrograms, has_own_advertise: bool) -> Self {
+        Self { joiner, programs, host: AddressWatch::default(), has_own_advertise }
     }
 
     /// When [`Self::handle_timeout`] and [`Self::replacement_addresses`] must be called next.
@@ -87,7 +90,7 @@ impl Discovery {
     /// Whether the node has no peer to look for. The first host of a cluster often has a configuration that only
     /// names itself.
     pub(super) fn expects_no_peers(&self, agent: &Agent) -> bool {
-        self.joiner.found_only_this_node() && agent.address_book().is_empty()
+        self.joiner.found_only_this_node() && self.programs.found_nobody() && agent.address_book().is_empty()
     }
 
     /// Describes the join addresses that do not work. For the arguments see [`Self::why_no_answer`].
@@ -137,6 +140,24 @@ impl Discovery {
         }
     }
 
+    // ---- join programs
+
+    pub(super) fn start_due_programs(&mut self, agent: &mut Agent, jobs: &BackgroundJobs) {
+        self.programs.start_due(agent, jobs);
+    }
+
+    pub(super) fn programs_ended(&mut self, runs: Vec<ProgramRun>, agent: &mut Agent, now: Instant) {
+        self.programs.ended(runs, agent, now);
+    }
+
+    pub(super) fn retry_programs(&self, agent: &mut Agent, now: Instant) {
+        self.programs.retry(agent, now);
+    }
+
+    pub(super) fn program_facts(&self, now: Instant) -> Vec<JoinProgramFacts> {
+        self.programs.facts(now)
+    }
+
     // ---- this host's addresses
 
     /// Starts to watch the addresses that the host can lose.
@@ -152,7 +173,22 @@ impl Discovery {
         now: Instant,
     ) -> Vec<(Purpose, SocketAddr)> {
         let is_alone = || agent.members().filter(|member| member.status.is_live()).nth(1).is_none();
-        self.host.check(now, &is_alone)
+        let is_due = self.host.next().is_some_and(|at| at <= now);
+        let replacements = self.host.check(now, &is_alone);
+        if is_due && replacements.is_empty() && is_alone() {
+            return self.host.addresses_of(self.family_of_peers(agent));
+        }
+        replacements
+    }
+
+    /// The IP version in which a node that is alone can expect its peers. Without evidence it is IPv4, as at a start.
+    fn family_of_peers(&self, agent: &Agent) -> Family {
+        let configured = self.joiner.families().and(self.programs.families());
+        let own = agent.identity().name.key();
+        let members = Families::of(agent.members().filter(|it| it.key != own).map(|it| it.addr));
+        // The address book also has the configured addresses, but only those of the version in use.
+        let book = Families::of(agent.address_book().into_iter().filter(|_| configured.is_empty()));
+        [configured, members, book].into_iter().find_map(Families::only).unwrap_or(Family::V4)
     }
 
     /// Returns the address to advertise once `addr` serves `purpose`, if that changes it.
@@ -173,6 +209,7 @@ impl Discovery {
         now: Instant,
     ) {
         agent.move_to(addr, now);
+        self.programs.retry(agent, now);
         if let Some(job) = self.joiner.moved(addr) {
             jobs.resolve(job);
         }
@@ -203,19 +240,20 @@ mod tests {
     use crate::node::driver::testing::{NOW, addr, lone_agent};
 
     fn discovery(has_own_advertise: bool) -> Discovery {
-        Discovery::new(Joiner::new(addr(1), Vec::new(), NOW), has_own_advertise)
+        let programs = JoinPrograms::new(Vec::new(), None, tokio::runtime::Handle::current());
+        Discovery::new(Joiner::new(addr(1), Vec::new(), NOW), programs, has_own_advertise)
     }
 
-    #[test]
-    fn new_bound_address_is_advertised_unless_another_is_configured() {
+    #[tokio::test]
+    async fn new_bound_address_is_advertised_unless_another_is_configured() {
         assert_eq!(discovery(false).advertised_after(Purpose::Bind, addr(2)), Some(addr(2)));
         assert_eq!(discovery(true).advertised_after(Purpose::Bind, addr(2)), None);
         assert_eq!(discovery(true).advertised_after(Purpose::Advertise, addr(2)), Some(addr(2)));
         assert_eq!(discovery(false).advertised_after(Purpose::Http, addr(2)), None);
     }
 
-    #[test]
-    fn explains_a_silent_join_address() {
+    #[tokio::test]
+    async fn explains_a_silent_join_address() {
         let (mut discovery, agent) = (discovery(false), lone_agent());
         let loopback = Some(SocketAddr::from(([127, 0, 0, 1], 7946)));
         assert_eq!(discovery.why_no_answer(addr(2), &agent, Some(addr(1)), false), "nothing came back");

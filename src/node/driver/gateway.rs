@@ -6,10 +6,11 @@
 use super::callers::Callers;
 use super::jobs::BackgroundJobs;
 use crate::core::{Agent, Event, Outgoing};
-use crate::model::{ClusterPart, Instant, LinkCounts, SocketFacts};
+use crate::model::{ClusterPart, Instant, LinkCounts, RefusedSend, SocketFacts};
 use crate::node::farewell::Farewell;
 use crate::node::interference::Interference;
 use crate::node::links::NodeLinks;
+use crate::node::send_refusals::SendRefusals;
 use crate::node::udp::{self, GossipSocket, SocketStats};
 use crate::node::{StartError, host_diagnostics};
 use crate::request::Reply;
@@ -29,6 +30,7 @@ pub(super) struct ReceivedDatagram {
 pub(super) struct Gateway {
     socket: GossipSocket,
     buffer: Vec<u8>,
+    refusals: SendRefusals,
     interference: Option<Arc<dyn Interference>>,
     links: NodeLinks,
     /// The membership in this host's former cluster, until it has ended.
@@ -37,7 +39,14 @@ pub(super) struct Gateway {
 
 impl Gateway {
     pub(super) fn new(socket: GossipSocket, links: NodeLinks, farewell: Option<Farewell>) -> Self {
-        Self { socket, buffer: vec![0; DATAGRAM_BYTES_MAX], interference: None, links, farewell }
+        Self {
+            socket,
+            buffer: vec![0; DATAGRAM_BYTES_MAX],
+            refusals: SendRefusals::default(),
+            interference: None,
+            links,
+            farewell,
+        }
     }
 
     pub(super) fn next_wake(&self) -> Option<Instant> {
@@ -100,7 +109,7 @@ impl Gateway {
         while let Some(out) = self.poll_datagram(agent) {
             tracing::trace!(to = %out.to, bytes = out.bytes.len(), "sent a datagram");
             if self.interference.as_ref().is_none_or(|i| i.lets_out(out.to, out.bytes.len())) {
-                self.socket.send(out.to, &out.bytes);
+                self.refusals.note(out.to, self.socket.send(out.to, &out.bytes).as_ref(), now);
             }
             agent.recycle(out.bytes);
         }
@@ -122,6 +131,15 @@ impl Gateway {
     /// Continues at another address.
     pub(super) fn rebind(&mut self, addr: SocketAddr) -> Result<(), StartError> {
         Ok(self.socket.replace(udp::bind(addr, false)?)?)
+    }
+
+    /// See [`GossipSocket::follow_family`].
+    pub(super) fn follow_family(&mut self, advertised: SocketAddr) -> Result<(), StartError> {
+        self.socket.follow_family(advertised)
+    }
+
+    pub(super) fn refused_sends(&self, now: Instant) -> Vec<RefusedSend> {
+        self.refusals.facts(now)
     }
 
     /// The bound address.

@@ -4,13 +4,14 @@
 
 use super::Driver;
 use super::callers::CallerRequest;
+use super::diagnostics::path_samples;
 use super::gateway::ReceivedDatagram;
 use super::jobs::JobResult;
 use super::steps::StepScope;
 use super::termination::ShutdownSignal;
 use crate::core::diagnostics::Link;
 use crate::core::{Event, MissingKey};
-use crate::model::{Examination, Instant, NodeName};
+use crate::model::{Examination, Instant, NetworkFacts, NodeName};
 use crate::node::checks::{Finding, Outcome};
 use crate::node::farewell::Farewell;
 use crate::node::host_diagnostics::{SystemQuery, millis};
@@ -196,6 +197,7 @@ impl Driver {
                     agent.join(&addrs, now);
                 }
             }
+            JobResult::ProgramsEnded(runs) => self.discovery.programs_ended(runs, agent, now),
             JobResult::LinkAddresses(found) => self.gateway.join_links(found, now),
             JobResult::PortsFound(PortsFound { node, number, open, is_last }) => {
                 agent.handle_port_check(node, number, &open, is_last, now);
@@ -340,6 +342,11 @@ impl Driver {
             ..diagnostics.protocol_facts(links, agent, now)
         };
         let query = SystemQuery { data_dir: storage.data_dir().map(Path::to_owned), inode: gateway.inode() };
-        diagnostics.finish(found, query, agent, callers, now);
+        let network = NetworkFacts {
+            samples: path_samples(links, agent),
+            refused_sends: gateway.refused_sends(now),
+            join_programs: discovery.program_facts(now),
+        };
+        diagnostics.finish((found, network), query, agent, callers, now);
     }
 }

@@ -1,16 +1,18 @@
-//! Runs work that the loop must not wait for: name resolution, port checks and the filters of user events. Each
-//! result comes back as an input.
+//! Runs work that the loop must not wait for: name resolution, join programs, port checks and the filters of user
+//! events. Each result comes back as an input.
 
 use super::steps::{LoopStep, Steps};
 use crate::core::{Agent, PortCheck};
 use crate::model::UserEvent;
 use crate::node::address::JoinAddress;
 use crate::node::join::{ResolveJob, Resolved};
+use crate::node::join_program::ProgramRun;
 use crate::node::links;
 use crate::node::port_checks::{self, PortsFound};
 use crate::node::user_events::{Evaluated, PendingEventStep, PendingEvents, evaluate};
 use std::net::SocketAddr;
 use std::sync::Arc;
+use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
 /// Results that can be queued. A full channel delays only the jobs.
@@ -19,6 +21,8 @@ const RESULTS_MAX: usize = 64;
 /// The result of a job that ran outside the loop.
 pub(super) enum JobResult {
     Resolved(Resolved),
+    /// The join programs have ended.
+    ProgramsEnded(Vec<ProgramRun>),
     /// Addresses of hosts in other clusters, by cluster.
     LinkAddresses(Vec<(String, Vec<SocketAddr>)>),
     /// What a port check found.
@@ -123,8 +127,13 @@ impl BackgroundJobs {
     }
 
     fn spawn(&self, job: impl Future<Output = JobResult> + Send + 'static) {
+        self.spawn_on(&Handle::current(), job);
+    }
+
+    /// Runs a job on another runtime than the loop's.
+    pub(super) fn spawn_on(&self, runtime: &Handle, job: impl Future<Output = JobResult> + Send + 'static) {
         let sender = self.sender.clone();
-        tokio::spawn(async move {
+        runtime.spawn(async move {
             let result = job.await;
             // Sending fails only when the loop has ended. The result is not needed then.
             let _ = sender.send(result).await;

@@ -18,6 +18,7 @@ mod gateway;
 mod health_checks;
 mod inputs;
 mod jobs;
+mod join_programs;
 mod keys;
 mod reporter;
 mod requests;
@@ -220,7 +221,7 @@ impl Driver {
         for (purpose, addr) in self.discovery.replacement_addresses(&self.agent, now) {
             let result = match purpose {
                 Purpose::Bind => self.gateway.rebind(addr).map_err(|error| error.to_string()),
-                Purpose::Advertise => Ok(()),
+                Purpose::Advertise => self.gateway.follow_family(addr).map_err(|error| error.to_string()),
                 Purpose::Http | Purpose::Xds | Purpose::Dns => program.move_server(purpose, addr),
             };
             if result.is_ok()
@@ -236,6 +237,7 @@ impl Driver {
     fn end_turn(&mut self, now: Instant) {
         self.handle(LoopInput::MigrationDeadline, now);
         self.handle(LoopInput::DiskDeadline, now);
+        self.discovery.start_due_programs(&mut self.agent, &self.jobs);
         if let Some(mut live) = self.reporter.recount_members(&self.agent) {
             self.discovery.members_changed(&live, &mut self.callers, now);
             live.retain(|addr| *addr != self.agent.identity().addr);

@@ -15,6 +15,7 @@ use super::forcing::ForceLeaves;
 use super::gateway::Gateway;
 use super::health_checks::HealthChecks;
 use super::jobs::BackgroundJobs;
+use super::join_programs::JoinPrograms;
 use super::keys::KeyWatch;
 use super::reporter::StateReporter;
 use super::storage::StateKeeper;
@@ -32,6 +33,7 @@ use crate::node::former::{self, FormerName};
 use crate::node::host::{GossipAddresses, WatchedAddress};
 use crate::node::interference::Interference;
 use crate::node::join::Joiner;
+use crate::node::join_program::JoinProgram;
 use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
 use crate::node::observer::ViewObserver;
@@ -40,7 +42,7 @@ use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
 use crate::node::transition::TransitionPlan;
 use crate::node::udp::{self, GossipSocket, without_zone};
-use crate::request::{HolderRequest, Request, SharedKeyStatus};
+use crate::request::{HolderRequest, Request, SharedKeyStatus, SharedNetworkFacts};
 use crate::view::{PreferenceSettings, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -57,6 +59,7 @@ pub(crate) struct NodeSetup {
     pub(crate) addresses: GossipAddresses,
     /// The agents through which the node joins.
     pub(crate) join: Vec<JoinAddress>,
+    pub(crate) join_programs: Vec<JoinProgram>,
     /// The keys of the key file, the primary one first.
     pub(crate) keys: Vec<KeyMaterial>,
     /// Whether gossip may leave this host unencrypted.
@@ -175,13 +178,18 @@ impl BoundNode {
         };
         // Microseconds, so that the view's index keeps rising across restarts.
         let index_seed = clock::unix_micros();
-        let (mut builder, view) = ViewBuilder::new(identity.cluster.clone(), identity.name.key(), index_seed);
+        let (mut builder, mut view) =
+            ViewBuilder::new(identity.cluster.clone(), identity.name.key(), index_seed);
         builder.set_preference(setup.preference);
         let (local, book) = (run.local, run.address_book);
-        let has_peers = !setup.join.is_empty() || !book.is_empty();
+        let has_peers = !setup.join.is_empty() || !setup.join_programs.is_empty() || !book.is_empty();
+        // A host that has never had a peer cannot ask anybody before its join program has ended.
+        let is_searching = !setup.join_programs.is_empty() && book.is_empty();
+        let search = is_searching.then(|| view.wait_for_search());
         let on_disk = book.clone();
         let (id, now) = (identity.clone(), clock.now());
-        let core = setup.core.with_agent_version(&run.version);
+        let core =
+            setup.core.with_agent_version(&run.version).with_join_program(!setup.join_programs.is_empty());
         let parts =
             AgentParts { identity: id, config: core, local, address_book: book, secret: rand::random() };
         let unreached = if setup.transition.is_some() { on_disk.clone() } else { Vec::new() };
@@ -211,13 +219,14 @@ impl BoundNode {
         };
         let commits = CommitQueue::new(writer, &on_disk, run.former.clone());
         let joiner = Joiner::new(identity.addr, setup.join, now);
+        let programs = JoinPrograms::new(setup.join_programs, search, runtime.clone());
         let driver = Driver {
             agent,
             clock,
             gateway: Gateway::new(socket, links, farewell),
             reporter,
             storage: StateKeeper::new(commits, setup.data_dir, setup.keys),
-            discovery: Discovery::new(joiner, setup.addresses.advertise.is_some()),
+            discovery: Discovery::new(joiner, programs, setup.addresses.advertise.is_some()),
             callers,
             jobs: BackgroundJobs::new(),
             checks: HealthChecks::new(setup.check_rules, runtime.clone()),
@@ -312,6 +321,10 @@ impl ReadyNode {
     /// Passes all changes to `observer`. Call this after [`Self::publish`].
     pub(crate) fn set_observer(&mut self, observer: Box<dyn ViewObserver>) {
         self.driver.reporter.set_observer(observer);
+    }
+
+    pub(crate) fn network_facts(&self) -> SharedNetworkFacts {
+        self.driver.diagnostics.network_facts()
     }
 
     /// A handle for jobs of the program that need the protocol's state.

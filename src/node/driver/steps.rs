@@ -64,6 +64,11 @@ impl<'a> StepScope<'a> {
         self.storage.set_file_keys(keys);
     }
 
+    /// Has the join programs run now if one of them had trouble.
+    pub(crate) fn retry_join_programs(&mut self, now: Instant) {
+        self.discovery.retry_programs(self.agent, now);
+    }
+
     /// Describes the join addresses that do not work.
     pub(in crate::node) fn join_facts(&self) -> Vec<JoinFacts> {
         self.discovery.join_facts(self.agent, self.gateway.addr(), self.is_embedded)

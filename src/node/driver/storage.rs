@@ -45,7 +45,7 @@ pub(super) struct StateKeeper {
     file_keys: Vec<KeyMaterial>,
     /// Keys that are not on disk and would be missing after a restart.
     keys_at_risk: Vec<KeyId>,
-    /// [`Agent::passed_deadline`] as last seen.
+    /// The latest deadline of a migration that has passed, as last seen.
     passed_deadline: u64,
     /// See [`VERSION_AFTER`]. `None` if the record names the right version.
     version_at: Option<Instant>,
@@ -164,7 +164,7 @@ impl StateKeeper {
 
     /// Schedules a write if the deadline of a migration has passed since the last call, and returns whether one has.
     pub(super) fn save_passed_deadline(&mut self, agent: &Agent, now: Instant) -> bool {
-        let passed = agent.passed_deadline();
+        let passed = agent.inspect().passed_deadline();
         let has_changed = std::mem::replace(&mut self.passed_deadline, passed) != passed;
         if has_changed {
             self.save_now(now);

@@ -208,6 +208,7 @@ impl Builder {
             cluster: self.cluster.clone(),
             addresses,
             join,
+            join_programs: Vec::new(),
             keys: self.keys()?,
             allow_plaintext: self.allow_plaintext,
             transition: None,

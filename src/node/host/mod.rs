@@ -70,6 +70,33 @@ impl Family {
     }
 }
 
+/// The IP versions among some addresses.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct Families {
+    has_v4: bool,
+    has_v6: bool,
+}
+
+impl Families {
+    pub(crate) fn of(addrs: impl IntoIterator<Item = SocketAddr>) -> Self {
+        let each = addrs.into_iter().map(|addr| Self { has_v4: addr.is_ipv4(), has_v6: addr.is_ipv6() });
+        each.fold(Self::default(), Self::and)
+    }
+
+    pub(crate) const fn and(self, other: Self) -> Self {
+        Self { has_v4: self.has_v4 || other.has_v4, has_v6: self.has_v6 || other.has_v6 }
+    }
+
+    pub(crate) const fn is_empty(self) -> bool {
+        !self.has_v4 && !self.has_v6
+    }
+
+    /// The version of all addresses, if there are any and they agree.
+    pub(crate) fn only(self) -> Option<Family> {
+        (self.has_v4 != self.has_v6).then_some(if self.has_v4 { Family::V4 } else { Family::V6 })
+    }
+}
+
 /// A configured value does not match any current address of the host. This may change later.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{key} = \"{value}\": expected {want}; this host has {has}")]

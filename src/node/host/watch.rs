@@ -6,6 +6,8 @@
 //! or it is a bridge's or a floating one and the agent is alone there. Hosts boot faster than switches, so such an
 //! address may have been the only one at the start.
 //!
+//! For the same reason an agent that is alone changes to the IP version of its peers, once its rules select such an address.
+//!
 //! A network and `private` can also cover the bridge of a container engine. Therefore the replacement is an
 //! address of the same interface, or of the interface with the default route. Any other address is used only
 //! after a while, and only until a better one appears.
@@ -14,7 +16,7 @@ use super::{Family, HostNetwork, NoAddress, has_address};
 use crate::model::{Instant, LostAddress};
 use crate::node::place::Place;
 use crate::os;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 use std::time::Duration;
 
 /// Interval between two checks. Each check takes a few system calls per address.
@@ -41,6 +43,10 @@ pub(crate) enum Purpose {
 }
 
 impl Purpose {
+    const fn is_gossip(self) -> bool {
+        matches!(self, Self::Bind | Self::Advertise)
+    }
+
     pub(crate) const fn key(self) -> &'static str {
         match self {
             Self::Bind => "bind",
@@ -78,6 +84,8 @@ struct AddressState {
 pub(crate) struct AddressWatch {
     kept: Vec<AddressState>,
     next: Option<Instant>,
+    /// Whether no fixed address ties gossip to an IP version.
+    may_change_family: bool,
 }
 
 impl AddressWatch {
@@ -89,6 +97,9 @@ impl AddressWatch {
         };
         let host = HostNetwork::read();
         let home = |w: &WatchedAddress| w.place.ip().map_or_else(|| host.interface_of(w.addr.ip()), |_| None);
+        let in_use: Vec<WatchedAddress> = in_use.into_iter().collect();
+        let is_open = |w: &WatchedAddress| w.place.ip().is_none_or(|ip| ip == Ipv6Addr::UNSPECIFIED);
+        let may_change_family = in_use.iter().filter(|w| w.purpose.is_gossip()).all(is_open);
         let in_use = in_use.into_iter().filter(can_go);
         let kept: Vec<AddressState> = in_use
             .map(|of| AddressState {
@@ -100,7 +111,7 @@ impl AddressWatch {
             })
             .collect();
         let next = (!kept.is_empty()).then(|| now + INTERVAL);
-        Self { kept, next }
+        Self { kept, next, may_change_family }
     }
 
     /// When to check next.
@@ -117,6 +128,20 @@ impl AddressWatch {
         self.next = Some(now + INTERVAL);
         let mut host = None;
         self.kept.iter_mut().filter_map(|kept| kept.check(&mut host, is_alone)).collect()
+    }
+
+    /// Returns the addresses with which gossip can change to `family`: all that have to change, or none.
+    pub(crate) fn addresses_of(&self, family: Family) -> Vec<(Purpose, SocketAddr)> {
+        let has_to_change =
+            |kept: &&AddressState| kept.of.purpose.is_gossip() && !family.admits(kept.of.addr.ip());
+        let mut host = None;
+        let replacements =
+            self.kept.iter().filter(|_| self.may_change_family).filter(has_to_change).map(|kept| {
+                let host = host.get_or_insert_with(|| HostNetwork::read().lasting(true));
+                let addr = host.replacement_in(family, &kept.of, kept.home.as_deref(), false).ok()?;
+                has_address(addr).then_some((kept.of.purpose, addr))
+            });
+        replacements.collect::<Option<_>>().unwrap_or_default()
     }
 
     /// Records that the agent now uses this address.
@@ -185,7 +210,17 @@ impl HostNetwork {
         home: Option<&str>,
         anywhere: bool,
     ) -> Result<SocketAddr, NoAddress> {
-        let (key, family) = (lost.purpose.key(), Family::of(lost.addr.ip()));
+        self.replacement_in(Family::of(lost.addr.ip()), lost, home, anywhere)
+    }
+
+    fn replacement_in(
+        &self,
+        family: Family,
+        lost: &WatchedAddress,
+        home: Option<&str>,
+        anywhere: bool,
+    ) -> Result<SocketAddr, NoAddress> {
+        let key = lost.purpose.key();
         let at_home = home.and_then(|home| self.only(home).find(key, &lost.place, family).ok());
         let mut found = match at_home {
             Some(found) => found,
@@ -342,6 +377,16 @@ mod tests {
                 host.better_than(&watched(Purpose::Bind, "private:0", used), is_on_bridge, &|| is_alone);
             assert_eq!(better.map(|addr| addr.to_string()).as_deref(), expected, "{used}");
         }
+    }
+
+    #[test]
+    fn other_ip_version_is_not_taken_from_a_bridge() {
+        let used = watched(Purpose::Bind, "private", "[fd00::5]:7946");
+        let early = [("docker0", "172.17.0.1"), ("eth0", "fd00::5")];
+        let found =
+            |owned: &[_]| host(owned, &[]).replacement_in(Family::V4, &used, Some("eth0"), false).ok();
+        assert_eq!(found(&early), None);
+        assert_eq!(found(&[&early[..], &[("eth0", "10.0.0.5")]].concat()), "10.0.0.5:7946".parse().ok());
     }
 
     #[test]
