@@ -12,6 +12,7 @@ use crate::console::table::on_one_line;
 use crate::doctor::finding::{DoctorFinding, DoctorReport, Severity};
 use crate::doctor::judge::{self, Facts, SocketPermissions, XdsFacts};
 use crate::doctor::offline;
+use crate::model::{Examination, NetworkFacts};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -49,6 +50,21 @@ pub struct Doctor {
     common: Common,
 }
 
+#[derive(serde::Deserialize)]
+struct ReceivedDiagnostic {
+    #[serde(flatten)]
+    examination: Examination,
+    #[serde(default)]
+    network: NetworkFacts,
+}
+
+#[derive(serde::Deserialize)]
+struct MemberGeneration {
+    name: String,
+    #[serde(default)]
+    generation: u64,
+}
+
 pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     // A suspended agent never answers, hence the time limit.
@@ -60,12 +76,22 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         Ok(Err(error)) => return Err(error.into()),
         Err(_) => return without_agent(&args, &client, None, output).await,
     }
-    let examination = match client.examine(args.node.as_deref()).await {
-        Ok(examination) => examination,
+    let query: String = url::form_urlencoded::Serializer::new(String::new())
+        .extend_pairs(args.node.iter().map(|node| ("node", node)))
+        .finish();
+    let ReceivedDiagnostic { examination, network } = match client
+        .get_with_index(&format!("/v1/shoal/doctor?{query}"))
+        .await
+    {
+        Ok((diagnostic, _)) => diagnostic,
         Err(error) if is_absent(&error) => return without_agent(&args, &client, Some(&error), output).await,
         Err(error) => return Err(error.into()),
     };
+    let (generations, _) = client.get_with_index::<Vec<MemberGeneration>>("/v1/shoal/members").await?;
     let facts = Facts {
+        network,
+        is_about_one_node: args.node.is_some(),
+        started_unix_ms: generations.into_iter().map(|it| (it.name, it.generation)).collect(),
         members: client.members().await?,
         // The agent does not send the keys over TCP or to users without administrator rights. The other facts
         // do not depend on them.

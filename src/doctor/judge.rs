@@ -4,13 +4,16 @@ mod address;
 mod buffers;
 mod clock;
 mod disk;
+mod failures;
 mod joining;
 mod keys;
 mod links;
 mod load;
+mod loss;
 mod names;
 mod reach;
 mod records;
+mod sending;
 mod size;
 mod socket;
 mod strangers;
@@ -21,7 +24,8 @@ mod xds;
 
 use super::finding::DoctorReport;
 use crate::client::{Key, Member};
-use crate::model::{ClusterLink, Examination, MemberStatus};
+use crate::model::{ClusterLink, Examination, MemberStatus, NetworkFacts};
+use std::collections::BTreeMap;
 pub(crate) use xds::XdsFacts;
 
 /// The file of the agent's socket.
@@ -36,8 +40,14 @@ pub(crate) struct SocketPermissions {
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Facts {
     pub(crate) examination: Examination,
+    /// Empty for an agent of an earlier version.
+    pub(crate) network: NetworkFacts,
+    /// Whether the user has asked about the path to one member.
+    pub(crate) is_about_one_node: bool,
     /// All members that the agent knows, including itself.
     pub(crate) members: Vec<Member>,
+    /// The generation of each member, which is when its agent started unless its clock was wrong.
+    pub(crate) started_unix_ms: BTreeMap<String, u64>,
     /// The cluster's keys. Empty if gossip is not encrypted or the agent did not send the keys.
     pub(crate) keys: Vec<Key>,
     /// The migration, and the agent's own warnings about its keys.
@@ -69,7 +79,9 @@ impl Facts {
 pub(crate) fn judge(facts: &Facts) -> DoctorReport {
     let mut report = DoctorReport::default();
     for examine in [
+        sending::judge,
         reach::judge,
+        loss::judge,
         joining::judge,
         size::judge,
         address::judge,
@@ -109,6 +121,20 @@ fn show_span(ms: u64) -> String {
 /// Formats a count, such as `1 member` or `2 members`.
 fn count(n: usize, what: &str) -> String {
     format!("{n} {what}{}", if n == 1 { "" } else { "s" })
+}
+
+/// Joins the first eight items, and counts the rest.
+fn listed<T: AsRef<str>>(items: impl IntoIterator<Item = T>) -> String {
+    let mut items = items.into_iter();
+    let mut named: Vec<String> = items.by_ref().take(8).map(|item| item.as_ref().to_owned()).collect();
+    named.extend(Some(items.count()).filter(|rest| *rest > 0).map(|rest| format!("{rest} more")));
+    named.join(", ")
+}
+
+/// Splits an address into IP address and port.
+fn split_address(address: &str) -> (&str, &str) {
+    let (ip, port) = address.rsplit_once(':').unwrap_or((address, "7946"));
+    (ip.trim_matches(['[', ']']), port)
 }
 
 /// Formats how often something happened: `once`, `2 times`.

@@ -334,7 +334,7 @@ fn refuses_more_than_4_concurrent_diagnostics() {
 
 /// The names of findings in the source code: first arguments, and first fields of tuples.
 fn names_in(dir: &Path, names: &mut Vec<String>) {
-    let pattern = regex::Regex::new(r#"(?:Finding::new\(|found\(|=> \(|\{ \(|\()\s*"([a-z]+(?:_[a-z]+)+|isolated|stalls|unsealed|forged|malformed)","#)
+    let pattern = regex::Regex::new(r#"(?:Finding::new\(|found\(|=> \(|\{ \(|\()\s*"([a-z]+(?:_[a-z]+)+|isolated|segments|stalls|unsealed|forged|malformed)","#)
         .expect("is one");
     for entry in fs::read_dir(dir).expect("is there") {
         let path = entry.expect("is readable").path();

@@ -1,13 +1,10 @@
 //! Whether the configured and remembered join addresses work.
 
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
-use super::Facts;
-use crate::model::{JoinFacts, MemberStatus};
+use super::{Facts, listed, sending, show_span};
+use crate::model::{JoinFacts, JoinProgramFacts, MemberStatus};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
-
-/// Maximum number of addresses that one finding names.
-const NAMED_MAX: usize = 8;
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
@@ -20,8 +17,13 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     // The examination of links covers members that do not answer.
     let is_members =
         |join: &JoinFacts| facts.members.iter().any(|m| join.address.as_deref() == Some(&m.address));
-    let (silent, unresolved): (Vec<&JoinFacts>, Vec<&JoinFacts>) =
-        e.joins.iter().filter(|join| !is_members(join)).partition(|join| join.address.is_some());
+    let is_refused =
+        |join: &JoinFacts| join.address.as_ref().is_some_and(|it| sending::is_refused(facts, it));
+    let (silent, unresolved): (Vec<&JoinFacts>, Vec<&JoinFacts>) = e
+        .joins
+        .iter()
+        .filter(|join| !is_members(join) && !is_refused(join))
+        .partition(|join| join.address.is_some());
     let means = if is_alone {
         "this node is alone in its cluster"
     } else {
@@ -65,15 +67,37 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 .remedy(reach_remedy(silent[0], &e.bound)),
         );
     }
+    let programs = &facts.network.join_programs;
+    programs.iter().filter_map(|program| program_failed(program, is_alone)).for_each(|it| report.add(it));
+    if e.joins.iter().any(is_refused) {
+        return;
+    }
     // The agent keeps contacting failed members, so it can rejoin its cluster without a join address.
     let is_only_member = !facts.members.iter().any(|m| m.name != e.node && m.status != MemberStatus::Left);
     // Agents whose datagrams are dropped know this one, so it is not the first of a cluster.
     let is_known = e.strangers.iter().any(|it| super::strangers::is_dropped(facts, &it.address));
-    if is_only_member && e.joins.is_empty() && !is_known {
-        report.add(alone(&e.bound));
+    if is_only_member && e.joins.is_empty() && !is_known && programs.iter().all(|it| it.trouble.is_none()) {
+        let finding = alone(&e.bound);
+        report.add(match programs.first() {
+            None => finding,
+            Some(JoinProgramFacts { ago_ms: None, .. }) => {
+                finding.seen("the join program is still running").remedy("try again in a moment")
+            }
+            Some(_) => {
+                finding.seen("no other member is in the cluster, and the join program printed only this host")
+            }
+        });
     }
     let seen = if !silent.is_empty() || !unresolved.is_empty() {
         "the agent joined, although some join addresses do not answer"
+    } else if let Some(JoinProgramFacts { program, ago_ms: Some(ms), addresses, .. }) = programs.first() {
+        &format!(
+            "{program} printed {addresses} address{} {} ago",
+            if *addresses == 1 { "" } else { "es" },
+            show_span(*ms)
+        )
+    } else if !programs.is_empty() {
+        "the join program is running"
     } else if have_all_left {
         "all other members have left"
     } else if is_only_member {
@@ -82,6 +106,29 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         "all join addresses belong to members"
     };
     report.pass_since(before, "joining", seen);
+}
+
+fn program_failed(facts: &JoinProgramFacts, is_alone: bool) -> Option<DoctorFinding> {
+    let (severity, means) = match (is_alone, facts.addresses) {
+        (_, 1..) => (Severity::Warning, "the agent uses what it can of the output, and may miss hosts"),
+        (true, 0) => (
+            Severity::Critical,
+            "this node is alone, and does not learn of other hosts; the agent keeps trying",
+        ),
+        (false, 0) => (
+            Severity::Warning,
+            "this node is in a cluster, but a new host with the same problem could not join",
+        ),
+    };
+    let seen = format!("its last run, {} ago: {}", show_span(facts.ago_ms?), facts.trouble.as_ref()?);
+    let remedy = "run the command as the agent's user, with the agent's environment (docs/autoscaling.md); `shoal reload` makes \
+                  the agent run it again, and a change of `join` needs a restart";
+    Some(
+        DoctorFinding::new("join_program_failed", severity, &facts.program)
+            .seen(seen)
+            .means(means)
+            .remedy(remedy),
+    )
 }
 
 /// Returns the remedy for a join address that does not answer.
@@ -100,7 +147,8 @@ fn reach_remedy(join: &JoinFacts, bound: &str) -> String {
     }
     format!(
         "run `shoal doctor` on the host at {address}: if datagrams of this agent arrive there and are dropped, it says \
-         why; otherwise allow incoming UDP there and on this host, at {bound} (`nft list ruleset`)"
+         why; otherwise allow incoming UDP there and on this host, at {bound} (`nft list ruleset`), or see \
+         docs/segments.md if the two are separated on purpose"
     )
 }
 
@@ -148,11 +196,7 @@ fn by_reason(joins: &[&JoinFacts]) -> String {
 }
 
 fn names(joins: &[&JoinFacts], name: impl Fn(&JoinFacts) -> String) -> String {
-    let mut names: Vec<String> = joins.iter().take(NAMED_MAX).map(|join| name(join)).collect();
-    if joins.len() > NAMED_MAX {
-        names.push(format!("{} more", joins.len() - NAMED_MAX));
-    }
-    names.join(", ")
+    listed(joins.iter().map(|join| name(join)))
 }
 
 #[cfg(test)]

@@ -75,7 +75,7 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
         unanswered => unanswered.join(", "),
     };
     finding.means(format!("no answer from {asked}: no agent runs there, or a firewall drops UDP")).remedy(format!(
-        "open the gossip port for UDP in both directions between the speakers of both clusters, and check that an agent \
+        "open the gossip port for UDP between the speakers of both clusters (docs/segments.md), and check that an agent \
          with [[link]] cluster = {own:?} runs there"
     ))
 }

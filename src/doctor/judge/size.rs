@@ -8,7 +8,9 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let e = &facts.examination;
     let max = e.socket.datagram_max;
     let reached = || e.links.iter().filter(|link| link.small.rtt_us.is_some());
-    for link in reached().filter(|link| link.large.rtt_us.is_none()) {
+    for link in reached()
+        .filter(|link| link.large.rtt_us.is_none() && !super::loss::explains(facts, &link.node, true))
+    {
         let (name, about, way) = match link.large.arrived {
             Some(false) => {
                 ("large_lost_there", format!("{} -> {}", e.node, link.node), "on the way to the member")
@@ -20,7 +22,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         report.add(
             DoctorFinding::new(name, Severity::Critical, about)
                 .seen(format!(
-                    "small datagrams were answered, but three of {max} bytes were lost {way} ({})",
+                    "small datagrams were answered, but all of {max} bytes were lost {way} ({})",
                     link.address
                 ))
                 .means(
@@ -34,7 +36,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 )),
         );
     }
-    let seen = match reached().count() {
+    let seen = match reached().filter(|link| link.large.rtt_us.is_some()).count() {
         0 => "no member to test with".to_owned(),
         n => format!("datagrams of {max} bytes get through to {} and back", count(n, "member")),
     };

@@ -68,6 +68,9 @@ pub(super) fn healthy() -> Facts {
     Facts {
         examination,
         members: (1..=3).map(|n| member(n, "alive")).collect(),
+        network: Default::default(),
+        is_about_one_node: false,
+        started_unix_ms: Default::default(),
         keys: Vec::new(),
         key_report: Default::default(),
         links: Vec::new(),
