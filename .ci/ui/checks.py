@@ -475,6 +475,33 @@ class Checks:
         for agent in (first, second, own):
             agent.kill()
 
+    def hosts_that_vanished_are_folded_after_five_minutes(self):
+        port = free_port()
+        own = self.cluster.start("fleet", of="fleet", http_port=port)
+        spots = [self.cluster.start(f"spot{n}", of="fleet", join=own.gossip) for n in range(5)]
+        for agent in [own, *spots]:
+            agent.register("web", OnAgentFailure="critical")
+        spots[0].register("only-there", OnAgentFailure="critical")
+        poll("all instances", lambda: len(own.get("/v1/health/service/web")) == 6 and own.get("/v1/health/service/only-there"))
+        for spot in spots:
+            spot.kill()
+        base = f"http://127.0.0.1:{port}"
+        page = self.browser.page(f"{base}/ui/#/members")
+        members = "document.querySelector('.tile-members dd')?.textContent"
+        rows = "document.querySelectorAll('.master tbody tr').length"
+        page.wait(f"{members}?.includes('5 failed') && {rows} === 6", "the failures", patience=60)
+        page.eval("{ const now = Date.now; Date.now = () => now() + 6 * 60 * 1000; }")
+        page.wait(f"{members}.includes('5 gone') && !{members}.includes('failed') && {rows} === 1", "they are folded")
+        self.picture(page, "gone")
+        page.eval("{ const state = document.querySelector('#member-state'); state.value = 'gone'; state.dispatchEvent(new Event('change')); }")
+        page.wait(f"{rows} === 5", "they can be listed")
+        self.goto(page, "#/services/web")
+        page.wait("document.querySelector('.about-sum .badge.is-passing') && document.querySelector('main').innerText.includes('5 on members that are gone')", "web is well")
+        page.wait("document.querySelector('[data-key=only-there]')?.textContent.includes('critical')", "a lost service is not")
+        self.picture(page, "gone-instances")
+        self.settle(page, origin=base)
+        own.kill()
+
     def run(self):
         stories = [
             self.parts_of_the_page_do_what_they_should,
@@ -491,6 +518,7 @@ class Checks:
             self.it_fits_a_phone,
             self.many_long_names_can_be_told_apart_and_reached,
             self.a_linked_cluster_shows_its_own_members_and_no_figures_of_the_agent,
+            self.hosts_that_vanished_are_folded_after_five_minutes,
             self.a_token_is_asked_for_and_sent_and_nowhere_else,
             self.who_may_not_read_is_told_why,
             self.an_agent_that_cannot_be_reached_is_said_and_found_again,

@@ -18,6 +18,7 @@ const STATES = [
   ["suspect", "suspect"],
   ["failed", "failed"],
   ["left", "left"],
+  ["gone", "gone"],
 ];
 
 /** A status with its symbol, and with another word if `word` is given. */
@@ -30,8 +31,10 @@ function counted(n, status, word = status) {
 }
 
 export function memberCounts(store) {
-  const counts = { alive: 0, suspect: 0, failed: 0, left: 0 };
-  for (const { status } of store.members.values()) counts[status] = (counts[status] ?? 0) + 1;
+  const counts = { alive: 0, suspect: 0, failed: 0, left: 0, gone: store.gone.size };
+  for (const { key, status } of store.members.values()) {
+    if (!store.gone.has(key)) counts[status] = (counts[status] ?? 0) + 1;
+  }
   return counts;
 }
 
@@ -104,10 +107,10 @@ export class Header {
     const store = this.#store;
     if (!store.ready) return;
     const members = memberCounts(store);
-    const instances = store.large ? null : tally(store.instances.values());
+    const instances = store.large ? null : tally(store.present(store.instances));
     refill(this.#tiles.members, JSON.stringify(members), () =>
       STATES.filter(([state]) => state === "alive" || members[state] > 0).map(([state, word]) =>
-        counted(members[state], state, word),
+        counted(members[state], state === "gone" ? "left" : state, word),
       ),
     );
     const catalog = store.status?.catalog;
@@ -128,11 +131,11 @@ export class Header {
     const store = this.#store;
     const troubled = store.large
       ? 0
-      : [...store.services.values()].filter((s) => severity(healthOf(tally(s.instances.values()))) >= 2).length;
+      : [...store.services.values()].filter((s) => severity(healthOf(tally(store.present(s.instances)))) >= 2).length;
     const down = members.failed + members.suspect;
     const services = store.large ? store.names.length : store.services.size;
     if (!store.large || store.hasNames) this.#tab("services", services, troubled, plural(troubled, "service needs", "services need") + " attention");
-    this.#tab("members", store.members.size, down, `${down} not answering`);
+    this.#tab("members", store.members.size - members.gone, down, `${down} not answering`);
   }
 
   #tab(name, all, bad, words) {
@@ -147,7 +150,7 @@ export class Header {
   #title(members) {
     const store = this.#store;
     const name = cluster() ?? store.status?.cluster ?? "Shoal";
-    const bad = [...store.instances.values()].filter(({ status }) => status === "critical").length;
+    const bad = store.present(store.instances).filter(({ status }) => status === "critical").length;
     const trouble = [members.failed > 0 && `${members.failed} failed`, bad > 0 && `${count(bad)} critical`].filter(Boolean);
     const title = `${trouble.length > 0 ? `(${trouble.join(", ")}) ` : ""}${name} · Shoal`;
     if (document.title !== title) document.title = title;

@@ -124,7 +124,7 @@ export class NetworkMap {
     const store = this.#store;
     const located = (store.coordinates ?? [])
       .map(({ Node: name, Coord: coord }) => ({ name, coord, member: store.members.get(fold(name)) }))
-      .filter(({ member, coord }) => member && Array.isArray(coord?.Vec));
+      .filter(({ member, coord }) => member && !store.gone.has(member.key) && Array.isArray(coord?.Vec));
     const own = fold(store.status?.node ?? "");
     const origin =
       located.find(({ name }) => this.#chosen !== null && fold(name) === fold(this.#chosen)) ??
@@ -132,8 +132,9 @@ export class NetworkMap {
       located[0];
     const { points, kept } = project(located, this.#places);
     this.#places = new Map(points.map((point) => [point.name, point]));
-    const missing = store.members.size - located.length;
-    setText(this.#missing, missing > 0 && located.length > 0 ? `${plural(missing, "member")} of ${store.members.size} ${missing === 1 ? "has" : "have"} no coordinate yet.` : "");
+    const present = store.members.size - store.gone.size;
+    const missing = present - located.length;
+    setText(this.#missing, missing > 0 && located.length > 0 ? `${plural(missing, "member")} of ${present} ${missing === 1 ? "has" : "have"} no coordinate yet.` : "");
     setText(this.#from, origin ? `Seen from ${origin.name}` : "Round-trip times");
     this.#rows = located.map(({ name, coord, member }) => {
       const self = name === origin?.name;

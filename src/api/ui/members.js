@@ -8,7 +8,7 @@ import { severity, tally } from "./store.js";
 import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
 
-const STATES = ["alive", "silent", "suspect", "restarting", "failed", "left"];
+const STATES = ["alive", "silent", "suspect", "restarting", "failed", "left", "gone"];
 
 function rtt(member) {
   return member.rtt_ms === null || member.rtt_ms === undefined ? null : member.rtt_ms / 1000;
@@ -192,12 +192,15 @@ export class Members {
       onNode.get(key).push(instance);
     }
     this.#tallies = new Map([...onNode].map(([key, list]) => [key, tally(list)]));
-    const rows = [...store.members.values()].filter(
-      (member) => (this.#state === "" || [member.status, shownState(member)].includes(this.#state)) && member.words.includes(this.#query),
+    const isNarrowed = this.#query !== "" || this.#state !== "";
+    const states = (member) => ["", member.status, shownState(member), store.gone.has(member.key) && "gone"];
+    const rows = [...store.members.values()].filter((member) =>
+      isNarrowed ? states(member).includes(this.#state) && member.words.includes(this.#query) : !store.gone.has(member.key),
     );
     const all = store.members.size;
-    setAttribute(this.#found, "role", this.#query !== "" || this.#state !== "" ? "status" : null);
-    setText(this.#found, !store.ready ? "" : rows.length === all ? plural(all, "member") : `${count(rows.length)} of ${plural(all, "member")}`);
+    const folded = `${plural(rows.length, "member")}, and ${count(store.gone.size)} that are gone (see State)`;
+    setAttribute(this.#found, "role", isNarrowed ? "status" : null);
+    setText(this.#found, !store.ready ? "" : rows.length === all ? plural(all, "member") : isNarrowed ? `${count(rows.length)} of ${plural(all, "member")}` : folded);
     this.#table.setEmpty(all === 0 && !store.ready ? "Loading …" : "No member fits.");
     this.#table.show(rows);
     this.#showDetail(onNode);

@@ -42,6 +42,7 @@ function sumOf(counts) {
 function causesOf(store) {
   const causes = [];
   for (const member of store.members.values()) {
+    if (store.gone.has(member.key)) continue;
     const bad = nodeChecks(store, member.name).filter(({ status }) => status !== "passing");
     if (member.silent && !member.restarting && member.status !== "failed" && member.status !== "left") {
       causes.push({ node: member.name, status: "suspect", word: "silent", text: "it has missed a probe", on: 0 });
@@ -220,12 +221,17 @@ export class Services {
     }
     const rows = [];
     for (const service of store.services.values()) {
-      const fitting = [...service.instances.values()].filter((instance) => this.#fits(instance));
+      const fitting = this.#searched(service.instances).filter((instance) => this.#fits(instance));
       if (fitting.length === 0) continue;
-      const counts = tally(service.instances.values());
+      const counts = tally(store.present(service.instances));
       rows.push({ key: service.key, name: service.name, counts, health: healthOf(counts), fitting });
     }
     return rows.sort((a, b) => severity(b.health) - severity(a.health) || byName(a.name, b.name));
+  }
+
+  /** A search also finds the instances of members that are gone. */
+  #searched(instances) {
+    return this.#query === "" ? this.#store.present(instances) : [...instances.values()];
   }
 
   #showList() {
@@ -282,17 +288,19 @@ export class Services {
     }
     this.#attention.show([]);
     const service = store.services.get(fold(chosen.service));
-    const instances = [...(service?.instances.values() ?? [])];
+    const instances = store.present(service?.instances ?? []);
+    const gone = (service?.instances.size ?? 0) - instances.length;
     const counts = tally(instances);
     const name = service?.name ?? chosen.service;
     setText(this.#heading, name);
     const labels = [...new Set(instances.flatMap((instance) => instance.tags))].sort(byName).slice(0, 24);
     const returned = store.exceptions === null ? null : instances.filter((instance) => store.routingOf(instance).returned).length;
-    refill(this.#about, JSON.stringify([name, counts, labels, returned, store.hasInstances]), () => [
+    refill(this.#about, JSON.stringify([name, counts, gone, labels, returned, store.hasInstances]), () => [
       h("a", { class: "back", href: "#/services" }, icon("back"), "Services"),
       service
         ? h("span", { class: "about-sum" }, badge(healthOf(counts)), sumOf(counts) + (returned === null ? "" : `; callers here get ${count(returned)}`))
         : h("span", { class: "about-sum" }, store.hasInstances ? "It has no instances." : "Loading …"),
+      gone > 0 && h("span", { class: "muted" }, `and ${count(gone)} on members that are gone`),
       labels.length > 0 && tags(labels),
     ]);
     const open = chosen.id === undefined ? null : store.instances.get(`${fold(chosen.node)}\u0000${chosen.id}`);
@@ -300,7 +308,7 @@ export class Services {
     refill(this.#card, open ? cardSignature(store, open) : String(missing), () =>
       open ? instanceCard(store, open) : missing ? h("p", { class: "empty" }, `${chosen.id} on ${chosen.node} is no longer registered.`) : null,
     );
-    const fitting = instances.filter((instance) => this.#fits(instance));
+    const fitting = this.#searched(service?.instances ?? []).filter((instance) => this.#fits(instance));
     this.#instances.setEmpty(instances.length > 0 ? "No instance matches the search and the filter." : "");
     setText(this.#instances.caption, `Instances of ${name}`);
     this.#instances.show(fitting);
@@ -317,11 +325,11 @@ export class Services {
       refill(this.#about, `large ${all}`, () => h("p", { class: "muted" }, `There are ${all} instances, which is too many for this page. Search for a service by name and select it to see its instances.`));
       return;
     }
-    let rows = [...store.instances.values()].filter((instance) =>
+    let rows = this.#searched(store.instances).filter((instance) =>
       narrowed ? this.#fits(instance) : severity(instance.status) >= 1 || store.isAvoided(instance),
     );
     setText(this.#heading, narrowed ? "Instances found" : "Needs attention");
-    const all = count(store.instances.size);
+    const all = count(this.#searched(store.instances).length);
     const sum = narrowed ? `${plural(rows.length, "instance")} of ${all} match.` : `${plural(rows.length, "instance")} of ${all} have a failing check, are in maintenance or are avoided.`;
     refill(this.#about, `${sum} ${store.ready}`, () => h("p", { class: "muted" }, !store.ready ? "Loading …" : rows.length === 0 ? "" : sum));
     if (causes.length > 0) {

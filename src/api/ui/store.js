@@ -11,6 +11,10 @@ const READINGS_MAX = 150;
 /** With more instances than this, the page requests only those of one service at a time. */
 export const INSTANCES_MAX = 10000;
 const FRAME_MS = 80;
+/** The rule for members that are gone is that of `shoal doctor` (doctor/judge/failures.rs). */
+const UNFOLDED_MAX = 3;
+const SHORT_LIFE_MS = 24 * 3600 * 1000;
+const ATTENTION_MS = 5 * 60 * 1000;
 
 const SEVERITY = { critical: 3, failed: 3, warning: 2, suspect: 2, maintenance: 1, passing: 0, alive: 0, left: -1 };
 
@@ -73,6 +77,10 @@ export class Store {
   hasEarlierEvents = false;
   /** The routing of the instances whose status alone would mislead, by key; `null` until it has arrived. */
   exceptions = null;
+  /** Keys of the members that lists and counts fold: short-lived ones that failed a while ago, and those that left. */
+  gone = new Set();
+  /** Keys of their critical instances, unless a service has no other. */
+  #goneInstances = new Set();
   #listeners = new Set();
   #dirty = new Set();
   #timer = null;
@@ -91,9 +99,33 @@ export class Store {
       const dirty = this.#dirty;
       this.#dirty = new Set();
       this.#timer = null;
+      if (this.#findGone()) dirty.add("members").add("services");
       this.#listeners.forEach((listener) => listener(dirty));
       this.#flushed = performance.now();
     }, wait);
+  }
+
+  /** Returns whether the members that are gone have changed. Time alone can do that. */
+  #findGone() {
+    const many = (status) => {
+      const members = [...this.members.values()].filter((member) => member.status === status);
+      return members.length > UNFOLDED_MAX ? members : [];
+    };
+    const isGone = ({ flapping, generation, since_unix_ms: failed }) =>
+      !flapping && failed > 0 && failed - generation < SHORT_LIFE_MS && Date.now() - failed > ATTENTION_MS;
+    const before = this.gone;
+    this.gone = new Set([...many("failed").filter(isGone), ...many("left")].map(({ key }) => key));
+    this.#goneInstances = new Set();
+    for (const { instances } of this.gone.size > 0 ? this.services.values() : []) {
+      const gone = [...instances.values()].filter(({ node, status }) => status === "critical" && this.gone.has(fold(node)));
+      if (gone.length < instances.size) gone.forEach(({ key }) => this.#goneInstances.add(key));
+    }
+    return before.size !== this.gone.size || [...before].some((key) => !this.gone.has(key));
+  }
+
+  /** These instances, without those that are folded with their members. */
+  present(instances) {
+    return [...instances.values()].filter(({ key }) => !this.#goneInstances.has(key));
   }
 
   setLink(state, error = null) {
