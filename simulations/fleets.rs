@@ -46,6 +46,25 @@ fn hosts_that_know_only_a_program_form_one_cluster_and_then_run_it_once_a_minute
 }
 
 #[test]
+fn each_host_of_a_fleet_has_its_whole_view_within_seconds_whichever_starts_first() {
+    each_seed(20, |seed| {
+        let mut world = World::new("fleets::each_host_has_its_whole_view", seed, Conditions::default());
+        let config = Config::default().with_join_program(true);
+        let spec = |n| NodeSpec { config: config.clone(), ..NodeSpec::named(&format!("n{n}")) };
+        let hosts: Vec<HostId> = (0..2 + seed % 4).map(|n| world.add_host(spec(n))).collect();
+        for host in &hosts {
+            world.start(*host);
+            world.run_for(ms(seed * 97 % 1_500));
+        }
+        world.run_for(secs(5));
+        for host in hosts {
+            let is_whole = world.agent(host).is_some_and(|agent| agent.has_all_tables());
+            assert!(is_whole, "{host:?} still catches up\nreplay: {}", world.replay());
+        }
+    });
+}
+
+#[test]
 fn partition_heals_within_seconds_after_hundreds_of_hosts_have_vanished() {
     each_seed(3, |seed| {
         let (config, name) = (Config::default(), "fleets::partition_heals_within_seconds");

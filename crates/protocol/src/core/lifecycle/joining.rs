@@ -108,7 +108,8 @@ impl Lifecycle {
             program.handle_timeout(cx.own.key(), peers, lower.replica.catalog(), cx.now);
         }
         let mut steps = self.join.handle_timeout(&cx.config, peers, cx.now);
-        let printed = self.printed.handle_timeout(cx.own.addr(), peers, cx.config.heal_interval, cx.now);
+        let (is_joined, wait_max) = (self.join.is_joined(), cx.config.heal_interval);
+        let printed = self.printed.handle_timeout(cx.own.addr(), peers, is_joined, wait_max, cx.now);
         steps.extend(printed.into_iter().map(|(to, attempts)| JoinStep::Request { to, attempts }));
         for step in steps {
             self.take_step(step, lower, cx);

@@ -236,10 +236,13 @@ impl PrintedAddresses {
 
     /// Returns the addresses to ask if a round is due, each with the number of its request. Those that were asked least
     /// come first, so hosts without an agent do not crowd out the others.
+    ///
+    /// An agent that others have joined asks them too unless it `is_joined`: only their answer completes its view.
     pub(super) fn handle_timeout(
         &mut self,
         own: SocketAddr,
         peers: &Peers,
+        is_joined: bool,
         wait_max: Duration,
         now: Instant,
     ) -> Vec<(SocketAddr, u32)> {
@@ -248,7 +251,7 @@ impl PrintedAddresses {
         }
         let mut open = Vec::new();
         for (addr, requests) in &mut self.addrs {
-            if peers.is_live_at(*addr) {
+            if is_joined && peers.is_live_at(*addr) {
                 *requests = 0;
             } else if *addr != own && addr.is_ipv4() == own.is_ipv4() {
                 open.push((*addr, requests));
