@@ -57,6 +57,8 @@ use std::time::Duration;
 
 /// How long after its start a host waits for the others of its cluster before it speaks for it.
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
+/// How long after its start a host that has met no other one speaks for its cluster all the same. They may all be down.
+const ALONE_MAX: Duration = Duration::from_secs(15);
 /// How long after its start an agent takes a linked cluster without content for one that has not been imported yet.
 const FIRST_IMPORT_MAX: Duration = Duration::from_secs(30);
 /// Time between two looks at everything that depends on time alone.
@@ -141,8 +143,8 @@ pub struct Links {
     outgoing: Vec<Outgoing>,
     tick_at: Instant,
     started: Instant,
-    /// Whether this host has seen other live members since it has settled.
-    has_met_members: bool,
+    /// Whether this host has seen other live members since it has settled, or has waited long enough for them.
+    has_waited: bool,
 }
 
 impl Links {
@@ -185,7 +187,7 @@ impl Links {
             outgoing: Vec::new(),
             tick_at: now,
             started: now,
-            has_met_members: false,
+            has_waited: false,
         }
     }
 
@@ -414,7 +416,7 @@ impl Links {
             // The first host of a cluster never joins. It is alone, or the others have joined it.
             is_up_to_date: agent.is_up_to_date()
                 || agent.address_book().is_empty()
-                || (self.has_met_members && !agent.is_pulling()),
+                || (self.has_waited && !agent.is_pulling()),
         }
     }
 
@@ -430,7 +432,7 @@ impl Links {
         }
         // A host that has just started does not know the others yet, nor those that started with it.
         let runs_for = now.since(self.started);
-        self.has_met_members |= runs_for >= SETTLED_AFTER && agent.live_count() > 1;
+        self.has_waited |= runs_for >= if agent.live_count() > 1 { SETTLED_AFTER } else { ALONE_MAX };
         let host = self.host(agent);
         let is_settled = runs_for >= if host.is_up_to_date { ANNOUNCED_AFTER } else { SETTLED_AFTER };
         let able: Vec<(NodeKey, Speaker)> = self

@@ -251,6 +251,15 @@ fn host_that_all_others_have_joined_describes_its_cluster() {
 }
 
 #[test]
+fn host_whose_join_addresses_are_all_down_describes_its_cluster() {
+    let mut world = World { seeds: 2, ..World::new(0) };
+    world.start(1, 1, "us", "eu");
+    world.start(2, 1, "eu", "us");
+    world.register(addr(2, 1), "web", "web-1");
+    world.until_seen("web", &["web-1"], ALONE_MAX + Duration::from_secs(5));
+}
+
+#[test]
 fn all_instances_of_a_service_come_when_somebody_reads_it() {
     let mut world = World::new(4);
     let ids: Vec<String> = (10..40).map(|n| format!("web-{n}")).collect();
