@@ -142,3 +142,20 @@ impl Bench {
 fn everything() -> EventFilter {
     EventFilter { service: None, node: None, since_ms: 0, until_ms: u64::MAX, limit: usize::MAX }
 }
+
+#[test]
+fn member_that_returns_at_another_address_has_also_moved() {
+    let mut bench = Bench::new(false, 1 << 20);
+    let failed = member("n2", 2, MemberStatus::Failed);
+    let returned =
+        crate::model::Member { addr: ([10, 0, 0, 99], 7946).into(), ..member("n2", 2, MemberStatus::Alive) };
+    for state in [failed, returned] {
+        bench.builder.set_member(state);
+        bench.record();
+    }
+    let names: Vec<EventName> = bench.events(None).iter().map(|event| event.name).collect();
+    assert!(
+        names.ends_with(&[EventName::MemberFailed, EventName::MemberMoved, EventName::MemberReturned]),
+        "{names:?}"
+    );
+}

@@ -60,6 +60,7 @@ impl ViewBuilder {
         }
         let is_visible = known.as_ref().is_none_or(|known| known.differs_visibly(&member));
         let event = EventName::of_member(known.as_deref(), &member);
+        let has_moved = known.as_ref().is_some_and(|known| known.member.addr != member.member.addr);
         let has_restarted = known.is_some_and(|known| known.member.generation != member.member.generation);
         let member = Arc::new(member);
         self.next.members.insert(name.clone(), Arc::clone(&member));
@@ -70,6 +71,9 @@ impl ViewBuilder {
             self.log(&node, None, event, ChangeKind::MemberChanged(member));
             if has_restarted && matches!(event, EventName::MemberReturned | EventName::MemberMoved) {
                 self.observe_also(EventName::MemberRestarted);
+            }
+            if has_moved && event != EventName::MemberMoved {
+                self.observe_also(EventName::MemberMoved);
             }
         }
     }
