@@ -100,6 +100,7 @@ pub(super) fn apply(
     take_queries(agent, new.queries(), now);
     new.remarks().iter().filter(|remark| !current.remarks().contains(remark)).for_each(Remark::log);
     let before = current.access().terms();
+    let changes_gateway = current.links().speaks != new.links().speaks;
     let kept = current.take_live_parts(new);
     let terms = current.access().terms();
     if terms != before {
@@ -114,7 +115,10 @@ pub(super) fn apply(
     live.access.set_consul(current.access().consul_servers());
     let waits =
         |key: &&str| !(LIVE.contains(key) || super::config::consul::KEYS.contains(key)) || kept.contains(key);
-    let waiting: Vec<&str> = differing.iter().map(String::as_str).filter(waits).collect();
+    let mut waiting: Vec<&str> = differing.iter().map(String::as_str).filter(waits).collect();
+    if changes_gateway && !waiting.contains(&"link") {
+        waiting.push("tag (for the speakers of a link)");
+    }
     if !waiting.is_empty() {
         tracing::warn!(
             keys = waiting.join(", "),

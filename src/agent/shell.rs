@@ -184,7 +184,7 @@ fn setup(config: &AgentConfig, addresses: &AgentAddresses) -> NodeSetup {
         preference: config.preference(),
         check_rules: config.check_rules(),
         core: config.core().clone(),
-        links: config.links().setup(config.tags()),
+        links: config.links().setup(),
     }
 }
 

@@ -29,3 +29,24 @@ fn restarted_gateway_returns_an_error_until_it_has_the_linked_services() {
         near.kill();
     }
 }
+
+#[test]
+fn reload_asks_for_a_restart_while_the_gateway_tag_differs_from_that_at_the_start() {
+    let place = Place::new();
+    let file = place.path("link.toml");
+    let write = |tags: &str| {
+        let link = "[[link]]\ncluster = 'eu'\nspeakers = 'gateway=yes'";
+        fs::write(&file, format!("allow_plaintext = true\ntag = {{ {tags} }}\n{link}")).expect("is written");
+    };
+    write("");
+    let agent = place.start("near", &["--config", &file.display().to_string()]);
+    for (tags, needs_restart) in
+        [("rack = 'a'", false), ("gateway = 'yes'", true), ("gateway = 'yes'", true), ("", false)]
+    {
+        write(tags);
+        let ended =
+            support::shoal().arg("reload").env("SHOAL_SOCKET", agent.socket()).output().expect("runs");
+        let said = String::from_utf8_lossy(&ended.stderr);
+        assert_eq!(said.contains("need a restart of the agent: tag"), needs_restart, "{tags}: {said}");
+    }
+}

@@ -45,6 +45,8 @@ fn is_in_dns(cluster: &str) -> bool {
 pub(in crate::agent) struct LinkConfig {
     links: Vec<ConfiguredLink>,
     advertise: Option<SocketAddr>,
+    /// Whether this host may be a gateway host. A reload changes the tags that decide it, but not this.
+    pub(in crate::agent) speaks: bool,
 }
 
 impl LinkConfig {
@@ -53,6 +55,7 @@ impl LinkConfig {
         own: &str,
         port: u16,
         allow_plaintext: bool,
+        tags: &BTreeMap<String, String>,
     ) -> Result<Self, ConfigFault> {
         let advertise = raw.parsed("advertise_wan", "ADDR[:PORT] with an IP address", |text| {
             let addr = address::with_port(text, port)?;
@@ -80,16 +83,16 @@ impl LinkConfig {
                 return Err(fault(format!("expected at most {LINKS_MAX} links")));
             }
         }
-        Ok(Self { links, advertise })
-    }
-
-    /// The links as the node runs them. `tags` are the node's own.
-    pub(in crate::agent) fn setup(&self, tags: &BTreeMap<String, String>) -> LinkSetup {
         let speaks = |link: &ConfiguredLink| {
             link.speakers.as_ref().is_none_or(|(key, value)| tags.get(key).is_some_and(|own| own == value))
         };
+        Ok(Self { speaks: links.iter().any(speaks), links, advertise })
+    }
+
+    /// The links as the node runs them.
+    pub(in crate::agent) fn setup(&self) -> LinkSetup {
         LinkSetup {
-            speaks: self.links.iter().any(speaks),
+            speaks: self.speaks,
             links: self.links.iter().map(|link| (link.spec.clone(), link.join.clone())).collect(),
             advertise: self.advertise,
         }
@@ -227,9 +230,13 @@ mod tests {
     use std::path::Path;
 
     fn load(text: &str) -> Result<LinkConfig, String> {
+        load_with_tags(text, &BTreeMap::new())
+    }
+
+    fn load_with_tags(text: &str, tags: &BTreeMap<String, String>) -> Result<LinkConfig, String> {
         let mut raw = RawConfig::default();
         raw.add_text(Path::new("a.toml"), text).map_err(|error| error.to_string())?;
-        LinkConfig::from_raw(&raw, "us", 7946, true).map_err(|error| error.to_string())
+        LinkConfig::from_raw(&raw, "us", 7946, true, tags).map_err(|error| error.to_string())
     }
 
     #[test]
@@ -248,8 +255,8 @@ mod tests {
         let odd = load("[[link]]\ncluster = \"a..b\"").expect("valid");
         assert!(odd.remarks().next().is_some_and(|it| it.to_string().contains("not in DNS")));
         let gateway = BTreeMap::from([("role".to_owned(), "gateway".to_owned())]);
-        assert!(config.setup(&gateway).speaks && !config.setup(&BTreeMap::new()).speaks);
-        assert_eq!(config.setup(&gateway).advertise, Some(SocketAddr::from(([203, 0, 113, 7], 7946))));
+        assert!(load_with_tags(text, &gateway).expect("valid").setup().speaks && !config.setup().speaks);
+        assert_eq!(config.setup().advertise, Some(SocketAddr::from(([203, 0, 113, 7], 7946))));
     }
 
     #[test]

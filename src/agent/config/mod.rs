@@ -259,7 +259,8 @@ impl AgentConfig {
         let cluster = cluster(raw)?;
         let transition = TransitionConfig::from_raw(raw, &cluster, &keys, allow_plaintext)?;
         used.extend(transition.as_ref().and_then(|transition| transition.key_file.as_deref()));
-        let links = LinkConfig::from_raw(raw, &cluster, bind.port(), allow_plaintext)?;
+        let tags = tags(raw)?;
+        let links = LinkConfig::from_raw(raw, &cluster, bind.port(), allow_plaintext, &tags)?;
         used.extend(links.key_files());
         let of_dns = dns.addr().map(|_| definitions.faults_in_dns());
         let remarks = raw
@@ -268,7 +269,7 @@ impl AgentConfig {
             .chain(of_definitions)
             .chain(links.remarks())
             .chain(links.mixed_speakers());
-        let (tags, queries) = (tags(raw)?, queries::from_raw(raw)?);
+        let queries = queries::from_raw(raw)?;
         let remarks =
             remarks.chain(transition.as_ref().and_then(|it| it.remark(crate::node::clock::unix_millis())));
         let remarks =

@@ -18,7 +18,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                     .seen(silence(facts, link))
                     .means("reads of this cluster are answered with its last known state")
                     .remedy(match link.through.as_slice() {
-                        [] => "no host of this cluster speaks with it: configure [[link]] on some, and start them".to_owned(),
+                        [] => "no host of this cluster speaks with it: configure [[link]] on some, give them the tag in its \
+                               `speakers` if it has one, and restart their agents".to_owned(),
                         through => format!("run `shoal doctor` on {}", through.join(" or ")),
                     }),
             ),
