@@ -19,20 +19,31 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             None => ("large_lost", format!("{} <-> {}", e.node, link.node), "in one direction or both"),
         };
         let ip = link.address.rsplit_once(':').map_or(link.address.as_str(), |(ip, _)| ip);
+        // An agent drops datagrams above its own limit.
+        let [or_setting, or_same] = match link.large.arrived {
+            Some(true) => [""; 2].map(str::to_owned),
+            _ => [
+                format!("{} has a smaller max_datagram_bytes than this host, or ", link.node),
+                format!(
+                    "; if `shoal doctor` on {} reports datagrams_too_large, use its value here",
+                    link.node
+                ),
+            ],
+        };
         report.add(
             DoctorFinding::new(name, Severity::Critical, about)
                 .seen(format!(
                     "small datagrams were answered, but all of {max} bytes were lost {way} ({})",
                     link.address
                 ))
-                .means(
-                    "a device in between (a tunnel or an overlay network) has a smaller MTU and drops fragments: \
-                     members look alive, but records and repairs do not arrive",
-                )
+                .means(format!(
+                    "{or_setting}a device in between (a tunnel or an overlay network) has a smaller MTU and drops \
+                     fragments: members look alive, but records and repairs do not arrive"
+                ))
                 // The header of ICMP is as long as that of UDP, so the sizes are the same.
                 .remedy(format!(
                     "find the largest size that `ping -M do -s {max} {ip}` answers, and set max_datagram_bytes to it on \
-                     all hosts (at least 1200); or raise the MTU in between"
+                     all hosts (at least 1200); or raise the MTU in between{or_same}"
                 )),
         );
     }
@@ -58,6 +69,7 @@ mod tests {
         let there = &found(judge, narrow(Some(false)))[0];
         assert_eq!((there.name, there.about.as_str()), ("large_lost_there", "n1 -> n3"));
         assert!(there.remedy.contains("`ping -M do -s 1400 10.0.0.3`") && there.seen.contains("1400 bytes"));
+        assert!(there.means.starts_with("n3 has a smaller max_datagram_bytes"));
         assert_eq!(found(judge, narrow(Some(true)))[0].about, "n3 -> n1");
         assert_eq!(names(judge, narrow(None)), ["large_lost"]);
     }
