@@ -1,6 +1,7 @@
 //! Restarts that agents announce.
 
 use super::*;
+use shoal_protocol::model::{STATE_TTL, Silence};
 
 fn member(net: &Net, of: u16, n: u16) -> Member {
     net.agent(of).member(key(n)).expect("a known member")
@@ -84,4 +85,75 @@ fn joining_member_learns_which_others_restart() {
         assert!(member.status.is_live(), "{member:?} at {:?}", net.now);
         net.run(Duration::from_millis(10));
     }
+}
+
+/// What the host of node 3 does while its agent is away.
+#[derive(Debug, Clone, Copy)]
+struct HostSigns {
+    accepts_connections: bool,
+    sends_icmp: bool,
+}
+
+const NO_SIGNS: HostSigns = HostSigns { accepts_connections: false, sends_icmp: false };
+
+/// Node 3 has one pod at `address`, and has just ended for a restart.
+fn restarting_with_pod(address: &str) -> Net {
+    let mut net = Net::of(8);
+    let LocalCommand::RegisterService { mut definition, .. } = service("web") else { unreachable!() };
+    let (id, kind) = (CheckId::new("pod:web").expect("valid"), CheckKind::Ttl { ttl: STATE_TTL });
+    definition.checks.push(CheckDefinition::new(id, Some(definition.service.id.clone()), kind));
+    definition.service.address = address.to_owned();
+    let command = LocalCommand::RegisterService { definition, replace_existing_checks: false };
+    net.with(3, |agent, now| agent.apply(&command, now)).expect("accepted");
+    net.run(Duration::from_secs(20));
+    stop_for_restart(&mut net, 3);
+    net
+}
+
+/// Returns how many of the other seven nodes avoid the host afterwards.
+fn avoiders_after(net: &mut Net, seconds: u64, signs: HostSigns) -> usize {
+    let others = [1, 2, 4, 5, 6, 7, 8];
+    let (sender, pings) = std::sync::mpsc::channel();
+    net.router = Box::new(move |from, out, _| {
+        if out.to == addr(3) && signs.sends_icmp {
+            sender.send(from.port()).ok();
+        }
+        Some((from, out.to))
+    });
+    for _ in 0..seconds * 10 {
+        net.run(Duration::from_millis(100));
+        for from in pings.try_iter() {
+            net.with(from, |agent, now| agent.handle_unreachable(addr(3), now));
+        }
+        for (at, event) in std::mem::take(&mut net.events) {
+            let Event::PortCheckDue(check) = event else { continue };
+            let open = if signs.accepts_connections { &check.ports[..] } else { &[] };
+            net.with(at.port(), |agent, now| {
+                agent.handle_port_check(check.node, check.number, open, true, now)
+            });
+        }
+    }
+    others.into_iter().filter(|of| member(net, *of, 3).silence == Some(Silence::Host)).count()
+}
+
+#[test]
+fn restarting_node_with_pods_is_avoided_only_while_its_host_shows_no_sign_of_life() {
+    let by_port = HostSigns { accepts_connections: true, ..NO_SIGNS };
+    let by_icmp = HostSigns { sends_icmp: true, ..NO_SIGNS };
+    for (address, signs) in [("", by_port), ("10.1.0.5", by_icmp)] {
+        let mut net = restarting_with_pod(address);
+        assert!((0..8).all(|_| avoiders_after(&mut net, 1, signs) == 0), "{signs:?}");
+        assert_eq!(avoiders_after(&mut net, 6, NO_SIGNS), 7, "{signs:?}");
+        assert_eq!(avoiders_after(&mut net, 5, signs), 0, "{signs:?}");
+        assert_eq!(avoiders_after(&mut net, 7, NO_SIGNS), 7, "{signs:?}");
+        net.start(3, 2_000);
+        net.with(3, |agent, now| agent.join(&[addr(1)], now));
+        assert_eq!(avoiders_after(&mut net, 1, NO_SIGNS), 0, "it is back");
+    }
+}
+
+#[test]
+fn host_that_never_shows_a_sign_is_avoided_only_if_the_ports_of_all_its_instances_were_tried() {
+    assert_eq!(avoiders_after(&mut restarting_with_pod(""), 6, NO_SIGNS), 7);
+    assert_eq!(avoiders_after(&mut restarting_with_pod("10.1.0.5"), 20, NO_SIGNS), 0);
 }

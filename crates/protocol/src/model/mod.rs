@@ -29,6 +29,7 @@ mod port_checks;
 mod ports;
 mod prepared_query;
 mod reach;
+mod registrars;
 mod secrets;
 mod service;
 mod text;
@@ -65,7 +66,7 @@ pub use member::{Incarnation, Member};
 #[doc(hidden)]
 pub use migration::{MIGRATION_CUT_OFF_MS, MIGRATION_MS_MAX, MigrationNotice};
 #[doc(hidden)]
-pub use network_facts::{JoinProgramFacts, NetworkFacts, PathSample, RefusedSend};
+pub use network_facts::{JoinProgramFacts, NetworkFacts, PathSample, RefusedSend, RegistrarFacts};
 pub(crate) use node::JoinProgramStatus;
 pub use node::NodeRecord;
 pub use output::{OUTPUT_BYTES_MAX, captured_output, shorten_output, truncate_output};
@@ -76,6 +77,8 @@ pub use port_checks::{OpenPorts, PortToCheck};
 pub use ports::{NamedPort, PORT_NAME_BYTES_MAX, named_ports};
 pub use prepared_query::PreparedQuery;
 pub use reach::HostPort;
+#[doc(hidden)]
+pub use registrars::{RegistrarKind, RegistrarTrouble, STATE_TTL};
 pub use secrets::{names_secret, without_keys, without_passwords};
 pub use service::{Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights};
 pub use shoal_types::{ALL_INSTANCES_KEY, PRIORITY_KEY};

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-/// What an agent knows about loss, its own sends and its join programs.
+/// What an agent knows about loss, its own sends, its join programs and the registrars of the cluster.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
 pub struct NetworkFacts {
@@ -12,6 +12,20 @@ pub struct NetworkFacts {
     pub refused_sends: Vec<RefusedSend>,
     /// One for each configured program.
     pub join_programs: Vec<JoinProgramFacts>,
+    /// Those on any host that are in trouble.
+    pub registrars: Vec<RegistrarFacts>,
+}
+
+/// A `shoal pods` or `shoal containers` whose instances may be outdated.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+pub struct RegistrarFacts {
+    /// Its host.
+    pub node: String,
+    /// `pods` or `containers`.
+    pub registrar: String,
+    /// `silent` or `cut_off`.
+    pub trouble: String,
 }
 
 /// The test datagrams to one member.

@@ -20,7 +20,7 @@ pub struct PortReport {
     /// Its incarnation at that time.
     pub incarnation: Incarnation,
     /// The members that accuse the node make round 1. One member makes each later round. For every port the
-    /// latest round counts.
+    /// latest round counts. Round 0 is about a restarting node, and has `closed` ports if its host seems to be off.
     pub round: u16,
     /// The ports that accepted a connection, in ascending order.
     pub open: Vec<Port>,

@@ -130,7 +130,9 @@ impl Agent {
             Frame::Silent(notice) => members.handle_silence(notice, cx),
             Frame::Absent(list) => members.handle_absent(from, &list, cx),
             Frame::Nack(nack) => members.handle_nack(&nack),
-            Frame::Restarting(notice) => members.handle_restarting(from, notice, cx),
+            Frame::Restarting(notice) => {
+                self.with_members(|it, evidence, cx| it.handle_restarting(from, notice, evidence, cx))
+            }
             Frame::UserEvent(event, age) => user_events.handle_event(from, event, age, members.peers(), cx),
             other => {
                 debug_assert!(false, "a {} frame has a handler, or the transport sorts it", other.kind())

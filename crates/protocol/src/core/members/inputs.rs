@@ -162,13 +162,20 @@ impl MemberList {
         }
     }
 
-    pub(crate) fn handle_restarting(&mut self, from: SocketAddr, notice: Restarting, cx: &mut Cx) {
+    pub(crate) fn handle_restarting(
+        &mut self,
+        from: SocketAddr,
+        notice: Restarting,
+        evidence: Evidence<'_>,
+        cx: &mut Cx,
+    ) {
         let output = self.restarts.handle_notice(from, &notice, self.swim.peers(), cx.now);
         if output.confirm {
             cx.out.send(from, &[Frame::LeaveAck(cx.own.key(), notice.epoch.generation())]);
         }
         if output.spread {
             cx.out.rumours.restart(notice, cx.sender, cx.now);
+            self.check_ports(evidence, cx, |checks, cx| checks.handle_restart(notice.key, cx));
             self.show_change(notice.key, cx);
         }
     }
@@ -188,6 +195,7 @@ impl MemberList {
         if let Some(key) = self.peers().live_at(addr) {
             self.headcount.handle_heard(key);
         }
+        self.port_checks.handle_closed_port(addr);
         self.swim.handle_unreachable(addr, cx.now);
     }
 
@@ -333,7 +341,7 @@ impl MemberList {
             }
             self.run_pending_leaves(cx);
             while let Some(key) = self.restarts.expire(now) {
-                self.check_ports(evidence, cx, |checks, cx| checks.begin(key, cx));
+                self.check_ports(evidence, cx, |checks, cx| checks.handle_restart_overdue(key, cx));
                 self.show_change(key, cx);
             }
             self.check_ports(evidence, cx, |checks, cx| checks.handle_timeout(cx));

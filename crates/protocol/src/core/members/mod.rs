@@ -164,6 +164,8 @@ impl MemberList {
         };
         let is_reported = status.is_live() && self.is_reported_silent(key, peer, &cx.config);
         let silence = is_reported.then(|| self.avoidance.silence(key)).flatten();
+        let silence = silence.map(|it| if self.is_host_reached(key, peer) { Silence::Agent } else { it });
+        let is_off = restarting && self.port_checks.is_switched_off(key, peer);
         Some(Member {
             key,
             generation: peer.epoch.generation(),
@@ -175,7 +177,7 @@ impl MemberList {
             held,
             flapping: self.damping.is_flapping(key),
             restarting,
-            silence: silence.map(|it| if self.is_host_reached(key, peer) { Silence::Agent } else { it }),
+            silence: silence.or(is_off.then_some(Silence::Host)),
             open_ports: if replaced { Some(Arc::default()) } else { self.port_checks.open(key).cloned() },
         })
     }

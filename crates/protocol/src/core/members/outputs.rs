@@ -162,6 +162,9 @@ impl MemberList {
             match output {
                 PortCheckOutput::Connect(check) => cx.out.emit(Event::PortCheckDue(check)),
                 PortCheckOutput::Changed(key) => cx.out.emit(Event::MemberChanged(key)),
+                PortCheckOutput::Ping(key) => {
+                    self.plain_ping(key).into_iter().for_each(|(addr, ping)| cx.out.send(addr, &[ping]))
+                }
                 PortCheckOutput::Report(subject, report) => {
                     cx.out.signal(Signal::PortsChecked { subject, report })
                 }

@@ -19,15 +19,19 @@
 //! When many members are silent at once, each agent also tries a few ports for its own callers ([`crate::core::members::avoidance`]). It
 //! does not report these.
 //!
+//! A node that has announced a restart is not checked, except by [`restart_watch`].
+//!
 //! A check ends when the agent is back, when another member appears at the address, or after `verify_max`.
 //!
 //! This module decides who checks and reports. The caller connects, and writes the reports.
 
+mod restart_watch;
 mod results;
 
 pub use results::PortCheck;
 
 use crate::core::config::Config;
+use crate::core::deadline::earliest;
 use crate::core::members::restarts::Restarts;
 use crate::core::members::swim::{Peer, Swim};
 use crate::core::replica::catalog::Catalog;
@@ -37,9 +41,10 @@ use crate::wire::frame::{Accusation, Liveness};
 use crate::wire::port_report::{PortReport, subject_of};
 use crate::wire::record;
 use bytes::Bytes;
+use restart_watch::RestartWatch;
 use results::{Accused, PORTS_MAX, PortCheckTimer, PortResults, PortTarget};
 use std::collections::{BTreeSet, VecDeque};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
 /// Accusers after which a report is spread. Most suspicions have one accuser and are refuted.
@@ -79,12 +84,15 @@ pub(crate) enum PortCheckOutput {
     Report(NodeKey, Option<Bytes>),
     /// The open ports of this node have changed.
     Changed(NodeKey),
+    /// Send a ping, to which the host of a restarting agent responds with an ICMP error.
+    Ping(NodeKey),
 }
 
 /// The port checks of one agent. Drain [`Self::poll`] after each input.
 #[derive(Debug, Default)]
 pub(crate) struct PortChecks {
     results: PortResults,
+    restart_watch: RestartWatch,
     output: VecDeque<PortCheckOutput>,
 }
 
@@ -96,7 +104,31 @@ impl PortChecks {
 
     /// When to call [`Self::handle_timeout`].
     pub(crate) fn next(&self) -> Option<Instant> {
-        self.results.next()
+        earliest(&[self.results.next(), self.restart_watch.next()])
+    }
+
+    /// Whether the watchers of a restarting member agree that its host is off.
+    pub(crate) fn is_switched_off(&self, key: NodeKey, peer: &Peer) -> bool {
+        let mut verdicts = self.results.watchers_say_off(key, peer.epoch).peekable();
+        verdicts.peek().is_some() && verdicts.all(|is_off| is_off)
+    }
+
+    /// A member has announced a restart.
+    pub(crate) fn handle_restart(&mut self, key: NodeKey, cx: &PortCheckContext<'_>) {
+        self.restart_watch.handle_restart(key, cx);
+    }
+
+    /// The grace of a restarting member is over.
+    pub(crate) fn handle_restart_overdue(&mut self, key: NodeKey, cx: &PortCheckContext<'_>) {
+        if self.restart_watch.end(key) {
+            self.output.push_back(PortCheckOutput::Report(key, None));
+        }
+        self.begin(key, cx);
+    }
+
+    /// No process listens at `addr`.
+    pub(crate) fn handle_closed_port(&mut self, addr: SocketAddr) {
+        self.restart_watch.handle_closed_port(addr);
     }
 
     pub(crate) fn poll(&mut self) -> Option<PortCheckOutput> {
@@ -112,6 +144,7 @@ impl PortChecks {
         is_last: bool,
         cx: &PortCheckContext<'_>,
     ) -> bool {
+        self.restart_watch.handle_found(node, number, open);
         let is_new = cx.is_running && self.results.found(node, number, open, is_last);
         if is_new {
             self.report_ports(node, cx);
@@ -176,13 +209,17 @@ impl PortChecks {
         if self.accused(key, cx).is_none() {
             return;
         }
+        let is_confirmed = cx.swim.accusers_of(key) >= ACCUSERS_TO_REPORT;
+        self.results.stand_in(key, Self::place(key, cx), is_confirmed, cx.now);
+    }
+
+    /// The expected number of members that have probed the node, and come before this agent.
+    fn place(key: NodeKey, cx: &PortCheckContext<'_>) -> f64 {
         let peers = cx.swim.peers();
         // How many members have probed the node is unknown. This agent has probed the same share of all members.
         let probed = peers.live().iter().filter(|key| peers.rtt(**key).is_some()).count();
         let share = probed as f64 / peers.live().len().max(1) as f64;
-        let place = cx.swim.rank(key, peers.live()) as f64 * share;
-        let is_confirmed = cx.swim.accusers_of(key) >= ACCUSERS_TO_REPORT;
-        self.results.stand_in(key, place, is_confirmed, cx.now);
+        cx.swim.rank(key, peers.live()) as f64 * share
     }
 
     /// Begins to check the ports of a member that this agent accuses.
@@ -271,7 +308,8 @@ impl PortChecks {
         let body = cx.catalog.packed(by, entry).and_then(|(_, _, entry)| record::body(entry));
         self.results.put_report(subject, by, body.and_then(|body| PortReport::decode(&body).ok()));
         self.evaluate_reports(subject, cx);
-        if cx.swim.peers().get(subject).is_some_and(|peer| peer.state.is_live()) {
+        if cx.swim.peers().get(subject).is_some_and(|peer| peer.state.is_live()) || cx.is_restarting(subject)
+        {
             self.output.push_back(PortCheckOutput::Changed(subject));
         }
     }
@@ -325,6 +363,15 @@ impl PortChecks {
     }
 
     pub(crate) fn handle_timeout(&mut self, cx: &PortCheckContext<'_>) {
+        let (mut watch, mut output) = (std::mem::take(&mut self.restart_watch), VecDeque::new());
+        let peer = |key| cx.swim.peers().get(key);
+        let is_reported_off = |key| {
+            peer(key).is_some_and(|it| self.results.watchers_say_off(key, it.epoch).any(|is_off| is_off))
+        };
+        let may_connect = |key| peer(key).is_some_and(|it| self.checkable(key, it, cx).is_some());
+        watch.handle_timeout(is_reported_off, may_connect, cx, &mut output);
+        self.restart_watch = watch;
+        self.output.extend(output);
         while let Some(due) = self.results.due(cx.now) {
             match due {
                 PortCheckTimer::StandIn(key) => {

@@ -339,6 +339,14 @@ impl PortResults {
         }
     }
 
+    /// For each watcher of a restart in this epoch that has reported, whether it takes the host for switched off.
+    pub(super) fn watchers_say_off(&self, node: NodeKey, epoch: Epoch) -> impl Iterator<Item = bool> + '_ {
+        let reports = self.subjects.get(&node).into_iter().flat_map(|subject| subject.reports.values());
+        reports
+            .filter(move |report| report.round == super::restart_watch::ROUND && report.epoch == epoch)
+            .map(|report| !report.closed.is_empty())
+    }
+
     /// Members that have reported about a node.
     pub(super) fn reporters(&self, node: NodeKey) -> impl Iterator<Item = NodeKey> + '_ {
         self.subjects.get(&node).into_iter().flat_map(|subject| subject.reports.keys().copied())
