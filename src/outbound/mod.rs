@@ -15,6 +15,7 @@ use http::{Request, Response, Uri};
 use http_body_util::{BodyExt as _, Full, Limited};
 use hyper::body::Incoming;
 use hyper_util::rt::TokioIo;
+use socket2::{SockRef, TcpKeepalive};
 use std::path::PathBuf;
 use std::time::Duration;
 use std::{fmt, io};
@@ -23,6 +24,8 @@ use tokio::net::{TcpStream, UnixStream};
 
 /// Maximum time to resolve a name, connect, and agree on TLS. It allows for one lost packet.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
+/// Time between the probes of a silent connection. A watch whose server has vanished ends after four times as long.
+const KEEPALIVE: Duration = Duration::from_secs(10);
 
 /// Where a server listens.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -84,6 +87,9 @@ impl ServerUrl {
                 let host = host.trim_matches(['[', ']']);
                 let stream = TcpStream::connect((host, *port)).await?;
                 stream.set_nodelay(true)?;
+                let probes =
+                    TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE).with_retries(3);
+                SockRef::from(&stream).set_tcp_keepalive(&probes)?;
                 Ok(if *is_tls { Box::new(tls.connect(host, stream).await?) } else { Box::new(stream) })
             }
         }

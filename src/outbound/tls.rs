@@ -4,7 +4,8 @@ use crate::os;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
-use rustls::{ClientConfig, RootCertStore};
+use rustls::sign::{CertifiedKey, SingleCertAndKey};
+use rustls::{ClientConfig, InconsistentKeys, RootCertStore};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -44,9 +45,15 @@ impl TlsFiles {
                 let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| {
                     format!("{}: expected a private key in PEM, without a password", key.display())
                 })?;
+                let signer = aws_lc_rs::sign::any_supported_type(&private)
+                    .map_err(|e| format!("{}: expected an RSA, ECDSA or Ed25519 key: {e}", key.display()))?;
+                let identity = CertifiedKey::new(certificates(cert)?, signer);
+                // Other errors mean that rustls cannot parse the certificate, as with X.509 version 1. The server decides then.
+                if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+                    return Err(format!("{}: expected the key of {}", key.display(), cert.display()));
+                }
                 trusting(ca.as_deref().map(certificates).transpose()?)
-                    .with_client_auth_cert(certificates(cert)?, private)
-                    .map_err(|e| format!("{}: expected the key of {}: {e}", key.display(), cert.display()))?
+                    .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
             }
             (_, Some(one), None) | (_, None, Some(one)) => {
                 return Err(format!("{}: expected both a certificate and its key", one.display()));
