@@ -145,3 +145,11 @@ pub(crate) struct KeyWarning {
     pub(crate) seen: String,
     pub(crate) remedy: String,
 }
+
+/// `shoal pods` or `shoal containers` says that it runs.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct RegistrarReport {
+    pub(crate) kind: crate::model::RegistrarKind,
+    /// Whether it can read from its source.
+    pub(crate) is_following: bool,
+}

@@ -116,12 +116,17 @@ where
         return Ok(ExitCode::SUCCESS);
     }
     let (cluster, join_command) = (config.cluster().to_owned(), JoinCommand::of(&config));
+    let exit_after_leave = config.exit_after_leave;
     let wiring = Wiring { runtime: runtime.handle(), api, log, interference: None };
     let mut running = Shell::start_on(passed, config, wiring)?;
     notify(&[NotifyState::Ready]);
     // Ignore write errors: the agent must run even if nobody reads its output.
     let _ = print_addresses(out, &running, &cluster, &join_command);
     let ended = runtime.block_on(signals.watch(&mut running));
+    if ended == Ended::Left && !exit_after_leave && running.has_left_on_request() {
+        tracing::info!("idling until a signal ends the process, because exit_after_leave is false");
+        runtime.block_on(signals.run_unless_stopped(std::future::pending()));
+    }
     runtime.shutdown_background();
     Ok(match ended {
         Ended::Left => ExitCode::SUCCESS,
@@ -184,7 +189,7 @@ impl AgentSignals {
     }
 
     /// Handles signals until the agent has ended.
-    async fn watch(mut self, running: &mut Running) -> Ended {
+    async fn watch(&mut self, running: &mut Running) -> Ended {
         let mut asked_to_leave: Option<Instant> = None;
         let mut reloading = None;
         loop {

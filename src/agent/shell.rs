@@ -62,6 +62,7 @@ pub struct Shell;
 #[derive(Debug)]
 pub struct Running {
     node: start::RunningNode,
+    view: crate::view::ViewReader,
     socket: PathBuf,
     http: Option<SocketAddr>,
     xds: Option<SocketAddr>,
@@ -119,7 +120,8 @@ impl Shell {
             access: Arc::clone(&access),
         });
         let needs_restart = api.needs_restart();
-        api.connect(ready.holder_requests.clone(), Arc::clone(&ready.key_status), ready.network_facts());
+        let (holders, reports) = (ready.holder_requests.clone(), ready.registrar_reports.clone());
+        api.connect(holders, Arc::clone(&ready.key_status), ready.network_facts(), reports);
         let on_call = config.on_call();
         let history = on_call.history_bytes().map(|bytes| (History::new(config.data_dir()), bytes));
         api.equip(history.as_ref().map(|(history, _)| history.clone()), on_call.service_metrics);
@@ -163,8 +165,9 @@ impl Shell {
             listeners.socket_file,
             wiring.runtime,
         );
+        let view = ready.view.clone();
         let node = ready.start(program, watched, wiring.interference)?;
-        Ok(Running { node, socket, http: http_addr, xds: xds_addr, dns: dns_addr })
+        Ok(Running { node, view, socket, http: http_addr, xds: xds_addr, dns: dns_addr })
     }
 }
 
@@ -281,6 +284,11 @@ impl Running {
     /// kept.
     pub fn abort(&self) {
         self.node.abort();
+    }
+
+    /// Whether the agent has left the cluster at the request of a caller, and not for a signal.
+    pub(super) fn has_left_on_request(&self) -> bool {
+        self.view.load().status().leaving && !self.node.is_stopping()
     }
 
     /// Waits until the agent has ended and has released its sockets and files.

@@ -219,6 +219,7 @@ pub(super) fn needed_permission(endpoint: ApiEndpoint, method: &Method) -> Permi
         | ApiEndpoint::FailCheck
         | ApiEndpoint::UpdateCheck
         | ApiEndpoint::Holder
+        | ApiEndpoint::Registrar
         | ApiEndpoint::CatalogRegister
         | ApiEndpoint::CatalogDeregister => Permission::Later,
         ApiEndpoint::Keyring => Permission::Administer,

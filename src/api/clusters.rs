@@ -216,6 +216,7 @@ impl App {
             holder_requests: Default::default(),
             key_status: Default::default(),
             network_facts: Default::default(),
+            registrar_reports: Default::default(),
             history: std::sync::OnceLock::new(),
             service_metrics: std::sync::OnceLock::new(),
             holders: super::holders::Holders::default(),

@@ -27,5 +27,7 @@ pub(super) async fn collect(call: Call) -> HandlerResult {
     };
     let found = call.ask(|reply| Request::Examine(nodes, reply)).await?.map_err(refused)?;
     let network = call.app.network_facts.get().map(|facts| facts.load_full()).unwrap_or_default();
+    let registrars = super::registrars::troubles(&call.app.view.load());
+    let network = NetworkFacts { registrars, ..NetworkFacts::clone(&network) };
     json(&WholeDiagnostic { examination: &found, network: &network }, call.pretty())
 }

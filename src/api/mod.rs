@@ -38,6 +38,7 @@ mod origin;
 mod queries;
 mod query;
 mod rank_watch;
+mod registrars;
 mod rendered;
 mod reply;
 mod route;
@@ -72,7 +73,7 @@ use access::{Access, Caller};
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
 use futures_util::future::{Either, Ready, ready};
-use request::{HolderRequest, KeyStatus, Request, SharedKeyStatus, SharedNetworkFacts};
+use request::{HolderRequest, KeyStatus, RegistrarReport, Request, SharedKeyStatus, SharedNetworkFacts};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -205,6 +206,7 @@ struct App {
     holder_requests: OnceLock<mpsc::Sender<HolderRequest>>,
     key_status: OnceLock<SharedKeyStatus>,
     network_facts: OnceLock<SharedNetworkFacts>,
+    registrar_reports: OnceLock<mpsc::Sender<RegistrarReport>>,
     /// Unset if the history is off.
     history: OnceLock<history::HistoryReader>,
     service_metrics: OnceLock<ServiceMetrics>,
@@ -271,6 +273,7 @@ impl Api {
             holder_requests: OnceLock::new(),
             key_status: OnceLock::new(),
             network_facts: OnceLock::new(),
+            registrar_reports: OnceLock::new(),
             history: OnceLock::new(),
             service_metrics: OnceLock::new(),
             clusters: clusters::Clusters::default(),
@@ -291,7 +294,9 @@ impl Api {
         holder_requests: mpsc::Sender<HolderRequest>,
         key_status: SharedKeyStatus,
         network_facts: SharedNetworkFacts,
+        registrar_reports: mpsc::Sender<RegistrarReport>,
     ) {
+        self.0.registrar_reports.get_or_init(|| registrar_reports);
         self.0.network_facts.get_or_init(|| network_facts);
         self.0.holder_requests.get_or_init(|| holder_requests);
         self.0.key_status.get_or_init(|| key_status);

@@ -11,7 +11,7 @@ use super::unread::UnreadBody;
 use super::{
     App, agent, catalog, catalog_writes, claims, clusters, coordinate, diagnostics, event, forward, health,
     history, keyring, local_reads, local_writes, metrics, migration, monitor, openapi, origin, queries,
-    routing, shoal, ui, unsupported, watch,
+    registrars, routing, shoal, ui, unsupported, watch,
 };
 use axum::body::Body;
 use http::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue, IF_NONE_MATCH};
@@ -78,6 +78,7 @@ pub(super) enum ApiEndpoint {
     ShoalHolders,
     ShoalMigration,
     Holder,
+    Registrar,
     Keyring,
     InstallKey,
     UseKey,
@@ -195,6 +196,7 @@ const WITH_ID: &[(&str, &[Method], ApiEndpoint)] = &[
     ("/v1/health/checks/", GET, ApiEndpoint::HealthChecks),
     ("/v1/health/state/", GET, ApiEndpoint::HealthState),
     ("/v1/shoal/holders/", PUT_DELETE, ApiEndpoint::Holder),
+    ("/v1/shoal/registrars/", PUT, ApiEndpoint::Registrar),
     ("/v1/shoal/keyring/use/", PUT, ApiEndpoint::UseKey),
     ("/v1/shoal/keyring/remove/", PUT, ApiEndpoint::RemoveKey),
     ("/v1/kv/", KEY_VALUE, ApiEndpoint::KeyValue),
@@ -517,6 +519,7 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::ShoalRtt => coordinate::rtt(&call),
         ApiEndpoint::ShoalLinks => clusters::links(&call).await,
         ApiEndpoint::ShoalDoctor => diagnostics::collect(call).await,
+        ApiEndpoint::Registrar => registrars::report(&call),
         ApiEndpoint::ShoalMigration => migration::report(&call),
         ApiEndpoint::ShoalHolders => claims::list(&call),
         ApiEndpoint::Holder if call.method == Method::DELETE => claims::release(call).await,

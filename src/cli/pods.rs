@@ -17,7 +17,7 @@ const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
 #[command(
     after_help = "A pod is registered if a Kubernetes Service selects it, or if it has an annotation such\n\
     as shoal.name. Lookups return it while it is ready and not terminating. For all annotations, see\n\
-    docs/containers.md.\n\n\
+    docs/kubernetes.md.\n\n\
     Inside a pod, this command uses the pod's own API server address and credentials. Registrations\n\
     remain in place while this command or the API server is down. SIGHUP forces a full resync.\n\n\
     With --dry-run --format json, each row has pod, and either service, id and address, or left_out.\n\n\
@@ -30,8 +30,8 @@ pub struct Pods {
     node_name: Option<String>,
 
     /// URL of the API server [default: the in-cluster address, when running in a pod]
-    #[arg(long, value_name = "URL", value_parser = server_url)]
-    server: Option<ServerUrl>,
+    #[arg(long, value_name = "URL", value_parser = GivenServer::parse)]
+    server: Option<GivenServer>,
 
     /// File containing a token for the API server
     #[arg(long, value_name = "FILE")]
@@ -50,7 +50,7 @@ pub struct Pods {
     key_file: Option<PathBuf>,
 
     /// Register only pods in this namespace; repeatable [default: all]
-    #[arg(long = "namespace", value_name = "NAME")]
+    #[arg(long = "namespace", value_name = "NAME", value_parser = namespace)]
     namespaces: Vec<String>,
 
     /// Register only services that are named in an annotation
@@ -87,30 +87,75 @@ pub struct Pods {
     common: Common,
 }
 
+/// The value of `--server`.
+#[derive(Debug, Clone)]
+struct GivenServer {
+    url: ServerUrl,
+    path: String,
+    has_scheme: bool,
+}
+
+impl GivenServer {
+    fn parse(text: &str) -> Result<Self, String> {
+        let host_at = text.find("://").map(|at| at + "://".len());
+        let path_at =
+            host_at.filter(|_| !text.starts_with("unix:")).and_then(|at| Some(at + text[at..].find('/')?));
+        let (url, path) = text.split_at(path_at.unwrap_or(text.len()));
+        if !path.bytes().all(|byte| byte.is_ascii_graphic() && !b"?#".contains(&byte)) {
+            return Err("expected a URL without a query".to_owned());
+        }
+        Ok(Self {
+            url: server_url(url)?,
+            path: path.trim_end_matches('/').to_owned(),
+            has_scheme: host_at.is_some(),
+        })
+    }
+
+    /// The API server of the pod in which this command runs.
+    fn of_pod() -> Option<Self> {
+        let [host, port] =
+            ["HOST", "PORT"].map(|name| std::env::var(format!("KUBERNETES_SERVICE_{name}")).ok());
+        Self::parse(&format!("https://{}", crate::client::Endpoint::join(&host?, port?.parse().ok()?))).ok()
+    }
+}
+
+fn namespace(text: &str) -> Result<String, &'static str> {
+    let is_valid =
+        !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or("expected one name that `kubectl get namespaces` shows; repeat the flag for more")
+}
+
 impl Pods {
     fn api_server(&self) -> Result<KubernetesApi, CliFailure> {
-        let of_pod = |file: &str| self.server.is_none().then(|| Path::new(SERVICE_ACCOUNT).join(file));
-        let url = self.server.clone().or_else(|| {
-            let [host, port] =
-                ["HOST", "PORT"].map(|name| std::env::var(format!("KUBERNETES_SERVICE_{name}")).ok());
-            ServerUrl::parse(&format!(
-                "https://{}",
-                crate::client::Endpoint::join(&host?, port?.parse().ok()?)
-            ))
-        });
-        let url = url.ok_or_else(|| {
-            CliFailure::usage(
-                "this is no pod (KUBERNETES_SERVICE_HOST is not set): expected --server https://HOST:PORT",
-            )
-        })?;
-        let files = TlsFiles {
+        let no_pod =
+            "this is no pod (KUBERNETES_SERVICE_HOST is not set): expected --server https://HOST:PORT";
+        let GivenServer { mut url, path, has_scheme } =
+            self.server.clone().or_else(GivenServer::of_pod).ok_or_else(|| CliFailure::usage(no_pod))?;
+        let has_credentials = self.token_file.is_some() || self.ca_file.is_some() || self.cert_file.is_some();
+        let mut is_https = false;
+        if let ServerUrl::Tcp { is_tls, .. } = &mut url {
+            *is_tls |= has_credentials && !has_scheme;
+            is_https = *is_tls;
+        }
+        let account = Path::new(SERVICE_ACCOUNT);
+        let uses_account =
+            self.server.is_none() || (is_https && !has_credentials && account.join("token").exists());
+        let of_pod = |file: &str| uses_account.then(|| account.join(file));
+        let tls = TlsFiles {
             ca: self.ca_file.clone().or_else(|| of_pod("ca.crt")),
             cert: self.cert_file.clone(),
             key: self.key_file.clone(),
             server_name: None,
         };
-        let token_file = self.token_file.clone().or_else(|| of_pod("token"));
-        Ok(KubernetesApi { url, tls: files.load().map_err(CliFailure::usage)?, token_file })
+        tls.load().map_err(CliFailure::usage)?;
+        Ok(KubernetesApi {
+            url,
+            prefix: path,
+            tls,
+            token_file: self.token_file.clone().or_else(|| of_pod("token")),
+        })
     }
 }
 
@@ -129,7 +174,7 @@ pub(super) async fn pods(args: Pods, output: &mut Output<'_>) -> Result<Exit, Cl
     }
     let rules = PodRules {
         node,
-        namespaces: args.namespaces.clone(),
+        namespaces: args.namespaces.iter().cloned().collect(),
         explicit: args.explicit,
         routes: args.reach.clone(),
         address: args.address.clone().unwrap_or_default(),

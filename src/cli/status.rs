@@ -23,9 +23,13 @@ const NAMED_MAX: usize = 5;
     JSON fields: node, cluster, address, version, started_unix_ms, catching_up, name_held_by, key (null without\n\
     encryption), members, suspect, failed, services, instances, unavailable (services without a usable\n\
     instance), local_instances, local_unhealthy, maintenance (the reason, or null).\n\
-    Exit status 0 whenever the agent responds."
+    Exit status 0 whenever the agent responds, unless you pass --ready."
 )]
 pub struct StatusFlags {
+    /// For readiness probes: print nothing, and exit with 1 until the agent has reached its cluster and has the catalog
+    #[arg(long)]
+    ready: bool,
+
     #[command(flatten)]
     common: Common,
 }
@@ -137,7 +141,31 @@ fn named(what: &str, names: &[String]) -> String {
     }
 }
 
+/// Fails with the reason why the agent is not ready. An agent that has met a member stays ready if it loses it: a probe
+/// cannot mend a partition. One that is alone is ready only if it has nobody to join.
+async fn expect_ready(client: &Client) -> Result<Exit, CliFailure> {
+    let (status, no) = (client.status().await?, |why: &str| Err(CliFailure::no(format!("not ready: {why}"))));
+    if let Some(other) = status.all["name_held_by"].as_str() {
+        return no(&format!("the agent at {other} has this node's name"));
+    }
+    if status.all["leaving"] == true {
+        return no("the agent is leaving the cluster");
+    }
+    if client.members().await?.len() <= 1 {
+        let (found, _): (Value, _) = client.get_with_index("/v1/shoal/doctor").await?;
+        let mut programs = found["network"]["join_programs"].as_array().into_iter().flatten();
+        let lists_others = |run: &Value| run["addresses"] != 1 || !run["trouble"].is_null();
+        if found["joins"].as_array().is_some_and(|it| !it.is_empty()) || programs.any(lists_others) {
+            return no("the agent has not reached any member; `shoal doctor` says why");
+        }
+    }
+    if status.catching_up { no("the agent is still catching up with the cluster") } else { Ok(Exit::Done) }
+}
+
 pub(super) async fn status(args: StatusFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
+    if args.ready {
+        return expect_ready(&args.common.client(output)?).await;
+    }
     let summary = AgentSummary::fetch(&args.common.client(output)?).await?;
     if output.is_json() {
         output.json(&summary)?;

@@ -13,6 +13,7 @@ mod loss;
 mod names;
 mod reach;
 mod records;
+mod registrars;
 mod sending;
 mod size;
 mod socket;
@@ -95,6 +96,7 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         disk::judge,
         socket::judge,
         records::judge,
+        registrars::judge,
         versions::judge,
         xds::judge,
     ] {

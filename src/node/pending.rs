@@ -2,7 +2,7 @@
 
 use crate::core::Agent;
 use crate::core::local::holders;
-use crate::model::{HolderCommand, Instant, LocalCommand, LocalState};
+use crate::model::{HolderCommand, Instant, LocalCommand, LocalState, RegistrarKind};
 use crate::request::{HolderRefusal, HolderRequest, Reply, RequestError};
 use tokio::sync::oneshot;
 
@@ -18,6 +18,8 @@ pub(super) fn answer_later<T: Send + 'static>(reply: oneshot::Sender<T>, result:
 #[derive(Debug)]
 pub(super) enum PendingCommand {
     Local(LocalCommand, Reply<()>),
+    /// A new status of a pod or container. No later heartbeat would repeat it after a crash, so it waits for the disk.
+    NewState(LocalCommand, Reply<()>),
     Holder(HolderRequest, DiskNeed),
 }
 
@@ -47,6 +49,14 @@ impl DiskNeed {
 }
 
 impl PendingCommand {
+    pub(super) fn of_caller(command: LocalCommand, reply: Reply<()>, state: &LocalState) -> Self {
+        let is_new_state = matches!(&command, LocalCommand::UpdateCheck { id, status, .. }
+        if state.checks.get(id).is_some_and(|check| {
+            check.status != *status && RegistrarKind::of_check(&check.definition).is_some()
+        }));
+        if is_new_state { Self::NewState(command, reply) } else { Self::Local(command, reply) }
+    }
+
     pub(super) fn of_holder(request: HolderRequest, state: &LocalState) -> Self {
         let need = match &request.command {
             HolderCommand::Earlier(command) => DiskNeed::of(command),
@@ -61,6 +71,7 @@ impl PendingCommand {
     pub(super) const fn disk_need(&self) -> DiskNeed {
         match self {
             Self::Local(command, _) => DiskNeed::of(command),
+            Self::NewState(..) => DiskNeed::IfPossible,
             Self::Holder(_, need) => *need,
         }
     }
@@ -73,10 +84,12 @@ impl PendingCommand {
         now: Instant,
     ) -> Result<(Self, LocalState), DeferredReply> {
         match self {
-            Self::Local(command, reply) => match agent.dry_run(state, &command, now) {
-                Ok(after) => Ok((Self::Local(command, reply), after)),
-                Err(error) => Err(answer_later(reply, Err(RequestError::Local(error)))),
-            },
+            Self::Local(ref command, _) | Self::NewState(ref command, _) => {
+                match agent.dry_run(state, command, now) {
+                    Ok(after) => Ok((self, after)),
+                    Err(error) => Err(self.refuse(RequestError::Local(error))),
+                }
+            }
             Self::Holder(request, need) => match agent.dry_run_holder(state, &request.command, now) {
                 Ok(after) => Ok((Self::Holder(request, need), after)),
                 Err(error) => Err(answer_later(request.reply, Err(HolderRefusal::Rules(error)))),
@@ -86,7 +99,7 @@ impl PendingCommand {
 
     pub(super) fn refuse(self, error: RequestError) -> DeferredReply {
         match self {
-            Self::Local(_, reply) => answer_later(reply, Err(error)),
+            Self::Local(_, reply) | Self::NewState(_, reply) => answer_later(reply, Err(error)),
             Self::Holder(request, _) => answer_later(request.reply, Err(HolderRefusal::Request(error))),
         }
     }

@@ -1,14 +1,15 @@
 //! An instance to register, and how labels describe it.
 
 use super::settings::{LabelSettings, is_on, split_list};
-use crate::model::CheckStatus;
+use crate::definition::service_registration;
+use crate::model::{CheckStatus, RegistrarKind};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 
 /// Default interval of checks, as in registrator.
 const INTERVAL: &str = "10s";
-/// TTL of a check that holds a state. The command reports each change. While it does not run, the state has to stay as it is.
+/// [`crate::model::STATE_TTL`] as a text. The command reports each change. While it does not run, the state has to stay as it is.
 pub(crate) const STATE_TTL: &str = "87600h";
 
 /// An instance to register.
@@ -52,12 +53,26 @@ impl WantedInstance {
         format!("{open}{address}{close}:{}", self.definition["Port"])
     }
 
+    pub(crate) fn is_passing(&self) -> bool {
+        self.states.values().all(|state| state.status == CheckStatus::Passing)
+    }
+
+    /// Applies the agent's rules for a definition. The error is what the agent would respond.
+    pub(crate) fn validate(&self) -> Result<(), String> {
+        service_registration(self.definition.to_string().as_bytes()).map(drop).map_err(|invalid| invalid.text)
+    }
+
     /// The body of its registration.
     pub(super) fn registration(&self) -> Value {
         let mut body = self.definition.clone();
+        // An annotation adds a check to all pods of a Service at once. They must not all wait for its first run.
+        let is_ready_pod = self.is_passing()
+            && self.states.keys().any(|id| RegistrarKind::of_check_id(id) == Some(RegistrarKind::Pods));
         for check in body["Checks"].as_array_mut().into_iter().flatten() {
             if let Some(state) = check["CheckID"].as_str().and_then(|id| self.states.get(id)) {
                 check["Status"] = state.status.as_str().into();
+            } else if is_ready_pod && check.get("Status").is_none() && check.get("Interval").is_some() {
+                check["Status"] = CheckStatus::Passing.as_str().into();
             }
         }
         body

@@ -12,9 +12,10 @@ pub(crate) mod settings;
 
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use crate::model::RegistrarKind;
 use instance::WantedInstance;
 use registrations::{OwnInstances, RegistrarNotice, Registry};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
 use std::time::Duration;
 use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_until};
@@ -23,20 +24,26 @@ use tokio::time::{Instant, Interval, MissedTickBehavior, interval_at, sleep_unti
 pub(crate) const RETRY_PAUSE: Duration = Duration::from_secs(1);
 /// How often to check that the agent still has the registrations.
 const VERIFY_INTERVAL: Duration = Duration::from_secs(5);
+/// How often to tell the agent that the command runs.
+const REPORT_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The instances that should be registered, by id, and what is left out, with the reason.
 #[derive(Debug, Default)]
 pub(crate) struct RegistrarPlan {
     pub(crate) wanted: BTreeMap<String, WantedInstance>,
     pub(crate) left_out: BTreeMap<String, String>,
+    pub(crate) warnings: BTreeSet<String>,
 }
 
 /// Call [`Self::update`] after each change, and when [`Self::due`] returns.
 pub(crate) struct Registrar<'a, R> {
     pub(crate) registrations: OwnInstances<'a, R>,
     left_out: BTreeMap<String, String>,
+    warnings: BTreeSet<String>,
     agent: Outage,
     verify_at: Instant,
+    /// As what it reports to the agent, and when next.
+    reports: Option<(RegistrarKind, Instant)>,
 }
 
 impl<'a, R: Registry> Registrar<'a, R> {
@@ -47,6 +54,8 @@ impl<'a, R: Registry> Registrar<'a, R> {
             left_out: BTreeMap::new(),
             agent: Outage::new(R::NAME),
             verify_at: Instant::now(),
+            warnings: BTreeSet::new(),
+            reports: None,
         }
     }
 
@@ -56,8 +65,29 @@ impl<'a, R: Registry> Registrar<'a, R> {
         self
     }
 
+    /// The agent watches this command, which then has to call [`Self::report`] too when [`Self::due`] returns.
+    pub(crate) fn reporting_as(self, kind: RegistrarKind) -> Self {
+        Self { reports: Some((kind, Instant::now())), ..self }
+    }
+
     pub(crate) async fn due(&self) {
-        sleep_until(self.verify_at).await;
+        sleep_until(self.reports.map_or(self.verify_at, |(_, at)| at.min(self.verify_at))).await;
+    }
+
+    /// Call this in place of [`Self::update`] while there is no plan.
+    pub(crate) fn postpone(&mut self) {
+        self.verify_at = Instant::now() + RETRY_PAUSE;
+    }
+
+    /// Tells the agent, if it is time, that the command runs and whether it can read from its source.
+    pub(crate) async fn report(&mut self, is_following: bool) {
+        let Some((kind, at)) = self.reports.as_mut().filter(|(_, at)| *at <= Instant::now()) else { return };
+        *at = Instant::now() + REPORT_INTERVAL;
+        if self.registrations.agent.report_running(*kind, is_following).await
+            && !self.registrations.is_doubted()
+        {
+            self.registrations.distrust();
+        }
     }
 
     /// Brings the agent up to date. Fails only if the output is closed.
@@ -70,6 +100,8 @@ impl<'a, R: Registry> Registrar<'a, R> {
             output.note(format_args!("left out {what}: {why}"));
         }
         self.left_out.clone_from(&plan.left_out);
+        plan.warnings.difference(&self.warnings).for_each(|warning| output.error(warning));
+        self.warnings.clone_from(&plan.warnings);
         if self.verify_at <= Instant::now() {
             self.registrations.distrust();
             self.verify_at = Instant::now() + VERIFY_INTERVAL;

@@ -2,6 +2,7 @@
 
 use super::instance::{ReportedState, WantedInstance};
 use crate::client::{Check, Client, Error, ServiceInstance};
+use crate::model::RegistrarKind;
 use serde_json::Value;
 use std::collections::BTreeMap;
 
@@ -18,6 +19,11 @@ pub(crate) trait Registry {
     async fn register(&self, definition: &Value) -> Result<(), Error>;
     async fn deregister(&self, id: &str) -> Result<(), Error>;
     async fn report(&self, check: &str, state: &ReportedState) -> Result<(), Error>;
+
+    /// Says that the registrar runs. Returns whether the agent wants states confirmed, which only Shoal's does.
+    async fn report_running(&self, _: RegistrarKind, _is_following: bool) -> bool {
+        false
+    }
 }
 
 impl Registry for Client {
@@ -46,6 +52,11 @@ impl Registry for Client {
     async fn report(&self, check: &str, state: &ReportedState) -> Result<(), Error> {
         self.heartbeat_check(check, state.status, &state.output).await
     }
+
+    async fn report_running(&self, kind: RegistrarKind, is_following: bool) -> bool {
+        // Earlier agents do not know the request, and an outage shows in the other calls.
+        self.report_registrar(kind.as_str(), is_following).await.is_ok_and(|unconfirmed| unconfirmed > 0)
+    }
 }
 
 /// What is known about an instance of the agent.
@@ -57,8 +68,18 @@ enum KnownInstance {
     Foreign { is_told: bool },
     /// Somebody deregistered it during this run of its program. It stays so until the next run.
     Removed { run: String },
-    /// The agent refuses this definition.
-    Refused { definition: Value },
+    /// The agent refuses this definition. `for_room`: it has too many entries, so a deregistration may help.
+    Refused { definition: Value, for_room: bool },
+}
+
+/// Whether the agent, after its node was down, waits for the source to be read again.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Confirmation {
+    NotAsked,
+    /// Nothing is applied meanwhile: what the command knows may be as old as what the agent has withdrawn.
+    Asked,
+    /// The source was just read.
+    Given,
 }
 
 /// Something to tell the user.
@@ -70,7 +91,7 @@ pub(super) enum RegistrarNotice {
 }
 
 pub(crate) struct OwnInstances<'a, R> {
-    agent: &'a R,
+    pub(super) agent: &'a R,
     /// The key and value in the metadata of own instances.
     mark: (&'a str, &'a str),
     pub(super) second_key: Option<&'a str>,
@@ -79,6 +100,7 @@ pub(crate) struct OwnInstances<'a, R> {
     agent_run: Option<Option<u64>>,
     /// The agent has to be asked for its registrations first.
     is_stale: bool,
+    confirmation: Confirmation,
     notices: Vec<RegistrarNotice>,
 }
 
@@ -91,6 +113,7 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
             known: BTreeMap::new(),
             agent_run: None,
             is_stale: true,
+            confirmation: Confirmation::Given,
             notices: Vec::new(),
         }
     }
@@ -110,6 +133,16 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
         self.is_stale = true;
     }
 
+    /// Whether the command has to read its source again, and then call [`Self::confirm`].
+    pub(crate) fn is_doubted(&self) -> bool {
+        self.confirmation == Confirmation::Asked
+    }
+
+    /// The next plan follows from a reading of the source that began after [`Self::is_doubted`] said so.
+    pub(crate) const fn confirm(&mut self) {
+        (self.confirmation, self.is_stale) = (Confirmation::Given, true);
+    }
+
     fn is_own(&self, service: &ServiceInstance) -> bool {
         service.meta.get(self.mark.0).is_some_and(|value| value == self.mark.1)
             && self.second_key.is_none_or(|key| service.meta.contains_key(key))
@@ -120,6 +153,13 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
         let agent_run = self.agent.run().await?;
         let (services, checks) = (self.agent.services().await?, self.agent.checks().await?);
         let is_same_run = self.agent_run.is_some_and(|known| known == agent_run);
+        let is_withdrawn = |check: &Check| {
+            RegistrarKind::of_check_id(&check.id).is_some_and(|kind| check.output == kind.unconfirmed())
+                && services.get(&check.service_id).is_some_and(|service| self.is_own(service))
+        };
+        if self.confirmation == Confirmation::NotAsked && checks.values().any(is_withdrawn) {
+            self.confirmation = Confirmation::Asked;
+        }
         for (id, known) in std::mem::take(&mut self.known) {
             let known = match (known, services.get(&id)) {
                 (KnownInstance::Own(Some(mut sent)), Some(service)) if self.is_own(service) => {
@@ -158,8 +198,18 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
     /// Registers what is wanted and deregisters what else this command has registered. An error means that the
     /// agent did not answer; then the rest is left to the next call.
     pub(super) async fn apply(&mut self, wanted: &BTreeMap<String, WantedInstance>) -> Result<(), Error> {
-        if self.is_stale {
-            self.verify().await?;
+        let verified = if self.is_stale { self.verify().await } else { Ok(()) };
+        if self.is_doubted() {
+            return verified;
+        }
+        self.confirmation = Confirmation::NotAsked;
+        verified?;
+        // What adds to the answers comes first, so that they are never empty in between.
+        let is_own = |id| matches!(self.known.get(id), Some(KnownInstance::Own(_)));
+        let mut ordered: Vec<&WantedInstance> = wanted.values().collect();
+        ordered.sort_by_cached_key(|wanted| (!wanted.is_passing(), is_own(&wanted.id)));
+        for wanted in ordered {
+            self.apply_one(wanted).await?;
         }
         let is_gone = |(id, known): (&String, &KnownInstance)| {
             (!wanted.contains_key(id) && !matches!(known, KnownInstance::Foreign { .. })).then(|| id.clone())
@@ -167,11 +217,9 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
         for id in self.known.iter().filter_map(is_gone).collect::<Vec<_>>() {
             if matches!(self.known[&id], KnownInstance::Own(_)) {
                 self.deregister(&id).await?;
+                self.known.retain(|_, known| !matches!(known, KnownInstance::Refused { for_room: true, .. }));
             }
             self.known.remove(&id);
-        }
-        for wanted in wanted.values() {
-            self.apply_one(wanted).await?;
         }
         Ok(())
     }
@@ -180,7 +228,9 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
         let id = &wanted.id;
         let is_known = match self.known.get_mut(id) {
             Some(KnownInstance::Removed { run }) if Some(&*run) == wanted.run.as_ref() => return Ok(()),
-            Some(KnownInstance::Refused { definition }) if *definition == wanted.definition => return Ok(()),
+            Some(KnownInstance::Refused { definition, .. }) if *definition == wanted.definition => {
+                return Ok(());
+            }
             Some(KnownInstance::Foreign { is_told }) => {
                 if !std::mem::replace(is_told, true) {
                     self.notices.push(RegistrarNotice::Problem(format!(
@@ -212,8 +262,9 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
                     // The earlier definition is no longer true.
                     self.deregister(id).await?;
                 }
-                self.known
-                    .insert(id.clone(), KnownInstance::Refused { definition: wanted.definition.clone() });
+                let (definition, for_room) =
+                    (wanted.definition.clone(), message.contains("max_entries_per_node"));
+                self.known.insert(id.clone(), KnownInstance::Refused { definition, for_room });
                 return Ok(());
             }
             Err(e) => return Err(e),

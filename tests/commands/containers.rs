@@ -130,6 +130,28 @@ fn registrations_stay_while_the_engine_or_the_command_is_away() {
 }
 
 #[test]
+fn containers_from_before_a_reboot_are_critical_until_the_engine_confirms_them() {
+    let place = Place::new();
+    let mut engine = Engine::start(&place.path("engine.sock"));
+    engine.run("a1", "web-1", json!({}));
+    engine.run("b2", "web-2", json!({}));
+    let agent = place.start("one", &[]);
+    let _helper = Helper::start(&place, &[]);
+    wait_for(&place, &agent, &["web-1:80 passing", "web-2:80 passing"]);
+    agent.kill();
+    engine.pause();
+    engine.die("a1");
+    std::fs::write(place.path("data/lease"), "the id of an earlier boot").expect("is written");
+    let agent = place.start("one", &[]);
+    assert_eq!(
+        instances(&agent).into_values().map(|(_, status)| status).collect::<Vec<_>>(),
+        ["critical"; 2]
+    );
+    engine.resume();
+    wait_for(&place, &agent, &["web-2:80 passing"]);
+}
+
+#[test]
 fn registrations_of_others_stay_as_they_are() {
     let place = Place::new();
     let engine = Engine::start(&place.path("engine.sock"));

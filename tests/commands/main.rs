@@ -14,4 +14,5 @@ mod holders;
 mod live_views;
 mod manual_pages;
 mod other_directories;
+mod pods;
 mod simulate;

@@ -1,4 +1,4 @@
-//! `shoal consul`, `shoal pods` and the setting `consul`, beside scripted servers. `.ci/consul` and `.ci/pods` use the real ones.
+//! `shoal consul` and the setting `consul`, with scripted servers. `.ci/consul` uses real ones.
 
 #![allow(clippy::unwrap_used, reason = "tests of real processes")]
 
@@ -11,10 +11,10 @@ use std::process::{Child, Stdio};
 use std::sync::{Arc, Mutex};
 
 /// A command that ends with the test.
-struct RunningCommand(Child);
+pub(super) struct RunningCommand(Child);
 
 impl RunningCommand {
-    fn start(agent: &Agent, args: &[&str]) -> Self {
+    pub(super) fn start(agent: &Agent, args: &[&str]) -> Self {
         let mut command = shoal();
         command.args(args).arg("--socket").arg(agent.socket()).env_remove("CONSUL_HTTP_SSL");
         Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
@@ -28,12 +28,12 @@ impl Drop for RunningCommand {
     }
 }
 
-fn health(agent: &Agent, id: &str) -> u16 {
+pub(super) fn health(agent: &Agent, id: &str) -> u16 {
     agent.get(&format!("/v1/agent/health/service/id/{id}")).status
 }
 
 #[track_caller]
-fn wait_for(is_done: impl Fn() -> bool) {
+pub(super) fn wait_for(is_done: impl Fn() -> bool) {
     assert!(poll(PATIENCE, || is_done().then_some(())).is_some());
 }
 
@@ -189,43 +189,4 @@ fn limits_requests_that_wait_for_consul() {
     assert_eq!(agent.get("/v1/kv/a").status, 429);
     drop(waiting);
     wait_for(|| agent.get("/v1/kv/a").status == 200);
-}
-
-#[test]
-fn watch_of_pods_continues_at_its_version_and_lists_again_when_that_has_expired() {
-    let pod = |name: &str, version: &str| {
-        json!({
-            "metadata": {"name": name, "namespace": "default", "resourceVersion": version, "annotations": {"shoal.port": "80"}},
-            "status": {"podIP": "10.1.0.5", "conditions": [{"type": "Ready", "status": "True"}]},
-        })
-    };
-    let list = |version: &str, next: &str, items: &[Value]| {
-        json!({"metadata": {"resourceVersion": version, "continue": next}, "items": items}).to_string()
-    };
-    let event = |kind: &str, object: Value| format!("{}\n", json!({"type": kind, "object": object}));
-    let has_expired = Arc::new(Mutex::new(false));
-    let shared = Arc::clone(&has_expired);
-    let server = ScriptedServer::start(move |request| {
-        let body = match (request.line.rsplit('&').next()?, *shared.lock().unwrap()) {
-            ("continue=", _) if request.line.contains("services") => list("9", "", &[]),
-            ("continue=", false) => list("1", "more", &[pod("a", "1")]),
-            ("continue=more", _) => list("1", "", &[pod("b", "1")]),
-            ("resourceVersion=1", _) => event("ADDED", pod("c", "2")) + &event("BOOKMARK", pod("", "3")),
-            ("resourceVersion=3", true) => event("ERROR", json!({"code": 410})),
-            ("continue=", true) => list("9", "", &[pod("b", "1")]),
-            _ => return Some((503, "away".to_owned())),
-        };
-        Some((200, body))
-    });
-    let place = Place::new();
-    let agent = place.start("One", &[]);
-    let _pods = RunningCommand::start(&agent, &["pods", "--server", &server.addr.to_string()]);
-    let all = || ["a", "b", "c"].map(|name| health(&agent, &format!("default/{name}:80")));
-    wait_for(|| {
-        server.seen().iter().filter(|it| it.line.ends_with("resourceVersion=3")).count() > 1
-            && all() == [200; 3]
-    });
-    assert_eq!(count(&server, "GET /api/v1/pods?fieldSelector=spec.nodeName%3Done&limit"), 2);
-    *has_expired.lock().unwrap() = true;
-    wait_for(|| all() == [404, 200, 404]);
 }

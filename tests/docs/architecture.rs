@@ -24,7 +24,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("follow", &["model", "client", "os"]),
     ("screen", &["model"]),
     ("console", &["model", "client"]),
-    ("registrar", &["model", "client", "console", "os", "outbound"]),
+    ("registrar", &["model", "definition", "client", "console", "os", "outbound"]),
     ("doctor", &["model", "client", "console", "os"]),
     (
         "cli",

@@ -118,6 +118,17 @@ impl Client {
         self.transport.connections()
     }
 
+    /// Reports that `shoal pods` or `shoal containers` runs. Returns how many of its instances the agent wants confirmed.
+    #[doc(hidden)]
+    pub async fn report_registrar(&self, kind: &str, is_following: bool) -> Result<u64, Error> {
+        let path = format!("/v1/shoal/registrars/{kind}?following={is_following}");
+        let answer = self.exchange(http::Method::PUT, &path, bytes::Bytes::new()).await?;
+        Ok(serde_json::from_slice::<Value>(&answer)
+            .ok()
+            .and_then(|it| it["unconfirmed"].as_u64())
+            .unwrap_or(0))
+    }
+
     /// The start time of the agent's process in milliseconds since 1970, which identifies this run. `None` if
     /// the agent does not report it.
     #[doc(hidden)]

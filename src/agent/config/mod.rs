@@ -164,6 +164,7 @@ pub struct AgentConfig {
     key_file: Option<PathBuf>,
     keys: Vec<KeyMaterial>,
     allow_plaintext: bool,
+    pub(super) exit_after_leave: bool,
     transition: Option<TransitionConfig>,
     scripts: ScriptConfig,
     definitions: Definitions,
@@ -312,6 +313,7 @@ impl AgentConfig {
             preference: preference::from_raw(raw)?,
             udp_checks_need_answer: raw.flag("udp_checks_need_answer")?,
             on_call: OnCallConfig::from_raw(raw)?,
+            exit_after_leave: raw.flag_or("exit_after_leave", true)?,
             core,
         };
         config.join_out_of_reach().map_or(Ok(config), |want| Err(raw.fault("join", want)))

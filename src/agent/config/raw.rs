@@ -33,6 +33,7 @@ pub(super) const KEYS: &[&str] = &[
     "profile",
     "key_file",
     "allow_plaintext",
+    "exit_after_leave",
     "on_agent_failure",
     "withdraw_max",
     "udp_checks_need_answer",

@@ -30,6 +30,7 @@ impl AgentConfig {
             put("key_file", file.to_string_lossy().into_owned().into());
         }
         put("allow_plaintext", self.allow_plaintext.into());
+        put("exit_after_leave", self.exit_after_leave.into());
         put("on_agent_failure", self.core.on_agent_failure().as_str().into());
         put("withdraw_max", i64::from(self.withdraw_max).into());
         for (key, value) in super::preference::show(self.preference) {

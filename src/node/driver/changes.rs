@@ -16,7 +16,7 @@ pub(super) fn confirm(
     unsaved: Option<String>,
 ) -> DeferredReply {
     match change {
-        PendingCommand::Local(command, reply) => {
+        PendingCommand::Local(command, reply) | PendingCommand::NewState(command, reply) => {
             log_applied(&command, agent);
             answer_later(reply, unsaved.map(RequestError::NotKept).map_or(Ok(()), Err))
         }

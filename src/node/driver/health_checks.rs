@@ -1,5 +1,7 @@
 //! Runs the health checks that the protocol schedules, and collects their outcomes.
 
+use super::inputs::LoopInput;
+use super::registrars::RegistrarWatch;
 use crate::core::Agent;
 use crate::model::{ActiveCheck, CheckId, CheckTarget, EntryKey};
 use crate::node::checks::{Context, Finding, Outcome, Runner};
@@ -18,8 +20,9 @@ pub(crate) struct CheckRules {
     pub(crate) udp_needs_answer: bool,
 }
 
-/// The running health checks of this host.
+/// The sources of this host's health: the checks that it runs, and the registrars that report states.
 pub(super) struct HealthChecks {
+    pub(super) registrars: RegistrarWatch,
     runner: Runner,
     outcomes: mpsc::Receiver<Outcome>,
     rules: CheckRules,
@@ -27,10 +30,10 @@ pub(super) struct HealthChecks {
 
 impl HealthChecks {
     /// Checks run on `runtime`.
-    pub(super) fn new(rules: CheckRules, runtime: Handle) -> Self {
+    pub(super) fn new(rules: CheckRules, registrars: RegistrarWatch, runtime: Handle) -> Self {
         let context = Context::new().with_udp_needs_answer(rules.udp_needs_answer);
         let (runner, outcomes) = Runner::new(runtime, context, Runner::RUNS_MAX);
-        Self { runner, outcomes, rules }
+        Self { registrars, runner, outcomes, rules }
     }
 
     /// Starts a run. If the rules forbid the check, the error is the finding to report instead.
@@ -60,9 +63,13 @@ impl HealthChecks {
         self.runner.forget(id);
     }
 
-    /// Waits until a run has finished.
-    pub(super) async fn next(&mut self) -> Outcome {
-        self.outcomes.recv().await.expect("the runner holds a sender")
+    /// Waits until a run has finished or a registrar has reported.
+    pub(super) async fn next(&mut self) -> LoopInput {
+        tokio::select! {
+            biased;
+            report = self.registrars.next() => LoopInput::Reported(report),
+            outcome = self.outcomes.recv() => LoopInput::Checked(outcome.expect("the runner holds a sender")),
+        }
     }
 
     pub(super) fn poll_outcome(&mut self) -> Option<Outcome> {
@@ -73,7 +80,8 @@ impl HealthChecks {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node::driver::testing::lone_agent;
+    use crate::model::LocalState;
+    use crate::node::driver::testing::{NOW, lone_agent};
 
     #[tokio::test]
     async fn script_of_a_caller_needs_more_than_the_permission_for_files() {
@@ -81,7 +89,9 @@ mod tests {
         let allows = |scripts_from_callers| {
             let rules =
                 CheckRules { scripts_from_callers, scripts_from_files: true, udp_needs_answer: false };
-            HealthChecks::new(rules, Handle::current()).allows_script(&id, &agent)
+            let (registrars, _) =
+                RegistrarWatch::new(&mut LocalState::default(), None, Handle::current(), NOW);
+            HealthChecks::new(rules, registrars, Handle::current()).allows_script(&id, &agent)
         };
         assert!(allows(true));
         assert!(!allows(false));

@@ -17,6 +17,7 @@ use crate::node::farewell::Farewell;
 use crate::node::host_diagnostics::{SystemQuery, millis};
 use crate::node::port_checks::PortsFound;
 use crate::node::{clock, keys};
+use crate::request::RegistrarReport;
 use std::net::SocketAddr;
 use std::path::Path;
 use std::time::Duration;
@@ -33,6 +34,7 @@ pub(super) enum LoopInput {
     Unreachable(SocketAddr),
     /// A health check has finished.
     Checked(Outcome),
+    Reported(RegistrarReport),
     Job(JobResult),
     /// A write of the state has ended.
     Written(Result<(), String>),
@@ -105,6 +107,7 @@ impl Driver {
                 tracing::debug!(check = id.as_str(), status = status.as_str(), "a check finished");
                 agent.handle_finding(&id, number, status, &output, now);
             }
+            LoopInput::Reported(report) => self.checks.registrars.handle_report(report, now),
             LoopInput::Job(result) => self.job_finished(result, now),
             LoopInput::Written(result) => {
                 if result.is_err() {
@@ -135,6 +138,7 @@ impl Driver {
                 self.discovery.handle_timeout(&self.jobs, callers, now);
                 self.termination.handle_timeout(now);
                 self.storage.handle_timeout(agent, now);
+                self.checks.registrars.handle_timeout(agent, now);
             }
             LoopInput::MigrationDeadline => {
                 if agent.accepts_former_until().is_some() {
@@ -220,6 +224,7 @@ impl Driver {
         match event {
             Event::MemberChanged(key) => {
                 reporter.member_changed(key, agent);
+                self.checks.registrars.handle_member_change(agent, now);
                 if reporter.update_name_holder(agent, now) {
                     self.name_holder_changed();
                 }
@@ -229,6 +234,7 @@ impl Driver {
             Event::LocalChanged => {
                 reporter.local_changed(agent);
                 self.storage.save_soon(now);
+                self.checks.registrars.expect_reports(agent.local(), now);
             }
             Event::Examined(links) => self.finish_diagnostic(&links, now),
             Event::FailureAwaited { key, is_silent } => {
@@ -346,6 +352,8 @@ impl Driver {
             samples: path_samples(links, agent),
             refused_sends: gateway.refused_sends(now),
             join_programs: discovery.program_facts(now),
+            // The API reads them from the view.
+            registrars: Vec::new(),
         };
         diagnostics.finish((found, network), query, agent, callers, now);
     }

@@ -20,6 +20,7 @@ mod inputs;
 mod jobs;
 mod join_programs;
 mod keys;
+mod registrars;
 mod reporter;
 mod requests;
 mod schedule;
@@ -114,6 +115,7 @@ impl Driver {
             self.storage.next_wake(),
             self.discovery.next_wake(),
             self.termination.next_wake(),
+            self.checks.registrars.next_wake(),
             of_program,
         ]
         .into_iter()
@@ -136,7 +138,7 @@ impl Driver {
             signal = self.termination.signalled() => Some(LoopInput::Signal(signal)),
             result = self.storage.write_finished() => Some(LoopInput::Written(result)),
             result = self.jobs.next() => Some(LoopInput::Job(result)),
-            outcome = self.checks.next() => Some(LoopInput::Checked(outcome)),
+            input = self.checks.next() => Some(input),
             () = timer => None,
             request = self.callers.next(), if has_room => Some(LoopInput::Request(request)),
             () = self.gateway.ready() => None,
@@ -266,6 +268,9 @@ impl Driver {
             // Behave as if the process had been killed: callers see a closed connection.
             return ended;
         }
+        let is_restart = ended == Ended::Left && !self.agent.is_leaving();
+        let grace = if is_restart { self.agent.config().restart_grace } else { Duration::ZERO };
+        self.checks.registrars.close(grace).await;
         let writes = self.storage.write_stats();
         self.storage.close(&self.agent, &self.clock, &mut self.callers).await;
         self.discovery.close(&mut self.callers);

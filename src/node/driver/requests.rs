@@ -27,7 +27,9 @@ impl Driver {
     fn serve(&mut self, request: Request, now: Instant) {
         let Self { agent, callers, .. } = self;
         match request {
-            Request::Local(command, reply) => self.storage.submit(PendingCommand::Local(command, reply), now),
+            Request::Local(command, reply) => {
+                self.storage.submit(PendingCommand::of_caller(command, reply, agent.local()), now)
+            }
             Request::Join(addrs, reply) => self.discovery.join(&addrs, reply, &self.jobs, callers, now),
             Request::Leave(reply) => {
                 self.termination.respond_at_end(reply);

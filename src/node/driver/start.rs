@@ -17,6 +17,7 @@ use super::health_checks::HealthChecks;
 use super::jobs::BackgroundJobs;
 use super::join_programs::JoinPrograms;
 use super::keys::KeyWatch;
+use super::registrars::RegistrarWatch;
 use super::reporter::StateReporter;
 use super::storage::StateKeeper;
 use super::termination::{ShutdownHandle, ShutdownSignal, Termination};
@@ -37,12 +38,14 @@ use crate::node::join_program::JoinProgram;
 use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
 use crate::node::observer::ViewObserver;
-use crate::node::persist::{DataDir, FoundHoldings, HoldersFile, Saved, StateAuthor, StateWriter};
+use crate::node::persist::{
+    DataDir, FoundHoldings, HoldersFile, Saved, StateAuthor, StateLease, StateWriter,
+};
 use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
 use crate::node::transition::TransitionPlan;
 use crate::node::udp::{self, GossipSocket, without_zone};
-use crate::request::{HolderRequest, Request, SharedKeyStatus, SharedNetworkFacts};
+use crate::request::{HolderRequest, RegistrarReport, Request, SharedKeyStatus, SharedNetworkFacts};
 use crate::view::{PreferenceSettings, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -132,6 +135,10 @@ impl BoundNode {
         let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
         let running_ttls = saved.as_ref().map(Saved::running_ttls).unwrap_or_default();
         let mut run = InitialState::new(setup.node.clone(), saved, self.holdings, former.clone(), clock);
+        // Before the state is saved and the lease renewed, so that a second crash cannot bring old states back.
+        let lease = setup.data_dir.as_deref().map(StateLease::new);
+        let (registrars, registrar_reports) =
+            RegistrarWatch::new(&mut run.local, lease, runtime.clone(), clock.now());
         let advertise = without_zone(advertised(setup.addresses.advertise, addr));
         let has_moved = decision.has_moved;
         // Members of the former cluster do not answer in this one.
@@ -229,7 +236,7 @@ impl BoundNode {
             discovery: Discovery::new(joiner, programs, setup.addresses.advertise.is_some()),
             callers,
             jobs: BackgroundJobs::new(),
-            checks: HealthChecks::new(setup.check_rules, runtime.clone()),
+            checks: HealthChecks::new(setup.check_rules, registrars, runtime.clone()),
             diagnostics,
             force_leaves: ForceLeaves::new(run.former),
             termination: Termination::default(),
@@ -239,6 +246,7 @@ impl BoundNode {
             view,
             requests,
             holder_requests,
+            registrar_reports,
             key_status,
             started_unix_ms: index_seed / 1_000,
             addr,
@@ -277,6 +285,7 @@ pub(crate) struct ReadyNode {
     /// Sends requests to the loop.
     pub(crate) requests: mpsc::Sender<Request>,
     pub(crate) holder_requests: mpsc::Sender<HolderRequest>,
+    pub(crate) registrar_reports: mpsc::Sender<RegistrarReport>,
     pub(crate) key_status: SharedKeyStatus,
     /// When the node started, in milliseconds since 1970.
     pub(crate) started_unix_ms: u64,

@@ -9,6 +9,7 @@
 mod format;
 mod holders;
 mod journal;
+mod lease;
 mod membership;
 mod saved;
 mod store;
@@ -17,6 +18,7 @@ mod tests;
 mod writer;
 
 pub(crate) use holders::{FoundHoldings, HoldersFile};
+pub(in crate::node) use lease::StateLease;
 pub(crate) use saved::{Content, Saved, StateAuthor};
 pub(crate) use writer::{StateWriter, WriteRequest};
 

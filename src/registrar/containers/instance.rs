@@ -4,7 +4,7 @@ use super::Options;
 use super::container::Container;
 use super::ports::{Port, Protocol, places};
 use super::traefik;
-use crate::model::CheckStatus;
+use crate::model::{CheckStatus, RegistrarKind};
 use crate::registrar::instance::{InstanceDraft, ReachedAt, ReportedState, WantedInstance};
 use crate::registrar::settings::LabelSettings;
 
@@ -130,7 +130,10 @@ impl Author<'_> {
         let draft = InstanceDraft {
             settings,
             port: port.number,
-            state_check: (format!("container:{id}"), format!("Container {}", container.name())),
+            state_check: (
+                format!("{}{id}", RegistrarKind::Containers.check_prefix()),
+                format!("Container {}", container.name()),
+            ),
             id,
             service: settings.service_name(port.number, has_others, || container.default_service()),
             at,

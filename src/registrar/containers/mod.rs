@@ -52,7 +52,9 @@ impl Options {
     }
 
     fn registrar<'a>(&'a self, client: &'a Client) -> Registrar<'a, Client> {
-        Registrar::new(client, self.mark()).also_marked_by(instance::META_ID)
+        Registrar::new(client, self.mark())
+            .also_marked_by(instance::META_ID)
+            .reporting_as(crate::model::RegistrarKind::Containers)
     }
 
     /// The address of an instance that can be reached at every address of the host.

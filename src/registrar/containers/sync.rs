@@ -150,6 +150,7 @@ pub(super) async fn keep(
                 Err(Ended::Engine(error)) => {
                     let text = format!("{error}; the registrations remain, retrying{}", error.hint());
                     sync.engine.begin(text, sync.output);
+                    sync.registrar.report(false).await;
                     sleep(RETRY_PAUSE).await;
                 }
             }
@@ -173,11 +174,18 @@ impl Sync<'_, '_, '_> {
         // The events begin before the list, so that no change is lost between them.
         let mut events = engine.events().await?;
         self.containers.read_all(&engine).await?;
+        self.registrar.registrations.confirm();
         self.engine.end(self.output);
         let every = if engine.reports_stop_signals() { LIST_INTERVAL } else { LIST_INTERVAL_WITHOUT_SIGNALS };
         let mut lists = ticks(every);
         loop {
+            self.registrar.report(true).await;
             self.registrar.update(&self.wanted(), self.output).await?;
+            if self.registrar.registrations.is_doubted() {
+                self.containers.read_all(&engine).await?;
+                self.registrar.registrations.confirm();
+                continue;
+            }
             let event = tokio::select! {
                 event = events.next() => Some(event?),
                 _ = lists.tick() => {
@@ -223,7 +231,7 @@ impl Sync<'_, '_, '_> {
 
     /// The instances of all containers.
     fn wanted(&self) -> RegistrarPlan {
-        let RegistrarPlan { mut wanted, mut left_out } = RegistrarPlan::default();
+        let RegistrarPlan { mut wanted, mut left_out, warnings } = RegistrarPlan::default();
         let mut leave_out = |what: String, why: String| left_out.insert(what, why);
         for (container, ports) in self.containers.plan(self.options) {
             let name = container.name();
@@ -249,6 +257,6 @@ impl Sync<'_, '_, '_> {
                 }
             }
         }
-        RegistrarPlan { wanted, left_out }
+        RegistrarPlan { wanted, left_out, warnings }
     }
 }

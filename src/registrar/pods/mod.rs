@@ -1,117 +1,72 @@
 //! Registers the pods of this Kubernetes node with its agent.
 //!
 //! Each node speaks for its own pods, so two clusters of Kubernetes cannot remove each other's entries, and the instances of
-//! a node fail with it. [`server`] reads from the API server, [`objects`] has the fields that are read, and [`plan`] derives the
-//! instances. Only an answer of the API server deregisters something: while it is away, pods go on running.
+//! a node fail with it. Only a response of the API server deregisters something: while it is away, pods go on running.
+//!
+//! [`server`] makes requests, [`reflector`] follows the [`objects`] with them, and [`inventory`] holds those. [`plan`] derives
+//! the instances from each [`offer`] and its [`annotations`], and [`sync`] registers them.
 
+mod annotations;
+mod inventory;
 mod objects;
+mod offer;
 mod plan;
+mod reflector;
 mod server;
+mod sync;
 
 pub(crate) use plan::{PodRoute, PodRules};
 pub(crate) use server::KubernetesApi;
+pub(crate) use sync::keep;
 
-use crate::client::Client;
 use crate::console::Exit;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::registrar::{Outage, Registrar, RegistrarPlan, ticks};
-use objects::{KubeService, Pod};
-use plan::PlannedPort;
+use inventory::{Inventory, ObjectChange};
 use serde::Serialize;
-use server::Followed;
-use std::convert::Infallible;
-use std::time::Duration;
-use tokio::sync::watch;
+use server::{ApiServerError, ObjectScope};
+use std::collections::BTreeSet;
 
-const SERVICES_PATH: &str = "/api/v1/services?";
-/// How often refused registrations are tried again.
-const RETRY_REFUSED_INTERVAL: Duration = Duration::from_secs(60);
-
-fn pods_path(rules: &PodRules) -> String {
-    format!("/api/v1/pods?fieldSelector=spec.nodeName%3D{}&", rules.node)
-}
-
-pub(crate) async fn keep(
-    server: &KubernetesApi,
-    rules: &PodRules,
-    client: &Client,
-    output: &mut Output<'_>,
-) -> Result<Infallible, CliFailure> {
-    let (all_pods, mut pods) = watch::channel(Followed::<Pod>::default());
-    let (all_services, mut services) = watch::channel(Followed::<KubeService>::default());
-    let path = pods_path(rules);
-    let watching = async {
-        tokio::join!(server.follow(&path, &all_pods), server.follow(SERVICES_PATH, &all_services)).0
-    };
-    let registering = async {
-        let (mut registrar, mut outage) =
-            (Registrar::new(client, rules.mark()), Outage::new("the API server"));
-        let (mut retries, mut is_first) = (ticks(RETRY_REFUSED_INTERVAL), true);
-        loop {
-            let plan = {
-                let (pods, services) = (pods.borrow_and_update(), services.borrow_and_update());
-                match pods.problem.as_ref().or(services.problem.as_ref()) {
-                    Some(problem) => drop(
-                        outage.begin(format_args!("{problem}; the registrations remain, retrying"), output),
-                    ),
-                    None => outage.end(output),
-                }
-                pods.objects.as_ref().zip(services.objects.as_ref()).map(|(pods, services)| {
-                    if std::mem::take(&mut is_first) && pods.is_empty() {
-                        output.note(no_pods(rules));
-                    }
-                    wanted(rules.plan(pods, services))
-                })
-            };
-            if let Some(plan) = &plan {
-                registrar.update(plan, output).await?;
-            }
-            tokio::select! {
-                _ = pods.changed() => {}
-                _ = services.changed() => {}
-                _ = retries.tick() => registrar.registrations.retry_refused(),
-                () = registrar.due(), if plan.is_some() => {}
-            }
-        }
-    };
-    tokio::select! {
-        never = watching => Ok(never),
-        ended = registering => ended,
-    }
-}
-
-fn wanted(ports: Vec<PlannedPort>) -> RegistrarPlan {
-    let mut plan = RegistrarPlan::default();
-    for PlannedPort { pod, result } in ports {
-        match result {
-            Ok(instance) => drop(plan.wanted.insert(instance.id.clone(), instance)),
-            Err(why) if why.is_mistake => drop(plan.left_out.insert(pod, why.text)),
-            Err(_) => {}
-        }
-    }
-    plan
+/// One for each namespace of the rules, so that a Role in each is enough.
+fn scopes(rules: &PodRules, node: Option<&String>) -> Vec<ObjectScope> {
+    let named = rules.namespaces.iter().cloned().map(Some);
+    let namespaces = named.chain(rules.namespaces.is_empty().then_some(None));
+    namespaces.map(|namespace| ObjectScope { namespace, node: node.cloned() }).collect()
 }
 
 fn no_pods(rules: &PodRules) -> String {
+    let of = if rules.namespaces.is_empty() { "" } else { " of these namespaces" };
     format!(
-        "no pod runs on a node {:?}; if `kubectl get nodes` shows another name, pass --node-name",
+        "no pod{of} runs on a node {:?}; if `kubectl get nodes` shows another name, pass --node-name",
         rules.node
     )
 }
 
 /// A row of `--dry-run`.
-#[derive(Debug, Serialize)]
-struct PodRow {
-    pod: String,
+#[derive(Debug, Default, Serialize)]
+struct PodRow<'a> {
+    pod: &'a str,
     #[serde(skip_serializing_if = "Option::is_none")]
-    service: Option<String>,
+    service: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    id: Option<String>,
+    id: Option<&'a str>,
     #[serde(skip_serializing_if = "Option::is_none")]
     address: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    left_out: Option<String>,
+    left_out: Option<&'a str>,
+}
+
+async fn read_inventory(server: &KubernetesApi, rules: &PodRules) -> Result<Inventory, ApiServerError> {
+    let mut inventory = Inventory::default();
+    for scope in scopes(rules, None) {
+        let (services, _) = server.list(&scope).await?;
+        inventory.change_services(ObjectChange::Listed(scope.namespace, services), &BTreeSet::new());
+    }
+    for scope in scopes(rules, Some(&rules.node)) {
+        let (pods, _) = server.list(&scope).await?;
+        inventory.change_pods(ObjectChange::Listed(scope.namespace, pods));
+    }
+    Ok(inventory)
 }
 
 pub(crate) async fn dry_run(
@@ -119,26 +74,29 @@ pub(crate) async fn dry_run(
     rules: &PodRules,
     output: &mut Output<'_>,
 ) -> Result<Exit, CliFailure> {
-    let path = pods_path(rules);
-    let ((pods, _), (services, _)) = tokio::try_join!(server.list(&path), server.list(SERVICES_PATH))
-        .map_err(|e| CliFailure::no(e.text))?;
-    let rows = rules.plan(&pods, &services).into_iter().map(|PlannedPort { pod, result }| PodRow {
-        pod,
-        service: result.as_ref().ok().map(|it| it.service().to_owned()),
-        id: result.as_ref().ok().map(|it| it.id.clone()),
-        address: result.as_ref().ok().map(|it| it.endpoint()),
-        left_out: result.err().map(|why| why.text),
-    });
-    let cells = |row: &PodRow| {
-        let rest =
-            [&row.service, &row.id, &row.address, &row.left_out].map(|cell| cell.clone().unwrap_or_default());
-        [row.pod.clone()].into_iter().chain(rest).collect()
+    let plan = rules.plan(&read_inventory(server, rules).await.map_err(|e| CliFailure::no(e.text))?);
+    let mut rows = Vec::new();
+    for planned in &plan.pods {
+        let pod = planned.name.as_str();
+        rows.extend(planned.instances.iter().map(|it| PodRow {
+            pod,
+            service: Some(it.service()),
+            id: Some(&it.id),
+            address: Some(it.endpoint()),
+            left_out: None,
+        }));
+        rows.extend(planned.left_out.iter().map(|why| PodRow {
+            pod,
+            left_out: Some(why),
+            ..PodRow::default()
+        }));
+    }
+    let cells = |row: &PodRow<'_>| {
+        let all = [Some(row.pod), row.service, row.id, row.address.as_deref(), row.left_out];
+        all.into_iter().map(|cell| cell.unwrap_or_default().to_owned()).collect()
     };
-    output.list(
-        &rows.collect::<Vec<_>>(),
-        &["POD", "SERVICE", "ID", "ADDRESS", "LEFT OUT BECAUSE"],
-        cells,
-        &no_pods(rules),
-    )?;
+    output.list(&rows, &["POD", "SERVICE", "ID", "ADDRESS", "LEFT OUT BECAUSE"], cells, &no_pods(rules))?;
+    let warnings: BTreeSet<&String> = plan.pods.iter().flat_map(|pod| &pod.warnings).collect();
+    warnings.into_iter().for_each(|warning| output.error(warning));
     Ok(Exit::Done)
 }

@@ -1,9 +1,16 @@
+use super::super::inventory::ObjectChange;
+use super::super::objects::{KubeResource, ReceivedObject};
 use super::*;
-use serde::de::DeserializeOwned;
+use crate::model::CheckStatus;
 use serde_json::Value;
+
+mod changes;
 
 /// Merges `changes` into `base`, as a merge patch does.
 fn patched(mut base: Value, changes: Value) -> Value {
+    if base.is_null() {
+        return changes;
+    }
     let Value::Object(changes) = changes else { return changes };
     for (key, change) in changes {
         base[&key] = patched(base[&key].take(), change);
@@ -36,25 +43,32 @@ fn rules() -> PodRules {
     PodRules { routes: vec![PodRoute::HostPort, PodRoute::NodePort, PodRoute::Pod], ..PodRules::default() }
 }
 
-fn planned(rules: &PodRules, pods: &[Value], services: &[Value]) -> Vec<PlannedPort> {
-    fn table<T: DeserializeOwned>(all: &[Value]) -> ObjectTable<T> {
-        all.iter()
-            .map(|it| serde_json::from_value::<KubeObject<T>>(it.clone()).unwrap())
-            .map(|it| (it.key(), it))
-            .collect()
-    }
-    rules.plan(&table(pods), &table(services))
+fn entry<T: KubeResource>(object: &Value) -> (ObjectKey, T) {
+    serde_json::from_value::<ReceivedObject<T>>(object.clone()).unwrap().into_entry()
+}
+
+fn inventory(pods: &[Value], services: &[Value]) -> Inventory {
+    let mut inventory = Inventory::default();
+    inventory.change_pods(ObjectChange::Listed(None, pods.iter().map(entry).collect()));
+    inventory
+        .change_services(ObjectChange::Listed(None, services.iter().map(entry).collect()), &BTreeSet::new());
+    inventory
+}
+
+/// The instances of each pod, what is left out, and the warnings.
+fn lines(plan: NodePlan) -> Vec<String> {
+    let show = |it: &WantedInstance| {
+        let status = it.states.values().next().unwrap().status.as_str();
+        format!("{} {} {} {status}", it.service(), it.id, it.endpoint())
+    };
+    let of_pod = |pod: PlannedPod| {
+        pod.instances.iter().map(show).chain(pod.left_out).chain(pod.warnings).collect::<Vec<_>>()
+    };
+    plan.pods.into_iter().flat_map(of_pod).collect()
 }
 
 fn shown(rules: &PodRules, pods: &[Value], services: &[Value]) -> Vec<String> {
-    let show = |it: PlannedPort| match it.result {
-        Ok(it) => {
-            let status = it.states.values().next().unwrap().status.as_str();
-            format!("{} {} {} {status}", it.service(), it.id, it.endpoint())
-        }
-        Err(why) => why.text,
-    };
-    planned(rules, pods, services).into_iter().map(show).collect()
+    lines(rules.plan(&inventory(pods, services)))
 }
 
 fn one(pod_changes: Value, service_changes: Value) -> String {
@@ -98,8 +112,10 @@ fn node_port_is_one_instance_with_the_weight_of_its_ready_pods() {
         pod("b", json!({})),
         pod("c", annotated(json!({"shoal.weight": "4"}))),
     ];
-    let all = planned(&rules(), &pods, &[service(json!({"spec": {"externalTrafficPolicy": "Local"}}))]);
-    let all: Vec<_> = all.into_iter().map(|it| it.result.unwrap()).collect();
+    let plan =
+        rules().plan(&inventory(&pods, &[service(json!({"spec": {"externalTrafficPolicy": "Local"}}))]));
+    let all: Vec<_> =
+        plan.pods.into_iter().flat_map(|pod| pod.instances).filter(|it| it.service() == "web").collect();
     assert!(all.len() == 3 && all.iter().all(|it| *it == all[0]));
     assert_eq!(all[0].definition["Weights"]["Passing"], 5);
     assert_eq!(all[0].states["pod:default/web:80"].status, CheckStatus::Passing);
@@ -113,8 +129,6 @@ fn services_select_pods_only_in_their_namespace_which_is_part_of_the_name() {
     {
         assert!(one(json!({}), other).starts_with("no Service selects it"));
     }
-    let only_test = PodRules { namespaces: vec!["test".to_owned()], ..rules() };
-    assert!(shown(&only_test, &[pod("a", json!({}))], &[service(json!({}))])[0].starts_with("--namespace"));
 }
 
 #[test]
@@ -122,14 +136,7 @@ fn annotations_of_the_pod_override_those_of_its_service() {
     let (cart, shop) = (annotated(json!({"shoal.name": "cart"})), annotated(json!({"shoal.name": "shop"})));
     assert!(one(json!({}), shop.clone()).starts_with("shop "));
     assert!(one(cart.clone(), shop).starts_with("cart "));
-    assert_eq!(one(annotated(json!({"shoal.ignore": "true"})), json!({})), "it is to be ignored");
-    assert_eq!(
-        one(annotated(json!({"shoal.nmae": "x"})), json!({})),
-        "unknown annotation shoal.nmae (did you mean shoal.name?)"
-    );
-    assert!(
-        one(annotated(json!({"shoal.80.check.script": "true"})), json!({})).contains("is for containers")
-    );
+    assert!(one(annotated(json!({"shoal.ignore": "true"})), json!({})).contains("it is to be ignored"));
     let twice = [service(json!({})), service(json!({"metadata": {"name": "web-headless"}}))];
     assert_eq!(shown(&rules(), &[pod("a", cart)], &twice).len(), 1);
 }
@@ -140,11 +147,77 @@ fn pod_without_a_service_is_registered_by_its_annotations() {
     assert_eq!(alone(json!({"shoal.tags": "v2"})), ["shop default/a:8080 10.1.0.5:8080 passing"]);
     assert_eq!(
         alone(json!({"shoal.name": "dns", "shoal.port": "53/udp,9153"})),
-        ["dns-53 default/a:53:udp 10.1.0.5:53 passing", "dns-9153 default/a:9153 10.1.0.5:9153 passing"]
-    );
-    assert_eq!(
-        alone(json!({"shoal.port": "http"})),
-        [r#"port = "http": expected ports such as 80 or 80,53/udp"#]
+        [
+            "dns-53 default/a:53:udp 10.1.0.5:53 passing",
+            "dns default/a:53:udp:first 10.1.0.5:53 passing",
+            "dns-9153 default/a:9153 10.1.0.5:9153 passing"
+        ]
     );
     assert!(alone(json!({"other.io/name": "x"}))[0].starts_with("no Service selects it"));
+}
+
+#[test]
+fn invalid_annotation_is_reported_and_the_others_apply() {
+    let long = vec!["x".repeat(200); 1_000].join(",");
+    for (key, value, reason) in [
+        ("shoal.nmae", "x", "unknown annotation shoal.nmae (did you mean shoal.name?)"),
+        ("shoal.80.check.script", "true", "it is for containers only"),
+        ("shoal.port", "http", "expected ports such as 80 or 80,53/udp"),
+        ("shoal.ignore", "ture", "expected true or false"),
+        ("shoal.weight", "heavy", "expected"),
+        ("shoal.check.interval", "often", "often"),
+        ("shoal.tags", &long, "expected"),
+    ] {
+        let said = one(json!({}), annotated(json!({"shoal.name": "cart", key: value})));
+        let (instance, warning) = said.split_once("; ").unwrap_or_else(|| panic!("{key}: {said}"));
+        assert_eq!(instance, "cart default/web/a:80 10.1.0.5:8080 passing", "{key}");
+        let (what, why) = warning.split_once(" is ignored: ").unwrap();
+        assert!(what.starts_with(&format!("Service default/web: the annotation {key}=")), "{warning}");
+        assert!(why.contains(reason), "{warning}");
+    }
+}
+
+#[test]
+fn bare_name_means_the_first_port_and_never_the_one_for_metrics() {
+    let two = json!({"spec": {"ports": [{"port": 80, "targetPort": "http"}, {"port": 9090}]}});
+    assert_eq!(
+        shown(&rules(), &[pod("a", json!({}))], &[service(two)]),
+        [
+            "web-80 default/web/a:80 10.1.0.5:8080 passing",
+            "web default/web/a:80:first 10.1.0.5:8080 passing",
+            "web-9090 default/web/a:9090 10.1.0.5:9090 passing"
+        ]
+    );
+    let metrics = json!({"metadata": {"name": "a-metrics"}, "spec": {"ports": [{"port": 9090}]}});
+    let named = pod("a", annotated(json!({"shoal.name": "cart"})));
+    assert_eq!(
+        shown(&rules(), &[named], &[service(metrics), service(json!({}))]),
+        [
+            "cart default/web/a:80 10.1.0.5:8080 passing",
+            "cart-9090 default/a-metrics/a:9090 10.1.0.5:9090 passing"
+        ]
+    );
+}
+
+#[test]
+fn older_service_keeps_a_name_that_two_namespaces_produce() {
+    let of = |namespace: &str, name: &str, year: u32| {
+        let created = format!("{year}-01-01T00:00:00Z");
+        service(json!({"metadata": {"namespace": namespace, "name": name, "creationTimestamp": created}}))
+    };
+    let pods = [pod("a", json!({"metadata": {"namespace": "shop"}}))];
+    let with_other =
+        |year| shown(&rules(), &pods, &[of("shop", "test-api", 2025), of("shop-test", "api", year)]);
+    assert_eq!(with_other(2026), ["shop-test-api shop/test-api/a:80 10.1.0.5:8080 passing"]);
+    assert!(with_other(2024)[0].contains("the older Service shop-test/api has the name shop-test-api"));
+}
+
+#[test]
+fn one_number_with_two_protocols_is_two_instances() {
+    let both = json!({"spec": {"ports": [{"port": 53, "protocol": "UDP"}, {"port": 53}]}});
+    let said = one(json!({}), both);
+    assert!(
+        said.contains("web-53 default/web/a:53:udp 1") && said.contains("web-53 default/web/a:53 1"),
+        "{said}"
+    );
 }

@@ -1,0 +1,39 @@
+//! `shoal pods` and `shoal containers` on all hosts of the cluster.
+
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::{Facts, count, listed};
+use crate::model::{RegistrarKind, RegistrarTrouble};
+
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
+    for kind in RegistrarKind::ALL {
+        for trouble in [RegistrarTrouble::Silent, RegistrarTrouble::CutOff] {
+            let nodes: Vec<&str> = (facts.network.registrars.iter())
+                .filter(|it| it.registrar == kind.as_str() && it.trouble == trouble.as_str())
+                .map(|it| it.node.as_str())
+                .collect();
+            if nodes.is_empty() {
+                continue;
+            }
+            let (what, source, hosts) = (kind.as_str(), kind.source(), count(nodes.len(), "host"));
+            let (seen, remedy) = if trouble == RegistrarTrouble::Silent {
+                (
+                    format!("`shoal {what}` does not report to its agent on {hosts}"),
+                    format!(
+                        "start it there, in the agent's version, or run `shoal {what} --deregister` if it is to stay off"
+                    ),
+                )
+            } else {
+                (
+                    format!("`shoal {what}` cannot read from {source} on {hosts}"),
+                    format!("read the log of `shoal {what}` there: it has the error"),
+                )
+            };
+            report.add(
+                DoctorFinding::new("registrar_down", Severity::Warning, listed(nodes))
+                    .seen(seen)
+                    .means(format!("lookups miss new {what} there, and may return some that have ended"))
+                    .remedy(remedy),
+            );
+        }
+    }
+}
