@@ -1,4 +1,5 @@
 # A service that hosts outside of Kubernetes call through a node port, and that is updated without failed requests.
+# Its pods can also query Shoal. They need the Secret `shoal-http-token`, which docs/kubernetes.md creates.
 apiVersion: v1
 kind: Service
 metadata:
@@ -45,3 +46,5 @@ spec:
             - { name: HOST_IP, valueFrom: { fieldRef: { fieldPath: status.hostIP } } }
             - { name: CONSUL_HTTP_ADDR, value: "$(HOST_IP):8500" }
             - { name: SHOAL_SOCKET, value: "tcp://$(HOST_IP):8500" }
+            - { name: CONSUL_HTTP_TOKEN, valueFrom: { secretKeyRef: { name: shoal-http-token, key: token } } }
+            - { name: SHOAL_HTTP_TOKEN, valueFrom: { secretKeyRef: { name: shoal-http-token, key: token } } }

@@ -1,4 +1,4 @@
-# An agent on each node, and `shoal pods` beside it. docs/containers.md explains it, and makes the Secret.
+# An agent on each node, and `shoal pods` alongside it. docs/kubernetes.md explains both, and creates the Secret.
 # Before `kubectl apply -f shoal.yaml`, set `join` and the two lines `image`.
 apiVersion: v1
 kind: Namespace
@@ -7,6 +7,18 @@ metadata:
   labels:
     # The agent needs the network and two directories of its node.
     pod-security.kubernetes.io/enforce: privileged
+---
+# GKE admits pods of the class system-node-critical only in a namespace with a quota for that class. This one has no limit:
+# https://kubernetes.io/docs/concepts/policy/resource-quotas/#limit-priority-class-consumption-by-default
+apiVersion: v1
+kind: ResourceQuota
+metadata:
+  name: critical-pods
+  namespace: shoal
+spec:
+  scopeSelector:
+    matchExpressions:
+      - { scopeName: PriorityClass, operator: In, values: [system-node-critical] }
 ---
 apiVersion: v1
 kind: ConfigMap
@@ -19,6 +31,8 @@ data:
     key_file = "/run/secrets/shoal/gossip.key"
     # How long the instances of a node stay in use while its agent is replaced. That includes the download of the image.
     restart_grace = "2m"
+    # The kubelet restarts a container that exits, so the node would join again right after `shoal leave`.
+    exit_after_leave = false
 
     # Pods reach the API at the address of their node, with the token. They may only read.
     http_allow_remote = true
@@ -86,21 +100,30 @@ spec:
             # With IPv6, write [$(SHOAL_BIND)].
             - { name: SHOAL_HTTP, value: "$(SHOAL_BIND):8500" }
             - { name: SHOAL_DNS, value: "$(SHOAL_BIND):8600" }
+          # The scheduler can only see a conflict on the host network if the ports are declared.
+          ports:
+            - { name: gossip, containerPort: 7946, protocol: UDP }
+            - { name: http, containerPort: 8500, protocol: TCP }
+            - { name: dns, containerPort: 8600, protocol: UDP }
+            - { name: dns-tcp, containerPort: 8600, protocol: TCP }
           lifecycle:
             # Announces a restart. SIGTERM alone would make the agent leave, with all instances of the node.
             preStop:
               exec: { command: [shoal, stop] }
+          # Fails until the agent has reached a member, so a wrong `join` or key stops a rollout at the first node.
+          # A liveness or startup probe would restart the process that idles after `shoal leave`.
           readinessProbe:
-            exec: { command: [shoal, info, -q] }
+            exec: { command: [shoal, status, --ready] }
             timeoutSeconds: 5
           resources:
             requests: { cpu: 10m, memory: 32Mi }
-          securityContext: &restricted
-            # The directories of the node belong to root.
+          securityContext:
+            # The kubelet creates the node's directories for root.
             runAsUser: 0
             allowPrivilegeEscalation: false
             readOnlyRootFilesystem: true
-            capabilities: { drop: [ALL] }
+            # If the node has had Shoal's package, they belong to the user `shoal` instead.
+            capabilities: { drop: [ALL], add: [DAC_OVERRIDE] }
           volumeMounts:
             - { name: configuration, mountPath: /etc/shoal, readOnly: true }
             - { name: secrets, mountPath: /run/secrets/shoal, readOnly: true }
@@ -113,7 +136,12 @@ spec:
             - { name: NODE_NAME, valueFrom: { fieldRef: { fieldPath: spec.nodeName } } }
           resources:
             requests: { cpu: 10m, memory: 32Mi }
-          securityContext: *restricted
+          securityContext:
+            # The agent's socket belongs to root.
+            runAsUser: 0
+            allowPrivilegeEscalation: false
+            readOnlyRootFilesystem: true
+            capabilities: { drop: [ALL] }
           volumeMounts:
             - { name: socket, mountPath: /run/shoal }
       volumes:
