@@ -1,22 +1,36 @@
-"""A real API server with its etcd, and a stand-in for the kubelet that runs the DaemonSet's containers as processes."""
+"""A real API server with its etcd and controllers."""
 
 from __future__ import annotations
 
-import base64
 import http.client
 import json
 import os
-import re
+import shlex
 import ssl
 import subprocess
+import tempfile
+from collections.abc import Iterator
+from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from agents import Failure, poll
+from agents import Agent, Failure, poll
 
 NODE, NODE_IP, PORT = "node-1", "10.0.0.1", 6443
 ADMIN_TOKEN = "token-of-the-administrator"
 PATIENCE_S = 120.0
+
+
+@contextmanager
+def work_directory() -> Iterator[Path]:
+    """A temporary directory, whose logs are printed after a failure."""
+    with tempfile.TemporaryDirectory(ignore_cleanup_errors=True) as work:
+        try:
+            yield Path(work)
+        except BaseException:
+            for log in sorted(Path(work).glob("*.log")):
+                print(f"== {log}", *log.read_text().splitlines()[-8:], sep="\n")
+            raise
 
 
 def spawn(log: Path, line: list[str], environment: dict[str, str] | None = None) -> subprocess.Popen[bytes]:
@@ -25,24 +39,42 @@ def spawn(log: Path, line: list[str], environment: dict[str, str] | None = None)
         return subprocess.Popen(line, env=environment, stdin=subprocess.DEVNULL, stdout=file, stderr=file)
 
 
+def start_lone_agent(work: Path, shoal: Path) -> Agent:
+    """An agent for this node, outside a pod and without other members."""
+    subprocess.run([shoal, "keygen", work / "gossip.key"], check=True, capture_output=True, timeout=PATIENCE_S)
+    agent = Agent(work / "agent", NODE, NODE_IP, ["--key-file", f"{work}/gossip.key"])
+    agent.start(shoal)
+    agent.wait_ready()
+    return agent
+
+
 class ApiServer:
     """It enforces roles, so the manifest has to grant what `shoal pods` needs."""
 
-    def __init__(self, work: Path) -> None:
-        self.work, self.ca = work, work / "certificates/apiserver.crt"
+    def __init__(self, work: Path, *flags: str) -> None:
+        self.work, self.ca, self._flags = work, work / "certificates/apiserver.crt", flags
         (work / "tokens").write_text(f"{ADMIN_TOKEN},admin,1,system:masters\n")
-        subprocess.run(["openssl", "genrsa", "-out", work / "accounts.key"], check=True, capture_output=True)
+        subprocess.run(["openssl", "genrsa", "-out", work / "accounts.key"], check=True, timeout=PATIENCE_S)
         spawn(work / "etcd.log", ["etcd", "--data-dir=/mnt/etcd"])
+        cluster = {"server": f"https://127.0.0.1:{PORT}", "certificate-authority": str(self.ca)}
+        configuration = {
+            "clusters": [{"name": "test", "cluster": cluster}],
+            "users": [{"name": "test", "user": {"token": ADMIN_TOKEN}}],
+            "contexts": [{"name": "test", "context": {"cluster": "test", "user": "test"}}],
+            "current-context": "test",
+        }
+        (self.work / "kubeconfig").write_text(json.dumps(configuration))
         self.start()
 
     def start(self) -> None:
         """Returns when it is ready."""
         flags = f"""--etcd-servers=http://127.0.0.1:2379 --cert-dir={self.ca.parent} --secure-port={PORT}
-            --bind-address=127.0.0.1 --advertise-address={NODE_IP} --service-cluster-ip-range=10.96.0.0/16
+            --bind-address=127.0.0.1 --advertise-address={NODE_IP}
+            --service-cluster-ip-range=10.96.0.0/16,fd00:96::/112
             --token-auth-file={self.work}/tokens --authorization-mode=RBAC --disable-admission-plugins=ServiceAccount
             --service-account-key-file={self.work}/accounts.key --service-account-issuer=https://kubernetes.test
             --service-account-signing-key-file={self.work}/accounts.key"""
-        self.process = spawn(self.work / "apiserver.log", ["kube-apiserver", *flags.split()])
+        self.process = spawn(self.work / "apiserver.log", ["kube-apiserver", *flags.split(), *self._flags])
 
         def is_ready() -> bool:
             try:
@@ -55,6 +87,20 @@ class ApiServer:
                 return False
 
         poll("the API server is ready", is_ready, PATIENCE_S)
+
+    def start_controllers(self, *names: str) -> None:
+        """Runs these controllers of kube-controller-manager, without its limit of 20 requests a second."""
+        # With one worker, Services are reconciled in the order of their changes.
+        flags = f"""--kubeconfig={self.work}/kubeconfig --controllers={",".join(names)} --leader-elect=false
+            --secure-port=0 --kube-api-qps=1000 --kube-api-burst=1000 --concurrent-service-endpoint-syncs=1"""
+        spawn(self.work / "controllers.log", ["kube-controller-manager", *flags.split()])
+
+    def pods_command(self, shoal: Path, socket: Path) -> list[str]:
+        """`shoal pods` for this node, outside a pod and with the administrator's token."""
+        (self.work / "admin-token").write_text(ADMIN_TOKEN)
+        flags = f"""--server=https://127.0.0.1:{PORT} --ca-file={self.ca} --token-file={self.work}/admin-token
+            --node-name={NODE} --socket={socket}"""
+        return [str(shoal), "pods", *flags.split()]
 
     def _send(self, method: str, path: str, body: object) -> bytes:
         kind = "application/merge-patch+json" if method == "PATCH" else "application/json"
@@ -72,84 +118,9 @@ class ApiServer:
 
     def kubectl(self, *words: str) -> str:
         """The same with kubectl."""
-        server = [f"--server=https://127.0.0.1:{PORT}", f"--certificate-authority={self.ca}", f"--token={ADMIN_TOKEN}"]
-        environment = {"PATH": os.environ["PATH"], "HOME": str(self.work)}
-        return subprocess.check_output(["kubectl", *server, *words], env=environment, text=True)
+        return self.shell(shlex.join(["kubectl", *words]))
 
-
-class DaemonPod:
-    """The pod of the DaemonSet on this node, as the API server has stored its template."""
-
-    def __init__(self, server: ApiServer, shoal: Path) -> None:
-        self._shoal, self._work = shoal, server.work
-        self._processes: dict[str, subprocess.Popen[bytes]] = {}
-        spec = server.ask("GET", "/apis/apps/v1/namespaces/shoal/daemonsets/shoal")["spec"]["template"]["spec"]
-        self._containers = {container["name"]: container for container in spec["containers"]}
-        mounts = {it["name"]: Path(it["mountPath"]) for it in self._containers["agent"]["volumeMounts"]}
-        # Only /run is this test's own. The others are moved, and named by the variables of the image.
-        mounts |= {name: self._work / name for name in ("configuration", "data")}
-        for volume in spec["volumes"]:
-            directory = mounts[volume["name"]]
-            directory.mkdir(parents=True)
-            if "configMap" in volume:
-                data = server.ask("GET", f"/api/v1/namespaces/shoal/configmaps/{volume['configMap']['name']}")["data"]
-                files = {
-                    name: text.replace("shoal.example.internal", "10.0.0.2").encode() for name, text in data.items()
-                }
-                project(directory, files, volume["configMap"]["defaultMode"])
-            elif "secret" in volume:
-                data = server.ask("GET", f"/api/v1/namespaces/shoal/secrets/{volume['secret']['secretName']}")["data"]
-                files = {name: base64.b64decode(text) for name, text in data.items()}
-                project(directory, files, volume["secret"]["defaultMode"])
-        token = server.kubectl("create", "token", spec["serviceAccountName"], "-n", "shoal")
-        account = Path("/var/run/secrets/kubernetes.io/serviceaccount")
-        account.mkdir(parents=True)
-        project(account, {"token": token.encode(), "ca.crt": server.ca.read_bytes()}, 0o644)
-
-    def _environment(self, name: str) -> dict[str, str]:
-        environment = {
-            **{"SHOAL_SOCKET": "/run/shoal/agent.sock", "SHOAL_DATA_DIR": f"{self._work}/data"},
-            **{"SHOAL_CONFIG_DIR": f"{self._work}/configuration"},
-            **{"KUBERNETES_SERVICE_HOST": "127.0.0.1", "KUBERNETES_SERVICE_PORT": str(PORT)},
-        }
-        fields = {"spec.nodeName": NODE, "status.hostIP": NODE_IP}
-        for variable in self._containers[name]["env"]:
-            if "value" in variable:
-                value = re.sub(r"\$\((\w+)\)", lambda found: environment[found[1]], variable["value"])
-            else:
-                value = fields[variable["valueFrom"]["fieldRef"]["fieldPath"]]
-            environment[variable["name"]] = value
-        return environment
-
-    def run(self, name: str, command: list[str]) -> subprocess.CompletedProcess[str]:
-        """Runs a command of `shoal` as in a container."""
-        return subprocess.run([self._shoal, *command[1:]], env=self._environment(name), capture_output=True, text=True)
-
-    def start(self, name: str) -> None:
-        """Starts a container, and waits until it is ready."""
-        container = self._containers[name]
-        line = [str(self._shoal), *container["args"]]
-        self._processes[name] = spawn(self._work / f"{name}.log", line, self._environment(name))
-        if probe := container.get("readinessProbe"):
-            poll(f"{name} is ready", lambda: self.run(name, probe["exec"]["command"]).returncode == 0)
-
-    def stop(self, name: str) -> None:
-        """Ends a container as the kubelet does."""
-        if lifecycle := self._containers[name].get("lifecycle"):
-            self.run(name, lifecycle["preStop"]["exec"]["command"]).check_returncode()
-        self._processes[name].terminate()
-        self._processes[name].wait(PATIENCE_S)
-
-    def kill(self, name: str) -> None:
-        """Ends a container with SIGKILL."""
-        self._processes[name].kill()
-        self._processes[name].wait()
-
-
-def project(directory: Path, files: dict[str, bytes], mode: int) -> None:
-    """Writes a volume as the kubelet does: each file is a link into a hidden directory."""
-    (directory / "..data").mkdir()
-    for name, content in files.items():
-        (directory / "..data" / name).write_bytes(content)
-        (directory / "..data" / name).chmod(mode)
-        (directory / name).symlink_to(f"..data/{name}")
+    def shell(self, script: str) -> str:
+        """Runs commands in the administrator's shell, and returns their output."""
+        environment = {"PATH": os.environ["PATH"], "HOME": str(self.work), "KUBECONFIG": f"{self.work}/kubeconfig"}
+        return subprocess.check_output(["bash", "-ec", script], env=environment, text=True, timeout=PATIENCE_S)
