@@ -51,11 +51,11 @@ def start_lone_agent(work: Path, shoal: Path) -> Agent:
 class ApiServer:
     """It enforces roles, so the manifest has to grant what `shoal pods` needs."""
 
-    def __init__(self, work: Path, *flags: str) -> None:
+    def __init__(self, work: Path, *flags: str, etcd_flags: tuple[str, ...] = ()) -> None:
         self.work, self.ca, self._flags = work, work / "certificates/apiserver.crt", flags
         (work / "tokens").write_text(f"{ADMIN_TOKEN},admin,1,system:masters\n")
         subprocess.run(["openssl", "genrsa", "-out", work / "accounts.key"], check=True, timeout=PATIENCE_S)
-        spawn(work / "etcd.log", ["etcd", "--data-dir=/mnt/etcd"])
+        spawn(work / "etcd.log", ["etcd", "--data-dir=/mnt/etcd", *etcd_flags])
         cluster = {"server": f"https://127.0.0.1:{PORT}", "certificate-authority": str(self.ca)}
         configuration = {
             "clusters": [{"name": "test", "cluster": cluster}],

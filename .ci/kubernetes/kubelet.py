@@ -41,7 +41,7 @@ def container_environment(server: ApiServer, namespace: str, container: Any) -> 
 
 
 class DaemonPod:
-    """The pod of the DaemonSet on this node, as the API server has stored its template. The node has had the package."""
+    """The DaemonSet's pod, from the template that the API server has stored, on a node that has had the package."""
 
     def __init__(self, server: ApiServer, shoal: Path) -> None:
         self._work = server.work
