@@ -13,7 +13,7 @@
 //! So if two callers register the same new id at the same moment, both are allowed.
 
 use super::App;
-use super::forward::ConsulServers;
+use super::forward::{ConsulServers, is_forwarded};
 use super::query::QueryString;
 use super::reply::Failure;
 use super::route::ApiEndpoint;
@@ -357,12 +357,27 @@ impl Access {
             return Err(refuse(&self.by_host, caller, text));
         }
         let open = endpoint.is_some_and(|e| needed_permission(e, &parts.method) == Permission::Nothing);
-        if !open && !terms.has_token(&parts.headers) {
-            let text = "Permission denied: expected the token of http_token_file, as \
-                        \"Authorization: Bearer TOKEN\" or \"X-Consul-Token: TOKEN\"";
-            return Err(refuse(&self.by_token, caller, text.to_owned()));
+        // Whether the token is one of Consul's is checked when the request is forwarded.
+        let is_for_consul =
+            endpoint.is_some() && is_forwarded(parts.uri.path()) && self.consul.load().is_some();
+        if !open && !is_for_consul && !terms.has_token(&parts.headers) {
+            return Err(self.refuse_token(caller, ""));
         }
         Ok(())
+    }
+
+    /// Whether the caller needs this agent's token, and has not sent it.
+    pub(super) fn lacks_token(&self, caller: Caller, headers: &HeaderMap) -> bool {
+        matches!(caller, Caller::Tcp(_)) && !self.terms.load().has_token(headers)
+    }
+
+    /// `or_else` continues the sentence.
+    pub(super) fn refuse_token(&self, caller: Caller, or_else: &str) -> Failure {
+        let text = format!(
+            "Permission denied: expected the token of http_token_file, as \"Authorization: Bearer TOKEN\" or \
+             \"X-Consul-Token: TOKEN\"{or_else}"
+        );
+        refuse(&self.by_token, caller, text)
     }
 
     /// Checks that `caller` has the permission `want`.
@@ -422,7 +437,7 @@ impl Access {
         Ok(Some(servers))
     }
 
-    /// The caller's own token. If it has sent only that of this agent, `replacement`.
+    /// The caller's own token. Otherwise `replacement`, if the caller has sent this agent's token or the agent has none.
     pub(super) fn token_for_consul<'a>(
         &self,
         headers: &'a HeaderMap,
@@ -434,7 +449,8 @@ impl Access {
             query.all("token").map(str::as_bytes).chain(tokens(headers)).filter(|token| !token.is_empty());
         let (own, others): (Vec<_>, Vec<_>) =
             sent.partition(|text| terms.token.as_ref().is_some_and(|own| own.is(text)));
-        others.first().copied().or(replacement.filter(|_| !own.is_empty()).map(|token| token.0.as_bytes()))
+        let replacement = replacement.filter(|_| !own.is_empty() || terms.token.is_none());
+        others.first().copied().or(replacement.map(|token| token.0.as_bytes()))
     }
 
     /// Checks that `caller` may register at least one service, for requests that do not always name one.

@@ -394,6 +394,10 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
         None
     };
     if consul.is_none() {
+        // A reload may have removed the servers since the request was admitted for them.
+        if forward::is_forwarded(parts.uri.path()) && app.access.lacks_token(caller, &parts.headers) {
+            return Err(app.access.refuse_token(caller, ""));
+        }
         app.permits(caller, permission)?;
     }
     if lists_cluster(endpoint) {

@@ -1,12 +1,14 @@
 //! HTTP requests to other programs: a container engine, Consul, the API server of Kubernetes.
 //!
-//! Each request has a connection of its own. These servers get few requests, or long ones. And without idle connections a
-//! failure is never that of a stale one, so a caller knows whether its request may have arrived.
+//! With [`ServerUrl::send`], each request has a connection of its own: most servers get few requests, or long ones.
+//! [`ConnectionPool`] is for one that gets many.
 
 mod lines;
+mod pool;
 mod tls;
 
 pub(crate) use lines::BodyLines;
+pub(crate) use pool::ConnectionPool;
 pub(crate) use tls::{TlsFiles, TlsSettings};
 
 use bytes::Bytes;
@@ -66,21 +68,29 @@ impl ServerUrl {
         tls: &TlsSettings,
         mut request: Request<Bytes>,
     ) -> Result<Response<Incoming>, OutboundError> {
-        let stream = tokio::time::timeout(CONNECT_TIMEOUT, self.connect(tls)).await;
-        let stream =
-            stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into())).map_err(OutboundError::Connect)?;
-        let host = match self {
-            Self::Unix(_) => "localhost".to_owned(),
-            Self::Tcp { host, port, .. } => format!("{host}:{port}"),
-        };
-        request.headers_mut().insert(HOST, HeaderValue::try_from(host).expect("it was part of a URI"));
+        let stream = self.connect(tls).await.map_err(OutboundError::Connect)?;
+        request
+            .headers_mut()
+            .insert(HOST, HeaderValue::try_from(self.authority()).expect("it was part of a URI"));
         let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
         // The task ends with the answer. Errors reach the caller that reads it.
         tokio::spawn(async move { connection.await.ok() });
         Ok(sender.send_request(request.map(Full::new)).await?)
     }
 
+    fn authority(&self) -> String {
+        match self {
+            Self::Unix(_) => "localhost".to_owned(),
+            Self::Tcp { host, port, .. } => format!("{host}:{port}"),
+        }
+    }
+
     async fn connect(&self, tls: &TlsSettings) -> io::Result<Box<dyn ByteStream>> {
+        let stream = tokio::time::timeout(CONNECT_TIMEOUT, self.open(tls)).await;
+        stream.unwrap_or_else(|_| Err(io::ErrorKind::TimedOut.into()))
+    }
+
+    async fn open(&self, tls: &TlsSettings) -> io::Result<Box<dyn ByteStream>> {
         match self {
             Self::Unix(path) => Ok(Box::new(UnixStream::connect(path).await?)),
             Self::Tcp { host, port, is_tls } => {

@@ -141,7 +141,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("tonic_prost", &["api/xds/"]),
     ("prost", &["api/xds/"]),
     ("tonic_health", &["node/checks/grpc.rs"]),
-    ("tower", &["node/checks/grpc.rs", "api/xds/"]),
+    ("tower", &["node/checks/grpc.rs", "outbound/pool.rs", "api/xds/"]),
     ("base64", &["node/checks/http/", "api/event.rs", "types/key.rs"]),
     ("aws_lc_rs", &["node/checks/tls.rs", "outbound/tls.rs", "types/key.rs", "wire/seal.rs"]),
     ("shoal_client", &["client/"]),

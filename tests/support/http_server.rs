@@ -33,8 +33,10 @@ impl ScriptedServer {
                     let request = read(&stream)?;
                     seen.lock().expect("not poisoned").push(request.clone());
                     let (status, body) = answer(&request)?;
-                    let head =
-                        format!("HTTP/1.1 {status} X\r\nX-Consul-Index: 7\r\nContent-Length: {}", body.len());
+                    let head = format!(
+                        "HTTP/1.1 {status} X\r\nX-Consul-Index: 7\r\nConnection: close\r\nContent-Length: {}",
+                        body.len()
+                    );
                     stream.write_all(format!("{head}\r\n\r\n{body}").as_bytes()).ok()
                 });
             }

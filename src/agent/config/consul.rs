@@ -58,7 +58,7 @@ impl ConsulConfig {
     /// `None` without servers. `allowed` is the rule `access.consul`.
     pub(super) fn servers(&self, allowed: Option<Allowed>) -> Option<ConsulServers> {
         let Self { urls, tls, token, .. } = self.clone();
-        (!urls.is_empty()).then(|| ConsulServers::new(urls, tls, token, allowed))
+        (!urls.is_empty()).then(|| ConsulServers::new(urls, &tls, token, allowed))
     }
 
     fn paths(&self) -> [Option<&Path>; 4] {

@@ -142,7 +142,7 @@ impl RawConfig {
         let value = match self.values.get(key) {
             None => "nothing".to_owned(),
             Some((value, _)) if key == "http_token_file" && !value.is_str() => "***".to_owned(),
-            Some((value, _)) => value.to_string(),
+            Some((value, _)) => crate::model::without_passwords(&value.to_string()).into_owned(),
         };
         ConfigFault::Value { origin: self.origin(key), key: key.to_owned(), value, want: want.into() }
     }

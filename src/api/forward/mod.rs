@@ -1,0 +1,198 @@
+//! Forwards requests for keys, sessions and ACLs to Consul's servers, so that their users need no Consul agent on this host.
+//!
+//! A request goes to the server that answered last, and to the next one if that fails. A change is repeated only if it cannot
+//! have been made. Like Consul's agents, each host picks a server at random every few minutes, so that a server that has
+//! restarted gets its share again.
+
+mod request;
+mod server;
+
+use super::access::{Allowed, Token};
+use super::query::{WaitLimits, parse_blocking};
+use super::reply::{Failure, HandlerResult, HttpReply, set_header};
+use super::route::Call;
+use crate::outbound::{OutboundError, ServerUrl, TlsSettings, read_body, read_reason};
+use axum::body::Body;
+use http::header::{CONNECTION, HeaderValue, TRANSFER_ENCODING};
+use http::{Response, StatusCode};
+use http_body_util::BodyExt as _;
+use hyper::body::Incoming;
+use request::ForwardedRequest;
+use serde_json::Value;
+use server::{ConsulServer, REQUESTS_MAX, RequestPermit, WATCHES_MAX};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use tokio::sync::Mutex;
+use tokio::time::{Instant, timeout};
+
+/// Maximum time for an answer, apart from the wait of a blocking query. Consul holds a request for 7 s while it has no leader.
+const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Consul's defaults.
+const WAIT: WaitLimits = WaitLimits { default: Duration::from_secs(300), max: Duration::from_secs(600) };
+const PICK_INTERVAL: Duration = Duration::from_secs(150);
+/// Consul accepts the secret `anonymous` from everybody, for the token with this accessor.
+const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
+
+/// Whether requests for this path go to the servers, if there are any.
+pub(super) fn is_forwarded(path: &str) -> bool {
+    path == "/v1/txn" || ["/v1/kv/", "/v1/session/", "/v1/acl/"].iter().any(|prefix| path.starts_with(prefix))
+}
+
+/// The configured servers.
+#[derive(Debug)]
+pub(crate) struct ConsulServers {
+    servers: Vec<ConsulServer>,
+    /// For callers without a token of Consul.
+    token: Option<Token>,
+    /// The rule `access.consul`.
+    pub(super) allowed: Option<Allowed>,
+    /// The position of the server to ask first.
+    first: AtomicUsize,
+    picked_at: Mutex<Instant>,
+    /// Identifies this agent in the header `Via`.
+    via: u64,
+}
+
+impl ConsulServers {
+    /// # Panics
+    ///
+    /// Without `urls`.
+    pub(crate) fn new(
+        urls: Vec<ServerUrl>,
+        tls: &TlsSettings,
+        token: Option<Token>,
+        allowed: Option<Allowed>,
+    ) -> Self {
+        Self {
+            first: AtomicUsize::new(rand::random_range(0..urls.len())),
+            servers: urls.into_iter().map(|url| ConsulServer::new(url, tls.clone())).collect(),
+            token,
+            allowed,
+            picked_at: Mutex::new(Instant::now()),
+            via: rand::random(),
+        }
+    }
+
+    /// `call` must have all headers that the caller has sent.
+    pub(super) async fn forward(self: Arc<Self>, mut call: Call) -> HandlerResult {
+        self.pick_again_if_due();
+        let access = Arc::clone(&call.app.access);
+        let token =
+            access.token_for_consul(&call.headers, &call.query, self.token.as_ref()).map(<[u8]>::to_vec);
+        if access.lacks_token(call.caller, &call.headers) && !self.is_issued(&call, token.as_deref()).await? {
+            return Err(access.refuse_token(call.caller, ", or a token that Consul has issued"));
+        }
+        let body = call.body().await?;
+        let request = ForwardedRequest::new(&call, body, token.as_deref(), self.via)?;
+        let (index, wait) = parse_blocking(&call.query, WAIT)?;
+        let (creates_session, wait) = (request.creates_session, (index != 0).then_some(wait + wait / 16));
+        let (response, permit) = self.send(request, wait).await?;
+        if creates_session && response.status() == StatusCode::FORBIDDEN {
+            let reason = timeout(ANSWER_TIMEOUT, read_reason(response.into_body())).await.unwrap_or_default();
+            let text = format!(
+                "{reason}. The session would belong to a server of Consul and not to this host: expected a token that may \
+                 write sessions of the servers' nodes, as with session_prefix \"\" {{ policy = \"write\" }}"
+            );
+            return Err(Failure::new(StatusCode::FORBIDDEN, text));
+        }
+        Ok(reply(response, permit))
+    }
+
+    /// Whether Consul has issued this token. Without ACLs it has issued none.
+    async fn is_issued(&self, call: &Call, token: Option<&[u8]>) -> Result<bool, Failure> {
+        let Some(token) = token else { return Ok(false) };
+        let (response, _permit) = self.send(ForwardedRequest::of_token(call, token, self.via)?, None).await?;
+        let status = response.status();
+        if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
+            return Err(Failure::new(status, "Consul's servers cannot check the token now"));
+        }
+        let body = timeout(ANSWER_TIMEOUT, read_body(response.into_body(), 1 << 20)).await;
+        let token: Option<Value> = body.ok().and_then(|body| serde_json::from_slice(&body.ok()?).ok());
+        let accessor = token.as_ref().and_then(|token| token["AccessorID"].as_str());
+        Ok(status == StatusCode::OK && accessor.is_some_and(|it| it != ANONYMOUS_ACCESSOR))
+    }
+
+    /// Tries the servers in turn. `wait` is that of a blocking query.
+    async fn send(
+        &self,
+        mut request: ForwardedRequest,
+        mut wait: Option<Duration>,
+    ) -> Result<(Response<Incoming>, RequestPermit), Failure> {
+        let (first, count) = (self.first.load(Ordering::Relaxed), self.servers.len());
+        let (mut problems, mut refusal) = (Vec::new(), None);
+        for at in (first..first + count).map(|at| at % count) {
+            let server = &self.servers[at];
+            let Some(permit) = server.permit(wait.is_some()) else { continue };
+            let patience = ANSWER_TIMEOUT + wait.unwrap_or_default();
+            let response = server.send(request.http.clone(), &permit, patience).await;
+            let status = response.as_ref().ok().map(Response::status);
+            let is_turned_away =
+                matches!(status, Some(StatusCode::TOO_MANY_REQUESTS | StatusCode::LOOP_DETECTED));
+            // A server that is cut off from its leader answers 500.
+            let has_failed = is_turned_away || status.is_none_or(|status| status.is_server_error());
+            if has_failed {
+                // Another request may have moved on already.
+                self.first.compare_exchange(at, (at + 1) % count, Ordering::Relaxed, Ordering::Relaxed).ok();
+            }
+            match response {
+                Ok(response) if is_turned_away || (has_failed && request.is_repeatable) => {
+                    refusal = Some((response, permit));
+                }
+                Ok(response) => return Ok((response, permit)),
+                Err(OutboundError::Broken(problem)) if !request.is_repeatable => {
+                    let text = format!("Consul at {}: {problem}; the change may have been made", server.url);
+                    return Err(Failure::new(StatusCode::BAD_GATEWAY, text));
+                }
+                Err(error) => {
+                    // Much of the caller's time may be over. It asks again after an early response.
+                    if matches!(error, OutboundError::Broken(_)) && wait.take().is_some() {
+                        request.stop_blocking();
+                    }
+                    problems.push(format!("{}: {error}", server.url));
+                }
+            }
+        }
+        refusal.ok_or_else(|| {
+            if problems.is_empty() {
+                let text = format!(
+                    "Too many requests wait for Consul's servers: expected at most {REQUESTS_MAX} for each, of which \
+                     {WATCHES_MAX} may be blocking queries"
+                );
+                return Failure::new(StatusCode::TOO_MANY_REQUESTS, text);
+            }
+            let text = format!("No server of the setting consul answers: {}", problems.join("; "));
+            Failure::new(StatusCode::BAD_GATEWAY, text)
+        })
+    }
+
+    /// Moves to a random server if it responds, so that no caller has to find out that it does not.
+    fn pick_again_if_due(self: &Arc<Self>) {
+        let Some(mut picked_at) = self.picked_at.try_lock().ok().filter(|at| at.elapsed() >= PICK_INTERVAL)
+        else {
+            return;
+        };
+        *picked_at = Instant::now();
+        let (all, at) = (Arc::clone(self), rand::random_range(0..self.servers.len()));
+        tokio::spawn(async move {
+            if all.servers[at].responds().await {
+                all.first.store(at, Ordering::Relaxed);
+            }
+        });
+    }
+}
+
+fn reply(answer: Response<Incoming>, permit: RequestPermit) -> HttpReply {
+    let mut reply = answer.map(|body| {
+        Body::new(body.map_frame(move |frame| {
+            let _held_until_the_end = &permit;
+            frame
+        }))
+    });
+    reply.headers_mut().remove(CONNECTION);
+    reply.headers_mut().remove(TRANSFER_ENCODING);
+    // A value may be a web page, and the dashboard has the same origin.
+    set_header(&mut reply, "content-security-policy", "sandbox");
+    reply.headers_mut().insert("x-content-type-options", HeaderValue::from_static("nosniff"));
+    reply
+}
