@@ -217,6 +217,7 @@ impl App {
             key_status: Default::default(),
             network_facts: Default::default(),
             registrar_reports: Default::default(),
+            consul_presence: Default::default(),
             history: std::sync::OnceLock::new(),
             service_metrics: std::sync::OnceLock::new(),
             holders: super::holders::Holders::default(),

@@ -207,6 +207,7 @@ struct App {
     key_status: OnceLock<SharedKeyStatus>,
     network_facts: OnceLock<SharedNetworkFacts>,
     registrar_reports: OnceLock<mpsc::Sender<RegistrarReport>>,
+    consul_presence: registrars::ConsulPresence,
     /// Unset if the history is off.
     history: OnceLock<history::HistoryReader>,
     service_metrics: OnceLock<ServiceMetrics>,
@@ -274,6 +275,7 @@ impl Api {
             key_status: OnceLock::new(),
             network_facts: OnceLock::new(),
             registrar_reports: OnceLock::new(),
+            consul_presence: registrars::ConsulPresence::default(),
             history: OnceLock::new(),
             service_metrics: OnceLock::new(),
             clusters: clusters::Clusters::default(),

@@ -43,10 +43,13 @@ pub struct ConsulCommand {
 
 #[derive(Debug, clap::Subcommand)]
 enum ConsulComparison {
-    /// List instances that are missing from Consul or Shoal, or whose health differs
-    #[command(after_help = "Compares all instances in the cluster by service, address and port.\n\
+    /// List what would change for callers that move from Consul to Shoal
+    #[command(
+        after_help = "Compares all instances in the cluster by service, address and port. Other findings, such as\n\
+        prepared queries or what ACLs hide, go to standard error and say what to do.\n\
         JSON fields: service, address, node, consul, shoal (health in each, or null).\n\
-        Exit status 1: differences were found.")]
+        Exit status 1: differences were found, or a part of Consul is hidden. Warnings do not count."
+    )]
     Diff(BothAgents),
 }
 
@@ -98,6 +101,7 @@ impl BothAgents {
             tls: files.load().map_err(CliFailure::usage)?,
             token_file: self.token_file.clone(),
             token: std::env::var("CONSUL_HTTP_TOKEN").ok().filter(|token| !token.is_empty()),
+            was_filtered: false.into(),
         };
         Ok((consul, self.common.client(output)?))
     }

@@ -133,6 +133,12 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
         self.is_stale = true;
     }
 
+    /// Has the next plan registered in full, although the agent has it.
+    pub(crate) fn register_again(&mut self) {
+        self.known.clear();
+        self.is_stale = true;
+    }
+
     /// Whether the command has to read its source again, and then call [`Self::confirm`].
     pub(crate) fn is_doubted(&self) -> bool {
         self.confirmation == Confirmation::Asked

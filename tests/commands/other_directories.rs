@@ -5,10 +5,11 @@
 use crate::support::http_server::ScriptedServer;
 use crate::support::{Agent, Answer, PATIENCE, Place, finish, poll, shoal};
 use serde_json::{Value, json};
-use std::io::Write as _;
+use std::collections::BTreeSet;
+use std::io::{BufRead as _, Write as _};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::process::{Child, Stdio};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 /// A command that ends with the test.
 pub(super) struct RunningCommand(Child);
@@ -95,22 +96,211 @@ fn shoal_is_not_taken_for_consul() {
     assert!(done.code == Some(2) && done.err.contains("but Shoal answers there"), "{}", done.err);
 }
 
+/// Reloads the agent, which then picks a server at random.
+fn pick_again(agent: &Agent) {
+    assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+}
+
 #[test]
 fn reads_try_all_servers_and_a_change_that_may_have_arrived_is_not_repeated() {
     let closed = format!("unix://{}", Place::new().path("none").display());
     let (broken, good) =
         (ScriptedServer::start(|_| None), ScriptedServer::start(|_| Some((200, "true".to_owned()))));
-    let servers = [closed, broken.addr.to_string(), good.addr.to_string()];
+    let overloaded = ScriptedServer::start(|_| Some((429, "too many connections".to_owned())));
+    let servers = [closed, broken.addr.to_string(), overloaded.addr.to_string(), good.addr.to_string()];
     let place = Place::new();
     let agent = forwarding(&place, &servers, "");
-    let refused = agent.put("/v1/kv/a", "1");
-    assert!(refused.status == 502 && refused.body.contains("may have been made"), "{refused:?}");
-    assert_eq!((count(&good, "PUT"), agent.put("/v1/kv/a?cas=3&dc=shoal", "1").status), (0, 200));
-    assert_eq!((good.seen()[0].line.as_str(), good.seen()[0].body.as_str()), ("PUT /v1/kv/a?cas=3", "1"));
+    let mut statuses = BTreeSet::new();
+    // Each host begins at a random server.
+    for _ in 0..100 {
+        pick_again(&agent);
+        let before = count(&good, "PUT /v1/kv");
+        let changed = agent.put("/v1/kv/a?cas=3&dc=shoal", "1");
+        assert!(changed.status == 200 || changed.body.contains("may have been made"), "{changed:?}");
+        assert_eq!(count(&good, "PUT /v1/kv") - before, usize::from(changed.status == 200));
+        statuses.insert(changed.status);
+        pick_again(&agent);
+        assert_eq!(agent.put("/v1/session/renew/1", "").status, 200);
+        pick_again(&agent);
+        let read = agent.get("/v1/kv/a");
+        assert_eq!((read.status, read.index), (200, Some(7)));
+    }
+    assert_eq!(Vec::from_iter(statuses), [200, 502]);
+    assert!(count(&overloaded, "PUT /v1/kv") > 0);
+    assert!(good.seen().iter().any(|it| it.line == "PUT /v1/kv/a?cas=3" && it.body == "1"));
+}
 
-    agent.put("/v1/agent/reload", "");
-    let read = agent.get("/v1/kv/a");
-    assert_eq!((read.status, read.index, count(&broken, "GET")), (200, Some(7), 1));
+#[test]
+fn watch_leaves_a_frozen_server() {
+    // The first server that gets a request freezes.
+    let frozen = Arc::new(OnceLock::new());
+    let servers = [0, 1].map(|n| {
+        let frozen = Arc::clone(&frozen);
+        ScriptedServer::start(move |request| {
+            while *frozen.get_or_init(|| n) == n {
+                std::thread::park();
+            }
+            Some((200, request.line.clone()))
+        })
+    });
+    let place = Place::new();
+    let agent = forwarding(&place, &servers.each_ref().map(|it| it.addr.to_string()), "");
+    assert_eq!(agent.get("/v1/kv/a?index=7&wait=5m").body, "GET /v1/kv/a?wait=5m");
+}
+
+#[test]
+fn requests_share_a_connection_and_a_loop_is_refused() {
+    let places = [Place::new(), Place::new()];
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let agent = forwarding(&places[0], &[listener.local_addr().unwrap().to_string()], "");
+    std::thread::spawn(move || {
+        // The agent may open a further connection while the last one is on its way back to the pool.
+        for (number, mut stream) in listener.incoming().flatten().enumerate() {
+            std::thread::spawn(move || {
+                let lines = std::io::BufReader::new(stream.try_clone().unwrap()).lines();
+                for _ in lines.map_while(Result::ok).filter(String::is_empty) {
+                    write!(stream, "HTTP/1.1 200 X\r\nContent-Length: 4\r\n\r\n{number:4}").ok();
+                }
+            });
+        }
+    });
+    let connections: BTreeSet<String> = (0..50).map(|_| agent.get("/v1/kv/a").body).collect();
+    assert!(connections.len() < 10 && connections.contains("   0"), "{connections:?}");
+
+    let looping = forwarding(&places[1], &[format!("unix://{}", places[1].path("agent.sock").display())], "");
+    let refused = looping.put("/v1/kv/a", "1");
+    assert!(refused.status == 508 && refused.body.contains("loop"), "{refused:?}");
+}
+
+/// Starts an agent that also listens on TCP, and returns a function that sends a request there.
+fn over_tcp(place: &Place, servers: &[String], more: &str) -> (Agent, impl Fn(&str, &str) -> Answer + use<>) {
+    let agent = forwarding(place, servers, &format!("http = '127.0.0.1:0'\n{more}"));
+    let address =
+        agent.printed.iter().find_map(|line| line.split_once("http://")).unwrap().1.trim().to_owned();
+    let ask = move |line: &str, token: &str| {
+        let mut stream = std::net::TcpStream::connect(&address).unwrap();
+        write!(stream, "{line} HTTP/1.0\r\nHost: localhost\r\nX-Consul-Token: {token}\r\n\r\n").unwrap();
+        Answer::read(stream)
+    };
+    (agent, ask)
+}
+
+fn write_token(place: &Place, key: &str, token: &str) -> String {
+    let file = std::fs::File::options().create_new(true).write(true).mode(0o600).open(place.path(key));
+    file.unwrap().write_all(token.as_bytes()).unwrap();
+    format!("{key} = {:?}\n", place.path(key))
+}
+
+#[test]
+fn token_that_consul_has_issued_opens_only_the_forwarded_paths() {
+    let consul = ScriptedServer::start(|request| {
+        let accessor = |id: &str| (200, json!({"AccessorID": id}).to_string());
+        Some(match request.headers.lines().find_map(|line| line.strip_prefix("x-consul-token: ")) {
+            _ if request.line != "GET /v1/acl/token/self" => (200, "true".to_owned()),
+            Some("issued" | "token-from-the-file") => accessor("7"),
+            Some("anonymous") => accessor("00000000-0000-0000-0000-000000000002"),
+            Some("without-acls") => (401, "ACL support disabled".to_owned()),
+            _ => (403, "ACL not found".to_owned()),
+        })
+    });
+    let place = Place::new();
+    let settings = write_token(&place, "http_token_file", "token-of-the-agent")
+        + &write_token(&place, "consul_token_file", "token-from-the-file");
+    let (_agent, ask) = over_tcp(&place, &[consul.addr.to_string()], &settings);
+    for token in ["", "anonymous", "without-acls", "made-up"] {
+        assert_eq!(ask("PUT /v1/kv/a", token).status, 403, "{token}");
+    }
+    assert_eq!(count(&consul, "PUT"), 0);
+    assert_eq!(["PUT /v1/kv/a", "GET /v1/catalog/nodes"].map(|line| ask(line, "issued").status), [200, 403]);
+}
+
+#[test]
+fn without_a_token_of_the_agent_callers_get_the_default_token() {
+    let (consul, place) = (ScriptedServer::start(|_| Some((200, String::new()))), Place::new());
+    let settings = write_token(&place, "consul_token_file", "token-from-the-file");
+    forwarding(&place, &[consul.addr.to_string()], &settings).get("/v1/kv/a?token=");
+    assert!(consul.seen()[0].headers.contains("x-consul-token: token-from-the-file"));
+}
+
+#[test]
+fn leave_and_reload_over_tcp_are_refused_once_shoal_consul_has_run() {
+    let place = Place::new();
+    let (agent, ask) = over_tcp(&place, &[], "");
+    assert_eq!(ask("PUT /v1/agent/reload", "").status, 200);
+    let copier = RunningCommand::start(&agent, &["consul", "--consul", "127.0.0.1:1"]);
+    wait_for(|| ask("PUT /v1/agent/reload", "").status == 409);
+    drop(copier);
+    assert!(ask("PUT /v1/agent/leave", "").body.contains("`consul leave -http-addr=ADDRESS`"));
+    assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+}
+
+#[test]
+fn copies_are_registered_again_with_a_new_token() {
+    let consul = ScriptedServer::start(|_| Some((200, "{}".to_owned())));
+    let place = Place::new();
+    let (agent, file) = (place.start("one", &[]), place.path("token"));
+    agent.put("/v1/agent/service/register", r#"{"Name": "web"}"#);
+    std::fs::write(&file, "first").unwrap();
+    let flags =
+        ["consul", "--to", "--consul", &consul.addr.to_string(), "--token-file", file.to_str().unwrap()];
+    let _copier = RunningCommand::start(&agent, &flags);
+    let is_registered_with = |token| {
+        consul.seen().iter().any(|it| it.line.contains("/service/register") && it.headers.contains(token))
+    };
+    wait_for(|| is_registered_with("first"));
+    std::fs::write(&file, "second").unwrap();
+    wait_for(|| is_registered_with("second"));
+}
+
+#[test]
+fn diff_names_what_callers_would_lose_and_what_it_cannot_see() {
+    let entry = |node: &str, service: Value, checks: Value| json!([{"Node": {"Node": node, "Address": "127.0.0.1"}, "Service": service, "Checks": checks}]);
+    let alive = json!([{"CheckID": "serfHealth", "Status": "passing"}]);
+    let answers = json!({
+        "agent/self": {"Config": {"NodeName": "one"}, "DebugConfig": {"ACLsEnabled": true}, "Stats": {"serf_lan": {"members": "2"}}},
+        "agent/members": [{}],
+        "catalog/services": {"consul": [], "web": [], "db": [], "edge": []},
+        "health/service/web": entry("one", json!({"ID": "web", "Service": "web", "Port": 80, "Tags": ["v1"]}), alive.clone()),
+        "health/service/db": entry("rds", json!({"ID": "db", "Service": "db", "Port": 5432}), json!([])),
+        "health/service/edge": entry("one", json!({"ID": "edge", "Service": "edge", "Kind": "mesh-gateway"}), alive),
+        "query": [{"Name": "nearest-web"}],
+        "catalog/datacenters": ["shoal", "dc2"],
+        "catalog/nodes": [{"Node": "one", "Meta": {"rack": "a1", "zone": "a", "consul-network-segment": ""}}],
+        "session/node/one": [{"ID": "7", "Name": "patroni"}],
+    });
+    let consul = ScriptedServer::start(move |request| {
+        Some(
+            answers
+                .get(&request.line["GET /v1/".len()..])
+                .map_or((404, String::new()), |it| (200, it.to_string())),
+        )
+    });
+    let place = Place::new();
+    let agent = place.start("one", &["--tag", "zone=a"]);
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80, "Tags": ["v2"]}"#);
+    let flags = [
+        "consul",
+        "diff",
+        "--socket",
+        agent.socket().to_str().unwrap(),
+        "--consul",
+        &consul.addr.to_string(),
+    ];
+    let done = finish(&flags.map(str::to_owned));
+    for finding in [
+        "ACLs hide a part",
+        "prepared queries nearest-web:",
+        "datacenters dc2:",
+        "node metadata rack=a1 on one:",
+        "external services db on rds,",
+        "gateways and proxies edge",
+        "tags of web at 127.0.0.1:80 differ",
+        "warning: the sessions patroni belong",
+        "warning: Consul has ACLs",
+        "warning: Consul's servers are not copied",
+    ] {
+        assert!(done.code == Some(1) && done.err.contains(finding), "{finding}: {}", done.err);
+    }
 }
 
 #[test]
@@ -139,14 +329,8 @@ fn only_sessions_with_a_ttl_and_transactions_of_keys_are_passed_on() {
 fn token_of_the_agent_is_replaced_and_a_rule_limits_the_callers() {
     let consul = ScriptedServer::start(|_| Some((200, String::new())));
     let place = Place::new();
-    let mut settings = String::new();
-    for (key, token) in
-        [("http_token_file", "token-of-the-agent"), ("consul_token_file", "token-from-the-file")]
-    {
-        let file = std::fs::File::options().create_new(true).write(true).mode(0o600).open(place.path(key));
-        file.unwrap().write_all(token.as_bytes()).unwrap();
-        settings += &format!("{key} = {:?}\n", place.path(key));
-    }
+    let settings = write_token(&place, "http_token_file", "token-of-the-agent")
+        + &write_token(&place, "consul_token_file", "token-from-the-file");
     let agent = forwarding(&place, &[consul.addr.to_string()], &settings);
     for (query, header, expected) in [
         ("", "Accept: */*", None),
@@ -184,8 +368,14 @@ fn limits_requests_that_wait_for_consul() {
     });
     let place = Place::new();
     let agent = forwarding(&place, &[consul.addr.to_string()], "");
-    let waiting: Vec<_> = (0..200).map(|_| agent.send("GET", "/v1/kv/a?index=7", "")).collect();
-    wait_for(|| consul.seen().len() == 200);
+    let mut waiting: Vec<_> = (0..180).map(|_| agent.send("GET", "/v1/kv/a?index=7", "")).collect();
+    wait_for(|| count(&consul, "GET /v1/kv") == 180);
+    assert_eq!(
+        (agent.get("/v1/kv/a?index=7").status, agent.put("/v1/session/renew/1", "").status),
+        (429, 200)
+    );
+    waiting.extend((0..20).map(|_| agent.send("GET", "/v1/kv/slow-index", "")));
+    wait_for(|| count(&consul, "GET /v1/kv") == 200);
     assert_eq!(agent.get("/v1/kv/a").status, 429);
     drop(waiting);
     wait_for(|| agent.get("/v1/kv/a").status == 200);

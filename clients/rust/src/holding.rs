@@ -118,7 +118,7 @@ impl Client {
         self.transport.connections()
     }
 
-    /// Reports that `shoal pods` or `shoal containers` runs. Returns how many of its instances the agent wants confirmed.
+    /// Reports that the registrar `kind` runs. Returns how many of its instances the agent wants confirmed.
     #[doc(hidden)]
     pub async fn report_registrar(&self, kind: &str, is_following: bool) -> Result<u64, Error> {
         let path = format!("/v1/shoal/registrars/{kind}?following={is_following}");

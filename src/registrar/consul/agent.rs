@@ -13,6 +13,7 @@ use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Maximum time for an answer. It is longer than the wait of the blocking queries.
@@ -29,9 +30,18 @@ pub(crate) struct ConsulAgent {
     /// It has precedence over `token`.
     pub(crate) token_file: Option<PathBuf>,
     pub(crate) token: Option<String>,
+    /// Whether a response has said that ACLs hide a part of it, as Consul does from version 1.11.
+    pub(crate) was_filtered: AtomicBool,
 }
 
 impl ConsulAgent {
+    pub(super) async fn token(&self) -> Result<Option<String>, String> {
+        match &self.token_file {
+            Some(file) => read_token(file).await.map(Some),
+            None => Ok(self.token.clone()),
+        }
+    }
+
     /// Returns the body of the answer, and its index.
     async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<(Bytes, u64), Error> {
         let failed = |problem: String| Error::Io {
@@ -40,11 +50,7 @@ impl ConsulAgent {
         };
         let call = async {
             let mut request = Request::builder().method(method).uri(path);
-            let of_file = match &self.token_file {
-                Some(file) => Some(read_token(file).await.map_err(failed)?),
-                None => None,
-            };
-            if let Some(token) = of_file.as_ref().or(self.token.as_ref()) {
+            if let Some(token) = self.token().await.map_err(failed)? {
                 request = request.header("x-consul-token", token);
             }
             let request = request.body(body).map_err(|e| failed(e.to_string()))?;
@@ -55,6 +61,9 @@ impl ConsulAgent {
                     format!("{}: {}: {}", self.describe(path), head.status, read_reason(body).await);
                 return Err(Error::Api { status: head.status.as_u16(), message });
             }
+            let is_filtered =
+                head.headers.get("x-consul-results-filtered-by-acls").is_some_and(|it| it == "true");
+            self.was_filtered.fetch_or(is_filtered, Ordering::Relaxed);
             let index = head.headers.get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
             Ok((
                 read_body(body, ANSWER_BYTES_MAX).await.map_err(|e| failed(e.to_string()))?,

@@ -4,6 +4,7 @@
 //! checks, and be deregistered when they expire.
 
 use super::original::{Directory, HostListing};
+use crate::client::Check;
 use crate::model::CheckStatus;
 use crate::registrar::RegistrarPlan;
 use crate::registrar::instance::{ReportedState, STATE_TTL, WantedInstance};
@@ -29,7 +30,8 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
         let name = service["Service"].as_str().unwrap_or_default().to_lowercase();
         (name, address.unwrap_or_default().to_lowercase(), service["Port"].as_u64().unwrap_or(0))
     };
-    let direct: BTreeSet<_> = target.originals.values().map(identity).collect();
+    let direct = target.originals.iter().filter(|(id, _)| !is_abandoned(target, id));
+    let direct: BTreeSet<_> = direct.map(|(_, service)| identity(service)).collect();
     let mut plan = RegistrarPlan::default();
     for (id, service) in source.originals.iter().filter(|(_, service)| !direct.contains(&identity(service))) {
         if let Some(kind) = service["Kind"].as_str().filter(|kind| !kind.is_empty()) {
@@ -78,6 +80,14 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
         plan.wanted.insert(copy.clone(), WantedInstance { id: copy, definition, states, run: None });
     }
     plan
+}
+
+/// Whether the program of an instance has stopped its heartbeats, as one does that has moved to the other agent. An
+/// operator's maintenance still has to keep copies away.
+fn is_abandoned(listing: &HostListing, id: &str) -> bool {
+    let checks = || listing.checks.values().filter(|it| it.service_id.is_empty() || it.service_id == id);
+    let has_expired = |it: &Check| it.status == CheckStatus::Critical && it.output.starts_with("TTL expired");
+    checks().any(|it| it.service_id == id && has_expired(it)) && !checks().any(Check::is_maintenance)
 }
 
 #[cfg(test)]
@@ -139,5 +149,23 @@ mod tests {
         assert_eq!(plan.wanted.keys().collect::<Vec<_>>(), ["consul:address", "consul:port"]);
         assert_eq!(plan.wanted["consul:port"].endpoint(), "NODE:81");
         assert_eq!(plan.left_out["proxy"], "it is a connect-proxy, and Shoal has no mesh");
+    }
+
+    #[test]
+    fn registration_that_its_program_has_abandoned_does_not_hide_the_living_one() {
+        let web = json!({"web": {"Service": "web", "Port": 80}});
+        let living = listing("10.0.0.1", web.clone(), json!({}));
+        let is_copied = |checks| {
+            !plan::<Client, ConsulAgent>(&living, &listing("10.0.0.1", web.clone(), checks), false)
+                .wanted
+                .is_empty()
+        };
+        let check =
+            |id, output| json!({"CheckID": id, "Status": "critical", "ServiceID": "web", "Output": output});
+        assert!(is_copied(json!({"ttl": check("ttl", "TTL expired")})));
+        assert!(!is_copied(json!({"ttl": check("ttl", "no database")})));
+        assert!(!is_copied(
+            json!({"ttl": check("ttl", "TTL expired"), "m": check("_service_maintenance:web", "")})
+        ));
     }
 }

@@ -2,12 +2,14 @@
 //!
 //! Each host copies only its own services, so no process writes for the whole cluster, and a copy fails with its host in
 //! both directories. [`agent`] speaks with Consul, [`original`] reads what an agent has, [`copies`] derives what the other one
-//! should have, and [`sync`] connects them. [`diff()`] compares the results.
+//! should have, and [`sync`] connects them. [`diff()`] compares the results, and [`preflight`] everything else that callers
+//! would miss.
 
 mod agent;
 mod copies;
 mod diff;
 mod original;
+mod preflight;
 mod sync;
 
 pub(crate) use agent::ConsulAgent;
@@ -28,6 +30,12 @@ pub(crate) struct CopyDirections {
     pub(crate) to_consul: bool,
 }
 
+/// Tells Shoal's agent that this host also has one of Consul.
+async fn announce(shoal: &Client) {
+    // Earlier agents do not know the request, and an outage shows in the other calls.
+    shoal.report_registrar("consul", true).await.ok();
+}
+
 /// Removes the copies on this host.
 pub(crate) async fn deregister(
     consul: &ConsulAgent,
@@ -35,12 +43,14 @@ pub(crate) async fn deregister(
     directions: CopyDirections,
     output: &mut Output<'_>,
 ) -> Result<(), CliFailure> {
+    announce(shoal).await;
     if directions.from_consul {
         Registrar::new(shoal, (MARK_KEY, ConsulAgent::ORIGIN)).clear(output).await?;
     }
     if directions.to_consul {
-        consul.node().await?;
+        let node = consul.node().await?;
         Registrar::new(consul, (MARK_KEY, Client::ORIGIN)).clear(output).await?;
+        preflight::sessions(consul, &node).await.into_iter().for_each(|warning| output.error(warning));
     }
     Ok(())
 }

@@ -44,6 +44,7 @@ pub(super) trait Directory: Registry {
             name: text(&own["Config"]["NodeName"]),
             address: text(&own["Member"]["Addr"]),
             is_shoal: own["Config"]["Revision"] == "shoal",
+            has_acls: own["DebugConfig"]["ACLsEnabled"] == true,
         };
         self.accept(&node).map(|()| node)
     }
@@ -64,6 +65,7 @@ pub(super) struct AgentNode {
     pub(super) name: String,
     pub(super) address: String,
     pub(super) is_shoal: bool,
+    pub(super) has_acls: bool,
 }
 
 /// What an agent has, by id.

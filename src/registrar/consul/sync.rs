@@ -3,10 +3,11 @@
 //! While an agent does not answer, the copies of its instances stay registered. Nobody runs their checks meanwhile, so they
 //! turn critical after a minute.
 
-use super::CopyDirections;
 use super::agent::ConsulAgent;
 use super::copies::{MARK_KEY, plan};
 use super::original::{Directory, HostListing, watch};
+use super::preflight::ACLS_END;
+use super::{CopyDirections, announce};
 use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
@@ -14,12 +15,14 @@ use crate::registrar::{Outage, Registrar};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Time between two readings without a notification. Consul sends none while it has no servers.
 const READ_INTERVAL: Duration = Duration::from_millis(600);
 /// How long the last listing of an agent counts as true.
 const LISTING_VALID_FOR: Duration = Duration::from_secs(60);
+/// How often Shoal's agent is told that this command runs. It forgets that when it restarts.
+const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often refused copies are tried again.
 const RETRY_REFUSED_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -83,7 +86,14 @@ pub(crate) async fn keep(
 ) -> Result<Infallible, CliFailure> {
     let changed = Notify::new();
     let watching = async { tokio::join!(watch(consul, &changed), watch(shoal, &changed)).0 };
+    let reporting = async {
+        loop {
+            announce(shoal).await;
+            sleep(ANNOUNCE_INTERVAL).await;
+        }
+    };
     let copying = async {
+        let (mut token, mut has_warned) = (None, !to);
         let mut consul = SyncSide::new(consul, to.then_some(Client::ORIGIN));
         let mut shoal = SyncSide::new(shoal, from.then_some(ConsulAgent::ORIGIN));
         let mut retried = Instant::now();
@@ -98,6 +108,17 @@ pub(crate) async fn keep(
                 consul.listing = None;
                 consul.read(&shoal, output).await;
             }
+            if consul.listing.as_ref().is_some_and(|it| it.node.has_acls)
+                && !std::mem::replace(&mut has_warned, true)
+            {
+                output.error(ACLS_END);
+            }
+            // Consul syncs a copy to its catalog with the token of its registration, which may be deleted soon.
+            if let Ok(present) = consul.agent.token().await
+                && token.replace(present.clone()).is_some_and(|former| former != present)
+            {
+                consul.registrar.iter_mut().for_each(|it| it.registrations.register_again());
+            }
             shoal.copy_from(&consul, output).await?;
             consul.copy_from(&shoal, output).await?;
             if retried.elapsed() > RETRY_REFUSED_INTERVAL {
@@ -110,6 +131,7 @@ pub(crate) async fn keep(
     };
     tokio::select! {
         never = watching => Ok(never),
+        never = reporting => Ok(never),
         ended = copying => ended,
     }
 }

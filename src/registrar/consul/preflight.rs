@@ -1,0 +1,116 @@
+//! What callers would lose by a move to Shoal, apart from instances. Each finding says what to do.
+
+use super::agent::{ConsulAgent, encode};
+use super::original::{AgentNode, Directory};
+use crate::client::{Client, Error};
+use serde::de::IgnoredAny;
+use serde_json::Value;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
+
+pub(super) const ACLS_END: &str = "Consul has ACLs, but Shoal does not check their tokens. Whoever may use Shoal's API can \
+    read and register every service, and `shoal consul` copies those to Consul with its own token: restrict that with \
+    [access] and http_token_file";
+pub(super) const SERVERS_END: &str = "Consul's servers are not copied: if programs look up the service `consul`, register it \
+    with Shoal on the servers";
+/// Names in one finding.
+const NAMES_MAX: usize = 10;
+
+/// Lists `names`, or returns `None` if there are none.
+pub(super) fn listed(names: impl IntoIterator<Item = impl Into<String>>) -> Option<String> {
+    let names = Vec::from_iter(names.into_iter().map(Into::into).collect::<BTreeSet<String>>());
+    let (shown, rest) = names.split_at(names.len().min(NAMES_MAX));
+    let more = if rest.is_empty() { String::new() } else { format!(" and {} more", rest.len()) };
+    (!names.is_empty()).then(|| format!("{}{more}", shown.join(", ")))
+}
+
+/// What Consul answers and Shoal does not, or what the token hides. Call this after all other reads.
+pub(super) async fn obstacles(
+    consul: &ConsulAgent,
+    node: &AgentNode,
+    shoal: &Client,
+) -> Result<Vec<String>, Error> {
+    let (queries, datacenters, meta) =
+        tokio::try_join!(queries(consul, shoal), datacenters(consul, shoal), node_meta(consul, shoal))?;
+    let hidden = if node.has_acls { hidden(consul).await? } else { None };
+    Ok([hidden, queries, datacenters, meta].into_iter().flatten().collect())
+}
+
+/// Consul omits what a token may not read. Old versions do not say so.
+async fn hidden(consul: &ConsulAgent) -> Result<Option<String>, Error> {
+    let (own, _): (Value, _) = consul.read("/v1/agent/self").await?;
+    let (members, _): (Vec<IgnoredAny>, _) = consul.read("/v1/agent/members").await?;
+    let count = own["Stats"]["serf_lan"]["members"].as_str().and_then(|count| count.parse().ok());
+    // Unlike a lookup, this read is refused for a service that the token may not see.
+    let unknown = consul.read::<IgnoredAny>("/v1/config/service-defaults/any-service-at-all").await;
+    let is_hidden = count.is_some_and(|count: usize| members.len() < count)
+        || matches!(unknown, Err(Error::Api { status: 403, .. }))
+        || consul.was_filtered.load(Ordering::Relaxed);
+    let text = "ACLs hide a part of Consul from this token, so that part was not compared: use a token that may read \
+                node_prefix, service_prefix, query_prefix and session_prefix \"\"";
+    Ok(is_hidden.then(|| text.to_owned()))
+}
+
+async fn queries(consul: &ConsulAgent, shoal: &Client) -> Result<Option<String>, Error> {
+    async fn names(agent: &impl Directory) -> Result<BTreeSet<String>, Error> {
+        let (queries, _): (Option<Vec<Value>>, _) = agent.read("/v1/query").await?;
+        let name = |query: &Value| {
+            let mut names = ["Name", "ID"].into_iter().filter_map(|field| query[field].as_str());
+            names.find(|name| !name.is_empty()).map(str::to_lowercase)
+        };
+        Ok(queries.iter().flatten().filter_map(name).collect())
+    }
+    let (in_consul, in_shoal) = tokio::try_join!(names(consul), names(shoal))?;
+    let missing = listed(in_consul.difference(&in_shoal));
+    Ok(missing.map(|names| format!("Shoal lacks the prepared queries {names}: add a [[query]] for each")))
+}
+
+async fn datacenters(consul: &ConsulAgent, shoal: &Client) -> Result<Option<String>, Error> {
+    let path = "/v1/catalog/datacenters";
+    let ((in_consul, _), (in_shoal, _)) =
+        tokio::try_join!(consul.read::<BTreeSet<String>>(path), shoal.read::<BTreeSet<String>>(path))?;
+    Ok(listed(in_consul.difference(&in_shoal)).map(|names| {
+        format!("Shoal cannot answer for the datacenters {names}: name its clusters like them, and add a [[link]] to each other one")
+    }))
+}
+
+async fn node_meta(consul: &ConsulAgent, shoal: &Client) -> Result<Option<String>, Error> {
+    async fn by_node(agent: &impl Directory) -> Result<BTreeMap<String, Value>, Error> {
+        let (nodes, _): (Vec<Value>, _) = agent.read("/v1/catalog/nodes").await?;
+        let entry = |mut node: Value| Some((node["Node"].as_str()?.to_lowercase(), node["Meta"].take()));
+        Ok(nodes.into_iter().filter_map(entry).collect())
+    }
+    let (in_consul, in_shoal) = tokio::try_join!(by_node(consul), by_node(shoal))?;
+    let mut missing = Vec::new();
+    for (node, meta) in &in_consul {
+        // Consul sets these itself, and a node without an agent has a finding of its own.
+        let pairs = meta.as_object().into_iter().flatten();
+        let pairs = pairs.filter(|(key, _)| !key.starts_with("consul-") && !key.starts_with("external-"));
+        let lacking =
+            pairs.filter(|(key, value)| in_shoal.get(node).and_then(|it| it.get(key)) != Some(value));
+        missing.extend(
+            lacking.map(|(key, value)| format!("{key}={} on {node}", value.as_str().unwrap_or_default())),
+        );
+    }
+    Ok(listed(missing).map(|pairs| {
+        format!("Shoal lacks the node metadata {pairs}: give each host Consul's node name in `node`, and its node_meta in [tag]")
+    }))
+}
+
+/// A warning about the sessions that end when this host's Consul agent leaves.
+pub(super) async fn sessions(consul: &ConsulAgent, node: &AgentNode) -> Option<String> {
+    let name = |session: &Value| {
+        let mut names = ["Name", "ID"].into_iter().filter_map(|field| session[field].as_str());
+        names.find(|name| !name.is_empty()).map(str::to_owned)
+    };
+    match consul.read::<Option<Vec<Value>>>(&format!("/v1/session/node/{}", encode(&node.name))).await {
+        Ok((sessions, _)) => listed(sessions.iter().flatten().filter_map(name)).map(|names| {
+            format!(
+                "the sessions {names} belong to the node {}, so `consul leave` releases their locks: first let their \
+                 programs hand over and take new ones through Shoal",
+                node.name
+            )
+        }),
+        Err(error) => Some(format!("cannot look for sessions that would end with this node: {error}")),
+    }
+}
