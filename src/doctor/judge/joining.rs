@@ -34,11 +34,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             DoctorFinding::new("join_unresolved", severity, names(&unresolved, |join| join.name.clone()))
                 .seen(names(&unresolved, |join| format!("{}: {}", join.name, join.seen)))
                 .means(format!("the agent cannot contact this address; {means}"))
-                .remedy(format!(
-                    "`getent ahosts {}` shows the addresses of the name on this host; correct the name, or pass another \
-                     address to --join",
-                    unresolved[0].name.rsplit_once(':').map_or("", |(host, _)| host)
-                )),
+                .remedy(name_remedy(&unresolved[0].name)),
         );
     }
     if let Some(former) = e.moved_from.as_ref().filter(|_| !silent.is_empty()) {
@@ -81,7 +77,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         report.add(match programs.first() {
             None => finding,
             Some(JoinProgramFacts { ago_ms: None, .. }) => {
-                finding.seen("the join program is still running").remedy("try again in a moment")
+                finding.seen("the join program is still running").means("the agent may yet find others").remedy("try again in a moment")
             }
             Some(_) => {
                 finding.seen("no other member is in the cluster, and the join program printed only this host")
@@ -106,6 +102,17 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         "all join addresses belong to members"
     };
     report.pass_since(before, "joining", seen);
+}
+
+/// Returns the remedy for a join address that cannot be used.
+fn name_remedy(name: &str) -> String {
+    if name.parse::<SocketAddr>().is_ok() {
+        return "give this host and `bind` an address of that IP version, or pass another address to --join".to_owned();
+    }
+    format!(
+        "`getent ahosts {}` shows the addresses of the name on this host; correct the name, or pass another address to --join",
+        name.rsplit_once(':').map_or("", |(host, _)| host)
+    )
 }
 
 fn program_failed(facts: &JoinProgramFacts, is_alone: bool) -> Option<DoctorFinding> {

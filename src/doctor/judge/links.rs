@@ -1,8 +1,8 @@
 //! Links with other clusters.
 
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
-use super::{Facts, count, show_span};
-use crate::model::{ClusterLink, LinkCounts};
+use super::{Facts, count, listed, show_span};
+use crate::model::{ClusterLink, LinkCounts, MemberStatus};
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     let before = report.findings.len();
@@ -16,12 +16,11 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             _ => report.add(
                 DoctorFinding::new("cluster_silent", Severity::Warning, &link.cluster)
                     .seen(silence(facts, link))
-                    .means("reads of this cluster are answered with its last known state")
-                    .remedy(match link.through.as_slice() {
-                        [] => "no host of this cluster speaks with it: configure [[link]] on some, give them the tag in its \
-                               `speakers` if it has one, and restart their agents".to_owned(),
-                        through => format!("run `shoal doctor` on {}", through.join(" or ")),
-                    }),
+                    .means(match link.silent_since_unix_ms {
+                        Some(_) => "reads of this cluster are answered with its last known state",
+                        None => "its services cannot be looked up",
+                    })
+                    .remedy(gateway_remedy(facts, link)),
             ),
         }
     }
@@ -32,6 +31,19 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             format!("{} linked and heard", count(facts.links.len(), "cluster")),
         );
     }
+}
+
+/// What to do on a host that is no gateway host.
+fn gateway_remedy(facts: &Facts, link: &ClusterLink) -> String {
+    if !link.through.is_empty() {
+        return format!("run `shoal doctor` on {}", link.through.join(" or "));
+    }
+    let configure = "configure [[link]] on a running host, give it the tag in `speakers` if the link has one, and restart its agent";
+    let failed: Vec<&str> = facts.members.iter().filter(|it| it.status == MemberStatus::Failed).map(|it| it.name.as_str()).collect();
+    if failed.is_empty() {
+        return format!("no host of this cluster is a gateway host for it: {configure}");
+    }
+    format!("no gateway host for it is running: if one is among the failed members ({}), bring it back; or {configure}", listed(failed))
 }
 
 fn silence(facts: &Facts, link: &ClusterLink) -> String {
@@ -66,6 +78,15 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
                  `cluster` must be {cluster:?}; if it was renamed, put its new name into this [[link]] and restart the agent"
             ));
     }
+    // A link that has worked has received datagrams too.
+    if link.silent_since_unix_ms.is_none() && here.datagrams_received > 0 {
+        return finding
+            .means("its datagrams arrive, but the link does not come up: a firewall translates addresses, or drops one direction")
+            .remedy(
+                "on each gateway host behind NAT, set advertise_wan to the address at which the other cluster sees it, and \
+                 restart its agent; otherwise allow UDP in both directions (docs/segments.md)",
+            );
+    }
     if here.unanswered.is_empty() && here.datagrams_sent == 0 {
         return finding.means("no address of a host there is known").remedy(
             "check the names in `join` of this [[link]]: `shoal monitor` shows why they cannot be resolved",
@@ -73,6 +94,9 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
     }
     let asked = match here.unanswered.as_slice() {
         [] => "the last known hosts".to_owned(),
+        unanswered if link.silent_since_unix_ms.is_some() => {
+            format!("the last known hosts, or from {}", unanswered.join(", "))
+        }
         unanswered => unanswered.join(", "),
     };
     finding.means(format!("no answer from {asked}: no agent runs there, or a firewall drops UDP")).remedy(format!(
@@ -122,7 +146,10 @@ mod tests {
         );
         let nobody =
             ClusterLink { cluster: "eu".to_owned(), through: vec!["n2".to_owned()], ..Default::default() };
-        assert!(reason(nobody, |_| {}).contains("on n2"));
+        assert!(reason(nobody.clone(), |_| {}).contains("on n2"));
+        let has_failed = |facts: &mut Facts| facts.members[1].status = MemberStatus::Failed;
+        assert!(reason(ClusterLink { through: Vec::new(), ..nobody }, has_failed).contains("failed members (n2)"));
+        assert!(reason(down(|here| here.datagrams_received = 9), |_| {}).contains("advertise_wan"));
     }
 
     #[test]

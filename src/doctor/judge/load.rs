@@ -40,7 +40,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 ),
         );
     }
-    if p.local_health > 0 {
+    // Only answered probes restore it, and without a member it has no effect.
+    if p.local_health > 0 && !facts.is_alone() {
         report.add(
             DoctorFinding::new("local_health", Severity::Warning, &e.node)
                 .seen(format!("the agent distrusts its own probes (local health {} of 2); {load}", p.local_health))
@@ -93,6 +94,11 @@ mod tests {
     #[test]
     fn warns_of_reduced_local_health_and_few_descriptors() {
         assert_eq!(names(judge, |f| f.examination.process.local_health = 1), ["local_health"]);
+        let alone = |facts: &mut Facts| {
+            facts.examination.process.local_health = 1;
+            facts.members.truncate(1);
+        };
+        assert!(names(judge, alone).is_empty());
         assert_eq!(names(judge, |f| f.examination.process.files = Some(900)), ["file_descriptors"]);
         assert!(names(judge, |f| f.examination.process.files = None).is_empty());
     }

@@ -145,7 +145,7 @@ fn unanswered(facts: &Facts, link: &LinkFacts) -> DoctorFinding {
         facts.members.iter().any(|m| m.name != *own && m.name != link.node && m.status.is_live());
     let allow = |from: &str, port: &str| {
         format!(
-            "`nft add rule inet filter input ip saddr {from} udp dport {port} accept`, and check firewalls in between; \
+            "`nft insert rule inet filter input ip saddr {from} udp dport {port} accept`, and check firewalls in between; \
              if the two are separated on purpose, see docs/segments.md"
         )
     };

@@ -103,7 +103,7 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
             text("the datagrams name a key of this cluster, but do not decrypt with it: the sender has the same key and \
                 another cluster name, the datagrams were damaged, or this is an attack"),
             format!("compare `shoal info` (cluster, encryption) at {addr} with this host; if that host is not yours, \
-                block it (`nft add rule inet filter input ip saddr {} drop`)", ip(addr)),
+                block it (`nft insert rule inet filter input ip saddr {} drop`)", ip(addr)),
         ),
         "other_cluster" if facts.is_alone() && former.is_none() && facts.links.is_empty() => (
             "other_cluster",

@@ -104,6 +104,9 @@ impl JoinPrograms {
             let other_family = Families::of(run.addrs).only().filter(|it| *it != Family::of(own.ip()));
             let mismatch = other_family
                 .map(|_| format!("it printed no address of the IP version that this agent uses ({own})"));
+            if mismatch.is_some() {
+                record.addresses = 0;
+            }
             record.note(&program.name, run.trouble.or(mismatch), now);
         }
         agent.handle_join_program(&printed, now);
