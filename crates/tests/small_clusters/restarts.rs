@@ -1,7 +1,7 @@
 //! Restarts that agents announce.
 
 use super::*;
-use shoal_protocol::model::{STATE_TTL, Silence};
+use shoal_protocol::model::STATE_TTL;
 
 fn member(net: &Net, of: u16, n: u16) -> Member {
     net.agent(of).member(key(n)).expect("a known member")
@@ -96,22 +96,27 @@ struct HostSigns {
 
 const NO_SIGNS: HostSigns = HostSigns { accepts_connections: false, sends_icmp: false };
 
-/// Node 3 has one pod at `address`, and has just ended for a restart.
-fn restarting_with_pod(address: &str) -> Net {
-    let mut net = Net::of(8);
+fn register_pod(net: &mut Net, address: &str, status: CheckStatus) {
     let LocalCommand::RegisterService { mut definition, .. } = service("web") else { unreachable!() };
     let (id, kind) = (CheckId::new("pod:web").expect("valid"), CheckKind::Ttl { ttl: STATE_TTL });
-    definition.checks.push(CheckDefinition::new(id, Some(definition.service.id.clone()), kind));
+    let check = CheckDefinition::new(id, Some(definition.service.id.clone()), kind);
+    definition.checks.push(CheckDefinition { initial_status: Some(status), ..check });
     definition.service.address = address.to_owned();
     let command = LocalCommand::RegisterService { definition, replace_existing_checks: false };
     net.with(3, |agent, now| agent.apply(&command, now)).expect("accepted");
+}
+
+/// Node 3 has one pod at `address`, and has just ended for a restart.
+fn restarting_with_pod(address: &str) -> Net {
+    let mut net = Net::of(8);
+    register_pod(&mut net, address, CheckStatus::Passing);
     net.run(Duration::from_secs(20));
     stop_for_restart(&mut net, 3);
     net
 }
 
-/// Returns how many of the other seven nodes avoid the host afterwards.
-fn avoiders_after(net: &mut Net, seconds: u64, signs: HostSigns) -> usize {
+/// Returns how many of the other seven nodes see it as failed afterwards.
+fn failed_after(net: &mut Net, seconds: u64, signs: HostSigns) -> usize {
     let others = [1, 2, 4, 5, 6, 7, 8];
     let (sender, pings) = std::sync::mpsc::channel();
     net.router = Box::new(move |from, out, _| {
@@ -133,27 +138,65 @@ fn avoiders_after(net: &mut Net, seconds: u64, signs: HostSigns) -> usize {
             });
         }
     }
-    others.into_iter().filter(|of| member(net, *of, 3).silence == Some(Silence::Host)).count()
+    others.into_iter().filter(|of| member(net, *of, 3).status == MemberStatus::Failed).count()
 }
 
 #[test]
-fn restarting_node_with_pods_is_avoided_only_while_its_host_shows_no_sign_of_life() {
+fn restarting_node_with_pods_is_failed_only_while_its_host_shows_no_sign_of_life() {
     let by_port = HostSigns { accepts_connections: true, ..NO_SIGNS };
     let by_icmp = HostSigns { sends_icmp: true, ..NO_SIGNS };
     for (address, signs) in [("", by_port), ("10.1.0.5", by_icmp)] {
         let mut net = restarting_with_pod(address);
-        assert!((0..8).all(|_| avoiders_after(&mut net, 1, signs) == 0), "{signs:?}");
-        assert_eq!(avoiders_after(&mut net, 6, NO_SIGNS), 7, "{signs:?}");
-        assert_eq!(avoiders_after(&mut net, 5, signs), 0, "{signs:?}");
-        assert_eq!(avoiders_after(&mut net, 7, NO_SIGNS), 7, "{signs:?}");
+        assert!((0..8).all(|_| failed_after(&mut net, 1, signs) == 0), "{signs:?}");
+        assert_eq!(failed_after(&mut net, 6, NO_SIGNS), 7, "{signs:?}");
+        assert_eq!(failed_after(&mut net, 5, signs), 0, "{signs:?}");
+        assert_eq!(failed_after(&mut net, 7, NO_SIGNS), 7, "{signs:?}");
         net.start(3, 2_000);
         net.with(3, |agent, now| agent.join(&[addr(1)], now));
-        assert_eq!(avoiders_after(&mut net, 1, NO_SIGNS), 0, "it is back");
+        assert_eq!(failed_after(&mut net, 2, NO_SIGNS), 0, "it is back");
     }
 }
 
 #[test]
-fn host_that_never_shows_a_sign_is_avoided_only_if_the_ports_of_all_its_instances_were_tried() {
-    assert_eq!(avoiders_after(&mut restarting_with_pod(""), 6, NO_SIGNS), 7);
-    assert_eq!(avoiders_after(&mut restarting_with_pod("10.1.0.5"), 20, NO_SIGNS), 0);
+fn host_that_never_shows_a_sign_is_failed_only_if_the_ports_of_all_its_instances_were_tried() {
+    assert_eq!(failed_after(&mut restarting_with_pod(""), 6, NO_SIGNS), 7);
+    assert_eq!(failed_after(&mut restarting_with_pod("10.1.0.5"), 20, NO_SIGNS), 0);
+}
+
+#[test]
+fn failed_node_does_not_return_before_the_withdrawal_of_its_pods_has_arrived() {
+    for is_announced in [false, true] {
+        let mut net = Net::of(8);
+        register_pod(&mut net, "", CheckStatus::Passing);
+        net.run(Duration::from_secs(20));
+        if is_announced {
+            stop_for_restart(&mut net, 3);
+        }
+        net.agents.remove(&addr(3));
+        assert_eq!(failed_after(&mut net, 15, NO_SIGNS), 7);
+        net.start(3, 2_000);
+        register_pod(&mut net, "", CheckStatus::Critical);
+        net.with(3, |agent, now| agent.join(&[addr(1)], now));
+        let check = EntryKey::Check(CheckId::new("pod:web").expect("valid"));
+        let is_back = |agent: &Agent| {
+            let is_live = agent.member(key(3)).is_some_and(|it| it.status.is_live());
+            let is_passing = matches!(agent.entry(key(3), &check), Some((.., Entry::Check(it))) if it.status == CheckStatus::Passing);
+            assert!(!(is_live && is_passing), "{} returns the pod", agent.identity().name);
+            is_live
+        };
+        net.until(Duration::from_secs(2), |net| net.agents.values().filter(|it| is_back(it)).count() == 8);
+    }
+}
+
+#[test]
+fn node_with_pods_has_no_gap_when_it_returns_from_an_announced_restart() {
+    let mut net = restarting_with_pod("");
+    assert_eq!(failed_after(&mut net, 15, HostSigns { accepts_connections: true, ..NO_SIGNS }), 0);
+    net.start(3, 2_000);
+    register_pod(&mut net, "", CheckStatus::Passing);
+    net.with(3, |agent, now| agent.join(&[addr(1)], now));
+    net.until(Duration::from_secs(2), |net| {
+        assert!(net.all(|agent| agent.member(key(3)).is_some_and(|it| it.status.is_live())));
+        net.see_each_other()
+    });
 }

@@ -314,8 +314,8 @@ impl MemberList {
     // ---- time
 
     pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
-        let held =
-            self.damping.next().filter(|_| cx.own.serves_host()).map(|at| (at, AgentTimer::HeldMember));
+        let held = [self.damping.next(), self.returns.next()].into_iter().flatten().min();
+        let held = held.filter(|_| cx.own.serves_host()).map(|at| (at, AgentTimer::HeldMember));
         if !cx.own.is_running() {
             return held;
         }
@@ -348,7 +348,7 @@ impl MemberList {
             self.run_avoidance(cx);
         }
         while cx.own.serves_host()
-            && let Some(key) = self.damping.release(now)
+            && let Some(key) = self.damping.release(now).or_else(|| self.returns.release(now))
         {
             cx.out.emit(Event::MemberChanged(key));
         }

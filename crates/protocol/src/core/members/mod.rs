@@ -13,6 +13,7 @@ mod outputs;
 mod pending_leaves;
 pub(crate) mod port_checks;
 pub(crate) mod restarts;
+mod returns;
 mod silence;
 pub(crate) mod swim;
 #[cfg(test)]
@@ -41,6 +42,7 @@ use port_checks::PortChecks;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use restarts::Restarts;
+use returns::DelayedReturns;
 use silence::SilenceNotices;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -51,6 +53,7 @@ use swim::{Peer, Swim};
 pub(crate) struct MemberList {
     swim: Swim,
     damping: Damping,
+    returns: DelayedReturns,
     coordinates: Coordinates,
     restarts: Restarts,
     port_checks: PortChecks,
@@ -74,6 +77,7 @@ impl MemberList {
         Self {
             swim: Swim::new(cx.own.key(), epoch, cx.own.addr(), cx.config.clone(), seed, cx.now),
             damping: Damping::default(),
+            returns: DelayedReturns::default(),
             // These draw from copies, so that the agent's other random choices do not depend on them.
             coordinates: Coordinates::new(cx.rng.clone().random()),
             headcount: Headcount::new(cx.rng.clone()),
@@ -153,10 +157,13 @@ impl MemberList {
         let peer = self.peers().get(key)?;
         let replaced = self.swim.is_replaced(key);
         let held = self.damping.is_held(key) && !replaced;
-        let restarting = self.restarts.is_restarting(key, peer) && !replaced;
+        let has_announced = self.restarts.is_restarting(key, peer) && !replaced;
+        let is_off = has_announced && self.port_checks.is_switched_off(key, peer);
+        let restarting = has_announced && !is_off;
+        let is_hidden = held || replaced || is_off || self.returns.is_delayed(key);
         let status = match peer.state {
             Liveness::Alive | Liveness::Suspect | Liveness::Down if restarting => MemberStatus::Suspect,
-            Liveness::Alive | Liveness::Suspect if held || replaced => MemberStatus::Failed,
+            Liveness::Alive | Liveness::Suspect if is_hidden => MemberStatus::Failed,
             Liveness::Alive => MemberStatus::Alive,
             Liveness::Suspect => MemberStatus::Suspect,
             Liveness::Down => MemberStatus::Failed,
@@ -165,7 +172,6 @@ impl MemberList {
         let is_reported = status.is_live() && self.is_reported_silent(key, peer, &cx.config);
         let silence = is_reported.then(|| self.avoidance.silence(key)).flatten();
         let silence = silence.map(|it| if self.is_host_reached(key, peer) { Silence::Agent } else { it });
-        let is_off = restarting && self.port_checks.is_switched_off(key, peer);
         Some(Member {
             key,
             generation: peer.epoch.generation(),
@@ -177,7 +183,7 @@ impl MemberList {
             held,
             flapping: self.damping.is_flapping(key),
             restarting,
-            silence: silence.or(is_off.then_some(Silence::Host)),
+            silence,
             open_ports: if replaced { Some(Arc::default()) } else { self.port_checks.open(key).cloned() },
         })
     }

@@ -28,6 +28,7 @@
 mod restart_watch;
 mod results;
 
+pub(super) use restart_watch::has_states;
 pub use results::PortCheck;
 
 use crate::core::config::Config;

@@ -3,12 +3,13 @@
 //! The kubelet stops the agent in the same way for both, so both announce a restart, with a long grace. About three members
 //! therefore look for signs of life while a node with pods or containers restarts: an open port of a service, or the ICMP
 //! error for its closed gossip port. After two rounds without one they write a [`PortReport`] of round 0 with closed ports.
-//! A watcher that disagrees writes one without. Callers avoid the host while all such reports say that it is off.
+//! A watcher that disagrees writes one without. Readers see the member as failed while all such reports say that it is off.
 //!
 //! A firewall can hide both signs. So silence counts only if there was a sign earlier, or if all instances of the node have
 //! ports that were tried. Earlier versions find no open port in these reports, and ignore them.
 
 use super::{PortCheck, PortCheckContext, PortCheckOutput, PortChecks};
+use crate::core::replica::catalog::Owner;
 use crate::model::{EntryKey, Instant, NodeKey, Port, PortToCheck, RegistrarKind};
 use crate::wire::port_report::PortReport;
 use crate::wire::record;
@@ -60,6 +61,13 @@ pub(super) struct RestartWatch {
     rounds: u64,
 }
 
+/// Whether a node has pods or containers.
+pub(in crate::core::members) fn has_states(owner: &Owner) -> bool {
+    owner.keys().any(
+        |entry| matches!(entry, EntryKey::Check(id) if RegistrarKind::of_check_id(id.as_str()).is_some()),
+    )
+}
+
 impl RestartWatch {
     pub(super) fn next(&self) -> Option<Instant> {
         self.hosts.values().map(|host| host.next_round).min()
@@ -68,12 +76,7 @@ impl RestartWatch {
     /// A member has announced a restart.
     pub(super) fn handle_restart(&mut self, key: NodeKey, cx: &PortCheckContext<'_>) {
         let (Some(peer), Some(owner)) = (cx.swim.peers().get(key), cx.catalog.owner(key)) else { return };
-        let is_state =
-            |entry| matches!(entry, EntryKey::Check(id) if RegistrarKind::of_check_id(id.as_str()).is_some());
-        if !owner.keys().any(is_state)
-            || self.hosts.len() >= HOSTS_MAX
-            || PortChecks::place(key, cx) >= WATCHERS
-        {
+        if !has_states(owner) || self.hosts.len() >= HOSTS_MAX || PortChecks::place(key, cx) >= WATCHERS {
             return;
         }
         let (mut ports, mut has_others) = (BTreeSet::new(), false);
