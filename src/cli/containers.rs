@@ -5,6 +5,7 @@ use crate::console::Exit;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::registrar::containers::{Options, deregister, dry_run, find_engine, keep, real_path};
+use crate::registrar::instance::validate_flags;
 use std::ffi::OsString;
 use std::path::Path;
 
@@ -60,6 +61,7 @@ pub struct Containers {
 
 pub(super) async fn containers(args: Containers, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
+    validate_flags(args.address.as_deref(), &args.tags).map_err(CliFailure::usage)?;
     let engine = find_engine(args.engine.as_deref().map(Path::new), |name| std::env::var_os(name))?;
     let options = Options {
         engine_name: real_path(&engine).display().to_string(),

@@ -1,12 +1,16 @@
 //! The flags of `shoal pods`; see [`crate::registrar::pods`].
 
 use super::args::Common;
+use crate::client::{Address, Client};
 use crate::console::Exit;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::outbound::{ServerUrl, TlsFiles};
+use crate::registrar::instance::validate_flags;
 use crate::registrar::pods::{KubernetesApi, PodRoute, PodRules, dry_run, keep};
 use crate::registrar::{Registrar, server_url, until_signal};
+use std::fs::{File, TryLockError};
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// Where Kubernetes puts the credentials of a pod.
@@ -159,8 +163,27 @@ impl Pods {
     }
 }
 
+/// Keeps a second `shoal pods` away from this agent, because each would deregister the instances of the other.
+///
+/// The lock is a file next to the agent's socket. Where that cannot be made, the command runs without it.
+fn lock_node(client: &Client, node: &str) -> Result<Option<File>, CliFailure> {
+    let Address::Unix(socket) = client.address() else { return Ok(None) };
+    let path = socket.with_extension(format!("pods-{node}.lock"));
+    let mut options = File::options();
+    options.write(true).create(true).mode(0o600).custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK);
+    let Ok(file) = options.open(&path) else { return Ok(None) };
+    match file.try_lock() {
+        Err(TryLockError::WouldBlock) => Err(CliFailure::no(format!(
+            "another `shoal pods` has locked {}: expected one for each node, with a --namespace for each namespace",
+            path.display()
+        ))),
+        Ok(()) | Err(TryLockError::Error(_)) => Ok(Some(file)),
+    }
+}
+
 pub(super) async fn pods(args: Pods, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
+    validate_flags(args.address.as_deref(), &args.tags).map_err(CliFailure::usage)?;
     let node = match &args.node_name {
         Some(name) => name.clone(),
         None => client.agent_self().await?["Config"]["NodeName"].as_str().unwrap_or_default().to_lowercase(),
@@ -186,5 +209,6 @@ pub(super) async fn pods(args: Pods, output: &mut Output<'_>) -> Result<Exit, Cl
     if args.dry_run {
         return dry_run(&args.api_server()?, &rules, output).await;
     }
+    let _lock = lock_node(&client, &rules.node)?;
     until_signal(async || keep(&args.api_server()?, &rules, &client, output).await).await
 }

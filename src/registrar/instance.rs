@@ -57,6 +57,12 @@ impl WantedInstance {
         self.states.values().all(|state| state.status == CheckStatus::Passing)
     }
 
+    /// Makes it as unhealthy as the instance `id`, so that a maintenance of that one covers both.
+    pub(crate) fn follow(&mut self, id: &str) {
+        let check = json!({"CheckID": format!("alias:{}", self.id), "Name": "Same port", "AliasService": id});
+        self.definition["Checks"].as_array_mut().expect("it has a state check").push(check);
+    }
+
     /// Applies the agent's rules for a definition. The error is what the agent would respond.
     pub(crate) fn validate(&self) -> Result<(), String> {
         service_registration(self.definition.to_string().as_bytes()).map(drop).map_err(|invalid| invalid.text)
@@ -77,6 +83,16 @@ impl WantedInstance {
         }
         body
     }
+}
+
+/// Applies the agent's rules to `--address` and `--tag`. A mistake in them would deregister every instance.
+pub(crate) fn validate_flags(address: Option<&str>, tags: &[String]) -> Result<(), String> {
+    let validate = |flag: &str, definition: Value| {
+        let refused = service_registration(definition.to_string().as_bytes()).err();
+        refused.map_or(Ok(()), |invalid| Err(format!("{flag}: {}", invalid.text)))
+    };
+    validate("--address", json!({"Name": "any", "Address": address.unwrap_or_default()}))?;
+    validate("--tag", json!({"Name": "any", "Tags": tags}))
 }
 
 /// Where a port can be reached.

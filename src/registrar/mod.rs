@@ -5,7 +5,7 @@
 
 pub(crate) mod consul;
 pub(crate) mod containers;
-mod instance;
+pub(crate) mod instance;
 pub(crate) mod pods;
 mod registrations;
 pub(crate) mod settings;

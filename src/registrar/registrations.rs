@@ -101,6 +101,8 @@ pub(crate) struct OwnInstances<'a, R> {
     /// The agent has to be asked for its registrations first.
     is_stale: bool,
     confirmation: Confirmation,
+    /// Prefixes of the ids that the command knows nothing recent about. Those instances stay as they are.
+    pub(crate) spared: Vec<String>,
     notices: Vec<RegistrarNotice>,
 }
 
@@ -114,6 +116,7 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
             agent_run: None,
             is_stale: true,
             confirmation: Confirmation::Given,
+            spared: Vec::new(),
             notices: Vec::new(),
         }
     }
@@ -149,6 +152,10 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
         (self.confirmation, self.is_stale) = (Confirmation::Given, true);
     }
 
+    fn is_spared(&self, id: &str) -> bool {
+        self.spared.iter().any(|prefix| id.starts_with(prefix))
+    }
+
     fn is_own(&self, service: &ServiceInstance) -> bool {
         service.meta.get(self.mark.0).is_some_and(|value| value == self.mark.1)
             && self.second_key.is_none_or(|key| service.meta.contains_key(key))
@@ -162,6 +169,7 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
         let is_withdrawn = |check: &Check| {
             RegistrarKind::of_check_id(&check.id).is_some_and(|kind| check.output == kind.unconfirmed())
                 && services.get(&check.service_id).is_some_and(|service| self.is_own(service))
+                && !self.is_spared(&check.service_id)
         };
         if self.confirmation == Confirmation::NotAsked && checks.values().any(is_withdrawn) {
             self.confirmation = Confirmation::Asked;
@@ -212,13 +220,15 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
         verified?;
         // What adds to the answers comes first, so that they are never empty in between.
         let is_own = |id| matches!(self.known.get(id), Some(KnownInstance::Own(_)));
-        let mut ordered: Vec<&WantedInstance> = wanted.values().collect();
+        let mut ordered: Vec<&WantedInstance> =
+            wanted.values().filter(|it| !self.is_spared(&it.id)).collect();
         ordered.sort_by_cached_key(|wanted| (!wanted.is_passing(), is_own(&wanted.id)));
         for wanted in ordered {
             self.apply_one(wanted).await?;
         }
         let is_gone = |(id, known): (&String, &KnownInstance)| {
-            (!wanted.contains_key(id) && !matches!(known, KnownInstance::Foreign { .. })).then(|| id.clone())
+            let is_kept = wanted.contains_key(id) || self.is_spared(id);
+            (!is_kept && !matches!(known, KnownInstance::Foreign { .. })).then(|| id.clone())
         };
         for id in self.known.iter().filter_map(is_gone).collect::<Vec<_>>() {
             if matches!(self.known[&id], KnownInstance::Own(_)) {

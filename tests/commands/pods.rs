@@ -4,7 +4,7 @@
 
 use super::other_directories::{RunningCommand, health, wait_for};
 use crate::support::http_server::ScriptedServer;
-use crate::support::{Agent, PATIENCE, Place, shoal};
+use crate::support::{Agent, PATIENCE, Place, finish, shoal};
 use serde_json::{Value, json};
 use std::process::Output;
 use std::sync::{Arc, Mutex};
@@ -45,6 +45,9 @@ impl QuietCluster {
         let shared = Arc::clone(&state);
         let server = ScriptedServer::start(move |request| {
             let (version, names) = (*shared.lock().unwrap())?;
+            if request.line.contains("/namespaces/forbidden/") {
+                return Some((403, "no Role".to_owned()));
+            }
             if request.line.contains("watch=1") {
                 std::thread::sleep(Duration::from_secs(1));
                 return Some((200, String::new()));
@@ -142,6 +145,75 @@ fn pods_stay_in_use_across_an_announced_restart_and_any_doctor_names_a_dead_regi
     wait_for(is_named);
     let _pods = cluster.follow(&agent, &[]);
     wait_for(|| !is_named());
+}
+
+#[test]
+fn namespace_that_cannot_be_read_keeps_its_instances_and_does_not_hold_up_the_others() {
+    let (cluster, place) = (QuietCluster::start(Some(("1", &["b"]))), Place::new());
+    let agent = place.start("one", &[]);
+    for id in ["default/a:80", "forbidden/a:80"] {
+        let earlier = json!({"ID": id, "Name": "a", "Meta": {"kubernetes-node": "one"}});
+        assert_eq!(agent.put("/v1/agent/service/register", &earlier.to_string()).status, 200);
+    }
+    let _pods = cluster.follow(&agent, &["--namespace", "default", "--namespace", "forbidden"]);
+    wait_for(|| healths(&agent) == [404, 200, 404]);
+    assert_eq!(health(&agent, "forbidden/a:80"), 200);
+}
+
+#[test]
+fn second_command_and_invalid_flags_are_refused_before_they_deregister_anything() {
+    let (cluster, place) = (QuietCluster::start(Some(("1", &["a"]))), Place::new());
+    let agent = place.start("one", &[]);
+    let _pods = cluster.follow(&agent, &[]);
+    wait_for(|| healths(&agent)[0] == 200);
+    for (flag, value, reason) in [
+        ("--namespace", "other", "another `shoal pods`"),
+        ("--address", "10.0.0.1:80", "--address: "),
+        ("--address", "$(HOST_IP)", "--address: "),
+        ("--tag", "a\nb", "--tag: "),
+    ] {
+        let line =
+            ["pods", "--socket", agent.socket().to_str().unwrap(), "--server", "127.0.0.1:1", flag, value];
+        let done = finish(&line.map(str::to_owned));
+        assert!(done.code != Some(0) && done.err.contains(reason), "{}", done.err);
+    }
+    assert_eq!(healths(&agent)[0], 200);
+}
+
+#[test]
+fn maintenance_of_a_port_also_covers_the_bare_name_that_a_second_port_brings() {
+    let ports = Arc::new(Mutex::new(("9", "80")));
+    let shared = Arc::clone(&ports);
+    let server = ScriptedServer::start(move |request| {
+        let (version, ports) = *shared.lock().unwrap();
+        let mut pod = pod("a", version);
+        pod["metadata"]["annotations"]["shoal.port"] = ports.into();
+        Some((
+            200,
+            match &request.line {
+                line if line.contains("watch=1") => String::new(),
+                line if line.contains("/pods?") => list(version, "", &[pod]),
+                _ => list(version, "", &[]),
+            },
+        ))
+    });
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    let _pods = RunningCommand::start(&agent, &["pods", "--server", &server.addr.to_string()]);
+    let drain =
+        |is_on: bool| agent.put(&format!("/v1/agent/service/maintenance/default/a:80?enable={is_on}"), "");
+    let passing = || agent.get("/v1/health/service/a?passing").json().as_array().unwrap().len();
+    wait_for(|| passing() == 1);
+    assert_eq!(drain(true).status, 200);
+    // A lower version makes it list again.
+    *ports.lock().unwrap() = ("1", "80,9090");
+    wait_for(|| {
+        let has_both = health(&agent, "default/a:80:first") != 404 && health(&agent, "default/a:9090") == 200;
+        assert_eq!(passing(), 0);
+        has_both
+    });
+    drain(false);
+    assert_eq!(passing(), 1);
 }
 
 #[test]

@@ -36,8 +36,9 @@ fn scopes(rules: &PodRules, node: Option<&String>) -> Vec<ObjectScope> {
 
 fn no_pods(rules: &PodRules) -> String {
     let of = if rules.namespaces.is_empty() { "" } else { " of these namespaces" };
+    let or = if of.is_empty() { "" } else { "check --namespace, or " };
     format!(
-        "no pod{of} runs on a node {:?}; if `kubectl get nodes` shows another name, pass --node-name",
+        "no pod{of} runs on a node {:?}; {or}if `kubectl get nodes` shows another name, pass --node-name",
         rules.node
     )
 }

@@ -218,6 +218,8 @@ impl<'a> PodPlanner<'a, '_> {
             let service = offer.service.map(|(name, _)| name);
             for (at, port) in offer.ports.iter().enumerate() {
                 let is_main = offer.first() == Some(at) && first_target(offer) == main;
+                // The instance with the port's number in its name, if it is registered.
+                let mut numbered = None::<String>;
                 for name in self.names(offer, port, is_main) {
                     let (text, target) = (name.text.clone(), port.target.unwrap_or_default());
                     match taken.get(&text).filter(|(by, _)| *by != service) {
@@ -226,9 +228,10 @@ impl<'a> PodPlanner<'a, '_> {
                             self.leave_out(service, &format!("{text} already means port {other} of the pod"))
                         }
                         _ => match offer.instance(port, name, self.rules, self.further) {
-                            Ok(instance) => {
+                            Ok(mut instance) => {
+                                numbered.iter().for_each(|id| instance.follow(id));
                                 taken.entry(text).or_insert((service, target));
-                                self.add(service, port.protocol, instance);
+                                numbered = Some(self.add(service, port.protocol, instance));
                             }
                             Err(why) => self.leave_out(service, &why),
                         },
@@ -288,7 +291,8 @@ impl<'a> PodPlanner<'a, '_> {
         older.find(|(_, other)| uses_name(other)).map(|(key, _)| key.clone())
     }
 
-    fn add(&mut self, service: Option<&str>, protocol: PortProtocol, instance: WantedInstance) {
+    /// Returns the id under which it is registered.
+    fn add(&mut self, service: Option<&str>, protocol: PortProtocol, instance: WantedInstance) -> String {
         let fault = fault_in_dns(instance.service()).map(|fault| format!("{fault}; set shoal.name"));
         self.warn(service, fault);
         // Two Services can lead to the same port under one name. The stricter one decides.
@@ -302,6 +306,7 @@ impl<'a> PodPlanner<'a, '_> {
             Some(_) => {}
             None => self.planned.instances.push(instance),
         }
+        self.planned.instances[at].id.clone()
     }
 
     fn leave_out(&mut self, service: Option<&str>, why: &str) {

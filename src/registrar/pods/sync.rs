@@ -56,13 +56,14 @@ impl<T: KubeResource> Reflectors<T> {
         changes
     }
 
-    fn have_listed(&self) -> bool {
-        self.states.iter().all(|(round, _)| round.is_some())
+    /// Whether this one has listed since the last [`Self::list_again`].
+    fn is_fresh(&self, number: usize) -> bool {
+        self.states[number].0 == Some(*self.relists.borrow())
     }
 
-    /// Whether all have listed since the last [`Self::list_again`].
-    fn are_fresh(&self) -> bool {
-        self.states.iter().all(|(round, _)| *round == Some(*self.relists.borrow()))
+    /// Whether each has listed since then, or has failed to.
+    fn have_tried(&self) -> bool {
+        (0..self.states.len()).all(|number| self.is_fresh(number) || self.states[number].1.is_some())
     }
 
     fn list_again(&self) {
@@ -98,7 +99,10 @@ async fn register(
     let mut registrar = Registrar::new(client, rules.mark()).reporting_as(RegistrarKind::Pods);
     let (mut outage, mut retries) = (Outage::new("the API server"), ticks(RETRY_REFUSED_INTERVAL));
     let (mut inventory, mut contested) = (Inventory::default(), BTreeSet::new());
-    let (mut plan, mut is_outdated, mut is_confirming) = (None, true, false);
+    let (mut plan, mut is_outdated) = (None, true);
+    // How the ids in each scope begin.
+    let prefix = |scope: ObjectScope| scope.namespace.map(|namespace| namespace + "/").unwrap_or_default();
+    let prefixes: Vec<String> = scopes(rules, None).into_iter().map(prefix).collect();
     loop {
         let (mut pod_notes, mut service_notes, mut is_due) = (Vec::new(), Vec::new(), false);
         tokio::select! {
@@ -122,10 +126,15 @@ async fn register(
             }
             None => outage.end(output),
         }
-        let has_listed = pods.have_listed() && services.have_listed();
-        if is_confirming && pods.are_fresh() {
+        // A namespace that cannot be read must not hold up the others.
+        let unread =
+            prefixes.iter().enumerate().filter(|(at, _)| !(pods.is_fresh(*at) && services.is_fresh(*at)));
+        let unread: Vec<String> = unread.map(|(_, prefix)| prefix.clone()).collect();
+        let has_listed = unread.len() < prefixes.len() && pods.have_tried() && services.have_tried();
+        if has_listed && (registrar.registrations.is_doubted() || registrar.registrations.spared != unread) {
+            registrar.registrations.spared = unread;
             registrar.registrations.confirm();
-            (is_confirming, is_due) = (false, true);
+            is_due = true;
         }
         if has_listed && std::mem::take(&mut is_outdated) {
             if plan.is_none() && inventory.pods().is_empty() {
@@ -136,13 +145,15 @@ async fn register(
             (plan, is_due) = (Some(wanted(planned)), true);
         }
         registrar.report(has_listed && problem.is_none()).await;
-        match &plan {
-            Some(plan) if is_due => registrar.update(plan, output).await?,
+        match plan.as_ref().filter(|_| has_listed) {
+            Some(plan) if is_due => {
+                registrar.update(plan, output).await?;
+                if registrar.registrations.is_doubted() {
+                    pods.list_again();
+                }
+            }
             Some(_) => {}
             None => registrar.postpone(),
-        }
-        if registrar.registrations.is_doubted() && !std::mem::replace(&mut is_confirming, true) {
-            pods.list_again();
         }
     }
 }
