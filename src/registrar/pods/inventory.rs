@@ -92,11 +92,19 @@ impl Inventory {
             ObjectChange::Put(key, service) => (key, service),
         };
         let mut matters = names.contains(&default_name(&key.0, &key.1));
-        for (pod_key, pod) in in_namespace(&self.pods, &key.0) {
-            let selection = self.selections.get_mut(pod_key).expect("each pod has one");
-            matters |= selection.remove(&key.1);
+        let has_same_pods =
+            service.as_ref().zip(self.services.get(&key)).is_some_and(|(new, old)| new.selects_like(old));
+        // Both tables have the same keys.
+        let selections = self.selections.range_mut((key.0.clone(), String::new())..);
+        for ((_, pod), (_, selection)) in in_namespace(&self.pods, &key.0).zip(selections) {
+            matters |= selection.contains(&key.1);
+            if has_same_pods {
+                continue;
+            }
             if service.as_ref().is_some_and(|service| service.selects(pod)) {
                 matters |= selection.insert(key.1.clone());
+            } else {
+                selection.remove(&key.1);
             }
         }
         match service {

@@ -219,6 +219,10 @@ impl KubeService {
         !self.selector.is_empty()
     }
 
+    pub(super) fn selects_like(&self, other: &Self) -> bool {
+        self.selector == other.selector
+    }
+
     pub(super) fn selects(&self, pod: &Pod) -> bool {
         let is_label = |(key, value): (&str, &str)| pod.labels.get(key).is_some_and(|it| it == value);
         self.selector.split(',').all(|term| term.split_once('=').is_some_and(is_label))
