@@ -76,9 +76,10 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         let finding = alone(&e.bound);
         report.add(match programs.first() {
             None => finding,
-            Some(JoinProgramFacts { ago_ms: None, .. }) => {
-                finding.seen("the join program is still running").means("the agent may yet find others").remedy("try again in a moment")
-            }
+            Some(JoinProgramFacts { ago_ms: None, .. }) => finding
+                .seen("the join program is still running")
+                .means("the agent may yet find others")
+                .remedy("try again in a moment"),
             Some(_) => {
                 finding.seen("no other member is in the cluster, and the join program printed only this host")
             }
@@ -107,7 +108,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
 /// Returns the remedy for a join address that cannot be used.
 fn name_remedy(name: &str) -> String {
     if name.parse::<SocketAddr>().is_ok() {
-        return "give this host and `bind` an address of that IP version, or pass another address to --join".to_owned();
+        return "give this host and `bind` an address of that IP version, or pass another address to --join"
+            .to_owned();
     }
     format!(
         "`getent ahosts {}` shows the addresses of the name on this host; correct the name, or pass another address to --join",

@@ -39,11 +39,19 @@ fn gateway_remedy(facts: &Facts, link: &ClusterLink) -> String {
         return format!("run `shoal doctor` on {}", link.through.join(" or "));
     }
     let configure = "configure [[link]] on a running host, give it the tag in `speakers` if the link has one, and restart its agent";
-    let failed: Vec<&str> = facts.members.iter().filter(|it| it.status == MemberStatus::Failed).map(|it| it.name.as_str()).collect();
+    let failed: Vec<&str> = facts
+        .members
+        .iter()
+        .filter(|it| it.status == MemberStatus::Failed)
+        .map(|it| it.name.as_str())
+        .collect();
     if failed.is_empty() {
         return format!("no host of this cluster is a gateway host for it: {configure}");
     }
-    format!("no gateway host for it is running: if one is among the failed members ({}), bring it back; or {configure}", listed(failed))
+    format!(
+        "no gateway host for it is running: if one is among the failed members ({}), bring it back; or {configure}",
+        listed(failed)
+    )
 }
 
 fn silence(facts: &Facts, link: &ClusterLink) -> String {
@@ -148,7 +156,9 @@ mod tests {
             ClusterLink { cluster: "eu".to_owned(), through: vec!["n2".to_owned()], ..Default::default() };
         assert!(reason(nobody.clone(), |_| {}).contains("on n2"));
         let has_failed = |facts: &mut Facts| facts.members[1].status = MemberStatus::Failed;
-        assert!(reason(ClusterLink { through: Vec::new(), ..nobody }, has_failed).contains("failed members (n2)"));
+        assert!(
+            reason(ClusterLink { through: Vec::new(), ..nobody }, has_failed).contains("failed members (n2)")
+        );
         assert!(reason(down(|here| here.datagrams_received = 9), |_| {}).contains("advertise_wan"));
     }
 
