@@ -50,3 +50,15 @@ fn reload_asks_for_a_restart_while_the_gateway_tag_differs_from_that_at_the_star
         assert_eq!(said.contains("need a restart of the agent: tag"), needs_restart, "{tags}: {said}");
     }
 }
+
+#[test]
+fn host_without_a_running_gateway_returns_an_error_and_does_not_deny_the_link() {
+    let place = Place::new();
+    let file = place.path("link.toml");
+    fs::write(&file, "allow_plaintext = true\n[[link]]\ncluster = 'eu'\nspeakers = 'gateway=yes'")
+        .expect("is written");
+    let agent = place.start("near", &["--config", &file.display().to_string()]);
+    agent.get_until("/v1/catalog/datacenters", |names| names[1] == "eu");
+    let [linked, unknown] = ["eu", "asia"].map(|name| agent.get(&format!("/v1/health/service/db?dc={name}")));
+    assert!(linked.status >= 500 && linked.body != unknown.body.replace("asia", "eu"), "{linked:?}");
+}

@@ -633,6 +633,26 @@ impl Links {
                 is_stale,
             });
         }
+        // A cluster that is configured here exists, even if no gateway host has ever reported on it.
+        for name in self.links.keys() {
+            if let Err(at) = clusters.binary_search_by(|known| known.name.as_str().cmp(name)) {
+                let known = self.clusters.iter().find(|known| *known.name == **name);
+                let since = known.and_then(|known| known.silent_since_unix_ms).unwrap_or(unix_ms);
+                clusters.insert(
+                    at,
+                    LinkedCluster {
+                        name: name.to_string(),
+                        silent_since_unix_ms: Some(since),
+                        rtt: None,
+                        live: 0,
+                        services: 0,
+                        speakers: Vec::new(),
+                        through: Vec::new(),
+                        is_stale: false,
+                    },
+                );
+            }
+        }
         if clusters != self.clusters {
             self.clusters = clusters;
             self.clusters_changed = true;
