@@ -5,6 +5,7 @@
 
 use crate::model::{Instant, RefusedSend};
 use nix::errno::Errno;
+use socket2::{Domain, Socket, Type};
 use std::collections::BTreeMap;
 use std::io;
 use std::net::SocketAddr;
@@ -33,7 +34,10 @@ impl SendRefusals {
         };
         let errno = Errno::from_raw(error.raw_os_error().unwrap_or_default());
         // A route of the type `blackhole` causes `EINVAL`, and one of the type `prohibit` causes `EACCES`.
-        if !matches!(errno, Errno::EPERM | Errno::EACCES | Errno::EINVAL | Errno::ENETUNREACH) {
+        if !matches!(
+            errno,
+            Errno::EPERM | Errno::EACCES | Errno::EINVAL | Errno::ENETUNREACH | Errno::EHOSTUNREACH
+        ) {
             return;
         }
         self.refused.insert(to, (errno, now));
@@ -50,6 +54,8 @@ impl SendRefusals {
 
     pub(super) fn facts(&self, now: Instant) -> Vec<RefusedSend> {
         let recent = self.refused.iter().filter(|(_, (_, at))| now.since(*at) < COUNTS_FOR);
+        // A route of the type `unreachable` causes `EHOSTUNREACH`, but so does the ICMP error for an earlier datagram.
+        let recent = recent.filter(|(addr, (errno, _))| *errno != Errno::EHOSTUNREACH || lacks_route(**addr));
         let fact = |(addr, (errno, _)): (&SocketAddr, &(Errno, Instant))| RefusedSend {
             address: addr.to_string(),
             error: errno.desc().to_lowercase(),
@@ -57,6 +63,12 @@ impl SendRefusals {
         };
         recent.map(fact).collect()
     }
+}
+
+/// Asks the routing table. Connecting a UDP socket sends nothing.
+fn lacks_route(to: SocketAddr) -> bool {
+    let socket = Socket::new(Domain::for_address(to), Type::DGRAM, None);
+    socket.is_ok_and(|socket| socket.connect(&to.into()).is_err())
 }
 
 #[cfg(test)]
@@ -74,5 +86,12 @@ mod tests {
         assert!(facts.iter().map(|it| it.address.clone()).eq((936..999).map(|n| addr(n).to_string())));
         assert_eq!((facts[0].error.as_str(), facts[0].by_firewall), ("operation not permitted", true));
         assert_eq!(refusals.facts(at(1_000) + COUNTS_FOR), []);
+    }
+
+    #[test]
+    fn unreachable_host_with_a_route_is_no_refusal() {
+        let mut refusals = SendRefusals::default();
+        refusals.note(([127, 0, 0, 1], 7946).into(), Some(&Errno::EHOSTUNREACH.into()), Instant::START);
+        assert_eq!(refusals.facts(Instant::START), []);
     }
 }
