@@ -18,6 +18,9 @@ const LOG_AGAIN_AFTER: Duration = Duration::from_secs(600);
 
 /// How long the first readers wait after the first run: for three rounds of join requests, and the catalog.
 const JOIN_AFTER_SEARCH: Duration = Duration::from_secs(2);
+/// The addresses that those rounds cover. With more, readers wait for as long as the view lets them.
+const ADDRESSES_IN_ROUNDS: usize = 9;
+const JOIN_AFTER_LONG_LIST: Duration = Duration::from_secs(8);
 
 #[derive(Debug, Default)]
 struct ProgramRecord {
@@ -94,8 +97,10 @@ impl JoinPrograms {
         let search = self.search.take();
         if !printed.is_empty() {
             self.families = Families::of(printed.iter().copied());
+            let wait =
+                if printed.len() > ADDRESSES_IN_ROUNDS { JOIN_AFTER_LONG_LIST } else { JOIN_AFTER_SEARCH };
             self.runtime.spawn(async move {
-                tokio::time::sleep(JOIN_AFTER_SEARCH).await;
+                tokio::time::sleep(wait).await;
                 drop(search);
             });
         }
