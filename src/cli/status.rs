@@ -142,7 +142,7 @@ fn named(what: &str, names: &[String]) -> String {
 }
 
 /// Fails with the reason why the agent is not ready. An agent that has met a member stays ready if it loses it: a probe
-/// cannot mend a partition. One that is alone is ready only if it has nobody to join.
+/// cannot heal a partition. One that is alone is ready only if it has nobody to join.
 async fn expect_ready(client: &Client) -> Result<Exit, CliFailure> {
     let (status, no) = (client.status().await?, |why: &str| Err(CliFailure::no(format!("not ready: {why}"))));
     if let Some(other) = status.all["name_held_by"].as_str() {

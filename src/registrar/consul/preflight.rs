@@ -8,7 +8,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-pub(super) const ACLS_END: &str = "Consul has ACLs, but Shoal does not check their tokens. Whoever may use Shoal's API can \
+pub(super) const ACLS_END: &str = "Consul has ACLs, but Shoal does not check their tokens. Any caller of Shoal's API can \
     read and register every service, and `shoal consul` copies those to Consul with its own token: restrict that with \
     [access] and http_token_file";
 pub(super) const SERVERS_END: &str = "Consul's servers are not copied: if programs look up the service `consul`, register it \

@@ -7,7 +7,7 @@
 
 use super::inventory::ObjectChange;
 use super::objects::KubeResource;
-use super::server::{ApiServerError, KubernetesApi, ObjectScope, WatchEvent};
+use super::server::{ApiServerError, KubernetesApi, ObjectEvent, ObjectScope};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::{mpsc, watch};
@@ -93,7 +93,7 @@ impl<T: KubeResource> Reflector<'_, T> {
                 self.check_version(version).await?;
                 continue;
             };
-            let Some(WatchEvent { version: reached, change }) = event? else { break };
+            let Some(ObjectEvent { version: reached, change }) = event? else { break };
             if let Some((key, object)) = change {
                 self.send(Reflection::Changed(ObjectChange::Put(key, object))).await;
             }

@@ -58,7 +58,7 @@ pub(super) struct ObjectWatch<'a> {
 }
 
 /// What a watch says.
-pub(super) struct WatchEvent<T> {
+pub(super) struct ObjectEvent<T> {
     pub(super) version: String,
     /// `None` for a bookmark. The object is `None` if it was deleted.
     pub(super) change: Option<(ObjectKey, Option<T>)>,
@@ -214,7 +214,7 @@ impl KubernetesApi {
 
 impl ObjectWatch<'_> {
     /// Returns `None` when the server has ended the watch. Cancel-safe.
-    pub(super) async fn next<T: KubeResource>(&mut self) -> Result<Option<WatchEvent<T>>, ApiServerError> {
+    pub(super) async fn next<T: KubeResource>(&mut self) -> Result<Option<ObjectEvent<T>>, ApiServerError> {
         #[derive(Deserialize)]
         struct WatchLine<O> {
             r#type: String,
@@ -235,12 +235,12 @@ impl ObjectWatch<'_> {
                 metadata: ListMeta,
             }
             let version = server.parse::<WatchLine<Bookmark>>(&line)?.object.metadata.resource_version;
-            return Ok(Some(WatchEvent { version, change: None }));
+            return Ok(Some(ObjectEvent { version, change: None }));
         }
         let mut object = server.parse::<WatchLine<ReceivedObject<T>>>(&line)?.object;
         let version = std::mem::take(&mut object.metadata.resource_version);
         let (key, object) = object.into_entry();
-        Ok(Some(WatchEvent { version, change: Some((key, (kind != "DELETED").then_some(object))) }))
+        Ok(Some(ObjectEvent { version, change: Some((key, (kind != "DELETED").then_some(object))) }))
     }
 }
 
