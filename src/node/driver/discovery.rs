@@ -87,6 +87,12 @@ impl Discovery {
         self.joiner.start_over(now);
     }
 
+    /// Whether the node has all that it can expect from its cluster.
+    pub(super) fn has_whole_view(&self, agent: &Agent, now: Instant) -> bool {
+        (agent.has_all_tables() && !self.programs.expects_more_than(agent.live_count(), now))
+            || self.expects_no_peers(agent)
+    }
+
     /// Whether the node has no peer to look for. The first host of a cluster often has a configuration that only
     /// names itself.
     pub(super) fn expects_no_peers(&self, agent: &Agent) -> bool {

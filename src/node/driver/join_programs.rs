@@ -124,6 +124,12 @@ impl JoinPrograms {
         }
     }
 
+    /// Whether the `live` members may be only other new hosts, which know as little as this one.
+    pub(super) fn expects_more_than(&self, live: usize, now: Instant) -> bool {
+        let printed: usize = self.records.iter().map(|record| record.addresses).sum();
+        live * 2 <= printed && self.ended_at.is_some_and(|at| now.since(at) < JOIN_AFTER_SEARCH)
+    }
+
     pub(super) fn facts(&self, now: Instant) -> Vec<JoinProgramFacts> {
         let facts = |(program, record): (&JoinProgram, &ProgramRecord)| JoinProgramFacts {
             program: program.name.clone(),

@@ -246,7 +246,7 @@ impl Driver {
             self.storage.save_address_book(&live, now);
         }
         self.storage.start_write(&self.agent, &self.clock, &mut self.callers);
-        let is_complete = || self.agent.has_all_tables() || self.discovery.expects_no_peers(&self.agent);
+        let is_complete = || self.discovery.has_whole_view(&self.agent, now);
         self.reporter.check_catch_up(is_complete, now);
         if self.reporter.update_status(&self.agent, self.gateway.stats(), &self.storage, now) {
             self.handle(LoopInput::StatusUpdated, now);
