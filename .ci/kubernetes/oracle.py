@@ -76,7 +76,7 @@ class GapWatcher:
 class Barrier:
     """A pod and a Service that change after each step.
 
-    Watches deliver in order, so whoever shows both changes has seen the step. Without a barrier, old slices would agree
+    Watches deliver in order, so a reader with both changes has seen the step. Without a barrier, old slices would agree
     with old registrations.
     """
 
