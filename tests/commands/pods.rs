@@ -207,11 +207,13 @@ fn maintenance_of_a_port_also_covers_the_bare_name_that_a_second_port_brings() {
     assert_eq!(drain(true).status, 200);
     // A lower version makes it list again.
     *ports.lock().unwrap() = ("1", "80,9090");
+    // The last step gives the old instance the name with its port. Until then the bare name has two instances.
     wait_for(|| {
-        let has_both = health(&agent, "default/a:80:first") != 404 && health(&agent, "default/a:9090") == 200;
+        let is_renamed = agent.get("/v1/agent/service/default/a:80").json()["Service"] == "a-80";
         assert_eq!(passing(), 0);
-        has_both
+        is_renamed
     });
+    assert_eq!((health(&agent, "default/a:80:first"), health(&agent, "default/a:9090")), (503, 200));
     drain(false);
     assert_eq!(passing(), 1);
 }
