@@ -115,8 +115,9 @@ impl NodeLinks {
                     answered.push((waiting.reply, Err(error)));
                 }
                 Some(_) if self.links.awaits_first_contact(&waiting.cluster, now) => {
-                    let error =
-                        RequestError::Busy("the linked cluster has not responded since this agent started");
+                    let error = RequestError::Busy(
+                        "the linked cluster does not respond, and this agent has no earlier state of it",
+                    );
                     answered.push((waiting.reply, Err(error)));
                 }
                 Some((reader, is_whole)) if is_whole || waiting.until <= now => {

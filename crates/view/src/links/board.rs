@@ -7,25 +7,33 @@
 //!
 //! One node writes at a time, and all members compute which one from what they all know. If two do for a moment,
 //! the stamps decide, and the table is right as soon as one of them stops.
+//!
+//! A node's table ends when the node restarts or leaves, which says nothing about the cluster that it described. So its
+//! entries stay here as *orphans*, and count until a live node writes the same key. If none does although a writer is at
+//! work, the content is really gone, and the orphan expires.
 
 use crate::core::Agent;
-use crate::model::{EntryKey, Instant, NodeKey, PackedEntry};
+use crate::model::{EntryKey, Generation, Instant, MemberStatus, NodeKey, PackedEntry};
 use crate::wire::linked::{LinkedKey, split_stamp, stamped};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The entry of one owner.
 #[derive(Debug, Clone)]
 struct OwnedLinkEntry {
     stamp: u64,
     owner: NodeKey,
-    entry: PackedEntry,
+    generation: Generation,
+    /// `None` in an orphan that a later write has replaced. It still keeps a marker alive for nodes that lag behind.
+    entry: Option<PackedEntry>,
+    is_orphan: bool,
 }
 
 impl OwnedLinkEntry {
     /// The body; `None` if the entry says that there is nothing under its key any more.
     fn body(&self) -> Option<&[u8]> {
-        let (_, body) = split_stamp(self.entry.raw_body()?)?;
+        let (_, body) = split_stamp(self.entry.as_ref()?.raw_body()?)?;
         match body {
             [GONE] => None,
             [_, body @ ..] => Some(body),
@@ -43,29 +51,94 @@ const GONE: u8 = 0;
 pub(super) struct LinkEntries {
     /// The entries under one key, the one that counts last.
     held: BTreeMap<LinkedKey, Vec<OwnedLinkEntry>>,
+    /// The keys with orphans, each with the lifetime that applies and the time at which it began.
+    orphaned: BTreeMap<LinkedKey, Option<(Duration, Instant)>>,
+    /// Whether requests for parts leave orphans too. On a link one speaker asks for its whole cluster.
+    shares_wants: bool,
 }
 
 impl LinkEntries {
+    /// The entries of the members of a link.
+    pub(super) fn of_link() -> Self {
+        Self { shares_wants: true, ..Self::default() }
+    }
+
     /// Copies the entry of `owner` under `key` from the agent's tables.
     pub(super) fn update(&mut self, agent: &Agent, owner: NodeKey, key: &LinkedKey, entry: &EntryKey) {
-        let found = agent.packed_entry(owner, entry).map(|(_, _, entry)| entry);
-        let new = found.and_then(|entry| {
+        let new = agent.packed_entry(owner, entry).and_then(|(generation, _, entry)| {
             let (stamp, _) = split_stamp(entry.raw_body()?)?;
-            Some(OwnedLinkEntry { stamp, owner, entry: entry.clone() })
+            Some(OwnedLinkEntry { stamp, owner, generation, entry: Some(entry.clone()), is_orphan: false })
         });
+        let is_shared = key.is_content() || (self.shares_wants && matches!(key, LinkedKey::Wanted(..)));
         let held = self.held.entry(key.clone()).or_default();
-        held.retain(|held| held.owner != owner);
-        held.extend(new);
-        held.sort_by_key(|held| (held.stamp, held.owner));
+        let has_ended = |held: &OwnedLinkEntry| {
+            agent
+                .member(owner)
+                .is_none_or(|it| it.generation != held.generation || it.status == MemberStatus::Left)
+        };
+        match (new, held.iter().position(|held| held.owner == owner)) {
+            (Some(new), _) => {
+                held.retain(|held| held.owner != owner);
+                // A writer that never saw an orphan may use a lower stamp.
+                held.iter_mut().filter(|it| it.is_orphan).for_each(|it| (it.stamp, it.entry) = (0, None));
+                held.push(new);
+                held.sort_by_key(|held| (held.stamp, held.owner));
+            }
+            (None, Some(at)) if is_shared && has_ended(&held[at]) => {
+                held[at].is_orphan = true;
+                self.orphaned.insert(key.clone(), None);
+            }
+            (None, Some(at)) => drop(held.remove(at)),
+            (None, None) => {}
+        }
         if held.is_empty() {
             self.held.remove(key);
         }
     }
 
+    /// Whether the entry that counts under `key` is an orphan. Nodes that start later do not get it, so a live node has to
+    /// write it again.
+    pub(super) fn needs_heir(&self, key: &LinkedKey) -> bool {
+        let last = self.held.get(key).and_then(|held| held.last());
+        last.is_some_and(|last| last.is_orphan && last.entry.is_some())
+    }
+
+    /// The keys that have orphans.
+    pub(super) fn orphaned(&self) -> impl Iterator<Item = &LinkedKey> {
+        self.orphaned.keys()
+    }
+
+    /// Drops the orphans that have outlasted their lifetime, and returns their keys. `lifetime_in` is the lifetime for a
+    /// cluster, or `None` while nobody can replace its orphans.
+    pub(super) fn expire_orphans(
+        &mut self,
+        lifetime_in: impl Fn(&str) -> Option<Duration>,
+        now: Instant,
+    ) -> Vec<LinkedKey> {
+        let mut expired = Vec::new();
+        self.orphaned.retain(|key, timer| {
+            let lifetime = key.cluster().and_then(|cluster| lifetime_in(cluster));
+            if lifetime != timer.map(|(running, _)| running) {
+                *timer = lifetime.map(|lifetime| (lifetime, now));
+            }
+            let is_over = timer.is_some_and(|(lifetime, since)| now.since(since) >= lifetime);
+            expired.extend(is_over.then(|| key.clone()));
+            !is_over
+        });
+        for key in &expired {
+            self.retain(key, |held| !held.is_orphan);
+        }
+        expired
+    }
+
     /// Drops the entry of `owner` under `key`.
     pub(super) fn forget(&mut self, owner: NodeKey, key: &LinkedKey) {
+        self.retain(key, |held| held.owner != owner);
+    }
+
+    fn retain(&mut self, key: &LinkedKey, keep: impl Fn(&OwnedLinkEntry) -> bool) {
         if let Some(held) = self.held.get_mut(key) {
-            held.retain(|held| held.owner != owner);
+            held.retain(keep);
             if held.is_empty() {
                 self.held.remove(key);
             }
@@ -129,7 +202,7 @@ impl LinkEntries {
         let has_own = held.iter().any(|held| held.owner == own);
         let has_others = held.iter().any(|held| held.owner != own);
         let last = held.last();
-        if last.and_then(OwnedLinkEntry::body) == body {
+        if !self.needs_heir(key) && last.and_then(OwnedLinkEntry::body) == body {
             let is_superfluous = match last {
                 // A marker that hides entries of others is needed as long as there are some.
                 Some(last) if last.owner == own => body.is_none() && !has_others,

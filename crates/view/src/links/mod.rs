@@ -34,6 +34,7 @@ mod board;
 mod export;
 mod pool;
 mod remote;
+mod reports;
 mod speakers;
 #[cfg(test)]
 mod tests;
@@ -65,12 +66,10 @@ const FIRST_IMPORT_MAX: Duration = Duration::from_secs(30);
 const TICK: Duration = Duration::from_secs(1);
 /// Time after which all members know that a host can speak.
 const ANNOUNCED_AFTER: Duration = Duration::from_secs(1);
-/// A cluster counts as silent if no datagram arrived for this long. Speakers exchange several a second.
-const SILENT_AFTER: Duration = Duration::from_secs(5);
-/// Shortest time between two reports of small changes of a link.
-const REPORT_GAP: Duration = Duration::from_secs(30);
-/// The same for the number of services, by which operators check their exports.
-const SERVICES_GAP: Duration = Duration::from_secs(3);
+/// How long the entries of a speaker that has gone wait for its successor. That needs a few seconds at most.
+const ORPHAN_LIFETIME: Duration = Duration::from_secs(15);
+/// The same while no host reports on the link: either all speakers restart, or the link was removed.
+const UNLINKED_LIFETIME: Duration = Duration::from_secs(60);
 /// How long a part of another cluster is kept up to date after it was last read. It is longer than a blocking query.
 const READ_FOR: Duration = Duration::from_secs(15 * 60);
 /// How long a part stays wanted after the last reader has gone. Another one may just take its place.
@@ -117,7 +116,8 @@ struct RunningLink {
     /// Entries to take over from the other cluster.
     imports: BTreeSet<LinkedKey>,
     is_importer: bool,
-    knew_all: bool,
+    /// Whether the pool had the whole table at the last import, and whether it was a newcomer.
+    knowledge: (bool, bool),
     /// When each part of the other cluster was last wanted.
     wanted: BTreeMap<ClusterPart, Instant>,
     reported: Option<(LinkState, Instant)>,
@@ -165,7 +165,7 @@ impl Links {
                 pool: Pool::new(&own, spec, rng.random(), now),
                 imports: BTreeSet::new(),
                 is_importer: false,
-                knew_all: false,
+                knowledge: (false, true),
                 wanted: BTreeMap::new(),
                 reported: None,
             };
@@ -289,13 +289,8 @@ impl Links {
             Event::EntryChanged(owner, entry) => {
                 let Some(key) = LinkedKey::of(entry) else { return };
                 self.board.update(agent, *owner, &key, entry);
-                if let (true, Some(cluster)) = (key.is_content(), key.cluster()) {
-                    if let Some(remote) = self.remotes.get_mut(cluster) {
-                        remote.apply(&key, self.board.get(&key));
-                    }
-                    if let Some(link) = self.links.get_mut(cluster) {
-                        link.imports.insert(key);
-                    }
+                if key.is_content() {
+                    self.follow_content(key);
                 } else {
                     self.members_changed = true;
                 }
@@ -362,14 +357,17 @@ impl Links {
         Some((remote.reader(), is_whole))
     }
 
-    /// Whether this agent has just started and knows nothing about the linked `cluster` yet. An empty answer would then
-    /// make callers drop instances that they had before the restart.
+    /// Whether this agent knows nothing about the linked `cluster`, and does not hear it. An empty answer would then make
+    /// callers drop the instances that they have.
     #[doc(hidden)]
     pub fn awaits_first_contact(&self, cluster: &str, now: Instant) -> bool {
-        let is_unheard = |it: &LinkedCluster| it.name == cluster && it.silent_since_unix_ms.is_some();
-        now.since(self.started) < FIRST_IMPORT_MAX
-            && self.clusters.iter().any(is_unheard)
-            && self.remotes.get(cluster).is_none_or(Remote::is_empty)
+        // A gateway host that has lost contact still has the other side's addresses, and knows that nothing is exported.
+        let is_unheard = |it: &LinkedCluster| {
+            it.name == cluster
+                && it.silent_since_unix_ms.is_some()
+                && (it.speakers.is_empty() || now.since(self.started) < FIRST_IMPORT_MAX)
+        };
+        self.clusters.iter().any(is_unheard) && self.remotes.get(cluster).is_none_or(Remote::is_empty)
     }
 
     // ---- keeping everything in step
@@ -388,6 +386,9 @@ impl Links {
             self.follow_members(agent, now);
             self.keep_reads(agent, now);
             self.update_clusters(agent, unix_ms, now);
+        }
+        if is_tick {
+            self.handle_orphans(agent, now);
         }
         if self.needs_view() {
             let host = self.host(agent);
@@ -461,58 +462,6 @@ impl Links {
         self.report(agent, now);
     }
 
-    /// Tells this cluster what its speaker here knows about the others.
-    fn report(&mut self, agent: &mut Agent, now: Instant) {
-        let own = self.identity.name.key();
-        for (cluster, link) in &mut self.links {
-            let Some(entry) = LinkedKey::State(Arc::clone(cluster)).to_entry() else { continue };
-            if link.pool.agent().is_none() {
-                if link.reported.take().is_some() {
-                    agent.put_entry(entry, None, now);
-                }
-                link.is_importer = false;
-                continue;
-            }
-            let silent = link.pool.heard_at.map(|at| now.since(at));
-            let remote = link.pool.remote_state();
-            let stale_after = link.pool.spec().stale_after;
-            let state = LinkState {
-                is_heard: silent.is_some_and(|silent| silent < SILENT_AFTER) && remote.is_some(),
-                silent_ms: silent.map_or(0, millis),
-                rtt_us: link.pool.rtt().map_or(0, |rtt| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)),
-                live: remote.as_ref().map_or(0, |remote| remote.live),
-                services: link.pool.remote_services(),
-                speakers: link.pool.remote_speakers(),
-                stale_after_ms: millis(stale_after),
-            };
-            if link.reported.as_ref().is_none_or(|(last, at)| is_news(last, &state, now.since(*at))) {
-                let state = match &link.reported {
-                    // The addresses are needed most when no speaker answers.
-                    Some((last, _)) if state.speakers.is_empty() => {
-                        LinkState { speakers: last.speakers.clone(), ..state }
-                    }
-                    _ => state,
-                };
-                agent.put_entry(entry, Some(own_body(&encode(&state))), now);
-                link.reported = Some((state, now));
-            }
-        }
-        for (cluster, link) in &mut self.links {
-            let key = LinkedKey::State(Arc::clone(cluster));
-            let heard = self.board.owners(&key).filter(|owner| {
-                let state = self.board.get_of(*owner, &key).and_then(|body| decode::<LinkState>(body).ok());
-                is_alive(agent, *owner) && state.is_some_and(|state| state.is_heard)
-            });
-            let first = heard.min_by_key(|owner| speakers::rank(*owner, cluster));
-            let is_importer = first == Some(own) && link.pool.agent().is_some();
-            if is_importer && !link.is_importer {
-                link.imports.extend(link.pool.content().cloned());
-                link.imports.extend(self.board.content(cluster).cloned());
-            }
-            link.is_importer = is_importer;
-        }
-    }
-
     /// Asks for the parts of other clusters that programs here read, unless another host does already.
     fn keep_reads(&mut self, agent: &mut Agent, now: Instant) {
         let own = self.identity.name.key();
@@ -558,10 +507,10 @@ impl Links {
             }
             link.imports.extend(news.into_iter().filter(LinkedKey::is_content));
             let knows_all = link.pool.knows_all();
-            if knows_all && !link.knew_all {
+            let knowledge = (knows_all, link.pool.is_newcomer());
+            if std::mem::replace(&mut link.knowledge, knowledge) != knowledge && knows_all {
                 link.imports.extend(self.board.content(cluster).cloned());
             }
-            link.knew_all = knows_all;
             if link.imports.is_empty() {
                 continue;
             }
@@ -572,7 +521,7 @@ impl Links {
                 let body = link.pool.get(&key);
                 let is_new = self.board.get(&key).is_none();
                 // What is missing may only be missing because the line is cut.
-                if body.is_none() && !knows_all {
+                if body.is_none() && !(knows_all && link.pool.would_have(&key)) {
                     continue;
                 }
                 if is_new && body.is_some() {
@@ -590,97 +539,45 @@ impl Links {
         }
     }
 
-    /// Updates what readers see of the linked clusters themselves.
-    fn update_clusters(&mut self, agent: &Agent, unix_ms: u64, now: Instant) {
-        let mut clusters: Vec<LinkedCluster> = Vec::new();
-        for key in self.board.keys_from(LinkedKey::State(Arc::from(""))) {
-            let LinkedKey::State(cluster) = key else { break };
-            let states = self.board.owners(key).filter_map(|owner| {
-                let state = decode::<LinkState>(self.board.get_of(owner, key)?).ok()?;
-                Some((owner, is_alive(agent, owner), state))
-            });
-            let mut states: Vec<(NodeKey, bool, LinkState)> = states.collect();
-            states.sort_by_key(|(owner, alive, state)| (!alive, source_order(state), *owner));
-            let Some((_, is_there, best)) = states.first() else { continue };
-            let is_heard = *is_there && best.is_heard;
-            let silent = Duration::from_millis(if is_heard { 0 } else { best.silent_ms });
-            let heard = self.heard.entry(Arc::clone(cluster)).or_insert(now - silent);
-            // The speaker says how long it had heard nothing when it noticed.
-            *heard = if is_heard { now } else { (*heard).min(now - silent) };
-            let silent = now.since(*heard);
-            let is_stale = best.stale_after_ms > 0 && millis(silent) >= best.stale_after_ms;
-            if let Some(remote) = self.remotes.get_mut(cluster) {
-                remote.set_stale(is_stale);
-                remote.set_silent(if is_heard { 0 } else { millis(silent) });
-            }
-            let name_of = |owner: &NodeKey| agent.node_name(*owner).map(|name| name.to_string());
-            let known = self.clusters.iter().find(|known| *known.name == **cluster);
-            // The time stays the same until the cluster is heard again.
-            let since = known.and_then(|known| known.silent_since_unix_ms);
-            clusters.push(LinkedCluster {
-                name: cluster.to_string(),
-                silent_since_unix_ms: (!is_heard)
-                    .then(|| since.unwrap_or_else(|| unix_ms.saturating_sub(millis(silent)))),
-                rtt: (best.rtt_us > 0).then(|| Duration::from_micros(best.rtt_us.into())),
-                live: best.live,
-                services: best.services,
-                speakers: best.speakers.clone(),
-                through: states
-                    .iter()
-                    .filter(|(_, alive, _)| *alive)
-                    .filter_map(|(key, ..)| name_of(key))
-                    .collect(),
-                is_stale,
-            });
+    /// Keeps what a former importer wrote until its successor has had the time to write it again.
+    fn handle_orphans(&mut self, agent: &mut Agent, now: Instant) {
+        let own = self.identity.name.key();
+        let known = |cluster: &str| self.clusters.iter().find(|known| known.name == cluster);
+        let is_silent = |cluster: &str| known(cluster).is_some_and(|it| it.silent_since_unix_ms.is_some());
+        // Nobody imports from a silent cluster. Its speakers pass the last known state on to hosts that start later.
+        let speaks_with = |cluster: &str| self.links.get(cluster).is_some_and(|it| it.pool.agent().is_some());
+        let needs_heir = |key: &&LinkedKey| key.cluster().is_some_and(|it| is_silent(it) && speaks_with(it));
+        for key in self.board.orphaned().filter(needs_heir) {
+            self.board.set(agent, own, key, self.board.get(key), now);
         }
-        // A cluster that is configured here exists, even if no gateway host has ever reported on it.
-        for name in self.links.keys() {
-            if let Err(at) = clusters.binary_search_by(|known| known.name.as_str().cmp(name)) {
-                let known = self.clusters.iter().find(|known| *known.name == **name);
-                let since = known.and_then(|known| known.silent_since_unix_ms).unwrap_or(unix_ms);
-                clusters.insert(
-                    at,
-                    LinkedCluster {
-                        name: name.to_string(),
-                        silent_since_unix_ms: Some(since),
-                        rtt: None,
-                        live: 0,
-                        services: 0,
-                        speakers: Vec::new(),
-                        through: Vec::new(),
-                        is_stale: false,
-                    },
-                );
+        let reported: BTreeSet<&str> = (self.clusters.iter().map(|known| known.name.as_str()))
+            .filter(|name| self.board.owners(&LinkedKey::State(Arc::from(*name))).next().is_some())
+            .collect();
+        let lifetime_in = |cluster: &str| {
+            if reported.contains(cluster) {
+                (!is_silent(cluster)).then_some(ORPHAN_LIFETIME)
+            } else {
+                Some(UNLINKED_LIFETIME)
             }
+        };
+        for key in self.board.expire_orphans(lifetime_in, now) {
+            self.follow_content(key);
         }
-        if clusters != self.clusters {
-            self.clusters = clusters;
-            self.clusters_changed = true;
+        self.links.values_mut().for_each(|link| link.pool.expire_orphans(now));
+    }
+
+    /// Passes a change of another cluster's content to its readers, and to its importer for comparison.
+    fn follow_content(&mut self, key: LinkedKey) {
+        let Some(cluster) = key.cluster() else { return };
+        if let Some(remote) = self.remotes.get_mut(cluster) {
+            remote.apply(&key, self.board.get(&key));
+        }
+        if let Some(link) = self.links.get_mut(cluster) {
+            link.imports.insert(key);
         }
     }
 }
 
-/// Orders the speakers' reports about a cluster, the best first: one that hears it, or did so last, and is near it. A speaker
-/// that never had contact reports no time of silence.
-fn source_order(state: &LinkState) -> impl Ord + use<> {
-    (!state.is_heard, state.speakers.is_empty(), state.silent_ms, state.rtt_us == 0, state.rtt_us)
-}
-
 fn is_alive(agent: &Agent, key: NodeKey) -> bool {
     agent.member(key).is_some_and(|member| member.status == MemberStatus::Alive && !member.restarting)
-}
-
-fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
-/// Whether a change of a link's state is worth a record. Round-trip times change all the time.
-fn is_news(last: &LinkState, new: &LinkState, after: Duration) -> bool {
-    let differs = |a: u32, b: u32| u64::from(a.abs_diff(b)) * 4 > u64::from(a.max(b));
-    let is_urgent = last.is_heard != new.is_heard
-        || (last.rtt_us == 0) != (new.rtt_us == 0)
-        || (last.live == 0) != (new.live == 0)
-        || (!new.speakers.is_empty() && last.speakers != new.speakers);
-    let is_small = differs(last.rtt_us, new.rtt_us) || last.live != new.live;
-    is_urgent || (is_small && after >= REPORT_GAP) || (last.services != new.services && after >= SERVICES_GAP)
 }

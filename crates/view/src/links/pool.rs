@@ -4,10 +4,10 @@
 //! translation. A cluster has all of that. So the speakers of both sides are members of a cluster of their own, run
 //! by the same protocol core, and write what they have to say into its table. Only this module knows that.
 
-use super::LinkSpec;
 use super::board::{LinkEntries, own_body};
 use super::export;
 use super::speakers::rank;
+use super::{LinkSpec, ORPHAN_LIFETIME};
 use crate::core::referral::Referrer;
 use crate::core::{Agent, Config, Event, Identity, Keyring, Outgoing, Settings};
 use crate::model::{
@@ -60,6 +60,15 @@ pub(super) struct LinkSpeaker {
     pub(super) is_up_to_date: bool,
 }
 
+/// A speaker that has just joined the link has no orphans, so what it lacks may only be waiting for the next writer.
+#[derive(Default)]
+struct Newcomer {
+    /// Since when it has had the whole table without a break.
+    since: Option<Instant>,
+    /// The keys that the other side has written or deleted meanwhile.
+    seen: BTreeSet<LinkedKey>,
+}
+
 pub(super) struct Pool {
     spec: LinkSpec,
     own: Arc<str>,
@@ -95,6 +104,7 @@ pub(super) struct Pool {
     /// Entries of the other side that were malformed, or about something else than it.
     pub(super) refused: u64,
     was_up_to_date: bool,
+    newcomer: Option<Newcomer>,
 }
 
 impl Pool {
@@ -116,7 +126,7 @@ impl Pool {
             agent: None,
             starts: 0,
             until: None,
-            board: LinkEntries::default(),
+            board: LinkEntries::of_link(),
             members: BTreeMap::new(),
             joins: BTreeSet::new(),
             speakers: Vec::new(),
@@ -129,6 +139,7 @@ impl Pool {
             is_writer: false,
             refused: 0,
             was_up_to_date: false,
+            newcomer: None,
         }
     }
 
@@ -201,6 +212,15 @@ impl Pool {
     /// Whether the other side is heard and its table is complete here, so that what is missing is gone.
     pub(super) fn knows_all(&self) -> bool {
         self.agent.as_ref().is_some_and(|agent| agent.is_up_to_date()) && !self.remote_speakers().is_empty()
+    }
+
+    /// Whether this speaker has been on the link for so long that a writer of the other side would have written `key`.
+    pub(super) fn would_have(&self, key: &LinkedKey) -> bool {
+        self.newcomer.as_ref().is_none_or(|newcomer| newcomer.seen.contains(key))
+    }
+
+    pub(super) const fn is_newcomer(&self) -> bool {
+        self.newcomer.is_some()
     }
 
     /// Entries of the other side that have changed since the last call.
@@ -294,8 +314,9 @@ impl Pool {
             target: "shoal::links",
             cluster = %self.remote, %addr, "this host speaks with another cluster"
         );
-        (self.board, self.members) = (LinkEntries::default(), BTreeMap::new());
+        (self.board, self.members) = (LinkEntries::of_link(), BTreeMap::new());
         (self.changed, self.was_up_to_date, self.until) = (None, false, None);
+        self.newcomer = Some(Newcomer::default());
         self.agent = Some(Box::new(agent));
         self.follow();
     }
@@ -303,7 +324,7 @@ impl Pool {
     fn stop(&mut self) {
         self.agent = None;
         (self.until, self.is_writer, self.heard_at) = (None, false, None);
-        self.board = LinkEntries::default();
+        self.board = LinkEntries::of_link();
         self.members.clear();
     }
 
@@ -340,6 +361,23 @@ impl Pool {
         {
             agent.handle_timeout(now);
             self.follow();
+        }
+    }
+
+    /// Drops what former speakers wrote and their successors did not confirm.
+    pub(super) fn expire_orphans(&mut self, now: Instant) {
+        let lifetime = self.knows_all().then_some(ORPHAN_LIFETIME);
+        if let Some(newcomer) = &mut self.newcomer {
+            newcomer.since = lifetime.and(newcomer.since.or(Some(now)));
+        }
+        self.newcomer.take_if(|it| it.since.is_some_and(|since| now.since(since) >= ORPHAN_LIFETIME));
+        for key in self.board.expire_orphans(|_| lifetime, now) {
+            if key.cluster() == Some(&self.remote) {
+                self.news.insert(key);
+            } else {
+                // The markers that hid it can go, or the instances that it asked for.
+                self.changed = None;
+            }
         }
     }
 
@@ -404,7 +442,12 @@ impl Pool {
                 // Describe the service again, with or without all instances.
                 self.changed = None;
             }
+            if let Some(newcomer) = &mut self.newcomer {
+                newcomer.seen.insert(key.clone());
+            }
             self.news.insert(key);
+        } else if self.board.needs_heir(&key) {
+            self.changed = None;
         }
     }
 
@@ -438,11 +481,15 @@ impl Pool {
         self.follow();
     }
 
-    /// Says how much of its own cluster this host sees.
+    /// Says how much of its own cluster this host sees, which makes it a candidate for the writer. So a new speaker says
+    /// nothing until it has the link's table: the others would stand back for it while it waits for a failed member.
     fn introduce(&mut self, agent: &mut Agent, view: &View, host: &LinkSpeaker, now: Instant) {
         let own = agent.identity().name.key();
         let key = LinkedKey::State(Arc::clone(&self.own));
         let known = self.board.get_of(own, &key).and_then(|body| decode::<LinkState>(body).ok());
+        if known.is_none() && !agent.is_up_to_date() {
+            return;
+        }
         // The number decides who writes. Small changes would only cost datagrams.
         if known.is_some_and(|known| known.live.abs_diff(host.live) * 10 <= host.live) {
             return;

@@ -1,5 +1,7 @@
 //! Two clusters with a link, without sockets: datagrams are handed over with a delay, and a line can be cut.
 
+mod gateways;
+
 use super::*;
 use crate::core::{Config, Settings};
 use crate::mirror::Mirror;
@@ -36,6 +38,12 @@ struct World {
     crossed: usize,
     /// Agents that start join the hosts of their cluster up to this number.
     seeds: u8,
+    /// Hosts up to this number can be speakers.
+    gateways: u8,
+    /// Varies the random choices of the agents.
+    seed: u64,
+    /// Whether a datagram to a host without an agent is refused, as after a kill, instead of lost.
+    refuses: bool,
 }
 
 /// One way between two clusters.
@@ -67,6 +75,9 @@ impl World {
             stale_after,
             crossed: 0,
             seeds: 2,
+            gateways: u8::MAX,
+            seed: 0,
+            refuses: false,
         };
         for (cluster, name, other) in [(1, "us", "eu"), (2, "eu", "us")] {
             for host in 1..=hosts {
@@ -93,9 +104,11 @@ impl World {
             bounds: self.bounds,
         };
         let config = Config::new(Settings::lan()).expect("valid");
-        let seed = u64::from(cluster) << 8 | u64::from(host);
+        let seed = self.seed << 16 | u64::from(cluster) << 8 | u64::from(host);
         let (builder, reader) = ViewBuilder::new(name.to_owned(), identity.name.key(), 1);
-        let mut links = Links::new(identity.clone(), true, [spec], [host ^ cluster << 4; 32], self.now);
+        let secret = StdRng::seed_from_u64(seed ^ self.now.as_nanos()).random();
+        let specs = (host <= self.gateways).then_some(spec);
+        let mut links = Links::new(identity.clone(), true, specs, secret, self.now);
         // Any host of the other cluster will do.
         links.join(other, [addr(3 - cluster, 1)], self.now);
         let mut agent = Agent::new(identity, config, LocalState::default(), Vec::new(), seed, self.now);
@@ -118,7 +131,14 @@ impl World {
             let mut touched: BTreeSet<SocketAddr> = BTreeSet::new();
             while self.flights.peek().is_some_and(|flight| flight.0.0 <= self.now) {
                 let Some(std::cmp::Reverse((_, _, from, to, bytes))) = self.flights.pop() else { break };
-                let Some(host) = self.hosts.get_mut(&to) else { continue };
+                let Some(host) = self.hosts.get_mut(&to) else {
+                    if let Some(sender) = self.hosts.get_mut(&from).filter(|_| self.refuses) {
+                        sender.agent.handle_unreachable(to, self.now);
+                        sender.links.handle_unreachable(to, self.now);
+                        touched.insert(from);
+                    }
+                    continue;
+                };
                 if !host.links.handle_datagram(from, &bytes, self.now) {
                     host.agent.handle_datagram(from, &bytes, self.now);
                 }
@@ -353,7 +373,7 @@ fn speaker_that_lost_contact_is_a_better_source_than_one_that_never_had_any() {
             speakers,
             stale_after_ms: 0,
         };
-        super::source_order(&state)
+        reports::source_order(&state)
     };
     assert!(report(6_000, vec![("eu1".to_owned(), ([10, 2, 0, 1], 7946).into())]) < report(0, Vec::new()));
 }

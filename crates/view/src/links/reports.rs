@@ -1,0 +1,173 @@
+//! The state of each link: what a speaker reports to its own cluster, and what every host makes of the reports.
+
+use super::board::own_body;
+use super::{Links, is_alive, speakers};
+use crate::core::Agent;
+use crate::model::{Instant, NodeKey};
+use crate::view::LinkedCluster;
+use crate::wire::linked::{LinkState, LinkedKey, decode, encode};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A cluster counts as silent if no datagram arrived for this long. Speakers exchange several a second.
+const SILENT_AFTER: Duration = Duration::from_secs(5);
+/// Shortest time between two reports of small changes of a link.
+const REPORT_GAP: Duration = Duration::from_secs(30);
+/// The same for the number of services, by which operators check their exports.
+const SERVICES_GAP: Duration = Duration::from_secs(3);
+
+impl Links {
+    /// Tells this cluster what its speaker here knows about the others.
+    pub(super) fn report(&mut self, agent: &mut Agent, now: Instant) {
+        let own = self.identity.name.key();
+        for (cluster, link) in &mut self.links {
+            let Some(entry) = LinkedKey::State(Arc::clone(cluster)).to_entry() else { continue };
+            if link.pool.agent().is_none() {
+                if link.reported.take().is_some() {
+                    agent.put_entry(entry, None, now);
+                }
+                link.is_importer = false;
+                continue;
+            }
+            let silent = link.pool.heard_at.map(|at| now.since(at));
+            let remote = link.pool.remote_state();
+            let stale_after = link.pool.spec().stale_after;
+            let state = LinkState {
+                is_heard: silent.is_some_and(|silent| silent < SILENT_AFTER) && remote.is_some(),
+                silent_ms: silent.map_or(0, millis),
+                rtt_us: link.pool.rtt().map_or(0, |rtt| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)),
+                live: remote.as_ref().map_or(0, |remote| remote.live),
+                services: link.pool.remote_services(),
+                speakers: link.pool.remote_speakers(),
+                stale_after_ms: millis(stale_after),
+            };
+            if link.reported.as_ref().is_none_or(|(last, at)| is_news(last, &state, now.since(*at))) {
+                let state = match &link.reported {
+                    // The addresses are needed most when no speaker answers.
+                    Some((last, _)) if state.speakers.is_empty() => {
+                        LinkState { speakers: last.speakers.clone(), ..state }
+                    }
+                    _ => state,
+                };
+                agent.put_entry(entry, Some(own_body(&encode(&state))), now);
+                link.reported = Some((state, now));
+            }
+        }
+        for (cluster, link) in &mut self.links {
+            let key = LinkedKey::State(Arc::clone(cluster));
+            let heard = self.board.owners(&key).filter(|owner| {
+                let state = self.board.get_of(*owner, &key).and_then(|body| decode::<LinkState>(body).ok());
+                is_alive(agent, *owner) && state.is_some_and(|state| state.is_heard)
+            });
+            let first = heard.min_by_key(|owner| speakers::rank(*owner, cluster));
+            let is_importer = first == Some(own) && link.pool.agent().is_some();
+            if is_importer && !link.is_importer {
+                link.imports.extend(link.pool.content().cloned());
+                link.imports.extend(self.board.content(cluster).cloned());
+            }
+            link.is_importer = is_importer;
+        }
+    }
+
+    /// Updates what readers see of the linked clusters themselves.
+    pub(super) fn update_clusters(&mut self, agent: &Agent, unix_ms: u64, now: Instant) {
+        let mut clusters: Vec<LinkedCluster> = Vec::new();
+        for key in self.board.keys_from(LinkedKey::State(Arc::from(""))) {
+            let LinkedKey::State(cluster) = key else { break };
+            let states = self.board.owners(key).filter_map(|owner| {
+                let state = decode::<LinkState>(self.board.get_of(owner, key)?).ok()?;
+                Some((owner, is_alive(agent, owner), state))
+            });
+            let mut states: Vec<(NodeKey, bool, LinkState)> = states.collect();
+            states.sort_by_key(|(owner, alive, state)| (!alive, source_order(state), *owner));
+            let Some((_, is_there, best)) = states.first() else { continue };
+            let is_heard = *is_there && best.is_heard;
+            let silent = Duration::from_millis(if is_heard { 0 } else { best.silent_ms });
+            let heard = self.heard.entry(Arc::clone(cluster)).or_insert(now - silent);
+            // The speaker says how long it had heard nothing when it noticed.
+            *heard = if is_heard { now } else { (*heard).min(now - silent) };
+            let silent = now.since(*heard);
+            let is_stale = best.stale_after_ms > 0 && millis(silent) >= best.stale_after_ms;
+            if let Some(remote) = self.remotes.get_mut(cluster) {
+                remote.set_stale(is_stale);
+                remote.set_silent(if is_heard { 0 } else { millis(silent) });
+            }
+            let name_of = |owner: &NodeKey| agent.node_name(*owner).map(|name| name.to_string());
+            let known = self.clusters.iter().find(|known| *known.name == **cluster);
+            // The time stays the same until the cluster is heard again.
+            let since = known.and_then(|known| known.silent_since_unix_ms);
+            clusters.push(LinkedCluster {
+                name: cluster.to_string(),
+                silent_since_unix_ms: (!is_heard)
+                    .then(|| since.unwrap_or_else(|| unix_ms.saturating_sub(millis(silent)))),
+                rtt: (best.rtt_us > 0).then(|| Duration::from_micros(best.rtt_us.into())),
+                live: best.live,
+                services: best.services,
+                speakers: best.speakers.clone(),
+                through: states
+                    .iter()
+                    .filter(|(_, alive, _)| *alive)
+                    .filter_map(|(key, ..)| name_of(key))
+                    .collect(),
+                is_stale,
+            });
+        }
+        // While all speakers restart, nobody reports on the cluster.
+        let has_orphans =
+            |name: &str| self.board.orphaned().any(|key| key.cluster().is_some_and(|it| **it == *name));
+        for known in &self.clusters {
+            if let Err(at) = clusters.binary_search_by(|it| it.name.cmp(&known.name))
+                && has_orphans(&known.name)
+            {
+                let silent_since_unix_ms = known.silent_since_unix_ms.or(Some(unix_ms));
+                clusters
+                    .insert(at, LinkedCluster { silent_since_unix_ms, through: Vec::new(), ..known.clone() });
+            }
+        }
+        // A cluster that is configured here exists, even if no gateway host has ever reported on it.
+        for name in self.links.keys() {
+            if let Err(at) = clusters.binary_search_by(|known| known.name.as_str().cmp(name)) {
+                let known = self.clusters.iter().find(|known| *known.name == **name);
+                let since = known.and_then(|known| known.silent_since_unix_ms).unwrap_or(unix_ms);
+                clusters.insert(
+                    at,
+                    LinkedCluster {
+                        name: name.to_string(),
+                        silent_since_unix_ms: Some(since),
+                        rtt: None,
+                        live: 0,
+                        services: 0,
+                        speakers: Vec::new(),
+                        through: Vec::new(),
+                        is_stale: false,
+                    },
+                );
+            }
+        }
+        if clusters != self.clusters {
+            self.clusters = clusters;
+            self.clusters_changed = true;
+        }
+    }
+}
+
+/// Orders the speakers' reports about a cluster, the best first: one that hears it, or did so last, and is near it. A speaker
+/// that never had contact reports no time of silence.
+pub(super) fn source_order(state: &LinkState) -> impl Ord + use<> {
+    (!state.is_heard, state.speakers.is_empty(), state.silent_ms, state.rtt_us == 0, state.rtt_us)
+}
+
+fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
+}
+
+/// Whether a change of a link's state is worth a record. Round-trip times change all the time.
+fn is_news(last: &LinkState, new: &LinkState, after: Duration) -> bool {
+    let differs = |a: u32, b: u32| u64::from(a.abs_diff(b)) * 4 > u64::from(a.max(b));
+    let is_urgent = last.is_heard != new.is_heard
+        || (last.rtt_us == 0) != (new.rtt_us == 0)
+        || (last.live == 0) != (new.live == 0)
+        || (!new.speakers.is_empty() && last.speakers != new.speakers);
+    let is_small = differs(last.rtt_us, new.rtt_us) || last.live != new.live;
+    is_urgent || (is_small && after >= REPORT_GAP) || (last.services != new.services && after >= SERVICES_GAP)
+}
