@@ -69,8 +69,8 @@ pub fn config_check(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) 
     let (faults, warnings): (Vec<_>, Vec<_>) = config.remarks().iter().partition(|remark| remark.is_fault());
     let tried = trial::run(&config);
     let left_out = tried.iter().flat_map(|(_, left_out)| left_out.iter().cloned());
-    for warning in warnings.into_iter().map(ToString::to_string).chain(left_out).chain(config.lack_of_files())
-    {
+    let warnings = warnings.into_iter().map(ToString::to_string).chain(left_out);
+    for warning in warnings.chain(config.unusable_join_programs()).chain(config.lack_of_files()) {
         let _ = writeln!(err, "shoal: warning: {}", visible(&warning));
     }
     faults.iter().for_each(|fault| write_error(err, fault));

@@ -3,6 +3,9 @@
 use super::{AgentConfig, ConfigFault, GOSSIP_PORT, JoinAddress, RawConfig, cloud_providers};
 use crate::node::address::is_program_line;
 use crate::node::join_program::JoinProgram;
+use nix::unistd::{AccessFlags, access};
+use std::io::{BufRead as _, BufReader, Read as _};
+use std::path::{Path, PathBuf};
 
 const KEY: &str = "join";
 const WANT: &str = "HOST[:PORT], an IP address or a DNS name, or exec=PROGRAM ARGS (or a list of them)";
@@ -87,6 +90,27 @@ fn beginning(text: &str) -> String {
     format!("exec={first}{}", if first == command.trim() { "" } else { " ..." })
 }
 
+/// Why the program cannot be started, as the end of a sentence.
+fn obstacle(name: &str) -> Option<&'static str> {
+    let is_executable = |path: &Path| path.is_file() && access(path, AccessFlags::X_OK).is_ok();
+    let path = if name.contains('/') {
+        PathBuf::from(name)
+    } else {
+        let dirs = std::env::var_os("PATH").unwrap_or_default();
+        match std::env::split_paths(&dirs).map(|dir| dir.join(name)).find(|path| is_executable(path)) {
+            Some(path) => path,
+            None => return Some("is not in PATH here: expected it in the agent's PATH, or a full path"),
+        }
+    };
+    if !is_executable(&path) {
+        return Some(if path.exists() { "is not an executable file" } else { "does not exist" });
+    }
+    let mut first_line = Vec::new();
+    BufReader::new(std::fs::File::open(path).ok()?.take(256)).read_until(b'\n', &mut first_line).ok()?;
+    (first_line.starts_with(b"#!") && first_line.ends_with(b"\r\n"))
+        .then_some("has Windows line endings, so its interpreter cannot be found: expected LF")
+}
+
 impl AgentConfig {
     /// Addresses without a port get the one at which other hosts reach this agent, since hosts that share a program
     /// usually share that too, and the tools of cloud providers cannot print one.
@@ -98,6 +122,13 @@ impl AgentConfig {
             port: port.unwrap_or(GOSSIP_PORT),
         };
         self.join_programs.iter().map(program).collect()
+    }
+
+    /// Warnings about the programs that this process could not start.
+    pub(in crate::agent) fn unusable_join_programs(&self) -> impl Iterator<Item = String> {
+        self.join_programs
+            .iter()
+            .filter_map(|line| Some(format!("join: the program {:?} {}", line.name, obstacle(&line.name)?)))
     }
 
     /// The value of `join`.
@@ -129,6 +160,23 @@ mod tests {
             ..AgentArgs::default()
         };
         AgentConfig::load(&args).map_err(|fault| fault.to_string())
+    }
+
+    #[test]
+    fn names_what_keeps_a_program_from_starting() {
+        use std::os::unix::fs::PermissionsExt as _;
+        let dir = tempfile::tempdir().unwrap();
+        let script = |name: &str, text: &str, mode| {
+            let path = dir.path().join(name);
+            std::fs::write(&path, text).unwrap();
+            std::fs::set_permissions(&path, std::fs::Permissions::from_mode(mode)).unwrap();
+            obstacle(path.to_str().unwrap()).unwrap_or_default()
+        };
+        assert_eq!((obstacle("sh"), script("good", "#!/bin/sh\n", 0o700)), (None, ""));
+        assert_eq!(script("plain", "#!/bin/sh\n", 0o600), "is not an executable file");
+        assert!(script("crlf", "#!/bin/sh\r\n", 0o700).starts_with("has Windows line endings"));
+        assert_eq!(obstacle("/no/such/program"), Some("does not exist"));
+        assert!(obstacle("no-such-program").unwrap().starts_with("is not in PATH"));
     }
 
     #[test]
