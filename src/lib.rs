@@ -101,6 +101,8 @@ pub mod client;
 mod clusters;
 #[cfg(feature = "agent")]
 mod console;
+#[cfg(feature = "agent")]
+mod consul_config;
 #[cfg(feature = "node")]
 mod definition;
 #[cfg(feature = "agent")]

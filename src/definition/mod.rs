@@ -7,6 +7,7 @@
 mod check;
 pub(crate) mod duration;
 pub(crate) mod file;
+pub(crate) mod hcl;
 mod invalid;
 pub(crate) mod json;
 pub(crate) mod lines;

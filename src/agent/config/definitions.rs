@@ -6,8 +6,9 @@
 use super::raw::{Origin, RawConfig, known, parse};
 use super::remark::Remark;
 use super::sources::Language;
-use super::{AgentConfig, ConfigFault, hcl, syntax};
+use super::{AgentConfig, ConfigFault, syntax};
 use crate::definition::file::{self, Notation, ParsedDefinition, Refusal};
+use crate::definition::hcl;
 use crate::definition::json::{Json, JsonKey};
 use crate::definition::lines::LineIndex;
 use crate::model::{CheckDefinition, EntryKey, FileDefinitions, LocalError, ServiceDefinition, fault_in_dns};

@@ -1,6 +1,7 @@
 //! The setting `join`: addresses of agents, and programs that print such addresses (`exec=PROGRAM ARGS`).
 
-use super::{AgentConfig, ConfigFault, GOSSIP_PORT, JoinAddress, RawConfig, cloud_providers};
+use super::{AgentConfig, ConfigFault, GOSSIP_PORT, JoinAddress, RawConfig};
+use crate::consul_config::cloud_providers;
 use crate::node::address::is_program_line;
 use crate::node::join_program::JoinProgram;
 use nix::unistd::{AccessFlags, access};

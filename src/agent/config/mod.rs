@@ -5,13 +5,11 @@
 //! here.
 
 mod access;
-mod cloud_providers;
 pub(super) mod consul;
 mod definitions;
 mod dns;
 mod environment;
 mod fault;
-mod hcl;
 mod join;
 mod join_command;
 mod key_lines;

@@ -12,7 +12,7 @@ use std::collections::BTreeMap;
 const DEPTH_MAX: usize = 64;
 
 /// Parses a file. An error contains the line and what was expected there.
-pub(super) fn parse(text: &str) -> Result<Json, String> {
+pub(crate) fn parse(text: &str) -> Result<Json, String> {
     let mut reader = HclParser { text, at: 0, line: 1, depth: 0 };
     let fields = reader.items(None);
     fields.map(Json::Object).map_err(|expected| format!("line {}: expected {expected}", reader.line))

@@ -39,7 +39,7 @@ impl ProviderLine {
 }
 
 /// Returns the provider of a line, and what to write instead of the line.
-pub(super) fn equivalent(text: &str) -> (String, String) {
+pub(crate) fn equivalent(text: &str) -> (String, String) {
     let line = ProviderLine::parse(text);
     let provider = line.get("provider").unwrap_or_default().to_owned();
     let Some(command) = command(&provider, &line) else {

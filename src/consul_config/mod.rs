@@ -1,0 +1,3 @@
+//! Translates settings of Consul's agent into Shoal's.
+
+pub(crate) mod cloud_providers;
