@@ -10,7 +10,8 @@
 //!
 //! A network and `private` can also cover the bridge of a container engine. Therefore the replacement is an
 //! address of the same interface, or of the interface with the default route. Any other address is used only
-//! after a while, and only until a better one appears.
+//! after a while, and only until a better one appears. That of another bridge is never used: every host has the same one,
+//! so callers would connect to themselves.
 
 use super::{Family, HostNetwork, NoAddress, has_address};
 use crate::model::{Instant, LostAddress};
@@ -182,6 +183,14 @@ impl HostNetwork {
         host
     }
 
+    /// The same host without the bridges that lead nowhere: all but `home` and those with a default route.
+    fn without_bridges(mut self, home: Option<&str>, is_bridge: fn(&str) -> bool) -> Self {
+        self.owned.retain(|a| {
+            home == Some(&a.interface) || self.routed.contains(&a.interface) || !is_bridge(&a.interface)
+        });
+        self
+    }
+
     /// Returns what the rule selects now, if the address in use is one that the agent should leave.
     fn better_than(
         &self,
@@ -278,6 +287,7 @@ impl AddressState {
         } else {
             let anywhere = self.missing >= MISSES_UNTIL_ANY_INTERFACE;
             host.lasting(self.is_floating)
+                .without_bridges(self.home.as_deref(), os::is_bridge)
                 .replacement_for(&self.of, self.home.as_deref(), anywhere)
                 .map_err(|error| error.to_string())
         };
@@ -321,6 +331,19 @@ mod tests {
     }
 
     #[test]
+    fn bridge_replaces_only_its_own_address_unless_it_has_the_default_route() {
+        let lost = watched(Purpose::Bind, "private:0", "10.0.0.5:7946");
+        let is_used = |home, routed| {
+            let host = host(&[("br0", "172.17.0.1")], routed).without_bridges(Some(home), |_| true);
+            host.replacement_for(&lost, Some(home), true).is_ok()
+        };
+        assert_eq!(
+            [is_used("eth0", &[]), is_used("br0", &[]), is_used("eth0", &["br0"])],
+            [false, true, true]
+        );
+    }
+
+    #[test]
     fn another_interface_is_used_only_until_a_better_one_appears() {
         let lost = watched(Purpose::Bind, "private:0", "10.0.0.5:7946");
         let instead = |host: &HostNetwork, home: &str, anywhere| {
@@ -328,14 +351,14 @@ mod tests {
                 .map(|addr| addr.to_string())
                 .map_err(|e| e.to_string())
         };
-        let bridge = ("docker0", "172.17.0.1");
-        let alone = host(&[bridge], &[]);
+        let tunnel = ("tun0", "172.17.0.1");
+        let alone = host(&[tunnel], &[]);
         let error = instead(&alone, "eth0", false).expect_err("it leads nowhere");
         assert!(error.contains("expected an address on interface eth0 again"), "{error}");
         assert_eq!(instead(&alone, "eth0", true).as_deref(), Ok("172.17.0.1:7946"));
-        let back = host(&[bridge, ("eth0", "10.0.0.6")], &[]);
+        let back = host(&[tunnel, ("eth0", "10.0.0.6")], &[]);
         assert_eq!(instead(&back, "eth0", false).as_deref(), Ok("10.0.0.6:7946"));
-        let elsewhere = host(&[bridge, ("wlan0", "192.168.1.2")], &["wlan0"]);
+        let elsewhere = host(&[tunnel, ("wlan0", "192.168.1.2")], &["wlan0"]);
         assert_eq!(instead(&elsewhere, "eth0", false).as_deref(), Ok("192.168.1.2:7946"));
     }
 
