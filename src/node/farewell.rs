@@ -11,6 +11,7 @@
 use crate::core::{Agent, Config, Event, Identity, Keyring, Outgoing};
 use crate::model::{Instant, KeyMaterial, LocalState};
 use crate::wire::{ClusterHash, datagram};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -80,8 +81,9 @@ impl Farewell {
         if now >= self.begins
             && let Some(book) = self.waiting.take()
         {
-            if self.is_same_cluster(&book, present) {
-                return self.waiting = Some(Vec::new());
+            let book = self.members_left_behind(book, present);
+            if book.is_empty() {
+                return self.waiting = Some(book);
             }
             let cluster = &self.agent.identity().cluster;
             tracing::info!(cluster, "this host belongs to another cluster now; leaving the former one");
@@ -90,16 +92,23 @@ impl Farewell {
         self.agent.handle_timeout(now);
     }
 
-    fn is_same_cluster(&self, book: &[SocketAddr], present: &Agent) -> bool {
+    /// The addresses in `book` that may still belong to another cluster than the `present` one.
+    fn members_left_behind(&self, mut book: Vec<SocketAddr>, present: &Agent) -> Vec<SocketAddr> {
         if self.has_name_of(present) {
             let former: Vec<KeyMaterial> =
                 self.agent.keyring().into_iter().flat_map(|it| it.accepted().into_values()).collect();
-            return present.keyring().is_some_and(|ring| ring.is_related_to(&former));
+            let is_same = present.keyring().is_some_and(|ring| ring.is_related_to(&former));
+            return if is_same { Vec::new() } else { book };
         }
         let own = present.identity().addr;
-        present
-            .members()
-            .any(|member| member.status.is_live() && member.addr != own && book.contains(&member.addr))
+        let others = || present.members().filter(|member| member.addr != own);
+        if others().any(|member| member.status.is_live() && book.contains(&member.addr)) {
+            // Either the cluster was renamed, or other hosts have made the same move. After a rename it knows all former
+            // members, which shows once this agent has caught up.
+            let known: BTreeSet<SocketAddr> = present.members().map(|member| member.addr).collect();
+            book.retain(|addr| present.is_up_to_date() && !known.contains(addr));
+        }
+        book
     }
 
     pub(super) fn poll_datagram(&mut self) -> Option<Outgoing> {

@@ -90,6 +90,23 @@ fn host_stays_in_its_cluster_until_the_new_one_responds_and_then_takes_nothing_a
 }
 
 #[test]
+fn hosts_that_move_together_all_leave_their_former_cluster() {
+    let places = [Place::new(), Place::new(), Place::new()];
+    let stays = start(&places[0], "stays", None, &["cluster = 'inside'"]);
+    let [one, two] = [(1, "one"), (2, "two")]
+        .map(|(at, node)| start(&places[at], node, None, &["cluster = 'inside'", &joins(&stays)]));
+    for host in [&one, &two] {
+        until_members(host, &[("one", "alive"), ("stays", "alive"), ("two", "alive")]);
+        // The address book is saved with the next registration.
+        assert_eq!(run(host, &["register", "web", "80"]).code, Some(0));
+    }
+    let one = start(&places[1], "one", Some(one), &["cluster = 'dmz'"]);
+    let two = start(&places[2], "two", Some(two), &["cluster = 'dmz'", &joins(&one)]);
+    until_members(&stays, &[("one", "left"), ("stays", "alive"), ("two", "left")]);
+    until_members(&two, &[("one", "alive"), ("two", "alive")]);
+}
+
+#[test]
 fn saved_keyring_without_a_key_file_is_named_with_the_command_that_removes_it() {
     let place = Place::new();
     let agent = start(&place, "one", None, &[&keyed(&place, 1)]);
