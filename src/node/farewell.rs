@@ -17,6 +17,9 @@ use std::time::Duration;
 
 /// How long the agent looks for signs that the former cluster is its present one.
 const AFTER: Duration = Duration::from_secs(2);
+/// It waits longer while it is still learning the present members: this long, up to so many times.
+const CATCH_UP_STEP: Duration = Duration::from_millis(250);
+const CATCH_UP_STEPS: u8 = 40;
 /// How long it then tries to reach a member of the former cluster.
 const WITHIN: Duration = Duration::from_secs(30);
 
@@ -26,6 +29,8 @@ pub(super) struct Farewell {
     /// The former members, until the farewell begins. Empty if it is called off.
     waiting: Option<Vec<SocketAddr>>,
     begins: Instant,
+    /// How often the beginning can still be postponed.
+    patience: u8,
 }
 
 impl Farewell {
@@ -46,7 +51,7 @@ impl Farewell {
             None => Agent::new(identity, config, local, Vec::new(), seed, now),
         };
         agent.leave_once_joined();
-        Self { agent, hash, waiting: Some(book), begins: now + AFTER }
+        Self { agent, hash, waiting: Some(book), begins: now + AFTER, patience: CATCH_UP_STEPS }
     }
 
     pub(super) fn next_wake(&self) -> Option<Instant> {
@@ -81,6 +86,11 @@ impl Farewell {
         if now >= self.begins
             && let Some(book) = self.waiting.take()
         {
+            if present.is_pulling() && !self.has_name_of(present) && self.patience > 0 {
+                (self.waiting, self.begins, self.patience) =
+                    (Some(book), now + CATCH_UP_STEP, self.patience - 1);
+                return;
+            }
             let book = self.members_left_behind(book, present);
             if book.is_empty() {
                 return self.waiting = Some(book);
@@ -106,7 +116,7 @@ impl Farewell {
             // Either the cluster was renamed, or other hosts have made the same move. After a rename it knows all former
             // members, which shows once this agent has caught up.
             let known: BTreeSet<SocketAddr> = present.members().map(|member| member.addr).collect();
-            book.retain(|addr| present.is_up_to_date() && !known.contains(addr));
+            book.retain(|addr| !present.is_pulling() && !known.contains(addr));
         }
         book
     }
