@@ -74,18 +74,27 @@ fn locality(record: &ServiceText<'_>) -> Option<RegionAndZone> {
 }
 
 /// Addresses of an instance by tag.
-pub(super) struct TaggedAddressesJson<'a>(Vec<(&'a str, (&'a str, Port))>);
+pub(super) struct TaggedAddressesJson<'a> {
+    hosts: Vec<(&'a str, (&'a str, Port))>,
+    urls: BTreeMap<String, model::TaggedAddress>,
+}
 
-impl TaggedAddressesJson<'_> {
+impl<'a> TaggedAddressesJson<'a> {
+    fn new(hosts: Vec<(&'a str, (&'a str, Port))>, extensions: &model::Extensions) -> Self {
+        Self { hosts, urls: model::tagged_urls(extensions) }
+    }
+
     fn is_empty(&self) -> bool {
-        self.0.is_empty()
+        self.hosts.is_empty() && self.urls.is_empty()
     }
 }
 
 impl Serialize for TaggedAddressesJson<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
+        let hosts = self.hosts.iter().copied().filter(|(tag, _)| !self.urls.contains_key(*tag));
+        let urls = self.urls.iter().map(|(tag, it)| (tag.as_str(), (it.address.as_str(), it.port)));
         serializer.collect_map(
-            self.0.iter().map(|(tag, (address, port))| (tag, TaggedAddressJson { address, port: *port })),
+            hosts.chain(urls).map(|(tag, (address, port))| (tag, TaggedAddressJson { address, port })),
         )
     }
 }
@@ -193,7 +202,7 @@ impl<'a> NodeService<'a> {
             service: record.name,
             tags: record.tags,
             address: record.address,
-            tagged_addresses: TaggedAddressesJson(record.tagged_addresses),
+            tagged_addresses: TaggedAddressesJson::new(record.tagged_addresses, &record.extensions),
             meta: Meta(record.meta),
             port: record.port,
             ports,
@@ -249,7 +258,7 @@ impl<'a> AgentService<'a> {
             ports,
             address: record.address,
             socket_path: record.socket_path,
-            tagged_addresses: TaggedAddressesJson(record.tagged_addresses),
+            tagged_addresses: TaggedAddressesJson::new(record.tagged_addresses, &record.extensions),
             weights: WeightsJson::of(record.weights),
             enable_tag_override: record.enable_tag_override,
             locality,
@@ -309,7 +318,7 @@ impl<'a> ServiceNode<'a> {
             service_name: record.name,
             service_tags: record.tags,
             service_address: record.address,
-            service_tagged_addresses: TaggedAddressesJson(record.tagged_addresses),
+            service_tagged_addresses: TaggedAddressesJson::new(record.tagged_addresses, &record.extensions),
             service_weights: WeightsJson::of(record.weights),
             service_meta: Meta(record.meta),
             service_port: record.port,

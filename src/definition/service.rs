@@ -225,6 +225,7 @@ pub(super) fn define(raw: RawService) -> Result<ServiceDefinition, Invalid> {
         enable_tag_override: raw.enable_tag_override,
         extensions: Extensions::new(),
     };
+    service.separate_tagged_urls();
     service.set_named_ports(&ports);
     service.set_locality(&raw.locality);
     service.set_on_agent_failure(on_agent_failure);

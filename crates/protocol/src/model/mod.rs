@@ -32,6 +32,7 @@ mod reach;
 mod registrars;
 mod secrets;
 mod service;
+mod tagged_urls;
 mod text;
 mod text_rules;
 mod time;
@@ -82,6 +83,8 @@ pub use registrars::{RegistrarKind, RegistrarTrouble, STATE_TTL};
 pub use secrets::{names_secret, without_keys, without_passwords};
 pub use service::{Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights};
 pub use shoal_types::{ALL_INSTANCES_KEY, PRIORITY_KEY};
+#[doc(hidden)]
+pub use tagged_urls::{is_url, tagged_urls};
 pub use text::{is_hidden, visible, visible_json, visible_line};
 pub use text_rules::{TextError, fault_in_dns, is_host, is_line, is_loopback};
 pub use time::Instant;

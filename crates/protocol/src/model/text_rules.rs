@@ -20,6 +20,7 @@ pub struct TextError {
 }
 
 const HOST: &str = "an IP address or a host name, without a port";
+const HOST_OR_URL: &str = "an IP address or a host name, without a port, or a URL";
 const LINE: &str = "one line without control characters";
 
 /// Maximum length of a host name in bytes (RFC 1035).
@@ -110,7 +111,9 @@ impl ServiceRecord {
         }
         for (tag, tagged) in &self.tagged_addresses {
             line(&|| "TaggedAddresses".to_owned(), tag)?;
-            host(&|| format!("TaggedAddresses.{tag}"), &tagged.address)?;
+            // URLs have a field of their own.
+            host(&|| format!("TaggedAddresses.{tag}"), &tagged.address)
+                .map_err(|error| TextError { expected: HOST_OR_URL, ..error })?;
         }
         for (key, value) in &self.meta {
             line(&|| "Meta".to_owned(), key)?;

@@ -139,6 +139,7 @@ fn describe(node: &Node, instance: &Instance, last_resort: bool) -> LinkedInstan
                 [PRIORITY_KEY, ALL_INSTANCES_KEY].contains(&key.as_str()) && value.len() <= 5
             });
             service.tagged_addresses.clear();
+            service.separate_tagged_urls();
         }
         LinkedInstance::new(LinkedNode::new(&node.record, answers), service, checks)
     };
