@@ -28,6 +28,7 @@ fn has_just_booted() -> bool {
 pub(super) struct AgentAddresses {
     pub(super) gossip: GossipAddresses,
     pub(super) http: Option<SocketAddr>,
+    pub(super) https: Option<SocketAddr>,
     pub(super) xds: Option<SocketAddr>,
     pub(super) dns: Option<SocketAddr>,
 }
@@ -36,12 +37,14 @@ impl AgentAddresses {
     /// Finds the current addresses for `config`.
     pub(super) fn find(config: &AgentConfig) -> Result<Self, NoAddress> {
         let (bind, advertise) = (config.bind(), config.advertise());
-        let places = [Some(bind), advertise, config.http(), config.xds(), config.dns().addr()];
+        let https = config.https().map(|https| &https.place);
+        let places = [Some(bind), advertise, config.http(), https, config.xds(), config.dns().addr()];
         let host = HostNetwork::read_for(places.into_iter().flatten());
         let other = |key, place: Option<&Place>| place.map(|p| host.find(key, p, Family::Any)).transpose();
         Ok(Self {
             gossip: GossipAddresses::find(&host, bind, advertise)?,
             http: other("http", config.http())?,
+            https: other("https", https)?,
             xds: other("xds", config.xds())?,
             dns: other("dns", config.dns().addr())?,
         })
@@ -57,6 +60,7 @@ impl AgentAddresses {
             ("bind", Some(config.bind()), Some(found.gossip.bind)),
             ("advertise", config.advertise(), found.gossip.advertise),
             ("http", config.http(), found.http),
+            ("https", config.https().map(|https| &https.place), found.https),
             ("xds", config.xds(), found.xds),
             ("dns", config.dns().addr(), found.dns),
         ];
@@ -107,6 +111,7 @@ impl AgentAddresses {
         let own = [
             ("bind", Some(config.bind()), Some(found.gossip.bind)),
             ("http", config.http(), found.http),
+            ("https", config.https().map(|https| &https.place), found.https),
             ("xds", config.xds(), found.xds),
             ("dns", config.dns().addr(), found.dns),
         ];

@@ -6,7 +6,7 @@ use super::error::StartError;
 use super::passed::{PassedSockets, Serves, store};
 use super::unix_socket::{self, SocketFile};
 use super::{dns, http};
-use std::net::TcpListener;
+use std::net::{SocketAddr, TcpListener};
 use std::os::fd::AsFd;
 use std::os::unix::net::UnixListener;
 
@@ -17,6 +17,7 @@ pub(super) struct Listeners {
     /// The file of the API's socket, if this agent has created it.
     pub(super) socket_file: Option<SocketFile>,
     pub(super) http: Option<TcpListener>,
+    pub(super) https: Option<TcpListener>,
     pub(super) xds: Option<TcpListener>,
     pub(super) dns: Option<dns::DnsSockets>,
 }
@@ -42,24 +43,22 @@ impl Listeners {
                 (listener, Some(file))
             }
         };
-        let bind_http = |addr| {
-            let listener = http::bind(addr)?;
-            store(Serves::Http, &[listener.as_fd()]);
-            Ok::<_, StartError>(listener)
-        };
-        let bind_xds = |addr| {
-            let listener = http::bind_xds(addr)?;
-            store(Serves::Xds, &[listener.as_fd()]);
-            Ok::<_, StartError>(listener)
+        let listener = |passed: Option<TcpListener>, what, addr: Option<SocketAddr>, bind: fn(_) -> _| {
+            let bind_and_store = |addr| {
+                let listener: Result<TcpListener, StartError> = bind(addr);
+                listener.inspect(|listener| _ = store(what, &[listener.as_fd()]))
+            };
+            passed.map(Ok).or_else(|| addr.map(bind_and_store)).transpose()
         };
         let bind_dns = |addr| {
             let bound = dns::bind(addr)?;
             store(Serves::Dns, &bound.descriptors());
             Ok::<_, StartError>(bound)
         };
-        let http = passed.http.map(Ok).or_else(|| addresses.http.map(bind_http)).transpose()?;
-        let xds = passed.xds.map(Ok).or_else(|| addresses.xds.map(bind_xds)).transpose()?;
+        let http = listener(passed.http, Serves::Http, addresses.http, http::bind)?;
+        let https = listener(passed.https, Serves::Https, addresses.https, http::bind_https)?;
+        let xds = listener(passed.xds, Serves::Xds, addresses.xds, http::bind_xds)?;
         let dns = passed.dns.map(Ok).or_else(|| addresses.dns.map(bind_dns)).transpose()?;
-        Ok(Self { api, socket_file, http, xds, dns })
+        Ok(Self { api, socket_file, http, https, xds, dns })
     }
 }

@@ -42,6 +42,8 @@ pub(super) enum Serves {
     Api,
     /// The API over TCP.
     Http,
+    /// The API over TLS.
+    Https,
     /// xDS alone over TCP.
     Xds,
     /// DNS over UDP and TCP.
@@ -49,13 +51,14 @@ pub(super) enum Serves {
 }
 
 impl Serves {
-    const ALL: [Self; 4] = [Self::Api, Self::Http, Self::Xds, Self::Dns];
+    const ALL: [Self; 5] = [Self::Api, Self::Http, Self::Https, Self::Xds, Self::Dns];
 
     /// The name of such sockets, from `FileDescriptorName=` of a unit.
     const fn name(self) -> &'static str {
         match self {
             Self::Api => "api",
             Self::Http => "http",
+            Self::Https => "https",
             Self::Xds => "xds",
             Self::Dns => "dns",
         }
@@ -146,14 +149,13 @@ impl PassedSockets {
                 self.0.push(found);
             }
         }
-        if let Some(wanted) = addresses.http {
-            let found = self.find(Serves::Http, Type::STREAM, |addr| is_at(addr, wanted));
-            selected.http = found.map(|found| found.socket.into());
-        }
-        if let Some(wanted) = addresses.xds {
-            let found = self.find(Serves::Xds, Type::STREAM, |addr| is_at(addr, wanted));
-            selected.xds = found.map(|found| found.socket.into());
-        }
+        let mut listener = |what, wanted: Option<SocketAddr>| {
+            let wanted = wanted?;
+            self.find(what, Type::STREAM, |addr| is_at(addr, wanted)).map(|found| found.socket.into())
+        };
+        selected.http = listener(Serves::Http, addresses.http);
+        selected.https = listener(Serves::Https, addresses.https);
+        selected.xds = listener(Serves::Xds, addresses.xds);
         if let Some(wanted) = addresses.dns
             && let Some(udp) = self.find(Serves::Dns, Type::DGRAM, |addr| is_at(addr, wanted))
         {
@@ -177,7 +179,7 @@ impl PassedSockets {
     fn drop_rest(self) -> io::Result<()> {
         if let Some(left) = self.0.iter().find(|passed| !passed.is_stored()) {
             return Err(io::Error::other(format!(
-                "no setting uses {left} of the socket unit: expected socket, http, xds or dns with this address (dns needs \
+                "no setting uses {left} of the socket unit: expected socket, http, https, xds or dns with this address (dns needs \
                  ListenDatagram and ListenStream), or a unit without it"
             )));
         }
@@ -199,6 +201,7 @@ impl PassedSockets {
 pub(super) struct Selected {
     pub(super) api: Option<UnixListener>,
     pub(super) http: Option<TcpListener>,
+    pub(super) https: Option<TcpListener>,
     pub(super) xds: Option<TcpListener>,
     pub(super) dns: Option<DnsSockets>,
 }

@@ -74,6 +74,7 @@ impl NodeProgram for AgentProgram {
     fn move_server(&mut self, purpose: Purpose, addr: SocketAddr) -> Result<(), String> {
         let moved = match purpose {
             Purpose::Http => self.servers.move_http(addr),
+            Purpose::Https => self.servers.move_https(addr),
             Purpose::Xds => self.servers.move_xds(addr),
             Purpose::Dns => self.servers.move_dns(addr),
             Purpose::Bind | Purpose::Advertise => Ok(()),

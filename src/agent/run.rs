@@ -148,6 +148,9 @@ fn print_addresses(
     if let Some(http) = running.http() {
         writeln!(out, "http    http://{http}")?;
     }
+    if let Some(https) = running.https() {
+        writeln!(out, "https   https://{https}")?;
+    }
     if let Some(xds) = running.xds() {
         writeln!(out, "xds     {xds}")?;
     }

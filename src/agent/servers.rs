@@ -12,6 +12,8 @@ use tokio::runtime::Handle;
 #[derive(Debug)]
 pub(super) struct Servers {
     pub(super) api: http::ApiServer,
+    /// Set if the API is served over TLS.
+    pub(super) tls: Option<Arc<http::TlsTerminator>>,
     pub(super) dns: Option<Dns>,
 }
 
@@ -43,6 +45,12 @@ impl Servers {
     /// Moves the API over TCP to this address.
     pub(super) fn move_http(&mut self, addr: SocketAddr) -> Result<(), StartError> {
         Ok(self.api.move_tcp(http::bind(addr)?)?)
+    }
+
+    /// Moves the API over TLS to this address.
+    pub(super) fn move_https(&mut self, addr: SocketAddr) -> Result<(), StartError> {
+        let Some(tls) = &self.tls else { return Ok(()) };
+        Ok(self.api.move_https(http::bind_https(addr)?, Arc::clone(tls))?)
     }
 
     /// Moves the address for xDS alone.

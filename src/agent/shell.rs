@@ -9,7 +9,7 @@ use super::api_parts::ApiParts;
 use super::config::AgentConfig;
 use super::dns;
 use super::error::StartError;
-use super::http::ApiServer;
+use super::http::{ApiServer, TlsTerminator};
 use super::listeners::Listeners;
 use super::logging::LogControl;
 use super::passed::PassedSockets;
@@ -65,6 +65,7 @@ pub struct Running {
     view: crate::view::ViewReader,
     socket: PathBuf,
     http: Option<SocketAddr>,
+    https: Option<SocketAddr>,
     xds: Option<SocketAddr>,
     dns: Option<SocketAddr>,
 }
@@ -92,6 +93,9 @@ impl Shell {
         let bound = BoundNode::new(setup(&config, &addresses))?;
         let listeners = Listeners::open(passed, &config, &addresses)?;
         let http_addr = listeners.http.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
+        let https_addr = listeners.https.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
+        let tls = config.https().map(|https| TlsTerminator::new(https.files.clone()).map(Arc::new));
+        let tls = tls.transpose().map_err(std::io::Error::other)?;
         let xds_addr = listeners.xds.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
         let dns_addr = listeners.dns.as_ref().map(dns::DnsSockets::addr).transpose()?;
         let mut ready = bound.restore(wiring.runtime)?;
@@ -126,6 +130,9 @@ impl Shell {
         let history = on_call.history_bytes().map(|bytes| (History::new(config.data_dir()), bytes));
         api.equip(history.as_ref().map(|(history, _)| history.clone()), on_call.service_metrics);
         let mut api = ApiServer::start(wiring.runtime, api, listeners.api, listeners.http)?;
+        if let Some((https, tls)) = listeners.https.zip(tls.clone()) {
+            api.move_https(https, tls)?;
+        }
         if let Some(xds) = listeners.xds {
             api.move_xds(xds)?;
         }
@@ -142,6 +149,7 @@ impl Shell {
             (Purpose::Bind, Some(config.bind()), Some(ready.addr)),
             (Purpose::Advertise, config.advertise(), Some(ready.identity.addr)),
             (Purpose::Http, config.http(), http_addr),
+            (Purpose::Https, config.https().map(|https| &https.place), https_addr),
             (Purpose::Xds, config.xds(), xds_addr),
             (Purpose::Dns, config.dns().addr(), dns_addr),
         ];
@@ -158,7 +166,7 @@ impl Shell {
         let history = history.map(|(history, _)| history);
         let live = Live { config, log: wiring.log, access, templates, needs_restart, history };
         let program = AgentProgram::new(
-            Servers { api, dns },
+            Servers { api, tls, dns },
             live,
             steps,
             requests,
@@ -167,7 +175,7 @@ impl Shell {
         );
         let view = ready.view.clone();
         let node = ready.start(program, watched, wiring.interference)?;
-        Ok(Running { node, view, socket, http: http_addr, xds: xds_addr, dns: dns_addr })
+        Ok(Running { node, view, socket, http: http_addr, https: https_addr, xds: xds_addr, dns: dns_addr })
     }
 }
 
@@ -252,6 +260,10 @@ impl Running {
     /// The API's TCP address with the actual port, if the API is served over TCP.
     pub const fn http(&self) -> Option<SocketAddr> {
         self.http
+    }
+
+    pub(super) const fn https(&self) -> Option<SocketAddr> {
+        self.https
     }
 
     /// The address for xDS alone with the actual port, if there is one.

@@ -9,7 +9,7 @@ mod tls;
 
 pub(crate) use lines::BodyLines;
 pub(crate) use pool::ConnectionPool;
-pub(crate) use tls::{TlsFiles, TlsSettings};
+pub(crate) use tls::{TlsFiles, TlsSettings, certificates, identity};
 
 use bytes::Bytes;
 use http::header::{HOST, HeaderValue};

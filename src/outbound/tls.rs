@@ -41,20 +41,8 @@ impl TlsFiles {
         let config = match (&self.ca, &self.cert, &self.key) {
             (None, None, None) => return Ok(settings),
             (ca, None, None) => trusting(ca.as_deref().map(certificates).transpose()?).with_no_client_auth(),
-            (ca, Some(cert), Some(key)) => {
-                let private = PrivateKeyDer::from_pem_slice(&read(key)?).map_err(|_| {
-                    format!("{}: expected a private key in PEM, without a password", key.display())
-                })?;
-                let signer = aws_lc_rs::sign::any_supported_type(&private)
-                    .map_err(|e| format!("{}: expected an RSA, ECDSA or Ed25519 key: {e}", key.display()))?;
-                let identity = CertifiedKey::new(certificates(cert)?, signer);
-                // Other errors mean that rustls cannot parse the certificate, as with X.509 version 1. The server decides then.
-                if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
-                    return Err(format!("{}: expected the key of {}", key.display(), cert.display()));
-                }
-                trusting(ca.as_deref().map(certificates).transpose()?)
-                    .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity)))
-            }
+            (ca, Some(cert), Some(key)) => trusting(ca.as_deref().map(certificates).transpose()?)
+                .with_client_cert_resolver(Arc::new(SingleCertAndKey::from(identity(cert, key)?))),
             (_, Some(one), None) | (_, None, Some(one)) => {
                 return Err(format!("{}: expected both a certificate and its key", one.display()));
             }
@@ -85,7 +73,21 @@ fn trusting(
         .with_root_certificates(roots)
 }
 
-fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
+/// Reads a certificate chain and its key.
+pub(crate) fn identity(cert: &Path, key: &Path) -> Result<CertifiedKey, String> {
+    let private = PrivateKeyDer::from_pem_slice(&read(key)?)
+        .map_err(|_| format!("{}: expected a private key in PEM, without a password", key.display()))?;
+    let signer = aws_lc_rs::sign::any_supported_type(&private)
+        .map_err(|e| format!("{}: expected an RSA, ECDSA or Ed25519 key: {e}", key.display()))?;
+    let identity = CertifiedKey::new(certificates(cert)?, signer);
+    // Other errors mean that rustls cannot parse the certificate, as with X.509 version 1. The peer decides then.
+    if identity.keys_match() == Err(InconsistentKeys::KeyMismatch.into()) {
+        return Err(format!("{}: expected the key of {}", key.display(), cert.display()));
+    }
+    Ok(identity)
+}
+
+pub(crate) fn certificates(path: &Path) -> Result<Vec<CertificateDer<'static>>, String> {
     let all = CertificateDer::pem_slice_iter(&read(path)?).collect::<Result<Vec<_>, _>>();
     all.ok()
         .filter(|all| !all.is_empty())

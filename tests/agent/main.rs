@@ -13,6 +13,7 @@ mod definition_files;
 mod dns;
 mod failures;
 mod history;
+mod https;
 mod join_programs;
 mod links;
 mod log_lines;

@@ -136,8 +136,8 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("minijinja", &["sim/report/html.rs", "follow/render/"]),
     ("ratatui", &["screen/", "cli/top/", "demo/view/"]),
     ("crossterm", &["cli/top/", "demo/view/"]),
-    ("rustls", &["node/checks/tls.rs", "outbound/tls.rs", "os/"]),
-    ("tokio_rustls", &["node/checks/tls.rs", "outbound/tls.rs"]),
+    ("rustls", &["agent/http/tls.rs", "node/checks/tls.rs", "outbound/tls.rs", "os/"]),
+    ("tokio_rustls", &["agent/http/tls.rs", "node/checks/tls.rs", "outbound/tls.rs"]),
     ("rustls_native_certs", &["os/"]),
     ("h2", &["node/checks/h2ping.rs"]),
     ("tonic", &["node/checks/grpc.rs", "api/xds/"]),
@@ -146,7 +146,10 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("tonic_health", &["node/checks/grpc.rs"]),
     ("tower", &["node/checks/grpc.rs", "outbound/pool.rs", "api/xds/"]),
     ("base64", &["node/checks/http/", "api/event.rs", "types/key.rs"]),
-    ("aws_lc_rs", &["node/checks/tls.rs", "outbound/tls.rs", "types/key.rs", "wire/seal.rs"]),
+    (
+        "aws_lc_rs",
+        &["agent/http/tls.rs", "node/checks/tls.rs", "outbound/tls.rs", "types/key.rs", "wire/seal.rs"],
+    ),
     ("shoal_client", &["client/"]),
     ("subtle", &["api/access.rs"]),
 ];

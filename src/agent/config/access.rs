@@ -3,6 +3,7 @@
 //! The names of users and groups are resolved when the configuration is read. [`Access`] applies the rules.
 
 use super::consul::ConsulConfig;
+use super::https::HttpsConfig;
 use super::{ConfigFault, Origin, Place, RawConfig};
 use crate::api::ConsulServers;
 use crate::api::access::{Access, Allowed, Principal, Rules, Terms, Token};
@@ -35,6 +36,7 @@ const TOKEN_FILE_BYTES_MAX: usize = 4_096;
 #[derive(Debug, Clone, Default)]
 pub(in crate::agent) struct AccessConfig {
     http: Option<Place>,
+    https: Option<HttpsConfig>,
     xds: Option<Place>,
     allow_remote: bool,
     token_file: Option<PathBuf>,
@@ -63,6 +65,7 @@ impl AccessConfig {
         let consul = ConsulConfig::from_raw(raw)?;
         Ok(Self {
             http,
+            https: HttpsConfig::from_raw(raw, allow_remote, token.is_some())?,
             xds,
             allow_remote,
             token_file,
@@ -89,6 +92,18 @@ impl AccessConfig {
         self.http.as_ref()
     }
 
+    pub(super) const fn https(&self) -> Option<&HttpsConfig> {
+        self.https.as_ref()
+    }
+
+    /// The settings with an address of the API that only the token guards.
+    pub(super) fn open_places(&self) -> impl Iterator<Item = (&'static str, &Place)> {
+        let https = self.https.as_ref().and_then(HttpsConfig::open_place);
+        [("http", self.http.as_ref()), ("https", https)]
+            .into_iter()
+            .filter_map(|(key, place)| Some((key, place?)))
+    }
+
     /// The address for xDS alone, if it is configured.
     pub(super) const fn xds(&self) -> Option<&Place> {
         self.xds.as_ref()
@@ -96,7 +111,8 @@ impl AccessConfig {
 
     /// The files with tokens and certificates.
     pub(super) fn used_files(&self) -> impl Iterator<Item = &Path> {
-        self.token_file.as_deref().into_iter().chain(self.consul.used_files())
+        let certificates = self.https.iter().flat_map(|https| https.files.paths());
+        self.token_file.as_deref().into_iter().chain(self.consul.used_files()).chain(certificates)
     }
 
     pub(in crate::agent) fn consul_servers(&self) -> Option<ConsulServers> {
@@ -121,6 +137,7 @@ impl AccessConfig {
     pub(in crate::agent) fn take_live_parts(&mut self, new: Self) -> &'static [&'static str] {
         let Self {
             http: _,
+            https: _,
             xds: _,
             allow_remote: _,
             token_file,
@@ -133,7 +150,8 @@ impl AccessConfig {
         } = new;
         (self.consul, self.consul_rule) = (consul, consul_rule);
         (self.hosts, self.own_names, self.rules) = (hosts, own_names, rules);
-        let remote = self.http.iter().chain(&self.xds).any(|place| !place.is_loopback());
+        let remote =
+            self.open_places().map(|(_, place)| place).chain(&self.xds).any(|place| !place.is_loopback());
         if remote && token.is_none() {
             return &["http_token_file"];
         }
@@ -173,6 +191,7 @@ impl AccessConfig {
             put("access", rules.into());
         }
         self.consul.show(table);
+        self.https.iter().for_each(|https| https.show(table));
     }
 }
 

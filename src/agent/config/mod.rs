@@ -10,6 +10,7 @@ mod definitions;
 mod dns;
 mod environment;
 mod fault;
+mod https;
 mod join;
 mod join_command;
 mod key_lines;
@@ -314,7 +315,20 @@ impl AgentConfig {
             exit_after_leave: raw.flag_or("exit_after_leave", true)?,
             core,
         };
+        if let Some((key, other)) = config.shared_tcp_address() {
+            return Err(raw.fault(key, format!("another address or port than that of {other}")));
+        }
         config.join_out_of_reach().map_or(Ok(config), |want| Err(raw.fault("join", want)))
+    }
+
+    /// Two settings that name the same TCP address.
+    fn shared_tcp_address(&self) -> Option<(&'static str, &'static str)> {
+        let https = self.https().map(|https| &https.place);
+        let all = [("http", self.http()), ("https", https), ("xds", self.xds()), ("dns", self.dns.addr())];
+        all.iter().enumerate().find_map(|(at, (key, place))| {
+            let place = place.filter(|place| place.port() != 0)?;
+            all[..at].iter().find(|(_, earlier)| *earlier == Some(place)).map(|(other, _)| (*key, *other))
+        })
     }
 
     /// Whether a reload can find a file.
@@ -374,6 +388,10 @@ impl AgentConfig {
     /// The address for xDS alone, if it is configured.
     pub const fn xds(&self) -> Option<&Place> {
         self.access.xds()
+    }
+    /// The API over TLS, if it is configured.
+    pub(super) const fn https(&self) -> Option<&https::HttpsConfig> {
+        self.access.https()
     }
     /// The access rules of the API.
     pub(super) const fn access(&self) -> &AccessConfig {

@@ -493,6 +493,7 @@ fn all_keys() -> impl Iterator<Item = &'static str> {
         KEYS,
         access::KEYS,
         super::consul::KEYS,
+        super::https::KEYS,
         super::on_call::KEYS,
         super::preference::KEYS,
         scripts::KEYS,

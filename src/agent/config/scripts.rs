@@ -54,10 +54,10 @@ impl ScriptConfig {
         }
         let terms = access.terms();
         let tcp = Caller::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
-        let way = match access.http() {
-            Some(http) if terms.token.is_none() && terms.rules.let_register_checks(tcp) => {
+        let way = match access.open_places().next() {
+            Some((key, place)) if terms.token.is_none() && terms.rules.let_register_checks(tcp) => {
                 format!(
-                    "http_token_file (--http-token-file FILE), since http = {http} accepts every user of this host"
+                    "http_token_file (--http-token-file FILE), since {key} = {place} accepts every user of this host"
                 )
             }
             // An unknown caller stands for any user.

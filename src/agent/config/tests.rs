@@ -319,7 +319,7 @@ fn configuration_page_lists_every_key_with_its_default() {
     let (access_rows, rows): (Vec<&str>, Vec<&str>) =
         rows.into_iter().partition(|row| of_access.iter().any(|start| row.starts_with(start)));
     assert_eq!(dns_rows.len(), dns::KEYS.len(), "one row a key");
-    let other_keys = [access::KEYS, preference::KEYS, consul::KEYS].concat();
+    let other_keys = [access::KEYS, preference::KEYS, consul::KEYS, https::KEYS].concat();
     assert_eq!(access_rows.len(), other_keys.len(), "one row a key");
     let dns_rows = [dns_rows, access_rows].concat();
     let mut defaults = dns::defaults();

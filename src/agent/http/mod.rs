@@ -8,6 +8,9 @@
 mod authority;
 mod http2;
 mod parking;
+mod tls;
+
+pub(super) use tls::{CertificateFiles, TlsTerminator};
 
 use super::connections::{ConnectionSlots, allowed};
 use super::error::StartError;
@@ -48,8 +51,17 @@ pub(super) fn bind(addr: SocketAddr) -> Result<std::net::TcpListener, StartError
 
 /// Binds the TCP address for xDS alone.
 pub(super) fn bind_xds(addr: SocketAddr) -> Result<std::net::TcpListener, StartError> {
+    bind_for(addr, "xDS", "--xds")
+}
+
+/// Binds the API's address for TLS.
+pub(super) fn bind_https(addr: SocketAddr) -> Result<std::net::TcpListener, StartError> {
+    bind_for(addr, "HTTPS", "the setting https")
+}
+
+fn bind_for(addr: SocketAddr, what: &str, setting: &str) -> Result<std::net::TcpListener, StartError> {
     let fault = |error: std::io::Error| {
-        std::io::Error::new(error.kind(), format!("cannot serve xDS at {addr}: {error} (see --xds)"))
+        std::io::Error::new(error.kind(), format!("cannot serve {what} at {addr}: {error} (see {setting})"))
     };
     Ok(listen(addr).map_err(fault)?)
 }
@@ -68,7 +80,9 @@ enum Offer {
     Xds,
 }
 
-type Listen = dyn Fn(std::net::TcpListener, Offer, CancellationToken) -> std::io::Result<()> + Send + Sync;
+type Tls = Option<Arc<TlsTerminator>>;
+type Listen =
+    dyn Fn(std::net::TcpListener, Offer, Tls, CancellationToken) -> std::io::Result<()> + Send + Sync;
 
 /// The running API server.
 pub(crate) struct ApiServer {
@@ -80,6 +94,8 @@ pub(crate) struct ApiServer {
     tcp: CancellationToken,
     /// Ends the current listener for xDS alone.
     xds: CancellationToken,
+    /// Ends the current listener for TLS.
+    https: CancellationToken,
 }
 
 /// A service that answers requests.
@@ -127,13 +143,14 @@ impl ApiServer {
         let serving = ListenerState { api, places, stop: stop.clone(), tasks: tasks.clone() };
         tasks.spawn_on(serving.clone().unix(unix), runtime);
         let runtime = runtime.clone();
-        let listen = Box::new(move |tcp: std::net::TcpListener, offer, until: CancellationToken| {
+        let listen = Box::new(move |tcp: std::net::TcpListener, offer, tls, until: CancellationToken| {
             let _inside = runtime.enter();
             let tcp = tokio::net::TcpListener::from_std(tcp)?;
-            serving.tasks.spawn_on(serving.clone().tcp(tcp, offer, until), &runtime);
+            serving.tasks.spawn_on(serving.clone().tcp(tcp, offer, tls, until), &runtime);
             Ok(())
         });
-        let mut server = Self { tcp: stop.child_token(), xds: stop.child_token(), stop, tasks, listen };
+        let [plain, xds, https] = [(); 3].map(|()| stop.child_token());
+        let mut server = Self { tcp: plain, xds, https, stop, tasks, listen };
         if let Some(tcp) = tcp {
             server.move_tcp(tcp)?;
         }
@@ -144,7 +161,7 @@ impl ApiServer {
     /// Replaces the TCP listener. Existing connections continue.
     pub(super) fn move_tcp(&mut self, tcp: std::net::TcpListener) -> std::io::Result<()> {
         let until = self.stop.child_token();
-        (self.listen)(tcp, Offer::Everything, until.clone())?;
+        (self.listen)(tcp, Offer::Everything, None, until.clone())?;
         std::mem::replace(&mut self.tcp, until).cancel();
         Ok(())
     }
@@ -152,8 +169,20 @@ impl ApiServer {
     /// Sets or replaces the listener that answers only xDS. Existing connections continue.
     pub(super) fn move_xds(&mut self, tcp: std::net::TcpListener) -> std::io::Result<()> {
         let until = self.stop.child_token();
-        (self.listen)(tcp, Offer::Xds, until.clone())?;
+        (self.listen)(tcp, Offer::Xds, None, until.clone())?;
         std::mem::replace(&mut self.xds, until).cancel();
+        Ok(())
+    }
+
+    /// Sets or replaces the listener for TLS. Existing connections continue.
+    pub(super) fn move_https(
+        &mut self,
+        tcp: std::net::TcpListener,
+        tls: Arc<TlsTerminator>,
+    ) -> std::io::Result<()> {
+        let until = self.stop.child_token();
+        (self.listen)(tcp, Offer::Everything, Some(tls), until.clone())?;
+        std::mem::replace(&mut self.https, until).cancel();
         Ok(())
     }
 
@@ -201,6 +230,19 @@ impl<A: HttpHandler> ListenerState<A> {
         }));
     }
 
+    /// Like [`Self::take`], after a handshake.
+    fn take_tls(&self, stream: tokio::net::TcpStream, caller: Caller, tls: Arc<TlsTerminator>) {
+        let Some(place) = self.places.take() else { return };
+        let (api, stop) = (self.api.clone(), self.stop.clone());
+        drop(self.tasks.spawn(async move {
+            match tls.accept(stream).await {
+                Ok(stream) => connection(stream, caller, Offer::Everything, api, stop).await,
+                Err(error) => tracing::debug!(%caller, %error, "a TLS handshake with the API failed"),
+            }
+            drop(place);
+        }));
+    }
+
     async fn unix(self, listener: tokio::net::UnixListener) {
         while let Some(accepted) = self.stop.run_until_cancelled(listener.accept()).await {
             match accepted {
@@ -213,7 +255,7 @@ impl<A: HttpHandler> ListenerState<A> {
         }
     }
 
-    async fn tcp(self, listener: tokio::net::TcpListener, offer: Offer, until: CancellationToken) {
+    async fn tcp(self, listener: tokio::net::TcpListener, offer: Offer, tls: Tls, until: CancellationToken) {
         while let Some(accepted) = until.run_until_cancelled(listener.accept()).await {
             match accepted {
                 Ok((stream, from)) => {
@@ -221,7 +263,10 @@ impl<A: HttpHandler> ListenerState<A> {
                     if let Err(error) = stream.set_nodelay(true) {
                         tracing::debug!(%error, "cannot disable Nagle's algorithm for a connection");
                     }
-                    self.take(stream, Caller::Tcp(from), offer);
+                    match &tls {
+                        Some(tls) => self.take_tls(stream, Caller::Tcp(from), Arc::clone(tls)),
+                        None => self.take(stream, Caller::Tcp(from), offer),
+                    }
                 }
                 Err(error) => not_accepted(&error).await,
             }

@@ -224,7 +224,9 @@ impl Driver {
             let result = match purpose {
                 Purpose::Bind => self.gateway.rebind(addr).map_err(|error| error.to_string()),
                 Purpose::Advertise => self.gateway.follow_family(addr).map_err(|error| error.to_string()),
-                Purpose::Http | Purpose::Xds | Purpose::Dns => program.move_server(purpose, addr),
+                Purpose::Http | Purpose::Https | Purpose::Xds | Purpose::Dns => {
+                    program.move_server(purpose, addr)
+                }
             };
             if result.is_ok()
                 && let Some(advertised) = self.discovery.advertised_after(purpose, addr)

@@ -37,6 +37,8 @@ pub(crate) enum Purpose {
     Advertise,
     /// Serves the API.
     Http,
+    /// Serves the API over TLS.
+    Https,
     /// Serves xDS alone.
     Xds,
     /// Serves DNS.
@@ -53,6 +55,7 @@ impl Purpose {
             Self::Bind => "bind",
             Self::Advertise => "advertise",
             Self::Http => "http",
+            Self::Https => "https",
             Self::Xds => "xds",
             Self::Dns => "dns",
         }

@@ -1,0 +1,103 @@
+//! TLS for the API's `https` address.
+//!
+//! Certificates are renewed by programs that know nothing about Shoal. So a new connection first checks whether the files
+//! have changed. A renewal writes two files, and until both fit the previous certificate stays in use.
+
+use crate::outbound::{certificates, identity};
+use rustls::crypto::aws_lc_rs;
+use rustls::server::WebPkiClientVerifier;
+use rustls::sign::SingleCertAndKey;
+use rustls::{RootCertStore, ServerConfig};
+use std::os::unix::fs::MetadataExt as _;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::net::TcpStream;
+use tokio_rustls::TlsAcceptor;
+use tokio_rustls::server::TlsStream;
+
+/// How long a connection may hold one of the API's slots without completing its handshake.
+const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+
+/// All are in PEM.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(in crate::agent) struct CertificateFiles {
+    pub(in crate::agent) cert: PathBuf,
+    pub(in crate::agent) key: PathBuf,
+    /// If set, clients need a certificate from one of these authorities.
+    pub(in crate::agent) client_ca: Option<PathBuf>,
+}
+
+/// What changes when a file is written or replaced: its inode, its size and the time of its last change.
+type FileStamp = Option<(u64, u64, i64, i64)>;
+
+impl CertificateFiles {
+    pub(in crate::agent) fn paths(&self) -> impl Iterator<Item = &Path> {
+        [&self.cert, &self.key].into_iter().chain(&self.client_ca).map(PathBuf::as_path)
+    }
+
+    fn stamps(&self) -> Vec<FileStamp> {
+        let stamp =
+            |path: &Path| path.metadata().ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
+        self.paths().map(stamp).collect()
+    }
+
+    /// The error names the file and what was expected.
+    pub(in crate::agent) fn load(&self) -> Result<Arc<ServerConfig>, String> {
+        let provider = Arc::new(aws_lc_rs::default_provider());
+        let clients = match &self.client_ca {
+            None => WebPkiClientVerifier::no_client_auth(),
+            Some(path) => {
+                let mut roots = RootCertStore::empty();
+                roots.add_parsable_certificates(certificates(path)?);
+                let verifier =
+                    WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
+                verifier.build().map_err(|e| format!("{}: expected CA certificates: {e}", path.display()))?
+            }
+        };
+        // Without ALPN clients choose HTTP/1.1, which the API speaks. HTTP/2 is only for xDS.
+        let config = ServerConfig::builder_with_provider(provider)
+            .with_safe_default_protocol_versions()
+            .expect("the provider has cipher suites for them")
+            .with_client_cert_verifier(clients)
+            .with_cert_resolver(Arc::new(SingleCertAndKey::from(identity(&self.cert, &self.key)?)));
+        Ok(Arc::new(config))
+    }
+}
+
+/// Performs handshakes with the newest usable content of the files.
+#[derive(Debug)]
+pub(in crate::agent) struct TlsTerminator {
+    files: CertificateFiles,
+    loaded: Mutex<(Vec<FileStamp>, Arc<ServerConfig>)>,
+}
+
+impl TlsTerminator {
+    pub(in crate::agent) fn new(files: CertificateFiles) -> Result<Self, String> {
+        Ok(Self { loaded: Mutex::new((files.stamps(), files.load()?)), files })
+    }
+
+    fn current(&self) -> Arc<ServerConfig> {
+        let (stamps, config) = &mut *self.loaded.lock().unwrap_or_else(PoisonError::into_inner);
+        let present = self.files.stamps();
+        if *stamps != present {
+            *stamps = present;
+            match self.files.load() {
+                Ok(new) => {
+                    tracing::info!("read the certificate files for https again");
+                    *config = new;
+                }
+                Err(error) => tracing::warn!(%error, "https keeps its previous certificate files"),
+            }
+        }
+        Arc::clone(config)
+    }
+
+    pub(super) async fn accept(self: Arc<Self>, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
+        let handshake = async {
+            let config = tokio::task::spawn_blocking(move || self.current()).await?;
+            TlsAcceptor::from(config).accept(stream).await
+        };
+        tokio::time::timeout(HANDSHAKE_MAX, handshake).await?
+    }
+}
