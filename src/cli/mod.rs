@@ -194,7 +194,7 @@ where
 /// Prints the message of the argument parser. Help and version go to `out`, and errors to `err`.
 pub fn report_parse_error<'a>(error: &clap::Error, out: &'a mut dyn Write, err: &'a mut dyn Write) -> Exit {
     let (writer, exit) = if error.use_stderr() { (err, Exit::Usage) } else { (out, Exit::Done) };
-    let text = crate::model::without_keys(&error.render().to_string());
+    let text = usage::without_secrets(&error.render().to_string());
     // If this fails, there is no other place to report it.
     writer.write_all(text.as_bytes()).and_then(|()| writer.flush()).ok();
     exit

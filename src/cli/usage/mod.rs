@@ -32,9 +32,14 @@ pub fn parse<P: Parser>(args: &[OsString], out: &mut dyn Write, err: &mut dyn Wr
         let Some(text) = mistakes::explain(&error, &mut program, &words) else {
             return report_parse_error(&error, out, err);
         };
-        let text = crate::model::without_keys(&text);
+        let text = without_secrets(&text);
         // If this fails, there is no other place to report it.
         writeln!(err, "{}", crate::model::visible(&text)).ok();
         Exit::Usage
     })
+}
+
+/// Errors repeat the argument that they reject, which may be a key or a URL with a password.
+pub(super) fn without_secrets(text: &str) -> String {
+    crate::model::without_keys(&crate::model::without_passwords(text))
 }
