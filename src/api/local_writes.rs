@@ -5,11 +5,13 @@
 
 use super::App;
 use super::access::{self, Permission};
+use super::consul_agent::{relay, relay_heartbeat, shortened};
 use super::holders::InstanceHolder;
 use super::query::{check_tenancy, parse_bool};
 use super::reply::{Failure, HandlerResult, done, with_warning};
 use super::route::Call;
 use crate::definition::file::is_script;
+use crate::definition::relayed::RelayedChange;
 use crate::definition::{Invalid, check_registration, check_update, make_ids_unique, service_registration};
 use crate::history::{ChangeTarget, PendingChange};
 use crate::model::{
@@ -297,6 +299,11 @@ pub(super) async fn register_service(mut call: Call) -> HandlerResult {
 
 pub(super) async fn deregister_service(call: Call) -> HandlerResult {
     call.tenancy()?;
+    if call.holder()?.is_none()
+        && let Some(relayed) = relay(&call, RelayedChange::Deregister).await
+    {
+        return relayed;
+    }
     let id = call.service_id()?;
     if let Some(holder) = call.holder()?
         && call.app.holders.leave(&id, call.port_of(&id), holder)
@@ -335,8 +342,9 @@ pub(super) async fn deregister_check(call: Call) -> HandlerResult {
 /// Handles `pass`, `warn` and `fail`. The parameter `note` becomes the output.
 pub(super) async fn heartbeat(call: Call, status: CheckStatus) -> HandlerResult {
     call.tenancy()?;
-    let id = call.check_id()?;
     let output = call.query.get("note").to_owned();
+    relay_heartbeat(&call, status, &output)?;
+    let id = call.check_id()?;
     call.command(LocalCommand::UpdateCheck { id, status, output }).await
 }
 
@@ -344,6 +352,9 @@ pub(super) async fn update_check(mut call: Call) -> HandlerResult {
     call.tenancy()?;
     let body = call.body().await?;
     let command = check_update(&call.id, &body)?;
+    if let LocalCommand::UpdateCheck { status, output, .. } = &command {
+        relay_heartbeat(&call, *status, output)?;
+    }
     let id = call.check_id()?;
     if let Some(holder) = call.holder()?
         && let Some(check) = call.app.view.load().local().checks.get(&id)
@@ -359,6 +370,12 @@ pub(super) async fn service_maintenance(call: Call) -> HandlerResult {
         return Err(Failure::bad("Missing service ID"));
     }
     let enable = call.enable()?;
+    let change = RelayedChange::Maintenance { enable, reason: shortened(call.query.get("reason")) };
+    if call.holder()?.is_none()
+        && let Some(relayed) = relay(&call, change).await
+    {
+        return relayed;
+    }
     let id = call.service_id()?;
     if enable
         && let Some(holder) = call.holder()?

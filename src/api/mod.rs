@@ -16,6 +16,7 @@ mod catalog;
 mod catalog_writes;
 mod claims;
 mod clusters;
+mod consul_agent;
 mod coordinate;
 mod counts;
 mod diagnostics;
@@ -207,7 +208,7 @@ struct App {
     key_status: OnceLock<SharedKeyStatus>,
     network_facts: OnceLock<SharedNetworkFacts>,
     registrar_reports: OnceLock<mpsc::Sender<RegistrarReport>>,
-    consul_presence: registrars::ConsulPresence,
+    consul_presence: consul_agent::ConsulPresence,
     /// Unset if the history is off.
     history: OnceLock<history::HistoryReader>,
     service_metrics: OnceLock<ServiceMetrics>,
@@ -275,7 +276,7 @@ impl Api {
             key_status: OnceLock::new(),
             network_facts: OnceLock::new(),
             registrar_reports: OnceLock::new(),
-            consul_presence: registrars::ConsulPresence::default(),
+            consul_presence: consul_agent::ConsulPresence::default(),
             history: OnceLock::new(),
             service_metrics: OnceLock::new(),
             clusters: clusters::Clusters::default(),

@@ -523,6 +523,7 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::ShoalRtt => coordinate::rtt(&call),
         ApiEndpoint::ShoalLinks => clusters::links(&call).await,
         ApiEndpoint::ShoalDoctor => diagnostics::collect(call).await,
+        ApiEndpoint::Registrar if call.id == "consul" => super::consul_agent::report(call).await,
         ApiEndpoint::Registrar => registrars::report(&call),
         ApiEndpoint::ShoalMigration => migration::report(&call),
         ApiEndpoint::ShoalHolders => claims::list(&call),

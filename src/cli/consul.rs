@@ -5,10 +5,12 @@ use crate::client::Client;
 use crate::console::Exit;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use crate::consul_config::{ConsulSettings, translate};
 use crate::outbound::{ServerUrl, TlsFiles};
-use crate::registrar::consul::{ConsulAgent, CopyDirections, deregister, diff, keep};
+use crate::registrar::consul::{ConsulAgent, CopyDirections, PrimaryAgent, deregister, diff, keep};
 use crate::registrar::settings::is_on;
 use crate::registrar::{server_url, until_signal};
+use clap::builder::{PossibleValuesParser, TypedValueParser as _};
 use std::path::PathBuf;
 
 /// Flags of `shoal consul`.
@@ -16,14 +18,15 @@ use std::path::PathBuf;
 #[command(
     args_conflicts_with_subcommands = true,
     after_help = "Each copy has the ID consul:ID or shoal:ID, and mirrors the checks of the original. An\n\
-    instance that is registered with both agents is not copied. After this command exits, the copies\n\
-    stay in use for a minute, and are removed ten minutes later. To migrate, see docs/consul.md.\n\n\
+    instance that is registered with both agents is not copied, but a new registration with the primary\n\
+    agent replaces the old one with the other agent. After this command exits, the copies stay in use\n\
+    for a minute, and are removed ten minutes later. To migrate, see docs/consul.md.\n\n\
     Consul's own environment variables are honoured, including CONSUL_HTTP_TOKEN and CONSUL_HTTP_SSL.\n\n\
     Examples:\n  shoal consul\n  shoal consul --from --consul 127.0.0.1:8510\n  shoal consul diff"
 )]
 pub struct ConsulCommand {
     #[command(subcommand)]
-    comparison: Option<ConsulComparison>,
+    task: Option<ConsulTask>,
 
     /// Only copy from Consul to Shoal
     #[arg(long, conflicts_with = "to")]
@@ -42,7 +45,7 @@ pub struct ConsulCommand {
 }
 
 #[derive(Debug, clap::Subcommand)]
-enum ConsulComparison {
+enum ConsulTask {
     /// List what would change for callers that move from Consul to Shoal
     #[command(
         after_help = "Compares all instances in the cluster by service, address and port. Other findings, such as\n\
@@ -50,7 +53,23 @@ enum ConsulComparison {
         JSON fields: service, address, node, consul, shoal (health in each, or null).\n\
         Exit status 1: differences were found, or a part of Consul is hidden. Warnings do not count."
     )]
-    Diff(BothAgents),
+    Diff(Box<BothAgents>),
+
+    /// Print the Shoal configuration for a Consul agent's
+    #[command(
+        after_help = "Each key without a counterpart gets a comment. Keys and tokens are never printed. Flags of\n\
+        `consul agent` are not seen, so put them into a further file.\n\n\
+        Example:\n  shoal consul config /etc/consul.d > /etc/shoal/from-consul.toml"
+    )]
+    Config {
+        /// Consul's HCL or JSON files, or directories with them, in the order in which Consul reads them
+        #[arg(value_name = "FILE", required = true)]
+        paths: Vec<PathBuf>,
+
+        /// Omit the addresses of the API and of DNS, because Consul still uses them
+        #[arg(long)]
+        no_listeners: bool,
+    },
 }
 
 #[derive(Debug, clap::Args)]
@@ -80,8 +99,16 @@ struct BothAgents {
     #[arg(long, value_name = "NAME", env = "CONSUL_TLS_SERVER_NAME", hide_env_values = true)]
     tls_server_name: Option<String>,
 
+    /// The agent that this host's applications talk to [default: the one at port 8500 or 8501]
+    #[arg(long, value_name = "AGENT", env = "SHOAL_CONSUL_PRIMARY", hide_env_values = true, value_parser = PossibleValuesParser::new(["consul", "shoal"]).map(primary))]
+    primary: Option<PrimaryAgent>,
+
     #[command(flatten)]
     common: Common,
+}
+
+fn primary(word: String) -> PrimaryAgent {
+    if word == "shoal" { PrimaryAgent::Shoal } else { PrimaryAgent::Consul }
 }
 
 impl BothAgents {
@@ -108,18 +135,29 @@ impl BothAgents {
 }
 
 pub(super) async fn consul(args: ConsulCommand, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    if let Some(ConsulComparison::Diff(agents)) = args.comparison {
-        let (consul, shoal) = agents.connect(output)?;
-        return diff(&consul, &shoal, output).await;
+    match args.task {
+        Some(ConsulTask::Diff(agents)) => {
+            let (consul, shoal) = agents.connect(output)?;
+            return diff(&consul, &shoal, agents.primary, output).await;
+        }
+        Some(ConsulTask::Config { paths, no_listeners }) => {
+            let mut settings = ConsulSettings::default();
+            paths.iter().try_for_each(|path| settings.read(path)).map_err(CliFailure::usage)?;
+            output.raw(translate(settings, !no_listeners).map_err(CliFailure::usage)?.as_bytes())?;
+            return Ok(Exit::Done);
+        }
+        None => {}
     }
     let directions = CopyDirections { from_consul: !args.to, to_consul: !args.from };
     if args.deregister {
         let (consul, shoal) = args.agents.connect(output)?;
-        return deregister(&consul, &shoal, directions, output).await.map(|()| Exit::Done);
+        return deregister(&consul, &shoal, directions, args.agents.primary, output)
+            .await
+            .map(|()| Exit::Done);
     }
     until_signal(async || {
         let (consul, shoal) = args.agents.connect(output)?;
-        keep(&consul, &shoal, directions, output).await
+        keep(&consul, &shoal, directions, args.agents.primary, output).await
     })
     .await
 }

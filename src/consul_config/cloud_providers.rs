@@ -1,7 +1,7 @@
 //! Translates a line for Consul's and Nomad's cloud auto-join (`provider=aws tag_key=…`, the syntax of go-discover) into
 //! the `exec=` line that selects the same hosts with the provider's own tool.
 //!
-//! The line is only advice in an error. Running it unasked would need a tool that the user may not have, and credentials
+//! The line is only advice, in an error or from `shoal consul config`. Running it unasked would need a tool that the user may not have, and credentials
 //! in the line would have to be passed on.
 
 use serde_json::json;
@@ -36,6 +36,12 @@ impl ProviderLine {
     fn flag(&self, flag: &str, key: &str) -> String {
         self.get(key).map(|value| format!(" {flag} {}", quote(value))).unwrap_or_default()
     }
+}
+
+/// The value for `join` that selects the same hosts, if there is a recipe for the provider.
+pub(super) fn program(text: &str) -> Option<String> {
+    let line = ProviderLine::parse(text);
+    command(line.get("provider")?, &line).map(|command| format!("exec={command}"))
 }
 
 /// Returns the provider of a line, and what to write instead of the line.

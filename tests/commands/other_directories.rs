@@ -257,7 +257,9 @@ fn diff_names_what_callers_would_lose_and_what_it_cannot_see() {
     let entry = |node: &str, service: Value, checks: Value| json!([{"Node": {"Node": node, "Address": "127.0.0.1"}, "Service": service, "Checks": checks}]);
     let alive = json!([{"CheckID": "serfHealth", "Status": "passing"}]);
     let answers = json!({
-        "agent/self": {"Config": {"NodeName": "one"}, "DebugConfig": {"ACLsEnabled": true}, "Stats": {"serf_lan": {"members": "2"}}},
+        "agent/self": {"Config": {"NodeName": "one"}, "DebugConfig": {"ACLsEnabled": true, "HTTPPort": 8500}, "Stats": {"serf_lan": {"members": "2"}}},
+        "agent/services": {},
+        "agent/checks": {},
         "agent/members": [{}],
         "catalog/services": {"consul": [], "web": [], "db": [], "edge": []},
         "health/service/web": entry("one", json!({"ID": "web", "Service": "web", "Port": 80, "Tags": ["v1"]}), alive.clone()),
@@ -296,6 +298,7 @@ fn diff_names_what_callers_would_lose_and_what_it_cannot_see() {
         "gateways and proxies edge",
         "tags of web at 127.0.0.1:80 differ",
         "warning: the sessions patroni belong",
+        "warning: on this host, only Shoal has the registrations web",
         "warning: Consul has ACLs",
         "warning: Consul's servers are not copied",
     ] {

@@ -129,6 +129,14 @@ impl Client {
             .unwrap_or(0))
     }
 
+    /// Reports that `shoal consul` runs, with the results of relayed requests. The response has the next requests.
+    #[doc(hidden)]
+    pub async fn report_relayed(&self, results: &Value) -> Result<Value, Error> {
+        let path = "/v1/shoal/registrars/consul?following=true";
+        let answer = self.exchange(http::Method::PUT, path, results.to_string().into()).await?;
+        Ok(serde_json::from_slice(&answer).unwrap_or_default())
+    }
+
     /// The start time of the agent's process in milliseconds since 1970, which identifies this run. `None` if
     /// the agent does not report it.
     #[doc(hidden)]

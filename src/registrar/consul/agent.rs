@@ -78,7 +78,7 @@ impl ConsulAgent {
         format!("Consul at {}: {}", self.url, path.split('?').next().unwrap_or_default())
     }
 
-    async fn put(&self, path: &str, body: &Value) -> Result<(), Error> {
+    pub(super) async fn put(&self, path: &str, body: &Value) -> Result<(), Error> {
         self.call(Method::PUT, path, body.to_string().into()).await.map(drop)
     }
 }
@@ -92,6 +92,12 @@ impl Directory for ConsulAgent {
         let (body, index) = self.call(Method::GET, path, Bytes::new()).await?;
         let invalid = |e: serde_json::Error| Error::Io { request: self.describe(path), source: e.into() };
         Ok((serde_json::from_slice(&body).map_err(invalid)?, index))
+    }
+
+    async fn maintain(&self, id: &str, enable: bool, reason: &str) -> Result<(), Error> {
+        let (id, reason) = (encode(id), encode(reason));
+        self.put(&format!("/v1/agent/service/maintenance/{id}?enable={enable}&reason={reason}"), &Value::Null)
+            .await
     }
 
     fn accept(&self, node: &AgentNode) -> Result<(), Error> {

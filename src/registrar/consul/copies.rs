@@ -3,37 +3,36 @@
 //! A copy has an id of its own. If it had that of its original, a program that registers directly would inherit the copy's
 //! checks, and be deregistered when they expire.
 
+use super::drains::is_drain;
 use super::original::{Directory, HostListing};
 use crate::client::Check;
+use crate::definition::relayed::COPY_MARK;
 use crate::model::CheckStatus;
 use crate::registrar::RegistrarPlan;
 use crate::registrar::instance::{ReportedState, STATE_TTL, WantedInstance};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// The key in the metadata of a copy. Its value names the directory of the original.
-pub(super) const MARK_KEY: &str = "shoal-copied-from";
 /// With a heartbeat every 5 s, a copy stays in use for a minute after this command has ended.
 const COPY_TTL: &str = "65s";
 const COPY_REMOVED_AFTER: &str = "10m";
 
 /// The copies of `source` for `target`. `is_outdated`: the source has not answered for too long, so nothing passes.
+/// The instances in `handed_over` are copied although the target has their twin.
 pub(super) fn plan<Source: Directory, Target: Directory>(
     source: &HostListing,
     target: &HostListing,
+    handed_over: &BTreeSet<&str>,
     is_outdated: bool,
 ) -> RegistrarPlan {
-    let identity = |service: &Value| {
-        let address = service["Address"]
-            .as_str()
-            .filter(|it| ![&*source.node.address, &target.node.address].contains(it));
-        let name = service["Service"].as_str().unwrap_or_default().to_lowercase();
-        (name, address.unwrap_or_default().to_lowercase(), service["Port"].as_u64().unwrap_or(0))
-    };
+    let identity = |service| identity(service, source, target);
     let direct = target.originals.iter().filter(|(id, _)| !is_abandoned(target, id));
     let direct: BTreeSet<_> = direct.map(|(_, service)| identity(service)).collect();
     let mut plan = RegistrarPlan::default();
-    for (id, service) in source.originals.iter().filter(|(_, service)| !direct.contains(&identity(service))) {
+    for (id, service) in &source.originals {
+        if direct.contains(&identity(service)) && !handed_over.contains(id.as_str()) {
+            continue;
+        }
         if let Some(kind) = service["Kind"].as_str().filter(|kind| !kind.is_empty()) {
             plan.left_out.insert(id.clone(), format!("it is a {kind}, and Shoal has no mesh"));
             continue;
@@ -50,9 +49,7 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
             checks.push(json!({"CheckID": check, "Name": name, "TTL": STATE_TTL}));
             states.insert(check, state);
         };
-        for (check_id, check) in
-            source.checks.iter().filter(|(_, it)| it.service_id.is_empty() || it.service_id == *id)
-        {
+        for (check_id, check) in source.checks_of(id).filter(|(check_id, _)| !is_drain(check_id)) {
             // A maintenance has its reason in the notes.
             let output = if check.output.is_empty() { &check.notes } else { &check.output };
             add(check_id, &check.name, ReportedState::new(check.status, output));
@@ -67,7 +64,7 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
         if !definition["Meta"].is_object() {
             definition["Meta"] = json!({});
         }
-        definition["Meta"][MARK_KEY] = Source::ORIGIN.into();
+        definition["Meta"][COPY_MARK] = Source::ORIGIN.into();
         // An empty address stands for that of the node, which need not be the same in both directories.
         definition["Address"] = match service["Address"].as_str().unwrap_or_default() {
             "" if source.node.address != target.node.address => &source.node.address,
@@ -82,10 +79,18 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
     plan
 }
 
+/// The service, address and port of an instance at either agent. Registrations with the same are *twins*.
+pub(super) fn identity(service: &Value, one: &HostListing, other: &HostListing) -> (String, String, u64) {
+    let address =
+        service["Address"].as_str().filter(|it| ![&*one.node.address, &other.node.address].contains(it));
+    let name = service["Service"].as_str().unwrap_or_default().to_lowercase();
+    (name, address.unwrap_or_default().to_lowercase(), service["Port"].as_u64().unwrap_or(0))
+}
+
 /// Whether the program of an instance has stopped its heartbeats, as one does that has moved to the other agent. An
 /// operator's maintenance still has to keep copies away.
-fn is_abandoned(listing: &HostListing, id: &str) -> bool {
-    let checks = || listing.checks.values().filter(|it| it.service_id.is_empty() || it.service_id == id);
+pub(super) fn is_abandoned(listing: &HostListing, id: &str) -> bool {
+    let checks = || listing.checks_of(id).map(|(_, check)| check);
     let has_expired = |it: &Check| it.status == CheckStatus::Critical && it.output.starts_with("TTL expired");
     checks().any(|it| it.service_id == id && has_expired(it)) && !checks().any(Check::is_maintenance)
 }
@@ -102,7 +107,7 @@ mod tests {
             node: AgentNode { address: address.to_owned(), ..AgentNode::default() },
             originals: serde_json::from_value(services).unwrap(),
             checks: serde_json::from_value(checks).unwrap(),
-            copied: Vec::new(),
+            ..HostListing::default()
         }
     }
 
@@ -117,7 +122,8 @@ mod tests {
         });
         let (source, target) =
             (listing("10.0.0.1", json!({"web": web}), checks), listing("10.9.0.1", json!({}), json!({})));
-        let copy = &plan::<ConsulAgent, Client>(&source, &target, false).wanted["consul:web"];
+        let copy =
+            &plan::<ConsulAgent, Client>(&source, &target, &BTreeSet::new(), false).wanted["consul:web"];
         let states: Vec<_> =
             copy.states.iter().map(|(id, it)| format!("{id} {} {}", it.status.as_str(), it.output)).collect();
         assert_eq!(
@@ -130,7 +136,8 @@ mod tests {
         );
         assert_eq!((copy.endpoint().as_str(), &copy.definition["Tags"]), ("10.0.0.1:80", &json!(["v2"])));
         assert_eq!(copy.definition["Locality"]["Zone"], "a");
-        let for_consul = &plan::<Client, ConsulAgent>(&source, &target, true).wanted["shoal:web"];
+        let for_consul =
+            &plan::<Client, ConsulAgent>(&source, &target, &BTreeSet::new(), true).wanted["shoal:web"];
         assert!(for_consul.definition.get("Locality").is_none());
         assert_eq!(for_consul.states["shoal:web:_outdated"].status, CheckStatus::Critical);
     }
@@ -145,7 +152,12 @@ mod tests {
         });
         let target =
             listing("10.0.0.1", json!({"direct": {"Service": "web", "Port": 80, "Address": ""}}), json!({}));
-        let plan = plan::<ConsulAgent, Client>(&listing("10.0.0.1", services, json!({})), &target, false);
+        let plan = plan::<ConsulAgent, Client>(
+            &listing("10.0.0.1", services, json!({})),
+            &target,
+            &BTreeSet::new(),
+            false,
+        );
         assert_eq!(plan.wanted.keys().collect::<Vec<_>>(), ["consul:address", "consul:port"]);
         assert_eq!(plan.wanted["consul:port"].endpoint(), "NODE:81");
         assert_eq!(plan.left_out["proxy"], "it is a connect-proxy, and Shoal has no mesh");
@@ -156,9 +168,14 @@ mod tests {
         let web = json!({"web": {"Service": "web", "Port": 80}});
         let living = listing("10.0.0.1", web.clone(), json!({}));
         let is_copied = |checks| {
-            !plan::<Client, ConsulAgent>(&living, &listing("10.0.0.1", web.clone(), checks), false)
-                .wanted
-                .is_empty()
+            !plan::<Client, ConsulAgent>(
+                &living,
+                &listing("10.0.0.1", web.clone(), checks),
+                &BTreeSet::new(),
+                false,
+            )
+            .wanted
+            .is_empty()
         };
         let check =
             |id, output| json!({"CheckID": id, "Status": "critical", "ServiceID": "web", "Output": output});

@@ -1,7 +1,8 @@
 //! `consul diff`: compares both directories as callers see them.
 
 use super::agent::{ConsulAgent, encode};
-use super::original::Directory;
+use super::handover::PrimaryAgent;
+use super::original::{Directory, HostListing};
 use super::preflight::{self, ACLS_END, SERVERS_END, listed};
 use crate::client::{Client, Endpoint, Error, Health, Instance};
 use crate::console::Exit;
@@ -51,6 +52,7 @@ struct DifferenceRow {
 pub(crate) async fn diff(
     consul: &ConsulAgent,
     shoal: &Client,
+    primary: Option<PrimaryAgent>,
     output: &mut Output<'_>,
 ) -> Result<Exit, CliFailure> {
     let node = consul.node().await?;
@@ -80,6 +82,9 @@ pub(crate) async fn diff(
     output.list(&rows, &["SERVICE", "ADDRESS", "NODE", "CONSUL", "SHOAL"], cells, &same)?;
     obstacles.iter().for_each(|obstacle| output.error(obstacle));
     let mut warnings = Vec::from_iter(preflight::sessions(consul, &node).await);
+    let (at_consul, at_shoal) =
+        tokio::try_join!(HostListing::read_once(consul), HostListing::read_once(shoal))?;
+    warnings.extend(preflight::left_behind(primary, &at_consul, &at_shoal));
     warnings.extend(node.has_acls.then(|| ACLS_END.to_owned()));
     warnings.extend((!in_shoal.has_servers).then(|| SERVERS_END.to_owned()));
     warnings.iter().for_each(|warning| output.note(format_args!("warning: {warning}")));

@@ -2,26 +2,33 @@
 //!
 //! Each host copies only its own services, so no process writes for the whole cluster, and a copy fails with its host in
 //! both directories. [`agent`] speaks with Consul, [`original`] reads what an agent has, [`copies`] derives what the other one
-//! should have, and [`sync`] connects them. [`diff()`] compares the results, and [`preflight`] everything else that callers
+//! should have, and [`sync`] connects them. Once programs talk to Shoal, [`handover`], [`drains`] and [`relay`] make their old
+//! registrations follow them. [`diff()`] compares the results, and [`preflight`] everything else that callers
 //! would miss.
 
 mod agent;
 mod copies;
 mod diff;
+mod drains;
+mod handover;
+mod nomad;
 mod original;
 mod preflight;
+mod relay;
 mod sync;
 
 pub(crate) use agent::ConsulAgent;
 pub(crate) use diff::diff;
+pub(crate) use handover::PrimaryAgent;
 pub(crate) use sync::keep;
 
 use super::Registrar;
 use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use copies::MARK_KEY;
-use original::Directory;
+use crate::definition::relayed::COPY_MARK;
+use original::{Directory, HostListing};
+use relay::announce;
 
 /// In which directions instances are copied.
 #[derive(Debug, Clone, Copy)]
@@ -30,27 +37,26 @@ pub(crate) struct CopyDirections {
     pub(crate) to_consul: bool,
 }
 
-/// Tells Shoal's agent that this host also has one of Consul.
-async fn announce(shoal: &Client) {
-    // Earlier agents do not know the request, and an outage shows in the other calls.
-    shoal.report_registrar("consul", true).await.ok();
-}
-
 /// Removes the copies on this host.
 pub(crate) async fn deregister(
     consul: &ConsulAgent,
     shoal: &Client,
     directions: CopyDirections,
+    primary: Option<PrimaryAgent>,
     output: &mut Output<'_>,
 ) -> Result<(), CliFailure> {
     announce(shoal).await;
+    // First, so that a wrong address removes nothing.
+    let listing = if directions.to_consul { Some(HostListing::read_once(consul).await?) } else { None };
     if directions.from_consul {
-        Registrar::new(shoal, (MARK_KEY, ConsulAgent::ORIGIN)).clear(output).await?;
+        Registrar::new(shoal, (COPY_MARK, ConsulAgent::ORIGIN)).clear(output).await?;
     }
-    if directions.to_consul {
-        let node = consul.node().await?;
-        Registrar::new(consul, (MARK_KEY, Client::ORIGIN)).clear(output).await?;
-        preflight::sessions(consul, &node).await.into_iter().for_each(|warning| output.error(warning));
+    if let Some(listing) = listing {
+        drains::apply(consul, &listing, &[].into()).await?;
+        Registrar::new(consul, (COPY_MARK, Client::ORIGIN)).clear(output).await?;
+        let left_behind = preflight::left_behind(primary, &listing, &HostListing::read_once(shoal).await?);
+        let sessions = preflight::sessions(consul, &listing.node).await;
+        left_behind.into_iter().chain(sessions).for_each(|warning| output.error(warning));
     }
     Ok(())
 }

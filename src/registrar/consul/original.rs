@@ -5,13 +5,13 @@
 //! 404 for it.
 
 use super::agent::encode;
-use super::copies::MARK_KEY;
 use crate::client::{Check, Client, Error};
+use crate::definition::relayed::COPY_MARK;
 use crate::registrar::RETRY_PAUSE;
 use crate::registrar::registrations::Registry;
 use serde::de::{DeserializeOwned, IgnoredAny};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::Notify;
@@ -32,6 +32,9 @@ pub(super) trait Directory: Registry {
     /// Returns the answer to a GET, and its index.
     async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<(T, u64), Error>;
 
+    /// Puts an instance into maintenance, or ends that.
+    async fn maintain(&self, id: &str, enable: bool, reason: &str) -> Result<(), Error>;
+
     /// Fails if another program answers than the expected one.
     fn accept(&self, _: &AgentNode) -> Result<(), Error> {
         Ok(())
@@ -40,7 +43,15 @@ pub(super) trait Directory: Registry {
     async fn node(&self) -> Result<AgentNode, Error> {
         let (own, _): (Value, _) = self.read("/v1/agent/self").await?;
         let text = |value: &Value| value.as_str().unwrap_or_default().to_owned();
+        // The first key of each pair is Consul's, and the second Shoal's.
+        let has_port = |(number, address, port): (&str, &str, u16)| {
+            let settings = &own["DebugConfig"];
+            settings[number] == port || text(&settings[address]).ends_with(&format!(":{port}"))
+        };
         let node = AgentNode {
+            has_usual_port: [("HTTPPort", "http", 8500), ("HTTPSPort", "https", 8501)]
+                .into_iter()
+                .any(has_port),
             name: text(&own["Config"]["NodeName"]),
             address: text(&own["Member"]["Addr"]),
             is_shoal: own["Config"]["Revision"] == "shoal",
@@ -58,6 +69,10 @@ impl Directory for Client {
     async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<(T, u64), Error> {
         self.get_with_index(path).await
     }
+
+    async fn maintain(&self, id: &str, enable: bool, reason: &str) -> Result<(), Error> {
+        self.service_maintenance(id, enable, reason).await
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -66,6 +81,8 @@ pub(super) struct AgentNode {
     pub(super) address: String,
     pub(super) is_shoal: bool,
     pub(super) has_acls: bool,
+    /// Whether it listens at the port that Consul's clients use by default.
+    pub(super) has_usual_port: bool,
 }
 
 /// What an agent has, by id.
@@ -76,14 +93,19 @@ pub(super) struct HostListing {
     pub(super) originals: BTreeMap<String, Value>,
     pub(super) checks: BTreeMap<String, Check>,
     /// The ids of the originals that its copies were made of.
-    pub(super) copied: Vec<String>,
+    pub(super) copied: BTreeSet<String>,
 }
 
 impl HostListing {
+    /// The checks of an instance and those of the node, by id.
+    pub(super) fn checks_of(&self, id: &str) -> impl Iterator<Item = (&String, &Check)> {
+        self.checks.iter().filter(move |(_, it)| it.service_id.is_empty() || it.service_id == id)
+    }
+
     /// Reads the agent. `known` are the ids of the instances that it had, and `before` its last listing.
     pub(super) async fn read(
         agent: &impl Directory,
-        known: &[String],
+        known: &BTreeSet<String>,
         before: Option<&Self>,
     ) -> Result<Self, Error> {
         let mut listing = Self::read_once(agent).await?;
@@ -108,13 +130,13 @@ impl HostListing {
         Ok(listing)
     }
 
-    async fn read_once(agent: &impl Directory) -> Result<Self, Error> {
+    pub(super) async fn read_once(agent: &impl Directory) -> Result<Self, Error> {
         let node = agent.node().await?;
         // In this order a new instance comes with its checks.
         let (services, _): (BTreeMap<String, Value>, _) = agent.read("/v1/agent/services").await?;
         let checks = agent.checks().await?;
         let (copies, originals): (BTreeMap<_, _>, _) =
-            services.into_iter().partition(|(_, it)| it["Meta"][MARK_KEY].is_string());
+            services.into_iter().partition(|(_, it)| it["Meta"][COPY_MARK].is_string());
         let copied = copies.keys().filter_map(|id| Some(id.split_once(':')?.1.to_owned())).collect();
         Ok(Self { node, originals, checks, copied })
     }

@@ -1,7 +1,9 @@
 //! What callers would lose by a move to Shoal, apart from instances. Each finding says what to do.
 
 use super::agent::{ConsulAgent, encode};
-use super::original::{AgentNode, Directory};
+use super::copies::identity;
+use super::handover::PrimaryAgent;
+use super::original::{AgentNode, Directory, HostListing};
 use crate::client::{Client, Error};
 use serde::de::IgnoredAny;
 use serde_json::Value;
@@ -95,6 +97,27 @@ async fn node_meta(consul: &ConsulAgent, shoal: &Client) -> Result<Option<String
     Ok(listed(missing).map(|pairs| {
         format!("Shoal lacks the node metadata {pairs}: give each host Consul's node name in `node`, and its node_meta in [tag]")
     }))
+}
+
+/// A warning about the instances that are registered only with the agent that programs do not talk to.
+pub(super) fn left_behind(
+    named: Option<PrimaryAgent>,
+    consul: &HostListing,
+    shoal: &HostListing,
+) -> Option<String> {
+    let (primary, other, (primary_name, other_name)) =
+        match named.or_else(|| PrimaryAgent::by_port(&consul.node, &shoal.node))? {
+            PrimaryAgent::Consul => (consul, shoal, ("Consul", "Shoal")),
+            PrimaryAgent::Shoal => (shoal, consul, ("Shoal", "Consul")),
+        };
+    let twins: BTreeSet<_> = primary.originals.values().map(|it| identity(it, consul, shoal)).collect();
+    let alone = other.originals.iter().filter(|(_, it)| !twins.contains(&identity(it, consul, shoal)));
+    listed(alone.map(|(id, _)| id)).map(|ids| {
+        format!(
+            "on this host, only {other_name} has the registrations {ids}, so {primary_name}'s callers need their copies: \
+             before you retire {other_name}, restart their programs, move their definition files, or deregister those that are gone"
+        )
+    })
 }
 
 /// A warning about the sessions that end when this host's Consul agent leaves.

@@ -4,25 +4,29 @@
 //! turn critical after a minute.
 
 use super::agent::ConsulAgent;
-use super::copies::{MARK_KEY, plan};
+use super::copies::plan;
+use super::handover::{Handovers, PrimaryAgent};
+use super::nomad::NomadLeftovers;
 use super::original::{Directory, HostListing, watch};
 use super::preflight::ACLS_END;
-use super::{CopyDirections, announce};
-use crate::client::Client;
+use super::relay::{self, RelayScope};
+use super::{CopyDirections, drains};
+use crate::client::{Client, Error};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use crate::definition::relayed::COPY_MARK;
 use crate::registrar::{Outage, Registrar};
+use std::cell::RefCell;
+use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, sleep, timeout};
+use tokio::time::{Instant, timeout};
 
 /// Time between two readings without a notification. Consul sends none while it has no servers.
 const READ_INTERVAL: Duration = Duration::from_millis(600);
 /// How long the last listing of an agent counts as true.
 const LISTING_VALID_FOR: Duration = Duration::from_secs(60);
-/// How often Shoal's agent is told that this command runs. It forgets that when it restarts.
-const ANNOUNCE_INTERVAL: Duration = Duration::from_secs(1);
 /// How often refused copies are tried again.
 const RETRY_REFUSED_INTERVAL: Duration = Duration::from_secs(30);
 
@@ -40,14 +44,15 @@ struct SyncSide<'a, D> {
 
 impl<'a, D: Directory> SyncSide<'a, D> {
     fn new(agent: &'a D, gets_copies_of: Option<&'a str>) -> Self {
-        let registrar = gets_copies_of.map(|origin| Registrar::new(agent, (MARK_KEY, origin)));
+        let registrar = gets_copies_of.map(|origin| Registrar::new(agent, (COPY_MARK, origin)));
         Self { agent, listing: None, away_for: None, outage: Outage::new(D::NAME), registrar }
     }
 
     /// The other agent's copies say which instances this one had, also before this command started.
     async fn read<Other>(&mut self, other: &SyncSide<'_, Other>, output: &mut Output<'_>) {
+        let none = BTreeSet::new();
         let known =
-            other.listing.as_ref().filter(|_| other.registrar.is_some()).map_or(&[][..], |it| &it.copied);
+            other.listing.as_ref().filter(|_| other.registrar.is_some()).map_or(&none, |it| &it.copied);
         match HostListing::read(self.agent, known, self.listing.as_ref()).await {
             Ok(listing) => {
                 (self.listing, self.away_for) = (Some(listing), None);
@@ -63,6 +68,7 @@ impl<'a, D: Directory> SyncSide<'a, D> {
     async fn copy_from<Source: Directory>(
         &mut self,
         source: &SyncSide<'_, Source>,
+        handed_over: &BTreeSet<&str>,
         output: &mut Output<'_>,
     ) -> Result<(), CliFailure> {
         let (Some(registrar), Some(own), Some(originals), None) =
@@ -71,9 +77,77 @@ impl<'a, D: Directory> SyncSide<'a, D> {
             return Ok(());
         };
         let is_outdated = source.away_for.is_some_and(|away| away > LISTING_VALID_FOR);
-        let plan = plan::<Source, D>(originals, own, is_outdated);
+        let plan = plan::<Source, D>(originals, own, handed_over, is_outdated);
         own.copied = plan.wanted.keys().map(|id| id[Source::ORIGIN.len() + 1..].to_owned()).collect();
         registrar.update(&plan, output).await
+    }
+
+    /// Deregisters instances whose programs have moved to the other agent.
+    async fn retire(&self, ids: &[String], output: &mut Output<'_>) -> Result<(), Error> {
+        let mut result = Ok(());
+        for id in ids {
+            match self.agent.deregister(id).await {
+                Ok(()) => output.note(format_args!(
+                    "deregistered {id} at {}, because its program talks to the other agent now",
+                    D::ORIGIN
+                )),
+                Err(error) if error.is_unknown() => {}
+                Err(error) => result = Err(error),
+            }
+        }
+        result
+    }
+}
+
+/// Makes the instances of the agent that programs have left follow the other one.
+struct Ownership {
+    /// Set if the user has named the primary agent.
+    named: Option<PrimaryAgent>,
+    handovers: Handovers,
+    nomad: NomadLeftovers,
+    outage: Outage,
+}
+
+impl Ownership {
+    /// Returns what relayed requests may change. Call this after reading, and before the copies are changed.
+    async fn follow(
+        &mut self,
+        consul: &SyncSide<'_, ConsulAgent>,
+        shoal: &SyncSide<'_, Client>,
+        output: &mut Output<'_>,
+    ) -> RelayScope {
+        let (Some(at_consul), Some(at_shoal)) = (&consul.listing, &shoal.listing) else {
+            return RelayScope::Unknown;
+        };
+        let primary = self.named.or_else(|| PrimaryAgent::by_port(&at_consul.node, &at_shoal.node));
+        let (writes_consul, writes_shoal) = (consul.registrar.is_some(), shoal.registrar.is_some());
+        let follows_shoal = writes_consul && primary == Some(PrimaryAgent::Shoal);
+        self.handovers.update(primary.filter(|_| writes_consul && writes_shoal), at_consul, at_shoal);
+        if writes_consul && consul.away_for.or(shoal.away_for).is_none() {
+            let drains = if follows_shoal { drains::wanted(at_consul, at_shoal) } else { BTreeMap::new() };
+            let mut drained = drains::apply(consul.agent, at_consul, &drains).await;
+            for (id, reason) in self.handovers.inherited_maintenances(at_consul, at_shoal) {
+                drained = drained.and(if follows_shoal {
+                    shoal.agent.maintain(id, true, reason).await
+                } else {
+                    consul.agent.maintain(id, true, reason).await
+                });
+            }
+            let mut finished = self.handovers.finished(at_consul, at_shoal);
+            if let Some((new, old)) = self.handovers.new_and_old(at_consul, at_shoal) {
+                finished.extend(self.nomad.find(new, old).await);
+            }
+            let retired = if follows_shoal {
+                consul.retire(&finished, output).await
+            } else {
+                shoal.retire(&finished, output).await
+            };
+            match drained.and(retired) {
+                Ok(()) => self.outage.end(output),
+                Err(error) => _ = self.outage.begin(format_args!("{error}; retrying"), output),
+            }
+        }
+        if follows_shoal { RelayScope::Instances(at_consul.clone()) } else { RelayScope::Nothing }
     }
 }
 
@@ -82,21 +156,25 @@ pub(crate) async fn keep(
     consul: &ConsulAgent,
     shoal: &Client,
     CopyDirections { from_consul: from, to_consul: to }: CopyDirections,
+    primary: Option<PrimaryAgent>,
     output: &mut Output<'_>,
 ) -> Result<Infallible, CliFailure> {
     let changed = Notify::new();
     let watching = async { tokio::join!(watch(consul, &changed), watch(shoal, &changed)).0 };
-    let reporting = async {
-        loop {
-            announce(shoal).await;
-            sleep(ANNOUNCE_INTERVAL).await;
-        }
-    };
+    let scope = RefCell::default();
+    let relaying = relay::serve(consul, shoal, &scope, &changed);
     let copying = async {
         let (mut token, mut has_warned) = (None, !to);
         let mut consul = SyncSide::new(consul, to.then_some(Client::ORIGIN));
         let mut shoal = SyncSide::new(shoal, from.then_some(ConsulAgent::ORIGIN));
         let mut retried = Instant::now();
+        let outage = Outage::new("write access to the old registrations");
+        let mut ownership = Ownership {
+            named: primary,
+            handovers: Handovers::default(),
+            nomad: NomadLeftovers::default(),
+            outage,
+        };
         loop {
             // The first listing of an agent is only complete if the copies at the other one were known.
             let is_first = consul.listing.is_none() || shoal.listing.is_none();
@@ -119,8 +197,9 @@ pub(crate) async fn keep(
             {
                 consul.registrar.iter_mut().for_each(|it| it.registrations.register_again());
             }
-            shoal.copy_from(&consul, output).await?;
-            consul.copy_from(&shoal, output).await?;
+            scope.replace(ownership.follow(&consul, &shoal, output).await);
+            shoal.copy_from(&consul, &ownership.handovers.ids_at(PrimaryAgent::Consul), output).await?;
+            consul.copy_from(&shoal, &ownership.handovers.ids_at(PrimaryAgent::Shoal), output).await?;
             if retried.elapsed() > RETRY_REFUSED_INTERVAL {
                 retried = Instant::now();
                 shoal.registrar.iter_mut().for_each(|it| it.registrations.retry_refused());
@@ -131,7 +210,7 @@ pub(crate) async fn keep(
     };
     tokio::select! {
         never = watching => Ok(never),
-        never = reporting => Ok(never),
+        never = relaying => Ok(never),
         ended = copying => ended,
     }
 }

@@ -1,0 +1,206 @@
+//! The Consul agent on this host during a migration, as `shoal consul` reports it.
+//!
+//! Once this agent has Consul's ports, it gets requests that are meant for Consul's agent. It refuses `leave` and `reload`.
+//! Changes of an instance that it knows only as a copy go into a queue, from which `shoal consul` takes them with its next
+//! report. The report after that brings the results.
+
+use super::access::{self, Caller, Permission};
+use super::local_writes::{unknown_check, unknown_service};
+use super::reply::{Failure, HandlerResult, done, json};
+use super::route::Call;
+use crate::definition::relayed::{COPY_MARK, RelayedChange, RelayedRequest, RelayedResult};
+use crate::model::{CheckStatus, LocalState, ServiceRecord};
+use http::StatusCode;
+use serde_json::json as object;
+use std::collections::BTreeMap;
+use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::{Instant, timeout};
+
+/// For how long after `shoal consul` has ended this host still counts as having an agent of Consul.
+const CONSUL_COUNTS_FOR: Duration = Duration::from_secs(24 * 3_600);
+/// How long a report waits for a request.
+const REPORT_WAIT: Duration = Duration::from_secs(1);
+/// How long a request waits for `shoal consul`, which may be restarting.
+const TAKEN_WITHIN: Duration = Duration::from_secs(5);
+/// How long it then waits for Consul's response.
+const RESULT_WITHIN: Duration = Duration::from_secs(10);
+/// Maximum number of requests in the queue. Further ones are refused, and heartbeats dropped.
+const QUEUED_MAX: usize = 256;
+/// Maximum length of a relayed output or reason in characters. Consul keeps 4,096 bytes.
+const TEXT_CHARS_MAX: usize = 4_096;
+
+#[derive(Debug, Default)]
+struct RelayState {
+    reported_at: Option<Instant>,
+    last_number: u64,
+    queued: Vec<(Instant, RelayedRequest)>,
+    callers: BTreeMap<u64, oneshot::Sender<RelayedResult>>,
+}
+
+#[derive(Debug, Default)]
+pub(super) struct ConsulPresence {
+    state: Mutex<RelayState>,
+    has_requests: Notify,
+}
+
+impl ConsulPresence {
+    fn state(&self) -> MutexGuard<'_, RelayState> {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
+    /// Refuses `shoal COMMAND` over TCP while it may be `consul COMMAND`: this agent has the port that Consul had.
+    pub(super) fn rule_out(&self, caller: Caller, command: &str) -> Result<(), Failure> {
+        let is_present = self.state().reported_at.is_some_and(|at| at.elapsed() < CONSUL_COUNTS_FOR);
+        if !is_present || !matches!(caller, Caller::Tcp(_)) {
+            return Ok(());
+        }
+        let text = format!(
+            "This is Shoal's agent, and `shoal consul` has run on this host within a day: expected `consul {command} \
+             -http-addr=ADDRESS` with the new address of Consul's agent, or `shoal {command}` on the Unix socket for this one"
+        );
+        Err(Failure::new(StatusCode::CONFLICT, text))
+    }
+
+    /// Returns the request's number and its result, or `None` if the queue is full.
+    fn queue(
+        &self,
+        copy: &ServiceRecord,
+        change: RelayedChange,
+    ) -> Option<(u64, oneshot::Receiver<RelayedResult>)> {
+        let id = original_id(copy)?.to_owned();
+        let mut state = self.state();
+        state.queued.retain(|(at, _)| at.elapsed() < TAKEN_WITHIN * 2);
+        state.callers.retain(|_, caller| !caller.is_closed());
+        if state.queued.len().max(state.callers.len()) >= QUEUED_MAX {
+            return None;
+        }
+        state.last_number += 1;
+        let (number, (reply, result)) = (state.last_number, oneshot::channel());
+        state.callers.insert(number, reply);
+        state
+            .queued
+            .push((Instant::now(), RelayedRequest { number, id, service: copy.name.to_string(), change }));
+        self.has_requests.notify_one();
+        Some((number, result))
+    }
+
+    /// Returns whether the request was still in the queue.
+    fn withdraw(&self, number: u64) -> bool {
+        let queued = &mut self.state().queued;
+        queued.iter().position(|(_, it)| it.number == number).map(|at| queued.remove(at)).is_some()
+    }
+
+    /// An old request may have been followed by a contrary one that went to Consul directly.
+    fn take(&self) -> Vec<RelayedRequest> {
+        let queued = std::mem::take(&mut self.state().queued).into_iter();
+        queued.filter(|(at, _)| at.elapsed() < TAKEN_WITHIN * 2).map(|(_, request)| request).collect()
+    }
+}
+
+/// `PUT /v1/shoal/registrars/consul`. With a body, the caller takes requests.
+pub(super) async fn report(mut call: Call) -> HandlerResult {
+    call.app.access.permits_some_registration(call.caller)?;
+    call.app.consul_presence.state().reported_at = Some(Instant::now());
+    let body = call.body().await?;
+    let mut requests = Vec::new();
+    if !body.is_empty() {
+        // The requests concern any service.
+        call.app.permits(call.caller, Permission::Register("*"))?;
+        let results: Vec<RelayedResult> = serde_json::from_slice(&body)
+            .map_err(|e| Failure::bad(format!("Request decode failed: expected a list of results: {e}")))?;
+        let relay = &call.app.consul_presence;
+        for result in results {
+            let caller = relay.state().callers.remove(&result.number);
+            // The caller may have given up.
+            caller.map(|caller| caller.send(result).ok());
+        }
+        requests = relay.take();
+        if requests.is_empty() {
+            timeout(REPORT_WAIT, relay.has_requests.notified()).await.ok();
+            requests = relay.take();
+        }
+    }
+    json(&object!({ "unconfirmed": 0, "requests": requests }), call.pretty())
+}
+
+/// The id in Consul, if this is a copy of an instance there.
+fn original_id(copy: &ServiceRecord) -> Option<&str> {
+    copy.id.as_str().strip_prefix("consul:").filter(|_| copy.meta.contains_key(COPY_MARK))
+}
+
+fn copy_of(local: &LocalState, id: &str) -> Option<ServiceRecord> {
+    let copy = local.services.get(format!("consul:{id}").as_str())?;
+    (local.service_of(id).is_none() && original_id(copy).is_some()).then(|| ServiceRecord::clone(copy))
+}
+
+pub(super) fn shortened(text: &str) -> String {
+    text.chars().take(TEXT_CHARS_MAX).collect()
+}
+
+/// Has Consul's agent make the change. Returns `None` unless the instance of the call is registered only there.
+pub(super) async fn relay(call: &Call, change: RelayedChange) -> Option<HandlerResult> {
+    let copy = copy_of(call.app.view.load().local(), &call.id)?;
+    Some(relay_for(call, &copy, change).await)
+}
+
+async fn relay_for(call: &Call, copy: &ServiceRecord, change: RelayedChange) -> HandlerResult {
+    call.may_change(&copy.id)?;
+    let (relay, id) = (&call.app.consul_presence, &call.id);
+    let unavailable = |why: &str| {
+        Failure::new(
+            StatusCode::SERVICE_UNAVAILABLE,
+            format!("{id:?} is registered with Consul's agent, {why}"),
+        )
+    };
+    let unknown = |why: &str| {
+        let failure = unknown_service(id);
+        Failure {
+            text: format!("{} It is registered with Consul's agent, and {why}", failure.text),
+            ..failure
+        }
+    };
+    let (number, mut pending) =
+        relay.queue(copy, change).ok_or_else(|| unavailable("for which too many requests wait"))?;
+    let result = match timeout(TAKEN_WITHIN, &mut pending).await {
+        Ok(result) => Ok(result),
+        Err(_) if relay.withdraw(number) => {
+            return Err(unknown(
+                "no `shoal consul` takes requests for it: send this one to Consul's address.",
+            ));
+        }
+        Err(_) => timeout(RESULT_WITHIN, pending).await,
+    };
+    let Ok(Ok(RelayedResult { status, text, .. })) = result else {
+        return Err(unavailable("which did not respond in time; it may still execute the request"));
+    };
+    match status {
+        200 => {
+            access::changed(call.caller, "change service in Consul", id);
+            Ok(done())
+        }
+        404 => Err(unknown(&text)),
+        _ => Err(unavailable(&format!("and the request failed there: {text}"))),
+    }
+}
+
+/// Passes a heartbeat on if its check is registered only with Consul's agent, and returns the response then.
+///
+/// That is a 404 even so, because it makes most programs register again, and only that moves them to Shoal. Those that
+/// ignore it, such as Vault, keep their health in Consul.
+pub(super) fn relay_heartbeat(call: &Call, status: CheckStatus, output: &str) -> Result<(), Failure> {
+    let view = call.app.view.load();
+    let (local, check) = (view.local(), &call.id);
+    if local.checks.get(check.as_str()).is_some() {
+        return Ok(());
+    }
+    let has_check = |copy: &&ServiceRecord| {
+        original_id(copy).is_some() && local.checks.get(format!("{}:{check}", copy.id).as_str()).is_some()
+    };
+    let Some(copy) = local.services.values().map(|it| &**it).find(has_check) else { return Ok(()) };
+    call.may_change(&copy.id)?;
+    let (status, output) = (status.as_str().to_owned(), shortened(output));
+    call.app.consul_presence.queue(copy, RelayedChange::Heartbeat { check: check.clone(), status, output });
+    Err(unknown_check(check))
+}

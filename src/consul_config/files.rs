@@ -1,0 +1,154 @@
+//! Reads and merges the configuration files of a Consul agent: lists are appended, and otherwise the last value wins.
+
+use crate::definition::hcl;
+use crate::definition::json::Json;
+use crate::model::read_text;
+use std::collections::BTreeMap;
+use std::io::Read as _;
+use std::path::{Path, PathBuf};
+
+/// Maximum size of a file in bytes.
+const FILE_BYTES_MAX: u64 = 16 << 20;
+/// Keys whose values are tables with keys of the user's choice.
+const MAPS: &[&str] = &["node_meta", "dns_config.service_ttl"];
+/// Keys whose values are tables of settings. All other values stay whole.
+const SECTIONS: &[&str] = &[
+    "acl",
+    "acl.tokens",
+    "addresses",
+    "dns_config",
+    "dns_config.soa",
+    "locality",
+    "ports",
+    "tls",
+    "tls.defaults",
+    "tls.https",
+];
+
+/// The values by their dotted keys, each with the file and line that set it last.
+#[derive(Debug, Default)]
+pub(crate) struct ConsulSettings(BTreeMap<String, (Json, String)>);
+
+impl ConsulSettings {
+    /// Reads a file, or the `*.hcl` and `*.json` of a directory in the order of their names.
+    pub(crate) fn read(&mut self, path: &Path) -> Result<(), String> {
+        let unreadable = |error: std::io::Error| format!("cannot read {}: {error}", path.display());
+        if !path.is_dir() {
+            let mut bytes = Vec::new();
+            std::fs::File::open(path)
+                .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+                .map_err(unreadable)?;
+            if bytes.len() as u64 > FILE_BYTES_MAX {
+                return Err(format!("{}: expected at most {FILE_BYTES_MAX} bytes", path.display()));
+            }
+            let name = path.display().to_string();
+            return self.add(&name, &read_text(bytes).map_err(|error| format!("{name}: {error}"))?);
+        }
+        let entries = std::fs::read_dir(path).and_then(|all| all.map(|it| Ok(it?.path())).collect());
+        let mut files: Vec<PathBuf> = entries.map_err(unreadable)?;
+        files.retain(|file| !file.is_dir() && file.extension().is_some_and(|it| it == "hcl" || it == "json"));
+        files.sort_unstable();
+        if files.is_empty() {
+            return Err(format!("{}: expected a directory with *.hcl or *.json files", path.display()));
+        }
+        files.iter().try_for_each(|file| self.read(file))
+    }
+
+    pub(super) fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
+        let is_json = text.trim_start().starts_with('{');
+        // HCL also reads JSON with comments and trailing commas.
+        let lenient = |error| {
+            let inner = text.trim().strip_prefix('{').and_then(|it| it.strip_suffix('}'));
+            inner.and_then(|it| hcl::parse(it).ok()).ok_or(error)
+        };
+        let parsed = if is_json { Json::parse_file(text).or_else(lenient) } else { hcl::parse(text) };
+        // A word without quotes may be a secret.
+        let without_value =
+            |error: String| format!("{name}: {}", error.split(", found ").next().unwrap_or_default());
+        self.merge("", parsed.map_err(without_value)?, name);
+        Ok(())
+    }
+
+    fn merge(&mut self, section: &str, value: Json, file: &str) {
+        let Json::Object(fields) = value else { return };
+        for (name, value) in fields {
+            let key = if section.is_empty() {
+                name.to_lowercase()
+            } else {
+                format!("{section}.{}", name.to_lowercase())
+            };
+            let is_table = MAPS.contains(&key.as_str()) || SECTIONS.contains(&key.as_str());
+            // Repeated blocks are a list.
+            let values = match value {
+                Json::List(blocks) if is_table => blocks,
+                value => vec![value],
+            };
+            for value in values {
+                match (self.0.get_mut(&key), value) {
+                    (_, Json::Null) => {}
+                    (_, value @ Json::Object(_)) if SECTIONS.contains(&key.as_str()) => {
+                        self.merge(&key, value, file)
+                    }
+                    (Some((Json::List(known), _)), Json::List(more)) => known.extend(more),
+                    (Some((Json::Object(known), _)), Json::Object(more)) => known.extend(more),
+                    (_, value) => drop(self.0.insert(key.clone(), (value, format!("{file}:{}", name.line)))),
+                }
+            }
+        }
+    }
+
+    pub(super) fn take(&mut self, key: &str) -> Option<Json> {
+        self.0.remove(key).map(|(value, _)| value)
+    }
+
+    fn typed<T>(
+        &mut self,
+        key: &str,
+        want: &str,
+        read: impl FnOnce(&Json) -> Option<T>,
+    ) -> Result<Option<T>, String> {
+        let Some((value, origin)) = self.0.remove(key) else { return Ok(None) };
+        // A line for a cloud provider may hold credentials.
+        let shown = if key.ends_with("_join") { "...".to_owned() } else { value.shown() };
+        read(&value).map(Some).ok_or_else(|| format!("{origin}: {key} = {shown}: expected {want}"))
+    }
+
+    /// An empty text counts as not set.
+    pub(super) fn text(&mut self, key: &str) -> Result<Option<String>, String> {
+        Ok(self.typed(key, "a text in quotes", as_text)?.filter(|text| !text.is_empty()))
+    }
+
+    pub(super) fn texts(&mut self, key: &str) -> Result<Vec<String>, String> {
+        let read = |value: &Json| match value {
+            Json::List(items) => items.iter().map(as_text).collect(),
+            one => as_text(one).map(|text| vec![text]),
+        };
+        Ok(self.typed(key, "a list of texts", read)?.unwrap_or_default())
+    }
+
+    pub(super) fn number(&mut self, key: &str) -> Result<Option<i64>, String> {
+        self.typed(key, "a whole number", |value| as_text(value)?.parse().ok())
+    }
+
+    pub(super) fn optional_flag(&mut self, key: &str) -> Result<Option<bool>, String> {
+        self.typed(key, "true or false", |value| as_text(value)?.parse().ok())
+    }
+
+    pub(super) fn flag(&mut self, key: &str) -> Result<bool, String> {
+        Ok(self.optional_flag(key)?.unwrap_or_default())
+    }
+
+    /// The keys that were not taken, each with its file and line.
+    pub(super) fn remaining(&self) -> impl Iterator<Item = (&str, &str)> {
+        self.0.iter().map(|(key, (_, origin))| (key.as_str(), origin.as_str()))
+    }
+}
+
+fn as_text(value: &Json) -> Option<String> {
+    match value {
+        Json::Text(text) => Some(text.clone()),
+        Json::Int(number) => Some(number.to_string()),
+        Json::Bool(flag) => Some(flag.to_string()),
+        Json::Null | Json::Float(_) | Json::List(_) | Json::Object(_) => None,
+    }
+}

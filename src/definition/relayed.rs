@@ -1,0 +1,34 @@
+//! Requests about an instance that is still registered with the host's Consul agent. Shoal's agent gets them after the swap
+//! of ports, and hands them to `shoal consul`, which has the address and the token for Consul.
+
+use serde::{Deserialize, Serialize};
+
+/// The key in the metadata of a copy. Its value names the directory of the original.
+pub(crate) const COPY_MARK: &str = "shoal-copied-from";
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RelayedRequest {
+    /// Identifies the request in its [`RelayedResult`].
+    pub(crate) number: u64,
+    /// The id in Consul.
+    pub(crate) id: String,
+    /// The service that the caller may change.
+    pub(crate) service: String,
+    pub(crate) change: RelayedChange,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(tag = "kind", rename_all = "snake_case")]
+pub(crate) enum RelayedChange {
+    Deregister,
+    Maintenance { enable: bool, reason: String },
+    Heartbeat { check: String, status: String, output: String },
+}
+
+/// The response for the caller.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RelayedResult {
+    pub(crate) number: u64,
+    pub(crate) status: u16,
+    pub(crate) text: String,
+}

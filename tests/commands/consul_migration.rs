@@ -1,0 +1,220 @@
+//! A host after the swap of ports, with a scripted Consul agent. `.ci/consul` uses real ones.
+
+#![allow(clippy::unwrap_used, reason = "tests of real processes")]
+
+use crate::other_directories::{RunningCommand, health, wait_for};
+use crate::support::http_server::ScriptedServer;
+use crate::support::{Agent, Place, finish};
+use serde_json::{Value, json};
+use std::sync::Mutex;
+
+/// An agent that starts with the instance `web` and its check `ttl`, and applies registrations and deregistrations.
+fn consul_with_web() -> ScriptedServer {
+    consul_with(json!({}))
+}
+
+fn consul_with(mut services: Value) -> ScriptedServer {
+    services["web"] = json!({"ID": "web", "Service": "web", "Port": 80});
+    let state =
+        Mutex::new((services, json!({"ttl": {"CheckID": "ttl", "ServiceID": "web", "Status": "passing"}})));
+    ScriptedServer::start(move |request| {
+        let (services, checks) = &mut *state.lock().unwrap();
+        let line = request.line.replace("%3A", ":").replace("%2D", "-").replace("%5F", "_");
+        let path = line.split('?').next().unwrap().split_once("/v1/agent/").unwrap_or_default().1;
+        let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
+        let id = body["ID"].as_str().unwrap_or_default().to_owned();
+        match path.splitn(3, '/').collect::<Vec<_>>()[..] {
+            ["self"] => {
+                return Some((
+                    200,
+                    json!({"Config": {"NodeName": "one"}, "Member": {"Addr": "127.0.0.1"}}).to_string(),
+                ));
+            }
+            ["services"] => return Some((200, services.to_string())),
+            ["checks"] => return Some((200, checks.to_string())),
+            ["service", "register"] => {
+                services[&id] = json!({"ID": id, "Service": body["Name"], "Meta": body["Meta"]})
+            }
+            ["service", "deregister", id] => drop(services.as_object_mut().unwrap().remove(id)),
+            ["check", "register"] => {
+                checks[&id] = json!({"CheckID": id, "ServiceID": body["ServiceID"], "Status": body["Status"]})
+            }
+            ["check", "deregister", id] => drop(checks.as_object_mut().unwrap().remove(id)),
+            ["service", "maintenance", _] | ["check", "update", _] => {}
+            _ => return Some((404, String::new())),
+        }
+        Some((200, String::new()))
+    })
+}
+
+fn follow(agent: &Agent, consul: &ScriptedServer, primary: &str) -> RunningCommand {
+    let command =
+        RunningCommand::start(agent, &["consul", "--primary", primary, "--consul", &consul.addr.to_string()]);
+    wait_for(|| health(agent, "consul:web") == 200);
+    command
+}
+
+/// The position of the first change that begins with `path`, and has `text` in its body.
+fn change(consul: &ScriptedServer, path: &str, text: &str) -> Option<usize> {
+    let start = format!("PUT /v1/agent/{path}");
+    consul.seen().iter().position(|it| it.line.starts_with(&start) && it.body.contains(text))
+}
+
+#[test]
+fn requests_for_an_instance_of_consul_reach_it() {
+    let (place, consul) = (Place::new(), consul_with_web());
+    let agent = place.start("one", &[]);
+    let _command = follow(&agent, &consul, "shoal");
+
+    assert_eq!(agent.put("/v1/agent/service/maintenance/web?enable=true&reason=a%26b", "").status, 200);
+    assert!(change(&consul, "service/maintenance/web?enable=true&reason=a%26b", "").is_some());
+    assert_eq!(agent.put("/v1/agent/check/fail/ttl?note=sealed", "").status, 404);
+    wait_for(|| change(&consul, "check/update/ttl", "sealed").is_some());
+    agent.put("/v1/agent/maintenance?enable=true&reason=disk", "");
+    wait_for(|| change(&consul, "check/register", "disk").is_some());
+    agent.put("/v1/agent/maintenance?enable=false", "");
+    wait_for(|| change(&consul, "check/deregister/shoal", "").is_some());
+    assert_eq!(agent.put("/v1/agent/service/deregister/web", "").status, 200);
+    wait_for(|| health(&agent, "consul:web") == 404);
+    assert_eq!(agent.put("/v1/agent/service/deregister/web", "").status, 404);
+}
+
+#[test]
+fn new_registration_is_copied_before_the_old_one_goes() {
+    let (place, consul) = (Place::new(), consul_with_web());
+    let agent = place.start("one", &[]);
+    drop(follow(&agent, &consul, "consul"));
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80, "Tags": ["primary"]}"#);
+    let _command = RunningCommand::start(
+        &agent,
+        &["consul", "--primary", "shoal", "--consul", &consul.addr.to_string()],
+    );
+    wait_for(|| health(&agent, "consul:web") == 404);
+    let (copied, retired) =
+        (change(&consul, "service/register", "primary"), change(&consul, "service/deregister/web", ""));
+    assert!(copied.is_some() && copied < retired, "{copied:?} {retired:?}");
+    assert_eq!(health(&agent, "web"), 200);
+}
+
+#[test]
+fn task_that_nomad_stopped_before_it_moved_is_deregistered() {
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let service = |id: &str, port: u16| (id.to_owned(), json!({"ID": id, "Service": "job", "Port": port}));
+    let services =
+        [service("_nomad-task-dead", 1), service("_nomad-task-live", listener.local_addr().unwrap().port())];
+    let (place, consul) = (Place::new(), consul_with(services.into_iter().collect()));
+    let agent = place.start("one", &[]);
+    let _command = follow(&agent, &consul, "shoal");
+    agent.put("/v1/agent/service/register", r#"{"ID": "_nomad-client-x", "Name": "nomad-client"}"#);
+    wait_for(|| change(&consul, "service/deregister/%5Fnomad%2Dtask%2Ddead", "").is_some());
+    wait_for(|| health(&agent, "consul:_nomad-task-dead") == 404);
+    assert_eq!([health(&agent, "consul:_nomad-task-live"), health(&agent, "consul:web")], [200, 200]);
+}
+
+#[test]
+fn nothing_is_relayed_before_the_swap_or_without_the_command() {
+    let (place, consul) = (Place::new(), consul_with_web());
+    let agent = place.start("one", &[]);
+    let command = follow(&agent, &consul, "consul");
+    let refused = agent.put("/v1/agent/service/deregister/web", "");
+    assert!(refused.status == 404 && refused.body.contains("primary agent"), "{refused:?}");
+    drop(command);
+    let refused = agent.put("/v1/agent/service/deregister/web", "");
+    assert!(
+        [404, 503].contains(&refused.status) && refused.body.contains("registered with Consul's agent"),
+        "{refused:?}"
+    );
+    assert_eq!(change(&consul, "", ""), None);
+}
+
+#[test]
+fn at_most_256_requests_wait_for_shoal_consul() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    let copy = json!({"ID": "consul:web", "Name": "web", "Meta": {"shoal-copied-from": "consul"}, "Check": {"CheckID": "consul:web:ttl", "TTL": "1h"}});
+    assert_eq!(agent.put("/v1/agent/service/register", &copy.to_string()).status, 200);
+    for _ in 0..300 {
+        assert_eq!(agent.put("/v1/agent/check/pass/ttl", "").status, 404);
+    }
+    let taken = agent.put("/v1/shoal/registrars/consul", "[]").json()["requests"].as_array().unwrap().len();
+    assert!((1..=256).contains(&taken), "{taken}");
+}
+
+#[test]
+fn tagged_urls_reach_other_agents_and_survive_a_restart() {
+    let places = [Place::new(), Place::new()];
+    let first = places[0].start("one", &[]);
+    let tagged = json!({"grpc": {"Address": "grpc://10.0.0.1:9000?isSecure=false", "Port": 9000}, "wan": {"Address": "a.example", "Port": 1}});
+    assert_eq!(
+        first
+            .put(
+                "/v1/agent/service/register",
+                &json!({"Name": "greeter", "TaggedAddresses": tagged}).to_string()
+            )
+            .status,
+        200
+    );
+    first.kill();
+    let first = places[0].start("one", &[]);
+    assert_eq!(first.get("/v1/agent/service/greeter").json()["TaggedAddresses"], tagged);
+    let second = places[1].start("two", &["--join", &first.gossip()]);
+    second.get_until("/v1/health/service/greeter", |found| found[0]["Service"]["TaggedAddresses"] == tagged);
+    assert_eq!(second.get("/v1/catalog/service/greeter").json()[0]["ServiceTaggedAddresses"], tagged);
+}
+
+#[test]
+fn translated_configuration_passes_the_check() {
+    let place = Place::new();
+    std::fs::create_dir(place.path("consul.d")).unwrap();
+    let consul = r#"
+        node_name = "web-1", datacenter = "EU", bind_addr = "127.0.0.1", retry_join = ["consul.example:8301"]
+        domain = "example.", alt_domain = "other", recursors = ["1.1.1.1", "9.9.9.9:53"], reconnect_timeout = "8h"
+        node_meta { rack = "a" } locality { region = "eu", zone = "a" }
+        dns_config {
+          only_passing = true, node_ttl = "5s", service_ttl { "*" = "1s" }, a_record_limit = 4, udp_answer_limit = 3
+          enable_truncate = true, enable_additional_node_meta_txt = false, recursor_timeout = "1s", soa { min_ttl = 9 }
+        }
+        enable_script_checks = true, log_level = "ERR", log_json = true"#;
+    std::fs::write(place.path("consul.d/a.hcl"), format!("\u{feff}{}", consul.replace('\n', "\r\n")))
+        .unwrap();
+    let path = |name| place.path(name).display().to_string();
+    finish(&["keygen", &path("key")].map(str::to_owned));
+    let templates = ["{{ GetPrivateIP }}", "{{ GetInterfaceIP `lo` }}", "{{ GetPublicIP }}"];
+    let addresses = ["127.0.0.1", "0.0.0.0", "::", "[::1]", "10.0.0.1", "0.0.0.0 unix:///a"];
+    for address in addresses.into_iter().chain(templates) {
+        for key in ["client_addr", "bind_addr"] {
+            std::fs::write(place.path("consul.d/b.json"), json!({key: address}).to_string()).unwrap();
+            let translated = finish(&["consul", "config", &path("consul.d")].map(str::to_owned));
+            assert!(
+                translated.code == Some(0) && !translated.out.contains("Not translated"),
+                "{}{}",
+                translated.out,
+                translated.err
+            );
+            std::fs::write(path("shoal.toml"), translated.out).unwrap();
+            let checked = finish(
+                &[
+                    "config",
+                    "check",
+                    "--no-persist",
+                    "--config",
+                    &path("shoal.toml"),
+                    "--key-file",
+                    &path("key"),
+                ]
+                .map(str::to_owned),
+            );
+            assert!(
+                checked.code == Some(0) && checked.out.contains("dns_soa_min_ttl = \"9s\""),
+                "{key} = {address}: {}",
+                checked.err
+            );
+        }
+    }
+}
+
+#[test]
+fn rejected_url_is_shown_without_its_password() {
+    let done = finish(&["consul", "--consul", "https://admin:Zx81secret@10.0.0.5:8501"].map(str::to_owned));
+    assert!(done.err.contains("admin:***@") && !done.err.contains("Zx81secret"), "{}", done.err);
+}
