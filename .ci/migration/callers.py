@@ -16,13 +16,14 @@ from hosts import Host
 
 PORTS = {"web": 8081, "cart": 8082, "db": 8083}
 # Like a resolver, a caller repeats a lookup that gets no answer or a server's error. An empty answer is a failure.
+# This patience covers an election after a server was killed. by_the_page.py holds callers to the times of the page.
 LOOKUP_PATIENCE_S = 60.0
 
 
-def serve(host: Host, service: str) -> None:
+def serve(host: Host, service: str, port: int) -> None:
     """Starts a program that answers each connection with the name of its service."""
     with host.inside():
-        listener = socket.create_server(("", PORTS[service]))
+        listener = socket.create_server(("", port))
 
     def accept() -> None:
         while True:
@@ -33,8 +34,9 @@ def serve(host: Host, service: str) -> None:
 
 
 def by_http(host: Host, port: int, service: str) -> list[str]:
-    """The addresses of the passing instances."""
-    status, text = host.request(port, "GET", f"/v1/health/service/{service}?passing")
+    """The addresses of the passing instances of `NAME` or `TAG.NAME`."""
+    tag, _, name = service.rpartition(".")
+    status, text = host.request(port, "GET", f"/v1/health/service/{name}?passing" + (f"&tag={tag}" if tag else ""))
     if status != 200:
         raise OSError(f"{status} {text}")
     return [entry["Service"]["Address"] or entry["Node"]["Address"] for entry in json.loads(text)]
@@ -42,7 +44,7 @@ def by_http(host: Host, port: int, service: str) -> list[str]:
 
 def by_dns(host: Host, port: int, service: str) -> list[str]:
     """The same from the A records, whose names are compressed."""
-    name = b"".join(bytes([len(label)]) + label.encode() for label in (service, "service", "consul", ""))
+    name = b"".join(bytes([len(label)]) + label.encode() for label in f"{service}.service.consul.".split("."))
     question = struct.pack(">6H", 1, 0x100, 1, 0, 0, 0) + name + struct.pack(">2H", 1, 1)
     with host.inside(), socket.socket(type=socket.SOCK_DGRAM) as sender:
         sender.settimeout(1)

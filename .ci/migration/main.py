@@ -1,4 +1,4 @@
-"""Moves three hosts from Consul to Shoal and back, as docs/consul.md says: `main.py PATH-OF-SHOAL [--removal]`.
+"""Moves three hosts from Consul to Shoal and back while processes are killed: `main.py PATH-OF-SHOAL [--removal]`.
 
 Three more hosts have Consul's servers. Each service runs on two hosts, and callers use both directories all the time.
 No request may fail, and `shoal consul diff` must be empty after each step. Each kind of process is killed once.
@@ -96,7 +96,7 @@ class Migration:
             host.start("shoal")
         for host in self.clients:
             for service in SERVICES[host.name]:
-                serve(host, service)
+                serve(host, service, PORTS[service])
                 register(host, host.consul_port, service)
         poll("diff lists what Shoal lacks", lambda: self.diff().count("passing  missing") == 6, PATIENCE_S)
         for host in self.all:
@@ -139,15 +139,18 @@ class Migration:
         for host in self.clients:
             for service in SERVICES[host.name]:
                 register(host, new, service)
-            self.settle(f"registered twice on {host.name}")
             for service in SERVICES[host.name]:
-                host.ask(old, "PUT", f"/v1/agent/service/deregister/{service}")
+                # A registration with the primary agent replaces the old one.
+                if new != 8500:
+                    self.settle(f"registered twice on {host.name}")
+                    host.ask(old, "PUT", f"/v1/agent/service/deregister/{service}")
                 poll(f"{service} is copied", partial(self._is_copied, host, old, service), PATIENCE_S)
             self.settle(f"registrations of {host.name}")
 
     @staticmethod
     def _is_copied(host: Host, port: int, service: str) -> bool:
-        return any(it.endswith(f":{service}") for it in host.ask(port, "GET", "/v1/agent/services"))
+        ids = host.ask(port, "GET", "/v1/agent/services")
+        return service not in ids and any(it.endswith(f":{service}") for it in ids)
 
     def kill_first_server(self) -> None:
         """Kills it, and waits until the other two have stored a change without it.

@@ -1,0 +1,113 @@
+"""Hosts with directories of their own in /etc, and a Consul with default-deny ACLs and mutual TLS."""
+
+from __future__ import annotations
+
+import json
+import os
+import shutil
+import subprocess
+import uuid
+from pathlib import Path
+from typing import Any
+
+from agents import Failure, poll
+from hosts import PATIENCE_S, Host
+
+OPERATOR, ANONYMOUS, APPLICATION, COPIER = (str(uuid.uuid4()) for _ in range(4))
+SERVERS = ["10.0.0.5", "10.0.0.6", "10.0.0.7"]
+DIRECTORIES = ["/etc/shoal", "/etc/consul.d", "/etc/default", "/run/shoal", "/var/lib/shoal"]
+TLS = {"ca_file": "/etc/consul.d/ca.pem", "cert_file": "/etc/consul.d/cert.pem", "key_file": "/etc/consul.d/key.pem"}
+CLIENT = """
+bind_addr = "{{{{ GetInterfaceIP \\"eth0\\" }}}}"
+node_meta {{ rack = "{name}" }}
+acl {{ tokens {{ default = "{default}" }} }}
+dns_config {{ allow_stale = false }}
+"""
+
+
+class Machine(Host):
+    """A host on which Shoal's package is installed, and Consul is configured."""
+
+    def __init__(self, work: Path, name: str, address: str) -> None:
+        super().__init__(work, Path("shoal"), name, address)
+        for directory in DIRECTORIES:
+            self.file(directory).mkdir(parents=True)
+        for directory in ("/run/shoal", "/var/lib/shoal"):
+            shutil.chown(self.file(directory), "shoal", "shoal")
+        shutil.copy(Path(__file__).parents[2] / "packaging/system/shoal.toml", self.file("/etc/shoal"))
+        self.write_secret("/etc/shoal/gossip.key", (work / "gossip.key").read_text())
+        is_server = address in SERVERS
+        identity = "dc1-server-consul-0" if is_server else "dc1-client-consul-0"
+        for source, target in zip(("consul-agent-ca", identity, f"{identity}-key"), TLS.values(), strict=True):
+            self.file(target).write_text((work / f"{source}.pem").read_text())
+        settings: dict[str, Any] = {
+            **{"node_name": name, "data_dir": str(self.home / "consul"), "disable_update_check": True},
+            **{"retry_join": SERVERS, "retry_interval": "1s", "primary_datacenter": "dc1", "ports": {"https": 8501}},
+            **{**TLS, "verify_incoming": True, "verify_outgoing": True, "verify_server_hostname": True},
+            "acl": {"enabled": True, "default_policy": "deny", "tokens": {"agent": OPERATOR}},
+        }
+        if is_server:
+            settings |= {"server": True, "bootstrap_expect": 3, "bind_addr": address, "addresses": {"https": "0.0.0.0"}}
+            settings["acl"]["tokens"]["master"] = OPERATOR
+        else:
+            self.file("/etc/consul.d/client.hcl").write_text(CLIENT.format(name=name, default=ANONYMOUS))
+        self.file("/etc/consul.d/consul.json").write_text(json.dumps(settings))
+
+    def file(self, path: str) -> Path:
+        """Where a path of this host is."""
+        return self.home / path.lstrip("/")
+
+    def write_secret(self, path: str, text: str) -> None:
+        """Writes a file for the group `shoal`."""
+        self.file(path).write_text(text)
+        self.file(path).chmod(0o640)
+        shutil.chown(self.file(path), group="shoal")
+
+    def _shell(self, script: str) -> tuple[list[str], dict[str, str]]:
+        mounts = "".join(f"mount --bind {self.file(it)} {it}\n" for it in DIRECTORIES)
+        variables = {key: os.environ[key] for key in ("PATH", "PYTHONPATH", "PYTHONDONTWRITEBYTECODE")}
+        variables |= {"TEST_HOST": str(self.home), "CONSUL_HTTP_TOKEN": OPERATOR}
+        return ["ip", "netns", "exec", self.name, "bash", "-ec", mounts + script], variables
+
+    def attempt(self, script: str) -> subprocess.CompletedProcess[str]:
+        """Runs commands as an operator would."""
+        line, variables = self._shell(script)
+        return subprocess.run(line, env=variables, capture_output=True, text=True, timeout=PATIENCE_S)
+
+    def run(self, script: str) -> str:
+        """Runs commands that must succeed, and returns their warnings."""
+        done = self.attempt(script)
+        if done.returncode:
+            raise Failure(f"{self.name}: {script}: status {done.returncode}\n{done.stdout}{done.stderr}")
+        return done.stderr
+
+    def launch(self, what: str, command: str) -> None:
+        """Starts an application."""
+        line, variables = self._shell(f"unset CONSUL_HTTP_TOKEN; cd /; exec {command}")
+        with (self.home / f"{what}.log").open("ab") as log:
+            self.processes[what] = subprocess.Popen(line, env=variables, stdout=log, stderr=log)
+
+    def find(self, port: int, path: str) -> Any:
+        """The JSON of a read by the operator, or `None` if it fails."""
+        try:
+            status, text = self.request(port, "GET", path, token=OPERATOR)
+        except OSError:
+            return None
+        return json.loads(text) if status == 200 else None
+
+
+def create_tokens(server: Machine, copier_policy: str) -> None:
+    """Waits for Consul's ACLs, and creates the tokens of callers, applications and `shoal consul`."""
+    poll("ACLs work", lambda: server.find(8500, "/v1/acl/tokens") is not None, PATIENCE_S)
+
+    def rules(**policies: str) -> str:
+        return " ".join(f'{kind}_prefix "" {{ policy = "{policy}" }}' for kind, policy in policies.items())
+
+    for secret, text in {
+        ANONYMOUS: rules(node="read", service="read"),
+        APPLICATION: rules(agent="read", node="read", service="write", key="write", session="write"),
+        COPIER: copier_policy,
+    }.items():
+        name = secret[:8]
+        server.ask(8500, "PUT", "/v1/acl/policy", {"Name": name, "Rules": text}, OPERATOR)
+        server.ask(8500, "PUT", "/v1/acl/token", {"SecretID": secret, "Policies": [{"Name": name}]}, OPERATOR)
