@@ -2,7 +2,7 @@
 
 #![allow(clippy::unwrap_used, reason = "tests of real processes")]
 
-use crate::support::{Agent, PATIENCE, Place, finish};
+use crate::support::{Agent, PATIENCE, Place, finish, poll};
 use rcgen::{CertifiedKey, KeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
@@ -109,6 +109,7 @@ fn clients_need_a_certificate_from_the_present_authority() {
     let admitted =
         || [None, Some(&first), Some(&second)].map(|client| is_served(connect(&agent, &server, client)));
     assert_eq!(admitted(), [false, true, false]);
+    assert!(poll(PATIENCE, || agent.log().contains("a current client certificate").then_some(())).is_some());
     write_certificate(&place, "ca.pem", &second);
     assert_eq!(admitted(), [false, false, true]);
 }

@@ -235,9 +235,8 @@ impl<A: HttpHandler> ListenerState<A> {
         let Some(place) = self.places.take() else { return };
         let (api, stop) = (self.api.clone(), self.stop.clone());
         drop(self.tasks.spawn(async move {
-            match tls.accept(stream).await {
-                Ok(stream) => connection(stream, caller, Offer::Everything, api, stop).await,
-                Err(error) => tracing::debug!(%caller, %error, "a TLS handshake with the API failed"),
+            if let Some(stream) = tls.accept(stream, caller).await {
+                connection(stream, caller, Offer::Everything, api, stop).await;
             }
             drop(place);
         }));

@@ -3,6 +3,7 @@
 //! Certificates are renewed by programs that know nothing about Shoal. So a new connection first checks whether the files
 //! have changed. A renewal writes two files, and until both fit the previous certificate stays in use.
 
+use crate::api::access::Caller;
 use crate::outbound::{certificates, identity};
 use rustls::crypto::aws_lc_rs;
 use rustls::server::WebPkiClientVerifier;
@@ -13,11 +14,15 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::net::TcpStream;
+use tokio::time::Instant;
 use tokio_rustls::TlsAcceptor;
 use tokio_rustls::server::TlsStream;
 
 /// How long a connection may hold one of the API's slots without completing its handshake.
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
+
+/// Minimum time between two warnings about refused clients.
+const WARNING_GAP: Duration = Duration::from_secs(10);
 
 /// All are in PEM.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,11 +75,12 @@ impl CertificateFiles {
 pub(in crate::agent) struct TlsTerminator {
     files: CertificateFiles,
     loaded: Mutex<(Vec<FileStamp>, Arc<ServerConfig>)>,
+    warned_at: Mutex<Option<Instant>>,
 }
 
 impl TlsTerminator {
     pub(in crate::agent) fn new(files: CertificateFiles) -> Result<Self, String> {
-        Ok(Self { loaded: Mutex::new((files.stamps(), files.load()?)), files })
+        Ok(Self { loaded: Mutex::new((files.stamps(), files.load()?)), files, warned_at: Mutex::default() })
     }
 
     fn current(&self) -> Arc<ServerConfig> {
@@ -93,11 +99,38 @@ impl TlsTerminator {
         Arc::clone(config)
     }
 
-    pub(super) async fn accept(self: Arc<Self>, stream: TcpStream) -> std::io::Result<TlsStream<TcpStream>> {
+    /// Returns `None` if the handshake fails.
+    pub(super) async fn accept(
+        self: Arc<Self>,
+        stream: TcpStream,
+        caller: Caller,
+    ) -> Option<TlsStream<TcpStream>> {
+        let this = Arc::clone(&self);
         let handshake = async {
-            let config = tokio::task::spawn_blocking(move || self.current()).await?;
+            let config = tokio::task::spawn_blocking(move || this.current()).await?;
             TlsAcceptor::from(config).accept(stream).await
         };
-        tokio::time::timeout(HANDSHAKE_MAX, handshake).await?
+        let result = tokio::time::timeout(HANDSHAKE_MAX, handshake).await.ok()?;
+        result.inspect_err(|error| self.log_failure(error, caller)).ok()
+    }
+
+    /// A client that only closes its connection, as a TCP check does, is not worth a warning.
+    fn log_failure(&self, error: &std::io::Error, caller: Caller) {
+        let warned_at = &mut *self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
+        let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
+        let Some(cause) = cause.filter(|_| warned_at.is_none_or(|at| at.elapsed() >= WARNING_GAP)) else {
+            return tracing::debug!(%caller, %error, "a TLS handshake with the API failed");
+        };
+        *warned_at = Some(Instant::now());
+        let expected = match cause {
+            rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {
+                "a current client certificate of X.509 version 3, from a CA in https_client_ca_file"
+            }
+            rustls::Error::AlertReceived(_) => {
+                "a client that trusts https_cert_file, which must not have expired"
+            }
+            _ => "a client that speaks TLS 1.2 or 1.3, not plain HTTP",
+        };
+        tracing::warn!(%caller, %error, expected, "a TLS handshake with the API failed");
     }
 }
