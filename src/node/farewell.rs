@@ -72,7 +72,9 @@ impl Farewell {
             agent.keyring().zip(header.key).is_some_and(|(ring, id)| ring.ids().contains(&id))
         };
         let is_former = !self.has_name_of(present) || (has_key(&self.agent) && !has_key(present));
-        if is_former && self.waiting.is_none() {
+        // A host that has made the same move is leaving too, and would not pass this one's farewell on.
+        let has_moved = || present.members().any(|member| member.addr == from && member.status.is_live());
+        if is_former && self.waiting.is_none() && !has_moved() {
             self.agent.handle_datagram(from, bytes, now);
         }
         is_former
