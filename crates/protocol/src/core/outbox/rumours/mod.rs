@@ -32,6 +32,12 @@
 //! the way adds the time that it kept the record and half of the round-trip time of the hop. Only news
 //! counts, not what came by repair.
 
+mod payload;
+#[cfg(test)]
+mod tests;
+
+pub(crate) use payload::Age;
+
 use crate::core::Outgoing;
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::Config;
@@ -39,13 +45,13 @@ use crate::core::deadline::earliest;
 use crate::core::members::swim::Peers;
 use crate::core::outbox::packing::Packing;
 use crate::core::outbox::queue::RumourQueue;
-use crate::model::{EntryKey, Instant, NodeKey, UserEvent, UserEventId};
+use crate::model::{EntryKey, Instant, NodeKey, UserEvent};
 use crate::wire::frame::{
-    AGE_UNKNOWN, Accusation, Body, Charge, FRAME_OVERHEAD_BYTES, Head, MemberUpdate, Record, Restarting,
-    SilenceNotice,
+    Accusation, Body, Charge, FRAME_OVERHEAD_BYTES, Head, MemberUpdate, Record, Restarting, SilenceNotice,
 };
 use crate::wire::packed::share_heads;
 use crate::wire::{ClusterHash, DatagramBuilder, Frame, codec};
+use payload::{Payload, RumourTopic};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::net::SocketAddr;
@@ -69,8 +75,6 @@ const MEMBER_DATAGRAMS: Rate = Rate { at_once: 150.0, per_s: 8.0 };
 const ACCUSATION_BUDGET_SHARE: u32 = 2;
 /// Room for the length of a list and the header of its frame, in bytes.
 const LIST_BYTES: usize = 8;
-/// Records that are older than this are sent without an age.
-const AGE_MAX: Duration = Duration::from_secs(3_600);
 /// Room for an age, in bytes.
 const AGE_BYTES: usize = 5;
 /// There is a storm if more rumours wait than can be sent in this time. Then the first copy of every record
@@ -96,63 +100,6 @@ const CATALOG: usize = 2;
 /// User events come last. Anti-entropy does not repair them, and they must not delay membership and catalog.
 const USER_EVENTS: usize = 3;
 const QUEUES: usize = 4;
-
-/// What a rumour is about.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-enum RumourTopic {
-    /// The suspicion of a member by an accuser.
-    Accusation(NodeKey, NodeKey),
-    Member(NodeKey),
-    Silence(NodeKey),
-    /// The state of an owner's table.
-    Head(NodeKey),
-    /// One entry of an owner.
-    Entry(NodeKey, EntryKey),
-    /// The announcement of a restart.
-    Restart(NodeKey),
-    UserEvent(UserEventId),
-}
-
-#[derive(Debug, Clone)]
-enum Payload {
-    Accusation(Accusation),
-    Member(MemberUpdate),
-    Silence(SilenceNotice),
-    Head(Head),
-    Record(Box<Record>, Age),
-    Restart(Restarting),
-    UserEvent(Arc<UserEvent>, Age),
-}
-
-/// The age of a record, and the time at which it had that age. Each agent on the way adds the time for which
-/// it kept the record, and its part of the round-trip time. So clocks of different hosts are never compared.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct Age {
-    was: Option<Duration>,
-    at: Instant,
-}
-
-impl Age {
-    /// The age of a record that is `was` old at `now`; `None` if that is unknown.
-    pub(crate) const fn new(was: Option<Duration>, now: Instant) -> Self {
-        Self { was, at: now }
-    }
-
-    /// The age of a record that was written at `now`.
-    pub(crate) const fn none(now: Instant) -> Self {
-        Self { was: Some(Duration::ZERO), at: now }
-    }
-
-    fn to_wire(self, now: Instant) -> u32 {
-        let age = self.was.map(|was| was + now.since(self.at)).filter(|age| *age <= AGE_MAX);
-        age.map_or(AGE_UNKNOWN, |age| u32::try_from(age.as_micros()).unwrap_or(AGE_UNKNOWN))
-    }
-
-    /// Decodes an age from the wire format; `None` if it is unknown.
-    pub(crate) fn from_wire(age: u32) -> Option<Duration> {
-        Some(Duration::from_micros(u64::from(age))).filter(|age| *age <= AGE_MAX)
-    }
-}
 
 /// What determines how often rumours are sent.
 #[derive(Debug, Clone, Copy)]
@@ -382,38 +329,7 @@ impl Rumours {
 
     /// The frames with these rumours of one queue.
     fn frames(&self, queue: usize, topics: &[RumourTopic], now: Instant) -> Vec<Frame> {
-        let (mut accusations, mut members, mut heads) = (Vec::new(), Vec::new(), Vec::new());
-        let (mut records, mut ages, mut frames) = (Vec::new(), Vec::new(), Vec::new());
-        for payload in topics.iter().filter_map(|topic| self.queues[queue].value(topic)) {
-            match payload {
-                Payload::Accusation(accusation) => accusations.push(*accusation),
-                Payload::Member(update) => members.push(*update),
-                Payload::Head(head) => heads.push(*head),
-                Payload::Record(record, age) => {
-                    records.push(Record::clone(record));
-                    ages.push(age.to_wire(now));
-                }
-                Payload::Silence(notice) => frames.push(Frame::Silent(*notice)),
-                Payload::Restart(notice) => frames.push(Frame::Restarting(*notice)),
-                // Each event has a frame of its own, so that a later version can add fields.
-                Payload::UserEvent(event, age) => {
-                    frames.push(Frame::UserEvent(UserEvent::clone(event), age.to_wire(now)));
-                }
-            }
-        }
-        if !accusations.is_empty() {
-            frames.push(Frame::Accusations(Charge::group(&accusations)));
-        }
-        if !members.is_empty() {
-            frames.push(Frame::Members(members));
-        }
-        if !heads.is_empty() {
-            frames.push(Frame::Heads(heads));
-        }
-        if !records.is_empty() {
-            frames.extend([Frame::Records(records), Frame::Ages(ages)]);
-        }
-        frames
+        payload::frames(topics.iter().filter_map(|topic| self.queues[queue].value(topic)), now)
     }
 
     /// A datagram of at most `max` bytes with packed catalog rumours, which it removes from `due`.
@@ -601,110 +517,4 @@ fn take(
         *due = rest;
     }
     taken
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::core::config::Settings;
-    use crate::model::Generation;
-    use crate::wire::datagram::open;
-    use crate::wire::frame::{Epoch, Liveness};
-
-    const TO: NodeKey = NodeKey(7);
-    const OWN: NodeKey = NodeKey(100);
-
-    fn spread(settings: Settings) -> Rumours {
-        let config = Config::new(settings).expect("valid");
-        Rumours::new(OWN, config, ClusterHash::of("test"), 1, Instant::START)
-    }
-
-    fn accusation(subject: u64, accuser: u64) -> Accusation {
-        let (subject, accuser) = (NodeKey(subject), NodeKey(accuser));
-        Accusation { subject, epoch: Epoch::first_of(Generation(1)), incarnation: 0, accuser, refused: false }
-    }
-
-    fn filled(s: &mut Rumours) -> Vec<Frame> {
-        let mut datagram = DatagramBuilder::new(ClusterHash::of("test"), 1_400);
-        s.fill(&mut datagram, TO, Need { live: 10, factor: 1.0 }, Instant::START);
-        let bytes = datagram.finish();
-        let frames = open(&bytes, ClusterHash::of("test"), 1_400).expect("opens");
-        frames.map(|f| f.expect("decodes")).collect()
-    }
-
-    fn members(keys: std::ops::RangeInclusive<u64>, state: impl Fn(u64) -> Liveness) -> Peers {
-        let mut peers = Peers::default();
-        for key in keys.filter(|key| NodeKey(*key) != OWN) {
-            let addr = SocketAddr::from(([10, 0, 0, 1], u16::try_from(key).expect("small")));
-            let (epoch, state) = (Epoch::first_of(Generation(1)), state(key));
-            peers
-                .put(&MemberUpdate { key: NodeKey(key), epoch, incarnation: 0, state, addr }, Instant::START);
-        }
-        peers
-    }
-
-    fn targets(s: &mut Rumours, peers: &Peers, factor: f64) -> Vec<u64> {
-        let need = Need { live: peers.live().len(), factor };
-        s.targets(peers, need).into_iter().map(|(key, _)| key.0).collect()
-    }
-
-    #[test]
-    fn one_of_three_targets_is_the_next_alive_member_on_the_ring() {
-        let suspect = |key| if key == OWN.0 + 1 { Liveness::Suspect } else { Liveness::Alive };
-        let peers = members(1..=200, suspect);
-        let mut s = spread(Settings::lan());
-        let mut random = std::collections::BTreeSet::new();
-        for _ in 0..50 {
-            let [one, two, successor] = targets(&mut s, &peers, 1.0)[..] else { panic!("three targets") };
-            assert_eq!(successor, OWN.0 + 2);
-            assert!(one != two && one != successor && two != successor);
-            random.extend([one, two]);
-        }
-        assert!(random.len() > 50, "{random:?}");
-        assert_eq!(targets(&mut s, &peers, 2.0)[4..], [OWN.0 + 2, OWN.0 + 3]);
-    }
-
-    #[test]
-    fn few_targets_are_all_random_and_few_members_all_targets() {
-        let mut s = spread(Settings { gossip_fanout: 1, ..Settings::lan() });
-        let peers = members(1..=200, |_| Liveness::Alive);
-        let drawn: std::collections::BTreeSet<Vec<u64>> =
-            (0..20).map(|_| targets(&mut s, &peers, 1.0)).collect();
-        assert!(drawn.len() > 10, "{drawn:?}");
-        let mut all = targets(&mut spread(Settings::lan()), &members(1..=3, |_| Liveness::Alive), 1.0);
-        all.sort_unstable();
-        assert_eq!(all, [1, 2, 3]);
-    }
-
-    #[test]
-    fn accusations_are_spread_until_the_suspicion_is_over() {
-        let mut s = spread(Settings::lan());
-        s.accusation(accusation(1, 2), None, Instant::START);
-        s.accusation(accusation(1, 3), None, Instant::START);
-        s.accusation(accusation(4, 3), None, Instant::START);
-        s.accusation(accusation(4, 5), Some(TO), Instant::START);
-        let list = [accusation(4, 3), accusation(1, 3), accusation(1, 2)];
-        assert_eq!(filled(&mut s), [Frame::Accusations(Charge::group(&list))], "who told it is not told it");
-        s.absolve(NodeKey(1), &[NodeKey(2), NodeKey(3), NodeKey(9)]);
-        assert_eq!(filled(&mut s), [Frame::Accusations(Charge::group(&[accusation(4, 3)]))]);
-        assert_eq!(s.waiting(), 2);
-    }
-
-    #[test]
-    fn a_storm_of_accusations_leaves_room_for_members_and_is_bounded() {
-        let mut s = spread(Settings { max_rumours: 100, ..Settings::lan() });
-        for accuser in 0..1_000 {
-            s.accusation(accusation(1, accuser), None, Instant::START);
-        }
-        assert_eq!((s.waiting(), s.shed()), (100, 900));
-        let addr = SocketAddr::from(([10, 0, 0, 1], 1));
-        let (epoch, state) = (Epoch::first_of(Generation(1)), Liveness::Alive);
-        let update = MemberUpdate { key: NodeKey(1), epoch, incarnation: 1, state, addr };
-        s.member(update, None, Instant::START);
-        let frames = filled(&mut s);
-        assert!(
-            matches!(&frames[..], [Frame::Accusations(_), Frame::Members(m)] if *m == [update]),
-            "{frames:?}"
-        );
-    }
 }
