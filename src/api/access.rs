@@ -292,6 +292,7 @@ pub struct Access {
     terms: ArcSwap<Terms>,
     /// They change together with the terms, and have a rule of their own.
     consul: ArcSwapOption<ConsulServers>,
+    consul_changed: tokio::sync::Notify,
     /// The user id of the agent's process.
     owner: Option<u32>,
     by_rule: AtomicU64,
@@ -419,6 +420,19 @@ impl Access {
     /// Replaces the servers that get requests for keys, sessions and ACLs.
     pub(crate) fn set_consul(&self, servers: Option<ConsulServers>) {
         self.consul.store(servers.map(Arc::new));
+        self.consul_changed.notify_waiters();
+    }
+
+    /// Returns once there are such servers.
+    pub(super) async fn until_forwarding(&self) {
+        loop {
+            // Created first, so that it sees a change right after the look.
+            let changed = self.consul_changed.notified();
+            if self.consul.load().is_some() {
+                return;
+            }
+            changed.await;
+        }
     }
 
     /// Those servers, if there are any and the caller may use them. Without their rule, it needs the `usual` permission.

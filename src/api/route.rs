@@ -552,7 +552,7 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::EventList => event::list(&call).await,
         ApiEndpoint::CatalogRegister => catalog_writes::register(call).await,
         ApiEndpoint::CatalogDeregister => catalog_writes::deregister(call).await,
-        ApiEndpoint::Unsupported(thing) => Err(Failure::unsupported(thing)),
+        ApiEndpoint::Unsupported(thing) => Err(unsupported::refusal(&call, thing)),
     }
 }
 

@@ -2,21 +2,43 @@
 //!
 //! If Consul defines an answer for a disabled feature, clients know it, and this module gives the same one.
 
+use super::forward::is_forwarded;
 use super::query::ReadOptions;
 use super::reply::{Failure, Freshness, HandlerResult, done, json};
 use super::route::Call;
 use super::topics::{EMPTY_INDEX, IndexScope};
 use http::{Method, StatusCode};
 
+fn is_forwardable(call: &Call) -> bool {
+    is_forwarded(call.question.split('?').next().unwrap_or_default())
+}
+
+/// The 501 for a feature. It names the setting if Consul's servers could provide the feature.
+pub(super) fn refusal(call: &Call, thing: &str) -> Failure {
+    let mut failure = Failure::unsupported(thing);
+    if is_forwardable(call) {
+        failure.text.push_str(". To forward such requests, name Consul's servers in the setting `consul`");
+    }
+    failure
+}
+
+/// Holds a blocking query for an empty result. It returns early when a reload turns forwarding on, so that the client's next
+/// query reaches Consul.
+async fn block(call: &Call, options: &ReadOptions) -> Result<(), Failure> {
+    tokio::select! {
+        view = call.app.view_after(options.index, options.wait, IndexScope::Nothing) => view.map(drop),
+        () = call.app.access.until_forwarding(), if is_forwardable(call) => Ok(()),
+    }
+}
+
 /// Reads are answered like those of an empty store, including blocking queries. So clients with optional
 /// settings there continue without them and do not poll in a tight loop. Writes are rejected.
 pub(super) async fn key_value(call: &Call) -> HandlerResult {
     if call.method != Method::GET {
-        return Err(Failure::unsupported("the key/value store is"));
+        return Err(refusal(call, "the key/value store is"));
     }
     let options: ReadOptions = call.read_options()?;
-    let view = call.app.view_after(options.index, options.wait, IndexScope::Nothing).await?;
-    drop(view);
+    block(call, &options).await?;
     let mut reply = if call.query.has("keys") && call.id.is_empty() {
         json::<[(); 0]>(&[], call.pretty())?
     } else {
@@ -51,7 +73,7 @@ pub(super) fn is_list(path: &str) -> bool {
 /// A list that is always empty, but supports blocking queries.
 pub(super) async fn empty_list(call: &Call) -> HandlerResult {
     let options: ReadOptions = call.read_options()?;
-    drop(call.app.view_after(options.index, options.wait, IndexScope::Nothing).await?);
+    block(call, &options).await?;
     let mut reply = json::<[(); 0]>(&[], call.pretty())?;
     Freshness { index: EMPTY_INDEX, last_contact_ms: 0, cached: options.cached }.apply(&mut reply);
     Ok(reply)

@@ -131,6 +131,23 @@ fn reads_try_all_servers_and_a_change_that_may_have_arrived_is_not_repeated() {
 }
 
 #[test]
+fn watches_of_the_empty_store_return_when_forwarding_begins() {
+    let (consul, place) = (ScriptedServer::start(|_| Some((200, "[]".to_owned()))), Place::new());
+    let file = place.path("consul.toml");
+    std::fs::write(&file, "").unwrap();
+    let agent = place.start("one", &["--config", file.to_str().unwrap()]);
+    let paths = ["/v1/kv/a?index=1&wait=10m", "/v1/session/list?index=1&wait=10m"];
+    let watches = paths.map(|path| agent.send("GET", path, ""));
+    assert!(agent.put("/v1/kv/a", "1").body.contains("not supported"));
+
+    std::fs::write(&file, format!("consul = '{}'", consul.addr)).unwrap();
+    assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+
+    assert!(watches.map(Answer::read).iter().all(|it| it.index.is_some()));
+    assert_eq!(agent.get(paths[0]).index, Some(7));
+}
+
+#[test]
 fn watch_leaves_a_frozen_server() {
     // The first server that gets a request freezes.
     let frozen = Arc::new(OnceLock::new());

@@ -398,14 +398,14 @@ async fn errors_have_the_status_and_text_that_clients_know() {
             "/v1/kv/a",
             "x",
             501,
-            "the key/value store is not supported: this agent keeps no consensus store (see /v1/agent/self DebugConfig)",
+            "the key/value store is not supported: this agent keeps no consensus store (see /v1/agent/self DebugConfig). To forward such requests, name Consul's servers in the setting `consul`",
         ),
         (
             "PUT",
             "/v1/session/create",
             "",
             501,
-            "sessions are not supported: this agent keeps no consensus store (see /v1/agent/self DebugConfig)",
+            "sessions are not supported: this agent keeps no consensus store (see /v1/agent/self DebugConfig). To forward such requests, name Consul's servers in the setting `consul`",
         ),
         ("GET", "/v1/query/x/execute", "", 404, "Query not found"),
         (
