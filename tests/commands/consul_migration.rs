@@ -13,32 +13,50 @@ fn consul_with_web() -> ScriptedServer {
     consul_with(json!({}))
 }
 
-fn consul_with(mut services: Value) -> ScriptedServer {
+fn consul_with(services: Value) -> ScriptedServer {
+    consul_on("one", services, json!({}))
+}
+
+/// Like [`consul_with_web`], on the node `name` and with further instances and checks.
+pub(super) fn consul_on(name: &'static str, mut services: Value, mut checks: Value) -> ScriptedServer {
     services["web"] = json!({"ID": "web", "Service": "web", "Port": 80});
-    let state =
-        Mutex::new((services, json!({"ttl": {"CheckID": "ttl", "ServiceID": "web", "Status": "passing"}})));
+    checks["ttl"] = json!({"CheckID": "ttl", "ServiceID": "web", "Status": "passing"});
+    let state = Mutex::new((services, checks));
     ScriptedServer::start(move |request| {
         let (services, checks) = &mut *state.lock().unwrap();
         let line = request.line.replace("%3A", ":").replace("%2D", "-").replace("%5F", "_");
         let path = line.split('?').next().unwrap().split_once("/v1/agent/").unwrap_or_default().1;
         let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
         let id = body["ID"].as_str().unwrap_or_default().to_owned();
+        let listed = |id: &str, service: &Value, check: &Value| {
+            json!({"CheckID": id, "ServiceID": service, "Status": check["Status"], "Notes": check["Notes"]})
+        };
+        let remove_checks_of = |checks: &mut Value, id: &str| {
+            checks.as_object_mut().unwrap().retain(|_, it| it["ServiceID"] != id);
+        };
         match path.splitn(3, '/').collect::<Vec<_>>()[..] {
             ["self"] => {
                 return Some((
                     200,
-                    json!({"Config": {"NodeName": "one"}, "Member": {"Addr": "127.0.0.1"}}).to_string(),
+                    json!({"Config": {"NodeName": name}, "Member": {"Addr": "127.0.0.1"}}).to_string(),
                 ));
             }
             ["services"] => return Some((200, services.to_string())),
             ["checks"] => return Some((200, checks.to_string())),
             ["service", "register"] => {
-                services[&id] = json!({"ID": id, "Service": body["Name"], "Meta": body["Meta"]})
+                services[&id] = json!({"ID": id, "Service": body["Name"], "Meta": body["Meta"]});
+                remove_checks_of(checks, &id);
+                for check in body["Checks"].as_array().into_iter().flatten() {
+                    let check_id = check["CheckID"].as_str().unwrap();
+                    checks[check_id] = listed(check_id, &body["ID"], check);
+                }
             }
-            ["service", "deregister", id] => drop(services.as_object_mut().unwrap().remove(id)),
-            ["check", "register"] => {
-                checks[&id] = json!({"CheckID": id, "ServiceID": body["ServiceID"], "Status": body["Status"]})
+            ["service", "deregister", id] => {
+                services.as_object_mut().unwrap().remove(id);
+                remove_checks_of(checks, id);
             }
+            ["check", "register"] => checks[&id] = listed(&id, &body["ServiceID"], &body),
+            ["check", "update", id] if checks.get(id).is_some() => checks[id]["Status"] = body["Status"].clone(),
             ["check", "deregister", id] => drop(checks.as_object_mut().unwrap().remove(id)),
             ["service", "maintenance", _] | ["check", "update", _] => {}
             _ => return Some((404, String::new())),
@@ -47,7 +65,7 @@ fn consul_with(mut services: Value) -> ScriptedServer {
     })
 }
 
-fn follow(agent: &Agent, consul: &ScriptedServer, primary: &str) -> RunningCommand {
+pub(super) fn follow(agent: &Agent, consul: &ScriptedServer, primary: &str) -> RunningCommand {
     let command =
         RunningCommand::start(agent, &["consul", "--primary", primary, "--consul", &consul.addr.to_string()]);
     wait_for(|| health(agent, "consul:web") == 200);
@@ -55,7 +73,7 @@ fn follow(agent: &Agent, consul: &ScriptedServer, primary: &str) -> RunningComma
 }
 
 /// The position of the first change that begins with `path`, and has `text` in its body.
-fn change(consul: &ScriptedServer, path: &str, text: &str) -> Option<usize> {
+pub(super) fn change(consul: &ScriptedServer, path: &str, text: &str) -> Option<usize> {
     let start = format!("PUT /v1/agent/{path}");
     consul.seen().iter().position(|it| it.line.starts_with(&start) && it.body.contains(text))
 }
@@ -94,6 +112,22 @@ fn new_registration_is_copied_before_the_old_one_goes() {
         (change(&consul, "service/register", "primary"), change(&consul, "service/deregister/web", ""));
     assert!(copied.is_some() && copied < retired, "{copied:?} {retired:?}");
     assert_eq!(health(&agent, "web"), 200);
+}
+
+#[test]
+fn worker_without_a_port_moves_without_its_siblings() {
+    let worker = |id: &str| (id.to_owned(), json!({"ID": id, "Service": "worker"}));
+    let (place, consul) = (Place::new(), consul_with(["w1", "w2", "w3"].map(worker).into_iter().collect()));
+    let agent = place.start("one", &[]);
+    let _command = follow(&agent, &consul, "shoal");
+
+    for id in ["new", "w1"] {
+        agent.put("/v1/agent/service/register", &json!({"ID": id, "Name": "worker"}).to_string());
+    }
+
+    wait_for(|| health(&agent, "consul:w1") == 404);
+    assert_eq!([health(&agent, "consul:w2"), health(&agent, "consul:w3")], [200, 200]);
+    assert_eq!(change(&consul, "service/deregister/w2", ""), None);
 }
 
 #[test]

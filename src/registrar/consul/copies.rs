@@ -25,12 +25,12 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
     handed_over: &BTreeSet<&str>,
     is_outdated: bool,
 ) -> RegistrarPlan {
-    let identity = |service| identity(service, source, target);
+    let identity = |instance| identity(instance, source, target);
     let direct = target.originals.iter().filter(|(id, _)| !is_abandoned(target, id));
-    let direct: BTreeSet<_> = direct.map(|(_, service)| identity(service)).collect();
+    let direct: BTreeSet<_> = direct.map(identity).collect();
     let mut plan = RegistrarPlan::default();
     for (id, service) in &source.originals {
-        if direct.contains(&identity(service)) && !handed_over.contains(id.as_str()) {
+        if direct.contains(&identity((id, service))) && !handed_over.contains(id.as_str()) {
             continue;
         }
         if let Some(kind) = service["Kind"].as_str().filter(|kind| !kind.is_empty()) {
@@ -79,12 +79,27 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
     plan
 }
 
-/// The service, address and port of an instance at either agent. Registrations with the same are *twins*.
-pub(super) fn identity(service: &Value, one: &HostListing, other: &HostListing) -> (String, String, u64) {
-    let address =
-        service["Address"].as_str().filter(|it| ![&*one.node.address, &other.node.address].contains(it));
-    let name = service["Service"].as_str().unwrap_or_default().to_lowercase();
-    (name, address.unwrap_or_default().to_lowercase(), service["Port"].as_u64().unwrap_or(0))
+/// What identifies an instance at either agent. Registrations with the same identity are *twins*.
+#[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct TwinIdentity {
+    service: String,
+    /// Empty for the node's address.
+    address: String,
+    port: u64,
+    /// Set for an instance without a port, because nothing else distinguishes the workers of one service.
+    id: Option<String>,
+}
+
+pub(super) fn identity((id, service): (&String, &Value), one: &HostListing, other: &HostListing) -> TwinIdentity {
+    let address = service["Address"].as_str().unwrap_or_default().to_lowercase();
+    let is_of_node = [one, other].iter().any(|it| it.node.address == address);
+    let port = service["Port"].as_u64().unwrap_or(0);
+    TwinIdentity {
+        service: service["Service"].as_str().unwrap_or_default().to_lowercase(),
+        address: if is_of_node { String::new() } else { address },
+        port,
+        id: (port == 0).then(|| id.clone()),
+    }
 }
 
 /// Whether the program of an instance has stopped its heartbeats, as one does that has moved to the other agent. An

@@ -21,9 +21,9 @@ pub(super) fn is_drain(check_id: &str) -> bool {
 pub(super) fn wanted(consul: &HostListing, shoal: &HostListing) -> BTreeMap<String, String> {
     let maintenances: Vec<&Check> = shoal.checks.values().filter(|check| check.is_maintenance()).collect();
     let reason = |(id, service): (&String, &Value)| {
-        let is_twin = |other: &Value| identity(other, consul, shoal) == identity(service, consul, shoal);
+        let is_twin = |other| identity(other, consul, shoal) == identity((id, service), consul, shoal);
         let covers = |it: &&&Check| {
-            it.service_id.is_empty() || shoal.originals.get(&it.service_id).is_some_and(is_twin)
+            it.service_id.is_empty() || shoal.originals.get_key_value(&it.service_id).is_some_and(is_twin)
         };
         maintenances.iter().find(covers).map(|check| (id.clone(), check.notes.clone()))
     };

@@ -110,8 +110,8 @@ pub(super) fn left_behind(
             PrimaryAgent::Consul => (consul, shoal, ("Consul", "Shoal")),
             PrimaryAgent::Shoal => (shoal, consul, ("Shoal", "Consul")),
         };
-    let twins: BTreeSet<_> = primary.originals.values().map(|it| identity(it, consul, shoal)).collect();
-    let alone = other.originals.iter().filter(|(_, it)| !twins.contains(&identity(it, consul, shoal)));
+    let twins: BTreeSet<_> = primary.originals.iter().map(|it| identity(it, consul, shoal)).collect();
+    let alone = other.originals.iter().filter(|it| !twins.contains(&identity(*it, consul, shoal)));
     listed(alone.map(|(id, _)| id)).map(|ids| {
         format!(
             "on this host, only {other_name} has the registrations {ids}, so {primary_name}'s callers need their copies: \

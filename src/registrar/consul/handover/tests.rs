@@ -156,3 +156,15 @@ fn old_registration_stays_until_the_new_one_has_its_maintenance() {
     agents.shoal.checks.extend([maintenance()]);
     assert_eq!(agents.handovers.finished(&agents.consul, &agents.shoal), ["web"]);
 }
+
+#[test]
+fn worker_replaces_only_its_own_registration() {
+    for port in [0, 80] {
+        let mut agents = TwoAgents::default();
+        agents.consul.originals.extend(["w1", "w2", "w3"].map(|id| (id.to_owned(), web(port, "a"))));
+        agents.sync(PrimaryAgent::Consul);
+        agents.shoal.originals.insert("w1".to_owned(), web(port, "a"));
+        (0..4).for_each(|_| agents.sync(PrimaryAgent::Shoal));
+        assert_eq!(Vec::from_iter(agents.consul.originals.keys()), ["w2", "w3"], "port {port}");
+    }
+}
