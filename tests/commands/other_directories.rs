@@ -324,6 +324,28 @@ fn diff_names_what_callers_would_lose_and_what_it_cannot_see() {
 }
 
 #[test]
+fn diff_ignores_the_brackets_of_an_ipv6_address() {
+    let web = json!({"ID": "web", "Service": "web", "Address": "[fd00::1]", "Port": 80});
+    let consul = ScriptedServer::start(move |request| {
+        let body = match &request.line["GET /v1/".len()..] {
+            "agent/self" | "agent/checks" => json!({}),
+            "agent/services" => json!({"web": web}),
+            "catalog/services" => json!({"web": []}),
+            "health/service/web" => json!([{"Node": {"Node": "one", "Address": "127.0.0.1"}, "Service": web, "Checks": []}]),
+            _ => json!([]),
+        };
+        Some((200, body.to_string()))
+    });
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    agent.put("/v1/agent/service/register", r#"{"Name": "web", "Address": "[fd00::1]", "Port": 80}"#);
+    let (socket, address) = (agent.socket().to_str().unwrap(), consul.addr.to_string());
+    let flags = ["consul", "diff", "--primary", "shoal", "--socket", socket, "--consul", &address];
+    let done = finish(&flags.map(str::to_owned));
+    assert!(done.code == Some(0) && !done.err.contains("only Consul has"), "{}{}", done.out, done.err);
+}
+
+#[test]
 fn only_sessions_with_a_ttl_and_transactions_of_keys_are_passed_on() {
     let consul = ScriptedServer::start(|_| Some((200, "{}".to_owned())));
     let place = Place::new();

@@ -12,6 +12,7 @@ use crate::registrar::RegistrarPlan;
 use crate::registrar::instance::{ReportedState, STATE_TTL, WantedInstance};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use std::net::Ipv6Addr;
 
 /// With a heartbeat every 5 s, a copy stays in use for a minute after this command has ended.
 const COPY_TTL: &str = "65s";
@@ -91,8 +92,8 @@ pub(super) struct TwinIdentity {
 }
 
 pub(super) fn identity((id, service): (&String, &Value), one: &HostListing, other: &HostListing) -> TwinIdentity {
-    let address = service["Address"].as_str().unwrap_or_default().to_lowercase();
-    let is_of_node = [one, other].iter().any(|it| it.node.address == address);
+    let address = canonical_address(service["Address"].as_str().unwrap_or_default());
+    let is_of_node = [one, other].iter().any(|it| canonical_address(&it.node.address) == address);
     let port = service["Port"].as_u64().unwrap_or(0);
     TwinIdentity {
         service: service["Service"].as_str().unwrap_or_default().to_lowercase(),
@@ -100,6 +101,12 @@ pub(super) fn identity((id, service): (&String, &Value), one: &HostListing, othe
         port,
         id: (port == 0).then(|| id.clone()),
     }
+}
+
+/// One spelling of an address, for comparisons. Shoal removes the brackets of an IPv6 address, and Consul keeps them.
+pub(super) fn canonical_address(address: &str) -> String {
+    let ip = address.trim_matches(['[', ']']).parse::<Ipv6Addr>();
+    ip.map_or_else(|_| address.to_lowercase(), |ip| ip.to_string())
 }
 
 /// Whether the program of an instance has stopped its heartbeats, as one does that has moved to the other agent. An

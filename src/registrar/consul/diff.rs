@@ -1,6 +1,7 @@
 //! `consul diff`: compares both directories as callers see them.
 
 use super::agent::{ConsulAgent, encode};
+use super::copies::canonical_address;
 use super::handover::PrimaryAgent;
 use super::original::{Directory, HostListing};
 use super::preflight::{self, ACLS_END, SERVERS_END, listed};
@@ -108,7 +109,8 @@ async fn catalog(agent: &impl Directory) -> Result<SeenCatalog, Error> {
                 seen.mesh.insert(instance.service.name);
                 continue;
             }
-            let key = (instance.service.name.to_lowercase(), Endpoint::from(&instance).to_string());
+            let endpoint = Endpoint::join(&canonical_address(instance.address()), instance.service.port);
+            let key = (instance.service.name.to_lowercase(), endpoint);
             let found = SeenInstance {
                 // A copy shows a maintenance as a critical check.
                 health: if instance.health().is_usable() { instance.health() } else { Health::Critical },
