@@ -4,6 +4,7 @@
 //! nothing else here may respond with that status.
 
 use super::access;
+use super::consul_agent::copy_of;
 use super::local_writes::{not_saved, refused};
 use super::reply::{Failure, HandlerResult, done, json, with_warning};
 use super::route::Call;
@@ -11,7 +12,7 @@ use crate::definition::service_registration;
 use crate::history::{ChangeTarget, PendingChange};
 use crate::model::{
     CheckStatus, Holder, HolderClaim, HolderCommand, HolderError, HolderPhase, HolderReceipt, HolderRole,
-    HolderStanding, Holding, InstanceId, LocalState, ServiceDefinition,
+    HolderStanding, Holding, InstanceId, LocalState, ServiceDefinition, ServiceRecord,
 };
 use crate::request::{HolderRefusal, HolderRequest, HolderResponse, RequestError};
 use http::StatusCode;
@@ -153,6 +154,7 @@ pub(super) async fn claim(mut call: Call) -> HandlerResult {
     let claim = parse(number, &body, call.app.view.load().local(), unix_us)?;
     call.may_claim(&claim)?;
     if known.is_none() && claim.receipt.is_none() {
+        refuse_copy(&claim, call.app.view.load().local())?;
         call.warn_of_dns(&claim.service.service);
     }
     let response = call.ask_for_holder(HolderCommand::Claim(Box::new(claim))).await?;
@@ -205,6 +207,28 @@ fn resolve_target(claim: &mut HolderClaim, local: &LocalState) {
         service.name = name.clone();
         claim.chooses_id = false;
     }
+}
+
+/// A holder cannot serve a copy of Consul's instance, which `shoal consul` keeps equal to its original. If the claim
+/// describes no instance, it would create one without a port, which then replaces the original.
+fn refuse_copy(claim: &HolderClaim, local: &LocalState) -> Result<(), Failure> {
+    let wanted = &claim.service.service;
+    let all = || local.services.values().map(|it| &**it);
+    let is_named = |it: &&ServiceRecord| claim.chooses_id && it.name.as_str().eq_ignore_ascii_case(wanted.name.as_str());
+    let has_own = local.service_of(wanted.id.as_str()).is_some() || all().filter(is_named).any(|it| it.id_in_consul().is_none());
+    let meant = copy_of(local, wanted.id.as_str()).into_iter().chain(all().filter(is_named));
+    let meant = meant.filter(|it| claim.attaches && !has_own && it.port != 0);
+    let Some((copy, id)) = all().filter(|it| it.id == wanted.id).chain(meant).find_map(|it| Some((it, it.id_in_consul()?))) else {
+        return Ok(());
+    };
+    let port = if copy.port == 0 { String::new() } else { format!(" --port {}", copy.port) };
+    let text = format!(
+        "{id:?} is registered with Consul's agent, and its copy {:?} cannot be held: expected a description of the \
+         instance, such as `shoal heartbeat {} --id {id}{port} -- CMD`",
+        copy.id.as_str(),
+        copy.name
+    );
+    Err(Failure::new(StatusCode::CONFLICT, text))
 }
 
 pub(super) async fn release(call: Call) -> HandlerResult {

@@ -8,7 +8,7 @@ use super::access::{self, Caller, Permission};
 use super::local_writes::{unknown_check, unknown_service};
 use super::reply::{Failure, HandlerResult, done, json};
 use super::route::Call;
-use crate::definition::relayed::{COPY_MARK, RelayedChange, RelayedRequest, RelayedResult};
+use crate::definition::relayed::{RelayedChange, RelayedRequest, RelayedResult};
 use crate::model::{CheckStatus, LocalState, ServiceRecord};
 use http::StatusCode;
 use serde_json::json as object;
@@ -69,7 +69,7 @@ impl ConsulPresence {
         copy: &ServiceRecord,
         change: RelayedChange,
     ) -> Option<(u64, oneshot::Receiver<RelayedResult>)> {
-        let id = original_id(copy)?.to_owned();
+        let id = copy.id_in_consul()?.to_owned();
         let mut state = self.state();
         state.queued.retain(|(at, _)| at.elapsed() < TAKEN_WITHIN * 2);
         state.callers.retain(|_, caller| !caller.is_closed());
@@ -125,14 +125,9 @@ pub(super) async fn report(mut call: Call) -> HandlerResult {
     json(&object!({ "unconfirmed": 0, "requests": requests }), call.pretty())
 }
 
-/// The id in Consul, if this is a copy of an instance there.
-fn original_id(copy: &ServiceRecord) -> Option<&str> {
-    copy.id.as_str().strip_prefix("consul:").filter(|_| copy.meta.contains_key(COPY_MARK))
-}
-
-fn copy_of(local: &LocalState, id: &str) -> Option<ServiceRecord> {
-    let copy = local.services.get(format!("consul:{id}").as_str())?;
-    (local.service_of(id).is_none() && original_id(copy).is_some()).then(|| ServiceRecord::clone(copy))
+/// The copy of the instance `id`, if that is registered only with Consul's agent.
+pub(super) fn copy_of<'a>(local: &'a LocalState, id: &str) -> Option<&'a ServiceRecord> {
+    local.consul_copy(id).filter(|_| local.service_of(id).is_none())
 }
 
 pub(super) fn shortened(text: &str) -> String {
@@ -141,7 +136,7 @@ pub(super) fn shortened(text: &str) -> String {
 
 /// Has Consul's agent make the change. Returns `None` unless the instance of the call is registered only there.
 pub(super) async fn relay(call: &Call, change: RelayedChange) -> Option<HandlerResult> {
-    let copy = copy_of(call.app.view.load().local(), &call.id)?;
+    let copy = copy_of(call.app.view.load().local(), &call.id)?.clone();
     Some(relay_for(call, &copy, change).await)
 }
 
@@ -196,7 +191,7 @@ pub(super) fn relay_heartbeat(call: &Call, status: CheckStatus, output: &str) ->
         return Ok(());
     }
     let has_check = |copy: &&ServiceRecord| {
-        original_id(copy).is_some() && local.checks.get(format!("{}:{check}", copy.id).as_str()).is_some()
+        copy.id_in_consul().is_some() && local.checks.get(format!("{}:{check}", copy.id).as_str()).is_some()
     };
     let Some(copy) = local.services.values().map(|it| &**it).find(has_check) else { return Ok(()) };
     call.may_change(&copy.id)?;

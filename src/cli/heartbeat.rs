@@ -5,7 +5,7 @@ use crate::client::{Client, Error};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::suggest::did_you_mean;
-use crate::model::CheckStatus;
+use crate::model::{COPY_MARK, CheckStatus};
 use std::ffi::OsString;
 use std::time::Duration;
 use tokio::signal::unix::{SignalKind, signal};
@@ -156,8 +156,15 @@ async fn repeat(
 /// Explains why `target` has no TTL check, and suggests similar names.
 async fn unknown_target(client: &Client, target: &str) -> Result<CliFailure, Error> {
     let services = client.local_services().await?;
-    let here = services.iter().any(|(id, s)| id == target || s.name.eq_ignore_ascii_case(target));
-    if here {
+    let copy_id = format!("consul:{target}");
+    let named = services.iter().filter(|(id, s)| *id == target || **id == copy_id || s.name.eq_ignore_ascii_case(target));
+    let (copies, own): (Vec<_>, Vec<_>) = named.partition(|(_, s)| s.meta.contains_key(COPY_MARK));
+    if own.is_empty() && !copies.is_empty() {
+        return Ok(CliFailure::no(format!(
+            "{target} is registered with Consul's agent, and Shoal has only a copy: register it with --check-ttl DURATION"
+        )));
+    }
+    if !own.is_empty() {
         return Ok(CliFailure::no(format!(
             "{target} has no TTL check: register it with --check-ttl DURATION"
         )));

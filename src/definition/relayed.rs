@@ -3,9 +3,6 @@
 
 use serde::{Deserialize, Serialize};
 
-/// The key in the metadata of a copy. Its value names the directory of the original.
-pub(crate) const COPY_MARK: &str = "shoal-copied-from";
-
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RelayedRequest {
     /// Identifies the request in its [`RelayedResult`].

@@ -131,6 +131,27 @@ fn worker_without_a_port_moves_without_its_siblings() {
 }
 
 #[test]
+fn heartbeat_neither_holds_nor_changes_a_copy() {
+    let (place, consul) = (Place::new(), consul_with_web());
+    let agent = place.start("one", &[]);
+    drop(follow(&agent, &consul, "shoal"));
+    let heartbeat = |line: &str| {
+        let start = ["heartbeat", "--socket", agent.socket().to_str().unwrap()];
+        finish(&Vec::from_iter(start.into_iter().chain(line.split(' ')).map(str::to_owned)))
+    };
+
+    for line in ["web --status critical", "web -- true", "consul:web -- true", "web --id web -- true"] {
+        let done = heartbeat(line);
+        assert!(done.code != Some(0) && done.err.contains("registered with Consul's agent"), "{line}: {}", done.err);
+        assert_eq!(health(&agent, "consul:web"), 200, "{line}");
+    }
+
+    let claim = json!({"Service": {"Name": "web", "Port": 80}, "ChooseID": true});
+    let standing = agent.put("/v1/shoal/holders/1", &claim.to_string());
+    assert_eq!(agent.get("/v1/shoal/holders").json()[0]["ID"], "web", "{standing:?}");
+}
+
+#[test]
 fn task_that_nomad_stopped_before_it_moved_is_deregistered() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
     let service = |id: &str, port: u16| (id.to_owned(), json!({"ID": id, "Service": "job", "Port": port}));

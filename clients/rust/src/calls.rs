@@ -218,11 +218,14 @@ impl Client {
             }
         }
         let mut updated = Vec::new();
-        for (id, check) in self.local_checks().await? {
+        let checks = self.local_checks().await?;
+        // `shoal consul` alone reports the checks of its copies.
+        let is_of_copy = |check: &Check| checks.contains_key(&format!("copy:{}", check.service_id));
+        for (id, check) in checks.iter().filter(|(_, check)| !is_of_copy(check)) {
             let is_match = check.service_id == target || check.service_name.eq_ignore_ascii_case(target);
-            if is_match && check.kind == "ttl" && !is_start_check(&id) {
-                self.heartbeat_check(&id, status, note).await?;
-                updated.push(id);
+            if is_match && check.kind == "ttl" && !is_start_check(id) {
+                self.heartbeat_check(id, status, note).await?;
+                updated.push(id.clone());
             }
         }
         if updated.is_empty() {

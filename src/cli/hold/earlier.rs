@@ -170,7 +170,8 @@ impl Finder<'_> {
     /// Finds the registered instance, or describes the one to register.
     async fn find(&self, may_replace: bool) -> Result<HeldInstance, CliFailure> {
         let args = self.args;
-        let services = self.client.local_services().await?;
+        let mut services = self.client.local_services().await?;
+        services.retain(|_, it| !it.meta.contains_key(crate::model::COPY_MARK));
         let checks = self.client.local_checks().await?;
         let chosen = if args.definition.is_given() || !self.checks.is_empty() {
             self.choose(&services, &checks, may_replace).await?

@@ -6,8 +6,7 @@
 use super::drains::is_drain;
 use super::original::{Directory, HostListing};
 use crate::client::Check;
-use crate::definition::relayed::COPY_MARK;
-use crate::model::CheckStatus;
+use crate::model::{COPY_MARK, CheckStatus};
 use crate::registrar::RegistrarPlan;
 use crate::registrar::instance::{ReportedState, STATE_TTL, WantedInstance};
 use serde_json::{Value, json};

@@ -26,7 +26,7 @@ use super::Registrar;
 use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::definition::relayed::COPY_MARK;
+use crate::model::COPY_MARK;
 use original::{Directory, HostListing};
 use relay::announce;
 

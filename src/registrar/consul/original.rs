@@ -6,7 +6,7 @@
 
 use super::agent::encode;
 use crate::client::{Check, Client, Error};
-use crate::definition::relayed::COPY_MARK;
+use crate::model::COPY_MARK;
 use crate::registrar::RETRY_PAUSE;
 use crate::registrar::registrations::Registry;
 use serde::de::{DeserializeOwned, IgnoredAny};

@@ -14,7 +14,7 @@ use super::{CopyDirections, drains};
 use crate::client::{Client, Error};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::definition::relayed::COPY_MARK;
+use crate::model::COPY_MARK;
 use crate::registrar::{Outage, Registrar};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,6 +6,7 @@
 mod active_check;
 mod check;
 mod cluster_part;
+pub(crate) mod consul_copy;
 mod coordinate;
 mod duration;
 mod encoding;
@@ -41,6 +42,8 @@ mod user_event;
 pub use active_check::{ActiveCheck, CheckTarget, CheckTls, HttpCheck};
 pub use check::{Alias, CheckDefinition, CheckKind, CheckRecord};
 pub use cluster_part::ClusterPart;
+#[doc(hidden)]
+pub use consul_copy::COPY_MARK;
 pub use coordinate::{COORDINATE_DIMENSIONS, Coordinate, Rtt};
 pub use duration::{DURATION_WANT, parse_duration, show_duration};
 pub use encoding::{EncodingError, read_text};

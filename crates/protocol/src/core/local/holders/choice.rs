@@ -57,12 +57,13 @@ pub(super) fn is_same_name(one: &ServiceName, other: &ServiceName) -> bool {
     one.as_str().eq_ignore_ascii_case(other.as_str())
 }
 
-/// The ids that belong to a service, including those without an instance at the moment.
+/// The ids that belong to a service, including those without an instance at the moment. Copies cannot be held.
 fn instances_of<'a>(state: &'a LocalState, name: &ServiceName) -> BTreeSet<&'a InstanceId> {
     let held = state.holdings().iter().map(|(id, holding)| (id, &*holding.last));
     let in_files = state.holdings().file_services().iter().map(|it| (&it.service.id, &it.service));
     let all = state.services.iter().map(|(id, record)| (id, &**record)).chain(held).chain(in_files);
-    all.filter(|(_, record)| is_same_name(&record.name, name)).map(|(id, _)| id).collect()
+    let named = all.filter(|(_, record)| is_same_name(&record.name, name) && record.id_in_consul().is_none());
+    named.map(|(id, _)| id).collect()
 }
 
 /// Whether there is an instance with this id, or a file has one.
