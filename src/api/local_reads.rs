@@ -1,17 +1,19 @@
 //! Reads of this host's registrations: `agent/services`, `agent/service`, `agent/checks` and
 //! `agent/health/service`.
 
+use super::consul_agent::copy_of;
 use super::filter::{self, Filter};
 use super::query::{check_tenancy, parse_blocking};
 use super::reply::{Failure, HandlerResult, HttpReply, json, set_header, text};
 use super::route::Call;
 use super::shapes::{AgentService, HealthCheck};
 use super::topics::IndexScope;
-use crate::model::{LocalCheck, LocalState, ServiceRecord, ServiceText};
+use crate::model::{COPY_MARK, InstanceId, LocalCheck, LocalState, ServiceRecord, ServiceText};
 use crate::view::Health;
 use http::StatusCode;
 use http::header::ACCEPT;
 use serde::Serialize;
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 pub(super) fn services(call: &Call) -> HandlerResult {
@@ -41,6 +43,22 @@ fn content_hash(record: &ServiceRecord, datacenter: &str) -> Result<String, Fail
     record_hash(record, datacenter).map(|hash| format!("{hash:016x}"))
 }
 
+/// The instance with this id, or the copy of the one that has this id in Consul.
+fn instance<'a>(local: &'a LocalState, id: &str) -> Option<&'a ServiceRecord> {
+    local.services.get(id).map(|it| &**it).or_else(|| copy_of(local, id))
+}
+
+/// Turns a copy back into its original, because a caller may change the response and register it.
+fn as_requested<'a>(record: &'a ServiceRecord, id: &str) -> Cow<'a, ServiceRecord> {
+    if record.id.as_str() == id {
+        return Cow::Borrowed(record);
+    }
+    let Ok(id) = InstanceId::new(id) else { return Cow::Borrowed(record) };
+    let mut original = ServiceRecord { id, ..record.clone() };
+    original.meta.remove(COPY_MARK);
+    Cow::Owned(original)
+}
+
 pub(super) async fn service(call: &Call) -> HandlerResult {
     check_tenancy(&call.query, &call.headers)?;
     let (_, wait) = parse_blocking(&call.query, call.wait_limits())?;
@@ -48,18 +66,19 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
     let hash = call.query.get("hash");
     let mut view = call.app.view.load();
     let same = |view: &crate::view::View| {
-        let record = view.local().services.get(call.id.as_str());
+        let record = instance(view.local(), &call.id);
         record.is_some_and(|record| content_hash(record, datacenter).is_ok_and(|now| now == hash))
     };
     if !hash.is_empty() && same(&view) {
-        let question = IndexScope::Local(call.id.as_str());
-        view = call.app.view_when(wait, question, |view| !same(view)).await?;
+        let id = instance(view.local(), &call.id).expect("it has the hash").id.clone();
+        view = call.app.view_when(wait, IndexScope::Local(id.as_str()), |view| !same(view)).await?;
     }
-    let Some(record) = view.local().services.get(call.id.as_str()) else {
+    let Some(record) = instance(view.local(), &call.id) else {
         return Err(Failure::not_found(format!("unknown service ID: {}", call.id)));
     };
     let hash = content_hash(record, datacenter)?;
-    let mut shape = AgentService::new(ServiceText::of(record), datacenter);
+    let record = as_requested(record, &call.id);
+    let mut shape = AgentService::new(ServiceText::of(&record), datacenter);
     shape.content_hash = Some(hash.clone());
     let mut reply = json(&shape, call.pretty())?;
     set_header(&mut reply, "x-consul-contenthash", &hash);
@@ -144,11 +163,13 @@ pub(super) fn health_by_id(call: &Call) -> HandlerResult {
         return Err(Failure::internal("Missing serviceID"));
     }
     let view = call.app.view.load();
-    let Some(record) = view.local().services.get(call.id.as_str()) else {
+    let Some(record) = instance(view.local(), &call.id) else {
         let none = ServiceHealth { aggregated_status: "critical", service: None, checks: None };
         return health_reply(call, StatusCode::NOT_FOUND, &format!("ServiceId {} not found", call.id), &none);
     };
-    let (health, shape) = health_of(call, view.local(), record);
+    let requested = as_requested(record, &call.id);
+    let (health, mut shape) = health_of(call, view.local(), record);
+    shape.service = Some(AgentService::new(ServiceText::of(&requested), &call.app.info.datacenter));
     health_reply(call, status_code(health), health.as_str(), &shape)
 }
 

@@ -4,7 +4,7 @@
 
 use crate::other_directories::{RunningCommand, health, wait_for};
 use crate::support::http_server::ScriptedServer;
-use crate::support::{Agent, Place, finish};
+use crate::support::{Agent, Answer, Place, finish};
 use serde_json::{Value, json};
 use std::sync::Mutex;
 
@@ -95,6 +95,23 @@ fn requests_for_an_instance_of_consul_reach_it() {
     assert_eq!(agent.put("/v1/agent/service/deregister/web", "").status, 200);
     wait_for(|| health(&agent, "consul:web") == 404);
     assert_eq!(agent.put("/v1/agent/service/deregister/web", "").status, 404);
+}
+
+#[test]
+fn instance_of_consul_is_found_by_its_id() {
+    let (place, consul) = (Place::new(), consul_with_web());
+    let agent = place.start("one", &[]);
+    let _command = follow(&agent, &consul, "shoal");
+
+    assert_eq!(health(&agent, "web"), 200);
+    let web = agent.get("/v1/agent/service/web").json();
+    assert_eq!((&web["ID"], &web["Port"]), (&json!("web"), &json!(80)));
+    assert!(web["Meta"]["shoal-copied-from"].is_null(), "{web}");
+
+    let hash = web["ContentHash"].as_str().unwrap();
+    let watch = agent.send("GET", &format!("/v1/agent/service/web?hash={hash}&wait=10m"), "");
+    agent.put("/v1/agent/service/deregister/web", "");
+    assert_eq!(Answer::read(watch).status, 404);
 }
 
 #[test]

@@ -119,7 +119,11 @@ impl HostListing {
             sleep(CONFIRM_AFTER).await;
             listing = Self::read_once(agent).await?;
         }
-        for id in known.iter().filter(|id| !listing.originals.contains_key(*id)) {
+        // Shoal responds with a copy if the id has no original.
+        let is_unconfirmed = |id: &&String| {
+            !(listing.originals.contains_key(*id) || (listing.node.is_shoal && listing.copied.contains(*id)))
+        };
+        for id in known.iter().filter(is_unconfirmed) {
             match agent.read::<IgnoredAny>(&format!("/v1/agent/service/{}", encode(id))).await {
                 Err(error) if error.is_unknown() => {}
                 Err(error) => return Err(error),
