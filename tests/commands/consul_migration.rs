@@ -168,6 +168,42 @@ fn heartbeat_neither_holds_nor_changes_a_copy() {
     assert_eq!(agent.get("/v1/shoal/holders").json()[0]["ID"], "web", "{standing:?}");
 }
 
+/// Expects that `shoal consul` at `agent` leaves the copy `shoal:cart` in `consul` alone, and names the node `owner`.
+fn expect_refusal(agent: &Agent, consul: &ScriptedServer, owner: &str) {
+    let (socket, address) = (agent.socket().to_str().unwrap(), consul.addr.to_string());
+    let done = finish(&["consul", "--deregister", "--socket", socket, "--consul", &address].map(str::to_owned));
+    let cause = format!("belongs to Shoal's node {owner},");
+    assert!(done.code == Some(2) && done.err.contains(&cause), "{}", done.err);
+
+    let reads = || consul.seen().iter().filter(|it| it.line == "GET /v1/agent/services").count();
+    let before = reads();
+    let _command = RunningCommand::start(agent, &["consul", "--consul", &address]);
+    wait_for(|| reads() > before + 3);
+    assert_eq!(change(consul, "service/deregister", ""), None);
+    assert_eq!(health(agent, "consul:web"), 404);
+}
+
+#[test]
+fn agent_of_another_member_is_refused() {
+    let places = [Place::new(), Place::new()];
+    let one = places[0].start("one", &[]);
+    let _two = places[1].start("two", &["--join", &one.gossip()]);
+    one.get_until("/v1/catalog/nodes", |nodes| nodes.as_array().unwrap().len() == 2);
+    let copy = json!({"ID": "shoal:cart", "Service": "cart", "Meta": {"shoal-copied-from": "shoal"}});
+    expect_refusal(&one, &consul_on("two", json!({"shoal:cart": copy}), json!({})), "two");
+}
+
+#[test]
+fn agent_with_live_copies_of_another_node_is_refused() {
+    let (places, consul) = ([Place::new(), Place::new()], consul_on("other-name", json!({}), json!({})));
+    let (one, two) = (places[0].start("one", &[]), places[1].start("two", &[]));
+    two.put("/v1/agent/service/register", r#"{"Name": "cart"}"#);
+    let command = follow(&two, &consul, "consul");
+    wait_for(|| change(&consul, "check/update/copy", "").is_some());
+    drop(command);
+    expect_refusal(&one, &consul, "two");
+}
+
 #[test]
 fn task_that_nomad_stopped_before_it_moved_is_deregistered() {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").unwrap();

@@ -16,6 +16,14 @@ use std::net::Ipv6Addr;
 /// With a heartbeat every 5 s, a copy stays in use for a minute after this command has ended.
 const COPY_TTL: &str = "65s";
 const COPY_REMOVED_AFTER: &str = "10m";
+/// Begins the notes of a copy's own check. The name of the node that has the original follows.
+const KEEPER_NOTE: &str = "Copied from the node ";
+
+/// The node of Shoal whose `shoal consul` keeps this check of a copy in Consul passing.
+pub(super) fn keeper_of(check: &Check) -> Option<&str> {
+    let is_kept = check.id.starts_with("copy:shoal:") && check.status == CheckStatus::Passing;
+    check.notes.strip_prefix(KEEPER_NOTE).filter(|_| is_kept)
+}
 
 /// The copies of `source` for `target`. `is_outdated`: the source has not answered for too long, so nothing passes.
 /// The instances in `handed_over` are copied although the target has their twin.
@@ -41,6 +49,7 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
         let own = format!("copy:{copy}");
         let mut checks = vec![json!({
             "CheckID": own, "Name": "shoal consul runs", "TTL": COPY_TTL, "DeregisterCriticalServiceAfter": COPY_REMOVED_AFTER,
+            "Notes": format!("{KEEPER_NOTE}{}", source.node.name),
         })];
         let heartbeat = ReportedState { is_heartbeat: true, ..ReportedState::new(CheckStatus::Passing, "") };
         let mut states = BTreeMap::from([(own, heartbeat)]);

@@ -5,6 +5,7 @@ use super::copies::canonical_address;
 use super::handover::PrimaryAgent;
 use super::original::{Directory, HostListing};
 use super::preflight::{self, ACLS_END, SERVERS_END, listed};
+use super::same_host::HostMatcher;
 use crate::client::{Client, Endpoint, Error, Health, Instance};
 use crate::console::Exit;
 use crate::console::failure::CliFailure;
@@ -85,7 +86,8 @@ pub(crate) async fn diff(
     let mut warnings = Vec::from_iter(preflight::sessions(consul, &node).await);
     let (at_consul, at_shoal) =
         tokio::try_join!(HostListing::read_once(consul), HostListing::read_once(shoal))?;
-    warnings.extend(preflight::left_behind(primary, &at_consul, &at_shoal));
+    let mismatch = HostMatcher::default().mismatch(&at_consul, shoal, &at_shoal.node).await?;
+    warnings.extend(mismatch.or_else(|| preflight::left_behind(primary, &at_consul, &at_shoal)));
     warnings.extend(node.has_acls.then(|| ACLS_END.to_owned()));
     warnings.extend((!in_shoal.has_servers).then(|| SERVERS_END.to_owned()));
     warnings.iter().for_each(|warning| output.note(format_args!("warning: {warning}")));

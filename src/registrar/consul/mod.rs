@@ -4,7 +4,7 @@
 //! both directories. [`agent`] speaks with Consul, [`original`] reads what an agent has, [`copies`] derives what the other one
 //! should have, and [`sync`] connects them. Once programs talk to Shoal, [`handover`], [`drains`] and [`relay`] make their old
 //! registrations follow them. [`diff()`] compares the results, and [`preflight`] everything else that callers
-//! would miss.
+//! would miss. [`same_host`] keeps all of this away from other hosts' agents.
 
 mod agent;
 mod copies;
@@ -15,6 +15,7 @@ mod nomad;
 mod original;
 mod preflight;
 mod relay;
+mod same_host;
 mod sync;
 
 pub(crate) use agent::ConsulAgent;
@@ -29,6 +30,7 @@ use crate::console::output::Output;
 use crate::model::COPY_MARK;
 use original::{Directory, HostListing};
 use relay::announce;
+use same_host::HostMatcher;
 
 /// In which directions instances are copied.
 #[derive(Debug, Clone, Copy)]
@@ -48,6 +50,11 @@ pub(crate) async fn deregister(
     announce(shoal).await;
     // First, so that a wrong address removes nothing.
     let listing = if directions.to_consul { Some(HostListing::read_once(consul).await?) } else { None };
+    if let Some(listing) = &listing
+        && let Some(mismatch) = HostMatcher::default().mismatch(listing, shoal, &shoal.node().await?).await?
+    {
+        return Err(CliFailure::usage(mismatch));
+    }
     if directions.from_consul {
         Registrar::new(shoal, (COPY_MARK, ConsulAgent::ORIGIN)).clear(output).await?;
     }

@@ -10,18 +10,19 @@ use super::nomad::NomadLeftovers;
 use super::original::{Directory, HostListing, watch};
 use super::preflight::ACLS_END;
 use super::relay::{self, RelayScope};
+use super::same_host::HostMatcher;
 use super::{CopyDirections, drains};
 use crate::client::{Client, Error};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::model::COPY_MARK;
-use crate::registrar::{Outage, Registrar};
+use crate::registrar::{Outage, RETRY_PAUSE, Registrar};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::Notify;
-use tokio::time::{Instant, timeout};
+use tokio::time::{Instant, sleep, timeout};
 
 /// Time between two readings without a notification. Consul sends none while it has no servers.
 const READ_INTERVAL: Duration = Duration::from_millis(600);
@@ -167,6 +168,7 @@ pub(crate) async fn keep(
         let (mut token, mut has_warned) = (None, !to);
         let mut consul = SyncSide::new(consul, to.then_some(Client::ORIGIN));
         let mut shoal = SyncSide::new(shoal, from.then_some(ConsulAgent::ORIGIN));
+        let (mut hosts, mut wrong_host) = (HostMatcher::default(), Outage::new("this host's Consul agent"));
         let mut retried = Instant::now();
         let outage = Outage::new("write access to the old registrations");
         let mut ownership = Ownership {
@@ -185,6 +187,16 @@ pub(crate) async fn keep(
                 shoal.read(&consul, output).await;
                 consul.listing = None;
                 consul.read(&shoal, output).await;
+            }
+            if to && let (Some(at_consul), Some(at_shoal)) = (&consul.listing, &shoal.listing) {
+                let mismatch = hosts.mismatch(at_consul, shoal.agent, &at_shoal.node).await;
+                if let Some(problem) = mismatch.unwrap_or_else(|error| Some(error.to_string())) {
+                    wrong_host.begin(format_args!("{problem}; nothing is copied, retrying"), output);
+                    scope.replace(RelayScope::Unknown);
+                    sleep(RETRY_PAUSE).await;
+                    continue;
+                }
+                wrong_host.end(output);
             }
             if consul.listing.as_ref().is_some_and(|it| it.node.has_acls)
                 && !std::mem::replace(&mut has_warned, true)
