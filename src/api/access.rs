@@ -480,6 +480,11 @@ impl Access {
         ))
     }
 
+    /// Whether `caller` has [`Permission::Administer`]. A `false` is not counted as a rejection.
+    pub(super) fn administers(&self, caller: Caller) -> bool {
+        self.terms.load().rules.administer.as_ref().is_none_or(|allowed| allowed.allows(caller))
+    }
+
     /// Whether there are rules for the names of services.
     pub(super) fn has_name_rules(&self) -> bool {
         self.terms.load().rules.register.is_some()

@@ -1,14 +1,14 @@
 //! The Consul agent on this host during a migration, as `shoal consul` reports it.
 //!
 //! Once this agent has Consul's ports, it gets requests that are meant for Consul's agent. It refuses `leave` and `reload`.
-//! Changes of an instance that it knows only as a copy go into a queue, from which `shoal consul` takes them with its next
-//! report. The report after that brings the results.
+//! Changes of an instance that it knows only as a copy, or of a check that it does not know, go into a queue, from which
+//! `shoal consul` takes them with its next report. The report after that brings the results.
 
 use super::access::{self, Caller, Permission};
 use super::local_writes::{unknown_check, unknown_service};
 use super::reply::{Failure, HandlerResult, done, json};
 use super::route::Call;
-use crate::definition::relayed::{RelayedChange, RelayedRequest, RelayedResult};
+use crate::definition::relayed::{RelayedChange, RelayedRequest, RelayedResult, RelayedRights};
 use crate::model::{CheckStatus, LocalState, ServiceRecord};
 use http::StatusCode;
 use serde_json::json as object;
@@ -63,13 +63,16 @@ impl ConsulPresence {
         Err(Failure::new(StatusCode::CONFLICT, text))
     }
 
+    fn is_running(&self) -> bool {
+        self.state().reported_at.is_some_and(|at| at.elapsed() < TAKEN_WITHIN)
+    }
+
     /// Returns the request's number and its result, or `None` if the queue is full.
     fn queue(
         &self,
-        copy: &ServiceRecord,
+        rights: RelayedRights,
         change: RelayedChange,
     ) -> Option<(u64, oneshot::Receiver<RelayedResult>)> {
-        let id = copy.id_in_consul()?.to_owned();
         let mut state = self.state();
         state.queued.retain(|(at, _)| at.elapsed() < TAKEN_WITHIN * 2);
         state.callers.retain(|_, caller| !caller.is_closed());
@@ -81,7 +84,7 @@ impl ConsulPresence {
         state.callers.insert(number, reply);
         state
             .queued
-            .push((Instant::now(), RelayedRequest { number, id, service: copy.name.to_string(), change }));
+            .push((Instant::now(), RelayedRequest { number, rights, change }));
         self.has_requests.notify_one();
         Some((number, result))
     }
@@ -137,11 +140,19 @@ pub(super) fn shortened(text: &str) -> String {
 /// Has Consul's agent make the change. Returns `None` unless the instance of the call is registered only there.
 pub(super) async fn relay(call: &Call, change: RelayedChange) -> Option<HandlerResult> {
     let copy = copy_of(call.app.view.load().local(), &call.id)?.clone();
-    Some(relay_for(call, &copy, change).await)
+    if let Err(failure) = call.may_change(&copy.id) {
+        return Some(Err(failure));
+    }
+    Some(exchange(call, RelayedRights { instance: original_of(&copy), node_checks: false }, change).await)
 }
 
-async fn relay_for(call: &Call, copy: &ServiceRecord, change: RelayedChange) -> HandlerResult {
-    call.may_change(&copy.id)?;
+fn original_of(copy: &ServiceRecord) -> Option<(String, String)> {
+    Some((copy.id_in_consul()?.to_owned(), copy.name.to_string()))
+}
+
+/// Queues a request, and waits for its result.
+async fn exchange(call: &Call, rights: RelayedRights, change: RelayedChange) -> HandlerResult {
+    let is_for_check = matches!(change, RelayedChange::DeregisterCheck { .. });
     let (relay, id) = (&call.app.consul_presence, &call.id);
     let unavailable = |why: &str| {
         Failure::new(
@@ -150,6 +161,9 @@ async fn relay_for(call: &Call, copy: &ServiceRecord, change: RelayedChange) -> 
         )
     };
     let unknown = |why: &str| {
+        if is_for_check {
+            return unknown_check(id);
+        }
         let failure = unknown_service(id);
         Failure {
             text: format!("{} It is registered with Consul's agent, and {why}", failure.text),
@@ -157,7 +171,7 @@ async fn relay_for(call: &Call, copy: &ServiceRecord, change: RelayedChange) -> 
         }
     };
     let (number, mut pending) =
-        relay.queue(copy, change).ok_or_else(|| unavailable("for which too many requests wait"))?;
+        relay.queue(rights, change).ok_or_else(|| unavailable("for which too many requests wait"))?;
     let result = match timeout(TAKEN_WITHIN, &mut pending).await {
         Ok(result) => Ok(result),
         Err(_) if relay.withdraw(number) => {
@@ -172,7 +186,7 @@ async fn relay_for(call: &Call, copy: &ServiceRecord, change: RelayedChange) -> 
     };
     match status {
         200 => {
-            access::changed(call.caller, "change service in Consul", id);
+            access::changed(call.caller, if is_for_check { "deregister check in Consul" } else { "change service in Consul" }, id);
             Ok(done())
         }
         404 => Err(unknown(&text)),
@@ -180,22 +194,47 @@ async fn relay_for(call: &Call, copy: &ServiceRecord, change: RelayedChange) -> 
     }
 }
 
-/// Passes a heartbeat on if its check is registered only with Consul's agent, and returns the response then.
+/// The caller's rights for the check of the call, if that may be registered only with Consul's agent.
 ///
-/// That is a 404 even so, because it makes most programs register again, and only that moves them to Shoal. Those that
-/// ignore it, such as Vault, keep their health in Consul.
-pub(super) fn relay_heartbeat(call: &Call, status: CheckStatus, output: &str) -> Result<(), Failure> {
+/// A check of an instance shows in its copy. A check of the node need not show anywhere, since no instance may be left in
+/// Consul. So while `shoal consul` runs, any unknown check may be one.
+fn rights_for_check(call: &Call) -> Result<Option<RelayedRights>, Failure> {
     let view = call.app.view.load();
     let (local, check) = (view.local(), &call.id);
     if local.checks.get(check.as_str()).is_some() {
-        return Ok(());
+        return Ok(None);
     }
     let has_check = |copy: &&ServiceRecord| {
         copy.id_in_consul().is_some() && local.checks.get(format!("{}:{check}", copy.id).as_str()).is_some()
     };
-    let Some(copy) = local.services.values().map(|it| &**it).find(has_check) else { return Ok(()) };
-    call.may_change(&copy.id)?;
-    let (status, output) = (status.as_str().to_owned(), shortened(output));
-    call.app.consul_presence.queue(copy, RelayedChange::Heartbeat { check: check.clone(), status, output });
-    Err(unknown_check(check))
+    let node_checks = call.app.access.administers(call.caller);
+    let Some(copy) = local.services.values().map(|it| &**it).find(has_check) else {
+        let may_exist = node_checks && call.app.consul_presence.is_running();
+        return Ok(may_exist.then_some(RelayedRights { instance: None, node_checks }));
+    };
+    let instance = match call.may_change(&copy.id) {
+        Ok(()) => original_of(copy),
+        Err(_) if node_checks => None,
+        Err(failure) => return Err(failure),
+    };
+    Ok(Some(RelayedRights { instance, node_checks }))
+}
+
+/// Has Consul's agent deregister the check. Returns `None` unless the check may be registered only there.
+pub(super) async fn relay_check_removal(call: &Call) -> Option<HandlerResult> {
+    Some(match rights_for_check(call).transpose()? {
+        Ok(rights) => exchange(call, rights, RelayedChange::DeregisterCheck { check: call.id.clone() }).await,
+        Err(failure) => Err(failure),
+    })
+}
+
+/// Passes a heartbeat on if its check may be registered only with Consul's agent, and returns the response then.
+///
+/// That is a 404 even so, because it makes most programs register again, and only that moves them to Shoal. Those that
+/// ignore it, such as Vault, keep their health in Consul.
+pub(super) fn relay_heartbeat(call: &Call, status: CheckStatus, output: &str) -> Result<(), Failure> {
+    let Some(rights) = rights_for_check(call)? else { return Ok(()) };
+    let (check, status, output) = (call.id.clone(), status.as_str().to_owned(), shortened(output));
+    call.app.consul_presence.queue(rights, RelayedChange::Heartbeat { check, status, output });
+    Err(unknown_check(&call.id))
 }

@@ -5,7 +5,7 @@
 
 use super::App;
 use super::access::{self, Permission};
-use super::consul_agent::{relay, relay_heartbeat, shortened};
+use super::consul_agent::{relay, relay_check_removal, relay_heartbeat, shortened};
 use super::holders::InstanceHolder;
 use super::query::{check_tenancy, parse_bool};
 use super::reply::{Failure, HandlerResult, done, with_warning};
@@ -335,6 +335,11 @@ pub(super) async fn register_check(mut call: Call) -> HandlerResult {
 
 pub(super) async fn deregister_check(call: Call) -> HandlerResult {
     call.tenancy()?;
+    if call.holder()?.is_none()
+        && let Some(relayed) = relay_check_removal(&call).await
+    {
+        return relayed;
+    }
     let id = call.check_id()?;
     call.change("deregister check", &call.id, LocalCommand::DeregisterCheck(id)).await
 }

@@ -1,4 +1,4 @@
-//! Requests about an instance that is still registered with the host's Consul agent. Shoal's agent gets them after the swap
+//! Requests about an instance or check that is still registered with the host's Consul agent. Shoal's agent gets them after the swap
 //! of ports, and hands them to `shoal consul`, which has the address and the token for Consul.
 
 use serde::{Deserialize, Serialize};
@@ -7,11 +7,16 @@ use serde::{Deserialize, Serialize};
 pub(crate) struct RelayedRequest {
     /// Identifies the request in its [`RelayedResult`].
     pub(crate) number: u64,
-    /// The id in Consul.
-    pub(crate) id: String,
-    /// The service that the caller may change.
-    pub(crate) service: String,
+    pub(crate) rights: RelayedRights,
     pub(crate) change: RelayedChange,
+}
+
+/// What the caller may change. Only `shoal consul` knows whether a check belongs to an instance or to the node.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct RelayedRights {
+    /// The id in Consul and the service of one instance.
+    pub(crate) instance: Option<(String, String)>,
+    pub(crate) node_checks: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -20,6 +25,7 @@ pub(crate) enum RelayedChange {
     Deregister,
     Maintenance { enable: bool, reason: String },
     Heartbeat { check: String, status: String, output: String },
+    DeregisterCheck { check: String },
 }
 
 /// The response for the caller.

@@ -5,6 +5,7 @@
 #[path = "../support/mod.rs"]
 mod support;
 
+mod consul_checks;
 mod consul_migration;
 mod containers;
 mod demo;

@@ -129,6 +129,12 @@ impl Client {
             .unwrap_or(0))
     }
 
+    /// Sends any PUT.
+    #[doc(hidden)]
+    pub async fn put_json(&self, path: &str, body: &Value) -> Result<(), Error> {
+        self.put(path, Some(body)).await
+    }
+
     /// Reports that `shoal consul` runs, with the results of relayed requests. The response has the next requests.
     #[doc(hidden)]
     pub async fn report_relayed(&self, results: &Value) -> Result<Value, Error> {

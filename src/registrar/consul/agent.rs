@@ -77,10 +77,6 @@ impl ConsulAgent {
     fn describe(&self, path: &str) -> String {
         format!("Consul at {}: {}", self.url, path.split('?').next().unwrap_or_default())
     }
-
-    pub(super) async fn put(&self, path: &str, body: &Value) -> Result<(), Error> {
-        self.call(Method::PUT, path, body.to_string().into()).await.map(drop)
-    }
 }
 
 impl Directory for ConsulAgent {
@@ -92,6 +88,10 @@ impl Directory for ConsulAgent {
         let (body, index) = self.call(Method::GET, path, Bytes::new()).await?;
         let invalid = |e: serde_json::Error| Error::Io { request: self.describe(path), source: e.into() };
         Ok((serde_json::from_slice(&body).map_err(invalid)?, index))
+    }
+
+    async fn put(&self, path: &str, body: &Value) -> Result<(), Error> {
+        self.call(Method::PUT, path, body.to_string().into()).await.map(drop)
     }
 
     async fn maintain(&self, id: &str, enable: bool, reason: &str) -> Result<(), Error> {

@@ -121,8 +121,11 @@ pub(super) fn canonical_address(address: &str) -> String {
 /// operator's maintenance still has to keep copies away.
 pub(super) fn is_abandoned(listing: &HostListing, id: &str) -> bool {
     let checks = || listing.checks_of(id).map(|(_, check)| check);
-    let has_expired = |it: &Check| it.status == CheckStatus::Critical && it.output.starts_with("TTL expired");
     checks().any(|it| it.service_id == id && has_expired(it)) && !checks().any(Check::is_maintenance)
+}
+
+pub(super) fn has_expired(check: &Check) -> bool {
+    check.status == CheckStatus::Critical && check.output.starts_with("TTL expired")
 }
 
 #[cfg(test)]

@@ -88,6 +88,7 @@ pub(crate) async fn diff(
         tokio::try_join!(HostListing::read_once(consul), HostListing::read_once(shoal))?;
     let mismatch = HostMatcher::default().mismatch(&at_consul, shoal, &at_shoal.node).await?;
     warnings.extend(mismatch.or_else(|| preflight::left_behind(primary, &at_consul, &at_shoal)));
+    warnings.extend(preflight::node_heartbeats(&at_consul));
     warnings.extend(node.has_acls.then(|| ACLS_END.to_owned()));
     warnings.extend((!in_shoal.has_servers).then(|| SERVERS_END.to_owned()));
     warnings.iter().for_each(|warning| output.note(format_args!("warning: {warning}")));

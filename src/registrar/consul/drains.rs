@@ -3,9 +3,9 @@
 //! It adds a critical check to each. Consul's own maintenance would need a token that may write the node, and ending it would
 //! also end one that an operator began there.
 
-use super::agent::{ConsulAgent, encode};
+use super::agent::ConsulAgent;
 use super::copies::identity;
-use super::original::HostListing;
+use super::original::{Directory as _, HostListing};
 use crate::client::{Check, Error};
 use crate::registrar::instance::STATE_TTL;
 use serde_json::{Value, json};
@@ -50,8 +50,7 @@ pub(super) async fn apply(
     for (id, _) in
         listing.checks.iter().filter(|(id, it)| is_drain(id) && !wanted.contains_key(&it.service_id))
     {
-        result =
-            result.and(consul.put(&format!("/v1/agent/check/deregister/{}", encode(id)), &Value::Null).await);
+        result = result.and(consul.deregister_check(id).await);
     }
     result
 }

@@ -6,7 +6,7 @@
 
 use super::agent::encode;
 use crate::client::{Check, Client, Error};
-use crate::model::COPY_MARK;
+use crate::model::{COPY_MARK, CheckStatus};
 use crate::registrar::RETRY_PAUSE;
 use crate::registrar::registrations::Registry;
 use serde::de::{DeserializeOwned, IgnoredAny};
@@ -31,6 +31,12 @@ pub(super) trait Directory: Registry {
 
     /// Returns the answer to a GET, and its index.
     async fn read<T: DeserializeOwned>(&self, path: &str) -> Result<(T, u64), Error>;
+
+    async fn put(&self, path: &str, body: &Value) -> Result<(), Error>;
+
+    async fn deregister_check(&self, id: &str) -> Result<(), Error> {
+        self.put(&format!("/v1/agent/check/deregister/{}", encode(id)), &Value::Null).await
+    }
 
     /// Puts an instance into maintenance, or ends that.
     async fn maintain(&self, id: &str, enable: bool, reason: &str) -> Result<(), Error>;
@@ -70,6 +76,10 @@ impl Directory for Client {
         self.get_with_index(path).await
     }
 
+    async fn put(&self, path: &str, body: &Value) -> Result<(), Error> {
+        self.put_json(path, body).await
+    }
+
     async fn maintain(&self, id: &str, enable: bool, reason: &str) -> Result<(), Error> {
         self.service_maintenance(id, enable, reason).await
     }
@@ -100,6 +110,11 @@ impl HostListing {
     /// The checks of an instance and those of the node, by id.
     pub(super) fn checks_of(&self, id: &str) -> impl Iterator<Item = (&String, &Check)> {
         self.checks.iter().filter(move |(_, it)| it.service_id.is_empty() || it.service_id == id)
+    }
+
+    /// The checks that applications and files have registered for the node, by id.
+    pub(super) fn node_checks(&self) -> impl Iterator<Item = (&String, &Check)> {
+        self.checks.iter().filter(|(_, it)| it.service_id.is_empty() && !it.is_maintenance())
     }
 
     /// Reads the agent. `known` are the ids of the instances that it had, and `before` its last listing.
@@ -138,7 +153,15 @@ impl HostListing {
         let node = agent.node().await?;
         // In this order a new instance comes with its checks.
         let (services, _): (BTreeMap<String, Value>, _) = agent.read("/v1/agent/services").await?;
-        let checks = agent.checks().await?;
+        let mut checks = agent.checks().await?;
+        // In Shoal, a check of the node neither counts nor is in the catalog before its first result.
+        let may_be_new = |it: &Check| {
+            it.service_id.is_empty() && it.status == CheckStatus::Critical && it.output.is_empty() && !it.is_maintenance()
+        };
+        if node.is_shoal && checks.values().any(may_be_new) {
+            let (counted, _): (Vec<Check>, _) = agent.read(&format!("/v1/health/node/{}", encode(&node.name))).await?;
+            checks.retain(|id, check| !may_be_new(check) || counted.iter().any(|it| it.id == *id));
+        }
         let (copies, originals): (BTreeMap<_, _>, _) =
             services.into_iter().partition(|(_, it)| it["Meta"][COPY_MARK].is_string());
         let copied = copies.keys().filter_map(|id| Some(id.split_once(':')?.1.to_owned())).collect();

@@ -99,7 +99,7 @@ async fn node_meta(consul: &ConsulAgent, shoal: &Client) -> Result<Option<String
     }))
 }
 
-/// A warning about the instances that are registered only with the agent that programs do not talk to.
+/// A warning about the instances and node checks that are registered only with the agent that programs do not talk to.
 pub(super) fn left_behind(
     named: Option<PrimaryAgent>,
     consul: &HostListing,
@@ -112,10 +112,24 @@ pub(super) fn left_behind(
         };
     let twins: BTreeSet<_> = primary.originals.iter().map(|it| identity(it, consul, shoal)).collect();
     let alone = other.originals.iter().filter(|it| !twins.contains(&identity(*it, consul, shoal)));
-    listed(alone.map(|(id, _)| id)).map(|ids| {
+    let checks = other.node_checks().filter(|(id, _)| !primary.checks.contains_key(*id));
+    let checks = checks.map(|(id, _)| format!("{id} (a node check)"));
+    listed(alone.map(|(id, _)| id.clone()).chain(checks)).map(|ids| {
         format!(
             "on this host, only {other_name} has the registrations {ids}, so {primary_name}'s callers need their copies: \
              before you retire {other_name}, restart their programs, move their definition files, or deregister those that are gone"
+        )
+    })
+}
+
+/// A warning about the checks that the documented token may not update.
+pub(super) fn node_heartbeats(consul: &HostListing) -> Option<String> {
+    let checks = consul.node_checks().filter(|(_, it)| consul.node.has_acls && it.kind == "ttl");
+    listed(checks.map(|(id, _)| id)).map(|ids| {
+        format!(
+            "after the port swap, the node checks {ids} expire unless `shoal consul` may pass their heartbeats on: give its \
+             token node {:?} {{ policy = \"write\" }}",
+            consul.node.name
         )
     })
 }

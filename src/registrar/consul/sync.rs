@@ -30,6 +30,8 @@ const READ_INTERVAL: Duration = Duration::from_millis(600);
 const LISTING_VALID_FOR: Duration = Duration::from_secs(60);
 /// How often refused copies are tried again.
 const RETRY_REFUSED_INTERVAL: Duration = Duration::from_secs(30);
+/// Minimum time between two errors about heartbeats that Consul did not take.
+const LOST_HEARTBEAT_LOG_INTERVAL: Duration = Duration::from_secs(30);
 
 /// One of the two agents.
 struct SyncSide<'a, D> {
@@ -83,11 +85,12 @@ impl<'a, D: Directory> SyncSide<'a, D> {
         registrar.update(&plan, output).await
     }
 
-    /// Deregisters instances whose programs have moved to the other agent.
-    async fn retire(&self, ids: &[String], output: &mut Output<'_>) -> Result<(), Error> {
+    /// Deregisters the instances `ids` and the node's `checks`, whose programs have moved to the other agent.
+    async fn retire(&self, ids: &[String], checks: &[String], output: &mut Output<'_>) -> Result<(), Error> {
         let mut result = Ok(());
-        for id in ids {
-            match self.agent.deregister(id).await {
+        for (id, is_check) in ids.iter().map(|id| (id, false)).chain(checks.iter().map(|id| (id, true))) {
+            let removed = if is_check { self.agent.deregister_check(id).await } else { self.agent.deregister(id).await };
+            match removed {
                 Ok(()) => output.note(format_args!(
                     "deregistered {id} at {}, because its program talks to the other agent now",
                     D::ORIGIN
@@ -138,17 +141,18 @@ impl Ownership {
             if let Some((new, old)) = self.handovers.new_and_old(at_consul, at_shoal) {
                 finished.extend(self.nomad.find(new, old).await);
             }
+            let checks = self.handovers.replaced_node_checks(at_consul, at_shoal);
             let retired = if follows_shoal {
-                consul.retire(&finished, output).await
+                consul.retire(&finished, &checks, output).await
             } else {
-                shoal.retire(&finished, output).await
+                shoal.retire(&finished, &checks, output).await
             };
             match drained.and(retired) {
                 Ok(()) => self.outage.end(output),
                 Err(error) => _ = self.outage.begin(format_args!("{error}; retrying"), output),
             }
         }
-        if follows_shoal { RelayScope::Instances(at_consul.clone()) } else { RelayScope::Nothing }
+        if follows_shoal { RelayScope::Registrations(at_consul.clone()) } else { RelayScope::Nothing }
     }
 }
 
@@ -162,13 +166,14 @@ pub(crate) async fn keep(
 ) -> Result<Infallible, CliFailure> {
     let changed = Notify::new();
     let watching = async { tokio::join!(watch(consul, &changed), watch(shoal, &changed)).0 };
-    let scope = RefCell::default();
-    let relaying = relay::serve(consul, shoal, &scope, &changed);
+    let (scope, lost_heartbeat) = (RefCell::default(), RefCell::default());
+    let relaying = relay::serve(consul, shoal, &scope, &lost_heartbeat, &changed);
     let copying = async {
         let (mut token, mut has_warned) = (None, !to);
         let mut consul = SyncSide::new(consul, to.then_some(Client::ORIGIN));
         let mut shoal = SyncSide::new(shoal, from.then_some(ConsulAgent::ORIGIN));
         let (mut hosts, mut wrong_host) = (HostMatcher::default(), Outage::new("this host's Consul agent"));
+        let mut lost_logged_at: Option<Instant> = None;
         let mut retried = Instant::now();
         let outage = Outage::new("write access to the old registrations");
         let mut ownership = Ownership {
@@ -212,6 +217,12 @@ pub(crate) async fn keep(
             scope.replace(ownership.follow(&consul, &shoal, output).await);
             shoal.copy_from(&consul, &ownership.handovers.ids_at(PrimaryAgent::Consul), output).await?;
             consul.copy_from(&shoal, &ownership.handovers.ids_at(PrimaryAgent::Shoal), output).await?;
+            if let Some(error) = lost_heartbeat.take()
+                && lost_logged_at.is_none_or(|at| at.elapsed() > LOST_HEARTBEAT_LOG_INTERVAL)
+            {
+                lost_logged_at = Some(Instant::now());
+                output.error(format_args!("cannot pass a heartbeat on: {error}"));
+            }
             if retried.elapsed() > RETRY_REFUSED_INTERVAL {
                 retried = Instant::now();
                 shoal.registrar.iter_mut().for_each(|it| it.registrations.retry_refused());

@@ -8,7 +8,7 @@
 //! has the copy of the other one, because twins are not copied. Both agents store that evidence, so it survives restarts.
 //! Twins without it, as from definition files at both agents, are left alone.
 
-use super::copies::{identity, is_abandoned};
+use super::copies::{has_expired, identity, is_abandoned};
 use super::original::{AgentNode, HostListing};
 use crate::client::Check;
 use crate::model::CheckStatus;
@@ -111,6 +111,18 @@ impl Handovers {
             .iter()
             .filter(|(_, id)| new.originals.contains_key(*id) && reason(new, id).is_none());
         lacking.filter_map(|(old_id, new_id)| Some((new_id.as_str(), reason(old, old_id)?))).collect()
+    }
+
+    /// The TTL checks of the node that both agents have. The old one gets no more heartbeats, and its expiry would make
+    /// every instance at its agent critical.
+    pub(super) fn replaced_node_checks(&self, consul: &HostListing, shoal: &HostListing) -> Vec<String> {
+        let Some((new, old)) = self.new_and_old(consul, shoal) else { return Vec::new() };
+        // Before the swap, a program may well send heartbeats to both agents.
+        let is_unused = |check: &Check| self.primary == Some(PrimaryAgent::Shoal) || has_expired(check);
+        let is_replaced = |(id, check): &(&String, &Check)| {
+            check.kind == "ttl" && is_unused(check) && new.node_checks().any(|(new_id, _)| new_id == *id)
+        };
+        old.node_checks().filter(is_replaced).map(|(id, _)| id.clone()).collect()
     }
 
     /// The old registrations that can go: their successor has its copy and the results of its checks, or is gone itself.

@@ -1,0 +1,64 @@
+//! Checks that affect more than one instance, while a host's registrations are spread over Shoal and a scripted Consul agent.
+
+#![allow(clippy::unwrap_used, reason = "tests of real processes")]
+
+use crate::consul_migration::{change, consul_on, follow};
+use crate::other_directories::{health, wait_for};
+use crate::support::http_server::ScriptedServer;
+use crate::support::{Agent, Place};
+use serde_json::{Value, json};
+
+fn consul_with_node_check(status: &str) -> ScriptedServer {
+    consul_on("one", json!({}), json!({"disk": {"CheckID": "disk", "Status": status, "Type": "ttl"}}))
+}
+
+fn register(agent: &Agent, kind: &str, definition: &Value) {
+    assert_eq!(agent.put(&format!("/v1/agent/{kind}/register"), &definition.to_string()).status, 200);
+}
+
+#[test]
+fn requests_for_a_node_check_reach_consul_with_and_without_instances_there() {
+    let (place, consul) = (Place::new(), consul_with_node_check("passing"));
+    let agent = place.start("one", &[]);
+    let _command = follow(&agent, &consul, "shoal");
+
+    assert_eq!(agent.put("/v1/agent/check/pass/disk?note=first", "").status, 404);
+    wait_for(|| change(&consul, "check/update/disk", "first").is_some());
+    assert_eq!(agent.put("/v1/agent/check/deregister/ttl", "").status, 200);
+    assert_eq!(agent.put("/v1/agent/service/deregister/web", "").status, 200);
+    wait_for(|| health(&agent, "consul:web") == 404);
+    assert_eq!(agent.put("/v1/agent/check/pass/disk?note=second", "").status, 404);
+    wait_for(|| change(&consul, "check/update/disk", "second").is_some());
+
+    assert_eq!(agent.put("/v1/agent/check/deregister/other", "").status, 404);
+    assert_eq!(agent.put("/v1/agent/check/deregister/disk", "").status, 200);
+    assert!(change(&consul, "check/deregister/disk", "").is_some());
+}
+
+#[test]
+fn right_to_a_service_does_not_cover_the_node_checks_in_its_copy() {
+    let (place, consul) = (Place::new(), consul_with_node_check("passing"));
+    std::fs::write(place.path("shoal.toml"), "access = { administer = [] }").unwrap();
+    let agent = place.start("one", &["--config", place.path("shoal.toml").to_str().unwrap()]);
+    let _command = follow(&agent, &consul, "shoal");
+
+    agent.put("/v1/agent/check/fail/disk", "");
+    assert_eq!(agent.put("/v1/agent/check/deregister/disk", "").status, 404);
+    assert_eq!([change(&consul, "check/update/disk", ""), change(&consul, "check/deregister", "")], [None, None]);
+}
+
+#[test]
+fn node_check_replaces_the_one_in_consul_with_its_first_result() {
+    let (place, consul) = (Place::new(), consul_with_node_check("passing"));
+    let agent = place.start("one", &[]);
+    let _command = follow(&agent, &consul, "shoal");
+
+    register(&agent, "check", &json!({"Name": "disk", "TTL": "1h"}));
+    register(&agent, "service", &json!({"Name": "cart"}));
+    wait_for(|| change(&consul, "service/register", "shoal:cart").is_some());
+    assert_eq!(change(&consul, "", "critical"), None, "a node check does not count before its first result");
+    assert_eq!(change(&consul, "check/deregister/disk", ""), None);
+
+    agent.put("/v1/agent/check/pass/disk", "");
+    wait_for(|| change(&consul, "check/deregister/disk", "").is_some());
+}
