@@ -62,3 +62,32 @@ fn node_check_replaces_the_one_in_consul_with_its_first_result() {
     agent.put("/v1/agent/check/pass/disk", "");
     wait_for(|| change(&consul, "check/deregister/disk", "").is_some());
 }
+
+#[test]
+fn node_check_in_shoal_applies_to_the_instances_in_consul() {
+    let (place, consul) = (Place::new(), consul_on("one", json!({}), json!({})));
+    let agent = place.start("one", &[]);
+    let _command = follow(&agent, &consul, "shoal");
+    register(&agent, "check", &json!({"Name": "disk", "TTL": "1h"}));
+
+    for (verb, status) in [("warn", "warning"), ("fail", "critical")] {
+        agent.put(&format!("/v1/agent/check/{verb}/disk"), "");
+        wait_for(|| change(&consul, "check/update/shoal%2Ddrain%3Aweb", status).is_some());
+    }
+    agent.put("/v1/agent/check/pass/disk", "");
+    wait_for(|| change(&consul, "check/deregister/shoal%2Ddrain%3Aweb", "").is_some());
+    assert_eq!(health(&agent, "consul:web"), 200);
+}
+
+#[test]
+fn node_check_in_consul_applies_to_the_instances_in_shoal() {
+    let (place, consul) = (Place::new(), consul_with_node_check("passing"));
+    let agent = place.start("one", &[]);
+    let _command = follow(&agent, &consul, "shoal");
+    register(&agent, "service", &json!({"Name": "cart"}));
+
+    for (verb, status) in [("warn", 429), ("fail", 503), ("pass", 200)] {
+        agent.put(&format!("/v1/agent/check/{verb}/disk"), "");
+        wait_for(|| health(&agent, "cart") == status);
+    }
+}

@@ -56,6 +56,7 @@ pub(crate) async fn deregister(
         return Err(CliFailure::usage(mismatch));
     }
     if directions.from_consul {
+        drains::apply(shoal, &HostListing::read_once(shoal).await?, &[].into()).await?;
         Registrar::new(shoal, (COPY_MARK, ConsulAgent::ORIGIN)).clear(output).await?;
     }
     if let Some(listing) = listing {

@@ -5,6 +5,7 @@
 //! 404 for it.
 
 use super::agent::encode;
+use super::drains::is_drain;
 use crate::client::{Check, Client, Error};
 use crate::model::{COPY_MARK, CheckStatus};
 use crate::registrar::RETRY_PAUSE;
@@ -114,7 +115,7 @@ impl HostListing {
 
     /// The checks that applications and files have registered for the node, by id.
     pub(super) fn node_checks(&self) -> impl Iterator<Item = (&String, &Check)> {
-        self.checks.iter().filter(|(_, it)| it.service_id.is_empty() && !it.is_maintenance())
+        self.checks.iter().filter(|(id, it)| it.service_id.is_empty() && !it.is_maintenance() && !is_drain(id))
     }
 
     /// Reads the agent. `known` are the ids of the instances that it had, and `before` its last listing.

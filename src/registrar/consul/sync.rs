@@ -51,6 +51,10 @@ impl<'a, D: Directory> SyncSide<'a, D> {
         Self { agent, listing: None, away_for: None, outage: Outage::new(D::NAME), registrar }
     }
 
+    fn is_outdated(&self) -> bool {
+        self.away_for.is_some_and(|away| away > LISTING_VALID_FOR)
+    }
+
     /// The other agent's copies say which instances this one had, also before this command started.
     async fn read<Other>(&mut self, other: &SyncSide<'_, Other>, output: &mut Output<'_>) {
         let none = BTreeSet::new();
@@ -79,8 +83,7 @@ impl<'a, D: Directory> SyncSide<'a, D> {
         else {
             return Ok(());
         };
-        let is_outdated = source.away_for.is_some_and(|away| away > LISTING_VALID_FOR);
-        let plan = plan::<Source, D>(originals, own, handed_over, is_outdated);
+        let plan = plan::<Source, D>(originals, own, handed_over, source.is_outdated());
         own.copied = plan.wanted.keys().map(|id| id[Source::ORIGIN.len() + 1..].to_owned()).collect();
         registrar.update(&plan, output).await
     }
@@ -110,9 +113,39 @@ struct Ownership {
     handovers: Handovers,
     nomad: NomadLeftovers,
     outage: Outage,
+    /// Of the check that [`Self::drain_shoal`] adds.
+    drain_outage: Outage,
 }
 
 impl Ownership {
+    fn primary(&self, consul: &HostListing, shoal: &HostListing) -> Option<PrimaryAgent> {
+        self.named.or_else(|| PrimaryAgent::by_port(&consul.node, &shoal.node))
+    }
+
+    /// Applies Consul's node checks to Shoal's instances. That ends when Consul is gone, since it may never return.
+    async fn drain_shoal(
+        &mut self,
+        consul: &SyncSide<'_, ConsulAgent>,
+        shoal: &SyncSide<'_, Client>,
+        output: &mut Output<'_>,
+    ) {
+        let (Some(at_shoal), Some(_), None) = (&shoal.listing, &shoal.registrar, shoal.away_for) else { return };
+        let wanted = match &consul.listing {
+            _ if consul.registrar.is_none() || consul.is_outdated() => BTreeMap::new(),
+            Some(at_consul) if self.primary(at_consul, at_shoal) == Some(PrimaryAgent::Shoal) => {
+                drains::for_shoal(at_consul, at_shoal)
+            }
+            Some(_) => BTreeMap::new(),
+            None => return,
+        };
+        match drains::apply(shoal.agent, at_shoal, &wanted).await {
+            Ok(()) => self.drain_outage.end(output),
+            Err(error) => {
+                self.drain_outage.begin(format_args!("cannot apply Consul's node checks: {error}; retrying"), output);
+            }
+        }
+    }
+
     /// Returns what relayed requests may change. Call this after reading, and before the copies are changed.
     async fn follow(
         &mut self,
@@ -123,12 +156,12 @@ impl Ownership {
         let (Some(at_consul), Some(at_shoal)) = (&consul.listing, &shoal.listing) else {
             return RelayScope::Unknown;
         };
-        let primary = self.named.or_else(|| PrimaryAgent::by_port(&at_consul.node, &at_shoal.node));
+        let primary = self.primary(at_consul, at_shoal);
         let (writes_consul, writes_shoal) = (consul.registrar.is_some(), shoal.registrar.is_some());
         let follows_shoal = writes_consul && primary == Some(PrimaryAgent::Shoal);
         self.handovers.update(primary.filter(|_| writes_consul && writes_shoal), at_consul, at_shoal);
         if writes_consul && consul.away_for.or(shoal.away_for).is_none() {
-            let drains = if follows_shoal { drains::wanted(at_consul, at_shoal) } else { BTreeMap::new() };
+            let drains = if follows_shoal { drains::for_consul(at_consul, at_shoal) } else { BTreeMap::new() };
             let mut drained = drains::apply(consul.agent, at_consul, &drains).await;
             for (id, reason) in self.handovers.inherited_maintenances(at_consul, at_shoal) {
                 drained = drained.and(if follows_shoal {
@@ -181,6 +214,7 @@ pub(crate) async fn keep(
             handovers: Handovers::default(),
             nomad: NomadLeftovers::default(),
             outage,
+            drain_outage: Outage::new("write access to Shoal's node checks"),
         };
         loop {
             // The first listing of an agent is only complete if the copies at the other one were known.
@@ -214,6 +248,7 @@ pub(crate) async fn keep(
             {
                 consul.registrar.iter_mut().for_each(|it| it.registrations.register_again());
             }
+            ownership.drain_shoal(&consul, &shoal, output).await;
             scope.replace(ownership.follow(&consul, &shoal, output).await);
             shoal.copy_from(&consul, &ownership.handovers.ids_at(PrimaryAgent::Consul), output).await?;
             consul.copy_from(&shoal, &ownership.handovers.ids_at(PrimaryAgent::Shoal), output).await?;
