@@ -91,3 +91,41 @@ fn node_check_in_consul_applies_to_the_instances_in_shoal() {
         wait_for(|| health(&agent, "cart") == status);
     }
 }
+
+#[test]
+fn alias_in_shoal_follows_a_target_that_has_not_moved_yet() {
+    let (places, consul) = ([Place::new(), Place::new()], consul_on("one", json!({}), json!({})));
+    let one = places[0].start("one", &[]);
+    let two = places[1].start("two", &["--join", &one.gossip()]);
+    register(&one, "service", &json!({"Name": "front", "Check": {"AliasService": "web"}}));
+    register(&two, "service", &json!({"Name": "front", "Check": {"AliasNode": "one", "AliasService": "web"}}));
+    let _command = follow(&one, &consul, "shoal");
+
+    for (verb, status) in [("pass", 200), ("fail", 503), ("pass", 200)] {
+        one.put(&format!("/v1/agent/check/{verb}/ttl"), "");
+        wait_for(|| [health(&one, "front"), health(&two, "front")] == [status; 2]);
+    }
+
+    register(&one, "service", &json!({"Name": "web", "Port": 80, "Check": {"TTL": "1h"}}));
+    assert_eq!(health(&one, "front"), 200, "the new registration has no result yet");
+    one.put("/v1/agent/check/fail/service:web", "");
+    assert_eq!(health(&one, "front"), 503);
+}
+
+#[test]
+fn alias_in_consul_keeps_a_target_with_the_id_of_an_instance_that_has_moved() {
+    let front = json!({"front": {"ID": "front", "Service": "front"}});
+    let alias = json!({"as": {"CheckID": "as", "ServiceID": "front", "Status": "passing", "Type": "alias"}});
+    let (place, consul) = (Place::new(), consul_on("one", front, alias));
+    let agent = place.start("one", &[]);
+    let _command = follow(&agent, &consul, "shoal");
+
+    register(&agent, "service", &json!({"Name": "web", "Port": 80}));
+    wait_for(|| health(&agent, "consul:web") == 404);
+    assert!(change(&consul, "service/register", r#""AliasService":"shoal:web""#).is_some());
+    assert_eq!(change(&consul, "service/deregister/web", ""), None);
+
+    agent.put("/v1/agent/service/deregister/front", "");
+    wait_for(|| change(&consul, "service/deregister/web", "").is_some());
+    assert_eq!(health(&agent, "web"), 200);
+}

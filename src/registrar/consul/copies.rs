@@ -3,6 +3,7 @@
 //! A copy has an id of its own. If it had that of its original, a program that registers directly would inherit the copy's
 //! checks, and be deregistered when they expire.
 
+use super::alias_targets::is_placeholder_check;
 use super::drains::is_drain;
 use super::original::{Directory, HostListing};
 use crate::client::Check;
@@ -58,7 +59,7 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
             checks.push(json!({"CheckID": check, "Name": name, "TTL": STATE_TTL}));
             states.insert(check, state);
         };
-        for (check_id, check) in source.checks_of(id).filter(|(check_id, _)| !is_drain(check_id)) {
+        for (check_id, check) in source.checks_of(id).filter(|(id, _)| !is_drain(id) && !is_placeholder_check(id)) {
             // A maintenance has its reason in the notes.
             let output = if check.output.is_empty() { &check.notes } else { &check.output };
             add(check_id, &check.name, ReportedState::new(check.status, output));

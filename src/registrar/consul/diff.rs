@@ -1,6 +1,7 @@
 //! `consul diff`: compares both directories as callers see them.
 
 use super::agent::{ConsulAgent, encode};
+use super::alias_targets::PLACEHOLDER;
 use super::copies::canonical_address;
 use super::handover::PrimaryAgent;
 use super::original::{Directory, HostListing};
@@ -97,6 +98,7 @@ pub(crate) async fn diff(
 
 async fn catalog(agent: &impl Directory) -> Result<SeenCatalog, Error> {
     let (mut services, _): (BTreeMap<String, IgnoredAny>, _) = agent.read("/v1/catalog/services").await?;
+    services.remove(PLACEHOLDER);
     // Consul's servers list themselves, and are not copied.
     let mut seen = SeenCatalog { has_servers: services.remove("consul").is_some(), ..SeenCatalog::default() };
     let read =

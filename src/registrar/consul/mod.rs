@@ -3,10 +3,11 @@
 //! Each host copies only its own services, so no process writes for the whole cluster, and a copy fails with its host in
 //! both directories. [`agent`] speaks with Consul, [`original`] reads what an agent has, [`copies`] derives what the other one
 //! should have, and [`sync`] connects them. Once programs talk to Shoal, [`handover`], [`drains`] and [`relay`] make their old
-//! registrations follow them. [`diff()`] compares the results, and [`preflight`] everything else that callers
+//! registrations follow them, and [`alias_targets`] keeps their ids. [`diff()`] compares the results, and [`preflight`] everything else that callers
 //! would miss. [`same_host`] keeps all of this away from other hosts' agents.
 
 mod agent;
+mod alias_targets;
 mod copies;
 mod diff;
 mod drains;
@@ -61,6 +62,7 @@ pub(crate) async fn deregister(
     }
     if let Some(listing) = listing {
         drains::apply(consul, &listing, &[].into()).await?;
+        alias_targets::remove_others(consul, &listing, &[].into()).await?;
         Registrar::new(consul, (COPY_MARK, Client::ORIGIN)).clear(output).await?;
         let left_behind = preflight::left_behind(primary, &listing, &HostListing::read_once(shoal).await?);
         let sessions = preflight::sessions(consul, &listing.node).await;

@@ -5,6 +5,7 @@
 //! 404 for it.
 
 use super::agent::encode;
+use super::alias_targets::PLACEHOLDER;
 use super::drains::is_drain;
 use crate::client::{Check, Client, Error};
 use crate::model::{COPY_MARK, CheckStatus};
@@ -105,6 +106,8 @@ pub(super) struct HostListing {
     pub(super) checks: BTreeMap<String, Check>,
     /// The ids of the originals that its copies were made of.
     pub(super) copied: BTreeSet<String>,
+    /// The ids that [`super::alias_targets`] has taken.
+    pub(super) placeholders: BTreeSet<String>,
 }
 
 impl HostListing {
@@ -135,9 +138,9 @@ impl HostListing {
             sleep(CONFIRM_AFTER).await;
             listing = Self::read_once(agent).await?;
         }
-        // Shoal responds with a copy if the id has no original.
+        // A placeholder would respond in place of the original, and so would a copy in Shoal.
         let is_unconfirmed = |id: &&String| {
-            !(listing.originals.contains_key(*id) || (listing.node.is_shoal && listing.copied.contains(*id)))
+            !(listing.originals.contains_key(*id) || listing.placeholders.contains(*id) || (listing.node.is_shoal && listing.copied.contains(*id)))
         };
         for id in known.iter().filter(is_unconfirmed) {
             match agent.read::<IgnoredAny>(&format!("/v1/agent/service/{}", encode(id))).await {
@@ -165,8 +168,10 @@ impl HostListing {
         }
         let (copies, originals): (BTreeMap<_, _>, _) =
             services.into_iter().partition(|(_, it)| it["Meta"][COPY_MARK].is_string());
+        let (placeholders, copies): (BTreeMap<_, _>, BTreeMap<_, _>) =
+            copies.into_iter().partition(|(_, it)| it["Meta"][COPY_MARK] == PLACEHOLDER);
         let copied = copies.keys().filter_map(|id| Some(id.split_once(':')?.1.to_owned())).collect();
-        Ok(Self { node, originals, checks, copied })
+        Ok(Self { node, originals, checks, copied, placeholders: placeholders.into_keys().collect() })
     }
 }
 

@@ -11,7 +11,7 @@ use super::original::{Directory, HostListing, watch};
 use super::preflight::ACLS_END;
 use super::relay::{self, RelayScope};
 use super::same_host::HostMatcher;
-use super::{CopyDirections, drains};
+use super::{CopyDirections, alias_targets, drains};
 use crate::client::{Client, Error};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
@@ -173,6 +173,15 @@ impl Ownership {
             let mut finished = self.handovers.finished(at_consul, at_shoal);
             if let Some((new, old)) = self.handovers.new_and_old(at_consul, at_shoal) {
                 finished.extend(self.nomad.find(new, old).await);
+            }
+            let followed = alias_targets::followed(at_consul, at_shoal);
+            drained = drained.and(alias_targets::remove_others(consul.agent, at_consul, &followed).await);
+            // While programs talk to Consul, a placeholder could overwrite a registration that is newer than the listing.
+            for id in followed.into_iter().filter(|id| follows_shoal && !at_consul.placeholders.contains(*id)) {
+                if !at_consul.originals.contains_key(id) || finished.contains(id) {
+                    finished.retain(|it| it != id);
+                    drained = drained.and(alias_targets::register(consul.agent, at_consul, id).await);
+                }
             }
             let checks = self.handovers.replaced_node_checks(at_consul, at_shoal);
             let retired = if follows_shoal {

@@ -4,7 +4,10 @@
 //! a target on this host. For this it looks through other alias checks, down to checks with results of their
 //! own, so that two alias checks that follow each other cannot keep each other critical. After a change it
 //! looks only at the alias checks that the change can affect.
+//!
+//! A target that is still registered with the host's Consul agent is followed through its copy.
 
+use crate::model::consul_copy::original_id;
 use crate::model::{Alias, CheckId, CheckKind, CheckStatus, InstanceId, LocalCheck, LocalState, NodeKey};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -123,6 +126,8 @@ impl Aliases {
             if of.is_none() {
                 return self.of_node(self.own);
             }
+            let original = of.as_ref().and_then(original_id).and_then(|id| InstanceId::new(id).ok());
+            todo.extend(original.map(Some).filter(|original| seen.insert(original.clone())));
             for id in self.here.get(&of).into_iter().flatten() {
                 if reached.insert(id.clone())
                     && let Some(check) = state.checks.get(id)
@@ -138,7 +143,7 @@ impl Aliases {
     /// The status of the alias check `id`, which has its target on this host.
     pub(super) fn verdict_here(&self, state: &LocalState, id: &CheckId, alias: &Alias) -> AliasStatus {
         if let Some(service) = &alias.service
-            && !state.services.contains_key(service)
+            && followed_instance(state, service).is_none()
         {
             return (CheckStatus::Critical, format!("no instance {:?} on this node", service.as_str()));
         }
@@ -155,6 +160,7 @@ impl Aliases {
         seen: &mut BTreeSet<CheckId>,
         worst: &mut Worst,
     ) {
+        let service = service.and_then(|id| followed_instance(state, id));
         let own = service.into_iter().flat_map(|service| state.checks.of(Some(service)));
         for check in state.checks.of(None).chain(own).filter(|check| check.counts()) {
             if !seen.insert(check.definition.id.clone()) {
@@ -162,7 +168,7 @@ impl Aliases {
             }
             match alias_of(check) {
                 Some(inner) if self.target(inner) == self.own => {
-                    let missing = inner.service.as_ref().filter(|s| !state.services.contains_key(*s));
+                    let missing = inner.service.as_ref().filter(|s| followed_instance(state, s).is_none());
                     if missing.is_some() {
                         worst.take(&check.definition.name, CheckStatus::Critical, &check.output);
                     } else {
@@ -173,6 +179,18 @@ impl Aliases {
             }
         }
     }
+}
+
+/// The instance whose checks stand for the target `id`. While an instance moves from Consul, that is its copy until the
+/// checks of the new registration have results.
+fn followed_instance<'a>(state: &'a LocalState, id: &'a InstanceId) -> Option<&'a InstanceId> {
+    let own = state.services.contains_key(id).then_some(id);
+    let Some(copy) = state.consul_copy(id.as_str()) else { return own };
+    let is_starting = || {
+        let checks = || state.checks.of(Some(id));
+        checks().any(|it| it.awaits_result()) && !checks().any(|it| it.definition.kind == CheckKind::Maintenance)
+    };
+    own.filter(|_| !is_starting()).or(Some(&copy.id))
 }
 
 fn remove_from<K: Ord>(index: &mut BTreeMap<K, BTreeSet<CheckId>>, key: &K, id: &CheckId) {

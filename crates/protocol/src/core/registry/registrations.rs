@@ -113,7 +113,7 @@ impl Registrations {
                     }
                     // Alias checks repeat the output of a failing check.
                     let retold = new.status != CheckStatus::Passing && old.output != new.output;
-                    if old.status != new.status || old.counts() != new.counts() || retold {
+                    if old.status != new.status || old.awaits_result() != new.awaits_result() || retold {
                         of.insert(new.definition.service_id.clone());
                     }
                     // A deployment is no flap: the history of a check is that of one process.
