@@ -214,11 +214,15 @@ fn resolve_target(claim: &mut HolderClaim, local: &LocalState) {
 fn refuse_copy(claim: &HolderClaim, local: &LocalState) -> Result<(), Failure> {
     let wanted = &claim.service.service;
     let all = || local.services.values().map(|it| &**it);
-    let is_named = |it: &&ServiceRecord| claim.chooses_id && it.name.as_str().eq_ignore_ascii_case(wanted.name.as_str());
-    let has_own = local.service_of(wanted.id.as_str()).is_some() || all().filter(is_named).any(|it| it.id_in_consul().is_none());
+    let is_named =
+        |it: &&ServiceRecord| claim.chooses_id && it.name.as_str().eq_ignore_ascii_case(wanted.name.as_str());
+    let has_own = local.service_of(wanted.id.as_str()).is_some()
+        || all().filter(is_named).any(|it| it.id_in_consul().is_none());
     let meant = copy_of(local, wanted.id.as_str()).into_iter().chain(all().filter(is_named));
     let meant = meant.filter(|it| claim.attaches && !has_own && it.port != 0);
-    let Some((copy, id)) = all().filter(|it| it.id == wanted.id).chain(meant).find_map(|it| Some((it, it.id_in_consul()?))) else {
+    let Some((copy, id)) =
+        all().filter(|it| it.id == wanted.id).chain(meant).find_map(|it| Some((it, it.id_in_consul()?)))
+    else {
         return Ok(());
     };
     let port = if copy.port == 0 { String::new() } else { format!(" --port {}", copy.port) };

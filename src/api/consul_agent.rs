@@ -82,9 +82,7 @@ impl ConsulPresence {
         state.last_number += 1;
         let (number, (reply, result)) = (state.last_number, oneshot::channel());
         state.callers.insert(number, reply);
-        state
-            .queued
-            .push((Instant::now(), RelayedRequest { number, rights, change }));
+        state.queued.push((Instant::now(), RelayedRequest { number, rights, change }));
         self.has_requests.notify_one();
         Some((number, result))
     }
@@ -186,7 +184,11 @@ async fn exchange(call: &Call, rights: RelayedRights, change: RelayedChange) -> 
     };
     match status {
         200 => {
-            access::changed(call.caller, if is_for_check { "deregister check in Consul" } else { "change service in Consul" }, id);
+            access::changed(
+                call.caller,
+                if is_for_check { "deregister check in Consul" } else { "change service in Consul" },
+                id,
+            );
             Ok(done())
         }
         404 => Err(unknown(&text)),

@@ -157,7 +157,9 @@ async fn repeat(
 async fn unknown_target(client: &Client, target: &str) -> Result<CliFailure, Error> {
     let services = client.local_services().await?;
     let copy_id = format!("consul:{target}");
-    let named = services.iter().filter(|(id, s)| *id == target || **id == copy_id || s.name.eq_ignore_ascii_case(target));
+    let named = services
+        .iter()
+        .filter(|(id, s)| *id == target || **id == copy_id || s.name.eq_ignore_ascii_case(target));
     let (copies, own): (Vec<_>, Vec<_>) = named.partition(|(_, s)| s.meta.contains_key(COPY_MARK));
     if own.is_empty() && !copies.is_empty() {
         return Ok(CliFailure::no(format!(

@@ -44,7 +44,10 @@ fn right_to_a_service_does_not_cover_the_node_checks_in_its_copy() {
 
     agent.put("/v1/agent/check/fail/disk", "");
     assert_eq!(agent.put("/v1/agent/check/deregister/disk", "").status, 404);
-    assert_eq!([change(&consul, "check/update/disk", ""), change(&consul, "check/deregister", "")], [None, None]);
+    assert_eq!(
+        [change(&consul, "check/update/disk", ""), change(&consul, "check/deregister", "")],
+        [None, None]
+    );
 }
 
 #[test]
@@ -98,7 +101,11 @@ fn alias_in_shoal_follows_a_target_that_has_not_moved_yet() {
     let one = places[0].start("one", &[]);
     let two = places[1].start("two", &["--join", &one.gossip()]);
     register(&one, "service", &json!({"Name": "front", "Check": {"AliasService": "web"}}));
-    register(&two, "service", &json!({"Name": "front", "Check": {"AliasNode": "one", "AliasService": "web"}}));
+    register(
+        &two,
+        "service",
+        &json!({"Name": "front", "Check": {"AliasNode": "one", "AliasService": "web"}}),
+    );
     let _command = follow(&one, &consul, "shoal");
 
     for (verb, status) in [("pass", 200), ("fail", 503), ("pass", 200)] {

@@ -28,9 +28,7 @@ pub(super) fn consul_on(name: &'static str, mut services: Value, mut checks: Val
         let path = line.split('?').next().unwrap().split_once("/v1/agent/").unwrap_or_default().1;
         let body: Value = serde_json::from_str(&request.body).unwrap_or_default();
         let id = body["ID"].as_str().unwrap_or_default().to_owned();
-        let listed = |id: &str, service: &Value, check: &Value| {
-            json!({"CheckID": id, "ServiceID": service, "Status": check["Status"], "Notes": check["Notes"]})
-        };
+        let listed = |id: &str, service: &Value, check: &Value| json!({"CheckID": id, "ServiceID": service, "Status": check["Status"], "Notes": check["Notes"]});
         let remove_checks_of = |checks: &mut Value, id: &str| {
             checks.as_object_mut().unwrap().retain(|_, it| it["ServiceID"] != id);
         };
@@ -56,7 +54,9 @@ pub(super) fn consul_on(name: &'static str, mut services: Value, mut checks: Val
                 remove_checks_of(checks, id);
             }
             ["check", "register"] => checks[&id] = listed(&id, &body["ServiceID"], &body),
-            ["check", "update", id] if checks.get(id).is_some() => checks[id]["Status"] = body["Status"].clone(),
+            ["check", "update", id] if checks.get(id).is_some() => {
+                checks[id]["Status"] = body["Status"].clone()
+            }
             ["check", "deregister", id] => drop(checks.as_object_mut().unwrap().remove(id)),
             ["service", "maintenance", _] | ["check", "update", _] => {}
             _ => return Some((404, String::new())),
@@ -159,7 +159,11 @@ fn heartbeat_neither_holds_nor_changes_a_copy() {
 
     for line in ["web --status critical", "web -- true", "consul:web -- true", "web --id web -- true"] {
         let done = heartbeat(line);
-        assert!(done.code != Some(0) && done.err.contains("registered with Consul's agent"), "{line}: {}", done.err);
+        assert!(
+            done.code != Some(0) && done.err.contains("registered with Consul's agent"),
+            "{line}: {}",
+            done.err
+        );
         assert_eq!(health(&agent, "consul:web"), 200, "{line}");
     }
 
@@ -171,7 +175,8 @@ fn heartbeat_neither_holds_nor_changes_a_copy() {
 /// Expects that `shoal consul` at `agent` leaves the copy `shoal:cart` in `consul` alone, and names the node `owner`.
 fn expect_refusal(agent: &Agent, consul: &ScriptedServer, owner: &str) {
     let (socket, address) = (agent.socket().to_str().unwrap(), consul.addr.to_string());
-    let done = finish(&["consul", "--deregister", "--socket", socket, "--consul", &address].map(str::to_owned));
+    let done =
+        finish(&["consul", "--deregister", "--socket", socket, "--consul", &address].map(str::to_owned));
     let cause = format!("belongs to Shoal's node {owner},");
     assert!(done.code == Some(2) && done.err.contains(&cause), "{}", done.err);
 

@@ -331,7 +331,9 @@ fn diff_ignores_the_brackets_of_an_ipv6_address() {
             "agent/self" | "agent/checks" => json!({}),
             "agent/services" => json!({"web": web}),
             "catalog/services" => json!({"web": []}),
-            "health/service/web" => json!([{"Node": {"Node": "one", "Address": "127.0.0.1"}, "Service": web, "Checks": []}]),
+            "health/service/web" => {
+                json!([{"Node": {"Node": "one", "Address": "127.0.0.1"}, "Service": web, "Checks": []}])
+            }
             _ => json!([]),
         };
         Some((200, body.to_string()))

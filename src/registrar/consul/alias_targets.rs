@@ -34,7 +34,11 @@ pub(super) async fn register(consul: &ConsulAgent, listing: &HostListing, id: &s
     let check = json!({
         "CheckID": format!("{CHECK_PREFIX}{id}"), "Name": "Health in Shoal", "AliasService": copy, "Status": status.as_str(),
     });
-    consul.register(&json!({"ID": id, "Name": PLACEHOLDER, "Meta": {COPY_MARK: PLACEHOLDER}, "Checks": [check]})).await
+    consul
+        .register(
+            &json!({"ID": id, "Name": PLACEHOLDER, "Meta": {COPY_MARK: PLACEHOLDER}, "Checks": [check]}),
+        )
+        .await
 }
 
 /// Removes the placeholders that are not `followed`.

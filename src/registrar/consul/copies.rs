@@ -59,7 +59,9 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
             checks.push(json!({"CheckID": check, "Name": name, "TTL": STATE_TTL}));
             states.insert(check, state);
         };
-        for (check_id, check) in source.checks_of(id).filter(|(id, _)| !is_drain(id) && !is_placeholder_check(id)) {
+        for (check_id, check) in
+            source.checks_of(id).filter(|(id, _)| !is_drain(id) && !is_placeholder_check(id))
+        {
             // A maintenance has its reason in the notes.
             let output = if check.output.is_empty() { &check.notes } else { &check.output };
             add(check_id, &check.name, ReportedState::new(check.status, output));
@@ -100,7 +102,11 @@ pub(super) struct TwinIdentity {
     id: Option<String>,
 }
 
-pub(super) fn identity((id, service): (&String, &Value), one: &HostListing, other: &HostListing) -> TwinIdentity {
+pub(super) fn identity(
+    (id, service): (&String, &Value),
+    one: &HostListing,
+    other: &HostListing,
+) -> TwinIdentity {
     let address = canonical_address(service["Address"].as_str().unwrap_or_default());
     let is_of_node = [one, other].iter().any(|it| canonical_address(&it.node.address) == address);
     let port = service["Port"].as_u64().unwrap_or(0);

@@ -49,16 +49,28 @@ pub(super) fn for_shoal(consul: &HostListing, shoal: &HostListing) -> WantedDrai
 
 /// Leaves the output of the check out, since that can change with every run.
 fn worst<'a>(agent: &str, checks: impl Iterator<Item = (&'a String, &'a Check)>) -> Option<ReportedState> {
-    let (id, check) = checks.filter(|(_, it)| it.status != CheckStatus::Passing).max_by_key(|(_, it)| it.status)?;
-    Some(ReportedState::new(check.status, format!("the node check {id} is {} in {agent}", check.status.as_str())))
+    let (id, check) =
+        checks.filter(|(_, it)| it.status != CheckStatus::Passing).max_by_key(|(_, it)| it.status)?;
+    Some(ReportedState::new(
+        check.status,
+        format!("the node check {id} is {} in {agent}", check.status.as_str()),
+    ))
 }
 
 /// Adds, changes and removes checks until the agent has exactly the `wanted` ones.
-pub(super) async fn apply(agent: &impl Directory, listing: &HostListing, wanted: &WantedDrains) -> Result<(), Error> {
+pub(super) async fn apply(
+    agent: &impl Directory,
+    listing: &HostListing,
+    wanted: &WantedDrains,
+) -> Result<(), Error> {
     let mut result = Ok(());
     for (id, state) in wanted {
         let check_id = format!("{CHECK_PREFIX}{id}");
-        if listing.checks.get(&check_id).is_some_and(|it| it.status == state.status && it.notes == state.output) {
+        if listing
+            .checks
+            .get(&check_id)
+            .is_some_and(|it| it.status == state.status && it.notes == state.output)
+        {
             continue;
         }
         let check = json!({
@@ -72,7 +84,9 @@ pub(super) async fn apply(agent: &impl Directory, listing: &HostListing, wanted:
         };
         result = result.and(added.await);
     }
-    for (id, _) in listing.checks.iter().filter(|(id, it)| is_drain(id) && !wanted.contains_key(&it.service_id)) {
+    for (id, _) in
+        listing.checks.iter().filter(|(id, it)| is_drain(id) && !wanted.contains_key(&it.service_id))
+    {
         result = result.and(agent.deregister_check(id).await);
     }
     result

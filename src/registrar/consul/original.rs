@@ -118,7 +118,9 @@ impl HostListing {
 
     /// The checks that applications and files have registered for the node, by id.
     pub(super) fn node_checks(&self) -> impl Iterator<Item = (&String, &Check)> {
-        self.checks.iter().filter(|(id, it)| it.service_id.is_empty() && !it.is_maintenance() && !is_drain(id))
+        self.checks
+            .iter()
+            .filter(|(id, it)| it.service_id.is_empty() && !it.is_maintenance() && !is_drain(id))
     }
 
     /// Reads the agent. `known` are the ids of the instances that it had, and `before` its last listing.
@@ -140,7 +142,9 @@ impl HostListing {
         }
         // A placeholder would respond in place of the original, and so would a copy in Shoal.
         let is_unconfirmed = |id: &&String| {
-            !(listing.originals.contains_key(*id) || listing.placeholders.contains(*id) || (listing.node.is_shoal && listing.copied.contains(*id)))
+            !(listing.originals.contains_key(*id)
+                || listing.placeholders.contains(*id)
+                || (listing.node.is_shoal && listing.copied.contains(*id)))
         };
         for id in known.iter().filter(is_unconfirmed) {
             match agent.read::<IgnoredAny>(&format!("/v1/agent/service/{}", encode(id))).await {
@@ -160,10 +164,14 @@ impl HostListing {
         let mut checks = agent.checks().await?;
         // In Shoal, a check of the node neither counts nor is in the catalog before its first result.
         let may_be_new = |it: &Check| {
-            it.service_id.is_empty() && it.status == CheckStatus::Critical && it.output.is_empty() && !it.is_maintenance()
+            it.service_id.is_empty()
+                && it.status == CheckStatus::Critical
+                && it.output.is_empty()
+                && !it.is_maintenance()
         };
         if node.is_shoal && checks.values().any(may_be_new) {
-            let (counted, _): (Vec<Check>, _) = agent.read(&format!("/v1/health/node/{}", encode(&node.name))).await?;
+            let (counted, _): (Vec<Check>, _) =
+                agent.read(&format!("/v1/health/node/{}", encode(&node.name))).await?;
             checks.retain(|id, check| !may_be_new(check) || counted.iter().any(|it| it.id == *id));
         }
         let (copies, originals): (BTreeMap<_, _>, _) =

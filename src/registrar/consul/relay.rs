@@ -74,7 +74,9 @@ fn refusal(request: &RelayedRequest, scope: &RelayScope) -> Option<&'static str>
     let RelayScope::Registrations(listing) = scope else {
         return Some("`shoal consul` changes that only if Shoal is the primary agent and --from is not set.");
     };
-    let is_there = |(id, service): &&(String, String)| listing.originals.get(id).is_some_and(|it| it["Service"] == *service);
+    let is_there = |(id, service): &&(String, String)| {
+        listing.originals.get(id).is_some_and(|it| it["Service"] == *service)
+    };
     let instance = request.rights.instance.as_ref().filter(is_there).map(|(id, _)| id);
     let is_allowed = match &request.change {
         RelayedChange::Heartbeat { check, .. } | RelayedChange::DeregisterCheck { check } => {

@@ -25,7 +25,8 @@ impl HostMatcher {
         if consul.node.name.eq_ignore_ascii_case(&own.name) {
             return Ok(None);
         }
-        let mut other = consul.checks.values().filter_map(keeper_of).find(|it| *it != own.name).map(str::to_owned);
+        let mut other =
+            consul.checks.values().filter_map(keeper_of).find(|it| *it != own.name).map(str::to_owned);
         let nodes = Some((consul.node.clone(), own.clone()));
         if other.is_none() && self.accepted != nodes {
             other = better_match(&consul.node, own, &shoal.members().await?).map(|it| it.name.clone());

@@ -92,7 +92,11 @@ impl<'a, D: Directory> SyncSide<'a, D> {
     async fn retire(&self, ids: &[String], checks: &[String], output: &mut Output<'_>) -> Result<(), Error> {
         let mut result = Ok(());
         for (id, is_check) in ids.iter().map(|id| (id, false)).chain(checks.iter().map(|id| (id, true))) {
-            let removed = if is_check { self.agent.deregister_check(id).await } else { self.agent.deregister(id).await };
+            let removed = if is_check {
+                self.agent.deregister_check(id).await
+            } else {
+                self.agent.deregister(id).await
+            };
             match removed {
                 Ok(()) => output.note(format_args!(
                     "deregistered {id} at {}, because its program talks to the other agent now",
@@ -129,7 +133,9 @@ impl Ownership {
         shoal: &SyncSide<'_, Client>,
         output: &mut Output<'_>,
     ) {
-        let (Some(at_shoal), Some(_), None) = (&shoal.listing, &shoal.registrar, shoal.away_for) else { return };
+        let (Some(at_shoal), Some(_), None) = (&shoal.listing, &shoal.registrar, shoal.away_for) else {
+            return;
+        };
         let wanted = match &consul.listing {
             _ if consul.registrar.is_none() || consul.is_outdated() => BTreeMap::new(),
             Some(at_consul) if self.primary(at_consul, at_shoal) == Some(PrimaryAgent::Shoal) => {
@@ -141,7 +147,8 @@ impl Ownership {
         match drains::apply(shoal.agent, at_shoal, &wanted).await {
             Ok(()) => self.drain_outage.end(output),
             Err(error) => {
-                self.drain_outage.begin(format_args!("cannot apply Consul's node checks: {error}; retrying"), output);
+                self.drain_outage
+                    .begin(format_args!("cannot apply Consul's node checks: {error}; retrying"), output);
             }
         }
     }
@@ -161,7 +168,8 @@ impl Ownership {
         let follows_shoal = writes_consul && primary == Some(PrimaryAgent::Shoal);
         self.handovers.update(primary.filter(|_| writes_consul && writes_shoal), at_consul, at_shoal);
         if writes_consul && consul.away_for.or(shoal.away_for).is_none() {
-            let drains = if follows_shoal { drains::for_consul(at_consul, at_shoal) } else { BTreeMap::new() };
+            let drains =
+                if follows_shoal { drains::for_consul(at_consul, at_shoal) } else { BTreeMap::new() };
             let mut drained = drains::apply(consul.agent, at_consul, &drains).await;
             for (id, reason) in self.handovers.inherited_maintenances(at_consul, at_shoal) {
                 drained = drained.and(if follows_shoal {
@@ -177,7 +185,8 @@ impl Ownership {
             let followed = alias_targets::followed(at_consul, at_shoal);
             drained = drained.and(alias_targets::remove_others(consul.agent, at_consul, &followed).await);
             // While programs talk to Consul, a placeholder could overwrite a registration that is newer than the listing.
-            for id in followed.into_iter().filter(|id| follows_shoal && !at_consul.placeholders.contains(*id)) {
+            for id in followed.into_iter().filter(|id| follows_shoal && !at_consul.placeholders.contains(*id))
+            {
                 if !at_consul.originals.contains_key(id) || finished.contains(id) {
                     finished.retain(|it| it != id);
                     drained = drained.and(alias_targets::register(consul.agent, at_consul, id).await);

@@ -59,9 +59,11 @@ impl Handovers {
         };
         for (id, service) in old.originals.iter().filter(|(id, _)| new.copied.contains(*id)) {
             let replaces = |(new_id, candidate): &(&String, &Value)| {
-                let is_same = if identity((new_id, candidate), new, old) == identity((id, service), new, old) {
+                let is_same = if identity((new_id, candidate), new, old) == identity((id, service), new, old)
+                {
                     // Workers can share a port. One that keeps its id replaces only its own registration.
-                    *new_id == id || (tags(candidate) == tags(service) && !old.originals.contains_key(*new_id))
+                    *new_id == id
+                        || (tags(candidate) == tags(service) && !old.originals.contains_key(*new_id))
                 } else {
                     // Both agents may have had this id for different instances all along, as is usual before the swap.
                     *new_id == id && primary == Some(PrimaryAgent::Shoal) && !old.copied.contains(id)

@@ -188,7 +188,8 @@ fn followed_instance<'a>(state: &'a LocalState, id: &'a InstanceId) -> Option<&'
     let Some(copy) = state.consul_copy(id.as_str()) else { return own };
     let is_starting = || {
         let checks = || state.checks.of(Some(id));
-        checks().any(|it| it.awaits_result()) && !checks().any(|it| it.definition.kind == CheckKind::Maintenance)
+        checks().any(|it| it.awaits_result())
+            && !checks().any(|it| it.definition.kind == CheckKind::Maintenance)
     };
     own.filter(|_| !is_starting()).or(Some(&copy.id))
 }
