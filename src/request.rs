@@ -147,9 +147,11 @@ pub(crate) struct KeyWarning {
 }
 
 /// `shoal pods` or `shoal containers` says that it runs.
-#[derive(Debug, Clone, Copy)]
+#[derive(Debug, Clone)]
 pub(crate) struct RegistrarReport {
     pub(crate) kind: crate::model::RegistrarKind,
+    /// The name of its Kubernetes node or container engine.
+    pub(crate) origin: String,
     /// Whether it can read from its source.
     pub(crate) is_following: bool,
 }

@@ -13,15 +13,11 @@ use serde_json::json as object;
 pub(super) fn report(call: &Call) -> HandlerResult {
     let (kind, view) =
         (RegistrarKind::ALL.into_iter().find(|kind| kind.as_str() == call.id), call.app.view.load());
-    let states = || {
-        view.local()
-            .checks
-            .values()
-            .filter(|it| kind.is_some() && RegistrarKind::of_check(&it.definition) == kind)
-    };
+    let origin = call.query.get("origin");
+    let states = || kind.into_iter().flat_map(|kind| kind.states(view.local()));
     // A report vouches for the states, so it needs the permission to change them.
     match states().next() {
-        Some(check) => call.may_change_check(&check.definition.id)?,
+        Some((_, check)) => call.may_change_check(&check.definition.id)?,
         None => call.app.permits(call.caller, Permission::Administer)?,
     }
     let kind = kind.ok_or_else(|| {
@@ -33,9 +29,10 @@ pub(super) fn report(call: &Call) -> HandlerResult {
     })?;
     if let Some(reports) = call.app.registrar_reports.get() {
         // A loop that does not take reports has a gap in them, which is what it should see.
-        reports.try_send(RegistrarReport { kind, is_following }).ok();
+        reports.try_send(RegistrarReport { kind, origin: origin.to_owned(), is_following }).ok();
     }
-    let unconfirmed = states().filter(|check| *check.output == *kind.unconfirmed()).count();
+    let unconfirmed =
+        states().filter(|(of, check)| *of == origin && kind.is_withdrawal(&check.output)).count();
     json(&object!({ "unconfirmed": unconfirmed }), call.pretty())
 }
 

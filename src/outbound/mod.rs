@@ -132,6 +132,13 @@ pub(crate) enum OutboundError {
     Broken(String),
 }
 
+impl OutboundError {
+    /// Whether no trusted authority has signed the server's certificate.
+    pub(crate) fn is_unknown_issuer(&self) -> bool {
+        matches!(self, Self::Connect(error) if tls::is_unknown_issuer(error))
+    }
+}
+
 impl From<hyper::Error> for OutboundError {
     fn from(error: hyper::Error) -> Self {
         // hyper's own text is "connection error" also for a refused certificate.

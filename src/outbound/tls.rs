@@ -62,6 +62,12 @@ impl TlsSettings {
     }
 }
 
+/// Whether a handshake failed because no trusted authority has signed the server's certificate.
+pub(super) fn is_unknown_issuer(error: &io::Error) -> bool {
+    let cause = error.get_ref().and_then(|cause| cause.downcast_ref());
+    matches!(cause, Some(rustls::Error::InvalidCertificate(rustls::CertificateError::UnknownIssuer)))
+}
+
 fn trusting(
     authorities: Option<Vec<CertificateDer<'static>>>,
 ) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {

@@ -83,7 +83,7 @@ impl<'a, R: Registry> Registrar<'a, R> {
     pub(crate) async fn report(&mut self, is_following: bool) {
         let Some((kind, at)) = self.reports.as_mut().filter(|(_, at)| *at <= Instant::now()) else { return };
         *at = Instant::now() + REPORT_INTERVAL;
-        if self.registrations.agent.report_running(*kind, is_following).await
+        if self.registrations.agent.report_running(*kind, self.registrations.mark.1, is_following).await
             && !self.registrations.is_doubted()
         {
             self.registrations.distrust();

@@ -2,9 +2,9 @@
 
 use super::instance::{ReportedState, WantedInstance};
 use crate::client::{Check, Client, Error, ServiceInstance};
-use crate::model::RegistrarKind;
+use crate::model::{REPLACED_OUTPUT, RegistrarKind};
 use serde_json::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 /// The calls of an agent that registering needs. Shoal's and Consul's agents have the same.
 pub(crate) trait Registry {
@@ -21,7 +21,7 @@ pub(crate) trait Registry {
     async fn report(&self, check: &str, state: &ReportedState) -> Result<(), Error>;
 
     /// Says that the registrar runs. Returns whether the agent wants states confirmed, which only Shoal's does.
-    async fn report_running(&self, _: RegistrarKind, _is_following: bool) -> bool {
+    async fn report_running(&self, _: RegistrarKind, _origin: &str, _is_following: bool) -> bool {
         false
     }
 }
@@ -46,6 +46,11 @@ impl Registry for Client {
     }
 
     async fn deregister(&self, id: &str) -> Result<(), Error> {
+        if id.starts_with("consul:") {
+            // Without the parameter, the agent would have the original deregistered.
+            let path = format!("/v1/agent/service/deregister/{}?copy", super::consul::encode(id));
+            return self.put_json(&path, &Value::Null).await;
+        }
         Self::deregister(self, id).await
     }
 
@@ -53,9 +58,11 @@ impl Registry for Client {
         self.heartbeat_check(check, state.status, &state.output).await
     }
 
-    async fn report_running(&self, kind: RegistrarKind, is_following: bool) -> bool {
+    async fn report_running(&self, kind: RegistrarKind, origin: &str, is_following: bool) -> bool {
         // Earlier agents do not know the request, and an outage shows in the other calls.
-        self.report_registrar(kind.as_str(), is_following).await.is_ok_and(|unconfirmed| unconfirmed > 0)
+        self.report_registrar(kind.as_str(), origin, is_following)
+            .await
+            .is_ok_and(|unconfirmed| unconfirmed > 0)
     }
 }
 
@@ -93,7 +100,7 @@ pub(super) enum RegistrarNotice {
 pub(crate) struct OwnInstances<'a, R> {
     pub(super) agent: &'a R,
     /// The key and value in the metadata of own instances.
-    mark: (&'a str, &'a str),
+    pub(super) mark: (&'a str, &'a str),
     pub(super) second_key: Option<&'a str>,
     known: BTreeMap<String, KnownInstance>,
     /// The run of the agent that `known` is about; `None` before the first answer.
@@ -103,6 +110,8 @@ pub(crate) struct OwnInstances<'a, R> {
     confirmation: Confirmation,
     /// Prefixes of the ids that the command knows nothing recent about. Those instances stay as they are.
     pub(crate) spared: Vec<String>,
+    /// The node names of earlier runs whose instances the agent has withdrawn.
+    replaced: BTreeSet<String>,
     notices: Vec<RegistrarNotice>,
 }
 
@@ -117,6 +126,7 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
             is_stale: true,
             confirmation: Confirmation::Given,
             spared: Vec::new(),
+            replaced: BTreeSet::new(),
             notices: Vec::new(),
         }
     }
@@ -167,13 +177,14 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
         let (services, checks) = (self.agent.services().await?, self.agent.checks().await?);
         let is_same_run = self.agent_run.is_some_and(|known| known == agent_run);
         let is_withdrawn = |check: &Check| {
-            RegistrarKind::of_check_id(&check.id).is_some_and(|kind| check.output == kind.unconfirmed())
+            RegistrarKind::of_check_id(&check.id).is_some_and(|kind| kind.is_withdrawal(&check.output))
                 && services.get(&check.service_id).is_some_and(|service| self.is_own(service))
                 && !self.is_spared(&check.service_id)
         };
         if self.confirmation == Confirmation::NotAsked && checks.values().any(is_withdrawn) {
             self.confirmation = Confirmation::Asked;
         }
+        self.note_replaced(&services, &checks);
         for (id, known) in std::mem::take(&mut self.known) {
             let known = match (known, services.get(&id)) {
                 (KnownInstance::Own(Some(mut sent)), Some(service)) if self.is_own(service) => {
@@ -207,6 +218,25 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
         self.agent_run = Some(agent_run);
         self.is_stale = false;
         Ok(())
+    }
+
+    /// Tells the user once about each earlier node name whose instances the agent has withdrawn.
+    fn note_replaced(
+        &mut self,
+        services: &BTreeMap<String, ServiceInstance>,
+        checks: &BTreeMap<String, Check>,
+    ) {
+        let (key, present) = self.mark;
+        let withdrawn = checks.values().filter(|check| check.output == REPLACED_OUTPUT);
+        let names = withdrawn.filter_map(|check| services.get(&check.service_id)?.meta.get(key));
+        let names: BTreeSet<String> = names.filter(|name| *name != present).cloned().collect();
+        for earlier in names.difference(&self.replaced) {
+            self.notices.push(RegistrarNotice::Problem(format!(
+                "the pods of an earlier run for the node {earlier:?} are critical, because this run follows {present:?}: \
+                 restart it with --node-name {earlier}, or remove them with `shoal pods --deregister --node-name {earlier}`"
+            )));
+        }
+        self.replaced = names;
     }
 
     /// Registers what is wanted and deregisters what else this command has registered. An error means that the

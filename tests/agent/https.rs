@@ -136,3 +136,26 @@ fn https_is_guarded_like_http() {
         assert!(done.code == Some(2) && done.err.contains(expected), "{}", done.err);
     }
 }
+
+#[test]
+fn pods_command_suggests_ca_file_for_a_server_of_an_unknown_issuer() {
+    let place = Place::new();
+    let config = configure(&place, &identity(), "https = '127.0.0.1:0'");
+    let agent = place.start("one", &["--config", &config]);
+    let address = agent.printed.iter().find_map(|line| line.split_once("https://")).unwrap().1.trim();
+    // With credentials of its own, the command does not use those of a pod in which the test may run.
+    let (server, token) = (format!("https://{address}"), place.path("token"));
+    std::fs::write(&token, "any").unwrap();
+    let line = [
+        "pods",
+        "--dry-run",
+        "--node-name",
+        "one",
+        "--server",
+        &server,
+        "--token-file",
+        token.to_str().unwrap(),
+    ];
+    let done = finish(&line.map(str::to_owned));
+    assert!(done.err.contains("UnknownIssuer") && done.err.contains("--ca-file"), "{}", done.err);
+}

@@ -16,9 +16,15 @@ pub(super) struct RunningCommand(Child);
 
 impl RunningCommand {
     pub(super) fn start(agent: &Agent, args: &[&str]) -> Self {
+        Self::logging(agent, args, "/dev/null".as_ref())
+    }
+
+    /// Its standard error goes to `log`.
+    pub(super) fn logging(agent: &Agent, args: &[&str], log: &std::path::Path) -> Self {
+        let log = std::fs::File::create(log).unwrap();
         let mut command = shoal();
         command.args(args).arg("--socket").arg(agent.socket()).env_remove("CONSUL_HTTP_SSL");
-        Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap())
+        Self(command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(log).spawn().unwrap())
     }
 }
 

@@ -33,7 +33,7 @@ fn healths(agent: &Agent) -> [u16; 3] {
 /// The version of a cluster and its pods. `None` while its API server is away.
 type ClusterState = Option<(&'static str, &'static [&'static str])>;
 
-/// An API server whose watches never have an event.
+/// An API server whose watches never have an event. The node `typo` has no pods.
 struct QuietCluster {
     server: ScriptedServer,
     state: Arc<Mutex<ClusterState>>,
@@ -52,7 +52,8 @@ impl QuietCluster {
                 std::thread::sleep(Duration::from_secs(1));
                 return Some((200, String::new()));
             }
-            let names = names.iter().filter(|_| request.line.contains("/pods?"));
+            let has_pods = request.line.contains("/pods?") && !request.line.contains("%3Dtypo");
+            let names = names.iter().filter(|_| has_pods);
             Some((200, list(version, "", &names.map(|name| pod(name, version)).collect::<Vec<_>>())))
         });
         Self { server, state }
@@ -148,6 +149,26 @@ fn pods_stay_in_use_across_an_announced_restart_and_any_doctor_names_a_dead_regi
 }
 
 #[test]
+fn pods_of_an_earlier_node_name_are_critical_and_the_doctor_and_the_logs_say_why() {
+    let (cluster, place) = (QuietCluster::start(Some(("1", &["a", "b"]))), Place::new());
+    let agent = place.start("one", &[]);
+    let doctor = || String::from_utf8_lossy(&run(&agent, &["doctor"]).stdout).into_owned();
+    let pods = cluster.follow(&agent, &[]);
+    wait_for(|| healths(&agent) == [200, 200, 404]);
+    drop(pods);
+    cluster.set(Some(("2", &["b"])));
+    let line = ["pods", "--server", &cluster.server.addr.to_string(), "--node-name", "typo"];
+    let pods = RunningCommand::logging(&agent, &line, &place.path("pods.log"));
+    wait_for(|| healths(&agent) == [503, 503, 404]);
+    wait_for(|| doctor().contains("--node-name"));
+    assert!(agent.log().contains("--node-name"), "{}", agent.log());
+    wait_for(|| std::fs::read_to_string(place.path("pods.log")).unwrap().contains("--node-name one"));
+    drop(pods);
+    let _pods = cluster.follow(&agent, &[]);
+    wait_for(|| healths(&agent) == [404, 200, 404] && !doctor().contains("registrar_down"));
+}
+
+#[test]
 fn namespace_that_cannot_be_read_keeps_its_instances_and_does_not_hold_up_the_others() {
     let (cluster, place) = (QuietCluster::start(Some(("1", &["b"]))), Place::new());
     let agent = place.start("one", &[]);
@@ -214,8 +235,21 @@ fn maintenance_of_a_port_also_covers_the_bare_name_that_a_second_port_brings() {
         is_renamed
     });
     assert_eq!((health(&agent, "default/a:80:first"), health(&agent, "default/a:9090")), (503, 200));
+    let maintenance = |args: &[&str]| {
+        let Output { stdout, stderr, .. } = run(&agent, &[&["maintenance"], args].concat());
+        String::from_utf8([stdout, stderr].concat()).unwrap()
+    };
+    for args in [&["off", "--service", "default/a:80:first"][..], &["--service", "default/a:80:first"]] {
+        let said = maintenance(args);
+        assert!(said.contains("`shoal maintenance off --service default/a:80`"), "{said}");
+        assert!(!said.contains("out of maintenance") && !said.contains("not in maintenance"), "{said}");
+    }
+    assert_eq!(passing(), 0);
     drain(false);
     assert_eq!(passing(), 1);
+    maintenance(&["on", "--service", "default/a:80:first"]);
+    let said = maintenance(&["off", "--service", "default/a:80"]);
+    assert!(said.contains("default/a:80:first stays in maintenance"), "{said}");
 }
 
 #[test]

@@ -118,10 +118,11 @@ impl Client {
         self.transport.connections()
     }
 
-    /// Reports that the registrar `kind` runs. Returns how many of its instances the agent wants confirmed.
+    /// Reports that the registrar `kind` runs for the node or engine `origin`. Returns how many of its instances the agent
+    /// wants confirmed.
     #[doc(hidden)]
-    pub async fn report_registrar(&self, kind: &str, is_following: bool) -> Result<u64, Error> {
-        let path = format!("/v1/shoal/registrars/{kind}?following={is_following}");
+    pub async fn report_registrar(&self, kind: &str, origin: &str, is_following: bool) -> Result<u64, Error> {
+        let path = format!("/v1/shoal/registrars/{kind}?following={is_following}&origin={}", encode(origin));
         let answer = self.exchange(http::Method::PUT, &path, bytes::Bytes::new()).await?;
         Ok(serde_json::from_slice::<Value>(&answer)
             .ok()

@@ -6,7 +6,7 @@ use crate::model::{RegistrarKind, RegistrarTrouble};
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     for kind in RegistrarKind::ALL {
-        for trouble in [RegistrarTrouble::Silent, RegistrarTrouble::CutOff] {
+        for trouble in [RegistrarTrouble::Replaced, RegistrarTrouble::Silent, RegistrarTrouble::CutOff] {
             let nodes: Vec<&str> = (facts.network.registrars.iter())
                 .filter(|it| it.registrar == kind.as_str() && it.trouble == trouble.as_str())
                 .map(|it| it.node.as_str())
@@ -15,23 +15,33 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 continue;
             }
             let (what, source, hosts) = (kind.as_str(), kind.source(), count(nodes.len(), "host"));
-            let (seen, remedy) = if trouble == RegistrarTrouble::Silent {
-                (
+            let outdated = format!("lookups miss new {what} there, and may return some that have ended");
+            let (seen, means, remedy) = match trouble {
+                RegistrarTrouble::Replaced => (
+                    format!("`shoal {what}` was restarted with another --node-name on {hosts}"),
+                    format!("nothing follows the {what} of the earlier name, so they are critical"),
+                    format!(
+                        "restart it there with the name that `kubectl get nodes` shows; if the new name is right, run \
+                         `shoal {what} --deregister` with the earlier one. Its log has both"
+                    ),
+                ),
+                RegistrarTrouble::Silent => (
                     format!("`shoal {what}` does not report to its agent on {hosts}"),
+                    outdated,
                     format!(
                         "start it there, in the agent's version, or run `shoal {what} --deregister` if it is to stay off"
                     ),
-                )
-            } else {
-                (
+                ),
+                _ => (
                     format!("`shoal {what}` cannot read from {source} on {hosts}"),
+                    outdated,
                     format!("read the log of `shoal {what}` there: it has the error"),
-                )
+                ),
             };
             report.add(
                 DoctorFinding::new("registrar_down", Severity::Warning, listed(nodes))
                     .seen(seen)
-                    .means(format!("lookups miss new {what} there, and may return some that have ended"))
+                    .means(means)
                     .remedy(remedy),
             );
         }

@@ -1,22 +1,25 @@
 //! Decides whether the states that `shoal pods` and `shoal containers` have reported can still be believed.
 //!
 //! These states never expire. But while a node is down, its pods are replaced elsewhere and their addresses reused. So the
-//! agent makes them critical, until their registrar has read its source again, in two cases:
+//! agent makes them critical, until their registrar has read its source again, in three cases:
 //!
 //! - At the start, unless the last run's [`StateLease`] still holds.
 //! - When other members have marked the running agent as failed, unless the registrar was following its source meanwhile.
 //!   Without that exception every healed partition would withdraw all pods of the cluster for a moment.
+//! - When `shoal pods` was restarted with another node name, because nothing follows the earlier pods then.
 //!
-//! A registrar reports once a second. While it is silent or cut off, the node has a value that says so, for the doctor.
+//! A registrar reports once a second, and vouches only for the states of its *origin*: its Kubernetes node or its container
+//! engine. Several can share an agent. While one is in trouble, the node has a value that says so, for the doctor.
 
 use crate::core::{Agent, local};
 use crate::model::{
-    CheckId, CheckStatus, Instant, LocalCommand, LocalState, RegistrarKind, RegistrarTrouble, ValueKey,
+    CheckStatus, Instant, LocalCheck, LocalCommand, LocalState, REPLACED_OUTPUT, RegistrarKind,
+    RegistrarTrouble, ValueKey,
 };
 use crate::node::persist::StateLease;
 use crate::request::RegistrarReport;
 use bytes::Bytes;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
@@ -45,11 +48,13 @@ struct RegistrarRecord {
     following_at: Instant,
     /// When it last began to follow; `None` while it does not.
     following_since: Option<Instant>,
+    /// Its states were withdrawn because a registrar with another origin has taken its place.
+    is_replaced: bool,
 }
 
 impl RegistrarRecord {
     const fn new(now: Instant) -> Self {
-        Self { heard_at: now, following_at: now, following_since: None }
+        Self { heard_at: now, following_at: now, following_since: None, is_replaced: false }
     }
 
     fn is_steady(&self, now: Instant) -> bool {
@@ -57,9 +62,23 @@ impl RegistrarRecord {
             && self.following_since.is_some_and(|since| now.since(since) >= INTERRUPTION_COUNTS_FOR)
     }
 
+    fn is_silent(&self, now: Instant) -> bool {
+        now.since(self.heard_at) >= TROUBLE_AFTER
+    }
+
+    /// Whether it runs, and began only after `other` had stopped. Two that ran at the same time follow different nodes.
+    fn succeeds(&self, other: &Self, now: Instant) -> bool {
+        now.since(self.heard_at) <= REPORT_GAP_MAX
+            && self.following_since.is_some_and(|since| since >= other.heard_at)
+    }
+
     fn trouble(&self, now: Instant) -> Option<RegistrarTrouble> {
-        if now.since(self.heard_at) >= TROUBLE_AFTER {
-            return Some(RegistrarTrouble::Silent);
+        if self.is_silent(now) {
+            return Some(if self.is_replaced {
+                RegistrarTrouble::Replaced
+            } else {
+                RegistrarTrouble::Silent
+            });
         }
         (now.since(self.following_at) >= TROUBLE_AFTER).then_some(RegistrarTrouble::CutOff)
     }
@@ -67,7 +86,8 @@ impl RegistrarRecord {
 
 /// The registrars of this host. Without any, it has no timer and touches no file.
 pub(super) struct RegistrarWatch {
-    records: BTreeMap<RegistrarKind, RegistrarRecord>,
+    /// By kind and origin.
+    records: BTreeMap<(RegistrarKind, String), RegistrarRecord>,
     review_at: Option<Instant>,
     /// How often the agent had been marked as failed at the last look.
     renewals: u64,
@@ -87,7 +107,7 @@ impl RegistrarWatch {
     ) -> (Self, mpsc::Sender<RegistrarReport>) {
         let is_over = lease.as_ref().is_some_and(StateLease::is_over);
         for kind in RegistrarKind::ALL.into_iter().filter(|_| is_over) {
-            for command in withdrawals(saved, kind) {
+            for command in unconfirm(saved, kind, |_| true) {
                 local::apply(saved, &command, now).expect("the check exists and has a TTL");
             }
         }
@@ -95,6 +115,7 @@ impl RegistrarWatch {
         let records = BTreeMap::new();
         let mut watch =
             Self { records, review_at: None, renewals: 0, lease, writing: None, runtime, reports };
+        watch.add_records(saved, now);
         watch.expect_reports(saved, now);
         (watch, sender)
     }
@@ -114,18 +135,26 @@ impl RegistrarWatch {
 
     /// Begins to watch the registrars that have states in `state`.
     pub(super) fn expect_reports(&mut self, state: &LocalState, now: Instant) {
-        for kind in RegistrarKind::ALL.into_iter().filter(|kind| has_states(state, *kind)) {
-            self.records.entry(kind).or_insert(RegistrarRecord::new(now));
+        if RegistrarKind::ALL.into_iter().any(|kind| kind.states(state).next().is_some()) {
             self.review_at.get_or_insert(now);
         }
     }
 
+    /// Gives each origin in `state` a record. This visits all states, so it does not run for each change.
+    fn add_records(&mut self, state: &LocalState, now: Instant) {
+        for kind in RegistrarKind::ALL {
+            for origin in kind.states(state).map(|(origin, _)| origin).collect::<BTreeSet<_>>() {
+                self.records.entry((kind, origin.to_owned())).or_insert(RegistrarRecord::new(now));
+            }
+        }
+    }
+
     pub(super) fn handle_report(&mut self, report: RegistrarReport, now: Instant) {
-        let RegistrarReport { kind, is_following } = report;
-        let record = self.records.entry(kind).or_insert(RegistrarRecord::new(now));
+        let RegistrarReport { kind, origin, is_following } = report;
+        let record = self.records.entry((kind, origin)).or_insert(RegistrarRecord::new(now));
         let since = record.following_since.filter(|_| now.since(record.heard_at) <= REPORT_GAP_MAX);
         record.following_since = is_following.then(|| since.unwrap_or(now));
-        record.heard_at = now;
+        (record.heard_at, record.is_replaced) = (now, false);
         if is_following {
             record.following_at = now;
         }
@@ -138,8 +167,10 @@ impl RegistrarWatch {
         if std::mem::replace(&mut self.renewals, renewals) >= renewals {
             return;
         }
-        for (kind, _) in self.records.iter().filter(|(_, record)| !record.is_steady(now)) {
-            for command in withdrawals(agent.local(), *kind) {
+        for kind in RegistrarKind::ALL {
+            let record = |origin: &str| self.records.get(&(kind, origin.to_owned()));
+            let is_doubted = |origin: &str| record(origin).is_none_or(|it| !it.is_steady(now));
+            for command in unconfirm(agent.local(), kind, is_doubted) {
                 // Fails only while the node leaves.
                 agent.apply(&command, now).ok();
             }
@@ -150,25 +181,60 @@ impl RegistrarWatch {
         if self.review_at.take_if(|at| *at <= now).is_none() {
             return;
         }
-        self.records.retain(|kind, record| {
-            let trouble = record.trouble(now);
-            // One that has removed its instances and ended is not missed.
-            let is_expected = trouble != Some(RegistrarTrouble::Silent) || has_states(agent.local(), *kind);
-            let value = trouble.filter(|_| is_expected).map(|it| Bytes::from_static(it.as_str().as_bytes()));
+        self.add_records(agent.local(), now);
+        let had_records = RegistrarKind::ALL.map(|kind| self.records.keys().any(|key| key.0 == kind));
+        // One that has removed its instances and ended is not missed.
+        self.records.retain(|(kind, origin), record| {
+            !record.is_silent(now) || kind.states(agent.local()).any(|(of, _)| of == origin)
+        });
+        for (earlier, present) in self.take_replaced(now) {
+            let states = RegistrarKind::Pods.states(agent.local()).filter(|(origin, _)| *origin == earlier);
+            let commands: Vec<_> = states.map(|(_, check)| withdrawal(check, REPLACED_OUTPUT)).collect();
+            tracing::warn!(
+                instances = commands.len(),
+                earlier,
+                present,
+                "`shoal pods` runs with another --node-name now, so the pods of the earlier name are critical"
+            );
+            for command in commands {
+                // Fails only while the node leaves.
+                agent.apply(&command, now).ok();
+            }
+        }
+        for (kind, _) in RegistrarKind::ALL.into_iter().zip(had_records).filter(|(_, had)| *had) {
+            let records = self.records.iter().filter(|(key, _)| key.0 == kind);
+            let worst = records.filter_map(|(_, record)| record.trouble(now)).min();
             let key = ValueKey::new(kind.value_key()).expect("is valid");
             // Fails only while the node leaves, or if its table is full.
-            agent.put_value(&key, value, now).ok();
-            is_expected
-        });
+            agent.put_value(&key, worst.map(|it| Bytes::from_static(it.as_str().as_bytes())), now).ok();
+        }
         self.review_at = (!self.records.is_empty()).then(|| now + REVIEW_EVERY);
         if self.writing.as_ref().is_none_or(JoinHandle::is_finished) {
             self.renew_lease(LEASE);
         }
     }
 
+    /// Returns each node name whose `shoal pods` has been replaced since the last call, with the name of its successor. This
+    /// does not apply to containers, because it is usual for a host to have several engines.
+    fn take_replaced(&mut self, now: Instant) -> Vec<(String, String)> {
+        let of_pods = || self.records.iter().filter(|((kind, _), _)| *kind == RegistrarKind::Pods);
+        let silent = of_pods().filter(|(_, record)| record.trouble(now) == Some(RegistrarTrouble::Silent));
+        let replaced: Vec<(String, String)> = silent
+            .filter_map(|((_, earlier), record)| {
+                let ((_, present), _) =
+                    of_pods().find(|(key, it)| !key.1.is_empty() && it.succeeds(record, now))?;
+                Some((earlier.clone(), present.clone()))
+            })
+            .collect();
+        for (earlier, _) in &replaced {
+            self.records.entry((RegistrarKind::Pods, earlier.clone())).and_modify(|it| it.is_replaced = true);
+        }
+        replaced
+    }
+
     /// Sets the lease at the end of the node: other members keep its instances in use for `grace`.
     pub(super) async fn close(&mut self, grace: Duration) {
-        if self.records.is_empty() {
+        if self.review_at.is_none() {
             return;
         }
         let writes = async {
@@ -186,23 +252,20 @@ impl RegistrarWatch {
     }
 }
 
-fn has_states(state: &LocalState, kind: RegistrarKind) -> bool {
-    let from = CheckId::new(kind.check_prefix()).expect("is valid");
-    let mut named =
-        state.checks.range(from..).take_while(|(id, _)| id.as_str().starts_with(kind.check_prefix()));
-    named.any(|(_, check)| RegistrarKind::of_check(&check.definition).is_some())
+fn withdrawal(check: &LocalCheck, output: &str) -> LocalCommand {
+    let (id, status) = (check.definition.id.clone(), CheckStatus::Critical);
+    LocalCommand::UpdateCheck { id, status, output: output.to_owned() }
 }
 
-/// The commands that make the states of a registrar critical.
-fn withdrawals(state: &LocalState, kind: RegistrarKind) -> Vec<LocalCommand> {
-    let checks = state.checks.values().filter(|it| RegistrarKind::of_check(&it.definition) == Some(kind));
-    let commands: Vec<LocalCommand> = (checks.filter(|check| check.status != CheckStatus::Critical))
-        .map(|check| LocalCommand::UpdateCheck {
-            id: check.definition.id.clone(),
-            status: CheckStatus::Critical,
-            output: kind.unconfirmed().to_owned(),
-        })
-        .collect();
+/// The commands that make the states of the doubted origins critical after the node was down.
+fn unconfirm(
+    state: &LocalState,
+    kind: RegistrarKind,
+    is_doubted: impl Fn(&str) -> bool,
+) -> Vec<LocalCommand> {
+    let states =
+        kind.states(state).filter(|(origin, it)| it.status != CheckStatus::Critical && is_doubted(origin));
+    let commands: Vec<_> = states.map(|(_, check)| withdrawal(check, kind.unconfirmed())).collect();
     if !commands.is_empty() {
         tracing::warn!(
             instances = commands.len(),
@@ -226,9 +289,10 @@ mod tests {
         let (mut watch, _) = RegistrarWatch::new(&mut LocalState::default(), None, Handle::current(), at(0));
         assert_eq!(watch.next_wake(), None);
         let mut report = |seconds: std::ops::RangeInclusive<u64>, is_following, asked| {
-            let report = RegistrarReport { kind: RegistrarKind::Pods, is_following };
-            seconds.for_each(|second| watch.handle_report(report, at(second)));
-            let record = &watch.records[&RegistrarKind::Pods];
+            let report =
+                RegistrarReport { kind: RegistrarKind::Pods, origin: "one".to_owned(), is_following };
+            seconds.for_each(|second| watch.handle_report(report.clone(), at(second)));
+            let record = &watch.records[&(RegistrarKind::Pods, "one".to_owned())];
             (record.is_steady(at(asked)), record.trouble(at(asked)))
         };
         assert_eq!(report(0..=9, true, 9), (false, None));
@@ -238,5 +302,21 @@ mod tests {
         assert_eq!(report(31..=50, true, 60), (false, Some(RegistrarTrouble::Silent)));
         assert_eq!(report(61..=70, false, 70), (false, Some(RegistrarTrouble::CutOff)));
         assert_eq!(report(71..=71, true, 71), (false, None));
+    }
+
+    #[tokio::test]
+    async fn only_a_pods_command_that_began_after_the_end_of_another_replaces_it() {
+        use RegistrarKind::{Containers, Pods};
+        for (kind, begins, is_replaced) in [(Pods, 6, true), (Pods, 3, false), (Containers, 6, false)] {
+            let (mut watch, _) =
+                RegistrarWatch::new(&mut LocalState::default(), None, Handle::current(), at(0));
+            for (origin, seconds) in [("first", 0..=5), ("second", begins..=20)] {
+                let report = RegistrarReport { kind, origin: origin.to_owned(), is_following: true };
+                seconds.for_each(|second| watch.handle_report(report.clone(), at(second)));
+            }
+            assert_eq!(watch.take_replaced(at(20)).len(), usize::from(is_replaced), "{kind:?} at {begins}");
+            assert_eq!(watch.take_replaced(at(21)), []);
+            assert!(watch.records[&(kind, "first".to_owned())].trouble(at(21)).is_some());
+        }
     }
 }

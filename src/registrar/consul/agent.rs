@@ -20,7 +20,7 @@ use std::time::Duration;
 const CALL_TIMEOUT: Duration = Duration::from_secs(15);
 const ANSWER_BYTES_MAX: usize = 256 << 20;
 
-pub(super) fn encode(text: &str) -> PercentEncode<'_> {
+pub(in crate::registrar) fn encode(text: &str) -> PercentEncode<'_> {
     utf8_percent_encode(text, NON_ALPHANUMERIC)
 }
 

@@ -20,6 +20,7 @@ mod same_host;
 mod sync;
 
 pub(crate) use agent::ConsulAgent;
+pub(super) use agent::encode;
 pub(crate) use diff::diff;
 pub(crate) use handover::PrimaryAgent;
 pub(crate) use sync::keep;

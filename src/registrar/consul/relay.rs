@@ -27,7 +27,7 @@ pub(super) enum RelayScope {
 /// Tells Shoal's agent that this host also has one of Consul.
 pub(super) async fn announce(shoal: &Client) {
     // Earlier agents do not know the request, and an outage shows in the other calls.
-    shoal.report_registrar("consul", true).await.ok();
+    shoal.report_registrar("consul", "", true).await.ok();
 }
 
 /// Takes requests from Shoal's agent, and notifies `changed` after each that reached Consul. The agent forgets at a restart

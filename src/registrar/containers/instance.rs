@@ -16,7 +16,7 @@ const OUTPUT_BYTES_MAX: usize = 1024;
 const UNNAMED: &str = "it does not name a service, which --explicit demands";
 
 /// Metadata that connects an instance with its container.
-pub(super) const META_ENGINE: &str = "engine";
+pub(super) const META_ENGINE: &str = crate::model::RegistrarKind::Containers.origin_key();
 pub(super) const META_ID: &str = "container-id";
 pub(super) const META_NAME: &str = "container";
 const META_IMAGE: &str = "image";

@@ -7,14 +7,14 @@ use super::annotations::{add_valid, settings};
 use super::inventory::{Inventory, default_name};
 use super::objects::{KubeService, ObjectKey, Pod, PortProtocol};
 use super::offer::{FurtherNames, OfferedPort, PORTS_MAX, PodOffer, PortName};
-use crate::model::fault_in_dns;
+use crate::model::{RegistrarKind, fault_in_dns};
 use crate::registrar::instance::WantedInstance;
 use crate::registrar::settings::LabelSettings;
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// The key in the metadata that marks an instance as one of this command. Its value is the name of the node.
-const META_NODE: &str = "kubernetes-node";
+const META_NODE: &str = RegistrarKind::Pods.origin_key();
 
 /// A way to a pod.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

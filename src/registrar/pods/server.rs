@@ -193,7 +193,11 @@ impl KubernetesApi {
         }
         let (request, tls) =
             (request.body(Bytes::new()).map_err(|e| self.error(e))?, self.tls.load().map_err(of_file)?);
-        self.within_timeout(self.url.send(&tls, request)).await?.map_err(|e| self.error(e))
+        self.within_timeout(self.url.send(&tls, request)).await?.map_err(|e| {
+            let advice =
+                if e.is_unknown_issuer() { "; pass the cluster's CA certificate in --ca-file" } else { "" };
+            self.error(format_args!("{e}{advice}"))
+        })
     }
 
     async fn within_timeout<T>(&self, work: impl Future<Output = T>) -> Result<T, ApiServerError> {

@@ -82,7 +82,7 @@ pub use ports::{NamedPort, PORT_NAME_BYTES_MAX, named_ports};
 pub use prepared_query::PreparedQuery;
 pub use reach::HostPort;
 #[doc(hidden)]
-pub use registrars::{RegistrarKind, RegistrarTrouble, STATE_TTL};
+pub use registrars::{REPLACED_OUTPUT, RegistrarKind, RegistrarTrouble, STATE_TTL};
 pub use secrets::{names_secret, without_keys, without_passwords};
 pub use service::{Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights};
 pub use shoal_types::{ALL_INSTANCES_KEY, PRIORITY_KEY};
