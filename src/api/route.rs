@@ -325,8 +325,8 @@ pub(super) fn status_is_health(position: usize) -> bool {
     matches!(endpoint, Some(ApiEndpoint::LocalHealthById | ApiEndpoint::LocalHealthByName))
 }
 
-/// Whether the answer lists nodes or instances of the whole cluster, so that it has to wait while the agent is
-/// catching up.
+/// Whether the answer lists nodes, instances, links or prepared queries of the whole cluster, so that it has to wait
+/// while the agent is catching up.
 const fn lists_cluster(endpoint: ApiEndpoint) -> bool {
     matches!(
         endpoint,
@@ -349,6 +349,10 @@ const fn lists_cluster(endpoint: ApiEndpoint) -> bool {
             | ApiEndpoint::ShoalChanges
             | ApiEndpoint::ShoalRouting
             | ApiEndpoint::ShoalRtt
+            | ApiEndpoint::ShoalLinks
+            | ApiEndpoint::Datacenters
+            | ApiEndpoint::CoordinatesOfDatacenters
+            | ApiEndpoint::Queries
     )
 }
 

@@ -323,6 +323,8 @@ async fn first_lists_wait_until_the_agent_has_caught_up() {
         "/v1/health/service/web?index=7&wait=10s",
         "/v1/catalog/service/web",
         "/v1/shoal/members",
+        "/v1/catalog/datacenters",
+        "/v1/coordinate/datacenters",
     ];
     let asked = lists.map(|target| {
         let world = world.clone();

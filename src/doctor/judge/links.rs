@@ -86,13 +86,32 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
                  `cluster` must be {cluster:?}; if it was renamed, put its new name into this [[link]] and restart the agent"
             ));
     }
+    let mut tried: Vec<&str> = link.speakers.iter().map(|it| it.address.as_str()).collect();
+    tried.extend(here.unanswered.iter().map(String::as_str));
+    tried.sort_unstable();
+    tried.dedup();
+    let asked = if tried.is_empty() { "the last known hosts".to_owned() } else { tried.join(", ") };
+    let is_ipv6 = |address: &str| address.starts_with('[');
+    let advertised = &facts.examination.advertised;
+    if !tried.is_empty() && tried.iter().all(|it| is_ipv6(it) != is_ipv6(advertised)) {
+        return finding
+            .means(format!("this agent gossips at {advertised}, and cannot send to {asked}: the IP versions differ"))
+            .remedy(
+                "linked clusters must gossip over the same IP version: put addresses of this version into `join` of this \
+                 [[link]], or change `bind` in one of the clusters",
+            );
+    }
     // A link that has worked has received datagrams too.
     if link.silent_since_unix_ms.is_none() && here.datagrams_received > 0 {
+        let tried = if tried.is_empty() { String::new() } else { format!(" (this host has tried {asked})") };
         return finding
-            .means("its datagrams arrive, but the link does not come up: a firewall translates addresses, or drops one direction")
+            .means(format!(
+                "its datagrams arrive, but the link does not come up{tried}: a firewall translates addresses, or drops one direction"
+            ))
             .remedy(
                 "on each gateway host behind NAT, set advertise_wan to the address at which the other cluster sees it, and \
-                 restart its agent; otherwise allow UDP in both directions (docs/segments.md)",
+                 restart its agent. If that is set, the NAT may change the port: forward a fixed UDP port to each gateway host, \
+                 and put it into advertise_wan. Otherwise allow UDP in both directions (docs/segments.md)",
             );
     }
     if here.unanswered.is_empty() && here.datagrams_sent == 0 {
@@ -100,17 +119,16 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
             "check the names in `join` of this [[link]]: `shoal monitor` shows why they cannot be resolved",
         );
     }
-    let asked = match here.unanswered.as_slice() {
-        [] => "the last known hosts".to_owned(),
-        unanswered if link.silent_since_unix_ms.is_some() => {
-            format!("the last known hosts, or from {}", unanswered.join(", "))
-        }
-        unanswered => unanswered.join(", "),
-    };
-    finding.means(format!("no answer from {asked}: no agent runs there, or a firewall drops UDP")).remedy(format!(
-        "open the gossip port for UDP between the speakers of both clusters (docs/segments.md), and check that an agent \
-         with [[link]] cluster = {own:?} runs there"
-    ))
+    finding
+        .means(format!(
+            "no answer from {asked}: no agent runs there, a firewall drops UDP, or a gateway host behind NAT advertises an \
+             address that the other cluster cannot reach"
+        ))
+        .remedy(format!(
+            "open the gossip port for UDP between the speakers of both clusters (docs/segments.md), and check that an agent \
+             with [[link]] cluster = {own:?} runs there; on each gateway host behind NAT, in either cluster, set advertise_wan \
+             to the address at which the other cluster sees it, and restart its agent"
+        ))
 }
 
 #[cfg(test)]
@@ -159,7 +177,25 @@ mod tests {
         assert!(
             reason(ClusterLink { through: Vec::new(), ..nobody }, has_failed).contains("failed members (n2)")
         );
-        assert!(reason(down(|here| here.datagrams_received = 9), |_| {}).contains("advertise_wan"));
+        assert!(reason(down(|here| here.datagrams_received = 9), |_| {}).contains("fixed UDP port"));
+        let ipv6 = down(|here| here.unanswered = vec!["[fd00::1]:7946".to_owned()]);
+        assert!(reason(ipv6, |_| {}).contains("IP versions differ"));
+    }
+
+    #[test]
+    fn advice_names_advertise_wan_and_every_address_that_was_tried() {
+        let speakers = vec![crate::model::ClusterSpeaker {
+            node: "far".to_owned(),
+            address: "192.168.0.5:7946".to_owned(),
+        }];
+        for (silent_since_unix_ms, received) in [(None, 0), (None, 9), (Some(1), 9)] {
+            let link = down(|here| here.datagrams_received = received);
+            let reason =
+                reason(ClusterLink { silent_since_unix_ms, speakers: speakers.clone(), ..link }, |_| {});
+            for part in ["advertise_wan", "10.9.0.1:7946", "192.168.0.5:7946"] {
+                assert!(reason.contains(part), "{reason}");
+            }
+        }
     }
 
     #[test]

@@ -97,6 +97,21 @@ impl LinkedKey {
     }
 }
 
+/// The key of the entry in which a node says for how many milliseconds `cluster` has been silent. [`LinkedKey`] is exhaustive,
+/// so it cannot get a variant for it.
+#[doc(hidden)]
+pub fn silence_entry(cluster: &str) -> Option<EntryKey> {
+    let id = format!("q{SEPARATOR}{cluster}");
+    (id.len() <= ID_BYTES_MAX).then(|| EntryKey::Unknown(LINKED_KIND, Arc::from(id)))
+}
+
+/// The cluster of a [`silence_entry`]; `None` for other entries.
+#[doc(hidden)]
+pub fn silent_cluster(entry: &EntryKey) -> Option<&str> {
+    let EntryKey::Unknown(LINKED_KIND, id) = entry else { return None };
+    id.strip_prefix('q')?.strip_prefix(SEPARATOR)
+}
+
 /// Joins a stamp and the body that it orders.
 pub fn stamped(stamp: u64, body: &[u8]) -> Bytes {
     let mut bytes = Vec::with_capacity(8 + body.len());

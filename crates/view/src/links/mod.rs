@@ -19,7 +19,8 @@
 //!    every agent, in the same way as services do.
 //! 4. An agent whose programs read the other cluster builds a view of it from the entries (`remote`).
 //!
-//! Entries on both ways have several writers over time; `board` says which one counts.
+//! Entries on both ways have several writers over time; `board` says which one counts. `silence` tells hosts that start
+//! while a link is down how old the entries are.
 //!
 //! **Why not one pool over all regions?** A change would cross the line once for each host, and one bad record would
 //! reach everybody. Over a link a cluster can only write about itself, in a bounded number of entries, and its
@@ -35,6 +36,7 @@ mod export;
 mod pool;
 mod remote;
 mod reports;
+mod silence;
 mod speakers;
 #[cfg(test)]
 mod tests;
@@ -51,6 +53,7 @@ use pool::{LinkSpeaker, Pool};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use remote::Remote;
+use silence::{SilenceClock, Testimonies};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -134,8 +137,10 @@ pub struct Links {
     /// Parts of other clusters that programs on this host read.
     reads: BTreeMap<(Arc<str>, ClusterPart), Instant>,
     remotes: BTreeMap<Arc<str>, Remote>,
-    /// When each cluster was last heard by one of the speakers here.
-    heard: BTreeMap<Arc<str>, Instant>,
+    silences: BTreeMap<Arc<str>, SilenceClock>,
+    testimonies: Testimonies,
+    /// The clusters that live members can speak with.
+    announced: BTreeSet<String>,
     clusters: Vec<LinkedCluster>,
     preference: PreferenceSettings,
     clusters_changed: bool,
@@ -180,7 +185,9 @@ impl Links {
             reads: BTreeMap::new(),
             remotes: BTreeMap::new(),
             preference: PreferenceSettings::default(),
-            heard: BTreeMap::new(),
+            silences: BTreeMap::new(),
+            testimonies: Testimonies::default(),
+            announced: BTreeSet::new(),
             clusters: Vec::new(),
             clusters_changed: false,
             members_changed: true,
@@ -240,7 +247,7 @@ impl Links {
 
     /// Whether there is anything to do at all.
     fn is_active(&self) -> bool {
-        !(self.links.is_empty() && self.reads.is_empty() && self.board.is_empty())
+        !(self.links.is_empty() && self.reads.is_empty() && self.board.is_empty() && self.silences.is_empty())
     }
 
     // ---- inputs
@@ -287,6 +294,7 @@ impl Links {
     pub fn note(&mut self, agent: &Agent, event: &Event) {
         match event {
             Event::EntryChanged(owner, entry) => {
+                self.members_changed |= self.testimonies.update(agent, *owner, entry);
                 let Some(key) = LinkedKey::of(entry) else { return };
                 self.board.update(agent, *owner, &key, entry);
                 if key.is_content() {
@@ -388,7 +396,8 @@ impl Links {
             self.update_clusters(agent, unix_ms, now);
         }
         if is_tick {
-            self.handle_orphans(agent, now);
+            self.handle_orphans(agent, unix_ms, now);
+            self.testify(agent, now);
         }
         if self.needs_view() {
             let host = self.host(agent);
@@ -445,6 +454,7 @@ impl Links {
                 Some((owner, decode::<Speaker>(body).ok()?))
             })
             .collect();
+        self.announced = able.iter().flat_map(|(_, speaker)| &speaker.clusters).cloned().collect();
         for (cluster, link) in &mut self.links {
             let able: BTreeMap<NodeKey, SocketAddr> = able
                 .iter()
@@ -540,7 +550,7 @@ impl Links {
     }
 
     /// Keeps what a former importer wrote until its successor has had the time to write it again.
-    fn handle_orphans(&mut self, agent: &mut Agent, now: Instant) {
+    fn handle_orphans(&mut self, agent: &mut Agent, unix_ms: u64, now: Instant) {
         let own = self.identity.name.key();
         let known = |cluster: &str| self.clusters.iter().find(|known| known.name == cluster);
         let is_silent = |cluster: &str| known(cluster).is_some_and(|it| it.silent_since_unix_ms.is_some());
@@ -560,8 +570,15 @@ impl Links {
                 Some(UNLINKED_LIFETIME)
             }
         };
-        for key in self.board.expire_orphans(lifetime_in, now) {
-            self.follow_content(key);
+        let expired = self.board.expire_orphans(lifetime_in, now);
+        // The view of a cluster that is no longer linked must not become empty first. Callers would drop their instances.
+        let is_unlinked = |cluster: &&Arc<str>| !reported.contains(&***cluster);
+        let unlinked: BTreeSet<Arc<str>> =
+            expired.iter().filter_map(LinkedKey::cluster).filter(is_unlinked).cloned().collect();
+        self.remotes.retain(|cluster, _| !unlinked.contains(cluster));
+        expired.into_iter().for_each(|key| self.follow_content(key));
+        if !unlinked.is_empty() {
+            self.update_clusters(agent, unix_ms, now);
         }
         self.links.values_mut().for_each(|link| link.pool.expire_orphans(now));
     }

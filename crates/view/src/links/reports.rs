@@ -1,7 +1,8 @@
 //! The state of each link: what a speaker reports to its own cluster, and what every host makes of the reports.
 
 use super::board::own_body;
-use super::{Links, is_alive, speakers};
+use super::silence::SilenceClock;
+use super::{Links, TICK, is_alive, speakers};
 use crate::core::Agent;
 use crate::model::{Instant, NodeKey};
 use crate::view::LinkedCluster;
@@ -10,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// A cluster counts as silent if no datagram arrived for this long. Speakers exchange several a second.
-const SILENT_AFTER: Duration = Duration::from_secs(5);
+pub(super) const SILENT_AFTER: Duration = Duration::from_secs(5);
 /// Shortest time between two reports of small changes of a link.
 const REPORT_GAP: Duration = Duration::from_secs(30);
 /// The same for the number of services, by which operators check their exports.
@@ -32,23 +33,22 @@ impl Links {
             let silent = link.pool.heard_at.map(|at| now.since(at));
             let remote = link.pool.remote_state();
             let stale_after = link.pool.spec().stale_after;
+            // The addresses are needed most when no speaker answers. A restarted speaker has them from the others.
+            let last = link.reported.as_ref().map(|(last, _)| &last.speakers);
+            let known =
+                self.clusters.iter().find(|known| *known.name == **cluster).map(|known| &known.speakers);
+            let answering = link.pool.remote_speakers();
+            let speakers = [Some(&answering), last, known].into_iter().flatten().find(|it| !it.is_empty());
             let state = LinkState {
                 is_heard: silent.is_some_and(|silent| silent < SILENT_AFTER) && remote.is_some(),
                 silent_ms: silent.map_or(0, millis),
                 rtt_us: link.pool.rtt().map_or(0, |rtt| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)),
                 live: remote.as_ref().map_or(0, |remote| remote.live),
                 services: link.pool.remote_services(),
-                speakers: link.pool.remote_speakers(),
+                speakers: speakers.cloned().unwrap_or_default(),
                 stale_after_ms: millis(stale_after),
             };
             if link.reported.as_ref().is_none_or(|(last, at)| is_news(last, &state, now.since(*at))) {
-                let state = match &link.reported {
-                    // The addresses are needed most when no speaker answers.
-                    Some((last, _)) if state.speakers.is_empty() => {
-                        LinkState { speakers: last.speakers.clone(), ..state }
-                    }
-                    _ => state,
-                };
                 agent.put_entry(entry, Some(own_body(&encode(&state))), now);
                 link.reported = Some((state, now));
             }
@@ -82,34 +82,28 @@ impl Links {
             states.sort_by_key(|(owner, alive, state)| (!alive, source_order(state), *owner));
             let Some((_, is_there, best)) = states.first() else { continue };
             let is_heard = *is_there && best.is_heard;
-            let silent = Duration::from_millis(if is_heard { 0 } else { best.silent_ms });
-            let heard = self.heard.entry(Arc::clone(cluster)).or_insert(now - silent);
+            let clock = self.silences.entry(Arc::clone(cluster)).or_insert(SilenceClock::new(now));
             // The speaker says how long it had heard nothing when it noticed.
-            *heard = if is_heard { now } else { (*heard).min(now - silent) };
-            let silent = now.since(*heard);
-            let is_stale = best.stale_after_ms > 0 && millis(silent) >= best.stale_after_ms;
-            if let Some(remote) = self.remotes.get_mut(cluster) {
-                remote.set_stale(is_stale);
-                remote.set_silent(if is_heard { 0 } else { millis(silent) });
-            }
+            let silent = (!is_heard).then(|| Duration::from_millis(best.silent_ms));
+            clock.handle_report(silent, Duration::from_millis(best.stale_after_ms), now);
             let name_of = |owner: &NodeKey| agent.node_name(*owner).map(|name| name.to_string());
             let known = self.clusters.iter().find(|known| *known.name == **cluster);
-            // The time stays the same until the cluster is heard again.
             let since = known.and_then(|known| known.silent_since_unix_ms);
+            let speakers =
+                known.filter(|_| best.speakers.is_empty()).map_or(&best.speakers, |it| &it.speakers);
             clusters.push(LinkedCluster {
                 name: cluster.to_string(),
-                silent_since_unix_ms: (!is_heard)
-                    .then(|| since.unwrap_or_else(|| unix_ms.saturating_sub(millis(silent)))),
+                silent_since_unix_ms: (!is_heard).then(|| since.unwrap_or(unix_ms)),
                 rtt: (best.rtt_us > 0).then(|| Duration::from_micros(best.rtt_us.into())),
                 live: best.live,
                 services: best.services,
-                speakers: best.speakers.clone(),
+                speakers: speakers.clone(),
                 through: states
                     .iter()
                     .filter(|(_, alive, _)| *alive)
                     .filter_map(|(key, ..)| name_of(key))
                     .collect(),
-                is_stale,
+                is_stale: false,
             });
         }
         // While all speakers restart, nobody reports on the cluster.
@@ -124,10 +118,10 @@ impl Links {
                     .insert(at, LinkedCluster { silent_since_unix_ms, through: Vec::new(), ..known.clone() });
             }
         }
-        // A cluster that is configured here exists, even if no gateway host has ever reported on it.
-        for name in self.links.keys() {
+        // A cluster that is configured on a live host exists, even if no gateway host has reported on it yet.
+        for name in self.links.keys().map(|name| &**name).chain(self.announced.iter().map(String::as_str)) {
             if let Err(at) = clusters.binary_search_by(|known| known.name.as_str().cmp(name)) {
-                let known = self.clusters.iter().find(|known| *known.name == **name);
+                let known = self.clusters.iter().find(|known| known.name == name);
                 let since = known.and_then(|known| known.silent_since_unix_ms).unwrap_or(unix_ms);
                 clusters.insert(
                     at,
@@ -144,9 +138,28 @@ impl Links {
                 );
             }
         }
+        clusters.iter_mut().for_each(|cluster| self.apply_silence(cluster, agent, unix_ms, now));
         if clusters != self.clusters {
             self.clusters = clusters;
             self.clusters_changed = true;
+        }
+    }
+
+    /// Sets since when `cluster` has been silent and whether it is stale, also in its view.
+    fn apply_silence(&mut self, cluster: &mut LinkedCluster, agent: &Agent, unix_ms: u64, now: Instant) {
+        let name = cluster.name.as_str();
+        let Some(clock) = self.silences.get_mut(name) else { return };
+        clock.handle_testimony(self.testimonies.longest(agent, name), now);
+        let silent_ms = millis(clock.silent_for(now));
+        cluster.is_stale = clock.is_stale(now);
+        // The time changes only when a witness corrects it, not with the rounding of two clocks.
+        let since = unix_ms.saturating_sub(silent_ms);
+        if let Some(known) = cluster.silent_since_unix_ms.as_mut().filter(|it| **it > since + millis(TICK)) {
+            *known = since;
+        }
+        if let Some(remote) = self.remotes.get_mut(name) {
+            remote.set_stale(cluster.is_stale);
+            remote.set_silent(silent_ms);
         }
     }
 }
@@ -154,10 +167,17 @@ impl Links {
 /// Orders the speakers' reports about a cluster, the best first: one that hears it, or did so last, and is near it. A speaker
 /// that never had contact reports no time of silence.
 pub(super) fn source_order(state: &LinkState) -> impl Ord + use<> {
-    (!state.is_heard, state.speakers.is_empty(), state.silent_ms, state.rtt_us == 0, state.rtt_us)
+    (
+        !state.is_heard,
+        state.speakers.is_empty(),
+        !state.is_heard && state.silent_ms == 0,
+        state.silent_ms,
+        state.rtt_us == 0,
+        state.rtt_us,
+    )
 }
 
-fn millis(time: Duration) -> u64 {
+pub(super) fn millis(time: Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 

@@ -4,13 +4,13 @@ use super::*;
 
 const NAMES: [(&str, &str); 2] = [("us", "eu"), ("eu", "us")];
 
-fn seeds(default: u64) -> std::ops::Range<u64> {
+pub(super) fn seeds(default: u64) -> std::ops::Range<u64> {
     0..std::env::var("SIM_SEEDS").map_or(default, |count| count.parse().expect("a number"))
 }
 
 impl World {
     /// Two clusters in which the first three hosts have the link, and start within a second.
-    fn with_gateways(hosts: u8, seed: u64, rng: &mut StdRng) -> Self {
+    pub(super) fn with_gateways(hosts: u8, seed: u64, rng: &mut StdRng) -> Self {
         let mut world = Self { seeds: 1, gateways: 3, seed, ..Self::new(0) };
         for cluster in [1, 2] {
             for host in 1..=hosts {
@@ -21,12 +21,12 @@ impl World {
         world
     }
 
-    fn start_in(&mut self, cluster: u8, host: u8) {
+    pub(super) fn start_in(&mut self, cluster: u8, host: u8) {
         let (name, other) = NAMES[usize::from(cluster - 1)];
         self.start(cluster, host, name, other);
     }
 
-    fn leave(&mut self, at: SocketAddr) {
+    pub(super) fn leave(&mut self, at: SocketAddr) {
         let host = self.hosts.get_mut(&at).expect("it is there");
         host.links.leave(self.now);
         host.agent.leave(self.now);
@@ -135,4 +135,13 @@ fn cluster_is_forgotten_a_minute_after_the_last_gateway_host_has_left() {
     assert_eq!(world.ids(addr(1, 4), "eu", "web"), ["web-1"]);
     world.run(Duration::from_secs(10));
     assert_eq!(world.read(addr(1, 4), "eu", "web"), None);
+}
+
+#[test]
+fn host_knows_a_link_as_soon_as_a_gateway_host_announces_it() {
+    let mut world = World::with_gateways(4, 0, &mut StdRng::seed_from_u64(0));
+    world.run(Duration::from_millis(300));
+    assert_eq!(world.speakers(1), [], "nobody reports on the link yet");
+    let links = &world.hosts[&addr(1, 4)].links;
+    assert!(links.knows("eu") && links.awaits_first_contact("eu", world.now));
 }

@@ -1,6 +1,7 @@
 //! Two clusters with a link, without sockets: datagrams are handed over with a delay, and a line can be cut.
 
 mod gateways;
+mod silence;
 
 use super::*;
 use crate::core::{Config, Settings};

@@ -1,0 +1,158 @@
+//! For how long a linked cluster has been silent, also on a host that started during the silence.
+//!
+//! A speaker reports once that it has lost contact, and each host counts from there. A host that starts later cannot tell
+//! how old that report is, and a time of day would not help, because clocks need not agree. So a few *witnesses* publish how
+//! long the silence has lasted, and publish it again whenever a member starts. They include hosts that are no speakers,
+//! because the speakers may all be down.
+//!
+//! A witness's number only grows older on its way, so the longest one is the best.
+
+use super::board::own_body;
+use super::reports::{SILENT_AFTER, millis};
+use super::{Links, TICK, is_alive, speakers};
+use crate::core::Agent;
+use crate::model::{EntryKey, Instant, NodeKey};
+use crate::wire::linked::{LinkedKey, decode, encode, silence_entry, silent_cluster, split_stamp};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// Witnesses in addition to the speakers. One is left if the other restarts.
+const OTHER_WITNESSES: usize = 2;
+
+/// A silence of this length at this time. An [`Instant`] alone cannot lie before the start of the process.
+#[derive(Debug, Clone, Copy)]
+struct SilenceSpan(Duration, Instant);
+
+impl SilenceSpan {
+    fn at(self, now: Instant) -> Duration {
+        self.0.saturating_add(now.since(self.1))
+    }
+}
+
+/// The silence of one linked cluster.
+#[derive(Debug)]
+pub(super) struct SilenceClock {
+    span: SilenceSpan,
+    /// Whether the cluster was heard since this host started. Then it needs no witness.
+    has_heard: bool,
+    /// From the last report; zero for never.
+    stale_after: Duration,
+    /// What this host has published as a witness.
+    published: Option<SilenceSpan>,
+    /// The sum of the members' generations at the last tick as a witness. It changes when one of them starts.
+    generations: u64,
+}
+
+impl SilenceClock {
+    pub(super) const fn new(now: Instant) -> Self {
+        let span = SilenceSpan(Duration::ZERO, now);
+        Self { span, has_heard: false, stale_after: Duration::ZERO, published: None, generations: 0 }
+    }
+
+    pub(super) fn silent_for(&self, now: Instant) -> Duration {
+        self.span.at(now)
+    }
+
+    pub(super) fn is_stale(&self, now: Instant) -> bool {
+        self.is_stale_after(self.silent_for(now))
+    }
+
+    fn is_stale_after(&self, silence: Duration) -> bool {
+        !self.stale_after.is_zero() && silence >= self.stale_after
+    }
+
+    /// Takes the best report of a speaker. `silent` is `None` if it hears the cluster.
+    pub(super) fn handle_report(&mut self, silent: Option<Duration>, stale_after: Duration, now: Instant) {
+        self.stale_after = stale_after;
+        match silent {
+            Some(silent) => self.raise(silent, now),
+            None => (self.span, self.has_heard) = (SilenceSpan(Duration::ZERO, now), true),
+        }
+    }
+
+    pub(super) fn handle_testimony(&mut self, silent: Duration, now: Instant) {
+        if !self.has_heard {
+            self.raise(silent, now);
+        }
+    }
+
+    fn raise(&mut self, silent: Duration, now: Instant) {
+        self.span = SilenceSpan(self.silent_for(now).max(silent), now);
+    }
+
+    /// Whether a witness has to publish the silence now. A host that starts uses the last number until it gets a new one, so
+    /// that number must not be far off, nor on the wrong side of `stale_after`.
+    fn poll_due(&mut self, agent: &Agent, now: Instant) -> bool {
+        let generations = agent.members().fold(0, |sum: u64, member| sum.wrapping_add(member.generation.0));
+        let has_newcomer = std::mem::replace(&mut self.generations, generations) != generations;
+        let silent = self.silent_for(now);
+        self.published.is_none_or(|published| {
+            has_newcomer
+                || silent / 2 >= published.0
+                || silent.saturating_sub(published.at(now)) > TICK
+                || self.is_stale_after(silent) != self.is_stale_after(published.0)
+        })
+    }
+}
+
+/// What the witnesses have published.
+#[derive(Debug, Default)]
+pub(super) struct Testimonies {
+    by_cluster: BTreeMap<String, BTreeMap<NodeKey, Duration>>,
+}
+
+impl Testimonies {
+    /// Takes note of a changed entry. Returns whether it is a witness's.
+    pub(super) fn update(&mut self, agent: &Agent, owner: NodeKey, entry: &EntryKey) -> bool {
+        let Some(cluster) = silent_cluster(entry) else { return false };
+        let body = agent.packed_entry(owner, entry).and_then(|(_, _, entry)| split_stamp(entry.raw_body()?));
+        let silent_ms = body.and_then(|(_, body)| decode(body.get(1..)?).ok());
+        let witnesses = self.by_cluster.entry(cluster.to_owned()).or_default();
+        match silent_ms {
+            Some(silent_ms) => witnesses.insert(owner, Duration::from_millis(silent_ms)),
+            None => witnesses.remove(&owner),
+        };
+        if witnesses.is_empty() {
+            self.by_cluster.remove(cluster);
+        }
+        true
+    }
+
+    /// The longest silence of `cluster` according to a live witness. A failed one may speak of an earlier outage.
+    pub(super) fn longest(&self, agent: &Agent, cluster: &str) -> Duration {
+        let witnesses = self.by_cluster.get(cluster).into_iter().flatten();
+        witnesses
+            .filter(|(owner, _)| is_alive(agent, **owner))
+            .map(|(_, silent)| *silent)
+            .max()
+            .unwrap_or_default()
+    }
+}
+
+impl Links {
+    /// Publishes the silences of which this host is a witness, and withdraws the others. Call it once a tick.
+    pub(super) fn testify(&mut self, agent: &mut Agent, now: Instant) {
+        let own = self.identity.name.key();
+        self.silences.retain(|cluster, clock| {
+            let known = self.clusters.iter().find(|known| *known.name == **cluster);
+            // The addresses of its speakers are known from the first contact on.
+            let is_lost =
+                known.is_some_and(|it| it.silent_since_unix_ms.is_some() && !it.speakers.is_empty());
+            let silent = clock.silent_for(now);
+            let is_witness = is_lost && silent >= SILENT_AFTER && {
+                let reporters: Vec<NodeKey> = self.board.owners(&LinkedKey::State(cluster.clone())).collect();
+                let rank = speakers::rank(own, cluster);
+                let before = agent.members().map(|member| member.key).filter(|key| {
+                    speakers::rank(*key, cluster) < rank && !reporters.contains(key) && is_alive(agent, *key)
+                });
+                reporters.contains(&own) || before.take(OTHER_WITNESSES).count() < OTHER_WITNESSES
+            };
+            let is_due = if is_witness { clock.poll_due(agent, now) } else { clock.published.is_some() };
+            if let Some(entry) = silence_entry(cluster).filter(|_| is_due) {
+                agent.put_entry(entry, is_witness.then(|| own_body(&encode(&millis(silent)))), now);
+                clock.published = is_witness.then_some(SilenceSpan(silent, now));
+            }
+            known.is_some()
+        });
+    }
+}

@@ -1,0 +1,103 @@
+//! Hosts restart while the line to the other cluster is cut. `SIM_SEEDS` sets the number of runs.
+
+use super::gateways::seeds;
+use super::*;
+
+const STALE_AFTER: Duration = Duration::from_secs(30);
+const HOSTS: u8 = 6;
+
+impl World {
+    /// Two clusters whose line was just cut. The first three hosts of each have the link.
+    fn after_cut(seed: u64) -> Self {
+        let mut world = Self { seeds: 1, gateways: 3, seed, ..Self::with(0, Bounds::default(), STALE_AFTER) };
+        (1..=HOSTS).for_each(|host| world.start_in(1, host));
+        world.start_in(2, 1);
+        world.register(addr(2, 1), "web", "web-1");
+        world.run(Duration::from_secs(10));
+        world.until_seen("web", &["web-1"], Duration::ZERO);
+        (world.seeds, world.is_cut) = (HOSTS, true);
+        world
+    }
+
+    fn health(&mut self, host: u8) -> Vec<Health> {
+        self.read(addr(1, host), "eu", "web").into_iter().flatten().map(|(_, health)| health).collect()
+    }
+
+    /// Restarts a host, and asserts that it never returns a passing instance after `stale_after`, and soon knows the time
+    /// of the cut.
+    fn restart_after_cut(&mut self, host: u8, cut_at: Instant) {
+        self.start_in(1, host);
+        let place = format!("seed {}, host {host}, {:?} after the cut", self.seed, self.now.since(cut_at));
+        let is_stale = self.now.since(cut_at) > STALE_AFTER + SETTLED_AFTER + 2 * TICK;
+        for _ in 0..400 {
+            self.run(Duration::from_millis(10));
+            let has_caught_up = self.hosts[&addr(1, host)].agent.has_all_tables();
+            assert!(!(is_stale && has_caught_up && self.health(host).contains(&Health::Passing)), "{place}");
+        }
+        let cluster = &self.hosts[&addr(1, host)].links.clusters[0];
+        let since = Duration::from_millis(cluster.silent_since_unix_ms.expect("it is silent"));
+        assert!(since.abs_diff(cut_at.since_start()) < 3 * TICK, "{place}: silent since {since:?}");
+        assert!(!cluster.speakers.is_empty(), "{place}: it would show as never heard");
+    }
+}
+
+#[test]
+fn restarted_hosts_continue_the_silence_of_a_linked_cluster() {
+    for seed in seeds(5) {
+        let (mut world, rng) = (World::after_cut(seed), &mut StdRng::seed_from_u64(seed));
+        let cut_at = world.now;
+        world.run(Duration::from_secs(10));
+        let random: Vec<u8> = (0..4).map(|_| rng.random_range(1..=HOSTS)).collect();
+        // In the end no host is left that has seen the cut.
+        for host in random.into_iter().chain(1..=HOSTS) {
+            world.run(Duration::from_millis(rng.random_range(0..20_000)));
+            world.restart_after_cut(host, cut_at);
+        }
+        (1..=HOSTS).for_each(|host| assert_eq!(world.health(host), [Health::Critical], "seed {seed}"));
+
+        world.is_cut = false;
+        world.run(Duration::from_secs(40));
+        world.is_cut = true;
+        let cut_at = world.now;
+        world.run(Duration::from_secs(10));
+        world.restart_after_cut(HOSTS, cut_at);
+        assert_eq!(world.health(HOSTS), [Health::Passing], "seed {seed}: the earlier silence is over");
+    }
+}
+
+#[test]
+fn restarted_host_learns_the_silence_although_all_gateway_hosts_have_failed() {
+    let mut world = World::after_cut(0);
+    let cut_at = world.now;
+    (1..=3).for_each(|host| drop(world.hosts.remove(&addr(1, host))));
+    world.run(2 * STALE_AFTER);
+    world.start_in(1, HOSTS);
+    world.run(Duration::from_secs(3));
+    assert_eq!(world.health(HOSTS), [Health::Critical]);
+    let since = world.hosts[&addr(1, HOSTS)].links.clusters[0].silent_since_unix_ms.expect("it is silent");
+    assert!(Duration::from_millis(since) < cut_at.since_start() + Duration::from_secs(15), "{since}");
+}
+
+#[test]
+fn silent_cluster_becomes_stale_while_no_gateway_host_reports_on_it() {
+    let mut world = World::after_cut(0);
+    world.run(Duration::from_secs(10));
+    (1..=3).for_each(|host| world.leave(addr(1, host)));
+    assert_eq!(world.health(HOSTS), [Health::Passing]);
+    world.run(STALE_AFTER);
+    assert_eq!(world.health(HOSTS), [Health::Critical]);
+}
+
+#[test]
+fn removed_link_goes_from_its_last_state_to_an_error() {
+    let mut world = World::after_cut(0);
+    world.is_cut = false;
+    (1..=3).for_each(|host| world.leave(addr(1, host)));
+    let mut seen = Vec::new();
+    for _ in 0..900 {
+        seen.push(world.read(addr(1, HOSTS), "eu", "web").map(|instances| instances.len()));
+        world.run(Duration::from_millis(100));
+    }
+    seen.dedup();
+    assert_eq!(seen, [Some(1), None]);
+}
