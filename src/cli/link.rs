@@ -8,6 +8,7 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::spans::short_millis;
 use crate::console::suggest::did_you_mean;
+use crate::follow::render::CATCH_UP_PAUSE;
 use crate::model::ClusterLink;
 
 /// Stands for the nearest cluster with usable instances.
@@ -37,6 +38,22 @@ impl ClusterFlag {
             return Ok(None);
         }
         Ok(Some(common.client(output)?.in_cluster(ANY)))
+    }
+
+    /// For a command that waits for its agent anyway: returns once the agent knows the cluster, or has caught up without it.
+    pub(super) async fn wait_until_known(
+        &self,
+        client: &Client,
+        output: &mut Output<'_>,
+    ) -> Result<(), CliFailure> {
+        let Some(name) = &self.cluster else { return Ok(()) };
+        let mut note =
+            Some(format!("the agent is still joining its cluster; waiting for its link with {name}"));
+        while !client.clusters().await?.contains(name) && client.status().await?.catching_up {
+            note.take().into_iter().for_each(|note| output.note(note));
+            tokio::time::sleep(CATCH_UP_PAUSE).await;
+        }
+        Ok(())
     }
 
     /// Creates the client for the selected agent and cluster. `any` stands for the nearest cluster with usable
@@ -78,6 +95,11 @@ impl ClusterFlag {
             return Err(CliFailure::no(
                 "--cluster any chooses the cluster by a service: expected the name of one",
             ));
+        }
+        if client.status().await?.catching_up {
+            return Err(CliFailure::no(format!(
+                "the agent is still joining its cluster, and knows no link with {name:?} yet; see `shoal status`"
+            )));
         }
         let near = did_you_mean(name, known.iter().map(String::as_str));
         Err(CliFailure::no(format!("no cluster {name:?} is linked with this one{near}")))

@@ -62,3 +62,41 @@ fn host_without_a_running_gateway_returns_an_error_and_does_not_deny_the_link() 
     let [linked, unknown] = ["eu", "asia"].map(|name| agent.get(&format!("/v1/health/service/db?dc={name}")));
     assert!(linked.status >= 500 && linked.body != unknown.body.replace("asia", "eu"), "{linked:?}");
 }
+
+#[test]
+fn render_waits_for_a_link_that_a_joining_agent_does_not_know_yet() {
+    let [eu, gateway, new] = [(); 3].map(|()| Place::new());
+    let start = |place: &Place, node: &str, own: &str, link: String| {
+        let file = place.path("link.toml");
+        fs::write(&file, format!("allow_plaintext = true\n[[link]]\nexport = ['db']\n{link}"))
+            .expect("is written");
+        place.start(node, &["--cluster", own, "--config", &file.display().to_string()])
+    };
+    let far = start(&eu, "far", "eu", "cluster = 'us'".to_owned());
+    assert_eq!(far.put("/v1/agent/service/register", r#"{"Name": "db"}"#).status, 200);
+    // The new agent joins only when the test says so.
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").expect("binds");
+    let silent = silent.local_addr().expect("is bound").to_string();
+    let agent = new.start("new", &["--cluster", "us", "--join", &silent]);
+    let command = |args: &[&str]| {
+        let mut command = support::shoal();
+        command.args(args).args(["--cluster", "eu"]).env("SHOAL_SOCKET", agent.socket());
+        command
+    };
+    let (template, out, log) = (new.path("in"), new.path("out"), new.path("render.log"));
+    fs::write(&template, "{{ service('db')[0].node }}").expect("is written");
+    let mut render = command(&["render", &format!("{}:{}", template.display(), out.display())]);
+    let mut render = render.stderr(fs::File::create(&log).expect("is created")).spawn().expect("starts");
+    let resolved = command(&["resolve", "db"]).output().expect("runs");
+
+    let near = start(&gateway, "near", "us", format!("cluster = 'eu'\njoin = [{:?}]", far.gossip()));
+    let joined = agent.put(&format!("/v1/agent/join/{}", near.gossip()), "");
+    let mut is_over = || out.exists() || render.try_wait().is_ok_and(|status| status.is_some());
+    support::poll(PATIENCE, || is_over().then_some(()));
+    render.kill().ok();
+    render.wait().expect("ends");
+    assert_eq!(joined.status, 200);
+    assert_eq!(fs::read_to_string(&out).ok().as_deref(), Some("far"), "{:?}", fs::read_to_string(&log));
+    let said = String::from_utf8_lossy(&resolved.stderr);
+    assert!(said.contains("still joining"), "{said}");
+}

@@ -360,6 +360,12 @@ impl Client {
         Watch::open(self.clone(), "").await
     }
 
+    /// Like [`Self::watch_all`], but its snapshots have no instances, which can take hundreds of megabytes.
+    #[doc(hidden)]
+    pub async fn watch_changes(&self) -> Result<Watch, Error> {
+        Watch::open(self.clone(), "?snapshot=members").await
+    }
+
     // ---- membership
 
     /// The nodes this agent knows, including itself.

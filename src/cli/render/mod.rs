@@ -133,14 +133,19 @@ fn pairs(files: &[String]) -> Result<Vec<TemplateFile>, CliFailure> {
 }
 
 pub(super) async fn render(args: Render, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = if args.elsewhere.is_any() {
-        args.common.client(output)?
-    } else {
-        args.elsewhere.client(&args.common, None, output).await?
-    };
+    let mut client = args.common.client(output)?;
     // Handle signals also with --once, so that an interrupted run leaves no temporary file.
-    let signals = crate::console::signals::signals()
+    let mut signals = crate::console::signals::signals()
         .map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
+    if !args.elsewhere.is_any() {
+        tokio::select! {
+            known = args.elsewhere.wait_until_known(&client, output) => known?,
+            () = async { while signals.recv().await == Some(Signal::SIGHUP) {} } => {
+                return Ok(if args.once { Exit::No } else { Exit::Done });
+            }
+        }
+        client = args.elsewhere.client(&args.common, None, output).await?;
+    }
     keep_rendered(args, client, signals, output).await
 }
 

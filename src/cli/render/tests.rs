@@ -180,6 +180,29 @@ async fn renders_after_relevant_changes_and_agent_restarts_until_a_signal() {
 }
 
 #[tokio::test]
+async fn follows_services_that_a_template_finds_without_a_snapshot_of_all_instances() {
+    let world = World::new(
+        "{% for s in services() if s.name != 'unused' %}{{ s.name }}={{ service(s.name)|length }} {% endfor %}",
+    );
+    world.agent.world().service("n2", service_record("unused", "unused", &[], 80));
+    let (signal, signals) = mpsc::unbounded_channel();
+    let (input, out) = (world.path("in"), world.path("out"));
+    let line = [input.as_str(), &out, "--debounce", "5ms"];
+    let operating = async {
+        world.until("out", "web=1 ").await;
+        for (id, expected) in [("db-1", "db=1 web=1 "), ("db-2", "db=2 web=1 ")] {
+            world.agent.world().service("n2", service_record(id, "db", &[], 5_432));
+            world.until("out", expected).await;
+        }
+        signal.send(Signal::SIGTERM).expect("it listens");
+    };
+    let ((exit, _), ()) = tokio::join!(world.run(&line, signals), operating);
+    assert_eq!(exit.expect("ends well"), Exit::Done);
+    let asked = ["shoal/watch", "shoal/watch?snapshot=members", "health/service/unused"];
+    assert_eq!(asked.map(|path| world.agent.asked(&format!("GET /v1/{path}"))), [1, 1, 0]);
+}
+
+#[tokio::test]
 async fn escapes_for_the_format_of_the_flag_or_the_file_name() {
     let world = World::new("{{ service('web')[0].address }}\n");
     world.web(&["a b;c", "10.0.0.6"]);

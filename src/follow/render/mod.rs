@@ -25,7 +25,7 @@ mod worker;
 use super::command_run::{Attention, CommandCapture, RunEnd, ShellCommand};
 use super::debounce::Debounce;
 use super::exit::describe_exit;
-use crate::client::{Client, Error, WatchEvent};
+use crate::client::{Client, Error, Watch, WatchEvent};
 use message::{RenderJob, WorkerOutcome as Rendered};
 use nix::sys::signal::Signal;
 use process::Worker;
@@ -44,7 +44,7 @@ pub(crate) use process::run_worker;
 /// A template may ask about services that earlier answers named. This limits the number of such rounds.
 const ROUNDS_MAX: usize = 16;
 /// Pause before asking again an agent that has just started and is still catching up.
-const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 /// How often lookups are repeated that may go to any cluster. The stream of changes covers only this one.
 const FAILOVER_POLL: Duration = Duration::from_secs(1);
 /// Pause before asking again an agent that did not answer.
@@ -186,7 +186,7 @@ pub(crate) async fn keep<R: RenderReporter>(
     let every = plan.interval.into_iter().chain(plan.fails_over.then_some(FAILOVER_POLL)).min();
     let mut debounce = Debounce::new(plan.debounce, plan.max_wait);
     let mut work = Work::new(plan, client, signals);
-    let mut events = work.client.watch_all().await?;
+    let Some(mut events) = work.watch(report).await? else { return Ok(RenderEnd::Stopped) };
     let mut ticks = every.map(|every| {
         let mut ticks = interval_at(Instant::now() + every, every);
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -301,6 +301,26 @@ impl Work {
             is_rendered: false,
             exec_at: None,
             exec_pause: EXEC_PAUSE_MIN,
+        }
+    }
+
+    /// Opens the stream of changes, and waits while the agent refuses it for now, as before the first contact with a linked
+    /// cluster. Returns `None` if a signal ended the wait.
+    async fn watch<R: RenderReporter>(&mut self, report: &mut R) -> Result<Option<Watch>, R::Stop> {
+        let mut is_told = false;
+        loop {
+            // Events only say which responses are outdated, so the content of a snapshot is never used.
+            match self.attention.or_stopped(self.client.watch_changes()).await.transpose() {
+                Err(error) if is_transient(&error) && !error.is_unreachable() => {
+                    if !std::mem::replace(&mut is_told, true) {
+                        report.remark(&format!("{error}; the files remain unchanged, retrying"));
+                    }
+                }
+                opened => return Ok(opened?),
+            }
+            if self.attention.or_stopped(tokio::time::sleep(RETRY_PAUSE)).await.is_none() {
+                return Ok(None);
+            }
         }
     }
 
