@@ -10,8 +10,9 @@ use super::address::{JoinAddress, is_program_line};
 use super::host::{self, Families};
 use super::udp::without_zone;
 use crate::model::{Instant, JoinFacts};
+use crate::os::DeliveryFailure;
 use crate::request::{Reply, RequestError};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -31,8 +32,8 @@ const HANDED_MAX: usize = 256;
 const CALLERS_MAX: usize = 64;
 /// Maximum number of failed join addresses in a diagnostic.
 const FACTS_MAX: usize = 32;
-/// Maximum number of addresses that are remembered as closed.
-const CLOSED_MAX: usize = 256;
+/// Maximum number of addresses that are remembered as unreachable.
+const UNDELIVERED_MAX: usize = 256;
 
 /// Why a caller of the API cannot join through a program.
 const PROGRAM_REFUSED: &str =
@@ -78,8 +79,8 @@ pub(super) struct Joiner {
     found: Vec<(JoinAddress, ResolvedName)>,
     /// Their IP versions, usable or not.
     families: Families,
-    /// Addresses with a closed port, as reported by the network.
-    closed: BTreeSet<SocketAddr>,
+    /// The network's last report about each address to which it could not deliver.
+    undelivered: BTreeMap<SocketAddr, DeliveryFailure>,
     /// Whether a warning about unusable join addresses was logged.
     is_told: bool,
     /// No other live member is known.
@@ -100,7 +101,7 @@ impl Joiner {
             handed: BTreeSet::new(),
             found: Vec::new(),
             families: Families::default(),
-            closed: BTreeSet::new(),
+            undelivered: BTreeMap::new(),
             is_told: false,
             is_alone: true,
             tries: 0,
@@ -282,16 +283,16 @@ impl Joiner {
             && self.found.iter().all(|(_, found)| found.as_ref().is_ok_and(Vec::is_empty))
     }
 
-    /// Remembers that the network reported a closed port at this address.
-    pub(super) fn add_closed(&mut self, addr: SocketAddr) {
-        if self.closed.len() < CLOSED_MAX {
-            self.closed.insert(addr);
+    /// Remembers why the network could not deliver to this address.
+    pub(super) fn note_undelivered(&mut self, addr: SocketAddr, why: DeliveryFailure) {
+        if self.undelivered.len() < UNDELIVERED_MAX || self.undelivered.contains_key(&addr) {
+            self.undelivered.insert(addr, why);
         }
     }
 
-    /// Whether the network has reported a closed port at this address since this node was last alone.
-    pub(super) fn is_closed(&self, addr: SocketAddr) -> bool {
-        self.closed.contains(&addr)
+    /// What the network has last reported about this address since this node was last alone.
+    pub(super) fn undelivered(&self, addr: SocketAddr) -> Option<DeliveryFailure> {
+        self.undelivered.get(&addr).copied()
     }
 
     /// Describes join addresses that do not work: names without a usable address, and the `silent` addresses,
@@ -341,7 +342,7 @@ impl Joiner {
 
     /// Handles the first answer from a cluster.
     pub(super) fn joined(&mut self, members: usize) -> Vec<JoinAnswer> {
-        self.closed.clear();
+        self.undelivered.clear();
         self.callers.drain(..).map(|c| (c.reply, Ok(members))).collect()
     }
 

@@ -8,9 +8,9 @@
 
 use super::StartError;
 use super::reply_source::ReplySource;
-use crate::os;
+use crate::os::{self, DeliveryFailure};
 use socket2::{Domain, Protocol, SockRef, Socket, Type};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::net::{Ipv6Addr, SocketAddr, SocketAddrV6};
 use std::os::fd::AsFd;
@@ -107,7 +107,7 @@ pub(super) struct GossipSocket {
     socket: UdpSocket,
     edge: AddressMapping,
     reply_source: Option<ReplySource>,
-    unreachable: VecDeque<SocketAddr>,
+    unreachable: VecDeque<(SocketAddr, DeliveryFailure)>,
     /// Whether a warning about rejected IPv6 peers was logged.
     is_refusal_told: bool,
     stats: SocketStats,
@@ -240,14 +240,14 @@ impl GossipSocket {
         answered.unwrap_or_else(|| SockRef::from(&self.socket).send_to(bytes, &there.into()))
     }
 
-    /// Returns the next address whose port is closed, as reported by the network.
-    pub(super) fn next_unreachable(&mut self) -> Option<SocketAddr> {
+    /// Returns the next address to which the network could not deliver a datagram.
+    pub(super) fn next_unreachable(&mut self) -> Option<(SocketAddr, DeliveryFailure)> {
         self.unreachable.pop_front()
     }
 
     /// Reads all reports from the error queue.
     pub(super) fn take_reports(&mut self) {
-        let mut reported = BTreeSet::new();
+        let mut reported = BTreeMap::new();
         for _ in 0..REPORTS_MAX {
             // The runtime must see the queue empty. Otherwise it would always report it as ready.
             match self.socket.try_io(Interest::ERROR, || os::read_port_report(&self.socket)) {
@@ -268,7 +268,8 @@ impl GossipSocket {
         }
         self.stats.unreachable_reports += reported.len() as u64;
         let room = REPORTS_MAX.saturating_sub(self.unreachable.len());
-        let reported = reported.into_iter().filter_map(|addr| self.edge.to_protocol(addr));
+        let reported =
+            reported.into_iter().filter_map(|(addr, why)| Some((self.edge.to_protocol(addr)?, why)));
         self.unreachable.extend(reported.take(room));
     }
 }
@@ -326,7 +327,7 @@ mod tests {
                 a.take_reports();
                 assert_eq!(a.receive(&mut [0; 64]), None);
                 if let Some(addr) = a.next_unreachable() {
-                    assert_eq!(addr, closed);
+                    assert_eq!(addr, (closed, DeliveryFailure::PortClosed));
                     return;
                 }
             }
@@ -398,7 +399,7 @@ mod tests {
                 dual.take_reports();
                 assert_eq!(dual.receive(&mut [0; 64]), None);
                 if let Some(addr) = dual.next_unreachable() {
-                    assert_eq!(addr, a_addr);
+                    assert_eq!(addr, (a_addr, DeliveryFailure::PortClosed));
                     return;
                 }
             }

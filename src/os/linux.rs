@@ -1,5 +1,6 @@
 //! Linux: its error queue, its abstract sockets, and the tables below `/proc`.
 
+use super::DeliveryFailure;
 use super::RunningProcess;
 use nix::cmsg_space;
 use nix::errno::Errno;
@@ -38,7 +39,7 @@ pub(crate) fn enable_port_reports(socket: &impl AsFd, is_ipv6: bool, dual: bool)
 
 /// Reads one entry of the error queue. Returns its address if the port is closed or the host does not
 /// respond. The error is `WouldBlock` if the queue is empty.
-pub(crate) fn read_port_report(socket: &impl AsRawFd) -> io::Result<Option<SocketAddr>> {
+pub(crate) fn read_port_report(socket: &impl AsRawFd) -> io::Result<Option<(SocketAddr, DeliveryFailure)>> {
     // The kernel also returns the datagram that failed; its content is not needed.
     let mut bytes = [0_u8; 64];
     let mut slices = [IoSliceMut::new(&mut bytes)];
@@ -49,25 +50,28 @@ pub(crate) fn read_port_report(socket: &impl AsRawFd) -> io::Result<Option<Socke
         .map_err(io::Error::from)?;
     // Local errors, such as a datagram that is too large, arrive in the same way.
     let from_network = |origin: u8| matches!(origin, libc::SO_EE_ORIGIN_ICMP | libc::SO_EE_ORIGIN_ICMP6);
-    let gone = message.cmsgs()?.any(|c| {
+    let failure = message.cmsgs()?.find_map(|c| {
         let (ControlMessageOwned::Ipv4RecvErr(error, _) | ControlMessageOwned::Ipv6RecvErr(error, _)) = c
         else {
-            return false;
+            return None;
         };
-        from_network(error.ee_origin) && is_unreachable(error.ee_errno)
+        delivery_failure(error.ee_errno).filter(|_| from_network(error.ee_origin))
     });
     let to = message.address.and_then(|a| {
         let v4 = || a.as_sockaddr_in().map(|a: &SockaddrIn| SocketAddr::V4((*a).into()));
         let v6 = || a.as_sockaddr_in6().map(|a: &SockaddrIn6| SocketAddr::V6((*a).into()));
         v4().or_else(v6)
     });
-    Ok(to.filter(|_| gone))
+    Ok(to.zip(failure))
 }
 
-/// Whether an error means a closed port or a host that does not respond. A missing route says nothing about
-/// the peer.
-fn is_unreachable(errno: u32) -> bool {
-    matches!(Errno::from_raw(errno.cast_signed()), Errno::ECONNREFUSED | Errno::EHOSTUNREACH)
+/// What an error says about the peer. A missing route says nothing.
+fn delivery_failure(errno: u32) -> Option<DeliveryFailure> {
+    match Errno::from_raw(errno.cast_signed()) {
+        Errno::ECONNREFUSED => Some(DeliveryFailure::PortClosed),
+        Errno::EHOSTUNREACH => Some(DeliveryFailure::HostUnreachable),
+        _ => None,
+    }
 }
 
 /// Whether a socket accepts connections.

@@ -21,6 +21,16 @@ use nix::unistd::Pid;
 use rustix::process::{WaitId, WaitIdOptions, WaitIdStatus, waitid};
 use std::io;
 
+/// Why the network could not deliver a datagram, according to an ICMP error.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux reports these errors"))]
+pub(crate) enum DeliveryFailure {
+    /// The host runs, and no process listens at the port.
+    PortClosed,
+    /// The host is down, or a router or a firewall rejects datagrams for it.
+    HostUnreachable,
+}
+
 /// A process that has not ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RunningProcess {

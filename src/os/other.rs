@@ -19,7 +19,7 @@ pub(crate) fn enable_port_reports<S>(_socket: &S, _is_ipv6: bool, _dual: bool) -
 }
 
 /// Always returns `WouldBlock`, as an empty queue does.
-pub(crate) fn read_port_report<S>(_socket: &S) -> io::Result<Option<SocketAddr>> {
+pub(crate) fn read_port_report<S>(_socket: &S) -> io::Result<Option<(SocketAddr, super::DeliveryFailure)>> {
     Err(io::ErrorKind::WouldBlock.into())
 }
 

@@ -10,6 +10,7 @@ use crate::node::host::{AddressWatch, Families, Family, Purpose, WatchedAddress}
 use crate::node::join::{Joiner, Resolved};
 use crate::node::join_program::ProgramRun;
 use crate::node::udp::without_zone;
+use crate::os::DeliveryFailure;
 use crate::request::Reply;
 use std::net::SocketAddr;
 
@@ -78,8 +79,8 @@ impl Discovery {
         callers.respond_all(self.joiner.members(live, now));
     }
 
-    pub(super) fn note_closed_port(&mut self, addr: SocketAddr) {
-        self.joiner.add_closed(addr);
+    pub(super) fn note_undelivered(&mut self, addr: SocketAddr, why: DeliveryFailure) {
+        self.joiner.note_undelivered(addr, why);
     }
 
     /// Joins through the configured addresses again, because the protocol has forgotten them.
@@ -129,12 +130,16 @@ impl Discovery {
         }
         let is_out_of_reach = !addr.ip().is_loopback() && bound.is_some_and(|own| own.ip().is_loopback());
         let dropped = agent.unknown_senders().find(|sender| sender.addr == addr);
+        let undelivered = self.joiner.undelivered(addr);
         match dropped.map(|sender| sender.why) {
             Some("unknown_key" | "forged") => "it encrypts its datagrams with another key".to_owned(),
             Some("unsealed") => "it does not encrypt its datagrams, but this agent does".to_owned(),
             Some("other_cluster") => "it belongs to another cluster".to_owned(),
-            Some("name_taken") | None if self.joiner.is_closed(addr) => {
+            Some("name_taken") | None if undelivered == Some(DeliveryFailure::PortClosed) => {
                 "the network reports that no process listens there".to_owned()
+            }
+            Some("name_taken") | None if undelivered == Some(DeliveryFailure::HostUnreachable) => {
+                "the network reports that the host is unreachable: it is down, or a router or a firewall rejects the datagrams".to_owned()
             }
             Some("name_taken") | None if is_out_of_reach => {
                 format!(
@@ -265,7 +270,9 @@ mod tests {
         assert_eq!(discovery.why_no_answer(addr(2), &agent, Some(addr(1)), false), "nothing came back");
         assert!(discovery.why_no_answer(addr(2), &agent, loopback, false).ends_with("expected --bind"));
         assert!(discovery.why_no_answer(addr(2), &agent, loopback, true).ends_with("expected Builder::bind"));
-        discovery.note_closed_port(addr(2));
+        discovery.note_undelivered(addr(2), DeliveryFailure::HostUnreachable);
+        assert!(discovery.why_no_answer(addr(2), &agent, loopback, false).contains("host is unreachable"));
+        discovery.note_undelivered(addr(2), DeliveryFailure::PortClosed);
         assert!(discovery.why_no_answer(addr(2), &agent, loopback, false).contains("no process listens"));
     }
 }

@@ -13,6 +13,7 @@ use crate::node::links::NodeLinks;
 use crate::node::send_refusals::SendRefusals;
 use crate::node::udp::{self, GossipSocket, SocketStats};
 use crate::node::{StartError, host_diagnostics};
+use crate::os::DeliveryFailure;
 use crate::request::Reply;
 use crate::view::{LinkedCluster, ViewReader};
 use std::net::SocketAddr;
@@ -90,16 +91,16 @@ impl Gateway {
         is_own
     }
 
-    /// Reads the network's reports of closed ports, for [`Self::poll_unreachable`].
+    /// Reads the network's reports of undeliverable datagrams, for [`Self::poll_unreachable`].
     pub(super) fn read_reports(&mut self) {
         self.socket.take_reports();
     }
 
-    pub(super) fn poll_unreachable(&mut self) -> Option<SocketAddr> {
+    pub(super) fn poll_unreachable(&mut self) -> Option<(SocketAddr, DeliveryFailure)> {
         self.socket.next_unreachable()
     }
 
-    pub(super) fn deliver_unreachable(&mut self, addr: SocketAddr, agent: &mut Agent, now: Instant) {
+    pub(super) fn deliver_closed_port(&mut self, addr: SocketAddr, agent: &mut Agent, now: Instant) {
         agent.handle_unreachable(addr, now);
         self.links.links.handle_unreachable(addr, now);
     }

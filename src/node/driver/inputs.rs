@@ -17,6 +17,7 @@ use crate::node::farewell::Farewell;
 use crate::node::host_diagnostics::{SystemQuery, millis};
 use crate::node::port_checks::PortsFound;
 use crate::node::{clock, keys};
+use crate::os::DeliveryFailure;
 use crate::request::RegistrarReport;
 use std::net::SocketAddr;
 use std::path::Path;
@@ -30,8 +31,8 @@ pub(super) enum LoopInput {
     Signal(ShutdownSignal),
     Request(CallerRequest),
     Datagram(ReceivedDatagram),
-    /// The network reports that the port at this address is closed.
-    Unreachable(SocketAddr),
+    /// The network could not deliver a datagram to this address.
+    Unreachable(SocketAddr, DeliveryFailure),
     /// A health check has finished.
     Checked(Outcome),
     Reported(RegistrarReport),
@@ -98,10 +99,13 @@ impl Driver {
                     self.switch_keys(now);
                 }
             }
-            LoopInput::Unreachable(addr) => {
-                tracing::debug!(%addr, "the network reports that the port is closed");
-                self.discovery.note_closed_port(addr);
-                self.gateway.deliver_unreachable(addr, agent, now);
+            LoopInput::Unreachable(addr, why) => {
+                tracing::debug!(%addr, ?why, "the network could not deliver a datagram");
+                self.discovery.note_undelivered(addr, why);
+                // The protocol counts a closed port as a sign that the host runs. Its probes find the other hosts.
+                if why == DeliveryFailure::PortClosed {
+                    self.gateway.deliver_closed_port(addr, agent, now);
+                }
             }
             LoopInput::Checked((id, number, Finding { status, output })) => {
                 tracing::debug!(check = id.as_str(), status = status.as_str(), "a check finished");

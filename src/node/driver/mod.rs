@@ -177,8 +177,9 @@ impl Driver {
         let stall = (late >= STALL).then_some(late);
         if stall.is_some() {
             self.report_stall(timer, late);
-            self.take_datagrams(AFTER_STALL_MAX, now);
         }
+        // The answer that the timer waits for may have arrived while the process had no CPU.
+        self.take_datagrams(if stall.is_some() { AFTER_STALL_MAX } else { PER_TURN_MAX }, now);
         self.handle(LoopInput::AgentTimer { timer, stall }, now);
     }
 
@@ -200,8 +201,8 @@ impl Driver {
         }
         self.gateway.read_reports();
         for _ in 0..PER_TURN_MAX {
-            let Some(addr) = self.gateway.poll_unreachable() else { break };
-            self.handle(LoopInput::Unreachable(addr), now);
+            let Some((addr, why)) = self.gateway.poll_unreachable() else { break };
+            self.handle(LoopInput::Unreachable(addr, why), now);
         }
     }
 
@@ -248,8 +249,6 @@ impl Driver {
             self.storage.save_address_book(&live, now);
         }
         self.storage.start_write(&self.agent, &self.clock, &mut self.callers);
-        let is_complete = || self.discovery.has_whole_view(&self.agent, now);
-        self.reporter.check_catch_up(is_complete, now);
         if self.reporter.update_status(&self.agent, self.gateway.stats(), &self.storage, now) {
             self.handle(LoopInput::StatusUpdated, now);
         }
@@ -259,6 +258,9 @@ impl Driver {
         if let Some(clusters) = self.gateway.take_clusters() {
             self.reporter.clusters_changed(clusters);
         }
+        // Only now, so that readers who wait for the end of catching up also find the linked clusters.
+        let is_complete = || self.discovery.has_whole_view(&self.agent, now);
+        self.reporter.check_catch_up(is_complete, now);
         self.reporter.publish(now);
         self.callers.send_responses();
     }

@@ -80,7 +80,7 @@ pub const METRICS: &[Metric] = &[
     gauge("shoal_local_health", "points", "How much this agent distrusts its own probes. 0 is normal; each point increases the probe timeout."),
     counter("shoal_rejoins_total", "rejoins", "Times that this node rejoined in a new epoch because others had marked it as failed."),
     counter("shoal_watchdog_total", "restarts", "Times that the watchdog restarted probing. A non-zero value indicates a bug in Shoal."),
-    counter("shoal_unreachable_reports_total", "reports", "Times that the network reported a closed port at a member's address."),
+    counter("shoal_unreachable_reports_total", "reports", "Times that the network reported a closed port or an unreachable host at a member's address."),
     // The network.
     counter("shoal_datagrams_sent_total", "datagrams", "Datagrams sent."),
     counter("shoal_datagrams_sent_bytes_total", "bytes", "Bytes of datagrams sent."),
