@@ -34,6 +34,8 @@ const TEXT_CHARS_MAX: usize = 4_096;
 #[derive(Debug, Default)]
 struct RelayState {
     reported_at: Option<Instant>,
+    /// When `shoal consul` last asked for requests. That of an earlier release never does.
+    taken_at: Option<Instant>,
     last_number: u64,
     queued: Vec<(Instant, RelayedRequest)>,
     callers: BTreeMap<u64, oneshot::Sender<RelayedResult>>,
@@ -112,6 +114,7 @@ pub(super) async fn report(mut call: Call) -> HandlerResult {
         let results: Vec<RelayedResult> = serde_json::from_slice(&body)
             .map_err(|e| Failure::bad(format!("Request decode failed: expected a list of results: {e}")))?;
         let relay = &call.app.consul_presence;
+        relay.state().taken_at = Some(Instant::now());
         for result in results {
             let caller = relay.state().callers.remove(&result.number);
             // The caller may have given up.
@@ -135,9 +138,18 @@ pub(super) fn shortened(text: &str) -> String {
     text.chars().take(TEXT_CHARS_MAX).collect()
 }
 
+/// The copy that the call names by its own id. The caller means the original then, unless it is `shoal consul`.
+fn named_copy<'a>(call: &Call, local: &'a LocalState) -> Option<&'a ServiceRecord> {
+    let copy = local.consul_copy(call.id.strip_prefix("consul:")?).filter(|_| !call.query.has("copy"))?;
+    call.app.consul_presence.state().taken_at.is_some_and(|at| at.elapsed() < TAKEN_WITHIN).then_some(copy)
+}
+
 /// Has Consul's agent make the change. Returns `None` unless the instance of the call is registered only there.
 pub(super) async fn relay(call: &Call, change: RelayedChange) -> Option<HandlerResult> {
-    let copy = copy_of(call.app.view.load().local(), &call.id)?.clone();
+    let copy = {
+        let view = call.app.view.load();
+        copy_of(view.local(), &call.id).or_else(|| named_copy(call, view.local()))?.clone()
+    };
     if let Err(failure) = call.may_change(&copy.id) {
         return Some(Err(failure));
     }

@@ -5,7 +5,7 @@
 
 use super::App;
 use super::access::{self, Permission};
-use super::consul_agent::{relay, relay_check_removal, relay_heartbeat, shortened};
+use super::consul_agent::{copy_of, relay, relay_check_removal, relay_heartbeat, shortened};
 use super::holders::InstanceHolder;
 use super::query::{check_tenancy, parse_bool};
 use super::reply::{Failure, HandlerResult, done, with_warning};
@@ -327,7 +327,10 @@ pub(super) async fn register_check(mut call: Call) -> HandlerResult {
             Ok(done())
         }
         Err(RequestError::Local(LocalError::UnknownService(id))) => {
-            Err(Failure::not_found(format!("ServiceID {id:?} does not exist")))
+            let advice = copy_of(call.app.view.load().local(), &id).map(|_| {
+                ". It is registered with Consul's agent: register the service again, or send the check to Consul's address"
+            });
+            Err(Failure::not_found(format!("ServiceID {id:?} does not exist{}", advice.unwrap_or_default())))
         }
         Err(error) => Err(refused(error)),
     }

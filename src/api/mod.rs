@@ -60,7 +60,7 @@ mod watch;
 mod xds;
 
 pub use crate::request;
-pub(crate) use forward::ConsulServers;
+pub(crate) use forward::{ConsulServers, is_forwarded};
 pub use monitor::{LogFeed, LogStyle};
 pub(crate) use service_metrics::ServiceMetrics;
 #[cfg(test)]

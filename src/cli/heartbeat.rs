@@ -163,7 +163,7 @@ async fn unknown_target(client: &Client, target: &str) -> Result<CliFailure, Err
     let (copies, own): (Vec<_>, Vec<_>) = named.partition(|(_, s)| s.meta.contains_key(COPY_MARK));
     if own.is_empty() && !copies.is_empty() {
         return Ok(CliFailure::no(format!(
-            "{target} is registered with Consul's agent, and Shoal has only a copy: register it with --check-ttl DURATION"
+            "{target} is registered with Consul's agent, and Shoal has only a copy: first run `shoal register` with --check-ttl DURATION"
         )));
     }
     if !own.is_empty() {

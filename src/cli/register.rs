@@ -7,7 +7,7 @@ use crate::client::{Client, Instance, Query, Service};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::suggest::did_you_mean;
-use crate::model::CheckStatus;
+use crate::model::{COPY_MARK, CheckStatus};
 use serde_json::json;
 use std::time::Duration;
 
@@ -128,6 +128,13 @@ pub(super) fn print_warning(client: &Client, output: &mut Output<'_>) {
 /// Explains why this host has no instance `id`, and names similar ones or instances on other hosts.
 pub(super) async fn unknown_instance(client: &Client, id: &str) -> Result<CliFailure, CliFailure> {
     let services = client.local_services().await?;
+    let is_copy = |id: &str| services.get(id).is_some_and(|it| it.meta.contains_key(COPY_MARK));
+    if is_copy(id) || is_copy(&format!("consul:{id}")) {
+        return Ok(CliFailure::no(format!(
+            "{id:?} is registered with Consul's agent: change it there, with `consul maint` or `consul services deregister`. \
+             Shoal passes this on only after the swap of ports, while `shoal consul` runs"
+        )));
+    }
     let named: Vec<&str> =
         services.iter().filter(|(_, s)| s.name.eq_ignore_ascii_case(id)).map(|(id, _)| id.as_str()).collect();
     if !named.is_empty() {

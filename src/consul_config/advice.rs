@@ -54,7 +54,7 @@ const ADVICE: &[(&[&str], &str)] = &[
     ),
     (
         &["watches"],
-        "run `shoal watch NAME --exec COMMAND`, or use [[template]]; watches of keys need `consul watch`",
+        "run `shoal watch NAME --exec COMMAND`, or use [[template]]; watches of keys and events need `consul watch`",
     ),
     (&["telemetry"], "let Prometheus scrape /metrics (docs/metrics.md)"),
     (&["ui", "ui_*"], "the dashboard is always at /ui (docs/dashboard.md)"),

@@ -9,6 +9,8 @@ use std::path::{Path, PathBuf};
 
 /// Maximum size of a file in bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
+/// The file with which `docs/consul.md` moves Consul's ports. Shoal gets the ports from before, also if that step is repeated.
+const MOVED_PORTS_FILE: &str = "zz-ports.hcl";
 /// Keys whose values are tables with keys of the user's choice.
 const MAPS: &[&str] = &["node_meta", "dns_config.service_ttl"];
 /// Keys whose values are tables of settings. All other values stay whole.
@@ -33,6 +35,9 @@ impl ConsulSettings {
     /// Reads a file, or the `*.hcl` and `*.json` of a directory in the order of their names.
     pub(crate) fn read(&mut self, path: &Path) -> Result<(), String> {
         let unreadable = |error: std::io::Error| format!("cannot read {}: {error}", path.display());
+        if path.file_name().is_some_and(|name| name == MOVED_PORTS_FILE) {
+            return Ok(());
+        }
         if !path.is_dir() {
             let mut bytes = Vec::new();
             std::fs::File::open(path)

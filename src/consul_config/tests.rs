@@ -99,3 +99,13 @@ proptest! {
         }
     }
 }
+
+#[test]
+fn ports_stay_the_same_after_consul_has_been_moved_away_from_them() {
+    let directory = tempfile::tempdir().unwrap();
+    std::fs::write(directory.path().join("consul.hcl"), "ports { dns = 53 }").unwrap();
+    std::fs::write(directory.path().join("zz-ports.hcl"), "ports { http = 8510, dns = 8610 }").unwrap();
+    let mut settings = ConsulSettings::default();
+    settings.read(directory.path()).unwrap();
+    assert_eq!(translate(settings, true), translated(&["ports { dns = 53 }"]));
+}

@@ -98,6 +98,42 @@ fn requests_for_an_instance_of_consul_reach_it() {
 }
 
 #[test]
+fn requests_for_the_id_of_a_copy_reach_its_original() {
+    let (place, consul) = (Place::new(), consul_with_web());
+    let agent = place.start("one", &[]);
+    let _command = follow(&agent, &consul, "shoal");
+    // The command takes requests once it has read both agents.
+    assert_eq!(agent.put("/v1/agent/service/maintenance/web?enable=false", "").status, 200);
+
+    assert_eq!(agent.put("/v1/agent/service/maintenance/consul:web?enable=true", "").status, 200);
+    assert!(change(&consul, "service/maintenance/web?enable=true", "").is_some());
+    let refused =
+        agent.put("/v1/agent/check/register", r#"{"Name": "more", "ServiceID": "web", "TTL": "1h"}"#);
+    assert!(refused.status == 404 && refused.body.contains("registered with Consul's agent"), "{refused:?}");
+    assert_eq!(agent.put("/v1/agent/service/deregister/consul:web", "").status, 200);
+    assert!(change(&consul, "service/deregister/web", "").is_some());
+    wait_for(|| health(&agent, "consul:web") == 404);
+}
+
+#[test]
+fn new_registration_has_the_maintenance_of_the_old_one_from_the_start() {
+    let drained = json!({"db": {"ID": "db", "Service": "db", "Port": 5432}});
+    let id = "_service_maintenance:db";
+    let check = json!({id: {"CheckID": id, "ServiceID": "db", "Status": "critical", "Notes": "new disk"}});
+    let (place, consul) = (Place::new(), consul_on("one", drained, check));
+    let agent = place.start("one", &[]);
+    let command = follow(&agent, &consul, "shoal");
+    wait_for(|| agent.get("/v1/agent/checks").body.contains("new disk"));
+    drop(command);
+
+    for (id, port, status) in [("db", 1, 503), ("db-new", 5432, 503), ("db-other", 5433, 200)] {
+        agent.put("/v1/agent/service/register", &json!({"ID": id, "Name": "db", "Port": port}).to_string());
+        assert_eq!(health(&agent, id), status, "{id}");
+    }
+    assert_eq!(agent.get("/v1/agent/checks").json()["_service_maintenance:db"]["Notes"], "new disk");
+}
+
+#[test]
 fn instance_of_consul_is_found_by_its_id() {
     let (place, consul) = (Place::new(), consul_with_web());
     let agent = place.start("one", &[]);

@@ -322,7 +322,9 @@ async fn connection<S>(
             let waited = waited.or_else(|| (offer == Offer::Xds).then(only_xds));
             let parkable = may_be_parked(&request);
             // The answer of a parked request is ready. This request is only its stand-in.
-            let answer = waited.is_none().then(|| cut_when_stopped(api.call(request), Arc::clone(&stop)));
+            let status = status_at_stop(request.uri().path());
+            let answer =
+                waited.is_none().then(|| cut_when_stopped(api.call(request), status, Arc::clone(&stop)));
             let flight = flight.clone();
             async move {
                 match (waited, answer) {
@@ -393,10 +395,20 @@ fn only_xds() -> Response<Body> {
     response
 }
 
+/// Consul's client library keeps a lock through a 500 and a refused connection, but gives it up at a 503.
+fn status_at_stop(path: &str) -> StatusCode {
+    if crate::api::is_forwarded(path) {
+        StatusCode::INTERNAL_SERVER_ERROR
+    } else {
+        StatusCode::SERVICE_UNAVAILABLE
+    }
+}
+
 /// Ends a request when the agent ends. A blocking query can wait for minutes, and a stream never ends by
 /// itself.
 async fn cut_when_stopped(
     answer: impl Future<Output = Result<Response<Body>, Infallible>>,
+    status: StatusCode,
     stop: Arc<CancellationToken>,
 ) -> Result<Response<Body>, Infallible> {
     let response = tokio::select! {
@@ -404,7 +416,7 @@ async fn cut_when_stopped(
         response = answer => response?,
         () = stop.cancelled() => {
             let mut response = Response::new(Body::from("the agent is shutting down\n"));
-            *response.status_mut() = StatusCode::SERVICE_UNAVAILABLE;
+            *response.status_mut() = status;
             return Ok(response);
         }
     };
@@ -490,7 +502,8 @@ mod tests {
         };
         let router = Router::new()
             .route("/quick", get(async || "quick"))
-            .route("/wait", get(waits))
+            .route("/wait", get(waits.clone()))
+            .route("/v1/kv/lock", get(waits))
             .route("/stream", get(streams));
         let Served { server, runtime, path, _dir } = serve(router);
         assert!(answer(ask(&path, "/quick")).ends_with("quick"));
@@ -501,10 +514,14 @@ mod tests {
             stream.read_exact(&mut byte).expect("streams");
             seen.push(char::from(byte[0]));
         }
-        let waiting = ask(&path, "/wait");
-        reaches.recv_timeout(Duration::from_secs(10)).expect("is being handled");
+        let [waiting, lock] = ["/wait", "/v1/kv/lock"].map(|target| {
+            let request = ask(&path, target);
+            reaches.recv_timeout(Duration::from_secs(10)).expect("is being handled");
+            request
+        });
         runtime.block_on(server.stop());
         assert!(answer(waiting).starts_with("HTTP/1.1 503"));
+        assert!(answer(lock).starts_with("HTTP/1.1 500"));
         answer(stream);
         assert!(UnixStream::connect(&path).is_err());
     }
@@ -515,7 +532,7 @@ mod tests {
         let lines = stream::iter(["a line\n", "the last\n"].map(Ok::<_, Infallible>));
         let body = Body::from_stream(lines.chain(stream::pending()));
         let answer = std::future::ready(Ok(Response::new(body)));
-        let Ok(response) = cut_when_stopped(answer, Arc::new(stop.clone())).await;
+        let Ok(response) = cut_when_stopped(answer, status_at_stop("/"), Arc::new(stop.clone())).await;
         stop.cancel();
         let body = axum::body::to_bytes(response.into_body(), 100).await.expect("ends well");
         assert_eq!(body, "a line\nthe last\n");

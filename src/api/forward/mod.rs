@@ -35,7 +35,7 @@ const PICK_INTERVAL: Duration = Duration::from_secs(150);
 const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
 
 /// Whether requests for this path go to the servers, if there are any.
-pub(super) fn is_forwarded(path: &str) -> bool {
+pub(crate) fn is_forwarded(path: &str) -> bool {
     path == "/v1/txn" || ["/v1/kv/", "/v1/session/", "/v1/acl/"].iter().any(|prefix| path.starts_with(prefix))
 }
 

@@ -8,6 +8,7 @@
 mod files;
 #[doc(hidden)]
 pub mod holders;
+mod inheritance;
 
 pub use crate::model::{NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 pub use files::taken_from_callers;
@@ -29,7 +30,13 @@ const SERVICE_REASON: &str = "The service is in maintenance; no reason was given
 /// Applies `command` to `state`. On an error `state` is unchanged. Record sizes and entry counts are not
 /// checked here, but by [`crate::core::Agent::check`].
 pub fn apply(state: &mut LocalState, command: &LocalCommand, now: Instant) -> Result<(), LocalError> {
-    holders::apply_to_held(state, command, now).unwrap_or_else(|| apply_to_unheld(state, command, now))
+    let inherited = inheritance::maintenances(state, command);
+    holders::apply_to_held(state, command, now).unwrap_or_else(|| apply_to_unheld(state, command, now))?;
+    for maintenance in &inherited {
+        // Fails only for an instance of the files that an operator has dismissed.
+        apply(state, maintenance, now).ok();
+    }
+    Ok(())
 }
 
 /// Applies `command` without regard to holders.

@@ -19,6 +19,13 @@ pub(crate) fn original_id(copy: &InstanceId) -> Option<&str> {
     copy.as_str().strip_prefix(ID_PREFIX)
 }
 
+/// All copies on this host.
+pub(crate) fn copies(state: &LocalState) -> impl Iterator<Item = &ServiceRecord> {
+    let from = InstanceId::new(ID_PREFIX).expect("is valid");
+    let named = state.services.range(from..).take_while(|(id, _)| original_id(id).is_some());
+    named.map(|(_, it)| &**it).filter(|it| it.id_in_consul().is_some())
+}
+
 impl ServiceRecord {
     /// The id in Consul, if this is a copy of an instance there.
     #[doc(hidden)]

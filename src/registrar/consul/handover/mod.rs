@@ -127,15 +127,23 @@ impl Handovers {
         old.node_checks().filter(is_replaced).map(|(id, _)| id.clone()).collect()
     }
 
-    /// The old registrations that can go: their successor has its copy and the results of its checks, or is gone itself.
+    /// The old registrations that can go: their successor has results of its checks and a copy that shows them, or is gone itself.
     pub(super) fn finished(&self, consul: &HostListing, shoal: &HostListing) -> Vec<String> {
         let Some((new, old)) = self.new_and_old(consul, shoal) else { return Vec::new() };
         let has_result = |check: &Check| check.status != CheckStatus::Critical || !check.output.is_empty();
         let inherited = self.inherited_maintenances(consul, shoal);
+        let origin = if self.primary == Some(PrimaryAgent::Shoal) { "shoal" } else { "consul" };
+        // The copy may still have the status from before the first result.
+        let is_copied = |id: &str, (check_id, check): (&String, &Check)| {
+            old.checks
+                .get(&format!("{origin}:{id}:{check_id}"))
+                .is_none_or(|copy| copy.status == check.status)
+        };
         let is_ready = |id: &str| {
             let checks = || new.checks_of(id).map(|(_, check)| check);
             !inherited.contains_key(id)
                 && old.copied.contains(id)
+                && new.checks_of(id).all(|check| is_copied(id, check))
                 && (checks().any(Check::is_maintenance) || checks().all(has_result))
         };
         let finished =

@@ -168,3 +168,17 @@ fn worker_replaces_only_its_own_registration() {
         assert_eq!(Vec::from_iter(agents.consul.originals.keys()), ["w2", "w3"], "port {port}");
     }
 }
+
+#[test]
+fn old_registration_stays_until_the_copy_of_the_new_one_has_its_status() {
+    let check = |id: &str, service: &str, status: &str| {
+        let check = json!({"CheckID": id, "ServiceID": service, "Status": status});
+        (id.to_owned(), serde_json::from_value(check).unwrap())
+    };
+    let mut agents = registered_again(web(80, "new"), "");
+    agents.shoal.checks.extend([check("up", "web", "passing")]);
+    for (status, finished) in [("critical", 0), ("passing", 1)] {
+        agents.consul.checks.extend([check("shoal:web:up", "shoal:web", status)]);
+        assert_eq!(agents.handovers.finished(&agents.consul, &agents.shoal).len(), finished, "{status}");
+    }
+}
