@@ -117,6 +117,8 @@ fn restart_keeps_keys_and_absent_node_rejoins_with_a_common_key() {
         // This node knows only the old key, which the others still accept.
         world.start(hosts[4]);
         converge(&mut world, secs(30));
+        // If a member has found the node before it could join, the keyring follows the digest in the next probe.
+        world.run_for(secs(1));
         assert_eq!(world.keyring(hosts[4]), world.keyring(hosts[0]), "replay: {}", world.replay());
         stays_converged(&mut world, secs(5));
     });
