@@ -28,6 +28,7 @@ mod sealed;
 mod silence;
 mod swarm;
 mod textbook;
+mod trees;
 
 use shoal::core::Config;
 use shoal::model::{InstanceId, LocalCommand};

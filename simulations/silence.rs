@@ -118,8 +118,7 @@ fn views_after_a_cut(name: &str, seed: u64, services: usize) -> Vec<(HostId, Mem
     assert!(took <= secs(3), "{took:?}");
     assert!(!opinions(&world, few, few).chain(opinions(&world, most, most)).any(|avoids| avoids));
     world.heal();
-    // In a large cluster the accusations from the cut take longer to be refuted.
-    world.run_for(secs(2).max(ms(20 * hosts.len() as u64)));
+    world.run_for(secs(2));
     let pairs = few.iter().flat_map(|a| most.iter().flat_map(move |b| [(*a, *b), (*b, *a)]));
     pairs.map(|(by, host)| (by, seen(&world, by, host).expect("no member is forgotten"))).collect()
 }

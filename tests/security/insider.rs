@@ -18,6 +18,7 @@ use shoal::wire::frame::{
 };
 use shoal::wire::keyring::{SharedKey, SharedKeyring, SharedStamp};
 use shoal::wire::seal::{NONCE_BYTES, SealKey};
+use shoal::wire::tree::{Branch, BranchReceipt, TreeFrame, TreePosition, TreeRange};
 use shoal::wire::{ClusterHash, DatagramBuilder, Frame, record};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -113,11 +114,16 @@ impl Pair {
 
     /// Sends frames to the victim, sealed like those of a member.
     fn send(&mut self, from: SocketAddr, frames: &[Frame]) {
+        self.send_with(from, frames, None);
+    }
+
+    fn send_with(&mut self, from: SocketAddr, frames: &[Frame], of_tree: Option<TreeFrame>) {
         let mut datagram = DatagramBuilder::new(ClusterHash::of(CLUSTER), 1_380);
         for frame in frames {
             datagram.push(frame);
         }
         let mut bytes = datagram.finish();
+        of_tree.inspect(|frame| frame.encode_into(&mut bytes));
         self.sealed += 1;
         let mut nonce = [0xee; NONCE_BYTES];
         nonce[..8].copy_from_slice(&self.sealed.to_le_bytes());
@@ -313,6 +319,21 @@ fn frame(random: &mut SmallRng) -> Frame {
     }
 }
 
+fn tree_frame(random: &mut SmallRng) -> TreeFrame {
+    let receipt = BranchReceipt { number: random.random(), sent_us: random.random() };
+    let [first, last] = [(); 2].map(|()| match random.random_range(0..4) {
+        0 => TreePosition { zone: 0, key: NodeKey(0) },
+        1 => TreePosition { zone: u32::MAX, key: NodeKey(u64::MAX) },
+        2 => TreePosition { zone: 0, key: name(random.random_range(1..=2)).key() },
+        _ => TreePosition { zone: random.random(), key: node(random) },
+    });
+    let (broadcast, members) = (number(random), random.random_range(0..4));
+    match random.random_range(0..4) {
+        0 => TreeFrame::BranchAck(receipt),
+        _ => TreeFrame::Branch(Branch { receipt, broadcast, range: TreeRange { first, last }, members }),
+    }
+}
+
 #[test]
 fn arbitrary_datagrams_of_a_member_cause_no_crash_and_no_growth() {
     if !is_in_own_process() {
@@ -325,7 +346,8 @@ fn arbitrary_datagrams_of_a_member_cause_no_crash_and_no_growth() {
         let frames: Vec<Frame> = (0..random.random_range(1..4)).map(|_| frame(&mut random)).collect();
         let from =
             if random.random_bool(0.8) { addr(INSIDER) } else { addr(random.random_range(3..u16::MAX)) };
-        pair.send(from, &frames);
+        let of_tree = random.random_bool(0.3).then(|| tree_frame(&mut random));
+        pair.send_with(from, &frames, of_tree);
         // About 10,000 datagrams a second.
         if n % 10 == 0 {
             pair.now += Duration::from_millis(1);

@@ -249,6 +249,9 @@ exam = variant(
     ("report", {"number": u32, "asker": key, "about": key, "arrived": u8}),
 )
 
+position = struct(zone=u32, key=key)
+receipt = {"number": u32, "sent_us": u32}
+
 FRAMES = {
     1: ("swim", swim),
     2: ("members", listing(member_update)),
@@ -284,6 +287,8 @@ FRAMES = {
     33: ("held", listing(struct(runs=listing(u64)))),
     34: ("silent", struct(key=key, epoch=epoch, incarnation=u16)),
     35: ("absent", listing(lambda r: r.take(4).hex())),
+    36: ("branch", struct(**receipt, broadcast=digest, first=position, last=position, members=u32)),
+    37: ("branch_ack", struct(**receipt)),
 }
 
 
@@ -478,14 +483,21 @@ def node_key(name):
     return xxh3(name.lower().encode())
 
 
+def zone_number(region, zone):
+    upper, lower = (xxh3(name.encode()) >> 48 if name else 0 for name in (region, zone))
+    return upper << 16 | lower
+
+
 def main():
     here = pathlib.Path(__file__).parent
     load = lambda name: json.loads((here / name).read_text())
     rings = []
-    for vector in load("frames.json"):
+    for vector in load("frames.json") + load("tree.json")["frames"]:
         found = frames(bytes.fromhex(vector["hex"]))
         same(f"frame {vector['name']}", found, [vector["frame"]])
         rings += [f["says"] for f in found if f["kind"] == "keyring"]
+    for vector in load("tree.json")["zones"]:
+        same(f"zone {vector['zone']}", zone_number(vector["region"], vector["zone"]), vector["number"])
     for vector in load("records.json"):
         found = RECORDS[vector["kind"]](Reader(bytes.fromhex(vector["hex"])))
         same(f"record {vector['name']}", found, vector["says"])

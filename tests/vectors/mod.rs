@@ -8,6 +8,7 @@
 mod meaning;
 mod released;
 mod samples;
+mod tree;
 
 use meaning::hex;
 use samples::CLUSTER;

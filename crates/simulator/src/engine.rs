@@ -16,6 +16,7 @@ use super::network::{Conditions, SimNetwork};
 use super::process::SimProcess;
 use super::queue::{EventPriority, EventSchedule, ScheduleKey};
 use super::trace::{Trace, TraceTag};
+use super::zones::ZoneTraffic;
 use super::{HostId, Traffic};
 use crate::core::{Event, Outgoing};
 use crate::model::Instant;
@@ -104,6 +105,7 @@ pub(crate) struct Engine<P> {
     pub(crate) network: SimNetwork,
     /// Lines between clusters, if there are several.
     pub(crate) lines: NetworkLines,
+    pub(crate) zones: ZoneTraffic,
     pub(crate) trace: Trace,
     /// The last datagrams sent. Recorded only if a hostile sender needs them.
     pub(crate) recent: Option<Recent>,
@@ -121,6 +123,7 @@ impl<P: SimProcess> Engine<P> {
             violation: None,
             network: SimNetwork::new(seed, conditions),
             lines: NetworkLines::new(seed),
+            zones: ZoneTraffic::default(),
             trace: Trace::new(),
             recent: None,
             starvations: 0,
@@ -390,6 +393,7 @@ impl<P: SimProcess> Engine<P> {
             recent.note(from, &out);
         }
         let Some(&to_host) = self.by_addr.get(&out.to) else { return };
+        self.zones.count(id, to_host, bytes);
         let passage = self.network.send(id, to_host, bytes);
         let Some(crossing) = self.lines.cross(id, to_host, bytes, now) else { return };
         let mut put = |after, bytes| {

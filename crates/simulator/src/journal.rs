@@ -41,6 +41,8 @@ pub enum Happening {
 pub struct Journal {
     lines: Vec<Logged>,
     statuses: usize,
+    /// [`Report`](crate::Report) and its other parts are public and exhaustive, so they cannot get a field for this.
+    zone_bytes: u64,
 }
 
 impl Journal {
@@ -52,6 +54,21 @@ impl Journal {
     /// Status changes that the log did not keep because it was full.
     pub const fn left_out(&self) -> usize {
         self.statuses.saturating_sub(STATUSES_MAX)
+    }
+
+    /// Frees the memory of the entries.
+    #[doc(hidden)]
+    pub fn discard_lines(&mut self) {
+        *self = Self::default().with_zone_bytes(self.zone_bytes);
+    }
+
+    /// Bytes that were sent between zones.
+    pub(crate) const fn zone_bytes(&self) -> u64 {
+        self.zone_bytes
+    }
+
+    pub(crate) fn with_zone_bytes(self, zone_bytes: u64) -> Self {
+        Self { zone_bytes, ..self }
     }
 
     pub(super) fn action(&mut self, at: Instant, what: String) {

@@ -66,6 +66,7 @@ mod trace;
 mod truth;
 mod window;
 mod world;
+mod zones;
 
 pub use calls::{Cache, Caller, Cause, Requests, Service, Withdrawals};
 pub use journal::{Happening, Journal, Logged};

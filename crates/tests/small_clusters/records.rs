@@ -199,9 +199,10 @@ mod release_3611a43 {
 /// An agent whose first record differs after an upgrade has its table pulled again, and agents of release 3611a43
 /// show only a part of it meanwhile.
 #[test]
-fn node_record_says_no_more_than_that_of_the_last_release() {
-    let net = Net::of(1);
-    let (_, _, entry) = net.agent(1).entry(key(1), &EntryKey::Node).expect("written at the start");
+fn first_node_record_after_an_upgrade_says_no_more_than_that_of_the_last_release() {
+    let config = Config::default().with_relay(false);
+    let agent = Agent::new(identity(1, 1_000), config, LocalState::default(), Vec::new(), 1, Instant::START);
+    let (_, _, entry) = agent.entry(key(1), &EntryKey::Node).expect("written at the start");
     let Entry::Node(node) = entry else { panic!("{entry:?} is not the record of a node") };
     assert_eq!((node.agent_version.as_str(), node.extensions), ("0.1.0", Extensions::new()));
 }

@@ -137,7 +137,7 @@ impl Results {
             }
         }
         if let Some(report) = &mut report {
-            report.journal = Journal::default();
+            report.journal.discard_lines();
         }
         let stored = StoredRun { record, report };
         if let (Some(store), Some(dir)) = (&mut self.store, &self.dir) {

@@ -195,8 +195,8 @@ impl BoundNode {
         let search = is_searching.then(|| view.wait_for_search());
         let on_disk = book.clone();
         let (id, now) = (identity.clone(), clock.now());
-        let core =
-            setup.core.with_agent_version(&run.version).with_join_program(!setup.join_programs.is_empty());
+        let core = setup.core.with_agent_version(&run.version).with_relay(run.is_relay);
+        let core = core.with_join_program(!setup.join_programs.is_empty());
         let parts =
             AgentParts { identity: id, config: core, local, address_book: book, secret: rand::random() };
         let unreached = if setup.transition.is_some() { on_disk.clone() } else { Vec::new() };
@@ -432,6 +432,8 @@ struct InitialState {
     node_id: NodeId,
     /// The version in the node's first record: that of the last run, which other members know.
     version: String,
+    /// Whether that record says that the node relays along trees, for the same reason.
+    is_relay: bool,
     local: LocalState,
     holders: HoldersFile,
     address_book: Vec<SocketAddr>,
@@ -472,6 +474,7 @@ impl InitialState {
                 generation,
                 node_id: if renamed { NodeId::from_random(rand::random()) } else { saved.node_id },
                 version: if renamed { crate::VERSION } else { saved.agent_version() }.to_owned(),
+                is_relay: renamed || saved.is_relay(),
                 local,
                 holders,
                 address_book: saved.address_book,
@@ -483,6 +486,7 @@ impl InitialState {
                 generation,
                 node_id: NodeId::from_random(rand::random()),
                 version: crate::VERSION.to_owned(),
+                is_relay: true,
                 local,
                 holders,
                 address_book: Vec::new(),
@@ -497,6 +501,7 @@ impl InitialState {
             node_id: self.node_id,
             generation: self.generation,
             version: self.version.clone(),
+            is_relay: self.is_relay,
         };
         Saved::new(author, &self.local, self.address_book.clone(), clock.moment())
     }

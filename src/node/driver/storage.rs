@@ -72,7 +72,8 @@ impl StateKeeper {
 
     /// Plans to replace the version of the last run in the node's record.
     pub(super) fn schedule_version_update(&mut self, agent: &Agent, now: Instant) {
-        self.version_at = (agent.config().agent_version() != crate::VERSION).then(|| now + VERSION_AFTER);
+        let is_outdated = agent.config().agent_version() != crate::VERSION || !agent.config().is_relay();
+        self.version_at = is_outdated.then(|| now + VERSION_AFTER);
     }
 
     pub(super) fn handle_timeout(&mut self, agent: &mut Agent, now: Instant) {

@@ -30,6 +30,8 @@ pub(crate) struct StateAuthor {
     pub(crate) node_id: NodeId,
     pub(crate) generation: Generation,
     pub(crate) version: String,
+    /// Whether the record says that the node relays along trees.
+    pub(crate) is_relay: bool,
 }
 
 impl From<&Agent> for StateAuthor {
@@ -40,6 +42,7 @@ impl From<&Agent> for StateAuthor {
             node_id: identity.id,
             generation: identity.generation,
             version: agent.config().agent_version().to_owned(),
+            is_relay: agent.config().is_relay(),
         }
     }
 }
@@ -55,7 +58,7 @@ pub(crate) struct Saved {
     /// The name of the node that wrote the state; empty in files of format version 1.
     pub(crate) node: String,
     /// The ids of services that definition files define, which of them are suspended ([`suspended`]), and the version in
-    /// the node's record ([`version_item`]).
+    /// the node's record ([`record_items`]).
     services_from_files: Vec<String>,
     /// The ids of checks that definition files define, and limits of output ([`LIMIT`]).
     checks_from_files: Vec<String>,
@@ -134,6 +137,11 @@ impl Saved {
             .iter()
             .find_map(|item| item.strip_prefix(VERSION_MARK))
             .unwrap_or(FIRST_VERSION)
+    }
+
+    /// Whether the node's record says that it relays along trees.
+    pub(crate) fn is_relay(&self) -> bool {
+        self.services_from_files.iter().any(|item| item == RELAY_MARK)
     }
 
     /// The number of registered services.
@@ -241,7 +249,7 @@ fn around_entries<'a>(
     let limited =
         local.checks.values().map(|c| &c.definition).filter(|d| d.output_bytes_max != OUTPUT_BYTES_MAX);
     checks.extend(limited.map(|d| limit_of(&d.id, d.output_bytes_max)));
-    services.extend(version_item(&author.version));
+    services.extend(record_items(&author.version, author.is_relay));
     ((author.generation, author.node_id), (address_book, author.node.to_string(), services, checks))
 }
 
@@ -249,6 +257,7 @@ fn around_entries<'a>(
 /// contain this character.
 const MARK: char = '\u{1}';
 const VERSION_MARK: &str = "\u{1}\u{1}";
+const RELAY_MARK: &str = "\u{1}\u{2}";
 
 /// An instance that is suspended. Earlier releases register it again at their start.
 fn suspended(id: &str) -> String {
@@ -265,9 +274,10 @@ fn read_limit(text: &str) -> Option<(&str, usize)> {
     Some((id, bytes.parse().ok()?))
 }
 
-/// The version in the node's record. The first releases do not save it.
-fn version_item(version: &str) -> Option<String> {
-    (version != FIRST_VERSION).then(|| format!("{VERSION_MARK}{version}"))
+/// What the node's record says about the program, which the next run repeats at first. The first releases do not save it.
+fn record_items(version: &str, is_relay: bool) -> Vec<String> {
+    let version = (version != FIRST_VERSION).then(|| format!("{VERSION_MARK}{version}"));
+    version.into_iter().chain(is_relay.then(|| RELAY_MARK.to_owned())).collect()
 }
 
 fn save_service(s: &ServiceRecord) -> SavedService {

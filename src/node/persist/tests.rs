@@ -63,7 +63,13 @@ fn sample() -> LocalState {
 fn author(generation: u64) -> StateAuthor {
     let node = NodeName::new("n1").expect("valid");
     let version = if generation == 2 { "0.2.0+a" } else { FIRST_VERSION }.to_owned();
-    StateAuthor { node, node_id: NodeId::from_random(7), generation: Generation(generation), version }
+    StateAuthor {
+        node,
+        node_id: NodeId::from_random(7),
+        generation: Generation(generation),
+        version,
+        is_relay: false,
+    }
 }
 
 fn saved_with(generation: u64) -> Saved {
@@ -443,6 +449,18 @@ fn version_in_the_node_record_is_restored() {
     assert_eq!(saved_with(1).agent_version(), FIRST_VERSION);
     let saved = saved_with(2);
     assert_eq!((saved.agent_version(), saved.restore(MOMENT)), ("0.2.0+a", sample()));
+}
+
+#[test]
+fn relay_flag_in_the_node_record_is_restored() {
+    for (generation, is_relay) in [(1, false), (1, true), (2, false), (2, true)] {
+        let saved = Saved::new(StateAuthor { is_relay, ..author(generation) }, &sample(), Vec::new(), MOMENT);
+        assert_eq!(
+            (saved.is_relay(), saved.agent_version()),
+            (is_relay, author(generation).version.as_str())
+        );
+        assert_eq!(saved.restore(MOMENT), sample());
+    }
 }
 
 #[test]

@@ -133,6 +133,7 @@ pub struct Config {
     sealed: bool,
     on_agent_failure: OnAgentFailure,
     has_join_program: bool,
+    predates_trees: bool,
     /// `None` stands for [`FIRST_VERSION`].
     agent_version: Option<Arc<str>>,
 }
@@ -200,6 +201,7 @@ impl Config {
             sealed: false,
             on_agent_failure: Default::default(),
             has_join_program: false,
+            predates_trees: false,
             agent_version: None,
         })
     }
@@ -247,6 +249,20 @@ impl Config {
     #[doc(hidden)]
     pub fn agent_version(&self) -> &str {
         self.agent_version.as_deref().unwrap_or(FIRST_VERSION)
+    }
+
+    /// The same configuration for a node whose record says, or does not say, that it relays records along trees. After an
+    /// upgrade the record changes together with the version, in [`Agent::set_agent_version`](crate::core::Agent::set_agent_version).
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_relay(self, is_relay: bool) -> Self {
+        Self { predates_trees: !is_relay, ..self }
+    }
+
+    /// Whether the node's record says that it relays records along trees.
+    #[doc(hidden)]
+    pub const fn is_relay(&self) -> bool {
+        !self.predates_trees && self.spreads_along_trees()
     }
 
     /// The same configuration for an agent that encrypts its datagrams.

@@ -22,6 +22,7 @@ macro_rules! timers {
 timers! {
     AskAgain "ask again",
     AwaitedFailure "awaited failure",
+    Branch "branch",
     Check "check",
     CheckDue "check due",
     CheckExpiry "check expiry",

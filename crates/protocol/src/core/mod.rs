@@ -68,6 +68,8 @@ pub use members::port_checks::PortCheck;
 pub use members::swim::{StockFoca, StockId};
 pub use outbox::datagrams::Outgoing;
 pub use replica::Knowledge;
+#[doc(hidden)]
+pub use replica::TablePool;
 pub use replica::catalog::ServiceState;
 pub use stats::{AGE_BOUNDS_US, Ages, Stats};
 pub use transport::unknown_senders::UnknownSender;

@@ -7,6 +7,7 @@ use crate::model::{EntryKey, Generation, NodeKey};
 use crate::wire::frame::{CoordinateMessage, Epoch, Head, MemberUpdate, SwimFrame};
 use bytes::Bytes;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// Something that has happened in one part and concerns another. The variants are grouped by receiver.
 #[derive(Debug, Clone, PartialEq)]
@@ -26,6 +27,8 @@ pub(crate) enum Signal {
     MemberChanged(NodeKey),
     /// A member was forgotten. One that had failed may come back at `addr`, which the lifecycle remembers.
     MemberRemoved { key: NodeKey, addr: Option<SocketAddr> },
+    /// A probe of this member took this long.
+    RoundTrip(NodeKey, Duration),
     /// This agent has a new report about the ports of a member, or withdraws it.
     PortsChecked { subject: NodeKey, report: Option<Bytes> },
 

@@ -28,6 +28,8 @@ const KEYS_FIELD: u16 = 1;
 const SUSPICION_MIN_FIELD: u16 = 3;
 /// The extension field of a node that has a join program.
 const JOIN_PROGRAM_FIELD: u16 = 5;
+/// The extension field of a node that relays records along trees and reads packed frames.
+const RELAY_FIELD: u16 = 6;
 /// The `suspicion_min` of nodes whose record has no such field.
 const SUSPICION_MIN: Duration = Duration::from_secs(2);
 
@@ -84,6 +86,19 @@ impl NodeRecord {
             Some(status) => self.extensions.insert(JOIN_PROGRAM_FIELD, vec![status as u8]),
             None => self.extensions.remove(&JOIN_PROGRAM_FIELD),
         };
+    }
+
+    /// Whether the node relays records along trees.
+    pub(crate) fn is_relay(&self) -> bool {
+        self.extensions.contains_key(&RELAY_FIELD)
+    }
+
+    pub(crate) fn set_relay(&mut self, is_relay: bool) {
+        if is_relay {
+            self.extensions.insert(RELAY_FIELD, Vec::new());
+        } else {
+            self.extensions.remove(&RELAY_FIELD);
+        }
     }
 
     /// The node's own setting of `suspicion_min`: the time that it needs to refute a suspicion.

@@ -19,6 +19,7 @@
 use super::codec::Malformed;
 use super::frame::{FRAME_OVERHEAD_BYTES, Frame};
 use super::seal::NONCE_BYTES;
+use super::tree::TreeFrame;
 use crate::model::KeyId;
 
 const MAGIC: [u8; 2] = *b"Sh";
@@ -116,8 +117,13 @@ impl DatagramBuilder {
 
     /// Adds `frame` if it fits. Returns whether it did.
     pub fn push(&mut self, frame: &Frame) -> bool {
+        self.push_with(|out| frame.encode_into(out))
+    }
+
+    /// Adds the frames that `encode` appends, if they fit. Returns whether they did.
+    pub(crate) fn push_with(&mut self, encode: impl FnOnce(&mut Vec<u8>)) -> bool {
         let before = self.bytes.len();
-        frame.encode_into(&mut self.bytes);
+        encode(&mut self.bytes);
         if self.bytes.len() > self.max {
             self.bytes.truncate(before);
             return false;
@@ -208,23 +214,29 @@ impl Iterator for Frames<'_> {
 
     /// The next frame of a known kind; others are skipped. The iteration ends after an error.
     fn next(&mut self) -> Option<Self::Item> {
-        while !self.rest.is_empty() {
-            let Some(([kind, low, high], rest)) = self.rest.split_first_chunk::<FRAME_OVERHEAD_BYTES>()
-            else {
-                return self.fail();
-            };
-            let length = usize::from(u16::from_le_bytes([*low, *high]));
-            let Some((body, rest)) = rest.split_at_checked(length) else {
-                return self.fail();
-            };
-            self.rest = rest;
-            match Frame::decode(*kind, body) {
+        loop {
+            match self.next_encoded()?.and_then(|(kind, body)| Frame::decode(kind, body)) {
                 Ok(Some(frame)) => return Some(Ok(frame)),
                 Ok(None) => {}
                 Err(Malformed) => return self.fail(),
             }
         }
-        None
+    }
+}
+
+/// A frame of any kind that this version knows.
+#[derive(Debug)]
+pub(crate) enum KnownFrame {
+    Released(Frame),
+    Tree(TreeFrame),
+}
+
+impl KnownFrame {
+    fn decode(kind: u8, body: &[u8]) -> Result<Option<Self>, Malformed> {
+        match Frame::decode(kind, body)? {
+            Some(frame) => Ok(Some(Self::Released(frame))),
+            None => Ok(TreeFrame::decode(kind, body)?.map(Self::Tree)),
+        }
     }
 }
 
@@ -245,7 +257,28 @@ impl<'a> Frames<'a> {
         })
     }
 
-    fn fail(&mut self) -> Option<Result<Frame, Malformed>> {
+    /// Like iterating, but with the frames that [`Frame`] lacks. Stop at the first error.
+    pub(crate) fn known(mut self) -> impl Iterator<Item = Result<KnownFrame, Malformed>> + use<'a> {
+        std::iter::from_fn(move || self.next_encoded())
+            .filter_map(|frame| frame.and_then(|(kind, body)| KnownFrame::decode(kind, body)).transpose())
+    }
+
+    /// The kind and the body of the next frame.
+    fn next_encoded(&mut self) -> Option<Result<(u8, &'a [u8]), Malformed>> {
+        if self.rest.is_empty() {
+            return None;
+        }
+        let Some((&[kind, low, high], rest)) = self.rest.split_first_chunk::<FRAME_OVERHEAD_BYTES>() else {
+            return self.fail();
+        };
+        let Some((body, rest)) = rest.split_at_checked(usize::from(u16::from_le_bytes([low, high]))) else {
+            return self.fail();
+        };
+        self.rest = rest;
+        Some(Ok((kind, body)))
+    }
+
+    fn fail<T>(&mut self) -> Option<Result<T, Malformed>> {
         self.rest = &[];
         Some(Err(Malformed))
     }

@@ -3,8 +3,9 @@
 //! A frame is a kind byte, a two-byte length and a body. Receivers skip frames of unknown kind and ignore
 //! bytes after the known fields of a body. So agents of different versions understand each other.
 //!
-//! The table in this file lists all frames, each with its number, its label in counters, and its body. A number
-//! never changes and is never used again.
+//! The table in this file lists the frames, each with its number, its label in counters, and its body. A number
+//! never changes and is never used again. [`Frame`] is released and exhaustive, so later frames have types of their own: 36 and
+//! 37 are in `wire::tree`.
 
 use super::codec::{self, Malformed};
 use super::exam::Exam;
@@ -163,12 +164,17 @@ impl Frame {
     ///
     /// If the body is over 65,535 bytes. Callers limit its size.
     pub fn encode_into(&self, out: &mut Vec<u8>) {
-        let start = out.len();
-        out.extend([0; FRAME_OVERHEAD_BYTES]);
-        let kind = self.encode_body(out);
-        let length = out.len() - start - FRAME_OVERHEAD_BYTES;
-        let length = u16::try_from(length).expect("a frame's body is bounded by the datagram");
-        out[start] = kind;
-        out[start + 1..start + 3].copy_from_slice(&length.to_le_bytes());
+        enclose(out, |out| self.encode_body(out));
     }
+}
+
+/// Appends a frame to `out`. `body` appends its body and returns its kind.
+pub(super) fn enclose(out: &mut Vec<u8>, body: impl FnOnce(&mut Vec<u8>) -> u8) {
+    let start = out.len();
+    out.extend([0; FRAME_OVERHEAD_BYTES]);
+    let kind = body(out);
+    let length = out.len() - start - FRAME_OVERHEAD_BYTES;
+    let length = u16::try_from(length).expect("a frame's body is bounded by the datagram");
+    out[start] = kind;
+    out[start + 1..start + 3].copy_from_slice(&length.to_le_bytes());
 }

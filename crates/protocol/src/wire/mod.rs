@@ -23,6 +23,8 @@ pub mod record;
 pub mod seal;
 #[cfg(test)]
 mod tests;
+#[doc(hidden)]
+pub mod tree;
 pub mod value;
 
 pub use datagram::{ClusterHash, DatagramBuilder, Dropped};

@@ -70,7 +70,7 @@ const LASTS_MAX: Duration = Duration::from_secs(30 * 24 * 3_600);
 const GROUPS_MAX: usize = 64;
 
 /// Figures that are shown for every file to which they apply.
-const ALWAYS_SHOWN: [&str; 19] = [
+const ALWAYS_SHOWN: [&str; 20] = [
     "converged_s",
     "detected_full_max",
     "silenced_full_max",
@@ -80,6 +80,7 @@ const ALWAYS_SHOWN: [&str; 19] = [
     "instances_withdrawn",
     "instances_gone_max",
     "bytes_per_node_s_mean",
+    "zone_bytes",
     "line_bytes",
     "linked_max",
     "requests",

@@ -230,13 +230,14 @@ fn why_never(name: &str, report: &Report) -> String {
 
 /// Why a run lacks a metric.
 fn why_missing(name: &str) -> &'static str {
-    const CAUSES: [(&str, &str); 14] = [
+    const CAUSES: [(&str, &str); 15] = [
         ("detected", "no agent crashed while another one watched"),
         ("left", "no agent left while another one watched"),
         ("silenced_failed", "no agent was paused, blocked or clogged"),
         ("silenced", "no paused, blocked or clogged agent was marked failed"),
         ("propagated", "nothing was written while another agent ran"),
         ("linked", "nothing was registered that a linked cluster reads; loads register service0 to service4"),
+        ("zone_bytes", "nothing was sent between hosts with different `region` or `zone` tags"),
         ("line_bytes", "nothing was sent between clusters"),
         ("probes", "no probe was sent"),
         ("members", "no agent is live at the end"),

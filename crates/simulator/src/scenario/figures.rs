@@ -162,6 +162,7 @@ pub const FIGURES: &[FigureKind] = &[
     kind("datagrams_overflowed", Unit::Count, "datagrams dropped at a full socket buffer"),
     kind("datagrams_shed", Unit::Count, "datagrams dropped at a full outgoing line"),
     kind("refused_commands", Unit::Count, "commands of loads and operators that an agent refused"),
+    kind("zone_bytes", Unit::Count, "bytes sent between zones"),
     kind("line_bytes", Unit::Count, "bytes sent between clusters"),
     kind(
         "linked_p50",
@@ -313,6 +314,9 @@ impl Report {
         list.add("datagrams_overflowed", sum(|t| t.datagrams_overflowed));
         list.add("datagrams_shed", sum(|t| t.datagrams_shed));
         list.add("refused_commands", self.refused_commands as f64);
+        if self.journal.zone_bytes() > 0 {
+            list.add("zone_bytes", self.journal.zone_bytes() as f64);
+        }
         if self.line_bytes > 0 {
             list.add("line_bytes", self.line_bytes as f64);
         }

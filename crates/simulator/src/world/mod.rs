@@ -47,7 +47,7 @@ use super::programs::Programs;
 use super::reference::Reference;
 use super::{HostId, ImpairmentId, Journal, Traffic, seed};
 use crate::core::start::AgentParts;
-use crate::core::{Agent, ForceLeaveError, Identity, Stats, StockFoca};
+use crate::core::{Agent, ForceLeaveError, Identity, Stats, StockFoca, TablePool};
 use crate::model::{
     Generation, Instant, LocalCommand, LocalError, LocalState, MemberStatus, NodeId, NodeName,
     ServiceDefinition,
@@ -100,6 +100,7 @@ pub struct World {
     calls: Option<Box<Calls>>,
     judge: Option<Box<Judge>>,
     value_views: ValueViews,
+    tables: TablePool,
     starved: u64,
     sampler: Option<Sampler>,
     /// Errors that the core logged, if the run collects them.
@@ -134,6 +135,7 @@ impl World {
             calls: None,
             judge: None,
             value_views: ValueViews::default(),
+            tables: TablePool::default(),
             starved: 0,
             sampler: None,
             errors: None,
@@ -167,7 +169,7 @@ impl World {
 
     /// Removes and returns the log.
     pub(crate) fn take_log(&mut self) -> Journal {
-        self.oracle.journal.take().unwrap_or_default()
+        self.oracle.journal.take().unwrap_or_default().with_zone_bytes(self.zone_bytes())
     }
 
     /// Selects the membership protocol, to compare others with Shoal's. Call it before the first agent
@@ -250,6 +252,11 @@ impl World {
     /// Counters of the host's socket, summed over all its processes.
     pub fn traffic(&self, host: HostId) -> Traffic {
         self.engine.host(host).traffic
+    }
+
+    /// Bytes that hosts have sent to hosts with another `region` or `zone` tag.
+    pub const fn zone_bytes(&self) -> u64 {
+        self.engine.zones.bytes()
     }
 
     /// Counters of the agent on the host.
@@ -349,6 +356,7 @@ impl World {
         debug_assert_eq!(host.index(), self.nodes.len());
         self.oracle.add_host(&spec.cluster, &spec.name);
         self.engine.lines.add_host(&spec.cluster);
+        self.engine.zones.place(host, &spec.tags);
         self.nodes.push(SimNode {
             disk: Disk::blank(self.fresh_id(host, 0), LocalState::default()),
             spec,
@@ -389,6 +397,7 @@ impl World {
         let name = node.spec.name.clone();
         change(&mut node.spec);
         assert_eq!(node.spec.name, name, "a host keeps its node's name; add another host instead");
+        self.engine.zones.place(host, &self.nodes[host.index()].spec.tags);
     }
 
     /// Starts an agent from the host's disk. Does nothing if one runs already.
@@ -579,6 +588,7 @@ impl World {
     pub fn set_tags(&mut self, host: HostId, tags: BTreeMap<String, String>) -> Result<(), LocalError> {
         let set = self.call(host, |agent, now| agent.set_tags(tags.clone(), now));
         set.unwrap_or(Err(LocalError::Leaving))?;
+        self.engine.zones.place(host, &tags);
         let node = self.node_mut(host);
         node.spec.tags.clone_from(&tags);
         node.reference.set_tags(tags);

@@ -187,6 +187,11 @@ impl World {
                 self.violated(host, &what);
             }
             self.apply_event(host, &event);
+            if let Event::EntryChanged(owner, _) | Event::MemberChanged(owner) = event
+                && let Some(agent) = self.engine.process_mut(host).and_then(HostProgram::agent_mut)
+            {
+                self.tables.share(agent, owner);
+            }
         }
         self.oracle.input_over();
         self.update_answers();

@@ -1,6 +1,6 @@
 //! The difference between two states, as the journal holds it.
 
-use super::{Saved, SavedCheck, SavedService, StateAuthor, read_limit, suspended, version_item};
+use super::{Saved, SavedCheck, SavedService, StateAuthor, read_limit, record_items, suspended};
 use crate::model::{EntryKey, LocalState};
 use crate::node::clock::ClockReading;
 use imbl::ordmap::DiffItem;
@@ -111,8 +111,8 @@ struct SavedEntry<T> {
 struct Entries {
     services: BTreeMap<String, SavedEntry<SavedService>>,
     checks: BTreeMap<String, SavedEntry<SavedCheck>>,
-    /// The item that names the version of the node.
-    version: Option<String>,
+    /// The items that describe the version of the node.
+    version: Vec<String>,
 }
 
 impl Saved {
@@ -139,7 +139,7 @@ impl Saved {
     }
 
     fn take_entries(&mut self) -> Entries {
-        let version = version_item(self.agent_version());
+        let version = record_items(self.agent_version(), self.is_relay());
         let mut services_from_files: BTreeSet<String> =
             std::mem::take(&mut self.services_from_files).into_iter().collect();
         let (mut checks_from_files, mut limits) = (BTreeSet::new(), BTreeMap::new());

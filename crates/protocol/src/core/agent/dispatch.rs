@@ -48,6 +48,8 @@ impl Agent {
             self.drain();
             self.members.end_frames();
         }
+        self.replica.handle_tree_frame(from, &mut datagram.frames, &self.members, &mut self.cx);
+        self.drain();
         let mut others = std::mem::take(&mut datagram.frames.others);
         for frame in others.drain(..) {
             self.cx.sender = sender;
@@ -177,6 +179,7 @@ impl Agent {
         let cx = &self.cx;
         let next = earliest(&[
             cx.out.rumours.next_deadline().map(|at| (at, AgentTimer::Gossip)),
+            cx.out.tree.next_deadline().map(|at| (at, AgentTimer::Branch)),
             self.transport.poll_timeout(cx),
             self.members.poll_timeout(cx),
             self.lifecycle.poll_timeout(cx),
@@ -210,6 +213,7 @@ impl Agent {
         self.with_registry(LocalRegistry::handle_timeout);
         self.keys.handle_timeout(&self.members, &mut self.cx);
         self.link_tests.handle_timeout(self.members.peers(), &mut self.cx);
+        self.replica.retry_branches(&self.members, &mut self.cx);
         self.drain();
         // These two serve the timers of the replica and of the rumours, and also run after each datagram.
         self.replica.run_pulls(self.members.peers(), &mut self.cx);
@@ -307,6 +311,7 @@ impl Agent {
                 cx.out.emit(Event::MemberRemoved(key));
                 addr.into_iter().for_each(|addr| lifecycle.remember(addr));
             }
+            Signal::RoundTrip(key, rtt) => cx.out.tree.note_round_trip(key, rtt, replica.relays()),
             Signal::PortsChecked { subject, report } => {
                 replica.own_table(members).tell_port_report(subject, report, cx)
             }

@@ -9,8 +9,8 @@ use crate::core::keys::KeyEvidence;
 use crate::core::lifecycle::{self, Identity, Lifecycle, Phase};
 use crate::core::members::{ForceLeaveError, OpenPortsFound};
 use crate::core::registry::{self, RunResult};
-use crate::core::replica::Knowledge;
 use crate::core::replica::catalog::{MergeRefusal, ServiceState};
+use crate::core::replica::{Knowledge, TablePool};
 use crate::core::{Config, Stats};
 use crate::core::{FormerEnvelope, Keyring, MissingKey, UnknownSender};
 use crate::model::{
@@ -31,6 +31,13 @@ impl Knowledge {
     /// Adds a node with its registrations to the cluster. The node must not have met another member yet.
     pub fn add(&mut self, agent: &Agent) {
         agent.replica.add_to(self, &agent.members);
+    }
+}
+
+impl TablePool {
+    /// Lets the agent share its table of `owner` with other agents that have an equal one.
+    pub fn share(&mut self, agent: &mut Agent, owner: NodeKey) {
+        agent.replica.share_table(owner, self);
     }
 }
 

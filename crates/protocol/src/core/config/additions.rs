@@ -55,6 +55,10 @@ additions! {
     packs_records,
     /// Accusations, and records in a storm, are sent less often than other rumours.
     rations_rumours,
+    /// Records spread along trees.
+    spreads_along_trees,
+    /// News about many members at once travels in a few full datagrams.
+    spreads_in_bulk,
     /// Rumours do not wait for a tick.
     gossips_at_once,
 }

@@ -351,12 +351,25 @@ impl Lifecycle {
         } else if key == cx.own.key() {
             lower.transport.note_name_taken(request.addr, &request.name, cx.now);
             sender.answer(Frame::JoinReply(JoinReply::NameHeld { holder: cx.own.addr(), epoch }), cx);
+        } else if self.crowding.is_crowded(cx.now) {
+            self.hand_on(sender, lower, cx);
         } else if lower.transport.admits_join(sender, request.addr, lower.members.peers(), cx) {
             let reply = judge(request, lower, cx);
             sender.answer(Frame::JoinReply(reply), cx);
             if matches!(reply, JoinReply::Welcome { .. }) {
+                self.crowding.note_admission(cx.now);
                 cx.sender = Some(key);
             }
+        }
+    }
+
+    fn hand_on(&mut self, sender: JoinSender, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        if !lower.transport.is_within_rate(sender, cx) {
+            return;
+        }
+        match self.crowding.refer(sender.addr, lower.members.peers(), &mut cx.rng, cx.now) {
+            Some(member) => sender.answer(Frame::JoinElsewhere(vec![member]), cx),
+            None => cx.out.count_drop("over_rate"),
         }
     }
 }

@@ -4,6 +4,7 @@
 //! This file has the node's record and its end. `joining` asks for admission and grants it, and `naming` begins new
 //! epochs and settles contests for the name.
 
+mod crowding;
 mod healing;
 mod join;
 mod joining;
@@ -29,6 +30,7 @@ use crate::model::{Entry, EntryKey, Extensions, Generation, Instant, LocalError,
 use crate::wire::frame::{Record, Restarting};
 use crate::wire::{Frame, record};
 use bytes::Bytes;
+use crowding::JoinCrowding;
 use join::JoinState;
 use leave::{LeaveAnnouncement, LeaveOutput};
 use naming::Naming;
@@ -47,6 +49,7 @@ pub(crate) struct Lifecycle {
     /// `None` if the node has no join program.
     program: Option<ProgramSchedule>,
     printed: PrintedAddresses,
+    crowding: JoinCrowding,
     naming: Naming,
     /// The announcement that this agent leaves or restarts.
     leave: Option<LeaveAnnouncement>,
@@ -98,6 +101,7 @@ fn own_record(keys: &Keys, cx: &Cx) -> NodeRecord {
     node.set_on_agent_failure(cx.config.on_agent_failure());
     node.set_suspicion_min(cx.config.suspicion_min);
     node.set_join_program(cx.config.has_join_program().then(|| cx.own.join_program()));
+    node.set_relay(cx.config.is_relay());
     keys.describe(&mut node);
     node
 }
@@ -117,6 +121,7 @@ impl Lifecycle {
             join: JoinState::new(seed, cx.now),
             program,
             printed,
+            crowding: JoinCrowding::new(cx.now),
             naming: Naming::new(cx.own.generation()),
             leave: None,
         }
@@ -152,8 +157,10 @@ impl Lifecycle {
     }
 
     pub(crate) fn set_agent_version(&mut self, version: &str, lower: &mut LowerParts<'_>, cx: &mut Cx) {
-        if cx.own.serves_host() && cx.config.agent_version() != version {
-            cx.config = cx.config.clone().with_agent_version(version);
+        let config = cx.config.clone().with_agent_version(version).with_relay(true);
+        let changes = (cx.config.agent_version(), cx.config.is_relay()) != (version, config.is_relay());
+        if cx.own.serves_host() && changes {
+            cx.config = config;
             self.announce_record(lower, cx);
         }
     }
@@ -282,7 +289,8 @@ impl Lifecycle {
 /// Whether something would be lost if the agent ended now. The records of a node that leaves no longer count.
 fn has_unsent_news(cx: &Cx) -> bool {
     let rumours = &cx.out.rumours;
-    rumours.has_unsent_events() || (cx.own.phase() == Phase::Restarting && rumours.has_unsent_records())
+    let has_records = || rumours.has_unsent_records() || cx.out.tree.awaits_first_acks();
+    rumours.has_unsent_events() || (cx.own.phase() == Phase::Restarting && has_records())
 }
 
 /// Ends without a message to other members.

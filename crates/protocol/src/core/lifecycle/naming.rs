@@ -265,6 +265,7 @@ impl Lifecycle {
             Some(NameHolder { addr, epoch, seen_at: now, gone: None, due: now, compared: None });
         members.withdraw(now);
         cx.out.rumours.forget_all();
+        cx.out.tree.clear();
         cx.out.rumours.mute(Some(cx.own.key()));
         cx.out.emit(Event::MemberChanged(cx.own.key()));
     }

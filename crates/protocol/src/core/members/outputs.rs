@@ -67,6 +67,7 @@ impl MemberList {
             SwimOutput::Measured(key, rtt) => {
                 if let Some(peer) = self.swim.peers().get(key) {
                     self.coordinates.handle_measured(key, peer.addr, rtt);
+                    cx.out.signal(Signal::RoundTrip(key, rtt));
                 }
             }
             SwimOutput::Changed(key) => {

@@ -5,6 +5,7 @@ pub(crate) mod packing;
 mod path_size;
 mod queue;
 pub(crate) mod rumours;
+pub(crate) mod tree;
 
 use crate::core::event::Event;
 use crate::core::signal::Signal;
@@ -19,11 +20,13 @@ use datagrams::Datagrams;
 use rumours::Rumours;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
+use tree::Tree;
 
 /// Datagrams and events for the caller, rumours for other members, and signals for other parts.
 pub(crate) struct Outbox {
     pub(crate) datagrams: Datagrams,
     pub(crate) rumours: Rumours,
+    pub(crate) tree: Tree,
     /// The counters that no part keeps itself.
     pub(crate) stats: Stats,
     events: VecDeque<Event>,
@@ -37,6 +40,7 @@ impl Outbox {
         Self {
             datagrams: Datagrams::new(cluster, config.clone()),
             rumours: Rumours::new(identity.name.key(), config.clone(), cluster, seed, now),
+            tree: Tree::new(!seed, now),
             stats: Stats::default(),
             events: VecDeque::new(),
             signals: VecDeque::new(),
@@ -47,7 +51,7 @@ impl Outbox {
     pub(crate) fn stats(&self) -> Stats {
         Stats {
             rumours_queued: self.rumours.queued(),
-            rumours_sent: self.rumours.sent(),
+            rumours_sent: self.rumours.sent() + self.tree.records_sent(),
             rumours_shed: self.rumours.shed(),
             rumours_waiting: self.rumours.waiting(),
             ..self.stats.clone()
@@ -93,6 +97,7 @@ impl Outbox {
     /// Drops the rumours, datagrams and events that wait.
     pub(crate) fn clear(&mut self) {
         self.rumours.forget_all();
+        self.tree.clear();
         self.datagrams.clear();
         self.events.clear();
     }

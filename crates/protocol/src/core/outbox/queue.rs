@@ -82,12 +82,12 @@ impl<K: Ord + Clone, V: Clone> RumourQueue<K, V> {
         self.rumours.insert(key, Rumour { value, bytes, sends: 0, round: 0, due: now, rank, from });
     }
 
-    pub(crate) fn remove(&mut self, key: &K) {
-        if let Some(r) = self.rumours.remove(key) {
-            self.by_sends.remove(&(r.sends, r.rank, key.clone()));
-            self.by_due.remove(&(r.due, key.clone()));
-            self.bytes -= r.bytes;
-        }
+    pub(crate) fn remove(&mut self, key: &K) -> Option<V> {
+        let r = self.rumours.remove(key)?;
+        self.by_sends.remove(&(r.sends, r.rank, key.clone()));
+        self.by_due.remove(&(r.due, key.clone()));
+        self.bytes -= r.bytes;
+        Some(r.value)
     }
 
     pub(crate) fn clear(&mut self) {
@@ -164,13 +164,18 @@ impl<K: Ord + Clone, V: Clone> RumourQueue<K, V> {
 
     /// Schedules the next eager round of a rumour. If gossip runs in fixed ticks, that is the next `tick`.
     pub(crate) fn next_round(&mut self, key: &K, now: Instant, tick: Option<Duration>) {
+        let Some(r) = self.rumours.get(key) else { return };
+        let growing = ROUND_DELAYS[r.round.min(ROUND_DELAYS.len() - 1)];
+        self.postpone(key, now + tick.map_or(growing, |tick| tick / 2));
+    }
+
+    /// Ends a round of a rumour. The next one is at `due`.
+    pub(crate) fn postpone(&mut self, key: &K, due: Instant) {
         let Some(r) = self.rumours.get_mut(key) else { return };
         self.by_due.remove(&(r.due, key.clone()));
-        let growing = ROUND_DELAYS[r.round.min(ROUND_DELAYS.len() - 1)];
-        let delay = tick.map_or(growing, |tick| tick / 2);
         r.round += 1;
-        r.due = now + delay;
-        self.by_due.insert((r.due, key.clone()));
+        r.due = due;
+        self.by_due.insert((due, key.clone()));
     }
 }
 

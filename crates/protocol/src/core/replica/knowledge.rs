@@ -7,7 +7,8 @@
 use super::catalog::{Catalog, Owner, Totals};
 use super::digest::DigestTree;
 use crate::core::members::Peers;
-use crate::model::{Instant, NodeKey};
+use crate::core::outbox::tree::Relays;
+use crate::model::{Instant, NodeKey, NodeRecord};
 use crate::wire::frame::MemberUpdate;
 use imbl::OrdMap;
 use std::sync::Arc;
@@ -19,6 +20,7 @@ pub struct Knowledge {
     owners: OrdMap<NodeKey, Arc<Owner>>,
     totals: Totals,
     tree: DigestTree,
+    relays: Relays,
 }
 
 impl Knowledge {
@@ -44,6 +46,14 @@ impl Knowledge {
             self.owners.insert(member.key, owner);
         }
         self.tree.set(member.key, digest);
+    }
+
+    pub(super) fn add_relay(&mut self, key: NodeKey, record: Option<&NodeRecord>) {
+        self.relays.update(key, record);
+    }
+
+    pub(super) const fn relays(&self) -> &Relays {
+        &self.relays
     }
 
     /// Gives the catalog of the node `own` the tables of all others. Returns the digests.

@@ -25,10 +25,13 @@
 //! compares again until nothing differs.
 
 mod answer;
+mod branches;
 pub(crate) mod catalog;
 mod digest;
+mod influx;
 mod knowledge;
 mod own_table;
+mod pool;
 mod pull;
 mod pulls;
 mod repair;
@@ -39,6 +42,7 @@ mod window;
 
 pub use knowledge::Knowledge;
 pub(crate) use own_table::OwnTable;
+pub use pool::TablePool;
 pub(crate) use pulls::RepairQuestion;
 
 use crate::core::context::Cx;
@@ -46,6 +50,7 @@ use crate::core::event::Event;
 use crate::core::members::{MemberList, Peers};
 use crate::core::outbox::packing::{PackedReaders, Packing};
 use crate::core::outbox::rumours::Age;
+use crate::core::outbox::tree::Relays;
 use crate::core::signal::Signal;
 use crate::core::stats::Stats;
 use crate::model::{EntryKey, Generation, NodeKey};
@@ -54,6 +59,7 @@ use crate::wire::frame::{Digest, Head, Item, Liveness, Record};
 use answer::{AnswerBudget, RepairTables};
 use catalog::{Catalog, MergeOutcome, MergeRefusal};
 use digest::{DigestTree, row_digest};
+use influx::Influx;
 use repair::Repair;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -65,6 +71,8 @@ pub(crate) struct Replica {
     tree: DigestTree,
     repair: Repair,
     answers: AnswerBudget,
+    influx: Influx,
+    relays: Relays,
     packed_readers: PackedReaders,
     /// How much fits into packed answers.
     packing: Packing,
@@ -78,6 +86,8 @@ impl Replica {
             tree: DigestTree::default(),
             repair: Repair::new(first_id),
             answers: AnswerBudget::new(&cx.config, cx.now),
+            influx: Influx::new(cx.now),
+            relays: Relays::default(),
             packed_readers: PackedReaders::default(),
             packing: Packing::default(),
         }
@@ -85,6 +95,10 @@ impl Replica {
 
     pub(crate) const fn catalog(&self) -> &Catalog {
         &self.catalog
+    }
+
+    pub(crate) const fn relays(&self) -> &Relays {
+        &self.relays
     }
 
     /// The digest of everything that agents must agree on.
@@ -112,12 +126,18 @@ impl Replica {
 
     /// Sends the rumours that are due.
     pub(crate) fn flush_rumours(&self, members: &MemberList, cx: &mut Cx) {
+        let (tree, mut tree_cx) = self.lend_tree(members, cx);
+        tree.send_own(members.need(), &mut tree_cx);
         let (peers, out) = (members.peers(), &mut cx.out);
         let max_to = |addr| out.datagrams.plain_bytes_to(addr);
-        let reads_packed = |key| self.packed_readers.has(key, peers);
+        let reads_packed = |key| self.reads_packed(key, peers);
         for datagram in out.rumours.flush(peers, members.need(), cx.now, &max_to, &reads_packed) {
             out.datagrams.push(datagram);
         }
+    }
+
+    fn reads_packed(&self, member: NodeKey, peers: &Peers) -> bool {
+        self.relays.position_of(member).is_some() || self.packed_readers.has(member, peers)
     }
 
     /// The member at `from` has shown that it reads packed frames.
@@ -136,12 +156,8 @@ impl Replica {
         members: &MemberList,
         cx: &mut Cx,
     ) {
-        let peers = members.peers();
-        let way = peers.live_at(from).and_then(|key| peers.rtt(key)).unwrap_or_default() / 2;
-        let ages = ages.iter().copied().map(Age::from_wire).chain(std::iter::repeat(None));
-        for (record, age) in records.into_iter().zip(ages) {
-            let way = RecordPath { from, sender: cx.sender, age: age.map(|age| age + way) };
-            self.handle_record(record, way, members, cx);
+        for (record, age) in with_ages(from, records, ages, members.peers()) {
+            self.handle_rumour(record, RecordPath { from, sender: cx.sender, age }, members, cx);
         }
     }
 
@@ -154,7 +170,7 @@ impl Replica {
         cx: &mut Cx,
     ) {
         let (owner, generation) = (record.head.owner, record.head.generation);
-        self.handle_record(record, RecordPath { from, sender: Some(owner), age: None }, members, cx);
+        self.handle_rumour(record, RecordPath { from, sender: Some(owner), age: None }, members, cx);
         let is_known = self.catalog.left_in(owner) == Some(generation)
             || members.peers().get(owner).is_some_and(|peer| peer.state == Liveness::Left);
         if is_known {
@@ -162,31 +178,43 @@ impl Replica {
         }
     }
 
-    fn handle_record(&mut self, record: Record, path: RecordPath, members: &MemberList, cx: &mut Cx) {
+    /// Merges a record that gossip has brought, and passes it on if this agent has not done so yet.
+    fn handle_rumour(&mut self, record: Record, path: RecordPath, members: &MemberList, cx: &mut Cx) {
+        let age = Age::new(path.age, cx.now);
+        if self.merge_record(&record, path, members, cx) {
+            let Ok(key) = record.item.key() else { return };
+            if self.influx.has_brought(members.peers().get(record.head.owner), cx.now) {
+                cx.out.rumours.bulk_record(record, key, age, cx.now);
+            } else {
+                cx.out.rumours.record(record, key, age, path.sender, cx.now);
+            }
+        } else if cx.out.tree.take_ungossiped(&record) {
+            cx.out.rumours.late_record(record, age, cx.now);
+        }
+    }
+
+    /// Returns whether the record was new.
+    fn merge_record(&mut self, record: &Record, path: RecordPath, members: &MemberList, cx: &mut Cx) -> bool {
         let head = record.head;
         if head.owner == cx.own.key() {
-            return cx.out.signal(Signal::OwnTableSeen(head));
+            cx.out.signal(Signal::OwnTableSeen(head));
+            return false;
         }
         if !admits(members.peers(), head.owner, head.generation, Some(&record.item)) {
-            return;
+            return false;
         }
-        // Most records arrive several times, so copies must cost little.
-        if let Some(outcome) = self.catalog.repeated(&head) {
-            self.note_progress(head.owner, path.from, &outcome, false, cx);
-            return self.report_left(head.owner, cx);
-        }
-        let outcome = self.catalog.apply_record(&record);
-        let Some(outcome) = self.take_outcome(head.owner, outcome, members, cx) else { return };
-        if outcome.news
-            && let Ok(key) = record.item.key()
-        {
-            if let Some(age) = path.age {
-                cx.out.stats.propagation.add(age);
-            }
-            cx.out.rumours.record(record, key, Age::new(path.age, cx.now), path.sender, cx.now);
+        // Gossip brings most records several times, so copies must cost little.
+        let outcome = self.catalog.repeated(&head).or_else(|| {
+            let outcome = self.catalog.apply_record(record);
+            self.take_outcome(head.owner, outcome, members, cx)
+        });
+        let Some(outcome) = outcome else { return false };
+        if let Some(age) = path.age.filter(|_| outcome.news) {
+            cx.out.stats.propagation.add(age);
         }
         self.note_progress(head.owner, path.from, &outcome, false, cx);
         self.report_left(head.owner, cx);
+        outcome.news
     }
 
     pub(crate) fn handle_heads(
@@ -232,12 +260,22 @@ impl Replica {
             }
         }
         self.touch(key, members);
+        let is_live = members.peers().get(key).is_some_and(|peer| peer.state.is_live());
+        let is_new = is_live && self.catalog.owner(key).is_none();
+        // The records of a flood are sent in one round only, so some may not arrive.
+        if is_new && cx.config.spreads_in_bulk() && self.influx.note_arrival(cx.now) {
+            self.repair.look_soon(cx.now);
+        }
+        if is_live != self.relays.position_of(key).is_some() {
+            self.follow_relay(key, members);
+        }
     }
 
     pub(crate) fn forget_member(&mut self, key: NodeKey, members: &MemberList, cx: &mut Cx) {
         report_entries(key, self.catalog.forget(key), cx);
         self.repair.caught_up(key);
         self.touch(key, members);
+        self.relays.update(key, None);
         self.packed_readers.forget(key);
     }
 
@@ -257,6 +295,9 @@ impl Replica {
             cx.out.count_drop(why.as_str());
         }
         self.touch(owner, members);
+        if outcome.changed.contains(&EntryKey::Node) {
+            self.follow_relay(owner, members);
+        }
         Some(outcome)
     }
 
@@ -301,16 +342,22 @@ impl Replica {
         }
     }
 
-    // ---- settled clusters
+    // ---- simulations
 
     /// Adds this node to what all agents know.
     pub(crate) fn add_to(&self, knowledge: &mut Knowledge, members: &MemberList) {
         let own = members.own_update();
         knowledge.add_node(&own, self.catalog.shared_owner(own.key), self.tree.digest_of(own.key));
+        knowledge.add_relay(own.key, self.catalog.node_record(own.key).as_ref());
+    }
+
+    pub(crate) fn share_table(&mut self, owner: NodeKey, pool: &mut TablePool) {
+        pool.exchange(&mut self.catalog, owner);
     }
 
     pub(crate) fn adopt(&mut self, knowledge: &Knowledge, cx: &Cx) {
         self.tree = knowledge.share_with(&mut self.catalog, cx.own.key());
+        self.relays = knowledge.relays().clone();
     }
 }
 
@@ -321,6 +368,18 @@ struct RecordPath {
     /// The member that need not be told the record.
     sender: Option<NodeKey>,
     age: Option<Duration>,
+}
+
+/// Gives each record that has come from `from` its age, including the time on the way.
+fn with_ages(
+    from: SocketAddr,
+    records: Vec<Record>,
+    ages: &[u32],
+    peers: &Peers,
+) -> impl Iterator<Item = (Record, Option<Duration>)> {
+    let way = peers.live_at(from).and_then(|key| peers.rtt(key)).unwrap_or_default() / 2;
+    let ages = ages.iter().map(move |age| Age::from_wire(*age).map(|age| age + way));
+    records.into_iter().zip(ages.chain(std::iter::repeat(None)))
 }
 
 /// Whether to accept anything about another owner in `generation`. Of one that left, only the node record is accepted.

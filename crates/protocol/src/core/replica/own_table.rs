@@ -40,6 +40,9 @@ impl<'a> OwnTable<'a> {
         let own = cx.own.key();
         let record = self.replica.catalog.write_own(own, cx.own.generation(), key.clone(), body);
         self.replica.touch(own, self.members);
+        if key == EntryKey::Node {
+            self.replica.follow_relay(own, self.members);
+        }
         cx.out.emit(Event::EntryChanged(own, key));
         record
     }
@@ -47,7 +50,7 @@ impl<'a> OwnTable<'a> {
     /// Writes or deletes an entry, and spreads that.
     pub(crate) fn tell(&mut self, key: EntryKey, body: Option<Bytes>, cx: &mut Cx) {
         let record = self.write(key.clone(), body, cx);
-        cx.out.rumours.record(record, key, Age::none(cx.now), None, cx.now);
+        cx.out.rumours.own_record(record, key, cx.now);
     }
 
     /// Spreads this agent's report about the ports of a member, if it has changed.
@@ -55,7 +58,10 @@ impl<'a> OwnTable<'a> {
         let entry = report_key(subject);
         let known = self.catalog().packed(cx.own.key(), &entry).and_then(|(_, _, it)| record::body(it));
         if known != report {
-            self.tell(entry, report, cx);
+            // Gossip carries it together with the news about that member. Along a tree, the deletion of a report would
+            // overtake the news that the member is back.
+            let record = self.write(entry.clone(), report, cx);
+            cx.out.rumours.record(record, entry, Age::none(cx.now), None, cx.now);
         }
     }
 

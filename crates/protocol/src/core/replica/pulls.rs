@@ -143,7 +143,7 @@ impl Replica {
         if !cx.config.packs_records() {
             return None;
         }
-        let reads_it = peers.live_at(peer).is_some_and(|key| self.packed_readers.has(key, peers));
+        let reads_it = peers.live_at(peer).is_some_and(|key| self.reads_packed(key, peers));
         let held = if reads_it { self.catalog.held(wants, HELD_BYTES_MAX) } else { Vec::new() };
         let has_any = held.iter().any(|held| !held.runs.is_empty());
         Some(if has_any { held } else { Vec::new() })

@@ -40,6 +40,8 @@ const PULLS_MAX: u32 = 6;
 /// Delay after a join before the new member compares its tables with another member. It doubles with each
 /// comparison.
 const LOOK_AGAIN: Duration = Duration::from_millis(100);
+/// The same delay after a member of a flood has appeared. Its records are normally here by then.
+const LOOK_IN_FLOOD: Duration = Duration::from_millis(400);
 /// Maximum number of these comparisons if each one finds differences.
 const LOOKS_MAX: u32 = 5;
 
@@ -177,6 +179,17 @@ impl Repair {
     /// The first one starts when the contact has sent everything, or if it is slow because many nodes ask it.
     pub(crate) fn look_again(&mut self, now: Instant) {
         self.look = Some((now + LOOK_AGAIN, 0));
+    }
+
+    /// Schedules these comparisons while many other members join.
+    pub(crate) fn look_soon(&mut self, now: Instant) {
+        let soon = now + LOOK_IN_FLOOD;
+        self.look = Some((self.look.map_or(soon, |(at, _)| at.min(soon)), 0));
+    }
+
+    /// Whether these comparisons have yet to find that nothing is missing.
+    pub(crate) const fn is_looking(&self) -> bool {
+        self.look.is_some()
     }
 
     /// Runs the comparison that is due. `other` returns a random live member.

@@ -10,10 +10,11 @@ use crate::core::members::{MemberFrames, Peers};
 use crate::model::NodeKey;
 use crate::wire::Dropped;
 use crate::wire::codec::Malformed;
-use crate::wire::datagram::Frames;
-use crate::wire::frame::{Digest, Frame, Held};
+use crate::wire::datagram::{Frames, KnownFrame};
+use crate::wire::frame::{Digest, Frame, Held, Record};
 use crate::wire::packed::Packed;
 use crate::wire::seal::SEAL_BYTES;
+use crate::wire::tree::TreeFrame;
 use std::net::SocketAddr;
 
 /// Frames that are processed in one datagram.
@@ -51,6 +52,8 @@ pub(crate) struct SortedFrames {
     pub(crate) ages: Vec<u32>,
     /// What the sender has of the tables that it asks for. `None` if it reads no packed answers.
     pub(crate) held: Option<Vec<Held>>,
+    /// The last frame of a tree.
+    pub(crate) tree: Option<TreeFrame>,
     /// The frames that stand for themselves.
     pub(crate) others: Vec<Frame>,
     /// The token of the join request in this datagram, or of the request that it answers.
@@ -63,10 +66,19 @@ pub(crate) struct SortedFrames {
 }
 
 impl SortedFrames {
+    /// Removes the first frame of records, to which a branch refers.
+    pub(crate) fn take_records(&mut self) -> Vec<Record> {
+        let at = self.others.iter().position(|frame| matches!(frame, Frame::Records(_)));
+        match at.map(|at| self.others.remove(at)) {
+            Some(Frame::Records(records)) => records,
+            _ => Vec::new(),
+        }
+    }
+
     fn clear(&mut self) {
         (self.members.swim, self.members.location, self.meant_for) = (None, None, None);
         (self.join_token, self.size_limit, self.held) = (None, None, None);
-        self.has_packed = false;
+        (self.tree, self.has_packed) = (None, false);
         self.members.updates.clear();
         self.ages.clear();
         self.others.clear();
@@ -146,32 +158,40 @@ impl PeerTransport {
     fn sort(&mut self, source: SocketAddr, frames: Frames<'_>, is_former: bool, cx: &mut Cx) {
         self.sorted.clear();
         cx.out.stats.frames_received.add(frames.sizes().take(FRAMES_MAX));
-        for frame in frames.take(FRAMES_MAX) {
+        for frame in frames.known().take(FRAMES_MAX) {
             let sorted = &mut self.sorted;
+            let frame = match frame {
+                Ok(KnownFrame::Released(frame)) => frame,
+                Ok(KnownFrame::Tree(frame)) => {
+                    sorted.tree = Some(frame);
+                    continue;
+                }
+                Err(Malformed) => return self.drop_from(source, Dropped::Malformed, cx),
+            };
             match frame {
-                Ok(Frame::Swim(swim)) => sorted.members.swim = Some(swim),
-                Ok(Frame::Members(updates)) => sorted.members.updates.extend(updates),
-                Ok(Frame::Coordinate(message)) => sorted.members.location = Some(message),
-                Ok(Frame::Ages(ages)) => sorted.ages = ages,
-                Ok(Frame::For(key)) => sorted.meant_for = Some(key),
-                Ok(Frame::Echo(cookie, own)) => {
+                Frame::Swim(swim) => sorted.members.swim = Some(swim),
+                Frame::Members(updates) => sorted.members.updates.extend(updates),
+                Frame::Coordinate(message) => sorted.members.location = Some(message),
+                Frame::Ages(ages) => sorted.ages = ages,
+                Frame::For(key) => sorted.meant_for = Some(key),
+                Frame::Echo(cookie, own) => {
                     if !self.proofs.handle_echo(source, cookie.0, own, cx.now) {
                         cx.out.count_drop("cookie_refused");
                     }
                 }
-                Ok(Frame::Padding(_)) => {}
-                Ok(Frame::Keyring(_) | Frame::KeyringDigest(_)) if is_former => {}
-                Ok(Frame::JoinToken(token)) => sorted.join_token = Some(token),
-                Ok(Frame::SizeLimit(bytes)) => sorted.size_limit = Some(bytes),
-                Ok(Frame::Held(held)) => sorted.held = Some(held),
+                Frame::Padding(_) => {}
+                Frame::Keyring(_) | Frame::KeyringDigest(_) if is_former => {}
+                Frame::JoinToken(token) => sorted.join_token = Some(token),
+                Frame::SizeLimit(bytes) => sorted.size_limit = Some(bytes),
+                Frame::Held(held) => sorted.held = Some(held),
                 // One at most, so that a small datagram cannot contain much more work than a full plain one.
-                Ok(Frame::Packed(packed)) if !sorted.has_packed => {
+                Frame::Packed(packed) if !sorted.has_packed => {
                     if sorted.unpack(&packed).is_err() {
                         self.drop_from(source, Dropped::Malformed, cx);
                     }
                 }
-                Ok(Frame::Packed(_)) | Err(_) => return self.drop_from(source, Dropped::Malformed, cx),
-                Ok(other) => sorted.others.push(other),
+                Frame::Packed(_) => return self.drop_from(source, Dropped::Malformed, cx),
+                other => sorted.others.push(other),
             }
         }
     }

@@ -12,7 +12,7 @@ pub(crate) mod proof;
 mod tests;
 pub(crate) mod unknown_senders;
 
-pub(crate) use inbound::Inbound;
+pub(crate) use inbound::{Inbound, SortedFrames};
 
 use crate::core::Outgoing;
 use crate::core::config::DATAGRAM_BYTES_MIN;
@@ -26,7 +26,6 @@ use crate::wire::Frame;
 use crate::wire::datagram::frames_of_plain;
 use crate::wire::frame::{Digest, SwimMessage};
 use detours::Detours;
-use inbound::SortedFrames;
 use proof::{ProofRefusal, Proofs};
 use std::net::SocketAddr;
 use unknown_senders::{UnknownSender, UnknownSenders};

@@ -34,6 +34,7 @@ const TITLES: &[(&str, &str)] = &[
     ("datagrams_overflowed", "Datagrams dropped on arrival"),
     ("datagrams_shed", "Datagrams dropped before sending"),
     ("refused_commands", "Refused commands"),
+    ("zone_bytes", "Bytes between zones"),
     ("line_bytes", "Bytes between clusters"),
     ("linked", "Time until a linked cluster sees a change"),
     ("requests", "Requests"),

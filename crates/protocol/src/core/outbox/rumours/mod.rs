@@ -1,5 +1,7 @@
 //! Spreads rumours: in eager rounds to a few members, and in the spare room of other datagrams.
 //!
+//! Membership always spreads this way. Records do so when the [`super::tree`] does not take them.
+//!
 //! A rumour goes to a few members at once. It is sent again at growing intervals until its budget of
 //! transmissions is used up (Karp et al. 2000; the budget is SWIM's lambda log n).
 //!
@@ -25,6 +27,7 @@
 //!   delivers the rest.
 //! - *Bursts*: records of one owner resemble each other. Compressed, several times more of them fit into a datagram
 //!   ([`super::packing`], [`crate::wire::packed`]). The limit on bytes decides how long a burst takes.
+//! - *Many members at once* get rounds of their own ([`bulk`]).
 //! - *Large records* are announced by their head, and members pull them in chunks.
 //! - *Fired events* ([`crate::core::user_events`]) travel last in each datagram and are never repaired.
 //!
@@ -32,6 +35,7 @@
 //! the way adds the time that it kept the record and half of the round-trip time of the hop. Only news
 //! counts, not what came by repair.
 
+mod bulk;
 mod payload;
 #[cfg(test)]
 mod tests;
@@ -47,10 +51,12 @@ use crate::core::outbox::packing::Packing;
 use crate::core::outbox::queue::RumourQueue;
 use crate::model::{EntryKey, Instant, NodeKey, UserEvent};
 use crate::wire::frame::{
-    Accusation, Body, Charge, FRAME_OVERHEAD_BYTES, Head, MemberUpdate, Record, Restarting, SilenceNotice,
+    Accusation, Body, Charge, FRAME_OVERHEAD_BYTES, Head, Liveness, MemberUpdate, Record, Restarting,
+    SilenceNotice,
 };
 use crate::wire::packed::share_heads;
 use crate::wire::{ClusterHash, DatagramBuilder, Frame, codec};
+use bulk::{BULK_GAP, BulkRumours};
 use payload::{Payload, RumourTopic};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -70,6 +76,8 @@ const DUE_MAX: usize = 512;
 /// packed together or use the spare room of probes. They do not flood the network, which may have caused the
 /// storm.
 const MEMBER_DATAGRAMS: Rate = Rate { at_once: 150.0, per_s: 8.0 };
+/// With this many waiting updates of members, the next rounds use up [`MEMBER_DATAGRAMS`].
+const MANY_MEMBERS: usize = 64;
 /// Accusations are sent this many times less often than other rumours. A suspect has several accusers, so a
 /// member that misses one accusation receives the others, and the verdict.
 const ACCUSATION_BUDGET_SHARE: u32 = 2;
@@ -89,6 +97,8 @@ const PACKED_MIN: usize = 16;
 /// Maximum size of a record in a rumour, in bytes. Of a larger one only the head is spread, and members that
 /// lack the record pull it.
 const RECORD_BYTES_EAGER_MAX: usize = 1_000;
+/// This many new records of this node are a burst, which is not offered to the tree.
+const OWN_RECORDS_MAX: usize = 64;
 /// Maximum number of user events that wait to be spread. Delivery is best effort: events that are dropped
 /// here are lost.
 const USER_EVENTS_MAX: usize = 256;
@@ -112,6 +122,7 @@ pub(crate) struct Need {
 
 pub(crate) struct Rumours {
     queues: [RumourQueue<RumourTopic, Payload>; QUEUES],
+    bulk: BulkRumours,
     own: NodeKey,
     config: Config,
     cluster: ClusterHash,
@@ -126,6 +137,8 @@ pub(crate) struct Rumours {
     /// No rumours about this node are spread.
     muted: Option<NodeKey>,
     packing: Packing,
+    /// This node's records since the last flush, in the order of their writes. Cut off after [`OWN_RECORDS_MAX`].
+    own_records: Vec<RumourTopic>,
 }
 
 impl Rumours {
@@ -137,6 +150,7 @@ impl Rumours {
         let limits = [members, members, most, most.min(USER_EVENTS_MAX)];
         Self {
             queues: limits.map(RumourQueue::new),
+            bulk: BulkRumours::new(most, cluster, now),
             own,
             byte_rate,
             bytes: Bucket::new(byte_rate, now),
@@ -148,25 +162,30 @@ impl Rumours {
             phase: now + phase,
             muted: None,
             packing: Packing::default(),
+            own_records: Vec::new(),
         }
     }
 
     // ---- getters
 
+    fn all_queues(&self) -> impl Iterator<Item = &RumourQueue<RumourTopic, Payload>> {
+        self.queues.iter().chain([&self.bulk.queue])
+    }
+
     pub(crate) fn waiting(&self) -> usize {
-        self.queues.iter().map(RumourQueue::len).sum()
+        self.all_queues().map(RumourQueue::len).sum()
     }
 
     pub(crate) fn queued(&self) -> u64 {
-        self.queues.iter().map(|queue| queue.queued).sum()
+        self.all_queues().map(|queue| queue.queued).sum()
     }
 
     pub(crate) fn sent(&self) -> u64 {
-        self.queues.iter().map(|queue| queue.sent).sum()
+        self.all_queues().map(|queue| queue.sent).sum()
     }
 
     pub(crate) fn shed(&self) -> u64 {
-        self.queues.iter().map(|queue| queue.shed).sum()
+        self.all_queues().map(|queue| queue.shed).sum()
     }
 
     /// Whether an event that this node has fired is waiting for its first round.
@@ -180,6 +199,14 @@ impl Rumours {
     }
 
     pub(crate) fn next_deadline(&self) -> Option<Instant> {
+        earliest(&[self.next_round(), self.next_bulk_round()])
+    }
+
+    fn next_bulk_round(&self) -> Option<Instant> {
+        self.bulk.next_deadline().map(|at| at.max(self.flush_at))
+    }
+
+    fn next_round(&self) -> Option<Instant> {
         let [accusations, members, catalog, user_events] = self.queues.each_ref().map(RumourQueue::next_due);
         let members = earliest(&[accusations, members]);
         let members = members.map(|due| due.max(self.members_may_at().unwrap_or(due)));
@@ -213,6 +240,12 @@ impl Rumours {
             return;
         }
         let bytes = codec::encode(&u).len();
+        // The limit is for accusations. It must not hold back the news that members are alive.
+        let is_held = self.queues[MEMBERS].len() >= MANY_MEMBERS
+            || self.members_may_at().is_some_and(|at| at > now + BULK_GAP);
+        if is_held && u.state == Liveness::Alive && self.config.spreads_in_bulk() {
+            self.bulk.queue.push(RumourTopic::Member(u.key), Payload::Member(u), bytes, from, now);
+        }
         self.queues[MEMBERS].push(RumourTopic::Member(u.key), Payload::Member(u), bytes, from, now);
     }
 
@@ -263,18 +296,40 @@ impl Rumours {
         if self.muted == Some(record.head.owner) {
             return;
         }
-        let large = match &record.item.body {
-            Body::Bytes(b) => b.len() > RECORD_BYTES_EAGER_MAX,
-            Body::Large(_) => true,
-            Body::Deleted => false,
-        };
-        let bytes = if large { 0 } else { codec::encode(&record).len() + AGE_BYTES };
-        if large || bytes > RECORD_BYTES_EAGER_MAX + 100 {
-            self.head(record.head, from, now);
-            return;
-        }
+        let Some(bytes) = eager_bytes(&record) else { return self.head(record.head, from, now) };
         let topic = RumourTopic::Entry(record.head.owner, key);
         self.queues[CATALOG].push(topic, Payload::Record(Box::new(record), age), bytes, from, now);
+    }
+
+    /// Adds a record of one of many new members. It is sent in one round only.
+    pub(crate) fn bulk_record(&mut self, record: Record, key: EntryKey, age: Age, now: Instant) {
+        match eager_bytes(&record).filter(|_| self.muted != Some(record.head.owner)) {
+            Some(bytes) => {
+                let topic = RumourTopic::Entry(record.head.owner, key);
+                self.bulk.queue.push(topic, Payload::Record(Box::new(record), age), bytes, None, now);
+            }
+            None => self.head(record.head, None, now),
+        }
+    }
+
+    /// Adds a record that this node has just written.
+    pub(crate) fn own_record(&mut self, record: Record, key: EntryKey, now: Instant) {
+        let topic = RumourTopic::Entry(self.own, key.clone());
+        self.record(record, key, Age::none(now), None, now);
+        if self.own_records.len() < OWN_RECORDS_MAX {
+            self.own_records.retain(|earlier| *earlier != topic);
+            self.own_records.push(topic);
+        }
+    }
+
+    /// Adds a record that has been here for a while, unless a later write of its entry is waiting.
+    pub(crate) fn late_record(&mut self, record: Record, age: Age, now: Instant) {
+        let Ok(key) = record.item.key() else { return };
+        let order = |record: &Record| (record.head.generation, record.item.version);
+        let waiting = self.queues[CATALOG].value(&RumourTopic::Entry(record.head.owner, key.clone()));
+        if !matches!(waiting, Some(Payload::Record(waiting, _)) if order(waiting) >= order(&record)) {
+            self.record(record, key, age, None, now);
+        }
     }
 
     pub(crate) fn restart(&mut self, notice: Restarting, from: Option<NodeKey>, now: Instant) {
@@ -302,6 +357,46 @@ impl Rumours {
 
     pub(crate) fn forget_all(&mut self) {
         self.queues.iter_mut().for_each(RumourQueue::clear);
+        self.bulk.queue.clear();
+        self.own_records.clear();
+    }
+
+    // ---- for the tree
+
+    /// This node's new records, divided into datagrams with `room` bytes, if their first round is due. They are offered once.
+    /// Those that the caller does not take are gossiped.
+    pub(crate) fn offer_own(&mut self, room: usize, now: Instant) -> Option<Vec<Vec<RumourTopic>>> {
+        if self.own_records.is_empty() || self.flush_at > now {
+            return None;
+        }
+        let (mut topics, queue) = (std::mem::take(&mut self.own_records), &self.queues[CATALOG]);
+        if topics.len() >= OWN_RECORDS_MAX {
+            return None;
+        }
+        // Of a large record only the head is waiting.
+        topics.retain(|topic| queue.bytes_of(topic).is_some_and(|bytes| bytes <= room));
+        let mut rest = topics.as_slice();
+        Some(std::iter::from_fn(|| (!rest.is_empty()).then(|| take(queue, &mut rest, room))).collect())
+    }
+
+    /// Removes records that were offered. This counts as a flush.
+    pub(crate) fn take_own(&mut self, topics: &[RumourTopic], now: Instant) -> Vec<(Record, Age)> {
+        self.flush_at = now + FLUSH_GAP;
+        let records = topics.iter().filter_map(|topic| match self.queues[CATALOG].remove(topic)? {
+            Payload::Record(record, age) => Some((*record, age)),
+            _ => None,
+        });
+        records.collect()
+    }
+
+    /// Whether the limit on bytes is reached, or will be by what is waiting.
+    pub(crate) fn has_backlog(&mut self, now: Instant) -> bool {
+        self.is_storm() || self.bytes.refill(self.byte_rate, now) <= 0.0
+    }
+
+    /// Counts a datagram against the limit on bytes.
+    pub(crate) fn spend(&mut self, bytes: usize) {
+        self.bytes.spend(bytes as f64);
     }
 
     // ---- sending
@@ -323,13 +418,8 @@ impl Rumours {
 
     /// Adds rumours of one queue to a datagram.
     fn push(&self, datagram: &mut DatagramBuilder, queue: usize, topics: &[RumourTopic], now: Instant) {
-        let fit = self.frames(queue, topics, now).iter().all(|frame| datagram.push(frame));
+        let fit = frames_of(&self.queues[queue], topics, now).iter().all(|frame| datagram.push(frame));
         debug_assert!(fit, "rumours are chosen by their encoded size");
-    }
-
-    /// The frames with these rumours of one queue.
-    fn frames(&self, queue: usize, topics: &[RumourTopic], now: Instant) -> Vec<Frame> {
-        payload::frames(topics.iter().filter_map(|topic| self.queues[queue].value(topic)), now)
     }
 
     /// A datagram of at most `max` bytes with packed catalog rumours, which it removes from `due`.
@@ -340,21 +430,7 @@ impl Rumours {
         now: Instant,
     ) -> Option<(Vec<u8>, Vec<RumourTopic>)> {
         let mut datagram = DatagramBuilder::new(self.cluster, max);
-        let mut packing = self.packing;
-        let filled = packing.fill(datagram.room(), |plain| {
-            let mut rest = *due;
-            let topics = take(&self.queues[CATALOG], &mut rest, plain.saturating_sub(4 * LIST_BYTES));
-            let mut frames = self.frames(CATALOG, &topics, now);
-            for frame in &mut frames {
-                if let Frame::Records(records) = frame {
-                    share_heads(records);
-                }
-            }
-            (!topics.is_empty()).then_some((frames, (topics, rest)))
-        });
-        self.packing = packing;
-        let (frame, (topics, rest)) = filled?;
-        *due = rest;
+        let (frame, topics) = pack(&self.queues[CATALOG], &mut self.packing, due, datagram.room(), now)?;
         datagram.push(&frame);
         Some((datagram.finish(), topics))
     }
@@ -371,7 +447,7 @@ impl Rumours {
         max_to: &impl Fn(SocketAddr) -> usize,
         reads_packed: &impl Fn(NodeKey) -> bool,
     ) -> Vec<Outgoing> {
-        let mut out = Vec::new();
+        let mut out: Vec<Outgoing> = Vec::new();
         if self.next_deadline().is_none_or(|at| at > now) {
             return out;
         }
@@ -384,11 +460,36 @@ impl Rumours {
             self.flush_at = self.bytes.ready_at(0.0, self.byte_rate) + FLUSH_GAP;
             return out;
         }
+        let [has_round, has_bulk_round] =
+            [self.next_round(), self.next_bulk_round()].map(|at| at.is_some_and(|at| at <= now));
         self.flush_at = now + FLUSH_GAP;
         let targets = self.targets(peers, need);
         // All targets get the same datagram, so it must be small enough for each of them.
         let max =
             targets.iter().map(|(_, addr)| max_to(*addr)).min().unwrap_or(self.config.plain_bytes_max());
+        if has_bulk_round {
+            let readers: Vec<bool> = targets.iter().map(|(key, _)| reads_packed(*key)).collect();
+            for ((_, to), datagrams) in targets.iter().zip(self.bulk.take_round(&readers, max, now)) {
+                out.extend(datagrams.into_iter().map(|bytes| Outgoing { to: *to, bytes }));
+            }
+            self.spend(out.iter().map(|datagram| datagram.bytes.len()).sum());
+        }
+        if has_round {
+            out.extend(self.round(&targets, max, need, reads_packed, now));
+        }
+        out
+    }
+
+    /// The datagrams of at most `max` bytes with the rumours whose next round is due.
+    fn round(
+        &mut self,
+        targets: &[(NodeKey, SocketAddr)],
+        max: usize,
+        need: Need,
+        reads_packed: &impl Fn(NodeKey) -> bool,
+        now: Instant,
+    ) -> Vec<Outgoing> {
+        let mut out = Vec::new();
         let (storm, budgets) = (self.is_storm(), self.budgets(need));
         let due: [Vec<RumourTopic>; QUEUES] = std::array::from_fn(|at| {
             let queue = &self.queues[at];
@@ -396,7 +497,7 @@ impl Rumours {
         });
         let mut due = due.each_ref().map(Vec::as_slice);
         // All targets get the same datagram. A few rumours fit into a plain one.
-        let alone = if storm { &targets[..1] } else { targets.as_slice() };
+        let alone = if storm { &targets[..1] } else { targets };
         let packs = self.config.packs_records()
             && due[CATALOG].len() >= PACKED_MIN
             && alone.iter().all(|(key, _)| reads_packed(*key));
@@ -433,7 +534,7 @@ impl Rumours {
             }
             // Membership rumours go to all targets even in a storm.
             let no_members = taken[ACCUSATIONS].is_empty() && taken[MEMBERS].is_empty();
-            let targets = if no_members { alone } else { targets.as_slice() };
+            let targets = if no_members { alone } else { targets };
             for (_, addr) in targets {
                 self.bytes.spend(bytes.len() as f64);
                 out.push(Outgoing { to: *addr, bytes: bytes.clone() });
@@ -498,6 +599,44 @@ fn room_of(queue: usize, datagram: &DatagramBuilder, all: usize, share: usize) -
         CATALOG => room.saturating_sub(4 * LIST_BYTES),
         _ => room,
     }
+}
+
+/// The size of a record in a rumour, or `None` if only its head is spread.
+fn eager_bytes(record: &Record) -> Option<usize> {
+    let is_large = match &record.item.body {
+        Body::Bytes(bytes) => bytes.len() > RECORD_BYTES_EAGER_MAX,
+        Body::Large(_) => true,
+        Body::Deleted => false,
+    };
+    let bytes = (!is_large).then(|| codec::encode(record).len() + AGE_BYTES);
+    bytes.filter(|bytes| *bytes <= RECORD_BYTES_EAGER_MAX + 100)
+}
+
+fn frames_of(queue: &RumourQueue<RumourTopic, Payload>, topics: &[RumourTopic], now: Instant) -> Vec<Frame> {
+    payload::frames(topics.iter().filter_map(|topic| queue.value(topic)), now)
+}
+
+/// A packed frame of at most `room` bytes with the first of `due`, which it removes and returns.
+fn pack(
+    queue: &RumourQueue<RumourTopic, Payload>,
+    packing: &mut Packing,
+    due: &mut &[RumourTopic],
+    room: usize,
+    now: Instant,
+) -> Option<(Frame, Vec<RumourTopic>)> {
+    let (frame, (topics, rest)) = packing.fill(room, |plain| {
+        let mut rest = *due;
+        let topics = take(queue, &mut rest, plain.saturating_sub(4 * LIST_BYTES));
+        let mut frames = frames_of(queue, &topics, now);
+        for frame in &mut frames {
+            if let Frame::Records(records) = frame {
+                share_heads(records);
+            }
+        }
+        (!topics.is_empty()).then_some((frames, (topics, rest)))
+    })?;
+    *due = rest;
+    Some((frame, topics))
 }
 
 /// Removes the first of `due` that fit into `room` bytes together, and returns them.

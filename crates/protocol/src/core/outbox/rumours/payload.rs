@@ -13,7 +13,7 @@ const AGE_MAX: Duration = Duration::from_secs(3_600);
 
 /// What a rumour is about.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum RumourTopic {
+pub(crate) enum RumourTopic {
     /// The suspicion of a member by an accuser.
     Accusation(NodeKey, NodeKey),
     Member(NodeKey),
@@ -57,7 +57,7 @@ impl Age {
         Self { was: Some(Duration::ZERO), at: now }
     }
 
-    fn to_wire(self, now: Instant) -> u32 {
+    pub(crate) fn to_wire(self, now: Instant) -> u32 {
         let age = self.was.map(|was| was + now.since(self.at)).filter(|age| *age <= AGE_MAX);
         age.map_or(AGE_UNKNOWN, |age| u32::try_from(age.as_micros()).unwrap_or(AGE_UNKNOWN))
     }

@@ -9,7 +9,7 @@ use super::table::EntryTable;
 use crate::model::{EntryKey, Version};
 use std::collections::{BTreeMap, BTreeSet};
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(super) struct ArrivedVersions {
     /// Every write up to this version has arrived or is accounted for.
     complete_to: Version,

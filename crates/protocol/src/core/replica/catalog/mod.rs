@@ -325,11 +325,16 @@ impl Catalog {
         self.with_owner(own, |o| o.adopt(own, generation)).unwrap_or_default()
     }
 
-    // ---- start in a settled cluster
+    // ---- tables that simulated agents share
 
     /// The table of a node, shared without a copy.
     pub(crate) fn shared_owner(&self, key: NodeKey) -> Option<Arc<Owner>> {
         self.owners.get(&key).map(Arc::clone)
+    }
+
+    /// Replaces the table of a node by an equal one.
+    pub(crate) fn share_owner(&mut self, key: NodeKey, equal: Arc<Owner>) {
+        self.owners.insert(key, equal);
     }
 
     /// Takes over the tables of a settled cluster, including that of `own`.
@@ -507,7 +512,7 @@ impl Catalog {
         if self.was_dropped(owner, generation) {
             self.dropped.remove(&owner);
         }
-        if self.owners.get(&owner).is_some_and(|o| generation <= o.generation()) {
+        if self.owners.get(&owner).is_some_and(|o| o.is_trimmed() && generation <= o.generation()) {
             self.with_owner(owner, Owner::untrim);
         }
     }

@@ -62,7 +62,7 @@ impl MergeOutcome {
 }
 
 /// What the node's own record says. It is read for every record that arrives, so it is decoded only once.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 struct NodeFacts {
     left: bool,
 }
@@ -73,7 +73,7 @@ impl NodeFacts {
     }
 }
 
-#[derive(Debug, Clone, Default)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Owner {
     generation: Generation,
     complete_to: Version,
@@ -243,7 +243,8 @@ impl Owner {
         };
         let (mut runs, mut last, mut run) = (Vec::new(), from, 0);
         for (version, _) in self.after(from) {
-            let gap = version.0 - last.0 - 1;
+            // Forged records can have the same version.
+            let Some(gap) = (version.0 - last.0).checked_sub(1) else { continue };
             if gap > 0 {
                 // Both numbers must fit, and the run that begins here.
                 let Some(left) = room.checked_sub(bytes(run) + bytes(gap) + 9) else {
@@ -559,6 +560,10 @@ impl Owner {
         }
         self.is_trimmed |= !has_left && !gone.is_empty();
         gone
+    }
+
+    pub(super) const fn is_trimmed(&self) -> bool {
+        self.is_trimmed
     }
 
     /// The owner is live in this generation after all, so the dropped entries have to be pulled again.

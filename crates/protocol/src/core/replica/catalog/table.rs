@@ -26,6 +26,15 @@ pub(super) struct EntryTable {
     by_version: SlotOrder,
 }
 
+/// The places depend on the order in which entries arrived, and do not count.
+impl PartialEq for EntryTable {
+    fn eq(&self, other: &Self) -> bool {
+        self.by_key().eq(other.by_key())
+    }
+}
+
+impl Eq for EntryTable {}
+
 const UNUSED: &str = "only places of entries are listed";
 
 impl EntryTable {
