@@ -28,6 +28,8 @@
 //! - *spread*: one change on one agent, each time on another, until the last agent shows it. On Shoal it is a
 //!   new service, by a call over its socket; on Serf a new value of a tag, by `serf tags`; on the two
 //!   libraries a new value of a key.
+//! - *cost*: 100 such changes, ten a second: packets, bytes and processor time as in *idle*, less those of the same time
+//!   without changes.
 //! - *register*: one registration, each time on another host, until the blocking query of the last host returns the
 //!   instance. Only for Shoal and Consul, like the next scenario.
 //! - *dead*: `SIGSTOP` of the agent of one of three instances, until the blocking queries of all other hosts have
@@ -64,8 +66,9 @@
 //! | variable | meaning | default |
 //! |---|---|---|
 //! | `AGENTS` | agents in a cluster | 50 |
-//! | `RUNS` | runs of each scenario | start 5, join 16, idle 3, kill 20, stop 7, flap3 and flap16 5, spread 100 (Serf and Chitchat 30), register 40, dead 12 |
+//! | `RUNS` | runs of each scenario | start 5, join 16, idle and cost 3, kill 20, stop 7, flap3 and flap16 5, spread 100 (Serf and Chitchat 30), register 40, dead 12 |
 //! | `SYSTEMS` | the systems to measure, of `shoal,node,consul,serf,chitchat`; `node` is the embedded Shoal node | all that are installed |
+//! | `SHOAL` | Shoal's binary, to measure another version | the one that Cargo builds |
 //! | `CONSUL` | Consul's binary | `consul` in `PATH` |
 //! | `SECONDS` | for each figure of *reads* | 5 |
 //! | `SEED` | chooses victims and moments | 1 |
@@ -227,7 +230,9 @@ fn main() {
         eprintln!("skipped, because it takes long: run `cargo bench -p benches --bench peers`");
         return;
     }
-    benches::build_agent();
+    if std::env::var_os("SHOAL").is_none() {
+        benches::build_agent();
+    }
     let plan = Plan::read();
     process::catch_interrupts();
     let mut results = Results::new(plan.agents, plan.seed, &plan.systems);

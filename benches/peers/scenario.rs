@@ -4,7 +4,7 @@ use crate::calm::{idle, join_and_leave, start};
 use crate::cluster::{Cluster, SPARE};
 use crate::lookups::{dead_host, registration};
 use crate::process;
-use crate::spread::spread;
+use crate::spread::{cost, spread};
 use crate::system::System;
 use nix::sys::signal::Signal;
 use rand::rngs::StdRng;
@@ -54,6 +54,7 @@ pub(crate) enum Scenario {
     Flap3,
     Flap16,
     Spread,
+    Cost,
     Register,
     Dead,
 }
@@ -82,6 +83,9 @@ pub(crate) enum Measure {
     FirstOtherShows,
     LastShowsAfterFirst,
     CallItself,
+    ChangePackets,
+    ChangeBytes,
+    ChangeProcessor,
     ReturnedByAll,
     ExcludedByAll,
     ReturnedAgain,
@@ -111,6 +115,9 @@ impl Measure {
             Self::FirstOtherShows => "first other agent shows it, ms",
             Self::LastShowsAfterFirst => "last agent shows it, ms after the first",
             Self::CallItself => "the call itself, ms",
+            Self::ChangePackets => "packets sent for a change, an agent",
+            Self::ChangeBytes => "bytes sent for a change without headers, an agent",
+            Self::ChangeProcessor => "processor for a change, ms an agent",
             Self::ReturnedByAll => "last host returns the instance, ms",
             Self::ExcludedByAll => "last host stops returning the instance, s",
             Self::ReturnedAgain => "last host returns the instance again, s",
@@ -120,9 +127,10 @@ impl Measure {
     /// The number of decimals worth printing.
     pub(crate) const fn digits(self) -> usize {
         match self {
-            Self::Processor | Self::ServersProcessor => 3,
+            Self::Processor | Self::ServersProcessor | Self::ChangeProcessor => 3,
             Self::AllSeeAll
             | Self::Packets
+            | Self::ChangePackets
             | Self::Proportional
             | Self::LastSurvivor
             | Self::FirstSurvivor
@@ -139,6 +147,7 @@ impl Measure {
             | Self::ReturnedByAll
             | Self::CallItself => 1,
             Self::Bytes
+            | Self::ChangeBytes
             | Self::FailedFlapping
             | Self::FailedFlappingAtHealthy
             | Self::FailedHealthy
@@ -184,7 +193,7 @@ impl fmt::Display for Scenario {
 }
 
 impl Scenario {
-    pub(crate) const ALL: [Self; 10] = [
+    pub(crate) const ALL: [Self; 11] = [
         Self::Start,
         Self::Join,
         Self::Idle,
@@ -193,6 +202,7 @@ impl Scenario {
         Self::Flap3,
         Self::Flap16,
         Self::Spread,
+        Self::Cost,
         Self::Register,
         Self::Dead,
     ];
@@ -207,6 +217,7 @@ impl Scenario {
             Self::Flap3 => "flap3",
             Self::Flap16 => "flap16",
             Self::Spread => "spread",
+            Self::Cost => "cost",
             Self::Register => "register",
             Self::Dead => "dead",
         }
@@ -226,7 +237,7 @@ impl Scenario {
         match (self, system) {
             (Self::Start, _) => 5,
             (Self::Join, _) => 16,
-            (Self::Idle, _) => 3,
+            (Self::Idle | Self::Cost, _) => 3,
             (Self::Kill, _) => 20,
             (Self::Stop, _) => 7,
             (Self::Flap3 | Self::Flap16, _) => 5,
@@ -242,7 +253,7 @@ impl Scenario {
     /// effects, so each of these runs has a new cluster.
     pub(crate) const fn runs_in_cluster(self) -> usize {
         match self {
-            Self::Kill => 5,
+            Self::Kill | Self::Cost => 5,
             Self::Stop | Self::Dead => 4,
             Self::Join => SPARE,
             Self::Start | Self::Idle | Self::Flap3 | Self::Flap16 => 1,
@@ -263,7 +274,7 @@ impl Scenario {
             Self::Join | Self::Idle | Self::Kill | Self::Stop | Self::Flap3 | Self::Flap16 | Self::Dead => {
                 500..2_500
             }
-            Self::Spread | Self::Register => 200..500,
+            Self::Spread | Self::Cost | Self::Register => 200..500,
         }
     }
 
@@ -293,6 +304,7 @@ impl Scenario {
             Self::Flap3 => flap(cluster, &mut rng, FLAP3),
             Self::Flap16 => flap(cluster, &mut rng, FLAP16),
             Self::Spread => spread(cluster, seed, run),
+            Self::Cost => cost(cluster, seed, run),
             Self::Register => registration(cluster, rng.random_range(0..cluster.size())),
             Self::Dead => dead_host(cluster, rng.random_range(0..cluster.size())),
         }

@@ -1,7 +1,8 @@
-//! The spread of one change, from the agent on which it is made to all others.
+//! The spread of a change from the agent on which it is made to all others: how long it takes, and what it costs.
 
 use crate::cluster::Cluster;
 use crate::scenario::{Measure, Outcome};
+use crate::usage::{Traffic, cpu_seconds};
 use rand::SeedableRng as _;
 use rand::rngs::StdRng;
 use rand::seq::SliceRandom as _;
@@ -11,6 +12,10 @@ use std::time::{Duration, Instant};
 /// each agent of Serf compares its complete state with another one about once a minute, which repairs what
 /// gossip missed.
 const SPREAD_PATIENCE: Duration = Duration::from_secs(120);
+/// The changes whose cost is measured, the pause after each, and the time for the last copies and for repair.
+const CHANGES: usize = 100;
+const CHANGE_EVERY: Duration = Duration::from_millis(100);
+const AFTER_CHANGES: Duration = Duration::from_secs(3);
 
 pub(crate) fn spread(cluster: &mut Cluster, seed: u64, run: usize) -> Outcome {
     let made_on = agent_of(cluster.size(), seed, run);
@@ -30,6 +35,37 @@ pub(crate) fn spread(cluster: &mut Cluster, seed: u64, run: usize) -> Outcome {
     outcome.add(Measure::LastShowsAfterFirst, between(first, last));
     outcome.add(Measure::CallItself, between(Some(start), Some(done)));
     outcome
+}
+
+/// What a change takes from each agent, above what it takes in the same time without changes.
+pub(crate) fn cost(cluster: &mut Cluster, seed: u64, run: usize) -> Outcome {
+    let began = Instant::now();
+    let busy = usage(cluster, |cluster| {
+        for change in run * CHANGES..(run + 1) * CHANGES {
+            cluster.change(agent_of(cluster.size(), seed, change), change);
+            cluster.watch_for(CHANGE_EVERY);
+        }
+        cluster.watch_for(AFTER_CHANGES);
+    });
+    let took = began.elapsed();
+    let idle = usage(cluster, |cluster| cluster.watch_for(took));
+    let mut outcome = Outcome::default();
+    for (at, measure) in
+        [Measure::ChangePackets, Measure::ChangeBytes, Measure::ChangeProcessor].into_iter().enumerate()
+    {
+        outcome.add(measure, Some((busy[at] - idle[at]) / (CHANGES * cluster.size()) as f64));
+    }
+    outcome
+}
+
+/// The packets, bytes and milliseconds of processor time of all agents during `work`.
+fn usage(cluster: &mut Cluster, work: impl FnOnce(&mut Cluster)) -> [f64; 3] {
+    let pids = [cluster.processes(), cluster.server_processes()].concat();
+    let cpu_ms = || pids.iter().map(|pid| cpu_seconds(*pid) * 1e3).sum::<f64>();
+    let (traffic_before, cpu_before) = (Traffic::now(), cpu_ms());
+    work(cluster);
+    let traffic = Traffic::now().since(traffic_before);
+    [traffic.packets as f64, traffic.bytes as f64, cpu_ms() - cpu_before]
 }
 
 /// The agent on which a run makes its change: all agents in turn, in an order that the seed chooses.

@@ -91,7 +91,9 @@ impl System {
 
     fn program(self) -> PathBuf {
         match self {
-            Self::Shoal => env!("CARGO_BIN_EXE_shoal").into(),
+            Self::Shoal => {
+                std::env::var_os("SHOAL").unwrap_or_else(|| env!("CARGO_BIN_EXE_shoal").into()).into()
+            }
             Self::Consul => consul::program(),
             Self::Serf => "serf".into(),
             // These are libraries, so this program is their agent as well.
