@@ -121,13 +121,14 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
     }
     finding
         .means(format!(
-            "no answer from {asked}: no agent runs there, a firewall drops UDP, or a gateway host behind NAT advertises an \
-             address that the other cluster cannot reach"
+            "no answer from {asked}: the link has another key or other names there, no agent runs there, a firewall drops \
+             UDP, or a gateway host behind NAT advertises an address that the other cluster cannot reach"
         ))
         .remedy(format!(
-            "open the gossip port for UDP between the speakers of both clusters (docs/segments.md), and check that an agent \
-             with [[link]] cluster = {own:?} runs there; on each gateway host behind NAT, in either cluster, set advertise_wan \
-             to the address at which the other cluster sees it, and restart its agent"
+            "run `shoal doctor` there, because only the receiver can tell a wrong key or name. That agent needs the same key_file, \
+             cluster = {cluster:?} (if it was renamed, put its new name into this [[link]]), and [[link]] cluster = {own:?}. \
+             If nothing arrives there, open the gossip port for UDP between the speakers of both clusters (docs/segments.md), \
+             and set advertise_wan on each gateway host behind NAT, in either cluster"
         ))
 }
 
@@ -160,7 +161,9 @@ mod tests {
     fn silent_links_are_explained() {
         let other_key = down(|here| here.dropped = [("unknown_key".to_owned(), 3)].into());
         assert!(reason(other_key, |_| {}).contains("different keys"));
-        assert!(reason(down(|_| {}), |_| {}).contains("firewall"));
+        for cause in ["firewall", "key_file", "renamed", "`shoal doctor` there"] {
+            assert!(reason(down(|_| {}), |_| {}).contains(cause), "{cause}");
+        }
         let stranger = crate::model::StrangerFacts {
             address: "10.9.0.1:7946".to_owned(),
             why: "other_cluster".to_owned(),

@@ -130,6 +130,8 @@ struct RunningLink {
 pub struct Links {
     /// The node, with the address at which other clusters reach it.
     identity: Identity,
+    /// Its address in its own cluster, at the last look.
+    agent_addr: Option<SocketAddr>,
     /// Whether this host may be a speaker.
     speaks: bool,
     links: BTreeMap<Arc<str>, RunningLink>,
@@ -179,6 +181,7 @@ impl Links {
         let links = links.collect();
         Self {
             identity,
+            agent_addr: None,
             speaks,
             links,
             board: LinkEntries::default(),
@@ -430,14 +433,25 @@ impl Links {
         }
     }
 
+    /// Moves the links to the agent's new address, unless other clusters reach this host at another one.
+    fn follow_address(&mut self, agent: &Agent, now: Instant) {
+        let addr = agent.identity().addr;
+        if self.agent_addr.replace(addr) == Some(self.identity.addr) && addr != self.identity.addr {
+            self.identity.addr = addr;
+            self.links.values_mut().for_each(|link| link.pool.move_to(addr, now));
+        }
+    }
+
     /// Chooses the speakers, and says that this host can be one.
     fn follow_members(&mut self, agent: &mut Agent, now: Instant) {
         let own = self.identity.name.key();
-        if self.speaks && !self.links.is_empty() && self.board.get_of(own, &LinkedKey::Speaker).is_none() {
+        self.follow_address(agent, now);
+        if self.speaks && !self.links.is_empty() {
             let clusters = self.links.keys().map(ToString::to_string).collect();
-            let body = own_body(&encode(&Speaker { addr: self.identity.addr, clusters }));
-            if let Some(entry) = LinkedKey::Speaker.to_entry() {
-                agent.put_entry(entry, Some(body), now);
+            let speaker = encode(&Speaker { addr: self.identity.addr, clusters });
+            let is_news = self.board.get_of(own, &LinkedKey::Speaker) != Some(&speaker[..]);
+            if let Some(entry) = LinkedKey::Speaker.to_entry().filter(|_| is_news) {
+                agent.put_entry(entry, Some(own_body(&speaker)), now);
             }
         }
         // A host that has just started does not know the others yet, nor those that started with it.
@@ -563,11 +577,18 @@ impl Links {
         let reported: BTreeSet<&str> = (self.clusters.iter().map(|known| known.name.as_str()))
             .filter(|name| self.board.owners(&LinkedKey::State(Arc::from(*name))).next().is_some())
             .collect();
+        // A gateway host that is down may still have the link. One that runs and does not report on it has not.
+        let is_down = |owner| agent.member(owner).is_some_and(|it| !it.status.is_live());
+        let awaited: BTreeSet<Arc<str>> = (self.board.orphaned())
+            .filter(|key| self.board.owners(key).any(is_down))
+            .filter_map(|key| key.cluster().cloned())
+            .chain(self.links.keys().cloned())
+            .collect();
         let lifetime_in = |cluster: &str| {
             if reported.contains(cluster) {
                 (!is_silent(cluster)).then_some(ORPHAN_LIFETIME)
             } else {
-                Some(UNLINKED_LIFETIME)
+                (!awaited.contains(cluster)).then_some(UNLINKED_LIFETIME)
             }
         };
         let expired = self.board.expire_orphans(lifetime_in, now);

@@ -280,6 +280,13 @@ impl Pool {
         }
     }
 
+    pub(super) fn move_to(&mut self, addr: SocketAddr, now: Instant) {
+        if let Some(agent) = &mut self.agent {
+            agent.move_to(addr, now);
+            self.follow();
+        }
+    }
+
     pub(super) fn leave(&mut self, now: Instant) {
         if let Some(agent) = &mut self.agent {
             agent.leave(now);

@@ -126,11 +126,16 @@ fn services_of_a_gateway_host_go_at_once_when_it_leaves() {
 }
 
 #[test]
-fn cluster_is_forgotten_a_minute_after_the_last_gateway_host_has_left() {
+fn cluster_is_forgotten_a_minute_after_its_gateway_hosts() {
     let mut world = World::with_gateways(4, 0, &mut StdRng::seed_from_u64(0));
     world.register(addr(2, 4), "web", "web-1");
     world.run(Duration::from_secs(10));
     (1..=3).for_each(|host| world.leave(addr(1, host)));
+    world.run(Duration::from_secs(20));
+    let reader = &mut world.hosts.get_mut(&addr(1, 4)).expect("it runs").agent;
+    for name in ["n1", "n2", "n3"] {
+        reader.force_leave(&NodeName::new(name).expect("valid"), true, world.now).expect("it has left");
+    }
     world.run(Duration::from_secs(55));
     assert_eq!(world.ids(addr(1, 4), "eu", "web"), ["web-1"]);
     world.run(Duration::from_secs(10));

@@ -89,15 +89,41 @@ fn silent_cluster_becomes_stale_while_no_gateway_host_reports_on_it() {
 }
 
 #[test]
-fn removed_link_goes_from_its_last_state_to_an_error() {
+fn last_state_stays_while_gateway_hosts_are_away_and_ends_with_an_error_when_they_return_without_the_link() {
     let mut world = World::after_cut(0);
     world.is_cut = false;
+    let seen_during = |world: &mut World, seconds: u32| {
+        let mut seen = Vec::new();
+        for _ in 0..seconds * 10 {
+            seen.push(world.read(addr(1, HOSTS), "eu", "web").map(|instances| instances.len()));
+            world.run(Duration::from_millis(100));
+        }
+        seen.dedup();
+        seen
+    };
     (1..=3).for_each(|host| world.leave(addr(1, host)));
-    let mut seen = Vec::new();
-    for _ in 0..900 {
-        seen.push(world.read(addr(1, HOSTS), "eu", "web").map(|instances| instances.len()));
-        world.run(Duration::from_millis(100));
+    assert_eq!(seen_during(&mut world, 90), [Some(1)]);
+    world.gateways = 0;
+    (1..=3).for_each(|host| world.start_in(1, host));
+    assert_eq!(seen_during(&mut world, 90), [Some(1), None]);
+}
+
+#[test]
+fn link_works_in_both_directions_after_all_gateway_hosts_have_changed_their_address() {
+    for seed in seeds(3) {
+        let mut world = World::after_cut(seed);
+        world.is_cut = false;
+        for host in 1..=3 {
+            let (mut moved, to) = (world.hosts.remove(&addr(1, host)).expect("it runs"), addr(1, 100 + host));
+            moved.agent.move_to(to, world.now);
+            world.hosts.insert(to, moved);
+            world.turn(to);
+            world.run(Duration::from_secs(3));
+        }
+        world.register(addr(2, 1), "web", "web-2");
+        world.register(addr(1, HOSTS), "api", "api-1");
+        world.until_seen("web", &["web-1", "web-2"], Duration::from_secs(3));
+        world.run(Duration::from_secs(1));
+        assert_eq!(world.ids(addr(2, 1), "us", "api"), ["api-1"], "seed {seed}");
     }
-    seen.dedup();
-    assert_eq!(seen, [Some(1), None]);
 }
