@@ -130,8 +130,9 @@ impl Reloader {
         let read = tokio::task::spawn_blocking(move || config.reread()).await;
         let read = read.map_err(|died| RequestError::Reload(died.to_string()))?;
         let new = Arc::new(read.map_err(|fault| RequestError::Reload(fault.to_string()))?);
-        let config = Arc::clone(&new);
-        let prepare = move |scope: &mut StepScope<'_>, now| reload::prepare(&config, scope.agent_mut(), now);
+        let (current, config) = (self.live().config.definitions().clone(), Arc::clone(&new));
+        let prepare =
+            move |scope: &mut StepScope<'_>, now| reload::prepare(&current, &config, scope.agent_mut(), now);
         if let Some(command) = self.steps.run(prepare).await?? {
             let (reply, answer) = oneshot::channel();
             let requests = self.requests.upgrade().ok_or(RequestError::ShuttingDown)?;

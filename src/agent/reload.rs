@@ -40,17 +40,24 @@ pub(super) struct LiveParts<'a> {
 /// Checks all of `new`. Returns the change that must be made durable before [`apply`] is called, if there is
 /// one.
 pub(super) fn prepare(
+    current: &Definitions,
     new: &AgentConfig,
     agent: &Agent,
     now: Instant,
 ) -> Result<Option<LocalCommand>, RequestError> {
     agent.check_tags(new.tags()).map_err(|e| RequestError::Reload(format!("tag: {e}")))?;
     let checked = CheckedDefinitions::new(agent, new.definitions(), now).map_err(RequestError::Reload)?;
-    match taken(agent, &checked.definitions) {
-        // With rules for names, the check may be that of a user who must not be able to prevent a reload.
-        Some(error) if new.access().terms().rules.register.is_none() => {
-            Err(RequestError::Reload(checked.definitions.explain(&error)))
+    // With rules for names, the cause may be a user who must not be able to prevent a reload.
+    let is_strict = new.access().terms().rules.register.is_none();
+    if is_strict && !checked.left_out.is_empty() {
+        // A mistake that the agent has started with does not block other changes.
+        let known = CheckedDefinitions::new(agent, current, now).map(|it| it.left_out).unwrap_or_default();
+        if let Some(mistake) = checked.left_out.iter().find(|it| !known.contains(it)) {
+            return Err(RequestError::Reload(mistake.clone()));
         }
+    }
+    match taken(agent, &checked.definitions) {
+        Some(error) if is_strict => Err(RequestError::Reload(checked.definitions.explain(&error))),
         taken => {
             warn_of_taken_check(taken);
             Ok(checked.command)

@@ -207,6 +207,10 @@ fn unusable_definitions_fail_check_and_reload_but_not_the_start() {
         assert!(log.contains(wanted), "{wanted}: {log}");
     }
     assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+    files.write("b.hcl", "check {\n name = \"lag\"\n service_id = \"cache\"\n ttl = \"9s\"\n}\n");
+    let refused = agent.put("/v1/agent/reload", "");
+    assert!(refused.status == 500 && refused.body.contains("b.hcl"), "{refused:?}");
+    files.write("b.hcl", "");
     files.write(
         "new.toml",
         "[[service]]\nname = \"new\"\ncheck = { tcp = \"10.0.0.1\", interval = \"9s\" }\n",
