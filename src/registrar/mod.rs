@@ -138,26 +138,33 @@ impl<'a, R: Registry> Registrar<'a, R> {
     }
 }
 
-/// Says once that a program does not answer, and once that it is back.
+/// Maximum number of different errors that are logged for one outage.
+const CAUSES_MAX: usize = 4;
+
+/// Says once for each cause that a program does not answer, and once that it is back.
 pub(crate) struct Outage {
     program: &'static str,
     since: Option<Instant>,
+    causes: Vec<String>,
 }
 
 impl Outage {
     pub(crate) const fn new(program: &'static str) -> Self {
-        Self { program, since: None }
+        Self { program, since: None, causes: Vec::new() }
     }
 
     /// Returns how long the outage has lasted.
     pub(crate) fn begin(&mut self, error: impl Display, output: &mut Output<'_>) -> Duration {
-        if self.since.is_none() {
-            output.error(error);
+        let cause = error.to_string();
+        if self.causes.len() < CAUSES_MAX && !self.causes.contains(&cause) {
+            output.error(&cause);
+            self.causes.push(cause);
         }
         self.since.get_or_insert_with(Instant::now).elapsed()
     }
 
     pub(crate) fn end(&mut self, output: &mut Output<'_>) {
+        self.causes.clear();
         if self.since.take().is_some() {
             output.note(format_args!("{} is back", self.program));
         }

@@ -100,6 +100,15 @@ fn shoal_is_not_taken_for_consul() {
         &["consul", "diff", "--socket", socket, "--consul", &format!("unix://{socket}")].map(str::to_owned),
     );
     assert!(done.code == Some(2) && done.err.contains("but Shoal answers there"), "{}", done.err);
+
+    // At the swap of ports, nothing listens at the address at first.
+    let (address, log) = (place.path("consul.sock"), place.path("consul.log"));
+    let url = format!("unix://{}", address.display());
+    let _command = RunningCommand::logging(&agent, &["consul", "--consul", &url], &log);
+    let has_logged = |text| std::fs::read_to_string(&log).unwrap().contains(text);
+    wait_for(|| has_logged("retrying"));
+    std::os::unix::fs::symlink(socket, &address).unwrap();
+    wait_for(|| has_logged("but Shoal answers there"));
 }
 
 /// Reloads the agent, which then picks a server at random.
