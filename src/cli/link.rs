@@ -79,6 +79,18 @@ impl ClusterFlag {
         let Some(name) = self.cluster.as_deref() else { return Ok(client) };
         let known = client.clusters().await?;
         if known.iter().any(|cluster| cluster == name) {
+            // A caller may have the right to look services up without the right to see the links.
+            let links = client.links().await.unwrap_or_default();
+            if let Some(link) =
+                links.iter().find(|it| it.cluster == name && it.silent_since_unix_ms.is_some())
+            {
+                let effect = if link.is_stale {
+                    "none of its instances passes (stale_after)"
+                } else {
+                    "this is its last known state"
+                };
+                output.note(format_args!("cluster {name} is not responding: {effect}; see `shoal link`"));
+            }
             return Ok(client.in_cluster(name));
         }
         if let (ANY, Some(service)) = (name, service) {
@@ -101,7 +113,7 @@ impl ClusterFlag {
                 "the agent is still joining its cluster, and knows no link with {name:?} yet; see `shoal status`"
             )));
         }
-        let near = did_you_mean(name, known.iter().map(String::as_str));
+        let near = did_you_mean(name, known.iter().skip(1).map(String::as_str));
         Err(CliFailure::no(format!("no cluster {name:?} is linked with this one{near}")))
     }
 }

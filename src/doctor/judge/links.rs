@@ -17,6 +17,9 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 DoctorFinding::new("cluster_silent", Severity::Warning, &link.cluster)
                     .seen(silence(facts, link))
                     .means(match link.silent_since_unix_ms {
+                        Some(_) if link.is_stale => {
+                            "none of its instances passes, because stale_after is over"
+                        }
                         Some(_) => "reads of this cluster are answered with its last known state",
                         None => "its services cannot be looked up",
                     })

@@ -122,6 +122,12 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
             text("the sender is no agent: a port scanner, or Consul, Serf or Docker Swarm, whose gossip can use the same port"),
             format!("nothing is harmed; on that host, `ss -uanp` shows which program uses {addr}"),
         ),
+        "other_cluster" if facts.links.iter().any(|link| !link.is_heard && link.here.is_some()) => (
+            "other_cluster",
+            text("that host belongs to another cluster, or to a link with other names: this agent ignores its data"),
+            format!("if {addr} is a gateway host of a linked cluster, compare `cluster` and [[link]] on both sides; otherwise \
+                compare `cluster` in `shoal info` here and there"),
+        ),
         "other_cluster" => (
             "other_cluster",
             format!("the cluster of that host has another name than {:?}: this agent ignores its data", e.cluster),
