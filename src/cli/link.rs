@@ -87,7 +87,7 @@ impl ClusterFlag {
                 let effect = if link.is_stale {
                     "none of its instances passes (stale_after)"
                 } else {
-                    "this is its last known state"
+                    "this is its last known state, with at most four instances of a service that nobody had looked up"
                 };
                 output.note(format_args!("cluster {name} is not responding: {effect}; see `shoal link`"));
             }

@@ -85,8 +85,9 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
         return finding
             .means(format!("{} answers, but for another link: the names in the two configurations do not match", host.address))
             .remedy(format!(
-                "this side has cluster = {cluster:?}; the other side needs [[link]] with cluster = {own:?}, and its own \
-                 `cluster` must be {cluster:?}; if it was renamed, put its new name into this [[link]] and restart the agent"
+                "this [[link]] has cluster = {cluster:?}; the other side needs [[link]] with cluster = {own:?}, and its own \
+                 `cluster` must be {cluster:?}; if it was renamed, put its new name into this [[link]] and restart the agent. If \
+                 the names are right, the address is in `join` of the wrong [[link]], here or there"
             ));
     }
     let mut tried: Vec<&str> = link.speakers.iter().map(|it| it.address.as_str()).collect();
@@ -128,7 +129,8 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
              UDP, or a gateway host behind NAT advertises an address that the other cluster cannot reach"
         ))
         .remedy(format!(
-            "run `shoal doctor` there, because only the receiver can tell a wrong key or name. That agent needs the same key_file, \
+            "check that the addresses in `join` of this [[link]] belong to cluster {cluster}. Then run `shoal doctor` there, because \
+             only the receiver can tell a wrong key or name. That agent needs the same key_file, \
              cluster = {cluster:?} (if it was renamed, put its new name into this [[link]]), and [[link]] cluster = {own:?}. \
              If nothing arrives there, open the gossip port for UDP between the speakers of both clusters (docs/segments.md), \
              and set advertise_wan on each gateway host behind NAT, in either cluster"
@@ -164,7 +166,7 @@ mod tests {
     fn silent_links_are_explained() {
         let other_key = down(|here| here.dropped = [("unknown_key".to_owned(), 3)].into());
         assert!(reason(other_key, |_| {}).contains("different keys"));
-        for cause in ["firewall", "key_file", "renamed", "`shoal doctor` there"] {
+        for cause in ["firewall", "key_file", "renamed", "`join`", "`shoal doctor` there"] {
             assert!(reason(down(|_| {}), |_| {}).contains(cause), "{cause}");
         }
         let stranger = crate::model::StrangerFacts {
