@@ -90,8 +90,7 @@ impl HistoryInbox {
     }
 
     pub(super) fn request_room(&self) {
-        self.lock().needs_room = true;
-        self.work.notify_one();
+        self.interrupt(|batch| batch.needs_room = true);
     }
 
     /// The receiver returns when everything so far is recorded.
@@ -115,19 +114,21 @@ impl HistoryInbox {
         self.urgency.notify_one();
     }
 
-    /// Waits for `pause` to collect a batch, and then until there is work or `timeout` is over. A caller that waits for
-    /// the recorder ends both. With `wants_views`, the next batch has the view of each publication, not only the last one.
+    /// Waits until there is work, and then for `pause` to collect a batch. In this order, recording a change does not compete
+    /// with spreading it. `timeout` limits both waits together, and a caller that waits for the recorder ends them.
+    /// With `wants_views`, the next batch has the view of each publication, not only the last one.
     pub(super) fn take(&self, pause: Duration, timeout: Option<Duration>, wants_views: bool) -> FeedBatch {
-        let paused = self.urgency.wait_timeout_while(self.lock(), pause, |batch| !batch.is_urgent());
-        let batch = paused.unwrap_or_else(PoisonError::into_inner).0;
         let is_idle = |batch: &mut FeedBatch| !batch.has_work();
-        let mut batch = match timeout {
+        let batch = match timeout {
             Some(time) => {
-                let waited = self.work.wait_timeout_while(batch, time.saturating_sub(pause), is_idle);
+                let waited = self.work.wait_timeout_while(self.lock(), time.saturating_sub(pause), is_idle);
                 waited.unwrap_or_else(PoisonError::into_inner).0
             }
-            None => self.work.wait_while(batch, is_idle).unwrap_or_else(PoisonError::into_inner),
+            None => self.work.wait_while(self.lock(), is_idle).unwrap_or_else(PoisonError::into_inner),
         };
+        let paused =
+            self.urgency.wait_timeout_while(batch, pause, |batch| !batch.is_urgent() && !batch.needs_room);
+        let mut batch = paused.unwrap_or_else(PoisonError::into_inner).0;
         let next = FeedBatch { views: if wants_views { 0 } else { VIEWS_MAX }, ..FeedBatch::default() };
         let mut taken = std::mem::replace(&mut *batch, next);
         drop(batch);

@@ -20,7 +20,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use writer::SegmentWriter;
 
-/// Time between two batches while changes continue. A `kill -9` loses the events of this time.
+/// Time from the first change of a batch until it is recorded. A `kill -9` loses the events of this time.
 const BATCH_PAUSE: Duration = Duration::from_millis(50);
 /// Passes take one part in this many of the time, after a burst of `PASS_BURST`. But they wait `PASS_PAUSE_MAX` at most.
 const PASS_SHARE: u32 = 100;
