@@ -28,7 +28,7 @@
 //! - *spread*: one change on one agent, each time on another, until the last agent shows it. On Shoal it is a
 //!   new service, by a call over its socket; on Serf a new value of a tag, by `serf tags`; on the two
 //!   libraries a new value of a key.
-//! - *cost*: 100 such changes, ten a second: packets, bytes and processor time as in *idle*, less those of the same time
+//! - *cost*: 100 such changes, ten a second: packets, bytes and CPU time as in *idle*, less those of the same time
 //!   without changes.
 //! - *register*: one registration, each time on another host, until the blocking query of the last host returns the
 //!   instance. Only for Shoal and Consul, like the next scenario.

@@ -58,7 +58,7 @@ pub(crate) fn cost(cluster: &mut Cluster, seed: u64, run: usize) -> Outcome {
     outcome
 }
 
-/// The packets, bytes and milliseconds of processor time of all agents during `work`.
+/// The packets, bytes and milliseconds of CPU time of all agents during `work`.
 fn usage(cluster: &mut Cluster, work: impl FnOnce(&mut Cluster)) -> [f64; 3] {
     let pids = [cluster.processes(), cluster.server_processes()].concat();
     let cpu_ms = || pids.iter().map(|pid| cpu_seconds(*pid) * 1e3).sum::<f64>();

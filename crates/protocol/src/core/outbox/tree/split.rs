@@ -3,7 +3,7 @@
 use crate::model::NodeKey;
 use crate::wire::tree::{TreePosition, TreeRange};
 
-/// Maximum number of parts for the own zone, and about that for all other zones together.
+/// Maximum number of parts for this node's zone, and about that for all other zones together.
 const FANOUT_MAX: usize = 16;
 
 /// All positions.
@@ -26,7 +26,7 @@ pub(super) const fn zone_range(zone: u32) -> TreeRange {
 
 /// The parts of `range` without `own`. `members` are the known positions in the range, sorted, and `own` is among them.
 ///
-/// No zone but the own one is divided, so records enter each zone once. The parts also cover the gaps between known members,
+/// Only this node's zone is divided, so records enter each zone once. The parts also cover the gaps between known members,
 /// because their receivers may know more. The cuts do not depend on `own`, except those next to it. So if two members of a
 /// zone get the same range, they pass on the same parts, and the receivers recognise the copies.
 pub(super) fn split(range: TreeRange, members: &[TreePosition], own: TreePosition) -> Vec<TreeRange> {
