@@ -73,9 +73,10 @@ fn so_far(world: &World, hosts: &[HostId]) -> Taken {
     taken
 }
 
-/// What all agents together take during `time`.
-fn watch(world: &mut World, hosts: &[HostId], time: Duration) -> Taken {
+/// What all agents together take for `input`, and during `time` after it.
+fn watch(world: &mut World, hosts: &[HostId], time: Duration, input: impl FnOnce(&mut World)) -> Taken {
     let before = so_far(world, hosts);
+    input(world);
     world.run_for(time);
     so_far(world, hosts).over(before, 1.0)
 }
@@ -93,14 +94,16 @@ pub(crate) fn measure(members: usize) -> Cost {
     world.settle(&hosts);
     world.run_for(WARM);
     let each = members as f64;
-    let idle = watch(&mut world, &hosts, IDLE).per(each * IDLE.as_secs_f64());
+    let idle = watch(&mut world, &hosts, IDLE, |_| {}).per(each * IDLE.as_secs_f64());
     let mut change = Taken { datagrams: 0.0, bytes: 0.0, cpu_us: 0.0 };
     for n in 0..CHANGES {
         let id = format!("new-{n}");
         let definition = Box::new(service_without_check(&id, "growth"));
         let register = LocalCommand::RegisterService { definition, replace_existing_checks: false };
-        world.command(hosts[n * 7 % members], &register).expect("the registration is good");
-        let took = watch(&mut world, &hosts, SPREADS).per(each).over(idle, SPREADS.as_secs_f64());
+        let input = |world: &mut World| {
+            world.command(hosts[n * 7 % members], &register).expect("the registration is good");
+        };
+        let took = watch(&mut world, &hosts, SPREADS, input).per(each).over(idle, SPREADS.as_secs_f64());
         change.datagrams += took.datagrams;
         change.bytes += took.bytes;
         change.cpu_us += took.cpu_us;
