@@ -365,6 +365,12 @@ fn instance_whose_check_was_deleted_before_it_arrived_is_not_given_out() {
     ordinary_day(8927);
 }
 
+/// The only other member crashed right after a join. Its open ports were found during the probe, and never reported.
+#[test]
+fn isolated_agent_uses_the_ports_that_it_found_early() {
+    ordinary_day(26);
+}
+
 fn ordinary_day(seed: u64) {
     let mut day = Day::begin("days::callers_get_what_is_true_on_ordinary_days", seed);
     for _ in 0..6 {

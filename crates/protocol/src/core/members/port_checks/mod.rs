@@ -229,7 +229,7 @@ impl PortChecks {
         if cx.is_restarting(key) || !self.results.may_begin(key, accused, cx.now) {
             return;
         }
-        if self.was_reached_early(key, cx.config, cx.now) && self.results.adopt_early(key, accused) {
+        if self.was_reached_early(key, cx.config, cx.now) && self.results.adopt_early(key, accused, cx.now) {
             return;
         }
         let ports = Self::ports_to_check(key, addr, cx);

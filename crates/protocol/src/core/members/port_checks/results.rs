@@ -269,10 +269,14 @@ impl PortResults {
     }
 
     /// Makes the early check of the node this agent's first check.
-    pub(super) fn adopt_early(&mut self, node: NodeKey, accused: Accused) -> bool {
+    pub(super) fn adopt_early(&mut self, node: NodeKey, accused: Accused, now: Instant) -> bool {
         let run =
             self.early.remove(&node).filter(|run| run.accused == accused && self.runs.len() < CHECKS_MAX);
-        run.map(|run| self.runs.insert(node, run)).is_some()
+        let Some(run) = run else { return false };
+        self.runs.insert(node, run);
+        // An agent that hears from nobody gets neither a second accusation nor a verdict.
+        self.standing_in.insert(node, now + UNCONFIRMED_FOR);
+        true
     }
 
     /// Whether a member reports an open port of a node that was accused in this epoch and incarnation.
