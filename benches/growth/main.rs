@@ -12,8 +12,8 @@
 //! shows how the cost grows. Traffic is exact.
 //!
 //! `cargo bench -p benches --bench growth` prints tables. With `-- DIR` it also writes charts to that directory
-//! (`docs/performance.md` shows them). `MEMBERS=10,100,1000` makes a quick run: 10,000 members take a quarter
-//! of an hour and 12 GB.
+//! (`docs/performance.md` shows them). `MEMBERS=10,100,1000` makes a quick run: 10,000 members take more than a
+//! minute and several gigabytes.
 
 #![allow(clippy::print_stdout, clippy::print_stderr, reason = "a bench prints")]
 #![allow(clippy::disallowed_methods, reason = "a bench reads clocks")]

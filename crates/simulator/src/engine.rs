@@ -24,9 +24,8 @@ use hindrance::Hindrance;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 
-/// Limit of datagrams that one host may send in one second; more is reported as a violation. The highest rate
-/// in any scenario is 4,700, by one member that announces a joining node to a large cluster. All others stay
-/// below 2,600.
+/// Limit of datagrams that one host may send in one second; more is reported as a violation. Contacts come closest to it
+/// while a large cluster starts.
 const DATAGRAMS_PER_S_MAX: u32 = 5_000;
 /// Wake-ups of one host at the same virtual time before the engine reports an endless loop.
 const WAKES_AT_ONCE_MAX: u32 = 10_000;
