@@ -9,6 +9,7 @@
 
 mod addresses;
 mod baselines;
+mod callers;
 mod catalog;
 mod clusters;
 mod conditions;

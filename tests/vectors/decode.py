@@ -129,12 +129,16 @@ def word(*words):
     return read
 
 
-def addr(r):
+def host(r):
     kind = u32(r)
     if kind > 1:
         raise Malformed("not an address")
-    ip = ipaddress.ip_address(r.take(16 if kind else 4))
-    return f"[{ip}]:{u16(r)}" if kind else f"{ip}:{u16(r)}"
+    return str(ipaddress.ip_address(r.take(16 if kind else 4)))
+
+
+def addr(r):
+    ip = host(r)
+    return f"[{ip}]:{u16(r)}" if ":" in ip else f"{ip}:{u16(r)}"
 
 
 def epoch(r):
@@ -252,6 +256,39 @@ exam = variant(
 position = struct(zone=u32, key=key)
 receipt = {"number": u32, "sent_us": u32}
 
+cursor = option(struct(service=fixed64, caller=fixed64))
+caller_request = struct(
+    survey=fixed64,
+    asker=key,
+    selection=variant(("all", {}), ("service", {"hash": fixed64}), ("names", {}), ("in_vain", {})),
+    within_ms=u64,
+    after=cursor,
+    wants_small=boolean,
+)
+caller_row = struct(
+    service=string,
+    cluster=string,
+    interface=u8,
+    address=option(host),
+    uid=option(u32),
+    program=string,
+    parent=string,
+    caller_service=string,
+    user=string,
+    count=u64,
+    age_ms=u64,
+    is_open=boolean,
+    has_returned=boolean,
+)
+caller_response = struct(
+    survey=fixed64,
+    responder=key,
+    after=cursor,
+    coverage=option(struct(began_ms=u64, dropped_registered_ms=option(u64), dropped_unknown_ms=option(u64))),
+    rows=listing(caller_row),
+    next=cursor,
+)
+
 FRAMES = {
     1: ("swim", swim),
     2: ("members", listing(member_update)),
@@ -289,6 +326,8 @@ FRAMES = {
     35: ("absent", listing(lambda r: r.take(4).hex())),
     36: ("branch", struct(**receipt, broadcast=digest, first=position, last=position, members=u32)),
     37: ("branch_ack", struct(**receipt)),
+    38: ("callers_request", caller_request),
+    39: ("callers_response", caller_response),
 }
 
 
@@ -492,7 +531,7 @@ def main():
     here = pathlib.Path(__file__).parent
     load = lambda name: json.loads((here / name).read_text())
     rings = []
-    for vector in load("frames.json") + load("tree.json")["frames"]:
+    for vector in load("frames.json") + load("tree.json")["frames"] + load("callers.json"):
         found = frames(bytes.fromhex(vector["hex"]))
         same(f"frame {vector['name']}", found, [vector["frame"]])
         rings += [f["says"] for f in found if f["kind"] == "keyring"]

@@ -5,6 +5,7 @@
 //! has changed, so that agents in use would not understand it. `tests/vectors/decode.py` reads the same files
 //! (`.ci/docs`). It implements the specification and shares nothing with this code.
 
+mod callers;
 mod meaning;
 mod released;
 mod samples;

@@ -77,6 +77,8 @@ pub use node::{Contact, NodeSpec};
 pub use oracle::{Departure, DepartureKind, Difference, Distribution, FalseFailure, Metrics, Tally, Verdict};
 pub use scenario::{Expectation, Figure, Load, LoadKind, Report, Scenario, Unit, Violation};
 pub use swarm::swarm;
+#[doc(hidden)]
+pub use world::surveys;
 pub use world::{Action, HostileKind, Sample, Spread, World};
 
 use serde::{Deserialize, Serialize};

@@ -4,6 +4,7 @@
 //! comparison. The tests of the engine use smaller programs.
 
 use super::linked::Linked;
+use crate::core::callers::CallerTable;
 use crate::core::{Agent, Event, Membership, Outgoing, StockFoca, StockId};
 use crate::model::{Entry, EntryKey, Generation, Instant, Member, NodeKey, Version};
 use std::net::SocketAddr;
@@ -34,8 +35,8 @@ pub(crate) trait SimProcess {
 
 /// The program on a host.
 pub(crate) enum HostProgram {
-    /// The agent, and its links with other clusters if it has any.
-    Shoal(Box<Agent>, Option<Box<Linked>>),
+    /// The agent, its links with other clusters if it has any, and its callers if it records them.
+    Shoal(Box<Agent>, Option<Box<Linked>>, Option<Box<CallerTable>>),
     /// The foca library alone, for comparison.
     Foca(Box<StockFoca>),
 }
@@ -44,14 +45,14 @@ impl HostProgram {
     /// The agent; `None` for foca alone.
     pub(crate) fn agent(&self) -> Option<&Agent> {
         match self {
-            Self::Shoal(agent, _) => Some(agent),
+            Self::Shoal(agent, ..) => Some(agent),
             Self::Foca(_) => None,
         }
     }
 
     pub(crate) fn agent_mut(&mut self) -> Option<&mut Agent> {
         match self {
-            Self::Shoal(agent, _) => Some(agent),
+            Self::Shoal(agent, ..) => Some(agent),
             Self::Foca(_) => None,
         }
     }
@@ -59,7 +60,7 @@ impl HostProgram {
     /// Its links with other clusters, if it has any.
     pub(crate) fn linked_mut(&mut self) -> Option<&mut Linked> {
         match self {
-            Self::Shoal(_, linked) => linked.as_deref_mut(),
+            Self::Shoal(_, linked, _) => linked.as_deref_mut(),
             Self::Foca(_) => None,
         }
     }
@@ -74,28 +75,28 @@ impl HostProgram {
 
     pub(crate) fn key(&self) -> NodeKey {
         match self {
-            Self::Shoal(agent, _) => agent.identity().name.key(),
+            Self::Shoal(agent, ..) => agent.identity().name.key(),
             Self::Foca(stock) => stock.key(),
         }
     }
 
     pub(crate) fn generation(&self) -> Generation {
         match self {
-            Self::Shoal(agent, _) => agent.identity().generation,
+            Self::Shoal(agent, ..) => agent.identity().generation,
             Self::Foca(stock) => stock.generation(),
         }
     }
 
     pub(crate) fn members(&self) -> Box<dyn Iterator<Item = Member> + '_> {
         match self {
-            Self::Shoal(agent, _) => Box::new(agent.members()),
+            Self::Shoal(agent, ..) => Box::new(agent.members()),
             Self::Foca(stock) => Box::new(stock.members().cloned()),
         }
     }
 
     pub(crate) fn member(&self, key: NodeKey) -> Option<Member> {
         match self {
-            Self::Shoal(agent, _) => agent.member(key),
+            Self::Shoal(agent, ..) => agent.member(key),
             Self::Foca(stock) => stock.member(key).cloned(),
         }
     }
@@ -111,7 +112,7 @@ impl HostProgram {
     /// How often it has renewed its identity.
     pub(crate) fn renewals(&self) -> u64 {
         match self {
-            Self::Shoal(agent, _) => agent.renewals(),
+            Self::Shoal(agent, ..) => agent.renewals(),
             Self::Foca(stock) => stock.renewals(),
         }
     }
@@ -119,21 +120,21 @@ impl HostProgram {
     /// Updates that wait to be spread, and their limit.
     pub(crate) fn queue(&self) -> (usize, usize) {
         match self {
-            Self::Shoal(agent, _) => (agent.rumours_waiting(), agent.config().max_rumours),
+            Self::Shoal(agent, ..) => (agent.rumours_waiting(), agent.config().max_rumours),
             Self::Foca(stock) => (stock.updates_waiting(), usize::MAX),
         }
     }
 
     pub(crate) fn join(&mut self, addrs: &[SocketAddr], now: Instant) {
         match self {
-            Self::Shoal(agent, _) => agent.join(addrs, now),
+            Self::Shoal(agent, ..) => agent.join(addrs, now),
             Self::Foca(stock) => stock.join(addrs, now),
         }
     }
 
     pub(crate) fn leave(&mut self, now: Instant) {
         match self {
-            Self::Shoal(agent, linked) => {
+            Self::Shoal(agent, linked, _) => {
                 agent.leave(now);
                 if let Some(linked) = linked {
                     linked.leave(now);
@@ -145,7 +146,7 @@ impl HostProgram {
 
     /// Ends for a restart. Foca alone cannot announce one.
     pub(crate) fn announce_restart(&mut self, now: Instant) {
-        if let Self::Shoal(agent, _) = self {
+        if let Self::Shoal(agent, ..) = self {
             agent.announce_restart(now);
         }
     }
@@ -154,11 +155,12 @@ impl HostProgram {
 impl SimProcess for HostProgram {
     fn handle_datagram(&mut self, from: SocketAddr, bytes: &[u8], now: Instant) {
         match self {
-            Self::Shoal(agent, linked) => {
+            Self::Shoal(agent, linked, callers) => {
                 let is_of_link = linked.as_mut().is_some_and(|it| it.handle_datagram(from, bytes, now));
                 if !is_of_link {
                     agent.handle_datagram(from, bytes, now);
                     agent.switch_keys(now);
+                    agent.callers(now).respond(callers.as_deref());
                 }
             }
             Self::Foca(stock) => stock.handle_datagram(bytes, now),
@@ -166,7 +168,7 @@ impl SimProcess for HostProgram {
     }
     fn handle_timeout(&mut self, now: Instant) {
         match self {
-            Self::Shoal(agent, linked) => {
+            Self::Shoal(agent, linked, _) => {
                 agent.handle_timeout(now);
                 if let Some(linked) = linked {
                     linked.handle_timeout(now);
@@ -177,7 +179,7 @@ impl SimProcess for HostProgram {
     }
     fn handle_unreachable(&mut self, addr: SocketAddr, now: Instant) {
         match self {
-            Self::Shoal(agent, linked) => {
+            Self::Shoal(agent, linked, _) => {
                 agent.handle_unreachable(addr, now);
                 if let Some(linked) = linked {
                     linked.handle_unreachable(addr, now);
@@ -188,13 +190,15 @@ impl SimProcess for HostProgram {
     }
     fn poll_datagram(&mut self) -> Option<Outgoing> {
         match self {
-            Self::Shoal(agent, linked) => agent.poll_datagram().or_else(|| linked.as_mut()?.poll_datagram()),
+            Self::Shoal(agent, linked, _) => {
+                agent.poll_datagram().or_else(|| linked.as_mut()?.poll_datagram())
+            }
             Self::Foca(stock) => stock.poll_datagram(),
         }
     }
     fn poll_event(&mut self) -> Option<Event> {
         match self {
-            Self::Shoal(agent, linked) => {
+            Self::Shoal(agent, linked, _) => {
                 let Some(linked) = linked else { return agent.poll_event() };
                 let event = match agent.poll_event() {
                     Some(event) => event,
@@ -209,7 +213,7 @@ impl SimProcess for HostProgram {
     }
     fn poll_timeout(&self) -> Option<(Instant, &'static str)> {
         match self {
-            Self::Shoal(agent, linked) => {
+            Self::Shoal(agent, linked, _) => {
                 let links = linked.as_ref().and_then(|it| it.poll_timeout()).map(|at| (at, "links"));
                 agent.poll_timeout().into_iter().chain(links).min()
             }

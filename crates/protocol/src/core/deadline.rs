@@ -23,6 +23,7 @@ timers! {
     AskAgain "ask again",
     AwaitedFailure "awaited failure",
     Branch "branch",
+    Callers "callers",
     Check "check",
     CheckDue "check due",
     CheckExpiry "check expiry",

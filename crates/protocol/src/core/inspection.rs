@@ -16,9 +16,15 @@ pub struct Inspection<'a> {
     pub(super) peers: &'a Peers,
     pub(super) catalog: &'a Catalog,
     pub(super) link_tests: &'a LinkTests,
+    pub(super) last_heard: Option<Instant>,
 }
 
 impl<'a> Inspection<'a> {
+    /// When the last valid datagram arrived.
+    pub const fn last_heard(self) -> Option<Instant> {
+        self.last_heard
+    }
+
     /// For how long a member has had its state.
     pub fn in_state_for(self, key: NodeKey, now: Instant) -> Option<Duration> {
         self.peers.get(key).map(|peer| peer.in_state_for(now))

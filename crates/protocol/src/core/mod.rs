@@ -28,6 +28,8 @@
 
 mod agent;
 mod bucket;
+#[doc(hidden)]
+pub mod callers;
 pub mod config;
 mod context;
 mod damping;

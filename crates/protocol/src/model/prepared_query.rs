@@ -25,3 +25,11 @@ pub struct PreparedQuery {
     /// Time for which DNS clients may keep the answer, in seconds. `None` for that of the service.
     pub ttl_s: Option<u32>,
 }
+
+impl PreparedQuery {
+    /// Whether it tries other clusters if its own one has no usable instance.
+    #[doc(hidden)]
+    pub const fn fails_over(&self) -> bool {
+        self.nearest_clusters > 0 || !self.clusters.is_empty()
+    }
+}

@@ -16,6 +16,7 @@
 //!
 //! Every bound is checked before a byte is interpreted, and no input causes a panic.
 
+use super::callers::CallerFrame;
 use super::codec::Malformed;
 use super::frame::{FRAME_OVERHEAD_BYTES, Frame};
 use super::seal::NONCE_BYTES;
@@ -229,14 +230,18 @@ impl Iterator for Frames<'_> {
 pub(crate) enum KnownFrame {
     Released(Frame),
     Tree(TreeFrame),
+    Callers(Box<CallerFrame>),
 }
 
 impl KnownFrame {
     fn decode(kind: u8, body: &[u8]) -> Result<Option<Self>, Malformed> {
-        match Frame::decode(kind, body)? {
-            Some(frame) => Ok(Some(Self::Released(frame))),
-            None => Ok(TreeFrame::decode(kind, body)?.map(Self::Tree)),
+        if let Some(frame) = Frame::decode(kind, body)? {
+            return Ok(Some(Self::Released(frame)));
         }
+        if let Some(frame) = TreeFrame::decode(kind, body)? {
+            return Ok(Some(Self::Tree(frame)));
+        }
+        Ok(CallerFrame::decode(kind, body)?.map(|frame| Self::Callers(Box::new(frame))))
     }
 }
 

@@ -4,6 +4,8 @@
 //! only in proportion to it.
 
 pub mod accusation;
+#[doc(hidden)]
+pub mod callers;
 pub mod codec;
 pub mod coordinate;
 pub mod datagram;

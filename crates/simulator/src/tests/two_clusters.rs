@@ -177,7 +177,7 @@ impl TwoClusters {
         let former_name = wanted.former.as_ref().and_then(|former| former.cluster.clone());
         host.names = former_name.into_iter().chain([wanted.cluster.clone()]).collect();
         host.deadline = wanted.former.as_ref().map(|former| (former.until_unix_ms, false));
-        self.engine.start(host_id(n), HostProgram::Shoal(Box::new(agent), None));
+        self.engine.start(host_id(n), HostProgram::Shoal(Box::new(agent), None, None));
     }
 
     fn running(&self, n: u16) -> Option<&Agent> {

@@ -83,7 +83,7 @@ impl World {
             if !self.is_live(reader) {
                 continue;
             }
-            let HostProgram::Shoal(_, Some(linked)) =
+            let HostProgram::Shoal(_, Some(linked), _) =
                 self.program(reader).expect("a live host has a process")
             else {
                 continue;

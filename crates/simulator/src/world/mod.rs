@@ -25,6 +25,7 @@ mod restarts;
 mod run;
 mod sample;
 mod settle;
+pub mod surveys;
 mod values;
 
 pub use action::Action;
@@ -479,7 +480,7 @@ impl World {
             } else {
                 Agent::new(identity, config, local, book, seed, Instant::START)
             };
-            HostProgram::Shoal(Box::new(agent), linked)
+            HostProgram::Shoal(Box::new(agent), linked, None)
         } else {
             let (key, interval) = (node.spec.name.key(), config.probe_interval);
             let stock = StockFoca::new(key, addr, generation, interval, size, seed, Instant::START);

@@ -52,7 +52,7 @@ impl World {
         let mut phases = seed::stream(self.seed, "phases of stock nodes", 0);
         for (&host, mut program) in hosts.iter().zip(programs) {
             match &mut program {
-                HostProgram::Shoal(agent, _) => {
+                HostProgram::Shoal(agent, ..) => {
                     agent.adopt(&knowledge, Instant::START);
                     self.node_mut(host).disk.book = agent.address_book();
                 }

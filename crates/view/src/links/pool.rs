@@ -348,7 +348,7 @@ impl Pool {
             return self.referrer.answer(from, bytes, &self.speakers, now);
         };
         agent.handle_datagram(from, bytes, now);
-        if agent.last_heard() == Some(now) && !self.own_side.contains(&from) {
+        if agent.inspect().last_heard() == Some(now) && !self.own_side.contains(&from) {
             self.heard_at = Some(now);
         }
         self.follow();

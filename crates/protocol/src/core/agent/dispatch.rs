@@ -50,6 +50,9 @@ impl Agent {
         }
         self.replica.handle_tree_frame(from, &mut datagram.frames, &self.members, &mut self.cx);
         self.drain();
+        if let Some(frame) = datagram.frames.callers.take() {
+            self.surveys.handle_frame(*frame, datagram.may_be_replayed, self.members.peers(), &mut self.cx);
+        }
         let mut others = std::mem::take(&mut datagram.frames.others);
         for frame in others.drain(..) {
             self.cx.sender = sender;
@@ -186,6 +189,7 @@ impl Agent {
             self.registry.poll_timeout(cx),
             self.keys.poll_timeout(cx),
             self.link_tests.poll_timeout(cx),
+            self.surveys.poll_timeout(),
             self.replica.poll_timeout(cx),
         ]);
         next.filter(|_| cx.own.phase() != Phase::Stopped).map(|(at, timer)| (at, timer.as_str()))
@@ -213,6 +217,7 @@ impl Agent {
         self.with_registry(LocalRegistry::handle_timeout);
         self.keys.handle_timeout(&self.members, &mut self.cx);
         self.link_tests.handle_timeout(self.members.peers(), &mut self.cx);
+        self.surveys.handle_timeout(self.members.peers(), &mut self.cx);
         self.replica.retry_branches(&self.members, &mut self.cx);
         self.drain();
         // These two serve the timers of the replica and of the rumours, and also run after each datagram.

@@ -3,6 +3,7 @@
 use super::Agent;
 #[cfg(doc)]
 use crate::core::Event;
+use crate::core::callers::CallerExchange;
 use crate::core::config::Effective;
 use crate::core::inspection::Inspection;
 use crate::core::keys::KeyEvidence;
@@ -326,10 +327,11 @@ impl Agent {
         self.lifecycle.unanswered(self.members.peers())
     }
 
-    /// When the last valid datagram arrived.
+    /// Asks the other members who has looked up services, and responds when they ask.
     #[doc(hidden)]
-    pub fn last_heard(&self) -> Option<Instant> {
-        self.cx.out.stats.last_heard
+    pub fn callers(&mut self, now: Instant) -> CallerExchange<'_> {
+        let Self { surveys, members, replica, cx, .. } = self;
+        CallerExchange { surveys, peers: members.peers(), replica, cx: cx.at(now) }
     }
 
     /// Sets the wall clock time. Other agents compare it with theirs, and it limits generations and ends a migration.
@@ -582,7 +584,8 @@ impl Agent {
     #[doc(hidden)]
     pub fn inspect(&self) -> Inspection<'_> {
         let (peers, catalog) = (self.members.peers(), self.replica.catalog());
-        Inspection { keys: &self.keys, peers, catalog, link_tests: &self.link_tests }
+        let last_heard = self.cx.out.stats.last_heard;
+        Inspection { keys: &self.keys, peers, catalog, link_tests: &self.link_tests, last_heard }
     }
 
     /// Counters since the start, and a few current values.

@@ -6,6 +6,7 @@
 mod dispatch;
 mod interface;
 
+use super::callers::CallerSurveys;
 use super::config::Config;
 use super::context::Cx;
 use super::diagnostics::LinkTests;
@@ -42,6 +43,7 @@ pub struct Agent {
     replica: Replica,
     user_events: SeenEvents,
     link_tests: LinkTests,
+    surveys: CallerSurveys,
     registry: LocalRegistry,
     lifecycle: Lifecycle,
 }
@@ -116,6 +118,7 @@ impl Agent {
             replica: Replica::new(repair, &cx),
             user_events: SeenEvents::new(cx.rng.clone().random::<u64>() ^ cx.own.key().0),
             link_tests: LinkTests::new(now),
+            surveys: CallerSurveys::new(now),
             registry: LocalRegistry::new(local, &cx),
             lifecycle: Lifecycle::new(join, &cx),
             cx,

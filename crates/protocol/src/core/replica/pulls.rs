@@ -167,6 +167,15 @@ impl Replica {
         self.answers.spend(cx.out.datagrams.send(from, &frames));
     }
 
+    /// Takes `bytes` from the budget of answers, for a response of another part. Returns `false` if it is used up.
+    pub(crate) fn charge_response(&mut self, bytes: usize, now: Instant) -> bool {
+        let has_room = self.answers.has_room(now);
+        if has_room {
+            self.answers.spend(bytes);
+        }
+        has_room
+    }
+
     fn answer_frames(
         &mut self,
         question: RepairQuestion<'_>,

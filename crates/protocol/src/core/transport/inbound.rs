@@ -9,6 +9,7 @@ use crate::core::lifecycle::Phase;
 use crate::core::members::{MemberFrames, Peers};
 use crate::model::NodeKey;
 use crate::wire::Dropped;
+use crate::wire::callers::CallerFrame;
 use crate::wire::codec::Malformed;
 use crate::wire::datagram::{Frames, KnownFrame};
 use crate::wire::frame::{Digest, Frame, Held, Record};
@@ -54,6 +55,8 @@ pub(crate) struct SortedFrames {
     pub(crate) held: Option<Vec<Held>>,
     /// The last frame of a tree.
     pub(crate) tree: Option<TreeFrame>,
+    /// The last frame of a survey.
+    pub(crate) callers: Option<Box<CallerFrame>>,
     /// The frames that stand for themselves.
     pub(crate) others: Vec<Frame>,
     /// The token of the join request in this datagram, or of the request that it answers.
@@ -78,7 +81,7 @@ impl SortedFrames {
     fn clear(&mut self) {
         (self.members.swim, self.members.location, self.meant_for) = (None, None, None);
         (self.join_token, self.size_limit, self.held) = (None, None, None);
-        (self.tree, self.has_packed) = (None, false);
+        (self.tree, self.callers, self.has_packed) = (None, None, false);
         self.members.updates.clear();
         self.ages.clear();
         self.others.clear();
@@ -164,6 +167,10 @@ impl PeerTransport {
                 Ok(KnownFrame::Released(frame)) => frame,
                 Ok(KnownFrame::Tree(frame)) => {
                     sorted.tree = Some(frame);
+                    continue;
+                }
+                Ok(KnownFrame::Callers(frame)) => {
+                    sorted.callers = Some(frame);
                     continue;
                 }
                 Err(Malformed) => return self.drop_from(source, Dropped::Malformed, cx),

@@ -106,14 +106,25 @@ impl View {
         request.services().map(|service| self.ranks_index(service)).max().unwrap_or_default()
     }
 
+    /// The services that the name of a request may stand for: one if a reading has an instance, and otherwise all of them.
+    #[doc(hidden)]
+    pub fn services_meant<'r>(&self, request: &'r LookupRequest) -> impl Iterator<Item = &'r str> + use<'r> {
+        let found = self.matching_reading(request);
+        let readings = request.readings().filter(move |reading| found.is_none_or(|found| found == *reading));
+        readings.map(|(_, service)| service)
+    }
+
     /// The label and the service that the name of a request stands for: the first reading that has an instance, healthy
     /// or not. Otherwise a name would mean another service during an outage.
     fn reading_of<'r>(&self, request: &'r LookupRequest) -> (&'r str, &'r str) {
-        let has_instance = |(label, service): &(&str, &str)| {
-            self.instances_of(service).any(|(_, it)| request::labelled(it, label).is_some())
-        };
-        let found = request.readings().find(has_instance);
+        let found = self.matching_reading(request);
         found.or_else(|| request.readings().next()).expect("a name has at least one reading")
+    }
+
+    fn matching_reading<'r>(&self, request: &'r LookupRequest) -> Option<(&'r str, &'r str)> {
+        request.readings().find(|(label, service)| {
+            self.instances_of(service).any(|(_, it)| request::labelled(it, label).is_some())
+        })
     }
 
     fn matched<'a>(

@@ -1,0 +1,226 @@
+//! The frames with which a member asks another one who has looked up services there.
+//!
+//! [`Frame`](super::Frame) is public and exhaustive, so it cannot get new variants. Its decoder skips these kinds, as earlier
+//! releases do. All times are ages, so the clocks of the two hosts need not agree.
+
+use super::codec::{self, Malformed, fixed64};
+use crate::model::NodeKey;
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+
+const REQUEST: u8 = 38;
+const RESPONSE: u8 = 39;
+
+/// The number of each kind of [`CallerFrame`], with its label in counters.
+pub const CALLER_KINDS: [(u8, &str); 2] = [(REQUEST, "callers_request"), (RESPONSE, "callers_response")];
+
+/// How a caller looks up a service.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(from = "u8", into = "u8")]
+pub enum LookupInterface {
+    /// One that a later version has added.
+    Other = 0,
+    /// A DNS query.
+    Dns = 1,
+    /// A request to the API that returns at once.
+    Http = 2,
+    /// A subscription of a gRPC client or Envoy.
+    Xds = 3,
+    /// A template of the agent or of `shoal render`.
+    Template = 4,
+    /// A blocking query, or a stream of one service's changes.
+    Watch = 5,
+}
+
+impl LookupInterface {
+    /// Its name in the API.
+    pub const fn as_str(self) -> &'static str {
+        ["other", "dns", "http", "xds", "template", "watch"][self as usize]
+    }
+}
+
+impl From<u8> for LookupInterface {
+    fn from(number: u8) -> Self {
+        let known = [Self::Dns, Self::Http, Self::Xds, Self::Template, Self::Watch];
+        known.into_iter().find(|it| *it as u8 == number).unwrap_or(Self::Other)
+    }
+}
+
+impl From<LookupInterface> for u8 {
+    fn from(interface: LookupInterface) -> Self {
+        interface as Self
+    }
+}
+
+/// Who has looked up a service. A text is empty if it is unknown.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CallerIdentity<Text> {
+    /// The source address of a caller over TCP or UDP.
+    pub address: Option<IpAddr>,
+    /// The user of a caller on the socket.
+    pub uid: Option<u32>,
+    /// The name of its process.
+    pub program: Text,
+    /// For a tool such as `curl`, the name of the process that started it.
+    pub parent: Text,
+    /// The service that the caller itself provides.
+    pub service: Text,
+}
+
+/// The lookups of one service by one caller through one interface.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallerRow {
+    /// The name that was looked up, in lower case.
+    pub service: String,
+    /// The linked cluster that was asked for, or `any`. Empty for the caller's own cluster.
+    pub cluster: String,
+    /// How it was looked up.
+    pub interface: LookupInterface,
+    /// By whom.
+    pub caller: CallerIdentity<String>,
+    /// The name of the caller's user, if it has one.
+    pub user: String,
+    /// The number of lookups.
+    pub count: u64,
+    /// Milliseconds since the last one. 0 while a watch is open.
+    pub age_ms: u64,
+    /// Whether a watch is open.
+    pub is_open: bool,
+    /// Whether the last lookup returned an instance.
+    pub has_returned: bool,
+}
+
+/// Identifies a service: see [`ServiceHash::of`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct ServiceHash(#[serde(with = "fixed64")] pub u64);
+
+impl ServiceHash {
+    /// XXH3-64 of the name in lower case.
+    pub fn of(name: &str) -> Self {
+        let hash = |name: &str| Self(xxhash_rust::xxh3::xxh3_64(name.as_bytes()));
+        if name.bytes().all(|byte| byte.is_ascii() && !byte.is_ascii_uppercase()) {
+            hash(name)
+        } else {
+            hash(&name.to_lowercase())
+        }
+    }
+}
+
+/// The position of a row in its host's table. Pages list rows in this order.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct CallerKey {
+    /// The service that was looked up.
+    pub service: ServiceHash,
+    /// Tells the rows of that service apart. Only the host itself computes it.
+    #[serde(with = "fixed64")]
+    pub caller: u64,
+}
+
+/// Which rows are wanted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub enum CallerSelection {
+    /// All of them.
+    All,
+    /// Those of one service.
+    Service(ServiceHash),
+    /// One for each service that was looked up in the host's own cluster, without its caller.
+    ServiceNames,
+    /// Those whose last lookup returned nothing.
+    InVain,
+}
+
+/// What a survey wants to know from every member.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallerQuery {
+    /// Which rows.
+    pub selection: CallerSelection,
+    /// Their maximum age in milliseconds.
+    pub within_ms: u64,
+}
+
+/// Asks for one page.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallerRequest {
+    /// The asker draws this at random, and the response repeats it.
+    #[serde(with = "fixed64")]
+    pub survey: u64,
+    /// The member that gets the response.
+    pub asker: NodeKey,
+    /// What it wants to know.
+    pub query: CallerQuery,
+    /// [`CallerPage::next`] of the previous page.
+    pub after: Option<CallerKey>,
+    /// Whether the response must fit into a datagram that every path carries.
+    pub wants_small: bool,
+}
+
+/// How far back a host's table is complete. All values are ages in milliseconds.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallerCoverage {
+    /// The start of the recording.
+    pub began_ms: u64,
+    /// The newest lookup that was dropped for lack of room, among those of the selected registered services.
+    pub dropped_registered_ms: Option<u64>,
+    /// The same among names that were not registered.
+    pub dropped_unknown_ms: Option<u64>,
+}
+
+/// As many rows as fit into a datagram.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallerPage {
+    /// `None` if the host does not record lookups.
+    pub coverage: Option<CallerCoverage>,
+    /// The rows.
+    pub rows: Vec<CallerRow>,
+    /// Where the next page begins, unless this is the last one.
+    pub next: Option<CallerKey>,
+}
+
+/// The response to a [`CallerRequest`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CallerResponse {
+    /// As in the request.
+    #[serde(with = "fixed64")]
+    pub survey: u64,
+    /// The member whose table this is.
+    pub responder: NodeKey,
+    /// As in the request.
+    pub after: Option<CallerKey>,
+    /// The page.
+    pub page: CallerPage,
+}
+
+/// A frame of a survey.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CallerFrame {
+    /// See [`CallerRequest`].
+    Request(CallerRequest),
+    /// See [`CallerResponse`].
+    Response(CallerResponse),
+}
+
+impl CallerFrame {
+    /// Appends kind, length and body to `out`.
+    pub fn encode_into(&self, out: &mut Vec<u8>) {
+        super::frame::enclose(out, |out| match self {
+            Self::Request(request) => {
+                codec::encode_into(request, out);
+                REQUEST
+            }
+            Self::Response(response) => {
+                codec::encode_into(response, out);
+                RESPONSE
+            }
+        });
+    }
+
+    /// Decodes the body of a frame of `kind`; `None` if that is another kind.
+    pub fn decode(kind: u8, body: &[u8]) -> Result<Option<Self>, Malformed> {
+        Ok(match kind {
+            REQUEST => Some(Self::Request(codec::decode(body)?)),
+            RESPONSE => Some(Self::Response(codec::decode(body)?)),
+            _ => None,
+        })
+    }
+}
