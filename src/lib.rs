@@ -95,6 +95,8 @@ pub mod agent;
 #[cfg(feature = "agent")]
 pub mod api;
 #[cfg(feature = "agent")]
+mod callers;
+#[cfg(feature = "agent")]
 pub mod cli;
 pub mod client;
 #[cfg(feature = "agent")]

@@ -6,6 +6,7 @@
 mod addresses;
 mod api_parts;
 pub mod args;
+mod callers;
 pub mod config;
 mod connections;
 mod dns;

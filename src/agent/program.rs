@@ -1,6 +1,7 @@
 //! What an agent does beside its node: serving, rendering templates, notifying systemd, and reading its
 //! configuration again.
 
+use super::callers::AgentCallers;
 use super::config::AgentConfig;
 use super::logging::LogControl;
 use super::reload::{self, LiveParts};
@@ -9,6 +10,7 @@ use super::systemd::Watchdog;
 use super::templates::Templates;
 use super::unix_socket::SocketFile;
 use crate::api::access::Access;
+use crate::core::callers::CallerExchange;
 use crate::history::History;
 use crate::model::Instant;
 use crate::node::host::Purpose;
@@ -36,6 +38,7 @@ pub(super) struct AgentProgram {
     servers: Servers,
     watchdog: Option<Watchdog>,
     reloader: Reloader,
+    callers: AgentCallers,
     runtime: Handle,
     /// Dropped last, even if the loop panics: this agent owns the socket file until then.
     _socket_file: Option<SocketFile>,
@@ -45,6 +48,7 @@ impl AgentProgram {
     pub(super) fn new(
         servers: Servers,
         live: Live,
+        callers: AgentCallers,
         steps: Steps,
         requests: mpsc::Sender<Request>,
         socket_file: Option<SocketFile>,
@@ -54,6 +58,7 @@ impl AgentProgram {
             servers,
             watchdog: Watchdog::wanted(Instant::START, runtime),
             reloader: Reloader { live: Arc::new(Mutex::new(live)), steps, requests: requests.downgrade() },
+            callers,
             runtime: runtime.clone(),
             _socket_file: socket_file,
         }
@@ -69,6 +74,10 @@ impl NodeProgram for AgentProgram {
         if let Some(watchdog) = &mut self.watchdog {
             watchdog.turned(now);
         }
+    }
+
+    fn exchange_callers(&mut self, exchange: CallerExchange<'_>) {
+        self.callers.surveyor.exchange(exchange);
     }
 
     fn move_server(&mut self, purpose: Purpose, addr: SocketAddr) -> Result<(), String> {
@@ -107,6 +116,7 @@ impl NodeProgram for AgentProgram {
             history.settled().await;
         }
         self.servers.stop().await;
+        self.callers.close().await;
     }
 }
 

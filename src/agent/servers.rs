@@ -2,6 +2,7 @@
 
 use super::error::StartError;
 use super::{dns, http};
+use crate::callers::CallerRecorder;
 use crate::clusters::ClusterReader;
 use crate::dns::{Metrics, Options};
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ pub(super) struct Dns {
     options: Options,
     clusters: ClusterReader,
     metrics: Arc<Metrics>,
+    recorder: Option<CallerRecorder>,
 }
 
 impl Dns {
@@ -34,10 +36,17 @@ impl Dns {
         options: Options,
         clusters: ClusterReader,
         metrics: Arc<Metrics>,
+        recorder: Option<CallerRecorder>,
     ) -> std::io::Result<Self> {
-        let server =
-            dns::DnsServer::start(runtime, bound, options.clone(), clusters.clone(), Arc::clone(&metrics))?;
-        Ok(Self { server, runtime: runtime.clone(), options, clusters, metrics })
+        let server = dns::DnsServer::start(
+            runtime,
+            bound,
+            options.clone(),
+            clusters.clone(),
+            Arc::clone(&metrics),
+            recorder.clone(),
+        )?;
+        Ok(Self { server, runtime: runtime.clone(), options, clusters, metrics, recorder })
     }
 }
 
@@ -69,6 +78,7 @@ impl Servers {
             options,
             clusters,
             Arc::clone(&dns.metrics),
+            dns.recorder.clone(),
         )?;
         Ok(())
     }

@@ -6,6 +6,7 @@
 
 use super::addresses::AgentAddresses;
 use super::api_parts::ApiParts;
+use super::callers::AgentCallers;
 use super::config::AgentConfig;
 use super::dns;
 use super::error::StartError;
@@ -128,7 +129,12 @@ impl Shell {
         api.connect(holders, Arc::clone(&ready.key_status), ready.network_facts(), reports);
         let on_call = config.on_call();
         let history = on_call.history_bytes().map(|bytes| (History::new(config.data_dir()), bytes));
-        api.equip(history.as_ref().map(|(history, _)| history.clone()), on_call.service_metrics);
+        let mut callers = AgentCallers::restore(&config, &mut ready);
+        api.equip(
+            history.as_ref().map(|(history, _)| history.clone()),
+            callers.surveyor.clone(),
+            on_call.service_metrics,
+        );
         let mut api = ApiServer::start(wiring.runtime, api, listeners.api, listeners.http)?;
         if let Some((https, tls)) = listeners.https.zip(tls.clone()) {
             api.move_https(https, tls)?;
@@ -140,7 +146,8 @@ impl Shell {
             (Some(bound), Some(metrics)) => {
                 let options = config.dns().options().clone();
                 let clusters = ClusterReader::new(ready.view.clone(), ready.requests.clone());
-                Some(Dns::start(wiring.runtime, bound, options, clusters, metrics)?)
+                let recorder = callers.surveyor.recorder().cloned();
+                Some(Dns::start(wiring.runtime, bound, options, clusters, metrics, recorder)?)
             }
             _ => None,
         };
@@ -163,11 +170,13 @@ impl Shell {
         if let Some((history, bytes)) = &history {
             ready.set_observer(history.start(*bytes, ready.view.clone())?);
         }
+        callers.start(wiring.runtime);
         let history = history.map(|(history, _)| history);
         let live = Live { config, log: wiring.log, access, templates, needs_restart, history };
         let program = AgentProgram::new(
             Servers { api, tls, dns },
             live,
+            callers,
             steps,
             requests,
             listeners.socket_file,

@@ -129,7 +129,7 @@ pub struct Rules {
     /// no caller may change a service that matches none of them.
     pub register: Option<Vec<(String, Allowed)>>,
     /// Who may join, leave, mark failed nodes as left, reload, fire events, drain the node, register its
-    /// checks, and see the keyring. To change the keyring, a caller must also be root or the agent's user.
+    /// checks, and see the keyring and the callers of services. To change the keyring, a caller must also be root or the agent's user.
     pub administer: Option<Allowed>,
 }
 
@@ -222,7 +222,8 @@ pub(super) fn needed_permission(endpoint: ApiEndpoint, method: &Method) -> Permi
         | ApiEndpoint::Registrar
         | ApiEndpoint::CatalogRegister
         | ApiEndpoint::CatalogDeregister => Permission::Later,
-        ApiEndpoint::Keyring => Permission::Administer,
+        ApiEndpoint::Keyring | ApiEndpoint::ShoalCallers(_) => Permission::Administer,
+        ApiEndpoint::TemplateServices => Permission::Read,
         _ if *method == Method::GET => Permission::Read,
         _ => Permission::Administer,
     }

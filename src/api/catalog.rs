@@ -3,6 +3,7 @@
 use super::filter::{self, Filter};
 use super::lookups;
 use super::query::{ReadOptions, WaitLimits};
+use super::recording::NothingFound;
 use super::rendered::{CachedResponse, key_for};
 use super::reply::{Failure, Freshness, HandlerResult, HttpReply, done, json, to_json};
 use super::route::Call;
@@ -73,46 +74,49 @@ impl CatalogRead {
     /// of them calls `value`. Other requests rarely come together, and get an answer of their own.
     pub(super) async fn share<T: Serialize>(&self, call: &Call, value: impl FnOnce() -> T) -> HandlerResult {
         if self.is_woken() {
-            self.share_rendered(call, None, || (value(), HeaderMap::new())).await
+            self.share_rendered(call, None, true, || (value(), HeaderMap::new(), false)).await
         } else {
             self.answer(&value())
         }
     }
 
     /// Answers with the instances of the service in the path. All requests with the same question share the
-    /// answer until the service changes. `value` also returns additional headers.
+    /// answer until the service changes. `value` also returns additional headers, and whether there is no instance for the caller.
     pub(super) async fn share_service<T: Serialize>(
         &self,
         call: &Call,
-        value: impl FnOnce() -> (T, HeaderMap),
+        value: impl FnOnce() -> (T, HeaderMap, bool),
     ) -> HandlerResult {
         // A request with `cached` has to be parsed each time, because its headers can be invalid. One for any cluster
         // can get another cluster the next time.
         let service = (!self.options.cached && !call.is_anywhere).then_some(call.id.as_str());
-        self.share_rendered(call, service, value).await
+        // Random names would fill the cache with empty lists, which cost little to render.
+        self.share_rendered(call, service, self.view.service(&call.id).is_some(), value).await
     }
 
     async fn share_rendered<T: Serialize>(
         &self,
         call: &Call,
         service: Option<&str>,
-        value: impl FnOnce() -> (T, HeaderMap),
+        is_shared: bool,
+        value: impl FnOnce() -> (T, HeaderMap, bool),
     ) -> HandlerResult {
         let render = || {
-            let (value, headers) = value();
+            let (value, headers, is_empty) = value();
             let mut answer =
                 CachedResponse::new(service, self.revision, headers, to_json(&value, self.pretty)?);
-            answer.is_ranked = self.is_ranked;
+            (answer.is_ranked, answer.is_empty) = (self.is_ranked, is_empty);
             Ok(answer)
         };
         // Distances change without a new index.
-        let answer = if self.options.near.is_empty() {
+        let answer = if is_shared && self.options.near.is_empty() {
             let key = key_for(&call.question, call.caller, &self.view);
             call.app.rendered.share(&key, self.revision, self.is_woken(), render).await?
         } else {
             Arc::new(render()?)
         };
         let mut reply = answer.reply(&self.view);
+        NothingFound::mark(&mut reply, answer.is_empty);
         if self.options.cached {
             self.freshness().apply(&mut reply);
         }
@@ -214,8 +218,9 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
     let read = call.read_with(options, IndexScope::Service(name)).await?;
     let shapes = || {
         let found = read.view.lookup(&request).instances.into_iter();
+        let is_empty = found.len() == 0;
         let shapes = found.map(|it| ServiceNode::new(it.node, it.instance, read.view.datacenter()));
-        (shapes.collect::<Vec<_>>(), HeaderMap::new())
+        (shapes.collect::<Vec<_>>(), HeaderMap::new(), is_empty)
     };
     read.share_service(call, shapes).await
 }

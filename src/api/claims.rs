@@ -153,6 +153,7 @@ pub(super) async fn claim(mut call: Call) -> HandlerResult {
     let unix_us = u64::try_from(call.app.wall_clock().as_microsecond()).unwrap_or(0);
     let claim = parse(number, &body, call.app.view.load().local(), unix_us)?;
     call.may_claim(&claim)?;
+    call.note_provider(claim.service.service.name.as_str(), true);
     if known.is_none() && claim.receipt.is_none() {
         refuse_copy(&claim, call.app.view.load().local())?;
         call.warn_of_dns(&claim.service.service);

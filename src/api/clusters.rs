@@ -32,7 +32,7 @@ const LINKS_EVERY: Duration = Duration::from_millis(500);
 pub(super) struct Clusters(Mutex<BTreeMap<String, Arc<App>>>);
 
 /// The cluster that a request names, if it is another one than `own`.
-fn wanted<'a>(query: &'a QueryString, own: &str) -> Option<&'a str> {
+pub(super) fn wanted<'a>(query: &'a QueryString, own: &str) -> Option<&'a str> {
     let name = if query.has("datacenter") { query.get("datacenter") } else { query.get("dc") };
     (!name.is_empty() && name != own).then_some(name)
 }
@@ -220,6 +220,7 @@ impl App {
             consul_presence: Default::default(),
             history: std::sync::OnceLock::new(),
             service_metrics: std::sync::OnceLock::new(),
+            callers: self.callers.clone(),
             holders: super::holders::Holders::default(),
             clusters: Clusters::default(),
             needs_restart: self.needs_restart.clone(),

@@ -3,6 +3,7 @@
 use super::catalog::CatalogRead;
 use super::filter::{self, Filter};
 use super::lookups::{self, HealthListing};
+use super::recording::NothingFound;
 use super::reply::HandlerResult;
 use super::route::Call;
 use super::shapes::{HealthCheck, ServiceEntry};
@@ -44,6 +45,8 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
         if held > 0 {
             headers.insert(LAST_RESORT_HEADER, held.into());
         }
+        // Clients drop the instances without a rank.
+        let is_empty = instances.iter().all(|it| listing == HealthListing::Ranked && it.rank.is_none());
         let shapes = instances.into_iter().map(|it| {
             let entry = ServiceEntry::new(it.node, it.instance, uses_last_resorts, view.datacenter());
             match it.rank {
@@ -51,7 +54,7 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
                 _ => entry,
             }
         });
-        (shapes.collect::<Vec<_>>(), headers)
+        (shapes.collect::<Vec<_>>(), headers, is_empty)
     };
     read.share_service(call, shapes).await
 }
@@ -75,7 +78,9 @@ pub(super) async fn checks(call: &Call) -> HandlerResult {
             .filter(|shape| filter.keeps(shape))
             .collect()
     };
-    read.share(call, shapes).await
+    let mut reply = read.share(call, shapes).await?;
+    NothingFound::mark(&mut reply, read.view.service(name).is_none());
+    Ok(reply)
 }
 
 pub(super) async fn node(call: &Call) -> HandlerResult {

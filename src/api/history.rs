@@ -72,7 +72,7 @@ impl Call {
         Ok(with_json(body.into()))
     }
 
-    fn when(&self, name: &str) -> Result<Option<When>, Failure> {
+    pub(super) fn when(&self, name: &str) -> Result<Option<When>, Failure> {
         match self.query.get(name) {
             "" => Ok(None),
             text => text

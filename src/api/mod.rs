@@ -12,6 +12,7 @@
 pub mod access;
 mod agent;
 mod blocking;
+mod callers;
 mod catalog;
 mod catalog_writes;
 mod claims;
@@ -39,6 +40,7 @@ mod origin;
 mod queries;
 mod query;
 mod rank_watch;
+mod recording;
 mod registrars;
 mod rendered;
 mod reply;
@@ -66,6 +68,7 @@ pub(crate) use service_metrics::ServiceMetrics;
 #[cfg(test)]
 pub(crate) use xds::tests::first_priority;
 
+use crate::callers::CallerSurveyor;
 use crate::clusters::ClusterReader;
 use crate::history::History;
 use crate::model::{NodeId, NodeName};
@@ -212,6 +215,7 @@ struct App {
     /// Unset if the history is off.
     history: OnceLock<history::HistoryReader>,
     service_metrics: OnceLock<ServiceMetrics>,
+    callers: OnceLock<CallerSurveyor>,
     /// What answers for linked clusters.
     clusters: clusters::Clusters,
     /// The streams of gRPC clients and Envoy.
@@ -279,6 +283,7 @@ impl Api {
             consul_presence: consul_agent::ConsulPresence::default(),
             history: OnceLock::new(),
             service_metrics: OnceLock::new(),
+            callers: OnceLock::new(),
             clusters: clusters::Clusters::default(),
             xds: xds::XdsState::default(),
             needs_restart: ChangedKeys::default(),
@@ -305,8 +310,14 @@ impl Api {
         self.0.key_status.get_or_init(|| key_status);
     }
 
-    /// Adds the history, unless it is off, and selects the services that have metrics.
-    pub(crate) fn equip(&self, history: Option<History>, service_metrics: ServiceMetrics) {
+    /// Adds the history, unless it is off, and the record of callers. Selects the services that have metrics.
+    pub(crate) fn equip(
+        &self,
+        history: Option<History>,
+        callers: CallerSurveyor,
+        service_metrics: ServiceMetrics,
+    ) {
+        self.0.callers.get_or_init(|| callers);
         if let Some(history) = history {
             self.0.history.get_or_init(|| history::HistoryReader::new(history));
         }

@@ -1,6 +1,7 @@
 //! `query/*`: prepared queries. They are defined in configuration files; see `docs/links.md`.
 
 use super::catalog::last_contact_ms;
+use super::recording::NothingFound;
 use super::reply::{Failure, Freshness, HandlerResult, json, text};
 use super::route::Call;
 use super::shapes::ServiceEntry;
@@ -74,8 +75,7 @@ pub(super) async fn queries(call: &Call) -> HandlerResult {
         let all: Vec<Value> = view.queries().map(|query| definition(query)).collect();
         return fresh(&view, json(&all, call.pretty())?);
     }
-    let found = view.query(name).or_else(|| view.queries().find(|query| id_of(query) == name));
-    let Some(query) = found.map(Arc::clone) else {
+    let Some(query) = find(&view, name).map(Arc::clone) else {
         return Ok(text(StatusCode::NOT_FOUND, "Query not found"));
     };
     match verb {
@@ -83,6 +83,11 @@ pub(super) async fn queries(call: &Call) -> HandlerResult {
         "explain" => json(&object!({ "Query": definition(&query) }), call.pretty()),
         _ => fresh(&view, json(&[definition(&query)], call.pretty())?),
     }
+}
+
+/// The query with this name or identifier.
+pub(super) fn find<'a>(view: &'a View, name: &str) -> Option<&'a Arc<PreparedQuery>> {
+    view.query(name).or_else(|| view.queries().find(|query| id_of(query) == name))
 }
 
 fn fresh(view: &View, mut reply: super::reply::HttpReply) -> HandlerResult {
@@ -126,6 +131,7 @@ async fn execute(call: &Call, query: &PreparedQuery) -> HandlerResult {
         failovers,
     };
     let mut reply = json(&answer, call.pretty())?;
+    NothingFound::mark(&mut reply, answer.nodes.is_empty());
     Freshness { index: view.index(), last_contact_ms: last_contact_ms(&view), cached: false }
         .apply(&mut reply);
     Ok(reply)

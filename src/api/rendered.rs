@@ -47,6 +47,8 @@ pub(super) struct CachedResponse {
     service: Option<Box<str>>,
     /// Whether it depends on the ranks of the instances.
     pub(super) is_ranked: bool,
+    /// Whether it is a lookup that has no instance for its caller.
+    pub(super) is_empty: bool,
     revision: Revision,
     headers: HeaderMap,
     body: Bytes,
@@ -62,7 +64,14 @@ impl CachedResponse {
         all.extend(headers);
         // Without its spare capacity, the body takes as much memory as is counted.
         let body = Bytes::from(body.into_boxed_slice());
-        Self { service: service.map(Box::from), is_ranked: false, revision, headers: all, body }
+        Self {
+            service: service.map(Box::from),
+            is_ranked: false,
+            is_empty: false,
+            revision,
+            headers: all,
+            body,
+        }
     }
 
     /// The answer to one more request. The body is not copied.
@@ -213,14 +222,19 @@ impl App {
     pub(super) fn rendered<B>(&self, request: &Request<B>) -> Option<HttpReply> {
         let question = question(request)?;
         let view: Arc<View> = self.view.load();
-        let key = key_for(question, Caller::of(request.extensions()), &view);
+        let caller = Caller::of(request.extensions());
+        let key = key_for(question, caller, &view);
         let answer = Arc::clone(self.rendered.lock().find(&key)?);
         if has_tenancy(request.headers()) {
             return None;
         }
         let scope = if answer.is_ranked { IndexScope::Ranks } else { IndexScope::Service };
-        if scope(answer.service.as_deref()?).revision(&view) != answer.revision {
+        let service = answer.service.as_deref()?;
+        if scope(service).revision(&view) != answer.revision {
             return None;
+        }
+        if let Some(recorded) = self.recorded(caller, request.headers()) {
+            recorded.record_cached(&view, service, !answer.is_empty);
         }
         let reply = answer.reply(&view);
         self.counts.answered(position(request.uri().path()), reply.status());

@@ -4,8 +4,10 @@
 //! The method is checked before the id and the query are parsed.
 
 use super::access::{self, Caller};
+use super::callers::{self, CallerListing};
 use super::clusters::AskedCluster;
 use super::query::{QueryString, decode};
+use super::recording::{self, PURPOSE_HEADER, PendingLookup};
 use super::reply::{Failure, HandlerResult, HttpReply, set_header, text};
 use super::unread::UnreadBody;
 use super::{
@@ -68,6 +70,8 @@ pub(super) enum ApiEndpoint {
     ShoalMembers,
     ShoalTroubles,
     ShoalWatch,
+    ShoalCallers(CallerListing),
+    TemplateServices,
     ShoalChanges,
     ShoalHistory,
     ShoalPastInstances,
@@ -145,6 +149,11 @@ const EXACT: &[(&str, &[Method], ApiEndpoint)] = &[
     ("/v1/shoal/members", GET, ApiEndpoint::ShoalMembers),
     ("/v1/shoal/troubles", GET, ApiEndpoint::ShoalTroubles),
     ("/v1/shoal/watch", GET, ApiEndpoint::ShoalWatch),
+    ("/v1/shoal/callers", GET, ApiEndpoint::ShoalCallers(CallerListing::OfService)),
+    ("/v1/shoal/callers/unused", GET, ApiEndpoint::ShoalCallers(CallerListing::Unused)),
+    ("/v1/shoal/callers/missing", GET, ApiEndpoint::ShoalCallers(CallerListing::Missing)),
+    ("/v1/shoal/callers/graph", GET, ApiEndpoint::ShoalCallers(CallerListing::Graph)),
+    ("/v1/shoal/callers/template", PUT, ApiEndpoint::TemplateServices),
     ("/v1/shoal/changes", GET, ApiEndpoint::ShoalChanges),
     ("/v1/shoal/history", GET, ApiEndpoint::ShoalHistory),
     ("/v1/shoal/history/instances", GET, ApiEndpoint::ShoalPastInstances),
@@ -346,6 +355,7 @@ const fn lists_cluster(endpoint: ApiEndpoint) -> bool {
             | ApiEndpoint::ShoalMembers
             | ApiEndpoint::ShoalTroubles
             | ApiEndpoint::ShoalWatch
+            | ApiEndpoint::ShoalCallers(_)
             | ApiEndpoint::ShoalChanges
             | ApiEndpoint::ShoalRouting
             | ApiEndpoint::ShoalRtt
@@ -426,7 +436,11 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
         // Boxed, so that the many requests that wait for the catalog stay small.
         return Box::pin(async move { consul.forward(call).await }).await;
     }
-    let AskedCluster { app, query, is_anywhere } = App::where_asked(app, endpoint, &id, query).await?;
+    let lookup = PendingLookup::begin(&app, (endpoint, &id), &query, (caller, &parts.headers)).map(Box::new);
+    let AskedCluster { app, query, is_anywhere } = match App::where_asked(app, endpoint, &id, query).await {
+        Ok(asked) => asked,
+        Err(failure) => return PendingLookup::end(lookup, Err(failure)),
+    };
     let headers = copied(&parts.headers);
     let changes = method != Method::GET && permission == access::Permission::Administer;
     let changed = changes.then(|| parts.uri.path().to_owned());
@@ -436,11 +450,12 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
     if let Some(what) = changed.filter(|_| outcome.is_ok()) {
         access::changed(caller, &what, "");
     }
-    outcome
+    PendingLookup::end(lookup, outcome)
 }
 
 /// All headers that handlers read.
-const HEADERS_READ: [HeaderName; 6] = [
+const HEADERS_READ: [HeaderName; 7] = [
+    PURPOSE_HEADER,
     ACCEPT,
     CACHE_CONTROL,
     IF_NONE_MATCH,
@@ -520,6 +535,8 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::ShoalMembers => shoal::members(&call),
         ApiEndpoint::ShoalTroubles => shoal::troubles(&call),
         ApiEndpoint::ShoalWatch => watch::stream(&call),
+        ApiEndpoint::ShoalCallers(listing) => Box::pin(callers::list(&call, listing)).await,
+        ApiEndpoint::TemplateServices => Box::pin(recording::keep_template_current(call)).await,
         ApiEndpoint::ShoalChanges => watch::newest_changes(&call),
         ApiEndpoint::ShoalHistory => history::events(&call).await,
         ApiEndpoint::ShoalPastInstances => history::instances(&call).await,

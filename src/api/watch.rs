@@ -28,6 +28,7 @@ use super::shapes::{AgentService, HealthCheck};
 use super::shoal::member;
 use super::snapshot::SnapshotBody;
 use super::topics::{IndexScope, TopicSubscription};
+use crate::callers::WatchRecord;
 use crate::history::{HistoryEvent, Routing, RoutingRow};
 use crate::model::ServiceLocality;
 use crate::view::{Change, ChangeKind, Check, Folded, Health, Instance, Node, View, fold};
@@ -66,6 +67,8 @@ struct Watcher {
     seen: u64,
     ready: VecDeque<Event>,
     ended: bool,
+    /// Keeps the caller of that service current.
+    record: Option<WatchRecord>,
     _permit: OwnedSemaphorePermit,
 }
 
@@ -94,6 +97,7 @@ pub(super) fn stream(call: &Call) -> HandlerResult {
         app: Arc::clone(&call.app),
         seat,
         last: newest(&view, service.as_deref()),
+        record: service.as_deref().and_then(|name| call.open_watch(name)),
         service,
         ranks,
         routed: call.query.has("routing").then(|| Arc::clone(&view)),
@@ -165,6 +169,9 @@ impl Watcher {
                 let is_closed = self.seat.is_closed();
                 let view = self.app.view.load();
                 let service = self.service.as_deref();
+                if let Some((record, name)) = self.record.as_ref().zip(service) {
+                    record.set_returned(view.service(name).is_some());
+                }
                 let has_new_ranks = ranks.zip(service).is_some_and(|(ranks, name)| ranks.update(&view, name));
                 if newest(&view, service) == self.last {
                     self.ready.extend(has_new_ranks.then(|| ranks_event(self.last, service)));

@@ -1,6 +1,6 @@
 //! Flags and values that several commands share.
 
-use crate::client::{CheckSpec, Client, Service, parse_duration};
+use crate::client::{CheckSpec, Client, LookupPurpose, Service, parse_duration};
 use crate::console::failure::CliFailure;
 use crate::console::output::{Output, OutputFormat};
 use crate::model::{CheckStatus, OnAgentFailure};
@@ -32,7 +32,8 @@ pub(super) struct Common {
 }
 
 impl Common {
-    /// Creates the client for the selected agent and sets the output format.
+    /// Creates the client for the selected agent and sets the output format. Its lookups are not recorded as those of a
+    /// caller, because most commands only show services.
     pub(super) fn client(&self, output: &mut Output<'_>) -> Result<Client, CliFailure> {
         output.set(self.format.unwrap_or(OutputFormat::Table), self.quiet);
         let client = match &self.socket {
@@ -49,7 +50,7 @@ impl Common {
             Ok(token) if !token.is_empty() => client.and_then(|c| c.with_token(&token)),
             _ => client,
         };
-        client.map_err(|e| CliFailure::usage(e.to_string()))
+        Ok(client.map_err(|e| CliFailure::usage(e.to_string()))?.with_purpose(LookupPurpose::Monitor))
     }
 }
 

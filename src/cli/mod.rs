@@ -8,6 +8,7 @@
 //! thing prints one JSON object. Each command's help names the fields. Fields may be added, but not renamed.
 
 mod args;
+mod callers;
 mod changes;
 mod checks;
 mod consul;
@@ -140,6 +141,8 @@ pub enum ExtraCommand {
     Status(status::StatusFlags),
     /// Show what has happened to services and nodes, and who made the changes
     History(Box<history::HistoryFlags>),
+    /// Show who looks up a service, or which services nobody looks up
+    Callers(Box<callers::CallersFlags>),
 }
 
 #[derive(Subcommand)]
@@ -208,6 +211,7 @@ pub fn execute(command: Command, program: clap::Command, out: &mut dyn Write, er
 /// Executes one of the further commands.
 pub fn execute_extra(command: ExtraCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
     let dispatch = async |output: &mut Output<'_>| match command {
+        ExtraCommand::Callers(args) => callers::callers(*args, output).await,
         ExtraCommand::History(args) => history::history(*args, output).await,
         ExtraCommand::Migration(args) => migration::migration(args, output).await,
         ExtraCommand::Status(args) => status::status(args, output).await,

@@ -4,7 +4,8 @@ use super::checks::title;
 use super::link::ClusterFlag;
 use super::reason;
 use super::services::{SelectionFlags, explain_no_match};
-use crate::client::{Check, Endpoint, Health, Instance, Query, RankedInstance};
+use crate::callers::ANY_CLUSTER;
+use crate::client::{Check, Endpoint, Health, Instance, LookupPurpose, Query, RankedInstance};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::history::explain_exclusion;
@@ -78,7 +79,13 @@ pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Ex
     let query = args.selection.query(Some(args.near));
     let wanted = (&query, args.port.as_deref());
     let client = args.elsewhere.client_for(&args.common, Some(&args.name), wanted, output).await?;
-    let mut found = client.ranked(&args.name, &query, args.port.as_deref()).await?;
+    let (caller, port) = (client.with_purpose(LookupPurpose::Call), args.port.as_deref());
+    if args.elsewhere.is_any() && !args.explain {
+        // For the record of callers: this one is not tied to the cluster that was chosen. Earlier agents refuse it.
+        drop(caller.in_cluster(ANY_CLUSTER).ranked(&args.name, &query, port).await);
+    }
+    let asker = if args.explain || args.elsewhere.is_any() { &client } else { &caller };
+    let mut found = asker.ranked(&args.name, &query, port).await?;
     if let Some(name) = &args.port {
         choose_port(&args.name, &mut found, name)?;
     }

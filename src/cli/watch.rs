@@ -5,7 +5,7 @@ use super::args::{self, Common};
 use super::changes::{describe, describe_instance, describe_rerouted, is_redundant};
 use super::link::ClusterFlag;
 use super::service_name;
-use crate::client::{Client, WatchEvent};
+use crate::client::{Client, LookupPurpose, WatchEvent};
 use crate::console::failure::CliFailure;
 use crate::console::output::{Output, OutputFormat};
 use crate::follow::command_run::{CommandRun, ShellCommand};
@@ -118,8 +118,17 @@ pub(super) async fn watch(args: Watch, output: &mut Output<'_>) -> Result<Exit, 
     {
         output.note(format_args!("no service {name:?} is registered yet{hint}"));
     }
+    let is_view = args.exec.is_none() && args.common.format == Some(OutputFormat::Table);
+    let purpose = if is_view { LookupPurpose::Monitor } else { LookupPurpose::Call };
+    let client = client.with_purpose(purpose);
     let anywhere = args.elsewhere.failing_over(&args.common, output)?.zip(args.name.clone());
-    follow(args, (&client, anywhere.map(|(client, name)| failovers(client, name))), signals, output).await
+    follow(
+        args,
+        (&client, anywhere.map(|(client, name)| failovers(client.with_purpose(purpose), name))),
+        signals,
+        output,
+    )
+    .await
 }
 
 /// Reports when the instances change that lookups in any cluster return. A stream of events stays with one cluster.

@@ -24,7 +24,7 @@ mod tests;
 
 pub(crate) use shoal_client::internal::{
     ClaimPhase, ClaimStanding, ClaimTerms, Claimant, HEARTBEATS_PER_TTL, HeartbeatChange, HeldId,
-    HeldInstance, ListenerOwner, is_start_check, registration_body,
+    HeldInstance, ListenerOwner, LookupPurpose, is_start_check, registration_body,
 };
 #[doc(inline)]
 pub use shoal_client::{

@@ -6,7 +6,7 @@ use super::service::{RunningInstance, registration};
 use super::shop::{DemoHost, DemoInstance};
 use crate::agent::{AgentArgs, AgentConfig, ApiParts, Running, Shell, Wiring};
 use crate::api::Api;
-use crate::client::Client;
+use crate::client::{Client, LookupPurpose};
 use crate::testing::{Access, Network};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -179,7 +179,11 @@ impl Machine {
                 });
             }
         };
-        process._observer.spawn(observer::observe(self.host, self.client.clone(), site.news.clone()));
+        process._observer.spawn(observer::observe(
+            self.host,
+            self.client.with_purpose(LookupPurpose::Monitor),
+            site.news.clone(),
+        ));
         Ok(process)
     }
 

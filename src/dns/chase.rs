@@ -74,6 +74,7 @@ fn in_zone(context: &DnsContext<'_>, host: &[u8], wanted: WantedRecords) -> Opti
     let mut found = ServiceRecords::default();
     found.ttl = options.node_ttl;
     if let Lookup::Service { service, tag } = &name {
+        context.note_service(service.clone(), tag, "");
         let request = request_for(service, tag, context.scope, options);
         return Some(ServiceRecords::new(context.view, request, wanted, options).unwrap_or(found));
     }

@@ -104,6 +104,14 @@ pub(super) fn parse(name: &QueryName, count: usize, datacenter: &DatacenterLabel
     }
 }
 
+/// What stands in the place of the cluster in a name such as `web.service.mars`, whose first `count` labels precede the zone.
+pub(super) fn unknown_cluster(name: &QueryName, count: usize) -> Option<String> {
+    let labels: Vec<&[u8]> = (0..count).map(|i| name.label(i)).collect();
+    let rest = &labels[labels.iter().rposition(|label| is(label, SERVICE))? + 1..];
+    let cluster = text(rest)?;
+    Some(cluster.strip_suffix(".dc").unwrap_or(&cluster).to_owned())
+}
+
 /// Parses the host name of an instance, in wire format. Returns `None` if it is outside of the agent's zones.
 pub(super) fn parse_host(host: &[u8], options: &Options, datacenter: &DatacenterLabel) -> Option<Lookup> {
     let name = QueryName::of_wire(host)?;

@@ -32,5 +32,6 @@ mod zone;
 pub use host::{answer_with, asked_host};
 pub use metrics::{Dropped, Metrics, Outcome};
 pub use options::{Options, ServiceTtl, Soa, Zone};
+pub(crate) use responder::AskedService;
 pub use responder::{Asked, Reply, Responder, Transport, fits, is_answer_to};
 pub use reverse::Reverse;

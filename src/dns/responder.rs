@@ -17,6 +17,7 @@ use domain::base::Message;
 use domain::base::iana;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
+use std::cell::RefCell;
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -109,6 +110,17 @@ pub struct Responder {
     prepared: Option<LookupRequest>,
     cache: DnsCache,
     slots: Vec<NameSlot>,
+    asked_services: Vec<AskedService>,
+}
+
+/// A service that a query has looked up.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct AskedService {
+    pub(crate) service: String,
+    /// Whether `service` is the name of a prepared query instead.
+    pub(crate) is_query: bool,
+    /// The linked cluster, or `any`. Empty for the cluster of the responder.
+    pub(crate) cluster: String,
 }
 
 /// The query, the view and the options, from which the parts of a response are built.
@@ -123,6 +135,38 @@ pub(super) struct DnsContext<'a> {
     pub(super) resolved: Option<&'a [u8]>,
     pub(super) unix_seconds: u32,
     pub(super) limits: ResponseLimits,
+    asked_services: &'a RefCell<Vec<AskedService>>,
+}
+
+impl DnsContext<'_> {
+    /// Notes that the query looks up the services that these labels may stand for.
+    pub(super) fn note_service(&self, service: String, tag: &str, cluster: &str) {
+        let mut asked = self.asked_services.borrow_mut();
+        let mut note =
+            |service| asked.push(AskedService { service, is_query: false, cluster: cluster.to_owned() });
+        match tag {
+            // `_tcp` is the end of a longer name, which a resolver asks for label by label (RFC 9156).
+            "" if service.starts_with('_') && self.view.service(&service).is_none() => {}
+            "" => note(service),
+            // A resolver has appended its search domain to a whole name.
+            tag if tag.ends_with(".service") && self.view.service(&service).is_none() => {}
+            tag => {
+                let request = request_for(&service, tag, self.scope, self.options);
+                self.view.services_meant(&request).map(str::to_owned).for_each(note);
+            }
+        }
+    }
+
+    /// Notes that the query names a prepared query, which may not be defined.
+    fn note_query(&self, name: String, query: Option<&PreparedQuery>) {
+        let cluster = if query.is_some_and(PreparedQuery::fails_over) { ANY } else { "" };
+        query.into_iter().for_each(|query| self.note_service(query.service.clone(), "", cluster));
+        self.asked_services.borrow_mut().push(AskedService {
+            service: name,
+            is_query: true,
+            cluster: cluster.to_owned(),
+        });
+    }
 }
 
 /// The result of a query: the plan of a response, or something else that the caller must do.
@@ -142,6 +186,7 @@ impl Responder {
             prepared: None,
             cache: DnsCache::default(),
             slots: Vec::new(),
+            asked_services: Vec::new(),
         }
     }
 
@@ -182,6 +227,25 @@ impl Responder {
 
     /// Like [`Self::answer`], for a client at this address. It decides whether zones count.
     pub fn answer_to(&mut self, from: Option<IpAddr>, asked: &Asked<'_>, out: &mut Vec<u8>) -> Reply {
+        self.asked_services.clear();
+        let asked_services = RefCell::new(std::mem::take(&mut self.asked_services));
+        let reply = self.respond(from, asked, &asked_services, out);
+        self.asked_services = asked_services.into_inner();
+        reply
+    }
+
+    /// The services that the last query has looked up: those that aliases lead to, and then the one in its name.
+    pub(crate) fn asked_services(&self) -> &[AskedService] {
+        &self.asked_services
+    }
+
+    fn respond(
+        &mut self,
+        from: Option<IpAddr>,
+        asked: &Asked<'_>,
+        asked_services: &RefCell<Vec<AskedService>>,
+        out: &mut Vec<u8>,
+    ) -> Reply {
         out.clear();
         let query = match query::read(asked.message) {
             Ok((query, None)) => query,
@@ -206,6 +270,7 @@ impl Responder {
             resolved: asked.resolved,
             unix_seconds: asked.unix_seconds,
             limits,
+            asked_services,
         };
         let mut frame = frame_of(&options);
         let mut text = zone::Workspace::default();
@@ -298,14 +363,24 @@ fn in_own_zone<'a>(
         Lookup::Invalid => in_linked_cluster(context, count, srv),
         Lookup::Query(name) => match (context.prepared, context.view.query(&name)) {
             (Some(request), _) => super::service::answer_prepared(context, request, cache, text, rng),
-            (None, Some(query)) => Resolution::Reply(Reply::Query(Arc::clone(query))),
-            (None, None) => Resolution::Plan(zone::negative(context, Rcode::NxDomain)),
+            (None, Some(query)) => {
+                context.note_query(name, Some(query));
+                Resolution::Reply(Reply::Query(Arc::clone(query)))
+            }
+            (None, None) => {
+                context.note_query(name, None);
+                Resolution::Plan(zone::negative(context, Rcode::NxDomain))
+            }
         },
         Lookup::EmptyNonTerminal => Resolution::Plan(zone::negative(context, Rcode::NoError)),
         Lookup::NameServer => Resolution::Plan(zone::name_server(context)),
         Lookup::Addr(ip) => Resolution::Plan(zone::address(context, ip)),
         Lookup::Node(name) => Resolution::Plan(zone::node(context, &name, text)),
-        Lookup::Service { service, tag } => super::service::answer(context, &service, &tag, cache, text, rng),
+        Lookup::Service { service, tag } => {
+            let resolution = super::service::answer(context, &service, &tag, cache, text, rng);
+            context.note_service(service, &tag, "");
+            resolution
+        }
         Lookup::ServiceBySrv { service, tag } => {
             // The name exists if it has SRV records.
             let plan = super::service::exists(context, &service, &tag, cache);
@@ -323,14 +398,27 @@ fn in_linked_cluster<'a>(context: &DnsContext<'a>, count: usize, srv: bool) -> R
         let found =
             lookup::parse(&context.query.name, count, &DatacenterLabel::new(name, DATACENTER_BYTES_MAX), srv);
         let part = match found {
-            Lookup::Service { service, .. } | Lookup::ServiceBySrv { service, .. } => {
-                ClusterPart::service(&service)
+            Lookup::Service { service, tag } => {
+                let part = ClusterPart::service(&service);
+                context.note_service(service, &tag, name);
+                part
             }
+            Lookup::ServiceBySrv { service, .. } => ClusterPart::service(&service),
             Lookup::Node(_) | Lookup::Addr(_) if name != ANY => ClusterPart::Nodes,
             Lookup::EmptyNonTerminal => return Resolution::Plan(zone::negative(context, Rcode::NoError)),
             _ => continue,
         };
         return Resolution::Reply(Reply::Cluster { cluster: name.to_owned(), part });
+    }
+    if let Some(cluster) = lookup::unknown_cluster(&context.query.name, count)
+        && let Lookup::Service { service, tag } = lookup::parse(
+            &context.query.name,
+            count,
+            &DatacenterLabel::new(&cluster, DATACENTER_BYTES_MAX),
+            srv,
+        )
+    {
+        context.note_service(service, &tag, &cluster);
     }
     Resolution::Plan(zone::negative(context, Rcode::NxDomain))
 }

@@ -1,6 +1,7 @@
 //! The interface between a node's loop and the program around it.
 
 use super::host::Purpose;
+use crate::core::callers::CallerExchange;
 use crate::model::Instant;
 use crate::request::{Reply, RequestError};
 use std::net::SocketAddr;
@@ -24,6 +25,11 @@ pub(crate) trait NodeProgram: Send + 'static {
 
     /// A turn of the loop has ended.
     fn turned(&mut self, _now: Instant) {}
+
+    /// The inputs of a turn have been handled. Among them may be requests for this host's callers, and responses to its own.
+    fn exchange_callers(&mut self, mut exchange: CallerExchange<'_>) {
+        exchange.respond(None);
+    }
 
     /// The host has a new address for one of the program's servers.
     fn move_server(&mut self, _purpose: Purpose, _addr: SocketAddr) -> Result<(), String> {

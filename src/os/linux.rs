@@ -194,6 +194,18 @@ pub(crate) fn program_name(id: i32) -> Option<String> {
     Some(read(&format!("/proc/{id}/comm"))?.trim().to_owned())
 }
 
+/// `None` if the process has exited or is hidden. Its command line would say more, but reading that can block for as long as
+/// the process likes.
+pub(crate) fn process_origin(id: i32) -> Option<super::ProcessOrigin> {
+    let stat = fs::read(format!("/proc/{id}/stat")).ok()?;
+    // The name is in parentheses and can contain any byte.
+    let stat = String::from_utf8_lossy(&stat);
+    let (name, rest) = stat.split_once('(')?.1.rsplit_once(") ")?;
+    let mut fields = rest.split(' ');
+    let (parent, started) = (fields.nth(1)?.parse().ok()?, fields.nth(17)?.parse().ok()?);
+    Some(super::ProcessOrigin { name: name.to_owned(), parent, started })
+}
+
 /// The interfaces with a default route.
 pub(crate) fn default_route_interfaces() -> BTreeSet<String> {
     let table = |path| read(path).unwrap_or_default();

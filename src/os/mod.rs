@@ -39,6 +39,17 @@ pub(crate) struct RunningProcess {
     pub(crate) group: Pid,
 }
 
+/// What tells a process from others.
+#[derive(Debug, Clone, PartialEq, Eq)]
+#[cfg_attr(not(target_os = "linux"), allow(dead_code, reason = "only Linux reports it"))]
+pub(crate) struct ProcessOrigin {
+    /// The name of its program, which the kernel cuts to 15 bytes.
+    pub(crate) name: String,
+    pub(crate) parent: i32,
+    /// When it started, in clock ticks since the boot. A later process with the same ID has another value.
+    pub(crate) started: u64,
+}
+
 /// A process and its descendants. Empty if it has exited.
 pub(crate) fn family_of(root: Pid) -> Vec<Pid> {
     let mut others: Vec<RunningProcess> = processes().collect();

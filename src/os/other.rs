@@ -70,6 +70,11 @@ pub(crate) const fn program_name(_id: i32) -> Option<String> {
     None
 }
 
+/// Other processes are unknown.
+pub(crate) const fn process_origin(_id: i32) -> Option<super::ProcessOrigin> {
+    None
+}
+
 /// The interfaces whose addresses the kernel would use towards other networks.
 pub(crate) fn default_route_interfaces() -> BTreeSet<String> {
     // Connecting a UDP socket sends nothing. These addresses are for documentation (RFC 5737, RFC 3849).

@@ -7,6 +7,7 @@ mod support;
 
 mod access;
 mod api;
+mod callers;
 mod cluster;
 mod crash_safety;
 mod definition_files;

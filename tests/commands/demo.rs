@@ -113,6 +113,17 @@ fn agents_answer_other_processes_and_a_signal_ends_them() {
     let members = shoal().args(["members", "--socket", &socket]).output().expect("it runs");
     let members = String::from_utf8_lossy(&members.stdout).into_owned();
     assert_eq!(members.matches(" alive").count(), 5, "{members}");
+    // The shoppers are on n1. The observers on all hosts only monitor.
+    for service in ["frontend", "cart", "catalog", "payment", "orders", "inventory", "shipping"] {
+        let callers = || {
+            let printed =
+                shoal().args(["callers", service, "--socket", &socket]).output().expect("it runs").stdout;
+            let words = |line: &str| line.split_whitespace().take(2).collect::<Vec<_>>().join(" ");
+            Some(String::from_utf8_lossy(&printed).lines().skip(1).map(words).collect::<Vec<_>>())
+                .filter(|it| !it.is_empty())
+        };
+        assert_eq!(poll(PATIENCE, callers).expect("shoppers look it up"), ["n1 http"], "{service}");
+    }
     running.signal(Signal::SIGTERM);
     assert_eq!(running.code(), Some(1), "the script did not end");
     assert!(is_empty(dir.path()));

@@ -17,7 +17,8 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("request", &["model", "view"]),
     ("clusters", &["model", "view", "request"]),
     ("links", &["model", "wire", "core", "view"]),
-    ("api", &["model", "view", "definition", "request", "clusters", "outbound", "history"]),
+    ("api", &["model", "view", "definition", "request", "clusters", "outbound", "history", "callers"]),
+    ("callers", &["model", "core", "view", "request", "node", "os", "console"]),
     ("history", &["model", "view", "request", "client", "node", "os"]),
     ("mirror", &["model", "wire", "core", "view"]),
     ("sim", &[]),
@@ -42,6 +43,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "os",
             "outbound",
             "history",
+            "callers",
         ],
     ),
     ("dns", &["model", "view"]),
@@ -80,6 +82,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "os",
             "outbound",
             "history",
+            "callers",
         ],
     ),
     ("demo", &["model", "api", "client", "agent", "screen", "testing"]),
@@ -309,6 +312,7 @@ const CORE_PARTS: &[(&str, &str)] = &[
     ("LocalRegistry", "core/registry/"),
     ("Lifecycle", "core/lifecycle/"),
     ("LinkTests", "core/diagnostics/"),
+    ("CallerSurveys", "core/callers/"),
     ("SeenEvents", "core/user_events.rs"),
 ];
 

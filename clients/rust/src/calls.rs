@@ -83,7 +83,7 @@ fn port_parameter(port: Option<&str>) -> String {
 pub struct Client {
     pub(super) transport: Arc<AgentConnection>,
     /// The linked cluster to read; `None` for the agent's own.
-    cluster: Option<Arc<str>>,
+    pub(super) cluster: Option<Arc<str>>,
 }
 
 impl Client {

@@ -44,6 +44,7 @@ mod held;
 mod holding;
 mod keep_alive;
 mod log;
+mod purpose;
 mod random;
 mod registration;
 mod resolve;
@@ -82,6 +83,7 @@ pub mod internal {
         ClaimPhase, ClaimStanding, ClaimTerms, Claimant, HeldId, ListedHolder, ListenerOwner,
     };
     pub use super::held::{HEARTBEATS_PER_TTL, HeartbeatChange, HeldInstance};
+    pub use super::purpose::LookupPurpose;
     pub use super::service::registration_body;
     pub use super::start_check::is_start_check;
 }

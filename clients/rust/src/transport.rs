@@ -52,6 +52,8 @@ pub(super) struct AgentConnection {
     trust: Trust,
     /// Value of the `Authorization` header, if any.
     authorization: Option<header::HeaderValue>,
+    /// Tells the agent how to record the lookups; see `Client::with_purpose`.
+    purpose: Option<&'static str>,
     kept: Mutex<Option<RequestSender>>,
     /// Number of connections so far.
     connections: AtomicU64,
@@ -65,6 +67,7 @@ impl AgentConnection {
             address,
             trust,
             authorization: None,
+            purpose: None,
             kept: Mutex::new(None),
             connections: AtomicU64::new(0),
             warning: Mutex::new(None),
@@ -82,6 +85,15 @@ impl AgentConnection {
         value.set_sensitive(true);
         self.authorization = Some(value);
         Ok(self)
+    }
+
+    /// Another connection to the same agent, with the same token.
+    pub(super) fn with_purpose(&self, purpose: Option<&'static str>) -> Self {
+        Self {
+            authorization: self.authorization.clone(),
+            purpose,
+            ..Self::new(self.address.clone(), self.trust)
+        }
     }
 
     pub(super) fn address(&self) -> &Address {
@@ -185,6 +197,9 @@ impl AgentConnection {
             .header(header::USER_AGENT, concat!("shoal/", env!("CARGO_PKG_VERSION")));
         if let Some(authorization) = &self.authorization {
             request = request.header(header::AUTHORIZATION, authorization);
+        }
+        if let Some(purpose) = self.purpose {
+            request = request.header("x-shoal-purpose", purpose);
         }
         if !call.body.is_empty() {
             request = request.header(header::CONTENT_TYPE, "application/json");

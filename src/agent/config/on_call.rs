@@ -1,10 +1,10 @@
-//! The settings of the history and of the metrics for services; see `docs/history.md` and `docs/metrics.md`.
+//! The settings of the history, the record of callers and the metrics for services; see `docs/configuration.md`.
 
 use super::ConfigFault;
 use super::raw::RawConfig;
 use crate::api::ServiceMetrics;
 
-pub(super) const KEYS: &[&str] = &["history_max_mb", "service_metrics"];
+pub(super) const KEYS: &[&str] = &["history_max_mb", "service_metrics", "record_callers"];
 
 const HISTORY_MB: u16 = 64;
 /// A query reads the whole history, which takes seconds at this size.
@@ -16,6 +16,7 @@ const SERVICE_METRICS: [(&str, ServiceMetrics); 3] =
 pub(in crate::agent) struct OnCallConfig {
     history_mb: u16,
     pub(in crate::agent) service_metrics: ServiceMetrics,
+    pub(in crate::agent) record_callers: bool,
 }
 
 impl OnCallConfig {
@@ -30,7 +31,7 @@ impl OnCallConfig {
         let history_mb = u16::try_from(given).ok().filter(|mb| *mb <= HISTORY_MB_MAX).ok_or_else(fault)?;
         let parse = |text: &str| SERVICE_METRICS.iter().find(|(word, _)| *word == text).map(|(_, it)| *it);
         let service_metrics = raw.parsed("service_metrics", "local, all or none", parse)?.unwrap_or_default();
-        Ok(Self { history_mb, service_metrics })
+        Ok(Self { history_mb, service_metrics, record_callers: raw.flag_or("record_callers", true)? })
     }
 
     /// `None` if the history is off.
@@ -41,8 +42,10 @@ impl OnCallConfig {
     pub(super) fn show(self, table: &mut toml::Table) {
         let metrics =
             SERVICE_METRICS.iter().find(|(_, it)| *it == self.service_metrics).map_or("", |(word, _)| word);
-        table.extend(
-            KEYS.iter().map(|key| (*key).to_owned()).zip([i64::from(self.history_mb).into(), metrics.into()]),
-        );
+        table.extend(KEYS.iter().map(|key| (*key).to_owned()).zip([
+            i64::from(self.history_mb).into(),
+            metrics.into(),
+            self.record_callers.into(),
+        ]));
     }
 }

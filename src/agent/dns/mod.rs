@@ -15,13 +15,16 @@ mod tcp;
 mod udp;
 
 use super::error::StartError;
+use crate::callers::{
+    CallerRecorder, CallerSource, LookupInterface, ObservedLookup, is_defined, query_row_name,
+};
 use crate::clusters::ClusterReader;
-use crate::dns::{Metrics, Options, Responder};
-use crate::view::ViewReader;
+use crate::dns::{AskedService, Metrics, Options, Outcome, Responder};
+use crate::view::{View, ViewReader};
 use reverse::Names;
 use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
@@ -103,6 +106,7 @@ struct DnsServerState {
     datacenter: String,
     clusters: ClusterReader,
     metrics: Arc<Metrics>,
+    recorder: Option<CallerRecorder>,
     names: Names,
     /// Answers queries over TCP and slow queries. The lock is held for microseconds.
     responder: Mutex<Responder>,
@@ -116,6 +120,24 @@ impl DnsServerState {
     /// Returns false if the server ends first.
     async fn has_caught_up(&self) -> bool {
         self.stop.run_until_cancelled(self.view.caught_up()).await.is_some()
+    }
+
+    /// Records the lookups of a query that has got its response. A name that exists counts as returned, because resolvers
+    /// ask for both address families.
+    fn record(&self, view: &View, from: IpAddr, asked: &[AskedService], outcome: Outcome) {
+        let Some(recorder) = &self.recorder else { return };
+        for AskedService { service, is_query, cluster } in asked {
+            let query = is_query.then(|| query_row_name(service));
+            let service = query.as_ref().unwrap_or(service);
+            let (interface, source) = (LookupInterface::Dns, CallerSource::Address(from));
+            // An alias can lead to a service that does not exist.
+            let has_returned = matches!(outcome, Outcome::Answered | Outcome::NoData)
+                && (asked.len() == 1 || !cluster.is_empty() || is_defined(view, service));
+            // The name may exist only as the end of a longer one.
+            if has_returned || outcome != Outcome::NoData {
+                recorder.record(view, ObservedLookup { service, cluster, interface, source }, has_returned);
+            }
+        }
     }
 
     fn responder(&self) -> MutexGuard<'_, Responder> {
@@ -139,6 +161,7 @@ impl DnsServer {
         options: Options,
         clusters: ClusterReader,
         metrics: Arc<Metrics>,
+        recorder: Option<CallerRecorder>,
     ) -> io::Result<Self> {
         let _inside = runtime.enter();
         let options = Arc::new(options);
@@ -151,6 +174,7 @@ impl DnsServer {
             options,
             datacenter,
             metrics,
+            recorder,
             names: Names::default(),
             slow: Arc::new(Semaphore::new(SLOW_MAX)),
             tasks: TaskTracker::new(),

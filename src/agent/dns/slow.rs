@@ -3,7 +3,7 @@
 
 use super::{DnsServerState, forward, system};
 use crate::clusters::ANY;
-use crate::dns::{Asked, Options, Outcome, Reply, Responder, ServiceTtl, Transport, fits};
+use crate::dns::{Asked, AskedService, Options, Outcome, Reply, Responder, ServiceTtl, Transport, fits};
 use crate::node::clock;
 use crate::view::{ClusterFailover, LookupRequest, View};
 use std::net::IpAddr;
@@ -34,6 +34,19 @@ pub(super) fn refuse(shared: &DnsServerState, message: &[u8], transport: Transpo
     shared.metrics.recursion_refused();
     let rtype = shared.responder().fail(message, transport, out);
     shared.metrics.answered(rtype, Outcome::ServFail, false);
+}
+
+/// Only the first step knows which cluster was asked for, and only that cluster's view knows what a dotted name means.
+fn refine(asked: &mut Vec<AskedService>, elsewhere: &[AskedService]) {
+    let Some(cluster) = asked.first().map(|it| it.cluster.clone()) else { return };
+    if !elsewhere.is_empty() && !asked.iter().any(|it| it.is_query) {
+        asked.clear();
+    }
+    for it in elsewhere.iter().map(|it| AskedService { cluster: cluster.clone(), ..it.clone() }) {
+        if !asked.contains(&it) {
+            asked.push(it);
+        }
+    }
 }
 
 impl SlowQuery {
@@ -101,6 +114,7 @@ impl SlowQuery {
         let seed = rand::random();
         let (mut reverse, mut resolved): (_, Option<Vec<u8>>) = (None, None);
         let mut elsewhere: Option<RemoteLookup> = None;
+        let mut asked_services: Vec<AskedService> = Vec::new();
         for _ in 0..STEPS_MAX {
             let mut out = Vec::new();
             let view = elsewhere.as_ref().map_or_else(|| shared.view.load(), |it| Arc::clone(&it.view));
@@ -115,13 +129,23 @@ impl SlowQuery {
                     seed,
                 };
                 match &mut elsewhere {
-                    Some(it) => it.responder.answer_to(Some(self.from), &asked, &mut out),
-                    None => shared.responder().answer_to(Some(self.from), &asked, &mut out),
+                    Some(it) => {
+                        let reply = it.responder.answer_to(Some(self.from), &asked, &mut out);
+                        refine(&mut asked_services, it.responder.asked_services());
+                        reply
+                    }
+                    None => {
+                        let mut responder = shared.responder();
+                        let reply = responder.answer_to(Some(self.from), &asked, &mut out);
+                        asked_services = responder.asked_services().to_vec();
+                        reply
+                    }
                 }
             };
             match reply {
                 Reply::Answer { rtype, outcome, cut } => {
                     shared.metrics.answered(rtype, outcome, cut);
+                    shared.record(&shared.view.load(), self.from, &asked_services, outcome);
                     return Some(out);
                 }
                 Reply::Drop(why) => {
@@ -158,6 +182,7 @@ impl SlowQuery {
         let mut out = Vec::new();
         let rtype = shared.responder().fail(&self.message, transport, &mut out);
         shared.metrics.answered(rtype, Outcome::ServFail, false);
+        shared.record(&shared.view.load(), self.from, &asked_services, Outcome::ServFail);
         Some(out).filter(|out| !out.is_empty())
     }
 }

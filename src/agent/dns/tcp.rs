@@ -118,7 +118,12 @@ async fn read(
                 unix_seconds: (clock::unix_millis() / 1_000) as u32,
                 seed: rand::random(),
             };
-            shared.responder().answer_to(Some(from), &asked, &mut out)
+            let mut responder = shared.responder();
+            let reply = responder.answer_to(Some(from), &asked, &mut out);
+            if let Reply::Answer { outcome, .. } = reply {
+                shared.record(&view, from, responder.asked_services(), outcome);
+            }
+            reply
         };
         match reply {
             Reply::Answer { rtype, outcome, cut } => shared.metrics.answered(rtype, outcome, cut),

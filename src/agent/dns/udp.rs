@@ -61,6 +61,7 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
                 Reply::Answer { rtype, outcome, cut } => {
                     send(&shared, &socket, from, &out);
                     shared.metrics.answered(rtype, outcome, cut);
+                    shared.record(&view, from.ip(), responder.asked_services(), outcome);
                 }
                 Reply::Drop(why) => shared.metrics.dropped(why),
                 Reply::Forward { .. }

@@ -16,8 +16,10 @@ mod table;
 pub(super) mod tests;
 
 use super::access::{Caller, Permission};
+use super::recording::RecordedCaller;
 use super::reply::{Failure, HttpReply, text};
 use super::{App, origin};
+use crate::callers::{CallerRecorder, LookupInterface, WatchRecord};
 use crate::view::Exposition;
 use axum::body::Body;
 use futures_util::{Stream, stream};
@@ -119,8 +121,10 @@ async fn serve<S: XdsSession>(
     request: Request<Body>,
 ) -> HttpReply {
     let mut permit = Some(permit);
+    let caller = app.recorded(Caller::of(request.extensions()), request.headers()).map(|it| it.owned());
     let open = tower::service_fn(move |request: tonic::Request<Streaming<S::Request>>| {
-        let client = XdsClient::<S>::new(Arc::clone(&app), permit.take(), only, request.into_inner());
+        let mut client = XdsClient::<S>::new(Arc::clone(&app), permit.take(), only, request.into_inner());
+        client.caller.clone_from(&caller);
         std::future::ready(Ok::<_, Status>(tonic::Response::new(client.responses())))
     });
     let mut grpc =
@@ -153,6 +157,10 @@ struct XdsClient<S: XdsSession> {
     requests: Streaming<S::Request>,
     inbox: Arc<Inbox>,
     seats: BTreeMap<Arc<str>, Seat>,
+    /// `None` if its lookups are not recorded.
+    caller: Option<RecordedCaller<CallerRecorder>>,
+    /// For each seat whose endpoints are known.
+    records: BTreeMap<Arc<str>, Vec<WatchRecord>>,
     /// What the client says about itself, for the log.
     name: String,
     has_warned: bool,
@@ -181,6 +189,8 @@ impl<S: XdsSession> XdsClient<S> {
             requests,
             inbox: Arc::default(),
             seats: BTreeMap::new(),
+            caller: None,
+            records: BTreeMap::new(),
             name: String::new(),
             has_warned: false,
             has_resumed: false,
@@ -202,6 +212,7 @@ impl<S: XdsSession> XdsClient<S> {
     async fn next(&mut self) -> Result<Option<S::Response>, Status> {
         loop {
             for name in self.inbox.take() {
+                self.record(&name);
                 self.session.changed(name);
             }
             let shared = &self.app.xds;
@@ -251,6 +262,17 @@ impl<S: XdsSession> XdsClient<S> {
         self.take_seats()
     }
 
+    /// Each version of a name's endpoints counts as a lookup. A dotted name may mean another service each time.
+    fn record(&mut self, name: &Arc<str>) {
+        let Some(caller) = self.caller.as_ref().filter(|_| self.seats.contains_key(name)) else { return };
+        let Some(has_endpoints) = self.app.xds.table.has_endpoints(name) else { return };
+        let request = endpoints::request_for(name);
+        let open = |service| caller.open_watch(service, "", LookupInterface::Xds);
+        let records: Vec<WatchRecord> = self.app.view.load().services_meant(&request).map(open).collect();
+        records.iter().for_each(|record| record.set_returned(has_endpoints));
+        self.records.insert(Arc::clone(name), records);
+    }
+
     /// Follows the endpoints that the client wants now, and no others.
     fn take_seats(&mut self) -> Result<(), Status> {
         let names: Vec<Arc<str>> = self.session.names_of_endpoints().cloned().collect();
@@ -262,8 +284,12 @@ impl<S: XdsSession> XdsClient<S> {
                 let full = || {
                     Status::resource_exhausted("too many names: those of all streams have reached the limit")
                 };
-                self.seats.insert(name, seat.ok_or_else(full)?);
+                self.seats.insert(Arc::clone(&name), seat.ok_or_else(full)?);
+                if !self.records.contains_key(&name) {
+                    self.record(&name);
+                }
             }
+            self.records.retain(|name, _| self.seats.contains_key(name));
         }
         Ok(())
     }

@@ -58,6 +58,7 @@ struct XdsEntry {
     /// `None` until the agent knows them.
     current: Option<Resource>,
     is_provisional: bool,
+    has_endpoints: bool,
     streams: BTreeMap<u64, Arc<Inbox>>,
     _follower: AbortOnDropHandle<()>,
 }
@@ -99,6 +100,11 @@ impl XdsTable {
         self.lock().get(name).filter(|entry| !(entry.is_provisional && has_others))?.current.clone()
     }
 
+    /// Whether a name with subscribers has any endpoints. `None` if they are not known yet.
+    pub(super) fn has_endpoints(&self, name: &str) -> Option<bool> {
+        self.lock().get(name).filter(|entry| entry.current.is_some()).map(|entry| entry.has_endpoints)
+    }
+
     /// Number of names with subscribers.
     pub(super) fn len(&self) -> usize {
         self.lock().len()
@@ -119,6 +125,7 @@ impl XdsTable {
             let new = XdsEntry {
                 current: None,
                 is_provisional: true,
+                has_endpoints: false,
                 streams: BTreeMap::new(),
                 _follower: follower,
             };
@@ -128,11 +135,11 @@ impl XdsTable {
         Some(Seat { app: Arc::clone(app), name: Arc::clone(name), number })
     }
 
-    fn publish(&self, name: &Arc<str>, resource: Resource, is_provisional: bool) {
+    fn publish(&self, name: &Arc<str>, resource: Resource, is_provisional: bool, has_endpoints: bool) {
         let mut entries = self.lock();
         let Some(entry) = entries.get_mut(name) else { return };
         if entry.current.as_ref() != Some(&resource) || entry.is_provisional != is_provisional {
-            entry.is_provisional = is_provisional;
+            (entry.is_provisional, entry.has_endpoints) = (is_provisional, has_endpoints);
             entry.current = Some(resource);
             entry.streams.values().for_each(|inbox| inbox.put(name));
         }
@@ -165,7 +172,7 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
         let is_last = seats.iter().any(TopicSubscription::is_closed);
         let view = app.view.load();
         let further: Vec<_> = next.iter().map(|next| next.cluster.view.load()).collect();
-        let Assignment { resource, unusable, .. } =
+        let Assignment { resource, unusable, has_endpoints } =
             Assignment::new(&name, &view, further.iter().map(|it| &**it));
         let is_early = Instant::now() < provisional_until;
         is_provisional = is_provisional
@@ -180,7 +187,7 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
             );
         }
         warned = unusable;
-        app.xds.table.publish(&name, resource, is_provisional);
+        app.xds.table.publish(&name, resource, is_provisional, has_endpoints);
         if is_last {
             // The agent has stopped.
             return;

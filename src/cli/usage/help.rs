@@ -26,8 +26,8 @@ const TASKS: &[(&str, &[&str], &[&str])] = &[
     (
         "Inspect the cluster",
         &[
-            "status", "doctor", "history", "top", "members", "checks", "link", "rtt", "monitor", "metrics",
-            "info",
+            "status", "doctor", "history", "callers", "top", "members", "checks", "link", "rtt", "monitor",
+            "metrics", "info",
         ],
         &["shoal checks --status critical", "shoal history web --since 2h"],
     ),

@@ -14,6 +14,7 @@ mod functions;
 mod lists;
 mod message;
 mod pending;
+mod presence;
 mod process;
 mod rows;
 mod source;
@@ -25,9 +26,10 @@ mod worker;
 use super::command_run::{Attention, CommandCapture, RunEnd, ShellCommand};
 use super::debounce::Debounce;
 use super::exit::describe_exit;
-use crate::client::{Client, Error, Watch, WatchEvent};
+use crate::client::{Client, Error, LookupPurpose, Watch, WatchEvent};
 use message::{RenderJob, WorkerOutcome as Rendered};
 use nix::sys::signal::Signal;
+use presence::TemplatePresence;
 use process::Worker;
 use std::collections::BTreeSet;
 use std::future::pending;
@@ -192,7 +194,7 @@ pub(crate) async fn keep<R: RenderReporter>(
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks
     });
-    let mut retry = None;
+    let (mut retry, mut presence) = (None, TemplatePresence::default());
     debounce.touch();
     loop {
         tokio::select! {
@@ -231,7 +233,9 @@ pub(crate) async fn keep<R: RenderReporter>(
         debounce.clear();
         let again = retry.take().is_some();
         match work.render_all(report).await? {
-            RenderPass::Done | RenderPass::Failed => {}
+            RenderPass::Done | RenderPass::Failed => {
+                presence.set(work.table.used_services(), &work.client, work.plan.fails_over);
+            }
             RenderPass::Stopped => return Ok(RenderEnd::Stopped),
             RenderPass::Unanswered(error) => {
                 if !again {
@@ -294,7 +298,7 @@ impl Work {
         Self {
             is_exec_pending: plan.exec.is_some() && plan.written().any(pending::is_marked),
             plan,
-            client,
+            client: client.with_purpose(LookupPurpose::Template),
             table: TemplateTable::default(),
             attention: Attention::new(signals),
             is_fresh: true,

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 pub(super) const TOPICS_MAX: usize = 10_000;
 
 /// Lets the agent choose the nearest cluster with usable instances.
-const ANY_CLUSTER: &str = "any";
+pub(super) const ANY_CLUSTER: &str = "any";
 
 /// One question to the agent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -109,6 +109,17 @@ impl TemplateTable {
 
     pub(super) fn forget_all(&mut self) {
         self.known.clear();
+    }
+
+    /// The services that templates ask about, in order.
+    pub(super) fn used_services(&self) -> Vec<String> {
+        let name = |topic: &TemplateTopic| match topic {
+            TemplateTopic::Service(name, _) => Some(name.clone()),
+            TemplateTopic::Services | TemplateTopic::Members => None,
+        };
+        let mut names: Vec<String> = self.used.iter().filter_map(name).collect();
+        names.dedup();
+        names
     }
 
     /// Starts a new record of the questions; returns the old one.

@@ -98,6 +98,7 @@ impl Driver {
             self.gateway.stand_still();
             now = self.clock.now();
             self.turn(first, now);
+            program.exchange_callers(self.agent.callers(now));
             self.follow_host(&mut program, now);
             self.callers.take_reloads().for_each(|reply| program.reload(reply));
             if self.termination.is_ending() && !std::mem::replace(&mut is_ending, true) {

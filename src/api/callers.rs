@@ -1,0 +1,76 @@
+//! `shoal/callers`: asks all members who has looked up which service.
+
+use super::local_writes::refused;
+use super::reply::{Failure, HandlerResult, to_json, with_json};
+use super::route::Call;
+use crate::callers::report::{FinishedSurvey, SurveyScope};
+use crate::callers::{CallerSelection, REMEMBERED_FOR, ServiceHash, is_defined};
+use crate::history::when;
+use std::time::Duration;
+
+/// What a request wants to know.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CallerListing {
+    OfService,
+    Unused,
+    Missing,
+    Graph,
+}
+
+pub(super) async fn list(call: &Call, listing: CallerListing) -> HandlerResult {
+    let surveyor =
+        call.app.callers.get().ok_or_else(|| Failure::not_found("This agent cannot ask for callers"))?;
+    if !["", &call.app.info.datacenter].contains(&call.query.get("dc")) {
+        let cluster = call.query.get("dc");
+        return Err(Failure::bad(format!(
+            "dc={cluster}: an agent can ask only the members of its own cluster"
+        )));
+    }
+    let service = call.query.get("service").to_owned();
+    let (selection, is_registered) = match listing {
+        CallerListing::OfService if service.is_empty() => {
+            return Err(Failure::bad("service is missing: expected a name"));
+        }
+        CallerListing::OfService => {
+            (CallerSelection::Service(ServiceHash::of(&service)), is_defined(&call.app.view.load(), &service))
+        }
+        CallerListing::Unused => (CallerSelection::ServiceNames, true),
+        CallerListing::Missing => (CallerSelection::InVain, false),
+        CallerListing::Graph => (CallerSelection::All, true),
+    };
+    let (since_unix_ms, within) = period(call)?;
+    let members = call.app.within_timeout(surveyor.survey(selection, within)).await?.map_err(refused)?;
+    let scope = SurveyScope {
+        since_unix_ms,
+        now_unix_ms: when::unix_ms_of(&when::now()),
+        // A service that is gone may have been registered when it was looked up.
+        has_registered: listing != CallerListing::Missing,
+        has_unknown: !is_registered,
+    };
+    let (view, pretty) = (call.app.view.load(), call.pretty());
+    // A hundred thousand rows would hold up lookups.
+    let render = move || {
+        let survey = FinishedSurvey { members: &members, view: &view, scope };
+        match listing {
+            CallerListing::OfService => to_json(&survey.of_service(&service), pretty),
+            CallerListing::Unused => to_json(&survey.unused(), pretty),
+            CallerListing::Missing => to_json(&survey.missing(), pretty),
+            CallerListing::Graph => to_json(&survey.graph(), pretty),
+        }
+    };
+    let body =
+        tokio::task::spawn_blocking(render).await.map_err(|error| Failure::internal(error.to_string()))??;
+    Ok(with_json(body.into()))
+}
+
+/// The start of the period that the request is about, and its length.
+fn period(call: &Call) -> Result<(u64, Duration), Failure> {
+    let now = when::now();
+    let now_ms = when::unix_ms_of(&now);
+    let since_ms = call.when("since")?.map_or(0, |since| since.start_ms(&now));
+    let within_ms = now_ms.checked_sub(since_ms).ok_or_else(|| {
+        Failure::bad(format!("since is {}: expected a time in the past", when::rfc_3339(since_ms)))
+    })?;
+    let within = Duration::from_millis(within_ms).min(REMEMBERED_FOR);
+    Ok((now_ms - u64::try_from(within.as_millis()).unwrap_or(0), within))
+}

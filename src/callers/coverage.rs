@@ -1,0 +1,155 @@
+//! Lists everything that a survey may have missed, so that "nobody" can be trusted when the list is empty.
+
+use super::query_row_name;
+use crate::core::callers::{CallerCoverage, MemberCallers, SurveyOutcome};
+use crate::model::{MemberStatus, NodeKey};
+use crate::view::View;
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+
+/// Members that a note names. The gaps have all of them.
+const NAMED_MAX: usize = 12;
+
+/// Why callers may be missing.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "kebab-case")]
+pub(crate) enum GapReason {
+    NotJoined,
+    NoResponse,
+    Failed,
+    TooOld,
+    NotRecording,
+    Truncated,
+    DroppedEntries,
+    ShortMemory,
+    Left,
+    LinkedCluster,
+    PreparedQuery,
+    /// One that a later agent reports.
+    #[serde(other)]
+    Other,
+}
+
+/// A member or a cluster whose callers may be missing.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub(crate) struct CallerGap {
+    pub(crate) reason: GapReason,
+    /// The member, the linked cluster or the query.
+    pub(crate) name: String,
+    /// Only lookups before this time may be missing.
+    pub(crate) until_unix_ms: Option<u64>,
+}
+
+/// What a survey was about.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct SurveyScope {
+    pub(crate) since_unix_ms: u64,
+    /// When the survey ended.
+    pub(crate) now_unix_ms: u64,
+    /// Whether the result depends on lookups of registered services, and on those of other names.
+    pub(crate) has_registered: bool,
+    pub(crate) has_unknown: bool,
+}
+
+/// Finds the names of members.
+pub(super) struct MemberNames<'a>(BTreeMap<NodeKey, &'a str>);
+
+impl<'a> MemberNames<'a> {
+    pub(super) fn new(view: &'a View) -> Self {
+        Self(view.members().map(|it| (it.member.key, it.record.name.as_str())).collect())
+    }
+
+    /// The key stands in for the name of a member whose record has not arrived.
+    pub(super) fn of(&self, key: NodeKey) -> String {
+        self.0.get(&key).map_or_else(|| format!("{:016x}", key.0), |name| (*name).to_owned())
+    }
+}
+
+/// All gaps, by reason and name.
+pub(super) fn gaps(members: &[MemberCallers], view: &View, scope: SurveyScope) -> Vec<CallerGap> {
+    let (names, mut gaps) = (MemberNames::new(view), Vec::new());
+    let mut add = |reason, name: String, until_unix_ms: Option<u64>| {
+        if until_unix_ms.is_none_or(|until| until > scope.since_unix_ms) {
+            gaps.push(CallerGap { reason, name, until_unix_ms });
+        }
+    };
+    for member in members {
+        let reason = match member.outcome {
+            SurveyOutcome::Complete => None,
+            SurveyOutcome::Silent => Some(GapReason::NoResponse),
+            SurveyOutcome::TooOld => Some(GapReason::TooOld),
+            SurveyOutcome::NotRecording => Some(GapReason::NotRecording),
+            SurveyOutcome::Truncated => Some(GapReason::Truncated),
+        };
+        reason.into_iter().for_each(|reason| add(reason, names.of(member.node), None));
+        let Some(CallerCoverage { began_ms, dropped_registered_ms, dropped_unknown_ms }) = member.coverage
+        else {
+            continue;
+        };
+        let at = |age_ms: u64| Some(scope.now_unix_ms.saturating_sub(age_ms));
+        add(GapReason::ShortMemory, names.of(member.node), at(began_ms));
+        let dropped =
+            [(scope.has_registered, dropped_registered_ms), (scope.has_unknown, dropped_unknown_ms)];
+        if let Some(age_ms) =
+            dropped.into_iter().filter_map(|(matters, age_ms)| age_ms.filter(|_| matters)).min()
+        {
+            add(GapReason::DroppedEntries, names.of(member.node), at(age_ms));
+        }
+    }
+    let asked: std::collections::BTreeSet<NodeKey> = members.iter().map(|member| member.node).collect();
+    for it in view.members().filter(|it| !asked.contains(&it.member.key)) {
+        let name = it.record.name.to_string();
+        match it.member.status {
+            MemberStatus::Left => add(GapReason::Left, name, Some(it.since_unix_ms)),
+            MemberStatus::Failed => add(GapReason::Failed, name, None),
+            // It has joined or returned since the survey began.
+            MemberStatus::Alive | MemberStatus::Suspect => add(GapReason::NoResponse, name, None),
+        }
+    }
+    if let Some(own) = view.own_member().filter(|_| !view.status().is_ready()) {
+        add(GapReason::NotJoined, own.record.name.to_string(), None);
+    }
+    for cluster in view.clusters().iter().filter(|_| scope.has_registered) {
+        add(GapReason::LinkedCluster, cluster.name.clone(), None);
+    }
+    gaps.sort();
+    gaps
+}
+
+/// One sentence for each reason.
+pub(super) fn notes(gaps: &[CallerGap], now_unix_ms: u64) -> Vec<String> {
+    gaps.chunk_by(|a, b| a.reason == b.reason).map(|gaps| note(gaps, now_unix_ms)).collect()
+}
+
+fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
+    let mut names = gaps.iter().take(NAMED_MAX).map(|gap| gap.name.as_str()).collect::<Vec<_>>().join(", ");
+    if gaps.len() > NAMED_MAX {
+        names.push_str(&format!(" and {} more", gaps.len() - NAMED_MAX));
+    }
+    let newest = gaps.iter().filter_map(|gap| gap.until_unix_ms).max().unwrap_or(0);
+    let age = crate::console::spans::short_age(std::time::Duration::from_millis(
+        now_unix_ms.saturating_sub(newest),
+    ));
+    match gaps[0].reason {
+        GapReason::NotJoined => {
+            format!("{names} is joining, leaving or cut off from its cluster, and may not know all members")
+        }
+        GapReason::NoResponse => format!("did not respond: {names}"),
+        GapReason::Failed => format!("marked failed, and not asked: {names}"),
+        GapReason::TooOld => format!("too old to record lookups (before 0.2.1): {names}"),
+        GapReason::NotRecording => {
+            format!("not recording (record_callers = false, or an embedded node): {names}")
+        }
+        GapReason::Truncated => format!("too many callers for one response; ask for less: {names}"),
+        GapReason::DroppedEntries => {
+            format!("dropped entries for lack of room, the newest from {age} ago: {names}")
+        }
+        GapReason::ShortMemory => format!("short memory, the shortest {age}: {names}"),
+        GapReason::Left => format!("left the cluster with their records, the last one {age} ago: {names}"),
+        GapReason::LinkedCluster => format!("linked clusters have their own callers; ask there too: {names}"),
+        GapReason::PreparedQuery => {
+            format!("a prepared query has this name; for its callers, ask for {}", query_row_name(&names))
+        }
+        GapReason::Other => names,
+    }
+}

@@ -1,0 +1,311 @@
+//! Turns the result of a survey into the responses of the API, which the command and the dashboard show.
+
+pub(crate) use super::coverage::SurveyScope;
+
+use super::coverage::{self, CallerGap, GapReason, MemberNames};
+use super::queries::{is_defined, is_query};
+use crate::core::callers::{ANY_CLUSTER, CallerRow, MemberCallers, SurveyOutcome};
+use crate::model::{ALL_INSTANCES_KEY, ServiceLocality};
+use crate::view::{LookupRequest, PreferenceScope, View};
+use serde::{Deserialize, Serialize};
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet};
+use std::net::IpAddr;
+
+/// A zone counts as overloaded if it has most of the calling hosts, and its instances get this many times the mean load.
+const OVERLOAD_MIN: f64 = 1.5;
+
+/// A result, with what it may have missed.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct CallerReport<T> {
+    #[serde(flatten)]
+    pub(crate) result: T,
+    pub(crate) since_unix_ms: u64,
+    pub(crate) at_unix_ms: u64,
+    /// The live members, and those that have sent all their rows.
+    pub(crate) members_asked: usize,
+    pub(crate) members_answered: usize,
+    /// Whether there are no gaps.
+    pub(crate) complete: bool,
+    pub(crate) gaps: Vec<CallerGap>,
+    /// The gaps in words.
+    pub(crate) notes: Vec<String>,
+}
+
+/// The lookups of one service by one caller through one interface.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ListedCaller {
+    pub(crate) service: String,
+    pub(crate) cluster: Option<String>,
+    pub(crate) node: String,
+    pub(crate) zone: Option<String>,
+    pub(crate) interface: String,
+    pub(crate) address: Option<IpAddr>,
+    pub(crate) uid: Option<u32>,
+    pub(crate) user: Option<String>,
+    pub(crate) program: Option<String>,
+    pub(crate) parent: Option<String>,
+    /// The service that the caller itself provides.
+    pub(crate) caller_service: Option<String>,
+    pub(crate) count: u64,
+    pub(crate) last_unix_ms: u64,
+    pub(crate) watching: bool,
+    pub(crate) returned: bool,
+}
+
+/// The callers of one service, newest first.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ServiceCallers {
+    pub(crate) service: String,
+    pub(crate) registered: bool,
+    pub(crate) callers: Vec<ListedCaller>,
+    pub(crate) concentration: Option<ZoneConcentration>,
+}
+
+/// A zone that has far more of a service's callers than of its instances.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct ZoneConcentration {
+    pub(crate) zone: String,
+    pub(crate) calling_hosts: usize,
+    pub(crate) calling_hosts_in_zone: usize,
+    pub(crate) instances: usize,
+    pub(crate) instances_in_zone: usize,
+    pub(crate) text: String,
+}
+
+/// The registered services that nobody has looked up, by name.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UnusedServices {
+    pub(crate) unused: Vec<UnusedService>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct UnusedService {
+    pub(crate) service: String,
+    pub(crate) instances: usize,
+    pub(crate) nodes: Vec<String>,
+}
+
+/// The callers whose last lookup returned nothing, the most insistent first.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct MissingNames {
+    pub(crate) missing: Vec<MissingName>,
+}
+
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct MissingName {
+    #[serde(flatten)]
+    pub(crate) caller: ListedCaller,
+    /// Whether the service has instances now. `None` for another cluster.
+    pub(crate) registered: Option<bool>,
+    /// The command adds this, because it takes long with many names.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) did_you_mean: Option<String>,
+}
+
+/// Who depends on what.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct DependencyGraph {
+    pub(crate) edges: Vec<DependencyEdge>,
+}
+
+#[derive(Debug, Default, Serialize, Deserialize)]
+pub(crate) struct DependencyEdge {
+    /// A service, or the host of callers whose service is unknown.
+    pub(crate) from: String,
+    pub(crate) from_host: bool,
+    pub(crate) service: String,
+    pub(crate) cluster: Option<String>,
+    pub(crate) hosts: usize,
+    pub(crate) interfaces: BTreeSet<String>,
+    pub(crate) count: u64,
+    pub(crate) last_unix_ms: u64,
+    /// Whether the last lookup of any of these callers returned an instance.
+    pub(crate) returned: bool,
+}
+
+/// A finished survey, and the view that it is read with.
+pub(crate) struct FinishedSurvey<'a> {
+    pub(crate) members: &'a [MemberCallers],
+    pub(crate) view: &'a View,
+    pub(crate) scope: SurveyScope,
+}
+
+fn known(text: &str) -> Option<String> {
+    (!text.is_empty()).then(|| text.to_owned())
+}
+
+impl FinishedSurvey<'_> {
+    pub(crate) fn of_service(&self, service: &str) -> CallerReport<ServiceCallers> {
+        let mut callers = self.callers(|_| true);
+        callers.sort_by_key(|it| Reverse((it.watching, it.last_unix_ms)));
+        let concentration = self.concentration(service, &callers);
+        let registered = is_defined(self.view, service);
+        let result = ServiceCallers { service: service.to_owned(), registered, callers, concentration };
+        // It would be a mistake to conclude that nobody uses the query.
+        let namesake = self.view.query(service).filter(|query| !query.service.eq_ignore_ascii_case(service));
+        let gap = |name: &str| CallerGap {
+            reason: GapReason::PreparedQuery,
+            name: name.to_owned(),
+            until_unix_ms: None,
+        };
+        self.report(result, namesake.map(|query| gap(&query.name)))
+    }
+
+    pub(crate) fn unused(&self) -> CallerReport<UnusedServices> {
+        let used: BTreeSet<&str> =
+            self.members.iter().flat_map(|it| &it.rows).map(|row| row.service.as_str()).collect();
+        let unused = self
+            .view
+            .services()
+            .filter(|it| !used.contains(it.name.as_str().to_lowercase().as_str()))
+            .map(|it| {
+                let nodes =
+                    self.view.instances_of(it.name.as_str()).map(|(node, _)| node.record.name.to_string());
+                let mut nodes: Vec<String> = nodes.collect();
+                let instances = nodes.len();
+                nodes.dedup();
+                UnusedService { service: it.name.to_string(), instances, nodes }
+            });
+        self.report(UnusedServices { unused: unused.collect() }, None)
+    }
+
+    pub(crate) fn missing(&self) -> CallerReport<MissingNames> {
+        let mut callers = self.callers(|row| !self.leads_to_service(&row.service));
+        callers.sort_by_key(|it| Reverse((it.count, it.last_unix_ms)));
+        let missing = callers.into_iter().map(|caller| {
+            let is_own = caller.cluster.as_deref().is_none_or(|cluster| cluster == ANY_CLUSTER);
+            let registered = is_own.then(|| self.view.service(&caller.service).is_some());
+            MissingName { caller, registered, did_you_mean: None }
+        });
+        self.report(MissingNames { missing: missing.collect() }, None)
+    }
+
+    /// Names that have never existed are left to [`Self::missing`].
+    pub(crate) fn graph(&self) -> CallerReport<DependencyGraph> {
+        let mut edges: BTreeMap<_, (DependencyEdge, BTreeSet<String>)> = BTreeMap::new();
+        let is_service = |row: &CallerRow| {
+            self.view.service(&row.service).is_some()
+                || (row.has_returned && !is_query(self.view, &row.service))
+        };
+        for it in self.callers(is_service) {
+            let (from_host, from) =
+                (it.caller_service.is_none(), it.caller_service.unwrap_or_else(|| it.node.clone()));
+            let cluster = it.cluster.filter(|cluster| cluster != ANY_CLUSTER);
+            let (edge, hosts) = edges.entry((from_host, from, it.service, cluster)).or_default();
+            hosts.insert(it.node);
+            edge.interfaces.insert(it.interface);
+            edge.count = edge.count.saturating_add(it.count);
+            edge.last_unix_ms = edge.last_unix_ms.max(it.last_unix_ms);
+            edge.returned |= it.returned;
+        }
+        let edges = edges.into_iter().map(|((from_host, from, service, cluster), (edge, hosts))| {
+            DependencyEdge { from, from_host, service, cluster, hosts: hosts.len(), ..edge }
+        });
+        self.report(DependencyGraph { edges: edges.collect() }, None)
+    }
+
+    /// Whether a name is a defined query, or a tag with its service. Then its lookups are recorded for that service.
+    fn leads_to_service(&self, name: &str) -> bool {
+        let request = LookupRequest::dotted(name, PreferenceScope::Zone);
+        let is_tagged = || self.view.services_meant(&request).all(|service| service != name);
+        if is_query(self.view, name) { is_defined(self.view, name) } else { is_tagged() }
+    }
+
+    fn report<T>(&self, result: T, further_gap: Option<CallerGap>) -> CallerReport<T> {
+        let mut gaps = coverage::gaps(self.members, self.view, self.scope);
+        gaps.extend(further_gap);
+        CallerReport {
+            result,
+            since_unix_ms: self.scope.since_unix_ms,
+            at_unix_ms: self.scope.now_unix_ms,
+            members_asked: self.members.len(),
+            members_answered: self.members.iter().filter(|it| it.outcome == SurveyOutcome::Complete).count(),
+            complete: gaps.is_empty(),
+            notes: coverage::notes(&gaps, self.scope.now_unix_ms),
+            gaps,
+        }
+    }
+
+    /// The selected rows of all members, by node.
+    fn callers(&self, is_selected: impl Fn(&CallerRow) -> bool) -> Vec<ListedCaller> {
+        let (names, mut callers) = (MemberNames::new(self.view), Vec::new());
+        for member in self.members {
+            let node = names.of(member.node);
+            let zone = self.view.member(&node).and_then(|it| zone_name(ServiceLocality::of_node(&it.record)));
+            callers.extend(member.rows.iter().filter(|row| is_selected(row)).map(|row| ListedCaller {
+                service: row.service.clone(),
+                cluster: known(&row.cluster),
+                node: node.clone(),
+                zone: zone.clone(),
+                interface: row.interface.as_str().to_owned(),
+                address: row.caller.address,
+                uid: row.caller.uid,
+                user: known(&row.user),
+                program: known(&row.caller.program),
+                parent: known(&row.caller.parent),
+                caller_service: known(&row.caller.service),
+                count: row.count,
+                last_unix_ms: self.scope.now_unix_ms.saturating_sub(row.age_ms),
+                watching: row.is_open,
+                returned: row.has_returned,
+            }));
+        }
+        callers.sort_by(|a, b| a.node.cmp(&b.node));
+        callers
+    }
+
+    /// Zone preference assumes that callers are spread like hosts. Hosts count here too, and not lookups, because one lookup
+    /// of a watch may stand for any number of calls.
+    fn concentration(&self, service: &str, callers: &[ListedCaller]) -> Option<ZoneConcentration> {
+        let local =
+            callers.iter().filter(|it| it.cluster.as_deref().is_none_or(|cluster| cluster == ANY_CLUSTER));
+        let hosts: BTreeMap<&str, Option<&str>> =
+            local.map(|it| (it.node.as_str(), it.zone.as_deref())).collect();
+        let mut by_zone: BTreeMap<&str, usize> = BTreeMap::new();
+        hosts.values().flatten().for_each(|zone| *by_zone.entry(zone).or_default() += 1);
+        let (zone, in_zone) = by_zone.into_iter().find(|(_, count)| 2 * count > hosts.len())?;
+
+        let usable =
+            self.view.instances_of(service).filter(|(node, it)| node.instance_health(it).is_usable());
+        let mut instances: Vec<_> = usable.collect();
+        // Standbys take no load.
+        let best = instances.iter().map(|(_, it)| it.record.priority()).min()?;
+        instances.retain(|(_, it)| it.record.priority() == best);
+        let zones = instances
+            .iter()
+            .map(|(node, it)| zone_name(ServiceLocality::of_instance(&it.record, &node.record)));
+        let near = zones.filter(|it| it.as_deref() == Some(zone)).count();
+        let load = (in_zone * instances.len()) as f64 / (hosts.len() * near.max(1)) as f64;
+        if near == 0 || load < OVERLOAD_MIN {
+            return None;
+        }
+        let mut text = format!(
+            "{in_zone} of {} calling hosts are in zone {zone}, which has {near} of {} usable instances",
+            hosts.len(),
+            instances.len()
+        );
+        let asks_for_all = instances.iter().any(|(_, it)| it.record.meta(ALL_INSTANCES_KEY) == Some("true"));
+        text.push_str(&if asks_for_all || self.view.preference().is_off {
+            "; zone preference is off for this service, so the load is spread anyway".to_owned()
+        } else {
+            format!(
+                ": zone preference overloads them, with up to {load:.1} times the mean load. Add instances there, or \
+                 register the service with --meta {ALL_INSTANCES_KEY}=true"
+            )
+        });
+        Some(ZoneConcentration {
+            zone: zone.to_owned(),
+            calling_hosts: hosts.len(),
+            calling_hosts_in_zone: in_zone,
+            instances: instances.len(),
+            instances_in_zone: near,
+            text,
+        })
+    }
+}
+
+/// The zone, or the region of a host that has none.
+fn zone_name(place: ServiceLocality) -> Option<String> {
+    known(&place.zone).or_else(|| known(&place.region))
+}

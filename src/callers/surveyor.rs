@@ -1,0 +1,98 @@
+//! Connects surveys to the node's loop: begins them for the API, delivers their results, and responds to those of others.
+
+use super::lock;
+use super::recorder::CallerRecorder;
+use crate::core::callers::{
+    CallerExchange, CallerQuery, CallerSelection, MemberCallers, SurveyOutcome, SurveyState,
+};
+use crate::model::NodeKey;
+use crate::node::{StepScope, Steps};
+use crate::request::RequestError;
+use std::sync::{Arc, Mutex};
+use std::time::Duration;
+use tokio::sync::oneshot;
+
+/// This host's table is read in pieces of this many bytes, so that lookups do not wait for all of it.
+const OWN_PAGE_BYTES: usize = 16 << 10;
+
+/// The number of a survey, and the request that waits for it.
+type AwaitedSurvey = (u64, oneshot::Sender<Vec<MemberCallers>>);
+
+/// Asks all members for their callers. Clones share the running surveys.
+#[derive(Clone)]
+pub(crate) struct CallerSurveyor {
+    own: NodeKey,
+    recorder: Option<CallerRecorder>,
+    steps: Steps,
+    awaited: Arc<Mutex<Vec<AwaitedSurvey>>>,
+}
+
+impl CallerSurveyor {
+    /// A host without a `recorder` can still ask the others.
+    pub(crate) fn new(own: NodeKey, recorder: Option<CallerRecorder>, steps: Steps) -> Self {
+        Self { own, recorder, steps, awaited: Arc::default() }
+    }
+
+    pub(crate) const fn recorder(&self) -> Option<&CallerRecorder> {
+        self.recorder.as_ref()
+    }
+
+    /// What each live member has recorded in the time `within`, this host included.
+    pub(crate) async fn survey(
+        &self,
+        selection: CallerSelection,
+        within: Duration,
+    ) -> Result<Vec<MemberCallers>, RequestError> {
+        let query =
+            CallerQuery { selection, within_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX) };
+        let ((reply, result), awaited) = (oneshot::channel(), Arc::clone(&self.awaited));
+        let begin = move |scope: &mut StepScope<'_>, now| {
+            scope.agent_mut().callers(now).begin(query).map(|number| lock(&awaited).push((number, reply)))
+        };
+        self.steps.run(begin).await?.ok_or(RequestError::Busy("this agent is already asking for callers"))?;
+        // Now, because `within` counts from the start.
+        let (mut own, began) = (self.own_callers(query), tokio::time::Instant::now());
+        let mut members = result.await.map_err(|_| RequestError::Busy("the agent has switched its keys"))?;
+        let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(0);
+        own.rows.iter_mut().filter(|row| !row.is_open).for_each(|row| row.age_ms += took_ms);
+        members.push(own);
+        Ok(members)
+    }
+
+    fn own_callers(&self, query: CallerQuery) -> MemberCallers {
+        let mut own = MemberCallers {
+            node: self.own,
+            outcome: SurveyOutcome::NotRecording,
+            coverage: None,
+            rows: Vec::new(),
+        };
+        let Some(recorder) = &self.recorder else { return own };
+        let mut after = None;
+        while own.outcome != SurveyOutcome::Complete {
+            let page = recorder.table().page(query, after, OWN_PAGE_BYTES, recorder.now());
+            own.rows.extend(page.rows);
+            (own.coverage, after) = (page.coverage, page.next);
+            if after.is_none() {
+                own.outcome = SurveyOutcome::Complete;
+            }
+        }
+        own
+    }
+
+    /// The loop calls this in every turn.
+    pub(crate) fn exchange(&self, mut exchange: CallerExchange<'_>) {
+        if exchange.has_requests() {
+            exchange.respond(self.recorder.as_ref().map(CallerRecorder::table).as_deref());
+        }
+        let mut awaited = lock(&self.awaited);
+        for (number, reply) in std::mem::take(&mut *awaited) {
+            match exchange.poll(number) {
+                SurveyState::Running if reply.is_closed() => exchange.cancel(number),
+                SurveyState::Running => awaited.push((number, reply)),
+                // Ignore a caller that no longer waits.
+                SurveyState::Ended(members) => drop(reply.send(members)),
+                SurveyState::Unknown => {}
+            }
+        }
+    }
+}
