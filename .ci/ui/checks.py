@@ -9,7 +9,7 @@ from agents import Cluster, free_port, poll
 from browser import Browser
 from page_checks import CONTRAST, FOCUSED, NAMELESS, SHAPE, UNITS
 
-ROUTES = ["#/services", "#/members", "#/map", "#/events", "#/figures"]
+ROUTES = ["#/services", "#/members", "#/callers", "#/map", "#/events", "#/figures"]
 HOSTILE = "<img src=x onerror=\"window.pwned=1;alert(1)\">'\"><script>window.pwned=2</script>"
 VISIBLE_WITHIN_S = 1.0
 
@@ -133,6 +133,20 @@ class Checks:
             self.picture(page, "alone")
         page.wait("document.querySelector('#banner').hidden", "it hears somebody", patience=20)
         self.settle(page, base)
+
+    def callers_are_on_a_service_page_and_on_the_map(self):
+        for agent in [self.n1, self.n2]:
+            agent.get("/v1/health/service/cart-0")
+        page = self.open("#/services/cart-0")
+        nodes = "[...document.querySelectorAll('.callers tbody th')].map((e) => e.innerText).sort().join()"
+        page.wait(f"{nodes} === 'n1,n2'", "the callers")
+        page.wait("document.querySelector('.caller-notes').innerText.includes('short memory')", "what they cannot tell")
+        self.picture(page, "callers")
+        self.goto(page, "#/callers")
+        page.wait("document.querySelectorAll('.dependency-map .box.is-host').length === 2", "the hosts on the map")
+        assert page.eval("[...document.querySelectorAll('.box.is-service text')].some((e) => e.textContent === 'cart-0')")
+        self.picture(page, "dependencies")
+        self.settle(page)
 
     def events_wait_while_they_are_paused(self):
         page = self.open("#/events")
@@ -507,6 +521,7 @@ class Checks:
             self.parts_of_the_page_do_what_they_should,
             self.a_service_that_registers_is_on_the_page_within_a_second,
             self.an_agent_that_dies_is_on_the_page_within_a_second_of_the_agent_knowing,
+            self.callers_are_on_a_service_page_and_on_the_map,
             self.events_wait_while_they_are_paused,
             self.routing_and_timelines_tell_why_an_instance_is_not_used,
             self.nothing_is_claimed_while_it_loads,

@@ -52,6 +52,8 @@ const FILES: &[File] = files![
     "access.js",
     "services.js",
     "instances.js",
+    "callers.js",
+    "dependencies.js",
     "links.js",
     "members.js",
     "map.js",

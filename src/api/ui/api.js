@@ -71,6 +71,8 @@ export class Refused extends Error {
 /** Sends a request. Returns the response, or throws `Refused` if it is not a success. */
 export async function ask(path, { headers = {}, signal } = {}) {
   const told = token();
+  // The page only shows services, so it is not one of their callers.
+  headers = { ...headers, "X-Shoal-Purpose": "monitor" };
   const response = await fetch(located(path), {
     headers: told === null ? headers : { ...headers, "X-Consul-Token": told },
     cache: "no-store",

@@ -2,6 +2,7 @@
 
 import { Access } from "./access.js";
 import { cluster, getIndexed, getJson, Refused } from "./api.js";
+import { Dependencies } from "./dependencies.js";
 import { setAttribute } from "./dom.js";
 import { Events } from "./events.js";
 import { Figures } from "./figures.js";
@@ -33,6 +34,7 @@ const header = new Header(store);
 const views = {
   services: new Services(store),
   members: new Members(store),
+  callers: new Dependencies(),
   map: new NetworkMap(store),
   links: new Links(),
   events: new Events(store),

@@ -1,5 +1,6 @@
 // The list of services, worst first, and beside it the instances that need attention or the selected service.
 
+import { ServiceCallers } from "./callers.js";
 import { h, icon, keyed, refill, setAttribute, setText, svg } from "./dom.js";
 import { byName, count, fold, plural, reason } from "./format.js";
 import { badge } from "./header.js";
@@ -89,6 +90,7 @@ export class Services {
   #card = h("div", {});
   #attention;
   #instances;
+  #callers = new ServiceCallers();
   onChoose = () => {};
   timeline = new Timeline("service");
 
@@ -131,7 +133,7 @@ export class Services {
       });
     this.#attention = table(true, "Instances that need attention", "All matching instances pass their checks.");
     this.#instances = table(false, "Instances", "No instance matches.");
-    this.#detail.append(this.#heading, this.#about, this.#card, this.#attention.element, this.#instances.element, this.timeline.element);
+    this.#detail.append(this.#heading, this.#about, this.#card, this.#attention.element, this.#instances.element, this.#callers.element, this.timeline.element);
     this.element = h(
       "div",
       { class: "panes" },
@@ -188,12 +190,14 @@ export class Services {
       this.#instances.reset();
       this.onChoose(service ?? null);
     }
+    this.#callers.open(service ?? null);
     this.timeline.open(service ?? null);
     this.#show();
     if (focus || wasInList) (this.#card.querySelector("h3") ?? this.#heading).focus({ preventScroll: false });
   }
 
   close() {
+    this.#callers.open(null);
     this.timeline.open(null);
   }
 
