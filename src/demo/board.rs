@@ -24,6 +24,10 @@ const LINES_MAX: usize = 500;
 const EPISODES_MAX: usize = 16;
 /// Time after an agreement of all agents in which every instance gets a request, and a request to a dead host ends.
 pub(super) const QUIET: Duration = Duration::from_millis(900);
+/// The requests that are sent and end within [`QUIET`]. On a busy machine a summary waits for them.
+const QUIET_REQUESTS: usize = 20;
+/// How much longer than [`QUIET`] it waits at most.
+const BUSY_MAX: Duration = Duration::from_secs(5);
 /// If the agents do not agree within this time, the differences are reported.
 const LONG: Duration = Duration::from_secs(10);
 const DELAYED_RETURN: &str = "a host that failed repeatedly while its process was running is shown as failed for five seconds after it returns";
@@ -271,7 +275,7 @@ impl DemoModel {
         let sales = &self.sales;
         let ended: Vec<(Tone, String)> = self
             .episodes
-            .extract_if(.., |episode| episode.is_over(now, QUIET))
+            .extract_if(.., |episode| episode.is_over(now, sales))
             .map(|episode| episode.summary(sales))
             .collect();
         for (tone, text) in lines.into_iter().chain(ended) {

@@ -8,7 +8,7 @@ use crate::model::MemberStatus;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::Tone;
+use super::{BUSY_MAX, QUIET, QUIET_REQUESTS, Tone};
 
 type ObservedSubject = (DemoHost, Thing);
 
@@ -142,9 +142,12 @@ impl Episode {
         matches!(self.act, Some(Act::Heal(_)))
     }
 
-    /// Whether the agents have agreed for long enough to summarize the action.
-    pub(super) fn is_over(&self, now: Duration, quiet: Duration) -> bool {
-        self.known.is_some_and(|(after, _)| self.at + after + quiet <= now)
+    /// Whether the agents have agreed for long enough, and enough requests have ended since, to summarize the action.
+    pub(super) fn is_over(&self, now: Duration, sales: &Sales) -> bool {
+        let Some((after, _)) = self.known else { return false };
+        let agreed_at = self.at + after;
+        let has_requests = || self.is_start() || sales.since(agreed_at).requests >= QUIET_REQUESTS;
+        now >= agreed_at + QUIET && (now >= agreed_at + QUIET + BUSY_MAX || has_requests())
     }
 
     /// Summarizes the action and its effects in one line.

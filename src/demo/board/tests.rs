@@ -30,6 +30,13 @@ fn update_all_agents(board: &mut DemoModel, now: Duration) {
     }
 }
 
+/// Ends as many requests as a summary waits for.
+fn end_requests(board: &mut DemoModel, at: Duration, outcome: Result<(), SaleError>) {
+    for _ in 0..QUIET_REQUESTS {
+        board.sales.take(SaleRequest { at, service: 0, instance: None, outcome });
+    }
+}
+
 fn open() -> DemoModel {
     let mut board = DemoModel::new(ms(0));
     update_all_agents(&mut board, ms(900));
@@ -70,7 +77,7 @@ fn reports_a_kill_with_times_and_failed_requests() {
     see(&mut board, "n2", MemberStatus::Failed, ms(12_100));
     update_all_agents(&mut board, ms(12_300));
     assert!(!board.is_settled());
-    board.tick(ms(12_300) + QUIET);
+    board.tick(ms(12_300) + QUIET + BUSY_MAX);
     assert!(board.is_settled());
     let lines = texts(&board);
     let wanted = [
@@ -88,11 +95,11 @@ fn reports_a_kill_with_times_and_failed_requests() {
 fn drain_ends_when_all_agents_agree() {
     let mut board = open();
     board.act(&Act::Drain(MaintenanceTarget::Host(host("n2"))), ms(5_000)).expect("makes sense");
-    board.sales.take(SaleRequest { at: ms(5_010), service: 0, instance: None, outcome: Ok(()) });
     update_all_agents(&mut board, ms(5_020));
+    end_requests(&mut board, ms(5_020), Ok(()));
     board.tick(ms(6_000));
     let last = board.lines().next_back().expect("has a line");
-    assert_eq!(last.text, "n2 drained: all 5 agents agree after 0.02 s, 0 of 1 requests failed");
+    assert_eq!(last.text, "n2 drained: all 5 agents agree after 0.02 s, 0 of 20 requests failed");
     assert_eq!(last.tone, Tone::Good);
 }
 
@@ -147,7 +154,7 @@ fn change_from_another_terminal_is_no_disagreement() {
     update_all_agents(&mut board, ms(7_000));
     board.truth = truth;
     board.tick(ms(6_000) + LONG);
-    board.tick(ms(6_000) + LONG + QUIET);
+    board.tick(ms(6_000) + LONG + QUIET + BUSY_MAX);
     let story = texts(&board).join("\n");
     assert!(
         story.contains("catalog-1 is not passing on its own host") && !story.contains("not all agents agree"),
@@ -164,7 +171,20 @@ fn request_that_a_fault_interrupts_counts_among_its_failures() {
         SaleRequest { at: ms(4_998), service: 0, instance: None, outcome: Err(SaleError::Unanswered) };
     board.take_request(request, ms(5_500));
     update_all_agents(&mut board, ms(7_000));
-    board.tick(ms(7_000) + QUIET);
+    board.tick(ms(7_000) + QUIET + BUSY_MAX);
     let last = *texts(&board).last().expect("has a line");
     assert!(last.contains("1 of 1 requests failed"), "{last}");
+}
+
+#[test]
+fn summary_waits_for_requests_that_a_busy_machine_delays() {
+    let mut board = open();
+    board.act(&Act::Unplug(host("n1")), ms(5_000)).expect("makes sense");
+    update_all_agents(&mut board, ms(7_000));
+    board.tick(ms(7_000) + QUIET);
+    assert!(!board.is_settled());
+    end_requests(&mut board, ms(8_000), Err(SaleError::Unanswered));
+    board.tick(ms(8_500));
+    let last = *texts(&board).last().expect("has a line");
+    assert!(last.ends_with("20 of 20 requests failed (no answer), and more keep failing"), "{last}");
 }
