@@ -12,7 +12,9 @@ from pathlib import Path
 from agents import poll
 
 UNITS = Path(__file__).parents[2] / "packaging/systemd"
-CONSUL = {"ExecStart": ["consul agent -config-dir=/etc/consul.d"]}
+# Consul's unit has `Restart=on-failure`, and Consul 1.7 needs it: on a busy host it can panic while it starts, which
+# is status 2 (hashicorp/consul#7955). The trap makes the shell outlive Consul.
+CONSUL = {"ExecStart": ["sh -c 'trap : TERM; while consul agent -config-dir=/etc/consul.d; [ $? = 2 ]; do :; done'"]}
 # The host's directory for logs and process ids.
 HOME = Path(os.environ["TEST_HOST"])
 
@@ -28,22 +30,29 @@ def settings(unit: str) -> dict[str, list[str]]:
     return found
 
 
-def process_of(unit: str) -> int | None:
-    """The id of its process while that runs."""
-    file = HOME / f"{unit}.pid"
-    return int(file.read_text()) if file.exists() and Path("/proc", file.read_text()).exists() else None
+def signal_unit(unit: str, number: int) -> bool:
+    """Sends a signal to the processes of a unit. Returns whether it has any."""
+    try:
+        os.killpg(int((HOME / f"{unit}.pid").read_text()), number)
+    except (FileNotFoundError, ProcessLookupError):
+        return False
+    return True
+
+
+def is_running(unit: str) -> bool:
+    """Whether one of its processes exists."""
+    return signal_unit(unit, 0)
 
 
 def stop(unit: str, how: signal.Signals) -> None:
-    """Returns when the process has ended."""
-    if process := process_of(unit):
-        os.kill(process, how)
-        poll(f"{unit} ends", lambda: process_of(unit) is None)
+    """Returns when its processes have ended."""
+    if signal_unit(unit, how):
+        poll(f"{unit} ends", lambda: not is_running(unit))
 
 
 def start(unit: str) -> None:
     """Returns when a unit of the type `notify` responds."""
-    if process_of(unit):
+    if is_running(unit):
         return
     unit_file = settings(unit)
     lines = unit_file.get("Environment", [])
