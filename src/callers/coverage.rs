@@ -13,7 +13,7 @@ const NAMED_MAX: usize = 12;
 /// Why callers may be missing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(crate) enum GapReason {
+pub(crate) enum CoverageGapReason {
     NotJoined,
     NoResponse,
     Failed,
@@ -33,7 +33,7 @@ pub(crate) enum GapReason {
 /// A member or a cluster whose callers may be missing.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(crate) struct CallerGap {
-    pub(crate) reason: GapReason,
+    pub(crate) reason: CoverageGapReason,
     /// The member, the linked cluster or the query.
     pub(crate) name: String,
     /// Only lookups before this time may be missing.
@@ -76,10 +76,10 @@ pub(super) fn gaps(members: &[MemberCallers], view: &View, scope: SurveyScope) -
     for member in members {
         let reason = match member.outcome {
             SurveyOutcome::Complete => None,
-            SurveyOutcome::Silent => Some(GapReason::NoResponse),
-            SurveyOutcome::TooOld => Some(GapReason::TooOld),
-            SurveyOutcome::NotRecording => Some(GapReason::NotRecording),
-            SurveyOutcome::Truncated => Some(GapReason::Truncated),
+            SurveyOutcome::Silent => Some(CoverageGapReason::NoResponse),
+            SurveyOutcome::TooOld => Some(CoverageGapReason::TooOld),
+            SurveyOutcome::NotRecording => Some(CoverageGapReason::NotRecording),
+            SurveyOutcome::Truncated => Some(CoverageGapReason::Truncated),
         };
         reason.into_iter().for_each(|reason| add(reason, names.of(member.node), None));
         let Some(CallerCoverage { began_ms, dropped_registered_ms, dropped_unknown_ms }) = member.coverage
@@ -87,30 +87,30 @@ pub(super) fn gaps(members: &[MemberCallers], view: &View, scope: SurveyScope) -
             continue;
         };
         let at = |age_ms: u64| Some(scope.now_unix_ms.saturating_sub(age_ms));
-        add(GapReason::ShortMemory, names.of(member.node), at(began_ms));
+        add(CoverageGapReason::ShortMemory, names.of(member.node), at(began_ms));
         let dropped =
             [(scope.has_registered, dropped_registered_ms), (scope.has_unknown, dropped_unknown_ms)];
         if let Some(age_ms) =
             dropped.into_iter().filter_map(|(matters, age_ms)| age_ms.filter(|_| matters)).min()
         {
-            add(GapReason::DroppedEntries, names.of(member.node), at(age_ms));
+            add(CoverageGapReason::DroppedEntries, names.of(member.node), at(age_ms));
         }
     }
     let asked: std::collections::BTreeSet<NodeKey> = members.iter().map(|member| member.node).collect();
     for it in view.members().filter(|it| !asked.contains(&it.member.key)) {
         let name = it.record.name.to_string();
         match it.member.status {
-            MemberStatus::Left => add(GapReason::Left, name, Some(it.since_unix_ms)),
-            MemberStatus::Failed => add(GapReason::Failed, name, None),
+            MemberStatus::Left => add(CoverageGapReason::Left, name, Some(it.since_unix_ms)),
+            MemberStatus::Failed => add(CoverageGapReason::Failed, name, None),
             // It has joined or returned since the survey began.
-            MemberStatus::Alive | MemberStatus::Suspect => add(GapReason::NoResponse, name, None),
+            MemberStatus::Alive | MemberStatus::Suspect => add(CoverageGapReason::NoResponse, name, None),
         }
     }
     if let Some(own) = view.own_member().filter(|_| !view.status().is_ready()) {
-        add(GapReason::NotJoined, own.record.name.to_string(), None);
+        add(CoverageGapReason::NotJoined, own.record.name.to_string(), None);
     }
     for cluster in view.clusters().iter().filter(|_| scope.has_registered) {
-        add(GapReason::LinkedCluster, cluster.name.clone(), None);
+        add(CoverageGapReason::LinkedCluster, cluster.name.clone(), None);
     }
     gaps.sort();
     gaps
@@ -131,25 +131,29 @@ fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
         now_unix_ms.saturating_sub(newest),
     ));
     match gaps[0].reason {
-        GapReason::NotJoined => {
+        CoverageGapReason::NotJoined => {
             format!("{names} is joining, leaving or cut off from its cluster, and may not know all members")
         }
-        GapReason::NoResponse => format!("did not respond: {names}"),
-        GapReason::Failed => format!("marked failed, and not asked: {names}"),
-        GapReason::TooOld => format!("too old to record lookups (before 0.2.1): {names}"),
-        GapReason::NotRecording => {
+        CoverageGapReason::NoResponse => format!("did not respond: {names}"),
+        CoverageGapReason::Failed => format!("marked failed, and not asked: {names}"),
+        CoverageGapReason::TooOld => format!("too old to record lookups (before 0.2.1): {names}"),
+        CoverageGapReason::NotRecording => {
             format!("not recording (record_callers = false, or an embedded node): {names}")
         }
-        GapReason::Truncated => format!("too many callers for one response; ask for less: {names}"),
-        GapReason::DroppedEntries => {
+        CoverageGapReason::Truncated => format!("too many callers for one response; ask for less: {names}"),
+        CoverageGapReason::DroppedEntries => {
             format!("dropped entries for lack of room, the newest from {age} ago: {names}")
         }
-        GapReason::ShortMemory => format!("short memory, the shortest {age}: {names}"),
-        GapReason::Left => format!("left the cluster with their records, the last one {age} ago: {names}"),
-        GapReason::LinkedCluster => format!("linked clusters have their own callers; ask there too: {names}"),
-        GapReason::PreparedQuery => {
+        CoverageGapReason::ShortMemory => format!("short memory, the shortest {age}: {names}"),
+        CoverageGapReason::Left => {
+            format!("left the cluster with their records, the last one {age} ago: {names}")
+        }
+        CoverageGapReason::LinkedCluster => {
+            format!("linked clusters have their own callers; ask there too: {names}")
+        }
+        CoverageGapReason::PreparedQuery => {
             format!("a prepared query has this name; for its callers, ask for {}", query_row_name(&names))
         }
-        GapReason::Other => names,
+        CoverageGapReason::Other => names,
     }
 }

@@ -2,7 +2,7 @@
 
 pub(crate) use super::coverage::SurveyScope;
 
-use super::coverage::{self, CallerGap, GapReason, MemberNames};
+use super::coverage::{self, CallerGap, CoverageGapReason, MemberNames};
 use super::queries::{is_defined, is_query};
 use crate::core::callers::{ANY_CLUSTER, CallerRow, MemberCallers, SurveyOutcome};
 use crate::model::{ALL_INSTANCES_KEY, ServiceLocality};
@@ -145,7 +145,7 @@ impl FinishedSurvey<'_> {
         // It would be a mistake to conclude that nobody uses the query.
         let namesake = self.view.query(service).filter(|query| !query.service.eq_ignore_ascii_case(service));
         let gap = |name: &str| CallerGap {
-            reason: GapReason::PreparedQuery,
+            reason: CoverageGapReason::PreparedQuery,
             name: name.to_owned(),
             until_unix_ms: None,
         };

@@ -11,7 +11,7 @@ use tokio::sync::mpsc;
 const REQUESTS_MAX: usize = 1_024;
 
 /// A request from either queue.
-pub(super) enum CallerRequest {
+pub(super) enum QueuedRequest {
     General(Request),
     Holder(HolderRequest),
 }
@@ -46,21 +46,21 @@ impl Callers {
     }
 
     /// Waits for a request. Never returns once all senders are gone.
-    pub(super) async fn next(&mut self) -> CallerRequest {
+    pub(super) async fn next(&mut self) -> QueuedRequest {
         tokio::select! {
             biased;
-            Some(request) = self.requests.recv() => CallerRequest::General(request),
-            Some(request) = self.holder_requests.recv() => CallerRequest::Holder(request),
+            Some(request) = self.requests.recv() => QueuedRequest::General(request),
+            Some(request) = self.holder_requests.recv() => QueuedRequest::Holder(request),
             else => std::future::pending().await,
         }
     }
 
-    pub(super) fn poll_request(&mut self) -> Option<CallerRequest> {
-        self.requests.try_recv().ok().map(CallerRequest::General)
+    pub(super) fn poll_request(&mut self) -> Option<QueuedRequest> {
+        self.requests.try_recv().ok().map(QueuedRequest::General)
     }
 
-    pub(super) fn poll_holder_request(&mut self) -> Option<CallerRequest> {
-        self.holder_requests.try_recv().ok().map(CallerRequest::Holder)
+    pub(super) fn poll_holder_request(&mut self) -> Option<QueuedRequest> {
+        self.holder_requests.try_recv().ok().map(QueuedRequest::Holder)
     }
 
     /// How many queued requests must be handled before a leave begins. An embedded node reports success when it

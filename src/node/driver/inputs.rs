@@ -3,7 +3,7 @@
 //! [`Driver::handle`] is the only entry. It drains the protocol's outputs after each input, so no handler has to.
 
 use super::Driver;
-use super::callers::CallerRequest;
+use super::callers::QueuedRequest;
 use super::diagnostics::path_samples;
 use super::gateway::ReceivedDatagram;
 use super::jobs::JobResult;
@@ -29,7 +29,7 @@ const WARN_ATTEMPT: u32 = 4;
 /// Anything that can change the protocol's state.
 pub(super) enum LoopInput {
     Signal(ShutdownSignal),
-    Request(CallerRequest),
+    Request(QueuedRequest),
     Datagram(ReceivedDatagram),
     /// The network could not deliver a datagram to this address.
     Unreachable(SocketAddr, DeliveryFailure),

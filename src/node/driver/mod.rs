@@ -40,7 +40,7 @@ use super::host::Purpose;
 use super::program::NodeProgram;
 use crate::core::Agent;
 use crate::model::Instant;
-use callers::{CallerRequest, Callers};
+use callers::{Callers, QueuedRequest};
 use diagnostics::DiagnosticQueue;
 use discovery::Discovery;
 use forcing::ForceLeaves;
@@ -207,7 +207,7 @@ impl Driver {
         }
     }
 
-    fn take_requests(&mut self, poll: fn(&mut Callers) -> Option<CallerRequest>, now: Instant) {
+    fn take_requests(&mut self, poll: fn(&mut Callers) -> Option<QueuedRequest>, now: Instant) {
         for _ in 0..PER_TURN_MAX {
             if !self.storage.has_room() {
                 break;

@@ -1,19 +1,19 @@
 //! Passes each request of a caller to the part that serves it.
 
 use super::Driver;
-use super::callers::CallerRequest;
+use super::callers::QueuedRequest;
 use crate::core::Agent;
 use crate::model::Instant;
 use crate::node::pending::PendingCommand;
 use crate::request::{Request, RequestError};
 
 impl Driver {
-    pub(super) fn request(&mut self, request: CallerRequest, now: Instant) {
+    pub(super) fn request(&mut self, request: QueuedRequest, now: Instant) {
         let is_ending = self.termination.is_ending();
         match request {
-            CallerRequest::General(request) if is_ending => self.refuse(request),
-            CallerRequest::General(request) => self.serve(request, now),
-            CallerRequest::Holder(request) => {
+            QueuedRequest::General(request) if is_ending => self.refuse(request),
+            QueuedRequest::General(request) => self.serve(request, now),
+            QueuedRequest::Holder(request) => {
                 let change = PendingCommand::of_holder(request, self.agent.local());
                 if is_ending {
                     self.callers.defer(change.refuse(RequestError::ShuttingDown));
