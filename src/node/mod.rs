@@ -28,6 +28,7 @@ pub(crate) mod files;
 mod former;
 pub(crate) mod host;
 mod host_diagnostics;
+mod inherited;
 mod interference;
 mod join;
 pub(crate) mod join_program;

@@ -188,6 +188,24 @@ async fn node_with_a_name_that_is_taken_ends_and_says_why() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn cluster_restarts_a_node_while_another_thread_starts_processes() {
+    let mut cluster = Cluster::start(1).await.unwrap();
+    let (running, ended) = std::sync::mpsc::channel::<()>();
+    let starter = std::thread::spawn(move || {
+        while ended.try_recv() == Err(std::sync::mpsc::TryRecvError::Empty) {
+            assert!(std::process::Command::new("true").status().unwrap().success());
+        }
+    });
+    let addr = cluster.node(0).addr();
+    for _ in 0..200 {
+        cluster.restart(0).await.unwrap();
+        assert_eq!(cluster.node(0).addr(), addr);
+    }
+    drop(running);
+    starter.join().unwrap();
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn node_ends_if_another_one_took_its_name_during_a_pause() {
     let cluster = Cluster::start(3).await.unwrap();
     cluster.pause(1);

@@ -32,6 +32,7 @@ use crate::node::commit_queue::CommitQueue;
 use crate::node::farewell::Farewell;
 use crate::node::former::{self, FormerName};
 use crate::node::host::{GossipAddresses, WatchedAddress};
+use crate::node::inherited::take_when_released;
 use crate::node::interference::Interference;
 use crate::node::join::Joiner;
 use crate::node::join_program::JoinProgram;
@@ -122,7 +123,8 @@ impl BoundNode {
         if decision.keyring.is_none() && !bind.ip().is_loopback() && !setup.allow_plaintext {
             return Err(StartError::Plaintext(bind));
         }
-        let socket = udp::bind(bind, setup.addresses.is_dual())?;
+        let open = || udp::bind(bind, setup.addresses.is_dual());
+        let socket = take_when_released(open, |error| matches!(error, StartError::InUse(_)))?;
         let addr = socket.local_addr()?;
         let former = data_dir.as_ref().map(DataDir::load_former_names).transpose()?.unwrap_or_default();
         Ok(Self { setup, clock, data_dir, saved, holdings, former, on_disk, decision, socket, addr })

@@ -26,6 +26,7 @@ use super::clock;
 use super::files::{self, NO_WAITING};
 use super::former::FormerName;
 use crate::core::Keyring;
+use crate::node::inherited::take_when_released;
 use crate::os;
 use format::Damage;
 use serde::Serialize;
@@ -37,7 +38,6 @@ use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
-use std::time::Duration;
 
 const STATE: &str = "state";
 /// Release 3611a43 ignores a file with this name.
@@ -87,22 +87,6 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDi
 /// file system may first write everything that is waiting: 20 MB delay it by 25 ms, pieces by 8 ms.
 const PIECE_BYTES: usize = 1 << 20;
 
-/// How often and how long an agent waits for the lock. A child process inherits the lock until it executes
-/// its own program. If an agent is killed in that moment, its successor has to wait.
-const LOCK_TRIES: u32 = 10;
-const LOCK_PAUSE: Duration = Duration::from_millis(50);
-
-#[expect(clippy::disallowed_methods, reason = "it is tried again, for half a second at most")]
-fn take(lock: &File) -> Result<(), TryLockError> {
-    for _ in 0..LOCK_TRIES {
-        match lock.try_lock() {
-            Err(TryLockError::WouldBlock) => std::thread::sleep(LOCK_PAUSE),
-            done => return done,
-        }
-    }
-    lock.try_lock()
-}
-
 fn open_lock(path: &Path) -> io::Result<File> {
     let mut options = OpenOptions::new();
     options
@@ -131,7 +115,7 @@ fn lock(dir: &Path) -> Result<Option<File>, DataDirError> {
             }
         }
     };
-    match take(&lock) {
+    match take_when_released(|| lock.try_lock(), |error| matches!(error, TryLockError::WouldBlock)) {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             let mut pid = String::new();
