@@ -371,6 +371,12 @@ fn isolated_agent_uses_the_ports_that_it_found_early() {
     ordinary_day(26);
 }
 
+/// The owner of a flapping check reports its real status when the last other instance is withdrawn.
+#[test]
+fn flapping_instance_replaces_the_last_other_one() {
+    [362, 416, 432].into_iter().for_each(ordinary_day);
+}
+
 fn ordinary_day(seed: u64) {
     let mut day = Day::begin("days::callers_get_what_is_true_on_ordinary_days", seed);
     for _ in 0..6 {

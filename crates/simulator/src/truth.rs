@@ -18,6 +18,8 @@ const LAST_RESORT: Duration = Duration::from_secs(5 * 60);
 /// How soon agents return an instance that begins to serve, and one whose host was gone. That host may count as flapping.
 const KNOWN_AFTER: Duration = Duration::from_secs(2);
 const BACK_AFTER: Duration = Duration::from_secs(10);
+/// How soon agents know that the reason for a doubt has ended.
+const TRUSTED_AFTER: Duration = Duration::from_secs(1);
 
 /// What callers ask for, and where they are sent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -52,13 +54,21 @@ impl GoneReason {
     }
 }
 
+/// Why agents may hide a serving instance while others pass.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum DoubtReason {
+    /// A check keeps changing. Only its owner knows the real status.
+    Flaps,
+    /// Its agent is down, and nobody else can check it.
+    Unchecked,
+}
+
 /// How an instance stands at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InstanceState {
-    /// Its program answers, and all its checks pass. Agents may hide one that they `doubt` while others pass: a check
-    /// keeps changing, or its agent is down and nobody else can check it.
+    /// Its program answers, and all its checks pass.
     Serves {
-        doubt: bool,
+        doubt: Option<DoubtReason>,
     },
     Gone(GoneReason),
 }
@@ -66,8 +76,8 @@ pub(crate) enum InstanceState {
 impl fmt::Display for InstanceState {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::Serves { doubt: false } => "serves",
-            Self::Serves { doubt: true } => "serves, but agents may doubt it",
+            Self::Serves { doubt: None } => "serves",
+            Self::Serves { doubt: Some(_) } => "serves, but agents may doubt it",
             Self::Gone(GoneReason::Withdrawn) => "is withdrawn",
             Self::Gone(GoneReason::Replaced) => "is replaced",
             Self::Gone(GoneReason::Silent) => "is on a silent host",
@@ -97,6 +107,8 @@ struct Fact {
     tolerated_until: Instant,
     /// From when on agents must return it, if it serves.
     expected_from: Instant,
+    /// A doubt that has ended, and until when agents may still have it.
+    ended_doubt: Option<(DoubtReason, Instant)>,
 }
 
 impl Fact {
@@ -117,7 +129,15 @@ impl Fact {
             self.expected_from =
                 self.expected_from.max(now + if host_was_gone { BACK_AFTER } else { KNOWN_AFTER });
         }
+        self.ended_doubt = match self.standing {
+            InstanceState::Serves { doubt } => doubt.map(|reason| (reason, now + TRUSTED_AFTER)),
+            InstanceState::Gone(_) => None,
+        };
         (self.standing, self.since) = (standing, now);
+    }
+
+    fn lingering_doubt(&self, now: Instant) -> Option<DoubtReason> {
+        self.ended_doubt.filter(|(_, until)| now < *until).map(|(reason, _)| reason)
     }
 }
 
@@ -143,7 +163,7 @@ impl TrueInstances {
             // Of several instances at one address, the best one counts.
             let (standing, is_checked) = seen.entry((it.place, it.host)).or_insert((it.standing, true));
             if matches!(standing, InstanceState::Gone(_))
-                || it.standing == (InstanceState::Serves { doubt: false })
+                || it.standing == (InstanceState::Serves { doubt: None })
             {
                 *standing = it.standing;
             }
@@ -173,6 +193,7 @@ impl TrueInstances {
                 since: now,
                 tolerated_until: Instant::START,
                 expected_from: now + KNOWN_AFTER,
+                ended_doubt: None,
             };
             self.facts.entry(place).or_default().insert(host, fact);
         }
@@ -224,7 +245,7 @@ impl TrueInstances {
     /// Whether agents know another instance of the service that passes.
     fn has_other(&self, place: &ServedAddress, now: Instant) -> bool {
         let is_known = |fact: &Fact| {
-            fact.standing == InstanceState::Serves { doubt: false }
+            fact.standing == InstanceState::Serves { doubt: None }
                 && now > fact.since + GoneReason::Withdrawn.within()
         };
         let others = self.facts.iter().filter(|(other, _)| {
@@ -233,12 +254,12 @@ impl TrueInstances {
         others.flat_map(|(_, hosts)| hosts.values()).any(is_known)
     }
 
-    /// The places in a cluster that agents must return by now, each with its host and whether agents may doubt it.
+    /// The places in a cluster that agents must return by now, each with its host and why agents may doubt it.
     pub(crate) fn serving<'a>(
         &'a self,
         cluster: &'a str,
         now: Instant,
-    ) -> impl Iterator<Item = (&'a ServedAddress, HostId, bool)> {
+    ) -> impl Iterator<Item = (&'a ServedAddress, HostId, Option<DoubtReason>)> {
         self.facts.iter().filter(move |(place, _)| place.cluster == cluster).filter_map(
             move |(place, hosts)| {
                 // The instance that another host had at this address may still be returned as well.
@@ -247,7 +268,7 @@ impl TrueInstances {
                 };
                 hosts.iter().find_map(|(host, fact)| match fact.standing {
                     InstanceState::Serves { doubt } if now >= fact.expected_from && !is_contested(host) => {
-                        Some((place, *host, doubt))
+                        Some((place, *host, doubt.or_else(|| fact.lingering_doubt(now))))
                     }
                     _ => None,
                 })
@@ -296,7 +317,7 @@ mod tests {
         }
     }
 
-    const SERVES: Option<InstanceState> = Some(InstanceState::Serves { doubt: false });
+    const SERVES: Option<InstanceState> = Some(InstanceState::Serves { doubt: None });
 
     #[test]
     fn each_end_of_an_instance_has_its_own_limit() {
@@ -310,6 +331,15 @@ mod tests {
             [false; 3],
             "nothing gives more time"
         );
+    }
+
+    #[test]
+    fn doubt_lasts_one_second_longer_than_its_reason() {
+        let mut told = Told(TrueInstances::default());
+        told.becomes(Some(InstanceState::Serves { doubt: Some(DoubtReason::Unchecked) }), 0);
+        told.becomes(SERVES, 5_000);
+        let doubts = |ms| told.0.serving("sim", at(ms)).map(|(_, _, doubt)| doubt).collect::<Vec<_>>();
+        assert_eq!((doubts(5_999), doubts(6_000)), (vec![Some(DoubtReason::Unchecked)], vec![None]));
     }
 
     #[test]

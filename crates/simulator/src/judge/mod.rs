@@ -18,7 +18,7 @@ pub(crate) use faults::RecentFaults;
 
 use super::HostId;
 use super::calls::given_out;
-use super::truth::{DefinedInstance, InstanceState, ServedAddress, TrueInstances};
+use super::truth::{DefinedInstance, DoubtReason, InstanceState, ServedAddress, TrueInstances};
 use super::window::AgentView;
 use crate::core::{Agent, Event};
 use crate::model::{CheckStatus, Entry, InstanceId, Instant, NodeKey, ServiceLocality};
@@ -34,6 +34,9 @@ pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
 /// How long callers may avoid a host that runs. Its agent may be down, and a port check has to show the difference.
 const SILENT_MAX: Duration = Duration::from_secs(2);
+/// How long a flapping instance may stay hidden when no other one passes. Its owner looks for others once a second, and
+/// then has to spread the real status.
+const HELD_MAX: Duration = Duration::from_millis(1_100);
 
 /// An instance that an agent gives out.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -257,7 +260,10 @@ impl Judge {
             // A host may register one address several times.
             found.dedup_by_key(|given| given.owner);
             let (problem, tolerated) = match found[..] {
-                [] | [_] if doubt && of_service().next().is_some() => continue,
+                [] | [_] if doubt.is_some() && of_service().next().is_some() => continue,
+                [] if doubt == Some(DoubtReason::Flaps) => {
+                    (format!("hides {service} at {addr}, although it has no other instance,"), HELD_MAX)
+                }
                 [one] if !one.is_silent => continue,
                 [_] => (format!("takes {service} at {addr} for silent"), SILENT_MAX),
                 _ => (

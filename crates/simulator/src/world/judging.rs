@@ -5,7 +5,7 @@ use crate::HostId;
 use crate::calls::Agents as _;
 use crate::judge::{JudgedHost, LOOK_EVERY, RecentFaults};
 use crate::node::ProcessStage;
-use crate::truth::{DefinedInstance, GoneReason, InstanceState, ServedAddress};
+use crate::truth::{DefinedInstance, DoubtReason, GoneReason, InstanceState, ServedAddress};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -115,7 +115,7 @@ impl World {
         } else if self.addr(host).ip() == place.addr.ip()
             && node.programs.listening_since(place.addr.port()).is_some()
         {
-            InstanceState::Serves { doubt: true }
+            InstanceState::Serves { doubt: Some(DoubtReason::Unchecked) }
         } else {
             InstanceState::Gone(GoneReason::Unnoticed)
         }
@@ -137,7 +137,11 @@ impl World {
             None if node.programs.listening_since(port).is_none() => {
                 InstanceState::Gone(GoneReason::Unnoticed)
             }
-            None => InstanceState::Serves { doubt: flaps || port == 0 && self.agent(host).is_none() },
+            None if flaps => InstanceState::Serves { doubt: Some(DoubtReason::Flaps) },
+            None => {
+                let is_unchecked = port == 0 && self.agent(host).is_none();
+                InstanceState::Serves { doubt: is_unchecked.then_some(DoubtReason::Unchecked) }
+            }
         };
         let defined = node.reference.health(self.now()).map(|(service, health)| DefinedInstance {
             place: ServedAddress {
