@@ -335,6 +335,27 @@ impl Day {
     }
 }
 
+/// A table that is pulled has all instances before all checks once its owner has restarted.
+#[test]
+fn agent_that_was_cut_off_does_not_return_failing_instances_of_a_large_table() {
+    each_seed(4, |seed| {
+        let mut day = Day::begin("days::agent_that_was_cut_off", seed);
+        let (owner, cut_off) = (day.hosts[0], day.hosts[1]);
+        day.world.partition(&[&[cut_off]]);
+        for number in 0..200 {
+            let definition = Box::new(failing(number));
+            day.command(owner, &LocalCommand::RegisterService { definition, replace_existing_checks: true });
+        }
+        day.world.run_for(secs(5));
+        day.world.end_for_restart(owner);
+        day.world.run_for(secs(1));
+        day.world.start(owner);
+        day.world.run_for(secs(20));
+        day.world.heal();
+        day.world.run_for(secs(30));
+    });
+}
+
 fn failing(number: u16) -> ServiceDefinition {
     let mut definition = service(&format!("failing{number}"), "failing");
     definition.service.port = 20_000 + number;

@@ -171,7 +171,7 @@ impl Answer {
 /// owner's table no longer remembers some deletion among them.
 ///
 /// Writes that the asking member has, according to `held`, are listed as survivors as well.
-fn page(owner: &Owner, want: &Want, held: Option<&Held>, mut room: usize) -> Page {
+pub(super) fn page(owner: &Owner, want: &Want, held: Option<&Held>, mut room: usize) -> Page {
     let same = want.generation == owner.generation();
     let have = if same { want.have } else { Version(0) };
     let mut runs = HeldRuns::new(held.filter(|_| same), have.max(want.cursor.unwrap_or_default()));

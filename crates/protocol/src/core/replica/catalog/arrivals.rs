@@ -3,7 +3,8 @@
 //! A table arrives in several datagrams. An instance without its checks would count as passing until the rest is there.
 //! So a new instance waits until everything has arrived that its owner had written when the instance came: its checks
 //! are among that. Owners write the checks of an instance first. Releases 3611a43 and 0663c49 write them right after it,
-//! and a table that is pulled has all instances before all checks.
+//! and a table that is pulled has all instances before all checks. Its first pages do not tell how much the owner has
+//! written, so new instances also wait for its last page.
 
 use super::table::EntryTable;
 use crate::model::{EntryKey, Version};
@@ -19,6 +20,8 @@ pub(super) struct ArrivedVersions {
     by_upto: BTreeSet<(Version, Version)>,
     /// The last deletion of a check that never arrived. An earlier write may have deleted its instance.
     unseen_check: Version,
+    /// A pull has delivered only a part of the table so far.
+    awaits_pages: bool,
 }
 
 impl ArrivedVersions {
@@ -28,7 +31,7 @@ impl ArrivedVersions {
         if version.0 == self.complete_to.0 + 1 {
             self.accounted_to(version, table);
         }
-        if let Some(newest) = new_instance.filter(|newest| *newest > self.complete_to) {
+        if let Some(newest) = new_instance.filter(|newest| self.awaits_pages || *newest > self.complete_to) {
             self.removed(version);
             self.waiting.insert(version, newest);
             self.by_upto.insert((newest, version));
@@ -49,6 +52,16 @@ impl ArrivedVersions {
         self.unseen_check = self.unseen_check.max(version);
     }
 
+    /// More pages of a pull are to come, or the table is whole again.
+    pub(super) const fn set_awaits_pages(&mut self, awaits_pages: bool) {
+        self.awaits_pages = awaits_pages;
+    }
+
+    /// Whether an instance waits for later pages. An agent that pulled the table now would take it for whole.
+    pub(super) fn has_half_pulled_instances(&self) -> bool {
+        self.awaits_pages && !self.waiting.is_empty()
+    }
+
     /// The write is not in the table any more.
     pub(super) fn removed(&mut self, version: Version) {
         if let Some(upto) = self.waiting.remove(&version) {
@@ -64,7 +77,7 @@ impl ArrivedVersions {
     pub(super) fn release(&mut self, all: bool, table: &EntryTable) -> Vec<EntryKey> {
         let mut released: Vec<Version> = Vec::new();
         while let Some((upto, version)) = self.by_upto.first().copied() {
-            if !all && upto.max(self.unseen_check) > self.complete_to {
+            if !all && (self.awaits_pages || upto.max(self.unseen_check) > self.complete_to) {
                 break;
             }
             self.removed(version);
@@ -82,12 +95,14 @@ impl ArrivedVersions {
 #[cfg(test)]
 mod tests {
     use crate::core::Config;
+    use crate::core::replica::answer::page;
     use crate::core::replica::catalog::{Catalog, Pulled, ServiceState};
+    use crate::core::replica::pull::Pull;
     use crate::model::{
         CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Generation, InstanceId, NodeKey, ServiceName,
         ServiceRecord, Version,
     };
-    use crate::wire::frame::Record;
+    use crate::wire::frame::{Record, Want};
     use crate::wire::record;
     use bytes::Bytes;
     use proptest::prelude::*;
@@ -123,7 +138,57 @@ mod tests {
         matches!(catalog.service(OWNER, &id(n)), ServiceState::Whole(_))
     }
 
+    /// Pulls at most `pages` pages of `room` bytes. No instance may be shown without its check in between.
+    fn pull(reader: &mut Catalog, peer: &Catalog, room: usize, pages: usize) {
+        let Some(table) = peer.owner(OWNER).filter(|table| table.is_reliable()) else { return };
+        let known = reader.owner(OWNER).map(|known| (known.generation(), known.complete_to()));
+        let (generation, have) = known.unwrap_or_default();
+        let (mut want, mut pull) = (Want { owner: OWNER, generation, have, cursor: None }, Pull::default());
+        for number in 0..pages {
+            let page = page(table, &want, None, room);
+            assert!(pull.add_page(&page, number == 0, usize::MAX).is_empty(), "no body is large");
+            reader.apply_page(&page).expect("accepted");
+            let pulled = match page.next {
+                Some(next) => pull.completed_before(next, OWNER, page.generation),
+                None => Some(std::mem::take(&mut pull).into_pulled(OWNER, page.generation)),
+            };
+            pulled.iter().for_each(|pulled| drop(reader.complete(pulled)));
+            for n in (0..6).filter(|n| is_shown(reader, *n)) {
+                assert!(
+                    reader.packed(OWNER, &check(n).0).is_some(),
+                    "web{n} has no check after page {number}"
+                );
+            }
+            want.cursor = page.next;
+            if want.cursor.is_none() {
+                break;
+            }
+        }
+    }
+
     proptest! {
+        /// A check comes after its instance if it has changed since, or if its owner has restarted. The first pull
+        /// breaks off, and a second reader pulls from the first.
+        #[test]
+        fn pulled_instance_appears_together_with_its_check(
+            changed in prop::collection::vec(0..6_usize, 0..8),
+            has_restarted: bool,
+            room in 80..300_usize,
+            pages in 1..8_usize,
+        ) {
+            let registered = (0..6).flat_map(|n| [check(n), service(n)]);
+            let (mut own, _) = written(registered.chain(changed.into_iter().map(check)));
+            if has_restarted {
+                own.adopt_own(OWNER, Generation(2));
+            }
+            let [mut first, mut second] = [(); 2].map(|()| Catalog::new(Config::default()));
+            pull(&mut first, &own, room, pages);
+            pull(&mut second, &first, room, usize::MAX);
+            pull(&mut first, &own, room, usize::MAX);
+            pull(&mut second, &first, room, usize::MAX);
+            prop_assert!((0..6).all(|n| is_shown(&first, n) && is_shown(&second, n)));
+        }
+
         #[test]
         fn instance_appears_together_with_its_check(order in Just((0..12_usize).collect::<Vec<_>>()).prop_shuffle()) {
             let (_, records) = written((0..6).flat_map(|n| [check(n), service(n)]));

@@ -426,6 +426,9 @@ impl Catalog {
         let Some(uncovered) = self.prepare(page.owner, page.generation)? else {
             return Ok(MergeOutcome::default());
         };
+        if page.next.is_some() || page.items.iter().any(|item| matches!(item.body, Body::Large(_))) {
+            self.with_owner(page.owner, Owner::await_pages);
+        }
         let mut outcome = MergeOutcome::default().with_changed(uncovered);
         for item in &page.items {
             let one = self.apply_item(page.owner, page.generation, item)?;

@@ -219,9 +219,9 @@ impl Owner {
         written.max(self.complete_to).max(self.claim.map_or(self.complete_to, |(v, _)| v))
     }
 
-    /// Whether the table may be passed on: everything up to `complete_to` is here.
+    /// Whether the table may be passed on: everything up to `complete_to` is here, with the checks of its instances.
     pub(crate) fn is_reliable(&self) -> bool {
-        self.refused.is_none() && !self.is_trimmed
+        self.refused.is_none() && !self.is_trimmed && !self.arrivals.has_half_pulled_instances()
     }
 
     /// Whether a write of the owner is known to be missing.
@@ -418,6 +418,11 @@ impl Owner {
         self.refused = Some(why);
     }
 
+    /// Notes that a pull has more to deliver. New instances wait until it ends, or until the digest matches.
+    pub(super) const fn await_pages(&mut self) {
+        self.arrivals.set_awaits_pages(true);
+    }
+
     /// Notes the owner's announcement that its live entries have this digest after write `version`. If the
     /// local digest is the same, nothing is missing. Returns whether the announcement is new.
     pub(super) fn claim(&mut self, version: Version, digest: u64) -> bool {
@@ -434,6 +439,7 @@ impl Owner {
         match self.claim {
             Some((version, digest)) if digest == self.digest && self.has_nothing_after(version) => {
                 self.refused = None;
+                self.arrivals.set_awaits_pages(false);
                 self.complete(version)
             }
             _ => Vec::new(),
@@ -475,6 +481,7 @@ impl Owner {
     /// this generation itself. So while the owner is known to have written more, the entries of the previous
     /// generation stay.
     pub(super) fn complete_as_peer(&mut self, version: Version) -> Vec<EntryKey> {
+        self.arrivals.set_awaits_pages(false);
         if self.before.is_some() && self.newest() > version.max(self.complete_to) {
             self.complete_partly(version);
             return Vec::new();
