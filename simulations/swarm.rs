@@ -50,8 +50,9 @@ fn runs_are_deterministic() {
 /// - 6519: a stall was added twice to the time of a probe that the agent hastened when it went on
 ///   (`core::members::swim::timers`).
 /// - 7243: a process that was blocked while it left sent a single message afterwards, which was lost (`core::lifecycle::leave`).
-const FALLEN: [u64; 20] = [
-    153, 353, 1_306, 1_928, 2_665, 2_719, 2_744, 2_909, 3_084, 3_618, 3_661, 3_792, 3_943, 4_151, 4_391,
+/// - 579: a large body that an earlier pull had asked for ended the next pull early (`core::replica::pull`).
+const FALLEN: [u64; 21] = [
+    153, 353, 579, 1_306, 1_928, 2_665, 2_719, 2_744, 2_909, 3_084, 3_618, 3_661, 3_792, 3_943, 4_151, 4_391,
     5_096, 6_519, 7_243, 8_848, 8_934,
 ];
 

@@ -413,7 +413,7 @@ impl RepairSession {
             self.pulling.remove(&owner);
             return;
         }
-        let Some(pull) = self.pulling.get_mut(&owner) else { return };
+        let Some(pull) = self.pulling.get_mut(&owner).filter(|pull| pull.awaits_page(&want)) else { return };
         if page.generation != want.generation && want.cursor.is_some() {
             // The owner was restarted between two pages, so begin again with its new generation.
             *pull = Pull::default();
@@ -422,7 +422,7 @@ impl RepairSession {
             return;
         }
         let have = if page.generation == want.generation { want.have } else { Version(0) };
-        let large = pull.add_page(&page, want.cursor.is_none(), max);
+        let large = pull.add_page(&page, max);
         self.tasks.extend(large.into_iter().map(Task::Chunk));
         let (generation, next) = (page.generation, page.next);
         progress.push(RepairProgress::Page(page));
@@ -457,18 +457,21 @@ impl RepairSession {
         let mut fetch = fetch.clone();
         self.window.remove(id);
         let (owner, generation) = (fetch.owner, fetch.generation);
+        let pull = self.pulling.get_mut(&owner).filter(|pull| pull.awaits_body(&fetch));
         if !fetch.add(total, bytes) {
             // The next pull brings what replaced the entry.
-            self.pulling.remove(&owner);
+            if pull.is_some() {
+                self.pulling.remove(&owner);
+            }
             return Vec::new();
         }
         if !fetch.is_complete() {
             self.tasks.push_front(Task::Chunk(fetch));
             return Vec::new();
         }
+        let was_awaited = pull.map(|pull| pull.fetched(&fetch)).is_some();
         let mut progress = vec![RepairProgress::Item(owner, generation, fetch.into_item())];
-        if let Some(pull) = self.pulling.get_mut(&owner) {
-            pull.fetched();
+        if was_awaited {
             self.finish(owner, generation, &mut progress);
         }
         progress

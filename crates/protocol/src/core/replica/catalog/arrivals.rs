@@ -146,7 +146,7 @@ mod tests {
         let (mut want, mut pull) = (Want { owner: OWNER, generation, have, cursor: None }, Pull::default());
         for number in 0..pages {
             let page = page(table, &want, None, room);
-            assert!(pull.add_page(&page, number == 0, usize::MAX).is_empty(), "no body is large");
+            assert!(pull.add_page(&page, usize::MAX).is_empty(), "no body is large");
             reader.apply_page(&page).expect("accepted");
             let pulled = match page.next {
                 Some(next) => pull.completed_before(next, OWNER, page.generation),
