@@ -476,9 +476,9 @@ impl Agent {
         &self.cx.config
     }
 
-    /// Whether this agent has announced that it is leaving.
+    /// Whether this agent has begun to leave.
     pub fn is_leaving(&self) -> bool {
-        self.cx.own.phase() == Phase::Leaving
+        self.cx.own.phase() == Phase::Leaving || self.lifecycle.waits_to_leave()
     }
 
     /// Whether this agent has completed its first exchange with a cluster.
@@ -561,7 +561,7 @@ impl Agent {
     }
 
     /// Leaves the cluster. [`Event::Left`] reports when enough members have confirmed, or the time for it is
-    /// over. Leaving cannot be undone.
+    /// over. Leaving cannot be undone. An agent in the middle of its join first waits up to a second for a member to tell.
     pub fn leave(&mut self, now: Instant) {
         self.input(now, |it| it.with_lifecycle(Lifecycle::leave));
     }
@@ -577,7 +577,7 @@ impl Agent {
     /// `restart_grace`. [`Event::Left`] reports when enough members have confirmed, or the time for it is
     /// over; end the process then.
     pub fn announce_restart(&mut self, now: Instant) {
-        self.input(now, |it| it.lifecycle.announce_restart(&it.members, &mut it.cx));
+        self.input(now, |it| it.with_lifecycle(Lifecycle::announce_restart));
     }
 
     /// Details of the parts, for other packages of Shoal.

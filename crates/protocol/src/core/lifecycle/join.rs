@@ -32,6 +32,9 @@ const FIRST_WAIT: Duration = Duration::from_millis(200);
 const NAME_TRIES: u32 = 3;
 const NAME_WAIT: Duration = Duration::from_millis(400);
 
+/// How long after a request an agent that knows no member may have been admitted without knowing it.
+pub(crate) const ADMISSION_WAIT: Duration = Duration::from_secs(1);
+
 /// Requests of a joined agent to an address that is no join address. They take about two minutes.
 const HINT_TRIES: u32 = 10;
 /// Destinations of join requests that are remembered: all join addresses, and some that were asked once.
@@ -79,9 +82,9 @@ pub(crate) enum JoinStep {
     Remembered(SocketAddr, Epoch),
     /// Announce this node: the first live member is known, and knows nothing of it yet.
     Announce,
-    /// The node has joined only to leave.
+    /// The node has joined only to announce its end.
     Leave,
-    /// The node wanted to leave, but another host has its name.
+    /// The node wanted to announce its end, but another host has its name.
     End,
 }
 
@@ -94,7 +97,7 @@ pub(crate) struct JoinState {
     /// The holder of this node's name did not answer. Join requests say so.
     name_checked: bool,
     joined: bool,
-    /// This agent joins only to leave; see [`Agent::leave_once_joined`](crate::core::Agent::leave_once_joined).
+    /// This agent joins only to announce its end.
     only_leaves: bool,
     /// Whether no other live member was known after the last input.
     was_alone: bool,
@@ -103,6 +106,7 @@ pub(crate) struct JoinState {
     unreached: Option<(SocketAddr, SocketAddr)>,
     /// Destinations of the last requests, each with the other host that answered, if there was one.
     asked: VecDeque<(SocketAddr, Option<IpAddr>)>,
+    asked_at: Option<Instant>,
     followed: Bucket,
     heal_at: Instant,
     rng: SmallRng,
@@ -121,6 +125,7 @@ impl JoinState {
             was_alone: true,
             unreached: None,
             asked: VecDeque::new(),
+            asked_at: None,
             followed: Bucket::new(FOLLOWED, now),
             heal_at: now,
             rng: SmallRng::seed_from_u64(seed),
@@ -150,7 +155,8 @@ impl JoinState {
     }
 
     /// Notes that a request is sent to `addr`.
-    pub(crate) fn note_asked(&mut self, addr: SocketAddr) {
+    pub(crate) fn note_asked(&mut self, addr: SocketAddr, now: Instant) {
+        self.asked_at = Some(now);
         if self.has_asked(addr) {
             return;
         }
@@ -158,6 +164,12 @@ impl JoinState {
             self.asked.pop_front();
         }
         self.asked.push_back((addr, None));
+    }
+
+    /// Whether the first admission may be moments away, or may have happened already.
+    pub(crate) fn expects_admission(&self, now: Instant) -> bool {
+        let has_just_asked = self.asked_at.is_some_and(|at| now.since(at) < ADMISSION_WAIT);
+        !self.joined && (has_just_asked || self.targets.values().any(|t| !t.answered && t.attempts == 0))
     }
 
     fn has_asked(&self, addr: SocketAddr) -> bool {

@@ -2,7 +2,7 @@
 //! keeps no state: the tables of members and entries decide.
 
 use super::join::{ADDRESSES_MAX, ELSEWHERE_MAX, JoinStep};
-use super::{Lifecycle, LowerParts, end_silently, healing};
+use super::{Ending, Lifecycle, LowerParts, end_silently, healing};
 use crate::core::context::Cx;
 use crate::core::event::Event;
 use crate::core::keys::Keys;
@@ -173,7 +173,7 @@ impl Lifecycle {
     // ---- this node's requests
 
     pub(crate) fn send_request(&mut self, to: SocketAddr, lower: &LowerParts<'_>, cx: &mut Cx) {
-        self.join.note_asked(to);
+        self.join.note_asked(to, cx.now);
         cx.out.send(to, &self.request_frames(to, lower, cx));
     }
 
@@ -238,7 +238,10 @@ impl Lifecycle {
                 cx.out.rumours.member(lower.members.own_update(), None, cx.now);
                 lower.own_table().announce(cx);
             }
-            JoinStep::Leave => self.leave(lower, cx),
+            JoinStep::Leave => {
+                let ending = self.postponed.take().map_or(Ending::Leave, |(ending, _)| ending);
+                self.end_now(ending, lower, cx);
+            }
             JoinStep::End => end_silently(cx),
         }
     }

@@ -31,7 +31,7 @@ use crate::wire::frame::{Record, Restarting};
 use crate::wire::{Frame, record};
 use bytes::Bytes;
 use crowding::JoinCrowding;
-use join::JoinState;
+use join::{ADMISSION_WAIT, JoinState};
 use leave::{LeaveAnnouncement, LeaveOutput};
 use naming::Naming;
 use program::{PrintedAddresses, ProgramSchedule};
@@ -43,6 +43,13 @@ use std::time::Duration;
 /// How long an agent that ends for a restart waits for confirmations. Agents of earlier versions send none.
 const ANNOUNCE_MAX: Duration = Duration::from_millis(300);
 
+/// What an agent that ends tells the members.
+#[derive(Clone, Copy)]
+enum Ending {
+    Leave,
+    Restart,
+}
+
 /// This node's membership, from its first join request to its last datagram.
 pub(crate) struct Lifecycle {
     join: JoinState,
@@ -51,6 +58,8 @@ pub(crate) struct Lifecycle {
     printed: PrintedAddresses,
     crowding: JoinCrowding,
     naming: Naming,
+    /// An end that waits for the first member, at most until this time.
+    postponed: Option<(Ending, Instant)>,
     /// The announcement that this agent leaves or restarts.
     leave: Option<LeaveAnnouncement>,
 }
@@ -123,6 +132,7 @@ impl Lifecycle {
             printed,
             crowding: JoinCrowding::new(cx.now),
             naming: Naming::new(cx.own.generation()),
+            postponed: None,
             leave: None,
         }
     }
@@ -190,31 +200,54 @@ impl Lifecycle {
     // ---- the end
 
     pub(crate) fn leave(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
-        if cx.own.is_displaced() {
-            // To other members this name belongs to another node, which stays.
-            return end_silently(cx);
-        }
-        if !cx.own.is_running() {
-            return;
-        }
-        lower.own_table().clear(cx);
-        let record = lower.write_own_node(true, cx);
-        cx.own.set_phase(Phase::Leaving);
-        cx.out.emit(Event::MemberChanged(cx.own.key()));
-        self.announce_end(Frame::Leave(record), cx.config.leave_timeout, lower.members.peers(), cx);
+        self.end(Ending::Leave, lower, cx);
     }
 
-    pub(crate) fn announce_restart(&mut self, members: &MemberList, cx: &mut Cx) {
-        if !cx.own.serves_host() {
+    pub(crate) fn announce_restart(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        self.end(Ending::Restart, lower, cx);
+    }
+
+    pub(crate) const fn waits_to_leave(&self) -> bool {
+        matches!(self.postponed, Some((Ending::Leave, _)))
+    }
+
+    /// An agent in the middle of its join has nobody to tell yet, but members count on it: they have admitted it, or know
+    /// its last run. It goes on until it knows one of them, because they would take its silence for a failure.
+    fn end(&mut self, ending: Ending, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        if self.postponed.is_some() {
             return;
         }
-        if cx.own.is_displaced() || cx.config.restart_grace.is_zero() {
-            return end_silently(cx);
+        if cx.own.is_running()
+            && lower.members.peers().live().is_empty()
+            && self.join.expects_admission(cx.now)
+        {
+            self.postponed = Some((ending, cx.now + ADMISSION_WAIT));
+            self.join.only_to_leave();
+        } else {
+            self.end_now(ending, lower, cx);
         }
-        cx.own.set_phase(Phase::Restarting);
-        let grace_ms = u32::try_from(cx.config.restart_grace.as_millis()).unwrap_or(u32::MAX);
-        let notice = Restarting { key: cx.own.key(), epoch: members.epoch(), grace_ms };
-        self.announce_end(Frame::Restarting(notice), ANNOUNCE_MAX, members.peers(), cx);
+    }
+
+    fn end_now(&mut self, ending: Ending, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        match ending {
+            _ if !cx.own.serves_host() => {}
+            // To other members this name belongs to another node, which stays.
+            _ if cx.own.is_displaced() => end_silently(cx),
+            Ending::Leave => {
+                lower.own_table().clear(cx);
+                let record = lower.write_own_node(true, cx);
+                cx.own.set_phase(Phase::Leaving);
+                cx.out.emit(Event::MemberChanged(cx.own.key()));
+                self.announce_end(Frame::Leave(record), cx.config.leave_timeout, lower.members.peers(), cx);
+            }
+            Ending::Restart if cx.config.restart_grace.is_zero() => end_silently(cx),
+            Ending::Restart => {
+                cx.own.set_phase(Phase::Restarting);
+                let grace_ms = u32::try_from(cx.config.restart_grace.as_millis()).unwrap_or(u32::MAX);
+                let notice = Restarting { key: cx.own.key(), epoch: lower.members.epoch(), grace_ms };
+                self.announce_end(Frame::Restarting(notice), ANNOUNCE_MAX, lower.members.peers(), cx);
+            }
+        }
     }
 
     /// A member confirms the end of this node in `generation`.
@@ -270,6 +303,7 @@ impl Lifecycle {
                 .map(|it| (it.next_deadline(), AgentTimer::JoinProgram)),
             self.printed.next_deadline().filter(|_| cx.own.is_running()).map(|at| (at, AgentTimer::Join)),
             self.naming.next_deadline().filter(|_| cx.own.serves_host()),
+            self.postponed.map(|(_, at)| (at, AgentTimer::Leave)),
             self.leave
                 .as_ref()
                 .and_then(|leave| leave.next_deadline(has_unsent_news(cx), cx.now))
@@ -278,6 +312,9 @@ impl Lifecycle {
     }
 
     pub(crate) fn handle_timeout(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        if let Some((ending, _)) = self.postponed.take_if(|(_, at)| *at <= cx.now) {
+            self.end_now(ending, lower, cx);
+        }
         if cx.own.is_running() {
             self.run_joining(lower, cx);
         }

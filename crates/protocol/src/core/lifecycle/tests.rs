@@ -134,6 +134,6 @@ fn restart_without_grace_does_not_cut_a_leave_short() {
     let settings = Settings { restart_grace: Duration::ZERO, ..Settings::lan() };
     rig.node.cx.config = Config::new(settings).expect("valid");
     rig.with(Lifecycle::leave);
-    rig.with(|it, lower, cx| it.announce_restart(lower.members, cx));
+    rig.with(Lifecycle::announce_restart);
     assert_eq!(rig.node.cx.own.phase(), Phase::Leaving);
 }
