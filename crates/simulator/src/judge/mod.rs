@@ -32,6 +32,8 @@ use std::time::Duration;
 pub(crate) const LOOK_EVERY: Duration = Duration::from_millis(250);
 /// How long an agent that has started may lack instances.
 const CATCH_UP_MAX: Duration = Duration::from_secs(10);
+/// How soon an agent that has met a host returns its instances. A member's address and its table travel separately.
+const TABLE_AFTER: Duration = Duration::from_secs(1);
 /// How long callers may avoid a host that runs. Its agent may be down, and a port check has to show the difference.
 const SILENT_MAX: Duration = Duration::from_secs(2);
 /// How long a flapping instance may stay hidden when no other one passes. Its owner looks for others once a second, and
@@ -74,6 +76,8 @@ struct AgentAnswers {
     zone: Option<CallerZone>,
     /// Since when each serving instance has been missing or taken for silent.
     wronged: BTreeMap<ServedAddress, Instant>,
+    /// The last time at which the agent had an excuse for not knowing each host at its address.
+    strangers: BTreeMap<HostId, Instant>,
     /// The index of the view when it was read last. It is the same while no answer changes.
     read_at: u64,
     /// The answers before the last change, until they have been compared.
@@ -154,6 +158,7 @@ impl Judge {
                     window,
                     zone: None,
                     wronged: BTreeMap::new(),
+                    strangers: BTreeMap::new(),
                     read_at: 0,
                     before: Vec::new(),
                     answers: Vec::new(),
@@ -188,6 +193,13 @@ impl Judge {
             if !is_changed && !all {
                 continue;
             }
+            // A host whose contacts are down cannot join, and an agent that is down cannot announce a new address. The
+            // oracle checks that all agents meet after the faults.
+            let strangers = hosts.iter().filter(|owner| {
+                (owner.agent.is_none() || !self.faults.delay(now).is_zero())
+                    && agent.member(owner.key).is_none_or(|it| it.addr != owner.addr)
+            });
+            reader.strangers.extend(strangers.map(|owner| (owner.host, now)));
             let wronged = std::mem::take(&mut reader.wronged);
             let reader = &self.readers[&asked.host];
             let mut verdict = Ok(());
@@ -204,7 +216,7 @@ impl Judge {
             // Those that are missing now were returned until this moment.
             let wronged = verdict
                 .and_then(|()| self.compare_gone(asked, before.iter().chain(&reader.answers), now))
-                .and_then(|()| self.compare_serving((asked, hosts), reader, &wronged, now))
+                .and_then(|()| self.compare_serving(asked, reader, &wronged, now))
                 .map_err(|what| (asked.host, self.report(asked.host, &what)))?;
             self.readers.entry(asked.host).and_modify(|reader| reader.wronged = wronged);
         }
@@ -230,26 +242,17 @@ impl Judge {
     /// Returns since when each serving instance has been missing or taken for silent, as long as that is tolerable.
     fn compare_serving(
         &self,
-        (asked, hosts): (&JudgedHost<'_>, &[JudgedHost<'_>]),
+        asked: &JudgedHost<'_>,
         reader: &AgentAnswers,
         before: &BTreeMap<ServedAddress, Instant>,
         now: Instant,
     ) -> Result<BTreeMap<ServedAddress, Instant>, String> {
         let mut wronged = BTreeMap::new();
-        // A host whose contacts are down cannot join, and an agent that is down cannot announce a new address. The oracle
-        // checks that all agents meet after the faults.
-        let may_be_stranger = |owner: HostId| {
-            let owner = &hosts[owner.index()];
-            let has_met = || {
-                asked.agent.and_then(|agent| agent.member(owner.key)).is_some_and(|it| it.addr == owner.addr)
-            };
-            (owner.agent.is_none() || !self.faults.delay(now).is_zero()) && !has_met()
-        };
         let is_known = |owner| {
             now > reader.started + CATCH_UP_MAX
                 && !self.faults.separate(asked.host, owner, now)
                 && !self.faults.unchecked.contains(&owner)
-                && !may_be_stranger(owner)
+                && reader.strangers.get(&owner).is_none_or(|at| now > *at + TABLE_AFTER)
         };
         for (place, _, doubt) in
             self.truth.serving(asked.cluster, now).filter(|(_, owner, _)| is_known(*owner))
