@@ -82,6 +82,24 @@ fn agent_whose_join_is_not_answered_ends_within_a_second() {
     assert_eq!(end(&mut Net::of(1), Agent::leave), Duration::ZERO, "it has nobody to ask");
 }
 
+#[test]
+fn clone_that_leaves_during_its_join_does_not_remove_the_original() {
+    let mut net = Net::of(3);
+    net.with(2, |agent, now| agent.apply(&service("web"), now)).expect("accepted");
+    net.run(Duration::from_secs(3));
+    let clone = Identity { addr: addr(9), ..identity(2, 5_000) };
+    let agent = Agent::new(clone, Config::default(), LocalState::default(), vec![addr(1)], 9, net.now);
+    net.agents.insert(addr(9), agent);
+
+    net.with(9, Agent::leave);
+    assert!(net.agent(9).is_leaving(), "also while it waits for a member");
+    net.run(Duration::from_millis(100));
+
+    assert!(net.events.contains(&(addr(9), Event::Left { acknowledged_by: 0 })));
+    net.agents.remove(&addr(9));
+    assert!(net.see_each_other() && net.all(|agent| Net::has_service(agent, 2, "web")));
+}
+
 /// Ends the agent of node 1 as soon as it says so, and returns how long that took.
 fn end(net: &mut Net, command: fn(&mut Agent, Instant)) -> Duration {
     let (start, earlier) = (net.now, net.events.len());

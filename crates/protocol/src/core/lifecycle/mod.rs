@@ -212,7 +212,7 @@ impl Lifecycle {
     }
 
     /// An agent in the middle of its join has nobody to tell yet, but members count on it: they have admitted it, or know
-    /// its last run. It goes on until it knows one of them, because they would take its silence for a failure.
+    /// its last run. It goes on until it knows one of them, because they would mistake its silence for a failure.
     fn end(&mut self, ending: Ending, lower: &mut LowerParts<'_>, cx: &mut Cx) {
         if self.postponed.is_some() {
             return;

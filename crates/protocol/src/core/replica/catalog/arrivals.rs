@@ -57,7 +57,7 @@ impl ArrivedVersions {
         self.awaits_pages = awaits_pages;
     }
 
-    /// Whether an instance waits for later pages. An agent that pulled the table now would take it for whole.
+    /// Whether an instance waits for later pages. An agent that pulled the table now would assume that it is complete.
     pub(super) fn has_half_pulled_instances(&self) -> bool {
         self.awaits_pages && !self.waiting.is_empty()
     }
