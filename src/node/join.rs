@@ -7,7 +7,7 @@
 //! addresses. Callers of `shoal join` wait here for the result.
 
 use super::address::{JoinAddress, is_program_line};
-use super::host::{self, Families};
+use super::host::{self, Families, OwnAliases, is_only_this_node};
 use super::udp::without_zone;
 use crate::model::{Instant, JoinFacts};
 use crate::os::DeliveryFailure;
@@ -45,6 +45,13 @@ pub(super) struct Resolved {
     /// The number of the caller that asked; `None` for the configured names.
     caller: Option<u64>,
     names: Vec<(JoinAddress, ResolvedName)>,
+}
+
+impl Resolved {
+    pub(super) fn replace_aliases(&mut self, aliases: &OwnAliases) {
+        let found = self.names.iter_mut().filter_map(|(_, found)| found.as_mut().ok());
+        found.for_each(|addrs| aliases.replace(addrs));
+    }
 }
 
 /// The addresses of a name, or the reason why there are none.
@@ -257,7 +264,7 @@ impl Joiner {
                 self.own
             ));
         }
-        match rest.first().filter(|_| usable.is_empty()) {
+        match rest.first().filter(|_| usable.is_empty() && !is_only_this_node(found, self.own)) {
             None => Ok(usable),
             Some(other) => {
                 let version = |addr: &SocketAddr| if addr.is_ipv4() { "IPv4" } else { "IPv6" };
@@ -470,6 +477,10 @@ mod tests {
         assert!(j.found_only_this_node());
         j.resolved(found(None, &["10.0.0.1:7946", "10.0.0.2:7946"]));
         assert!(!j.found_only_this_node());
+        j.resolved(found(None, &["10.0.0.1:7946", "[::1]:7946"]));
+        assert!(j.found_only_this_node(), "this host's name has both IP versions");
+        j.resolved(found(None, &["[::1]:7946"]));
+        assert!(!j.found_only_this_node(), "another agent may be there");
     }
 
     #[test]

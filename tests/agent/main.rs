@@ -13,6 +13,7 @@ mod crash_safety;
 mod definition_files;
 mod dns;
 mod failures;
+mod first_host;
 mod history;
 mod https;
 mod join_programs;

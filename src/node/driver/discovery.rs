@@ -91,13 +91,12 @@ impl Discovery {
     /// Whether the node has all that it can expect from its cluster.
     pub(super) fn has_whole_view(&self, agent: &Agent, now: Instant) -> bool {
         (agent.has_all_tables() && !self.programs.expects_more_than(agent.live_count(), now))
-            || self.expects_no_peers(agent)
+            || (self.found_only_this_node() && agent.has_all_tables_as_first_host())
     }
 
-    /// Whether the node has no peer to look for. The first host of a cluster often has a configuration that only
-    /// names itself.
-    pub(super) fn expects_no_peers(&self, agent: &Agent) -> bool {
-        self.joiner.found_only_this_node() && self.programs.found_nobody() && agent.address_book().is_empty()
+    /// The first host of a cluster often has a configuration that only names itself.
+    fn found_only_this_node(&self) -> bool {
+        self.joiner.found_only_this_node() && self.programs.found_nobody()
     }
 
     /// Describes the join addresses that do not work. For the arguments see [`Self::why_no_answer`].

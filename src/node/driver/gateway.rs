@@ -8,6 +8,7 @@ use super::jobs::BackgroundJobs;
 use crate::core::{Agent, Event, Outgoing};
 use crate::model::{ClusterPart, Instant, LinkCounts, RefusedSend, SocketFacts};
 use crate::node::farewell::Farewell;
+use crate::node::host::OwnAliases;
 use crate::node::interference::Interference;
 use crate::node::links::NodeLinks;
 use crate::node::send_refusals::SendRefusals;
@@ -146,6 +147,11 @@ impl Gateway {
     /// The bound address.
     pub(super) fn addr(&self) -> Option<SocketAddr> {
         self.socket.addr()
+    }
+
+    pub(super) fn aliases(&self, agent: &Agent) -> OwnAliases {
+        let advertised = agent.identity().addr;
+        OwnAliases::read(advertised, self.addr().unwrap_or(advertised))
     }
 
     /// See [`GossipSocket::inode`].

@@ -196,7 +196,8 @@ impl Driver {
     fn job_finished(&mut self, result: JobResult, now: Instant) {
         let Self { agent, callers, .. } = self;
         match result {
-            JobResult::Resolved(resolved) => {
+            JobResult::Resolved(mut resolved) => {
+                resolved.replace_aliases(&self.gateway.aliases(agent));
                 let addrs = self.discovery.resolved(resolved, callers);
                 // Whether all join addresses have live members may have changed.
                 self.reporter.request_recount();
@@ -205,7 +206,11 @@ impl Driver {
                     agent.join(&addrs, now);
                 }
             }
-            JobResult::ProgramsEnded(runs) => self.discovery.programs_ended(runs, agent, now),
+            JobResult::ProgramsEnded(mut runs) => {
+                let aliases = self.gateway.aliases(agent);
+                runs.iter_mut().for_each(|run| aliases.replace(&mut run.addrs));
+                self.discovery.programs_ended(runs, agent, now);
+            }
             JobResult::LinkAddresses(found) => self.gateway.join_links(found, now),
             JobResult::PortsFound(PortsFound { node, number, open, is_last }) => {
                 agent.handle_port_check(node, number, &open, is_last, now);

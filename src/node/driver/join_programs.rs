@@ -3,7 +3,7 @@
 use super::jobs::{BackgroundJobs, JobResult};
 use crate::core::Agent;
 use crate::model::{Instant, JoinProgramFacts};
-use crate::node::host::{Families, Family};
+use crate::node::host::{Families, Family, is_only_this_node};
 use crate::node::host_diagnostics::millis;
 use crate::node::join_program::{JoinProgram, ProgramRun};
 use crate::node::subprocess::Subprocesses;
@@ -91,7 +91,8 @@ impl JoinPrograms {
     pub(super) fn ended(&mut self, runs: Vec<ProgramRun>, agent: &mut Agent, now: Instant) {
         let own = agent.identity().addr;
         (self.is_running, self.ended_at) = (false, Some(now));
-        let is_only_own = |run: &ProgramRun| run.is_empty || (run.trouble.is_none() && run.addrs == [own]);
+        let is_only_own =
+            |run: &ProgramRun| run.is_empty || (run.trouble.is_none() && is_only_this_node(&run.addrs, own));
         self.found_nobody = runs.iter().all(is_only_own);
         let printed: Vec<SocketAddr> = runs.iter().flat_map(|run| &run.addrs).copied().collect();
         let search = self.search.take();
@@ -105,7 +106,7 @@ impl JoinPrograms {
             });
         }
         for ((program, record), run) in self.programs.iter().zip(&mut self.records).zip(runs) {
-            record.addresses = run.addrs.len();
+            record.addresses = if is_only_this_node(&run.addrs, own) { 1 } else { run.addrs.len() };
             let other_family = Families::of(run.addrs).only().filter(|it| *it != Family::of(own.ip()));
             let mismatch = other_family
                 .map(|_| format!("it printed no address of the IP version that this agent uses ({own})"));

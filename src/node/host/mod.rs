@@ -7,8 +7,10 @@
 //! `core::Agent::move_to` then starts a new epoch at the new address, as a restart there would, so
 //! earlier releases follow as well.
 
+mod aliases;
 mod watch;
 
+pub(crate) use aliases::{OwnAliases, is_only_this_node};
 pub(crate) use watch::{AddressWatch, Purpose, WatchedAddress};
 
 use super::GOSSIP_PORT;

@@ -202,6 +202,15 @@ impl Agent {
         self.is_up_to_date() && self.replica.has_all_tables(self.members.peers())
     }
 
+    /// [`Self::has_all_tables`] for the first host of a cluster, which never joins: it has no address to ask, and is alone
+    /// or has been joined by the others.
+    #[doc(hidden)]
+    pub fn has_all_tables_as_first_host(&self) -> bool {
+        !self.lifecycle.has_join_addresses()
+            && !self.is_pulling()
+            && self.replica.has_all_tables(self.members.peers())
+    }
+
     /// The number of rumours that wait to be sent.
     pub fn rumours_waiting(&self) -> usize {
         self.cx.out.rumours.waiting()

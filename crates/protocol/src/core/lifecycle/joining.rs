@@ -24,6 +24,11 @@ impl Lifecycle {
         self.join.is_joined()
     }
 
+    /// Addresses from the address book of an earlier run count too.
+    pub(crate) fn has_join_addresses(&self) -> bool {
+        self.join.addresses().next().is_some()
+    }
+
     pub(crate) const fn unreached_by(&self) -> Option<(SocketAddr, SocketAddr)> {
         self.join.unreached_by()
     }

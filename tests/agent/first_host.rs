@@ -1,0 +1,73 @@
+//! The first host of a cluster finds only itself in `join`. It is ready without joining, whether the other hosts reach it
+//! before or after it has found that out.
+
+use crate::support::{Agent, Place};
+use rand::rngs::SmallRng;
+use rand::seq::IndexedRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use std::net::UdpSocket;
+
+const STATUS: &str = "/v1/shoal/status";
+
+/// A join program that runs until [`print`] is called.
+fn waiting_program(place: &Place) -> String {
+    format!(
+        r#"exec=sh -c 'until cat "$0"; do sleep 0.05; done 2>/dev/null' {}"#,
+        place.path("list").display()
+    )
+}
+
+fn print(place: &Place, list: &str) {
+    std::fs::write(place.path("new"), list).expect("the directory is ours");
+    std::fs::rename(place.path("new"), place.path("list")).expect("the directory is ours");
+}
+
+fn start_with_service(place: &Place, node: &str, join: &str) -> Agent {
+    let agent = place.start(node, &["--join", join]);
+    assert_eq!(agent.put("/v1/agent/service/register", r#"{"Name": "web", "Port": 80}"#).status, 200);
+    agent
+}
+
+#[test]
+fn first_host_is_ready_whenever_the_others_join_it() {
+    for seed in 0..12 {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let places = [(); 3].map(|()| Place::new());
+        let first = start_with_service(&places[0], "first", &waiting_program(&places[0]));
+        let own = first.gossip();
+        let join = |n: usize| start_with_service(&places[n], &format!("n{n}"), &own);
+        let early = rng.random_range(0..=2);
+        let mut others: Vec<Agent> = (1..=early).map(join).collect();
+        for other in &others {
+            other.get_until(STATUS, |status| status["ready"] == true);
+        }
+        assert_eq!(
+            first.get(STATUS).json()["ready"],
+            false,
+            "seed {seed}: the program may yet find a cluster"
+        );
+
+        let all = others.iter().fold(own.clone(), |list, other| format!("{list} {}", other.gossip()));
+        let lists = [String::new(), own.clone(), own.replace("127.0.0.1", "localhost"), all];
+        let list = lists.choose(&mut rng).expect("there are four");
+        println!("seed {seed}: {early} hosts have joined when the program prints {list:?}");
+        print(&places[0], list);
+        others.extend((early + 1..=2).map(join));
+
+        // An agent that waits for a cluster stops after 30 seconds, which is more than this wait allows.
+        for agent in others.iter().chain([&first]) {
+            agent.get_until(STATUS, |status| status["ready"] == true);
+            agent.get_until("/v1/health/service/web", |all| all.as_array().is_some_and(|all| all.len() == 3));
+        }
+    }
+}
+
+#[test]
+fn host_that_others_have_joined_still_waits_for_its_own_join_address() {
+    let places = [Place::new(), Place::new()];
+    let silent = UdpSocket::bind("127.0.0.1:0").expect("a port is free");
+    let first = start_with_service(&places[0], "first", &silent.local_addr().expect("is bound").to_string());
+    let _second = start_with_service(&places[1], "second", &first.gossip());
+    first.get_until("/v1/health/service/web", |all| all.as_array().is_some_and(|all| all.len() == 2));
+    assert_eq!(first.get(STATUS).json()["catching_up"], true, "{}", first.log());
+}
