@@ -144,3 +144,20 @@ fn restarted_agent_is_up_to_date_only_when_it_knows_all_50_members_and_services(
         net.run(Duration::from_secs(2));
     }
 }
+
+#[test]
+fn address_book_forgets_members_that_leave_at_any_time_after_a_restart() {
+    for pause_ms in [0, 100, 1_000, 5_000] {
+        let mut net = Net::of(3);
+        net.until(Duration::from_secs(5), Net::see_each_other);
+        let (local, book) = (net.agent(1).local().clone(), net.agent(1).address_book());
+        net.agents
+            .insert(addr(1), Agent::new(identity(1, 2_000), Config::default(), local, book, 7, net.now));
+        net.drain(addr(1));
+        net.until(Duration::from_secs(1), |net| net.agent(1).has_all_tables());
+        net.run(Duration::from_millis(pause_ms));
+        (2..=3).for_each(|n| net.with(n, Agent::leave));
+        net.until(Duration::from_secs(1), |net| net.agent(1).live_count() == 1);
+        assert_eq!(net.agent(1).address_book(), [], "after {pause_ms} ms");
+    }
+}

@@ -309,6 +309,7 @@ impl Agent {
             }
             Signal::MemberChanged(key) => {
                 replica.follow_member(key, members, cx);
+                lifecycle.follow_member(key, members.peers());
                 cx.out.emit(Event::MemberChanged(key));
             }
             Signal::MemberRemoved { key, addr } => {

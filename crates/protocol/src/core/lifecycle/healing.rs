@@ -34,6 +34,10 @@ impl ForgottenAddresses {
         self.0.push_back(addr);
     }
 
+    pub(super) fn remove(&mut self, addr: SocketAddr) {
+        self.0.retain(|forgotten| *forgotten != addr);
+    }
+
     pub(super) fn iter(&self) -> impl DoubleEndedIterator<Item = SocketAddr> {
         self.0.iter().copied()
     }

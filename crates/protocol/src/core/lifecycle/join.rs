@@ -330,6 +330,12 @@ impl JoinState {
         }
     }
 
+    /// Stops asking `addr`, unless a user gave it.
+    pub(crate) fn remove_hint(&mut self, addr: SocketAddr) {
+        self.targets.retain(|at, target| *at != addr || target.tries_left.is_none());
+        self.forgotten.remove(addr);
+    }
+
     /// Keeps the address of a failed member that was forgotten. It is still tried from time to time, because
     /// a partition may last longer than failed members are remembered.
     pub(crate) fn remember(&mut self, addr: SocketAddr) {

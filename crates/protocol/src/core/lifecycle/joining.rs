@@ -8,7 +8,7 @@ use crate::core::event::Event;
 use crate::core::keys::Keys;
 use crate::core::members::{MemberList, Peers};
 use crate::core::transport::JoinSender;
-use crate::model::{Instant, JoinProgramStatus};
+use crate::model::{Instant, JoinProgramStatus, NodeKey};
 use crate::wire::Frame;
 use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, Liveness, MemberUpdate};
 use std::collections::BTreeSet;
@@ -134,6 +134,14 @@ impl Lifecycle {
     /// A member that failed and is forgotten now may come back at this address.
     pub(crate) fn remember(&mut self, addr: SocketAddr) {
         self.join.remember(addr);
+    }
+
+    /// A member that has left will not come back by itself, so the next run must not wait for it.
+    pub(crate) fn follow_member(&mut self, key: NodeKey, peers: &Peers) {
+        let left = peers.get(key).filter(|peer| peer.state == Liveness::Left && !peers.is_live_at(peer.addr));
+        if let Some(peer) = left.filter(|_| self.join.is_joined()) {
+            self.join.remove_hint(peer.addr);
+        }
     }
 
     /// Call this at the end of each input: this node announces itself when it is no longer alone.
