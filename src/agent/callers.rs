@@ -1,8 +1,7 @@
 //! The agent's record of callers: restores it at the start, and saves it until the end.
 
 use super::config::AgentConfig;
-use crate::callers::{CallerFile, CallerRecorder, CallerStore, CallerSurveyor};
-use crate::core::callers::CallerTable;
+use crate::callers::{CallerFile, CallerRecorder, CallerStore, CallerSurveyor, RestoredCallers};
 use crate::node::clock;
 use crate::node::start::ReadyNode;
 use tokio::runtime::Handle;
@@ -21,8 +20,11 @@ impl AgentCallers {
         let has_gap = !agent.config().is_relay();
         let recorder = config.on_call().record_callers.then(|| {
             let saved = file.as_ref().map(|file| file.load(has_gap, clock::unix_millis(), clock.now()));
-            let (table, providers) = saved.unwrap_or_else(|| (CallerTable::new(clock.now()), Vec::new()));
-            CallerRecorder::new(table, providers, node.view.clone(), clock)
+            CallerRecorder::new(
+                saved.unwrap_or_else(|| RestoredCallers::none(clock.now())),
+                node.view.clone(),
+                clock,
+            )
         });
         Self {
             surveyor: CallerSurveyor::new(node.identity.name.key(), recorder, node.steps()),

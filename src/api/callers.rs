@@ -40,6 +40,7 @@ pub(super) async fn list(call: &Call, listing: CallerListing) -> HandlerResult {
     };
     let (since_unix_ms, within) = period(call)?;
     let members = call.app.within_timeout(surveyor.survey(selection, within)).await?.map_err(refused)?;
+    let unlisted = call.app.within_timeout(surveyor.unlisted_members()).await?.map_err(refused)?;
     let scope = SurveyScope {
         since_unix_ms,
         now_unix_ms: when::unix_ms_of(&when::now()),
@@ -50,7 +51,7 @@ pub(super) async fn list(call: &Call, listing: CallerListing) -> HandlerResult {
     let (view, pretty) = (call.app.view.load(), call.pretty());
     // A hundred thousand rows would hold up lookups.
     let render = move || {
-        let survey = FinishedSurvey { members: &members, view: &view, scope };
+        let survey = FinishedSurvey { members: &members, view: &view, unlisted, scope };
         match listing {
             CallerListing::OfService => to_json(&survey.of_service(&service), pretty),
             CallerListing::Unused => to_json(&survey.unused(), pretty),

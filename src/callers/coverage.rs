@@ -51,6 +51,33 @@ pub(crate) struct SurveyScope {
     pub(crate) has_unknown: bool,
 }
 
+/// A member that has left, and when.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct MemberLeave {
+    node: String,
+    unix_ms: u64,
+}
+
+impl MemberLeave {
+    /// The latest of the leaves in `view` and an `earlier` one.
+    pub(super) fn latest(view: &View, earlier: Option<&Self>) -> Option<Self> {
+        let left = view.members().filter(|it| it.member.status == MemberStatus::Left);
+        let leaves = left.map(|it| Self { node: it.record.name.to_string(), unix_ms: it.since_unix_ms });
+        let others =
+            leaves.filter(|it| view.own_member().is_none_or(|own| own.record.name.as_str() != it.node));
+        others.chain(earlier.cloned()).max_by_key(|it| it.unix_ms)
+    }
+}
+
+/// What the view lacks after a restart. The member list is not stored, so only other members can restore it.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct UnlistedMembers {
+    /// The agent has addresses of other members, but has reached none.
+    pub(super) are_unreached: bool,
+    /// The last leave before the restart.
+    pub(super) last_leave: Option<MemberLeave>,
+}
+
 /// Finds the names of members.
 pub(super) struct MemberNames<'a>(BTreeMap<NodeKey, &'a str>);
 
@@ -66,7 +93,12 @@ impl<'a> MemberNames<'a> {
 }
 
 /// All gaps, by reason and name.
-pub(super) fn gaps(members: &[MemberCallers], view: &View, scope: SurveyScope) -> Vec<CallerGap> {
+pub(super) fn gaps(
+    members: &[MemberCallers],
+    view: &View,
+    unlisted: &UnlistedMembers,
+    scope: SurveyScope,
+) -> Vec<CallerGap> {
     let (names, mut gaps) = (MemberNames::new(view), Vec::new());
     let mut add = |reason, name: String, until_unix_ms: Option<u64>| {
         if until_unix_ms.is_none_or(|until| until > scope.since_unix_ms) {
@@ -106,7 +138,12 @@ pub(super) fn gaps(members: &[MemberCallers], view: &View, scope: SurveyScope) -
             MemberStatus::Alive | MemberStatus::Suspect => add(CoverageGapReason::NoResponse, name, None),
         }
     }
-    if let Some(own) = view.own_member().filter(|_| !view.status().is_ready()) {
+    if let Some(MemberLeave { node, unix_ms }) = &unlisted.last_leave
+        && view.members().all(|it| it.record.name.as_str() != node)
+    {
+        add(CoverageGapReason::Left, node.clone(), Some(*unix_ms));
+    }
+    if let Some(own) = view.own_member().filter(|_| unlisted.are_unreached || !view.status().is_ready()) {
         add(CoverageGapReason::NotJoined, own.record.name.to_string(), None);
     }
     for cluster in view.clusters().iter().filter(|_| scope.has_registered) {

@@ -24,7 +24,7 @@ pub(crate) use crate::core::callers::{
 };
 pub(crate) use identities::CallerSource;
 pub(crate) use queries::{is_defined, query_row_name};
-pub(crate) use recorder::{CallerRecorder, ObservedLookup, WatchRecord};
+pub(crate) use recorder::{CallerRecorder, ObservedLookup, RestoredCallers, WatchRecord};
 pub(crate) use store::{CallerFile, CallerStore};
 pub(crate) use surveyor::CallerSurveyor;
 

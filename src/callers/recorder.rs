@@ -1,5 +1,6 @@
 //! Writes the lookups of all interfaces into the table.
 
+use super::coverage::MemberLeave;
 use super::identities::{CallerIdentities, CallerSource, SavedProvider};
 use super::{is_defined, lock};
 use crate::core::callers::{ANY_CLUSTER, CallerKey, CallerTable, LookupInterface, ServiceLookup};
@@ -21,10 +22,26 @@ pub(crate) struct ObservedLookup<'a> {
     pub(crate) source: CallerSource,
 }
 
+/// What a recorder starts with.
+#[derive(Debug)]
+pub(crate) struct RestoredCallers {
+    pub(super) table: CallerTable,
+    /// The processes that provided services.
+    pub(super) providers: Vec<SavedProvider>,
+    pub(super) last_leave: Option<MemberLeave>,
+}
+
+impl RestoredCallers {
+    pub(crate) fn none(now: Instant) -> Self {
+        Self { table: CallerTable::new(now), providers: Vec::new(), last_leave: None }
+    }
+}
+
 #[derive(Debug)]
 struct RecorderState {
     table: Mutex<CallerTable>,
     identities: Mutex<CallerIdentities>,
+    restored_leave: Option<MemberLeave>,
     view: ViewReader,
     clock: Clock,
     /// Whether the table has changed since [`CallerRecorder::take_changed`].
@@ -46,15 +63,12 @@ pub(crate) struct WatchRecord {
 
 impl CallerRecorder {
     /// `clock` must be that of the node's loop, which reads the table.
-    pub(crate) fn new(
-        table: CallerTable,
-        providers: Vec<SavedProvider>,
-        view: ViewReader,
-        clock: Clock,
-    ) -> Self {
+    pub(crate) fn new(restored: RestoredCallers, view: ViewReader, clock: Clock) -> Self {
+        let RestoredCallers { table, providers, last_leave } = restored;
         Self(Arc::new(RecorderState {
             table: Mutex::new(table),
             identities: Mutex::new(CallerIdentities::new(providers, clock.now())),
+            restored_leave: last_leave,
             view,
             clock,
             has_changed: AtomicBool::new(false),
@@ -132,6 +146,15 @@ impl CallerRecorder {
 
     pub(super) fn saved_providers(&self) -> Vec<SavedProvider> {
         lock(&self.0.identities).saved_providers()
+    }
+
+    /// The last leave of another member that an earlier run knew of.
+    pub(super) fn restored_leave(&self) -> Option<&MemberLeave> {
+        self.0.restored_leave.as_ref()
+    }
+
+    pub(super) fn last_leave(&self) -> Option<MemberLeave> {
+        MemberLeave::latest(&self.0.view.load(), self.restored_leave())
     }
 
     pub(super) fn table(&self) -> MutexGuard<'_, CallerTable> {

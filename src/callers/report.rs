@@ -2,7 +2,7 @@
 
 pub(crate) use super::coverage::SurveyScope;
 
-use super::coverage::{self, CallerGap, CoverageGapReason, MemberNames};
+use super::coverage::{self, CallerGap, CoverageGapReason, MemberNames, UnlistedMembers};
 use super::queries::{is_defined, is_query};
 use crate::core::callers::{ANY_CLUSTER, CallerRow, MemberCallers, SurveyOutcome};
 use crate::model::{ALL_INSTANCES_KEY, ServiceLocality};
@@ -128,6 +128,7 @@ pub(crate) struct DependencyEdge {
 pub(crate) struct FinishedSurvey<'a> {
     pub(crate) members: &'a [MemberCallers],
     pub(crate) view: &'a View,
+    pub(crate) unlisted: UnlistedMembers,
     pub(crate) scope: SurveyScope,
 }
 
@@ -213,7 +214,7 @@ impl FinishedSurvey<'_> {
     }
 
     fn report<T>(&self, result: T, further_gap: Option<CallerGap>) -> CallerReport<T> {
-        let mut gaps = coverage::gaps(self.members, self.view, self.scope);
+        let mut gaps = coverage::gaps(self.members, self.view, &self.unlisted, self.scope);
         gaps.extend(further_gap);
         CallerReport {
             result,

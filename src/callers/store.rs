@@ -4,9 +4,10 @@
 //! losing one could make a service look unused; counts and times follow within a minute. Whenever the file may have missed
 //! more than that, its rows stay, but the recording counts as having begun anew.
 
+use super::coverage::MemberLeave;
 use super::identities::SavedProvider;
 use super::lock;
-use super::recorder::CallerRecorder;
+use super::recorder::{CallerRecorder, RestoredCallers};
 use crate::core::callers::{CallerSnapshot, CallerTable, REMEMBERED_FOR};
 use crate::model::Instant;
 use crate::node::{clock, files};
@@ -57,6 +58,7 @@ pub(super) struct CallerFileContent {
     /// Whether the agent has ended with this write.
     pub(super) is_final: bool,
     pub(super) providers: Vec<SavedProvider>,
+    pub(super) last_leave: Option<MemberLeave>,
     pub(super) table: CallerSnapshot,
 }
 
@@ -83,14 +85,8 @@ impl CallerFile {
         }
     }
 
-    /// The saved table, or an empty one, and the processes that provided services. `has_gap` says that an agent has run since
-    /// without recording.
-    pub(crate) fn load(
-        &self,
-        has_gap: bool,
-        unix_ms: u64,
-        now: Instant,
-    ) -> (CallerTable, Vec<SavedProvider>) {
+    /// What was saved, if anything. `has_gap` says that an agent has run since without recording.
+    pub(crate) fn load(&self, has_gap: bool, unix_ms: u64, now: Instant) -> RestoredCallers {
         for name in [FILE, STALE_FILE] {
             let path = self.directory.join(name);
             let (saved, is_copy) = match read(&path) {
@@ -104,7 +100,7 @@ impl CallerFile {
                     break;
                 }
             };
-            let CallerFileContent { is_final, providers, table } = saved.content;
+            let CallerFileContent { is_final, providers, last_leave, table } = saved.content;
             let downtime = Duration::from_millis(unix_ms.saturating_sub(saved.saved_unix_ms));
             let mut table = CallerTable::restore(&table, downtime, now);
             // Another node's file comes from a cloned disk, and a very old one from a wrong clock.
@@ -112,9 +108,9 @@ impl CallerFile {
             if has_gap || is_copy || is_old || name == STALE_FILE || saved.node != self.node {
                 table.begin_anew(now);
             }
-            return (table, providers);
+            return RestoredCallers { table, providers, last_leave };
         }
-        (CallerTable::new(now), Vec::new())
+        RestoredCallers::none(now)
     }
 
     /// Returns the size of the file.
@@ -195,7 +191,12 @@ impl TableWriter {
             table.snapshot(now)
         };
         let saved = self.file.save(
-            CallerFileContent { is_final, providers: self.recorder.saved_providers(), table },
+            CallerFileContent {
+                is_final,
+                providers: self.recorder.saved_providers(),
+                last_leave: self.recorder.last_leave(),
+                table,
+            },
             clock::unix_millis(),
         );
         if let (Err(error), false) = (&saved, *is_failing) {

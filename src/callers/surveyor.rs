@@ -1,5 +1,6 @@
 //! Connects surveys to the node's loop: begins them for the API, delivers their results, and responds to those of others.
 
+use super::coverage::UnlistedMembers;
 use super::lock;
 use super::recorder::CallerRecorder;
 use crate::core::callers::{
@@ -35,6 +36,15 @@ impl CallerSurveyor {
 
     pub(crate) const fn recorder(&self) -> Option<&CallerRecorder> {
         self.recorder.as_ref()
+    }
+
+    pub(crate) async fn unlisted_members(&self) -> Result<UnlistedMembers, RequestError> {
+        let are_unreached = |scope: &mut StepScope<'_>, _| {
+            let agent = scope.agent_mut();
+            !agent.has_joined() && agent.live_count() == 1 && !agent.address_book().is_empty()
+        };
+        let last_leave = self.recorder.as_ref().and_then(|recorder| recorder.restored_leave().cloned());
+        Ok(UnlistedMembers { are_unreached: self.steps.run(are_unreached).await?, last_leave })
     }
 
     /// What each live member has recorded in the time `within`, this host included.

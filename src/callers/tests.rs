@@ -1,4 +1,5 @@
 use super::CallerFile;
+use super::coverage::UnlistedMembers;
 use super::identities::{CallerIdentities, CallerSource};
 use super::report::{FinishedSurvey, SurveyScope};
 use super::store::CallerFileContent;
@@ -37,7 +38,7 @@ fn saved_table_ages_with_the_downtime_and_admits_its_gaps() {
     let directory = tempfile::tempdir().unwrap();
     std::fs::write(directory.path().join("callers"), SAVED).unwrap();
     let load = |node, has_gap, unix_ms| {
-        CallerFile::new(directory.path(), node).load(has_gap, unix_ms, Instant::START).0
+        CallerFile::new(directory.path(), node).load(has_gap, unix_ms, Instant::START).table
     };
     let rows = |age_ms| vec![("wbe".to_owned(), age_ms + 5), ("web".to_owned(), age_ms)];
 
@@ -68,7 +69,7 @@ fn file_that_is_stale_copied_or_damaged_claims_no_coverage() {
     let directory = tempfile::tempdir().unwrap();
     let (file, path) = (CallerFile::new(directory.path(), "n1"), |name| directory.path().join(name));
     std::fs::write(path("callers"), SAVED).unwrap();
-    let load = || file.load(false, SAVED_AT, Instant::START).0;
+    let load = || file.load(false, SAVED_AT, Instant::START).table;
     let saved = CallerFileContent { table: load().snapshot(Instant::START), ..CallerFileContent::default() };
     std::os::unix::fs::symlink("/dev/full", path("callers.new")).unwrap();
     file.save(saved.clone(), SAVED_AT).unwrap_err();
@@ -169,7 +170,10 @@ async fn report_names_each_member_that_could_not_tell_for_the_whole_period() {
             has_registered: true,
             has_unknown,
         };
-        let report = json!(FinishedSurvey { members: &members, view: &view, scope }.of_service("web"));
+        let report = json!(
+            FinishedSurvey { members: &members, view: &view, unlisted: UnlistedMembers::default(), scope }
+                .of_service("web")
+        );
         let gap = |it: &Value| format!("{} {}", it["reason"].as_str().unwrap(), it["name"].as_str().unwrap());
         report["gaps"].as_array().unwrap().iter().map(gap).collect::<Vec<_>>().join(", ")
     };

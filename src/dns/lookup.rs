@@ -104,11 +104,13 @@ pub(super) fn parse(name: &QueryName, count: usize, datacenter: &DatacenterLabel
     }
 }
 
-/// What stands in the place of the cluster in a name such as `web.service.mars`, whose first `count` labels precede the zone.
+/// What stands in the place of the cluster in a name such as `web.service.mars` or `_web._tcp.mars`, whose first `count` labels
+/// precede the zone.
 pub(super) fn unknown_cluster(name: &QueryName, count: usize) -> Option<String> {
     let labels: Vec<&[u8]> = (0..count).map(|i| name.label(i)).collect();
-    let rest = &labels[labels.iter().rposition(|label| is(label, SERVICE))? + 1..];
-    let cluster = text(rest)?;
+    let after_service = labels.iter().rposition(|label| is(label, SERVICE)).map(|at| at + 1);
+    let start = after_service.or_else(|| rfc2782(labels.get(..2)?).map(|_| 2))?;
+    let cluster = text(&labels[start..])?;
     Some(cluster.strip_suffix(".dc").unwrap_or(&cluster).to_owned())
 }
 

@@ -148,6 +148,12 @@ impl DnsContext<'_> {
             // `_tcp` is the end of a longer name, which a resolver asks for label by label (RFC 9156).
             "" if service.starts_with('_') && self.view.service(&service).is_none() => {}
             "" => note(service),
+            // `_v2.web._tcp` has no meaning, because RFC 2782 allows one label. Its sender wants `v2.web`.
+            tag if service == "_tcp" && self.view.service(&service).is_none() => {
+                let request =
+                    tag.strip_prefix('_').map(|name| LookupRequest::dotted(name, PreferenceScope::Zone));
+                request.iter().flat_map(|it| self.view.services_meant(it)).map(str::to_owned).for_each(note);
+            }
             // A resolver has appended its search domain to a whole name.
             tag if tag.ends_with(".service") && self.view.service(&service).is_none() => {}
             tag => {

@@ -252,6 +252,7 @@ fn dotted_name_without_an_instance_counts_for_all_that_it_may_mean() {
         );
     }
     assert_eq!(command(agent, &["register", "shop.cart", "80", "--tag", "v1"]).code, Some(0));
+    dig(agent, "_shop.cart._tcp.service.consul", Rtype::SRV);
     dig(agent, "v1.shop.cart.service.consul", Rtype::A);
     expect(agent, "?service=shop.cart", "callers", &["interface", "returned"], &["dns true", "xds true"]);
     expect(agent, "?service=cart", "callers", &["watching"], &[false]);
@@ -270,7 +271,8 @@ fn prepared_queries_and_unknown_clusters_have_callers_too() {
     for name in ["db.service.ue", "v1.db.service.ue.dc", "db.service.consul.service"] {
         dig(agent, &format!("{name}.consul"), Rtype::A);
     }
-    let missing = ["paymnet.query dns null 1", "paymnet.query http null 1", "db dns ue 2", "v1.db dns ue 1"];
+    dig(agent, "_db._tcp.ue.consul", Rtype::SRV);
+    let missing = ["paymnet.query dns null 1", "paymnet.query http null 1", "db dns ue 3", "v1.db dns ue 1"];
     expect(agent, "/missing", "missing", &["service", "interface", "cluster", "count"], &missing);
     expect(
         agent,
@@ -354,6 +356,29 @@ fn nobody_comes_with_the_members_that_could_not_tell() {
     assert!(warning("did not respond", ": n2") || warning("marked failed", ": n2"), "{}", printed.err);
     assert!(warning("not recording", ": n1") && warning("short memory", ": n0, n3"), "{}", printed.err);
     assert_eq!(agents[3].get("/v1/shoal/callers/unused").status, 403);
+}
+
+#[test]
+fn restart_of_the_last_agent_keeps_the_warning_about_a_member_that_left() {
+    let (places, mut agents) = cluster(&["", ""]);
+    agents[1].signal(Signal::SIGTERM);
+    agents[0].get_until("/v1/shoal/status", |it| it["members"]["left"] == 1);
+    for _ in 0..2 {
+        agents[0].signal(Signal::SIGUSR2);
+        assert_eq!(agents[0].exit_code(PATIENCE), 0);
+        agents[0] = start(&places[0], "n0", "", None);
+        expect(&agents[0], "/unused", "gaps", &["reason", "name"], &["left n1", "short-memory n0"]);
+    }
+}
+
+#[test]
+fn agent_that_has_reached_no_member_says_so_also_once_it_is_ready() {
+    let (_places, agents) = cluster(&[""]);
+    let silent = UdpSocket::bind("127.0.0.1:0").expect("a free port");
+    let _join =
+        agents[0].send("PUT", &format!("/v1/agent/join/{}", silent.local_addr().expect("is bound")), "");
+    expect(&agents[0], "/unused", "gaps", &["reason", "name"], &["not-joined n0", "short-memory n0"]);
+    assert_eq!(agents[0].get("/v1/shoal/status").json()["ready"], true);
 }
 
 #[test]
