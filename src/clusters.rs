@@ -70,21 +70,26 @@ impl ClusterReader {
 
     /// Chooses the first cluster with a usable instance for `request`: this one, or one of its failover. If there is
     /// none, this one. `unix_ms` is the wall clock, in milliseconds since 1970.
-    pub(crate) async fn choose(&self, request: &LookupRequest, unix_ms: u64) -> Chosen {
+    ///
+    /// Fails if there is none but a cluster could not be read, as before the first contact with it. An empty result would
+    /// make callers drop the instances that they have. This ends when the cluster is skipped for its silence.
+    pub(crate) async fn choose(&self, request: &LookupRequest, unix_ms: u64) -> Result<Chosen, RequestError> {
         let own = self.view.load();
-        let mut failovers = 0;
+        let (mut failovers, mut unread) = (0, None);
         let others = fallbacks(&own, &request.failover, unix_ms);
         if !others.is_empty() && !own.lookup(request).has_usable {
             for cluster in others {
                 failovers += 1;
-                let Ok(reader) = self.read_for(&cluster, request).await else { continue };
-                let view = reader.load();
-                if view.lookup(request).has_usable {
-                    return Chosen { cluster: Some(cluster), view, failovers };
+                match self.read_for(&cluster, request).await.map(|reader| reader.load()) {
+                    Ok(view) if view.lookup(request).has_usable => {
+                        return Ok(Chosen { cluster: Some(cluster), view, failovers });
+                    }
+                    Ok(_) | Err(RequestError::UnknownCluster(_)) => {}
+                    Err(error) => unread = Some(error),
                 }
             }
         }
-        Chosen { cluster: None, view: own, failovers }
+        unread.map_or(Ok(Chosen { cluster: None, view: own, failovers }), Err)
     }
 }
 

@@ -152,7 +152,8 @@ impl App {
             for woken in &mut woken {
                 woken.as_mut().enable();
             }
-            let chosen = self.reader().choose(&request, unix_ms).await;
+            let chosen =
+                self.reader().choose(&request, unix_ms).await.map_err(super::local_writes::refused)?;
             let is_over = Instant::now() >= deadline || seats.iter().any(TopicSubscription::is_closed);
             if known == 0 || question.index(&chosen.view) != known || is_over {
                 return match &chosen.cluster {

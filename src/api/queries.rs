@@ -111,7 +111,8 @@ async fn execute(call: &Call, query: &PreparedQuery) -> HandlerResult {
         near.clone_into(&mut request.near);
     }
     let unix_ms = u64::try_from(call.app.wall_clock().as_millisecond()).unwrap_or_default();
-    let Chosen { view, failovers, .. } = call.app.reader().choose(&request, unix_ms).await;
+    let Chosen { view, failovers, .. } =
+        call.app.reader().choose(&request, unix_ms).await.map_err(super::local_writes::refused)?;
     let result = view.lookup(&request);
     let last_resort = result.uses_last_resorts;
     let mut found: Vec<_> = result.preferred().collect();

@@ -213,7 +213,8 @@ impl BoundNode {
         let publisher = Publisher::new(builder, setup.withdraw_max);
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
         reporter.set_clock(index_seed / 1_000);
-        if has_peers {
+        // Links appear in the view in the loop's first turn, and a reader can be faster than that.
+        if has_peers || !setup.links.links.is_empty() {
             reporter.begin_catch_up(now);
         }
         let (callers, requests, holder_requests) = Callers::new();
