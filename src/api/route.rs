@@ -416,6 +416,9 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
     }
     if lists_cluster(endpoint) {
         app.view.caught_up().await;
+        if app.view.has_ended_early() {
+            return Err(local_writes::refused(crate::request::RequestError::ShuttingDown));
+        }
     }
     let undecodable = || Failure::bad("Invalid URL path: expected UTF-8 in percent-encoding");
     let id = decode(id, false).ok_or_else(undecodable)?;

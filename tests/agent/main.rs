@@ -13,7 +13,7 @@ mod crash_safety;
 mod definition_files;
 mod dns;
 mod failures;
-mod first_host;
+mod first_boot;
 mod history;
 mod https;
 mod join_programs;

@@ -117,9 +117,9 @@ struct DnsServerState {
 
 impl DnsServerState {
     /// Waits until the agent has caught up with its cluster. Earlier queries wait in the kernel's buffers.
-    /// Returns false if the server ends first.
+    /// Returns false if the server or the agent ends first.
     async fn has_caught_up(&self) -> bool {
-        self.stop.run_until_cancelled(self.view.caught_up()).await.is_some()
+        self.stop.run_until_cancelled(self.view.caught_up()).await.is_some() && !self.view.has_ended_early()
     }
 
     /// Records the lookups of a query that has got its response. A name that exists counts as returned, because resolvers

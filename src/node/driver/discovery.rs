@@ -4,6 +4,7 @@
 use super::callers::Callers;
 use super::jobs::BackgroundJobs;
 use super::join_programs::JoinPrograms;
+use super::schedule::CatalogProgress;
 use crate::core::Agent;
 use crate::model::{Instant, JoinFacts, JoinProgramFacts, LostAddress};
 use crate::node::host::{AddressWatch, Families, Family, Purpose, WatchedAddress};
@@ -88,8 +89,18 @@ impl Discovery {
         self.joiner.start_over(now);
     }
 
+    pub(super) fn catalog_progress(&self, agent: &Agent, now: Instant) -> CatalogProgress {
+        if self.has_whole_view(agent, now) {
+            CatalogProgress::Complete
+        } else if agent.is_pulling() && !agent.has_joined() {
+            CatalogProgress::Arriving
+        } else {
+            CatalogProgress::Missing
+        }
+    }
+
     /// Whether the node has all that it can expect from its cluster.
-    pub(super) fn has_whole_view(&self, agent: &Agent, now: Instant) -> bool {
+    fn has_whole_view(&self, agent: &Agent, now: Instant) -> bool {
         (agent.has_all_tables() && !self.programs.expects_more_than(agent.live_count(), now))
             || (self.found_only_this_node() && agent.has_all_tables_as_first_host())
     }

@@ -260,8 +260,7 @@ impl Driver {
             self.reporter.clusters_changed(clusters);
         }
         // Only now, so that readers who wait for the end of catching up also find the linked clusters.
-        let is_complete = || self.discovery.has_whole_view(&self.agent, now);
-        self.reporter.check_catch_up(is_complete, now);
+        self.reporter.check_catch_up(|| self.discovery.catalog_progress(&self.agent, now), now);
         self.reporter.publish(now);
         self.callers.send_responses();
     }
@@ -278,9 +277,10 @@ impl Driver {
         self.checks.registrars.close(grace).await;
         let writes = self.storage.write_stats();
         self.storage.close(&self.agent, &self.clock, &mut self.callers).await;
-        self.discovery.close(&mut self.callers);
         self.termination.close(&mut self.callers);
         self.reporter.publish_last(&self.agent, self.gateway.stats(), writes, self.clock.now());
+        // Only now, so that readers who wait for the search can tell that it was broken off.
+        self.discovery.close(&mut self.callers);
         self.callers.send_responses();
         // Callers whose requests are still queued get no answer.
         drop(self.callers);

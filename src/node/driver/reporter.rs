@@ -4,7 +4,7 @@
 //! [`StateReporter::publish`].
 
 use super::keys::KeyWatch;
-use super::schedule::StatusSchedule;
+use super::schedule::{CatalogProgress, StatusSchedule};
 use super::storage::StateKeeper;
 use crate::core::Agent;
 use crate::model::{CheckId, CheckStatus, EntryKey, Instant, NodeKey, ProcessFacts, UserEvent};
@@ -101,10 +101,10 @@ impl StateReporter {
         now: Instant,
     ) {
         self.check_log.finish();
-        // The observer must not mistake the last status for the end of catching up.
         self.observer.iter_mut().for_each(|observer| observer.ended());
-        self.publisher.status(agent, now, NodeCounters { socket, turns: self.stats, writes }, false);
-        self.publisher.mirror.publish();
+        let counters = NodeCounters { socket, turns: self.stats, writes };
+        self.publisher.status(agent, now, counters, self.schedule.is_catching_up());
+        self.publisher.mirror.publish_last();
     }
 
     /// Sets the time at which the following changes became known.
@@ -201,8 +201,8 @@ impl StateReporter {
     }
 
     /// See [`StatusSchedule::check_catch_up`].
-    pub(super) fn check_catch_up(&mut self, is_complete: impl FnOnce() -> bool, now: Instant) {
-        self.schedule.check_catch_up(is_complete, now);
+    pub(super) fn check_catch_up(&mut self, progress: impl FnOnce() -> CatalogProgress, now: Instant) {
+        self.schedule.check_catch_up(progress, now);
     }
 
     /// Sets advice about keys that could not be saved, or removes it.

@@ -12,6 +12,15 @@ const STATUS_EVERY: Duration = Duration::from_secs(1);
 /// is limited, because all others may be down.
 const CATCH_UP_MAX: Duration = Duration::from_secs(30);
 
+/// How much of its cluster's catalog a node has.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum CatalogProgress {
+    Missing,
+    /// A member has admitted the node, and sends the catalog. This ends if the member stops responding.
+    Arriving,
+    Complete,
+}
+
 /// The timer of the status.
 #[derive(Debug)]
 pub(super) struct StatusSchedule {
@@ -62,9 +71,14 @@ impl StatusSchedule {
         self.catch_up_by.is_some()
     }
 
-    /// Stops catching up if the view `is_complete`, or if the time is over.
-    pub(super) fn check_catch_up(&mut self, is_complete: impl FnOnce() -> bool, now: Instant) {
-        if self.catch_up_by.take_if(|by| *by <= now || is_complete()).is_some() {
+    /// Stops catching up if the view is complete, or if the time is over and no catalog is on its way.
+    pub(super) fn check_catch_up(&mut self, progress: impl FnOnce() -> CatalogProgress, now: Instant) {
+        let is_over = |by: &mut Instant| match progress() {
+            CatalogProgress::Missing => *by <= now,
+            CatalogProgress::Arriving => false,
+            CatalogProgress::Complete => true,
+        };
+        if self.catch_up_by.take_if(is_over).is_some() {
             // Readers wait for this.
             self.expedite(now);
         }
@@ -103,19 +117,27 @@ mod tests {
     fn complete_view_ends_catching_up_and_is_published_at_once() {
         let mut schedule = just_published();
         schedule.begin_catch_up(NOW);
-        schedule.check_catch_up(|| false, NOW);
+        schedule.check_catch_up(|| CatalogProgress::Missing, NOW);
         assert!(schedule.is_catching_up());
         assert_eq!(schedule.next_wake(), Some(NOW + STATUS_EVERY));
-        schedule.check_catch_up(|| true, NOW);
+        schedule.check_catch_up(|| CatalogProgress::Complete, NOW);
         assert!(!schedule.is_catching_up());
         assert_eq!(schedule.next_wake(), Some(NOW));
+    }
+
+    #[test]
+    fn catching_up_lasts_as_long_as_a_slow_catalog_takes() {
+        let mut schedule = StatusSchedule::new(NOW);
+        schedule.begin_catch_up(NOW);
+        schedule.check_catch_up(|| CatalogProgress::Arriving, NOW + CATCH_UP_MAX * 2);
+        assert!(schedule.is_catching_up());
     }
 
     #[test]
     fn catching_up_ends_even_if_no_member_responds() {
         let mut schedule = just_published();
         schedule.begin_catch_up(NOW);
-        schedule.check_catch_up(|| false, NOW + CATCH_UP_MAX);
+        schedule.check_catch_up(|| CatalogProgress::Missing, NOW + CATCH_UP_MAX);
         assert!(!schedule.is_catching_up());
     }
 }

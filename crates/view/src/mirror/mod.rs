@@ -206,4 +206,11 @@ impl Mirror {
             self.builder.publish();
         }
     }
+
+    /// Like [`Self::publish`], for an agent that has ended. Readers stop waiting for it to catch up.
+    #[doc(hidden)]
+    pub fn publish_last(&mut self) {
+        self.publish();
+        self.builder.abandon_catch_up();
+    }
 }

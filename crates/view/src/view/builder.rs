@@ -312,6 +312,11 @@ impl ViewBuilder {
         self.wakes = false;
     }
 
+    /// Closes the channel on which readers wait, and leaves its value as it is.
+    pub(crate) fn abandon_catch_up(&mut self) {
+        self.behind = watch::Sender::new(false);
+    }
+
     /// Returns the index of the next publish, and marks the next view as visibly changed.
     fn stamp(&mut self) -> u64 {
         self.visible = true;

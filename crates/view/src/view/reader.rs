@@ -52,6 +52,12 @@ impl ViewReader {
         .await;
     }
 
+    /// Whether the agent has ended before it had caught up. Its last view then says nothing about what exists.
+    #[doc(hidden)]
+    pub fn has_ended_early(&self) -> bool {
+        self.behind.has_changed().is_err() && *self.behind.borrow()
+    }
+
     /// Makes [`Self::caught_up`] wait longer, for an agent that first has to search for its peers: until the returned value is
     /// dropped, or for eight seconds. Only later clones of this reader do so too.
     #[doc(hidden)]

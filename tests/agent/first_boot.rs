@@ -1,10 +1,14 @@
+//! When a new host is ready, and what its first lookups get.
+//!
 //! The first host of a cluster finds only itself in `join`. It is ready without joining, whether the other hosts reach it
 //! before or after it has found that out.
 
 use crate::support::{Agent, Place};
+use nix::sys::signal::Signal;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
 use rand::{RngExt as _, SeedableRng as _};
+use std::io::Read as _;
 use std::net::UdpSocket;
 
 const STATUS: &str = "/v1/shoal/status";
@@ -70,4 +74,19 @@ fn host_that_others_have_joined_still_waits_for_its_own_join_address() {
     let _second = start_with_service(&places[1], "second", &first.gossip());
     first.get_until("/v1/health/service/web", |all| all.as_array().is_some_and(|all| all.len() == 2));
     assert_eq!(first.get(STATUS).json()["catching_up"], true, "{}", first.log());
+}
+
+#[test]
+fn lookup_that_waits_for_the_catalog_gets_no_empty_list_when_the_agent_ends() {
+    for signal in [Signal::SIGTERM, Signal::SIGUSR2] {
+        let place = Place::new();
+        let agent = place.start("new", &["--join", &waiting_program(&place)]);
+        let mut lookup = agent.send("GET", "/v1/health/service/web", "");
+        assert_eq!(agent.get(STATUS).json()["catching_up"], true);
+        agent.signal(signal);
+        let mut response = String::new();
+        // A closed connection makes the caller retry too.
+        lookup.read_to_string(&mut response).ok();
+        assert!(response.is_empty() || response.starts_with("HTTP/1.1 503"), "{signal}: {response}");
+    }
 }
