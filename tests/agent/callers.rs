@@ -411,5 +411,12 @@ fn lookup_in_a_linked_cluster_is_not_one_of_the_local_service() {
     expect(&near[0], "/unused", "unused", &["service"], &["db"]);
     assert_eq!(command(&near[0], &["resolve", "db", "--cluster", "any"]).code, Some(0));
     expect(&near[0], "?service=db", "callers", &["cluster"], &["any", "eu"]);
+    let index = near[0].get_index("/v1/catalog/service/db?dc=eu");
+    assert_eq!(command(&near[0], &["deregister", "db"]).code, Some(0));
+    near[0].get_until("/v1/catalog/service/db?dc=any", |found| found[0]["Node"] == "far");
+    let _waiting = near[0].send("GET", &format!("/v1/catalog/service/db?dc=any&index={index}"), "");
+    near[0].get_until("/v1/shoal/callers?service=db", |it| {
+        rows(&it["callers"], &fields).contains("watch any true")
+    });
     expect(&far[0], "/unused", "gaps", &["reason", "name"], &["linked-cluster us", "short-memory far"]);
 }

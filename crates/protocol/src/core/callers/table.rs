@@ -197,7 +197,12 @@ impl CallerTable {
     /// Records a lookup that stays current until [`Self::close_watch`].
     pub fn open_watch(&mut self, lookup: &ServiceLookup<'_>, now: Instant) -> CallerKey {
         self.watches += 1;
-        self.update(lookup, now, |entry| entry.watches += 1)
+        // A blocking query follows a plain one. Until it returns, nothing else tells what another cluster has for it.
+        let plain = ServiceLookup { interface: LookupInterface::Http, ..*lookup };
+        let is_elsewhere =
+            !lookup.cluster.is_empty() && self.entries.get(&plain.key()).is_some_and(|it| it.has_returned);
+        let lookup = ServiceLookup { is_registered: lookup.is_registered || is_elsewhere, ..*lookup };
+        self.update(&lookup, now, |entry| entry.watches += 1)
     }
 
     /// Notes whether the last response to an open watch had an instance.
