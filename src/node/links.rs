@@ -17,6 +17,9 @@ use std::time::Duration;
 
 /// How long a reader waits for the whole of what it asked for. Afterwards it gets what is known.
 const READ_WITHIN: Duration = Duration::from_millis(1_500);
+/// How long after the start of this agent readers wait for the first contact with a cluster. A gateway host first has to
+/// take up its role, and the other side to notice that it has restarted.
+const FIRST_CONTACT_WITHIN: Duration = Duration::from_secs(4);
 /// Readers that can wait at the same time. Others get what is known.
 const READERS_MAX: usize = 1_024;
 /// Pauses between two resolutions of the names of a cluster that does not answer.
@@ -51,6 +54,7 @@ pub(super) struct NodeLinks {
     resolve_at: Instant,
     pause: Duration,
     waiting: Vec<WaitingReader>,
+    first_contact_by: Instant,
     view: ViewReader,
 }
 
@@ -66,6 +70,7 @@ impl NodeLinks {
             resolve_at: now,
             pause: RESOLVE_FIRST,
             waiting: Vec::new(),
+            first_contact_by: now + FIRST_CONTACT_WITHIN,
             view,
         }
     }
@@ -115,6 +120,10 @@ impl NodeLinks {
                     answered.push((waiting.reply, Err(error)));
                 }
                 Some(_) if self.links.awaits_first_contact(&waiting.cluster, now) => {
+                    if now < self.first_contact_by && self.waiting.len() < READERS_MAX {
+                        self.waiting.push(WaitingReader { until: now + READ_WITHIN, ..waiting });
+                        continue;
+                    }
                     let error = RequestError::Busy(
                         "the linked cluster does not respond, and this agent has no earlier state of it",
                     );
