@@ -80,6 +80,11 @@ pub(super) fn check_registration(
 
 /// Says that no service has this name, and what may have been meant.
 pub(super) async fn unknown(client: &Client, name: &str) -> Result<String, CliFailure> {
+    if client.status().await.is_ok_and(|status| status.catching_up) {
+        return Ok(format!(
+            "no service {name:?} is known yet: the agent is still catching up with the cluster"
+        ));
+    }
     let hint =
         guess(client, name).await?.unwrap_or_else(|| "; `shoal services` lists the services".to_owned());
     Ok(format!("no service {name:?} is registered{hint}"))

@@ -3,7 +3,7 @@
 //! The first host of a cluster finds only itself in `join`. It is ready without joining, whether the other hosts reach it
 //! before or after it has found that out.
 
-use crate::support::{Agent, Place};
+use crate::support::{Agent, Place, shoal};
 use nix::sys::signal::Signal;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
@@ -74,6 +74,10 @@ fn host_that_others_have_joined_still_waits_for_its_own_join_address() {
     let _second = start_with_service(&places[1], "second", &first.gossip());
     first.get_until("/v1/health/service/web", |all| all.as_array().is_some_and(|all| all.len() == 2));
     assert_eq!(first.get(STATUS).json()["catching_up"], true, "{}", first.log());
+    let resolved =
+        shoal().args(["resolve", "db"]).env("SHOAL_SOCKET", first.socket()).output().expect("runs");
+    let said = String::from_utf8_lossy(&resolved.stderr);
+    assert!(said.contains("still catching up"), "{said}");
 }
 
 #[test]
