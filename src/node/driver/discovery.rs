@@ -22,11 +22,13 @@ pub(super) struct Discovery {
     host: AddressWatch,
     /// Whether the node advertises another address than the one that it has bound.
     has_own_advertise: bool,
+    /// Whether there is news about the IP version of the peers. The first readers do not wait for the next regular check.
+    has_family_news: bool,
 }
 
 impl Discovery {
     pub(super) fn new(joiner: Joiner, programs: JoinPrograms, has_own_advertise: bool) -> Self {
-        Self { joiner, programs, host: AddressWatch::default(), has_own_advertise }
+        Self { joiner, programs, host: AddressWatch::default(), has_own_advertise, has_family_news: true }
     }
 
     /// When [`Self::handle_timeout`] and [`Self::replacement_addresses`] must be called next.
@@ -67,6 +69,7 @@ impl Discovery {
     pub(super) fn resolved(&mut self, resolved: Resolved, callers: &mut Callers) -> Vec<SocketAddr> {
         let (addrs, refusal) = self.joiner.resolved(resolved);
         callers.respond_all(refusal);
+        self.has_family_news = true;
         addrs
     }
 
@@ -102,7 +105,7 @@ impl Discovery {
     /// Whether the node has all that it can expect from its cluster.
     fn has_whole_view(&self, agent: &Agent, now: Instant) -> bool {
         (agent.has_all_tables() && !self.programs.expects_more_than(agent.live_count(), now))
-            || (self.found_only_this_node() && agent.has_all_tables_as_first_host())
+            || (self.found_only_this_node() && agent.inspect().has_all_tables_as_first_host())
     }
 
     /// The first host of a cluster often has a configuration that only names itself.
@@ -169,6 +172,7 @@ impl Discovery {
 
     pub(super) fn programs_ended(&mut self, runs: Vec<ProgramRun>, agent: &mut Agent, now: Instant) {
         self.programs.ended(runs, agent, now);
+        self.has_family_news = true;
     }
 
     pub(super) fn retry_programs(&self, agent: &mut Agent, now: Instant) {
@@ -194,7 +198,11 @@ impl Discovery {
         now: Instant,
     ) -> Vec<(Purpose, SocketAddr)> {
         let is_alone = || agent.members().filter(|member| member.status.is_live()).nth(1).is_none();
-        let is_due = self.host.next().is_some_and(|at| at <= now);
+        // An address of the version in use may be about to respond.
+        let has_nobody_to_ask =
+            || agent.address_book().iter().all(|addr| addr.is_ipv4() != agent.identity().addr.is_ipv4());
+        let is_due = self.host.next().is_some_and(|at| at <= now)
+            || (std::mem::take(&mut self.has_family_news) && has_nobody_to_ask());
         let replacements = self.host.check(now, &is_alone);
         if is_due && replacements.is_empty() && is_alone() {
             return self.host.addresses_of(self.family_of_peers(agent));

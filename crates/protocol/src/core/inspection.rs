@@ -3,8 +3,9 @@
 
 use super::diagnostics::{LinkSample, LinkTests};
 use super::keys::Keys;
+use super::lifecycle::Lifecycle;
 use super::members::Peers;
-use super::replica::catalog::Catalog;
+use super::replica::Replica;
 use crate::model::{Instant, KeyId, NodeKey};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -14,7 +15,8 @@ use std::time::Duration;
 pub struct Inspection<'a> {
     pub(super) keys: &'a Keys,
     pub(super) peers: &'a Peers,
-    pub(super) catalog: &'a Catalog,
+    pub(super) replica: &'a Replica,
+    pub(super) lifecycle: &'a Lifecycle,
     pub(super) link_tests: &'a LinkTests,
     pub(super) last_heard: Option<Instant>,
 }
@@ -23,6 +25,14 @@ impl<'a> Inspection<'a> {
     /// When the last valid datagram arrived.
     pub const fn last_heard(self) -> Option<Instant> {
         self.last_heard
+    }
+
+    /// Whether the agent is the first host of a cluster, and has the tables of all that have joined it. Such a host has no
+    /// address to ask, so it never joins.
+    pub fn has_all_tables_as_first_host(self) -> bool {
+        !self.lifecycle.has_join_addresses()
+            && !self.replica.is_pulling()
+            && self.replica.has_all_tables(self.peers)
     }
 
     /// For how long a member has had its state.
@@ -37,7 +47,7 @@ impl<'a> Inspection<'a> {
 
     /// Identifies the memory of an owner's table. Agents of a settled cluster share tables until they change.
     pub fn table_address(self, owner: NodeKey) -> Option<usize> {
-        self.catalog.owner(owner).map(|o| std::ptr::from_ref(o).addr())
+        self.replica.catalog().owner(owner).map(|o| std::ptr::from_ref(o).addr())
     }
 
     /// The peers whose last datagram had the agent's new name and keys, while it still accepts the former ones.

@@ -202,15 +202,6 @@ impl Agent {
         self.is_up_to_date() && self.replica.has_all_tables(self.members.peers())
     }
 
-    /// [`Self::has_all_tables`] for the first host of a cluster, which never joins: it has no address to ask, and is alone
-    /// or has been joined by the others.
-    #[doc(hidden)]
-    pub fn has_all_tables_as_first_host(&self) -> bool {
-        !self.lifecycle.has_join_addresses()
-            && !self.is_pulling()
-            && self.replica.has_all_tables(self.members.peers())
-    }
-
     /// The number of rumours that wait to be sent.
     pub fn rumours_waiting(&self) -> usize {
         self.cx.out.rumours.waiting()
@@ -592,9 +583,9 @@ impl Agent {
     /// Details of the parts, for other packages of Shoal.
     #[doc(hidden)]
     pub fn inspect(&self) -> Inspection<'_> {
-        let (peers, catalog) = (self.members.peers(), self.replica.catalog());
-        let last_heard = self.cx.out.stats.last_heard;
-        Inspection { keys: &self.keys, peers, catalog, link_tests: &self.link_tests, last_heard }
+        let Self { keys, replica, lifecycle, link_tests, .. } = self;
+        let (peers, last_heard) = (self.members.peers(), self.cx.out.stats.last_heard);
+        Inspection { keys, peers, replica, lifecycle, link_tests, last_heard }
     }
 
     /// Counters since the start, and a few current values.
