@@ -481,6 +481,8 @@ mod tests {
         assert!(j.found_only_this_node(), "this host's name has both IP versions");
         j.resolved(found(None, &["[::1]:7946"]));
         assert!(!j.found_only_this_node(), "another agent may be there");
+        j.resolved(found(None, &["10.0.0.1:7946", "[2001:db8::2]:7946"]));
+        assert!(!j.found_only_this_node(), "the cluster may use the other IP version");
     }
 
     #[test]

@@ -161,3 +161,18 @@ fn address_book_forgets_members_that_leave_at_any_time_after_a_restart() {
         assert_eq!(net.agent(1).address_book(), [], "after {pause_ms} ms");
     }
 }
+
+#[test]
+fn new_hosts_that_have_met_each_other_soon_ask_the_old_one_again() {
+    for outage_ms in [100, 1_000, 2_000] {
+        let mut net = Net::of(1);
+        let old = net.agents.remove(&addr(1)).expect("started");
+        (2..=3).for_each(|n| net.start(n, 1_000));
+        (2..=3).for_each(|n| net.with(n, |agent, now| agent.join(&[addr(1), addr(2), addr(3)], now)));
+        net.run(Duration::from_millis(outage_ms));
+        assert!(net.see_each_other());
+        net.agents.insert(addr(1), old);
+        let ms = net.until(Duration::from_secs(20), Net::see_each_other);
+        assert!(ms < 3_000, "took {ms} ms after an outage of {outage_ms} ms");
+    }
+}

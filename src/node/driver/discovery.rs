@@ -2,6 +2,7 @@
 //! changes of this host's addresses.
 
 use super::callers::Callers;
+use super::first_boot::{FirstBoot, OpenSearch};
 use super::jobs::BackgroundJobs;
 use super::join_programs::JoinPrograms;
 use super::schedule::CatalogProgress;
@@ -19,6 +20,7 @@ use std::net::SocketAddr;
 pub(super) struct Discovery {
     joiner: Joiner,
     programs: JoinPrograms,
+    first_boot: Option<FirstBoot>,
     host: AddressWatch,
     /// Whether the node advertises another address than the one that it has bound.
     has_own_advertise: bool,
@@ -27,8 +29,20 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
-    pub(super) fn new(joiner: Joiner, programs: JoinPrograms, has_own_advertise: bool) -> Self {
-        Self { joiner, programs, host: AddressWatch::default(), has_own_advertise, has_family_news: true }
+    pub(super) fn new(
+        joiner: Joiner,
+        programs: JoinPrograms,
+        first_boot: Option<FirstBoot>,
+        has_own_advertise: bool,
+    ) -> Self {
+        Self {
+            joiner,
+            programs,
+            first_boot,
+            host: AddressWatch::default(),
+            has_own_advertise,
+            has_family_news: true,
+        }
     }
 
     /// When [`Self::handle_timeout`] and [`Self::replacement_addresses`] must be called next.
@@ -104,8 +118,20 @@ impl Discovery {
 
     /// Whether the node has all that it can expect from its cluster.
     fn has_whole_view(&self, agent: &Agent, now: Instant) -> bool {
-        (agent.has_all_tables() && !self.programs.expects_more_than(agent.live_count(), now))
+        (agent.has_all_tables() && !self.expects_more_members(agent, now))
             || (self.found_only_this_node() && agent.inspect().has_all_tables_as_first_host())
+    }
+
+    /// Whether the live members may be only a part of the cluster, or hosts that know as little as this one.
+    fn expects_more_members(&self, agent: &Agent, now: Instant) -> bool {
+        let (live, printed) = (agent.live_count(), self.programs.just_printed(now));
+        let search = OpenSearch {
+            has_silent_address: agent.unanswered_joins().next().is_some(),
+            has_running_program: self.programs.is_first_run_pending(),
+            has_printed_more: live < printed,
+        };
+        live * 2 <= printed
+            || self.first_boot.is_some_and(|boot| boot.expects_older_hosts(search, agent, now))
     }
 
     /// The first host of a cluster often has a configuration that only names itself.
@@ -270,7 +296,7 @@ mod tests {
 
     fn discovery(has_own_advertise: bool) -> Discovery {
         let programs = JoinPrograms::new(Vec::new(), None, tokio::runtime::Handle::current());
-        Discovery::new(Joiner::new(addr(1), Vec::new(), NOW), programs, has_own_advertise)
+        Discovery::new(Joiner::new(addr(1), Vec::new(), NOW), programs, None, has_own_advertise)
     }
 
     #[tokio::test]

@@ -42,8 +42,6 @@ pub(super) struct JoinPrograms {
     found_nobody: bool,
     /// The first readers wait while this exists.
     search: Option<watch::Sender<()>>,
-    /// Whether this host has never had a peer.
-    is_first_boot: bool,
     processes: Subprocesses,
     /// Starting a program blocks until the kernel has loaded it, so the loop's own runtime must not do it.
     runtime: Handle,
@@ -62,7 +60,6 @@ impl JoinPrograms {
             ended_at: None,
             is_running: false,
             families: Families::default(),
-            is_first_boot: search.is_some(),
             search,
             processes: Subprocesses::default(),
             runtime,
@@ -128,12 +125,15 @@ impl JoinPrograms {
         }
     }
 
-    /// Whether the `live` members may be only other new hosts, which know as little as this one.
-    pub(super) fn expects_more_than(&self, live: usize, now: Instant) -> bool {
-        let printed: usize = self.records.iter().map(|record| record.addresses).sum();
-        // Any number of new hosts may boot together, and the one that is missing may be the only old one.
-        let expected = if self.is_first_boot { printed } else { printed / 2 + 1 };
-        live < expected && self.ended_at.is_some_and(|at| now.since(at) < JOIN_AFTER_SEARCH)
+    /// False without programs.
+    pub(super) fn is_first_run_pending(&self) -> bool {
+        !self.programs.is_empty() && self.ended_at.is_none()
+    }
+
+    /// The number of addresses of the last run, while join requests to them are under way. Afterwards 0.
+    pub(super) fn just_printed(&self, now: Instant) -> usize {
+        let is_recent = self.ended_at.is_some_and(|at| now.since(at) < JOIN_AFTER_SEARCH);
+        self.records.iter().filter(|_| is_recent).map(|record| record.addresses).sum()
     }
 
     pub(super) fn facts(&self, now: Instant) -> Vec<JoinProgramFacts> {
@@ -170,23 +170,5 @@ impl ProgramRecord {
             None => tracing::debug!(program, addresses, "the join program has ended"),
         }
         self.trouble = trouble;
-    }
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-    use crate::node::driver::testing::{NOW, addr, lone_agent};
-
-    #[tokio::test]
-    async fn new_host_waits_a_moment_for_all_printed_hosts_and_a_restarted_one_for_most() {
-        for (search, enough) in [(Some(watch::Sender::new(())), 13), (None, 7)] {
-            let program = JoinProgram { name: "list".to_owned(), args: Vec::new(), port: 7946 };
-            let mut programs = JoinPrograms::new(vec![program], search, Handle::current());
-            let run = ProgramRun { addrs: (1..=13).map(addr).collect(), trouble: None, is_empty: false };
-            programs.ended(vec![run], &mut lone_agent(), NOW);
-            assert!(programs.expects_more_than(enough - 1, NOW) && !programs.expects_more_than(enough, NOW));
-            assert!(!programs.expects_more_than(1, NOW + JOIN_AFTER_SEARCH));
-        }
     }
 }

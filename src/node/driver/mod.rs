@@ -13,6 +13,7 @@ mod callers;
 mod changes;
 mod diagnostics;
 mod discovery;
+mod first_boot;
 mod forcing;
 mod gateway;
 mod health_checks;

@@ -11,6 +11,7 @@
 use super::callers::Callers;
 use super::diagnostics::DiagnosticQueue;
 use super::discovery::Discovery;
+use super::first_boot::FirstBoot;
 use super::forcing::ForceLeaves;
 use super::gateway::Gateway;
 use super::health_checks::HealthChecks;
@@ -230,13 +231,14 @@ impl BoundNode {
         let commits = CommitQueue::new(writer, &on_disk, run.former.clone());
         let joiner = Joiner::new(identity.addr, setup.join, now);
         let programs = JoinPrograms::new(setup.join_programs, search, runtime.clone());
+        let first_boot = on_disk.is_empty().then_some(FirstBoot { started: now });
         let driver = Driver {
             agent,
             clock,
             gateway: Gateway::new(socket, links, farewell),
             reporter,
             storage: StateKeeper::new(commits, setup.data_dir, setup.keys),
-            discovery: Discovery::new(joiner, programs, setup.addresses.advertise.is_some()),
+            discovery: Discovery::new(joiner, programs, first_boot, setup.addresses.advertise.is_some()),
             callers,
             jobs: BackgroundJobs::new(),
             checks: HealthChecks::new(setup.check_rules, registrars, runtime.clone()),

@@ -50,7 +50,7 @@ pub(crate) fn is_only_this_node(addrs: &[SocketAddr], advertised: SocketAddr) ->
     let is_twin = |addr: &SocketAddr| {
         addr.is_ipv4() != advertised.is_ipv4()
             && addr.port() == advertised.port()
-            && (addr.ip().is_loopback() || super::has_address(*addr))
+            && (addr.ip().is_loopback() || HostNetwork::read().addresses().any(|ip| ip == addr.ip()))
     };
     addrs.contains(&advertised) && addrs.iter().all(|addr| *addr == advertised || is_twin(addr))
 }

@@ -28,6 +28,8 @@ use std::time::Duration;
 /// Addresses that are kept for joining and reconnecting.
 pub(crate) const ADDRESSES_MAX: usize = 256;
 const FIRST_WAIT: Duration = Duration::from_millis(200);
+/// Requests to a join address that are repeated quickly even if the agent has joined: its members may be as new as itself.
+const EAGER_TRIES: u32 = 3;
 /// Requests to the holder of this node's name, and how long it has to answer each.
 const NAME_TRIES: u32 = 3;
 const NAME_WAIT: Duration = Duration::from_millis(400);
@@ -390,8 +392,9 @@ impl JoinState {
             }
             t.attempts += 1;
             let wait = FIRST_WAIT * (1 << t.attempts.min(6));
+            let is_eager = !self.joined || (t.tries_left.is_none() && t.attempts <= EAGER_TRIES);
             let wait =
-                if self.joined { wait.max(config.heal_interval * 4) } else { wait.min(config.heal_interval) };
+                if is_eager { wait.min(config.heal_interval) } else { wait.max(config.heal_interval * 4) };
             t.due = now + wait.mul_f64(self.rng.random_range(0.8..1.2));
             if self.joined && reached(addr) {
                 t.answered = true;
