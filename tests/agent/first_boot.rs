@@ -3,7 +3,7 @@
 //! The first host of a cluster finds only itself in `join`. It is ready without joining, whether the other hosts reach it
 //! before or after it has found that out.
 
-use crate::support::{Agent, Place, shoal};
+use crate::support::{Agent, Answer, Place, shoal};
 use nix::sys::signal::Signal;
 use rand::rngs::SmallRng;
 use rand::seq::IndexedRandom as _;
@@ -13,10 +13,10 @@ use std::net::UdpSocket;
 
 const STATUS: &str = "/v1/shoal/status";
 
-/// A join program that runs until [`print`] is called.
+/// A join program that runs until [`print`] is called, or the directory is gone.
 fn waiting_program(place: &Place) -> String {
     format!(
-        r#"exec=sh -c 'until cat "$0"; do sleep 0.05; done 2>/dev/null' {}"#,
+        r#"exec=sh -c 'until cat "$0" || [ ! -d "${{0%/*}}" ]; do sleep 0.05; done 2>/dev/null' {}"#,
         place.path("list").display()
     )
 }
@@ -93,4 +93,16 @@ fn lookup_that_waits_for_the_catalog_gets_no_empty_list_when_the_agent_ends() {
         lookup.read_to_string(&mut response).ok();
         assert!(response.is_empty() || response.starts_with("HTTP/1.1 503"), "{signal}: {response}");
     }
+}
+
+#[test]
+fn new_host_that_has_met_another_still_waits_for_the_old_one_that_its_program_finds() {
+    let places = [(); 3].map(|()| Place::new());
+    let old = start_with_service(&places[0], "old", "exec=true");
+    let other = places[1].start("other", &[]);
+    let new = places[2].start("new", &["--join", &other.gossip(), "--join", &waiting_program(&places[2])]);
+    let lookup = new.send("GET", "/v1/health/service/web", "");
+    new.get_until(STATUS, |status| status["members"]["alive"] == 2);
+    print(&places[2], &old.gossip());
+    assert_eq!(Answer::read(lookup).json()[0]["Node"]["Node"], "old", "{}", new.log());
 }

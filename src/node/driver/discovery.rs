@@ -125,10 +125,12 @@ impl Discovery {
     /// Whether the live members may be only a part of the cluster, or hosts that know as little as this one.
     fn expects_more_members(&self, agent: &Agent, now: Instant) -> bool {
         let (live, printed) = (agent.live_count(), self.programs.just_printed(now));
+        let own = agent.identity().addr;
+        let is_askable = |addr: SocketAddr| addr != own && addr.is_ipv4() == own.is_ipv4();
         let search = OpenSearch {
             has_silent_address: agent.unanswered_joins().next().is_some(),
             has_running_program: self.programs.is_first_run_pending(),
-            has_printed_more: live < printed,
+            has_printed_more: printed > 0 && agent.inspect().unmet_printed().any(is_askable),
         };
         live * 2 <= printed
             || self.first_boot.is_some_and(|boot| boot.expects_older_hosts(search, agent, now))

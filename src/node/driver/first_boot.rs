@@ -22,7 +22,7 @@ pub(super) struct OpenSearch {
     pub(super) has_silent_address: bool,
     /// The programs have not ended their first run.
     pub(super) has_running_program: bool,
-    /// They have just printed more addresses than there are live members.
+    /// They have just printed an address without a live member.
     pub(super) has_printed_more: bool,
 }
 

@@ -35,6 +35,11 @@ impl<'a> Inspection<'a> {
             && self.replica.has_all_tables(self.peers)
     }
 
+    /// The addresses that the join program has printed last, and at which no other live member is.
+    pub fn unmet_printed(self) -> impl Iterator<Item = SocketAddr> + 'a {
+        self.lifecycle.printed().filter(move |addr| !self.peers.is_live_at(*addr))
+    }
+
     /// For how long a member has had its state.
     pub fn in_state_for(self, key: NodeKey, now: Instant) -> Option<Duration> {
         self.peers.get(key).map(|peer| peer.in_state_for(now))

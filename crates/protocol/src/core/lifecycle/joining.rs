@@ -40,6 +40,11 @@ impl Lifecycle {
         self.join.unanswered().chain(printed).filter(|addr| !peers.is_live_at(*addr))
     }
 
+    /// What the join program has printed last.
+    pub(crate) fn printed(&self) -> impl Iterator<Item = SocketAddr> {
+        self.printed.iter()
+    }
+
     /// Live members first, then join addresses, failed members and forgotten ones.
     pub(crate) fn address_book(&self, peers: &Peers, cx: &Cx) -> Vec<SocketAddr> {
         let live = peers.live().iter().filter_map(|key| peers.get(*key)).map(|peer| peer.addr);
