@@ -6,7 +6,7 @@ use super::reply::{Failure, Freshness, HandlerResult, json, text};
 use super::route::Call;
 use super::shapes::ServiceEntry;
 use super::topics::IndexScope;
-use crate::clusters::Chosen;
+use crate::clusters::{ANY, Chosen};
 use crate::model::{NodeId, PreparedQuery};
 use crate::view::{LookupRequest, View};
 use http::{Method, StatusCode};
@@ -65,6 +65,10 @@ pub(super) async fn queries(call: &Call) -> HandlerResult {
         Some((name, verb @ ("execute" | "explain"))) => (name, verb),
         _ => (call.id.as_str(), ""),
     };
+    // The local instances must not pass for those of the cluster that was asked for.
+    if verb == "execute" && super::clusters::wanted(&call.query, &call.app.info.datacenter) != Some(ANY) {
+        super::query::check_datacenter(&call.query, &call.app.info.datacenter)?;
+    }
     let view = if verb.is_empty() {
         let options = call.read_options()?;
         call.app.view_after(options.index, options.wait, IndexScope::Queries).await?

@@ -125,7 +125,9 @@ impl PendingLookup {
             ApiEndpoint::Queries => {
                 let (name, view) = (id.strip_suffix("/execute")?, app.view.load());
                 let found = super::queries::find(&view, name);
-                cluster = if found.is_some_and(|it| it.fails_over()) { ANY_CLUSTER } else { "" };
+                if ["", ANY_CLUSTER].contains(&cluster) {
+                    cluster = if found.is_some_and(|it| it.fails_over()) { ANY_CLUSTER } else { "" };
+                }
                 let own = query_row_name(found.map_or(name, |it| &it.name));
                 found.map(|it| it.service.clone()).into_iter().chain([own]).collect()
             }

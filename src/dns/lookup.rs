@@ -43,6 +43,8 @@ const SERVICE: &str = "service";
 const NODE: &str = "node";
 const ADDR: &str = "addr";
 const QUERY: &str = "query";
+/// The protocol of RFC 2782 that selects no tag.
+const TCP: &str = "_tcp";
 /// The labels of Consul's service mesh, which Shoal does not have.
 const MESH: [&str; 3] = ["connect", "virtual", "ingress"];
 
@@ -108,8 +110,9 @@ pub(super) fn parse(name: &QueryName, count: usize, datacenter: &DatacenterLabel
 /// precede the zone.
 pub(super) fn unknown_cluster(name: &QueryName, count: usize) -> Option<String> {
     let labels: Vec<&[u8]> = (0..count).map(|i| name.label(i)).collect();
-    let after_service = labels.iter().rposition(|label| is(label, SERVICE)).map(|at| at + 1);
-    let start = after_service.or_else(|| rfc2782(labels.get(..2)?).map(|_| 2))?;
+    let after = |word: &str| labels.iter().rposition(|label| is(label, word)).map(|at| at + 1);
+    let start = after(SERVICE).or_else(|| after(QUERY)).or_else(|| after(TCP));
+    let start = start.or_else(|| rfc2782(labels.get(..2)?).map(|_| 2))?;
     let cluster = text(&labels[start..])?;
     Some(cluster.strip_suffix(".dc").unwrap_or(&cluster).to_owned())
 }
@@ -144,7 +147,7 @@ fn in_datacenter(labels: &[&[u8]], srv: bool) -> Option<Lookup> {
     let found = if is(word, SERVICE) {
         match (parts.split_last(), rfc2782(parts)) {
             (None, _) => Some(Lookup::EmptyNonTerminal),
-            (_, Some((service, tag))) => service_of(service, &[tag]),
+            (_, Some((service, tag))) => service_of(service, &tag),
             // All labels to the left of the service form one tag.
             (Some((service, tag)), None) => service_of(service, tag),
         }
@@ -169,7 +172,7 @@ fn in_datacenter(labels: &[&[u8]], srv: bool) -> Option<Lookup> {
     } else if MESH.iter().any(|mesh| is(word, mesh)) {
         None
     } else if let Some((service, tag)) = rfc2782(labels) {
-        match service_of(service, &[tag]) {
+        match service_of(service, &tag) {
             Some(Lookup::Service { service, tag }) if !srv => Some(Lookup::ServiceBySrv { service, tag }),
             found => found,
         }
@@ -185,11 +188,19 @@ fn service_of(service: &[u8], tag: &[&[u8]]) -> Option<Lookup> {
     Some(Lookup::Service { service: text(&[service])?, tag: text(tag)? })
 }
 
-/// Parses `_web._tcp` (RFC 2782) into service and tag. Any protocol except `_tcp` is a tag.
-fn rfc2782<'n>(labels: &[&'n [u8]]) -> Option<(&'n [u8], &'n [u8])> {
-    let [service, protocol] = labels else { return None };
-    let (service, tag) = (service.strip_prefix(b"_")?, protocol.strip_prefix(b"_")?);
-    Some((service, if is(tag, "tcp") { &[] } else { tag }))
+/// Parses `_web._tcp` (RFC 2782) into the service and the labels of the tag. Any protocol except `_tcp` is a tag.
+/// `_shop.cart._tcp` stands for the dotted name `shop.cart`.
+fn rfc2782<'n>(labels: &[&'n [u8]]) -> Option<(&'n [u8], Vec<&'n [u8]>)> {
+    match *labels {
+        [[b'_', service @ ..], protocol] if is(protocol, TCP) => Some((service, Vec::new())),
+        [[b'_', service @ ..], [b'_', tag @ ..]] => Some((service, vec![tag])),
+        [[b'_', first @ ..], ref more @ .., service, protocol]
+            if is(protocol, TCP) && !service.starts_with(b"_") =>
+        {
+            Some((service, [&[first], more].concat()))
+        }
+        _ => None,
+    }
 }
 
 /// Parses 8 hexadecimal digits for IPv4 or 32 for IPv6.

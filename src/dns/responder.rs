@@ -148,12 +148,7 @@ impl DnsContext<'_> {
             // `_tcp` is the end of a longer name, which a resolver asks for label by label (RFC 9156).
             "" if service.starts_with('_') && self.view.service(&service).is_none() => {}
             "" => note(service),
-            // `_v2.web._tcp` has no meaning, because RFC 2782 allows one label. Its sender wants `v2.web`.
-            tag if service == "_tcp" && self.view.service(&service).is_none() => {
-                let request =
-                    tag.strip_prefix('_').map(|name| LookupRequest::dotted(name, PreferenceScope::Zone));
-                request.iter().flat_map(|it| self.view.services_meant(it)).map(str::to_owned).for_each(note);
-            }
+            _ if service == "_tcp" && self.view.service(&service).is_none() => {}
             // A resolver has appended its search domain to a whole name.
             tag if tag.ends_with(".service") && self.view.service(&service).is_none() => {}
             tag => {
@@ -416,15 +411,15 @@ fn in_linked_cluster<'a>(context: &DnsContext<'a>, count: usize, srv: bool) -> R
         };
         return Resolution::Reply(Reply::Cluster { cluster: name.to_owned(), part });
     }
-    if let Some(cluster) = lookup::unknown_cluster(&context.query.name, count)
-        && let Lookup::Service { service, tag } = lookup::parse(
-            &context.query.name,
-            count,
-            &DatacenterLabel::new(&cluster, DATACENTER_BYTES_MAX),
-            srv,
-        )
-    {
-        context.note_service(service, &tag, &cluster);
+    if let Some(cluster) = lookup::unknown_cluster(&context.query.name, count) {
+        let label = DatacenterLabel::new(&cluster, DATACENTER_BYTES_MAX);
+        match lookup::parse(&context.query.name, count, &label, srv) {
+            Lookup::Service { service, tag } => context.note_service(service, &tag, &cluster),
+            Lookup::Query(service) => {
+                context.asked_services.borrow_mut().push(AskedService { service, is_query: true, cluster });
+            }
+            _ => {}
+        }
     }
     Resolution::Plan(zone::negative(context, Rcode::NxDomain))
 }

@@ -252,8 +252,14 @@ fn dotted_name_without_an_instance_counts_for_all_that_it_may_mean() {
         );
     }
     assert_eq!(command(agent, &["register", "shop.cart", "80", "--tag", "v1"]).code, Some(0));
-    dig(agent, "_shop.cart._tcp.service.consul", Rtype::SRV);
-    dig(agent, "v1.shop.cart.service.consul", Rtype::A);
+    let names = ["v1.shop.cart.service", "_shop.cart._tcp.service", "_v1.shop.cart._tcp"];
+    for (count, name) in (2..).zip(names) {
+        dig(agent, &format!("{name}.consul"), Rtype::SRV);
+        let fields = ["interface", "returned", "count"];
+        agent.get_until("/v1/shoal/callers?service=shop.cart", |it| {
+            rows(&it["callers"], &fields).contains(&format!("dns true {count}"))
+        });
+    }
     expect(agent, "?service=shop.cart", "callers", &["interface", "returned"], &["dns true", "xds true"]);
     expect(agent, "?service=cart", "callers", &["watching"], &[false]);
     expect(agent, "/missing", "missing", &["service"], &["cart"]);
@@ -291,6 +297,11 @@ fn prepared_queries_and_unknown_clusters_have_callers_too() {
     expect(agent, "/graph", "edges", &["service", "cluster"], &["db null", "db ue"]);
     let printed = command(agent, &["callers", "--missing"]).out;
     assert!(printed.contains("did you mean \"payment.query\"?"), "{printed}");
+
+    dig(agent, "payment.query.ue.consul", Rtype::A);
+    assert_eq!(agent.get("/v1/query/payment/execute?dc=ue").status, 500);
+    let callers = ["dns null true", "http null true", "dns ue false", "http ue false"];
+    expect(agent, "?service=payment.query", "callers", &["interface", "cluster", "returned"], &callers);
 }
 
 #[cfg(target_os = "linux")]
