@@ -327,12 +327,17 @@ impl Joiner {
             }
         }
         if self.found.is_empty() {
-            let unknown = self.names.iter().map(|name| JoinFacts {
-                name: name.to_string(),
-                address: None,
-                seen: "its addresses are being looked up".to_owned(),
-            });
-            facts.extend(unknown);
+            for name in self.names.iter().map(ToString::to_string) {
+                // An IP address needs no lookup, so it must not be reported as unresolved.
+                match name.parse::<SocketAddr>() {
+                    Ok(addr) if addr == self.own || silent.contains(&addr) => {}
+                    Ok(addr) => facts.push(fact(name, addr)),
+                    Err(_) => {
+                        let seen = "its addresses are being looked up".to_owned();
+                        facts.push(JoinFacts { name, address: None, seen });
+                    }
+                }
+            }
         }
         facts.extend(silent.into_iter().map(|addr| fact(addr.to_string(), addr)));
         facts.truncate(FACTS_MAX);
@@ -483,6 +488,13 @@ mod tests {
         assert!(!j.found_only_this_node(), "another agent may be there");
         j.resolved(found(None, &["10.0.0.1:7946", "[2001:db8::2]:7946"]));
         assert!(!j.found_only_this_node(), "the cluster may use the other IP version");
+    }
+
+    #[test]
+    fn ip_addresses_are_not_unresolved_before_the_first_lookup() {
+        let facts = joiner(&["10.0.0.1", "10.0.0.2", "seed"]).facts(BTreeSet::new(), |_| String::new());
+        let addresses: Vec<Option<&str>> = facts.iter().map(|it| it.address.as_deref()).collect();
+        assert_eq!(addresses, [Some("10.0.0.2:7946"), None]);
     }
 
     #[test]
