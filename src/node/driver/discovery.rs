@@ -109,7 +109,7 @@ impl Discovery {
     pub(super) fn catalog_progress(&self, agent: &Agent, now: Instant) -> CatalogProgress {
         if self.has_whole_view(agent, now) {
             CatalogProgress::Complete
-        } else if agent.is_pulling() && !agent.has_joined() {
+        } else if agent.is_pulling() {
             CatalogProgress::Arriving
         } else {
             CatalogProgress::Missing

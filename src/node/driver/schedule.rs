@@ -16,7 +16,7 @@ const CATCH_UP_MAX: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CatalogProgress {
     Missing,
-    /// A member has admitted the node, and sends the catalog. This ends if the member stops responding.
+    /// The node is pulling tables from a member. This ends if the member stops responding.
     Arriving,
     Complete,
 }
