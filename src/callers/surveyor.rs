@@ -41,7 +41,9 @@ impl CallerSurveyor {
     pub(crate) async fn unlisted_members(&self) -> Result<UnlistedMembers, RequestError> {
         let are_unreached = |scope: &mut StepScope<'_>, _| {
             let agent = scope.agent_mut();
-            !agent.has_joined() && agent.live_count() == 1 && !agent.address_book().is_empty()
+            let is_stranded = agent.live_count() == 1 && !agent.address_book().is_empty();
+            // Hosts that have joined this one know no more than it does.
+            !agent.has_joined() && (is_stranded || agent.unanswered_joins().next().is_some())
         };
         let last_leave = self.recorder.as_ref().and_then(|recorder| recorder.restored_leave().cloned());
         Ok(UnlistedMembers { are_unreached: self.steps.run(are_unreached).await?, last_leave })

@@ -390,6 +390,10 @@ fn agent_that_has_reached_no_member_says_so_also_once_it_is_ready() {
         agents[0].send("PUT", &format!("/v1/agent/join/{}", silent.local_addr().expect("is bound")), "");
     expect(&agents[0], "/unused", "gaps", &["reason", "name"], &["not-joined n0", "short-memory n0"]);
     assert_eq!(agents[0].get("/v1/shoal/status").json()["ready"], true);
+    let place = Place::new();
+    let _new = start(&place, "n1", "", agents.first());
+    let gaps = ["not-joined n0", "short-memory n0", "short-memory n1"];
+    expect(&agents[0], "/unused", "gaps", &["reason", "name"], &gaps);
 }
 
 #[test]
