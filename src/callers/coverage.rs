@@ -72,7 +72,7 @@ impl MemberLeave {
 /// What the view lacks after a restart. The member list is not stored, so only other members can restore it.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct UnlistedMembers {
-    /// The agent has addresses of other members, but has reached none.
+    /// The agent has addresses to join through, but none has admitted it.
     pub(super) are_unreached: bool,
     /// The last leave before the restart.
     pub(super) last_leave: Option<MemberLeave>,

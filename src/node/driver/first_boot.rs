@@ -18,7 +18,7 @@ const PROGRAM_WAIT: Duration = Duration::from_secs(8);
 /// What a search has not found yet.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct OpenSearch {
-    /// A join address has neither responded nor a live member.
+    /// A join address has not responded, and no live member is there.
     pub(super) has_silent_address: bool,
     /// The programs have not ended their first run.
     pub(super) has_running_program: bool,
