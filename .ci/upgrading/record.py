@@ -23,6 +23,8 @@ from agents import Agent, Failure, free_network, poll
 NODE = "web-1"
 FORMER_NAME = "web-0"
 CLUSTER = "prod"
+# A migration whose deadline has passed.
+MIGRATION = 'former_cluster = "staging"\nformer_until = "2020-03-01T18:00:00Z"\n'
 TESTS = Path(__file__).parents[2] / "tests"
 
 
@@ -69,7 +71,10 @@ def record(program: Path, work: Path, directory: Path) -> dict[str, object]:
     definitions.write_text(registrations.DEFINITIONS)
     own, other = free_network(2)
     common = ["--cluster", CLUSTER, "--key-file", str(key_file)]
-    agent = Agent(work / "own", FORMER_NAME, own, [*common, "--enable-script-checks", "--config", str(definitions)])
+    migration = work / "migration.toml"
+    migration.write_text(MIGRATION)
+    configuration = ["--enable-script-checks", "--config", str(definitions), "--config", str(migration)]
+    agent = Agent(work / "own", FORMER_NAME, own, [*common, *configuration])
     peer = Agent(work / "peer", "web-2", other, [*common, "--join", own])
     try:
         agent.start(program)
@@ -92,6 +97,15 @@ def record(program: Path, work: Path, directory: Path) -> dict[str, object]:
         agent.wait_ready()
         agent.put("/v1/agent/maintenance?enable=true&reason=rack%20move")
         registrations.change(agent)
+        registrations.hold(agent)
+        poll("the lease is saved", (agent.data / "lease").exists)
+        agent.get("/v1/health/service/web")
+        poll("the caller is saved", lambda: '"web"' in (agent.data / "callers").read_text())
+        callers = agent.get("/v1/shoal/callers?service=web")["callers"]
+        for caller in callers:
+            # The file has ages, which the test counts from its own start.
+            del caller["last_unix_ms"]
+        history = agent.get("/v1/shoal/history")
         # A registration is answered when everything before it is on the disk.
         agent.put("/v1/agent/service/register", {"Name": "last"})
         (member,) = (m for m in agent.get("/v1/shoal/members") if m["name"] == NODE)
@@ -104,14 +118,30 @@ def record(program: Path, work: Path, directory: Path) -> dict[str, object]:
             "address_book": [f"{other}:7946"],
             "keys": {key["id"]: key["primary"] for key in agent.get("/v1/shoal/keyring")["keys"]},
             **registrations.registered(agent),
+            "holders": agent.get("/v1/shoal/holders"),
+            "callers": callers,
+            "history": history,
         }
+        poll("the history is saved", lambda: has_saved_history(program, agent, len(history)))
         agent.end()
-        for name in ("state", "journal", "keyring", "cluster"):
-            shutil.copy(agent.data / name, directory / name)
+        shutil.copytree(agent.data, directory, ignore=shutil.ignore_patterns("lock", "*.new"), dirs_exist_ok=True)
         return answers
     finally:
         agent.end()
         peer.end()
+
+
+def has_saved_history(program: Path, agent: Agent, events: int) -> bool:
+    """Whether another agent finds so many events in a copy of the history."""
+    with tempfile.TemporaryDirectory() as work:
+        reader = Agent(Path(work) / "reader", NODE, free_network(1)[0], [])
+        shutil.copytree(agent.data / "history", reader.data / "history")
+        try:
+            reader.start(program)
+            reader.wait_ready()
+            return bool(reader.get("/v1/shoal/history")[:events] == agent.get("/v1/shoal/history")[:events])
+        finally:
+            reader.end()
 
 
 def new_key(program: Path) -> str:

@@ -157,6 +157,18 @@ def change(agent: Agent) -> None:
     agent.put("/v1/agent/check/deregister/alias-here")
 
 
+def hold(agent: Agent) -> None:
+    """Adds holders, with and without a definition, and a pod. Releases before 52b6f35 have neither."""
+    check = {"TTL": NEVER}
+    agent.put("/v1/shoal/holders/7", {"Service": {"Name": "held", "Port": 6200, "Check": check}})
+    agent.put("/v1/shoal/holders/8", {"Service": {"Name": "held", "Port": 6201, "Tags": ["new"], "Check": check}})
+    agent.put("/v1/agent/service/register", {"Name": "defined", "Port": 6202, "Tags": ["definition"]})
+    agent.put("/v1/shoal/holders/9", {"Service": {"Name": "defined", "Port": 6203, "Check": check}})
+    agent.put("/v1/agent/service/maintenance/defined?enable=true&reason=an%20order")
+    state = {"CheckID": "pod:shop/cart", "Name": "pod", "TTL": "87600h", "Status": "passing"}
+    agent.put("/v1/agent/service/register", {"Name": "pod", "Meta": {"kubernetes-node": "web-1"}, "Check": state})
+
+
 def registered(agent: Agent) -> dict[str, dict[str, dict[str, Any]]]:
     """What an agent says of the services and checks of its host, by id."""
     services, checks = agent.get("/v1/agent/services"), agent.get("/v1/agent/checks")

@@ -1,98 +1,10 @@
 //! Data directories that released agents left when they were killed, opened by this version.
 
-use crate::listing::releases;
-use crate::support::embedded;
-use crate::support::{Answer, PATIENCE, poll, write_request};
-use serde::Deserialize;
+use crate::samples::{FILES, Opened, Sample, samples};
+use crate::support::{PATIENCE, poll};
 use serde_json::{Map, Value};
-use shoal::agent::{AgentArgs, Interference, Running};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
-use std::net::SocketAddr;
-use std::os::unix::fs::PermissionsExt as _;
-use std::os::unix::net::UnixStream;
-use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
-use tokio::runtime::Runtime;
-
-/// The answers of the released agent before it was killed.
-#[derive(Deserialize)]
-struct Answers {
-    node: String,
-    cluster: String,
-    id: String,
-    generation: u64,
-    /// Addresses of members that it knew.
-    address_book: BTreeSet<SocketAddr>,
-    /// Keys by their ids, and whether each was the primary one.
-    #[serde(default)]
-    keys: BTreeMap<String, bool>,
-    services: Map<String, Value>,
-    checks: Map<String, Value>,
-}
-
-/// Drops every outgoing datagram, and records its destination.
-#[derive(Debug, Default)]
-struct Cut(Mutex<BTreeSet<SocketAddr>>);
-
-impl Interference for Cut {
-    fn lets_out(&self, to: SocketAddr, _bytes: usize) -> bool {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).insert(to);
-        false
-    }
-}
-
-/// The files of a data directory that are recorded. Earlier releases lack some of them.
-const FILES: &[&str] = &["state", "journal", "keyring", "former-names", "cluster"];
-
-/// An agent of this version on a copy of a data directory. It cannot reach other agents.
-struct Opened {
-    agent: Running,
-    sent_to: Arc<Cut>,
-    _runtime: Runtime,
-    _place: tempfile::TempDir,
-}
-
-impl Opened {
-    /// Starts an agent on the data directory of a release, with these of its files.
-    fn start(release: &Path, answers: &Answers, files: &[&str], config_files: Vec<PathBuf>) -> Self {
-        let place = tempfile::tempdir().expect("a directory");
-        let data = place.path().join("data");
-        fs::create_dir(&data).expect("is made");
-        let copy = |name: &str, to: &Path| {
-            let (from, to) = (release.join(name), to.join(name));
-            from.exists().then(|| {
-                fs::copy(&from, &to).expect("is copied");
-                fs::set_permissions(&to, fs::Permissions::from_mode(0o600)).expect("the file is ours");
-                to
-            })
-        };
-        let copied = files.iter().filter_map(|name| copy(name, &data)).count();
-        assert!(copied > 0, "{} has none of {files:?}", release.display());
-        let args = AgentArgs {
-            node: Some(answers.node.clone()),
-            cluster: Some(answers.cluster.clone()),
-            bind: Some("127.0.0.1:0".to_owned()),
-            socket: Some(place.path().join("agent.sock")),
-            data_dir: Some(data),
-            key_file: copy("keys", place.path()),
-            enable_script_checks: true,
-            config_files,
-            ..AgentArgs::default()
-        };
-        let runtime = Runtime::new().expect("a runtime");
-        let sent_to = Arc::new(Cut::default());
-        let agent = embedded::start_with(&args, runtime.handle(), Some(sent_to.clone()));
-        Self { agent, sent_to, _runtime: runtime, _place: place }
-    }
-
-    fn get(&self, path: &str) -> Value {
-        let mut stream = UnixStream::connect(self.agent.socket()).expect("the agent listens");
-        stream.set_read_timeout(Some(PATIENCE)).expect("is set");
-        write_request(&mut stream, "GET", path, "");
-        Answer::read(stream).json()
-    }
-}
 
 /// The fields of `before` that `now` lacks or in which it differs. Additional fields are accepted.
 fn differences(path: &str, before: &Value, now: &Value) -> Vec<String> {
@@ -115,6 +27,12 @@ fn changes(what: &str, before: &Map<String, Value>, now: &Value) -> Vec<String> 
     let both = before.iter().filter_map(|(id, value)| Some((id, value, now.get(id)?)));
     let other = both.flat_map(|(id, value, now)| differences(&format!("{what} {id:?}"), value, now));
     added.chain(missing).chain(other).collect()
+}
+
+/// Like [`differences`], for the items of a list. Later items are accepted.
+fn list_changes(what: &str, before: &[Value], now: &Value) -> Vec<String> {
+    let of_item = |(at, item)| differences(&format!("{what}[{at}]"), item, &now[at]);
+    before.iter().enumerate().flat_map(of_item).collect()
 }
 
 /// What the first run of a recorded check must report: its status, and a part of its output. Nothing listens at the
@@ -158,27 +76,19 @@ fn check_changes(opened: &Opened, mut recorded: Map<String, Value>) -> Vec<Strin
     [unexpected_outputs, changes("check", &recorded, &checks)].concat()
 }
 
-/// The definition file with which the released agent ran, if any.
-fn definitions(release: &Path) -> Vec<PathBuf> {
-    Some(release.join("definitions.toml")).into_iter().filter(|file| file.exists()).collect()
-}
-
-fn data_directories() -> Vec<(PathBuf, Answers)> {
-    let with_data = releases().into_iter().filter(|release| release.join("answers.json").exists());
-    let read = |release: PathBuf| {
-        let text = fs::read(release.join("answers.json")).expect("is readable");
-        let answers = serde_json::from_slice(&text).unwrap_or_else(|e| panic!("{}: {e}", release.display()));
-        (release, answers)
-    };
-    with_data.map(read).collect()
-}
-
 #[test]
 fn opens_data_directories_of_releases_completely() {
-    for (release, answers) in data_directories() {
-        let opened = Opened::start(&release, &answers, FILES, definitions(&release));
+    for sample in samples() {
+        let opened = sample.copy(FILES).start(sample.definitions());
+        let Sample { release, answers } = sample;
         let mut faults = changes("service", &answers.services, &opened.get("/v1/agent/services"));
         faults.extend(check_changes(&opened, answers.checks));
+        for (path, before) in [("/v1/shoal/holders", answers.holders), ("/v1/shoal/history", answers.history)]
+        {
+            faults.extend(list_changes(path, &before, &opened.get(path)));
+        }
+        let callers = &opened.get("/v1/shoal/callers?service=web")["callers"];
+        faults.extend(list_changes("callers", &answers.callers, callers));
 
         let members = opened.get("/v1/shoal/members");
         assert_eq!(members[0]["id"], answers.id.as_str(), "{}: another node", release.display());
@@ -191,7 +101,7 @@ fn opens_data_directories_of_releases_completely() {
             .collect();
         assert_eq!(keys, answers.keys, "{}: other keys", release.display());
 
-        let tried = || opened.sent_to.0.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let tried = || opened.contacted();
         let found = poll(PATIENCE, || tried().is_superset(&answers.address_book).then_some(()));
         assert!(
             found.is_some(),
@@ -208,10 +118,11 @@ fn opens_data_directories_of_releases_completely() {
 /// if an agent does not read the journal.
 #[test]
 fn journals_of_releases_add_change_and_remove_registrations() {
-    let with_journal = data_directories().into_iter().filter(|(release, _)| release.join("journal").exists());
+    let with_journal = samples().into_iter().filter(|sample| sample.has("journal"));
     let mut count = 0;
-    for (release, answers) in with_journal {
-        let opened = Opened::start(&release, &answers, &["state", "keyring"], definitions(&release));
+    for sample in with_journal {
+        let opened = sample.copy(&["state", "keyring"]).start(sample.definitions());
+        let Sample { release, answers } = sample;
         for (path, later) in [("/v1/agent/services", answers.services), ("/v1/agent/checks", answers.checks)]
         {
             let state = opened.get(path);
@@ -233,8 +144,8 @@ fn journals_of_releases_add_change_and_remove_registrations() {
 
 #[test]
 fn members_show_the_new_version_after_an_upgrade() {
-    let (release, answers) = data_directories().pop().expect("there is one");
-    let opened = Opened::start(&release, &answers, FILES, definitions(&release));
+    let sample = samples().pop().expect("there is one");
+    let (opened, release) = (sample.copy(FILES).start(sample.definitions()), sample.release);
     let version = || opened.get("/v1/shoal/members")[0]["version"].clone();
     assert_eq!(version(), "0.1.0", "{}: a new record would make others pull the table", release.display());
     let shown = poll(PATIENCE, || (version() == shoal::VERSION).then_some(()));
@@ -246,7 +157,8 @@ fn members_show_the_new_version_after_an_upgrade() {
 #[test]
 fn remembers_what_came_from_definition_files_of_releases() {
     let mut with_files = 0;
-    for (release, answers) in data_directories() {
+    for sample in samples() {
+        let Sample { release, answers } = &sample;
         let Ok(text) = fs::read_to_string(release.join("definitions.toml")) else { continue };
         with_files += 1;
         let table: toml::Table = text.parse().expect("is TOML");
@@ -259,9 +171,83 @@ fn remembers_what_came_from_definition_files_of_releases() {
         let mut expected = answers.services.clone();
         expected.retain(|id, _| !defined.contains(id.as_str()));
         assert!(expected.len() < answers.services.len());
-        let opened = Opened::start(&release, &answers, FILES, Vec::new());
+        let opened = sample.copy(FILES).start(Vec::new());
         let faults = changes("service", &expected, &opened.get("/v1/agent/services"));
         assert!(faults.is_empty(), "{}:\n{}", release.display(), faults.join("\n"));
     }
     assert!(with_files > 0);
+}
+
+/// The lease of a sample is that of this boot; with another one, the states of pods need a confirmation.
+#[test]
+fn leases_of_releases_end_with_a_reboot() {
+    for sample in samples_with("lease") {
+        let copy = sample.copy(FILES);
+        copy.renew_lease("another boot\n");
+        let checks = copy.start(sample.definitions()).get("/v1/agent/checks");
+        assert_eq!(sample.answers.checks["pod:shop/cart"]["Status"], "passing");
+        assert_eq!(checks["pod:shop/cart"]["Status"], "critical", "{}", sample.release.display());
+    }
+}
+
+/// An agent that could not read the saved deadline would replace it by the one in its settings.
+#[test]
+fn passed_deadlines_of_releases_do_not_move_back() {
+    for sample in samples_with("passed-deadline") {
+        let copy = sample.copy(FILES);
+        let settings = copy.data().with_file_name("migration.toml");
+        fs::write(&settings, "former_cluster = 'old'\nformer_until = '2010-01-01T00:00:00Z'")
+            .expect("is written");
+        let opened = copy.start(vec![settings]);
+        let [before, now] =
+            [&sample.release, &opened.data()].map(|dir| fs::read(dir.join("passed-deadline")));
+        assert_eq!(before.expect("is recorded"), now.expect("is kept"), "{}", sample.release.display());
+    }
+}
+
+fn samples_with(file: &str) -> Vec<Sample> {
+    let found: Vec<Sample> = samples().into_iter().filter(|sample| sample.has(file)).collect();
+    assert!(!found.is_empty(), "no release has {file}");
+    found
+}
+
+/// Whether this name in a data directory is one of [`FILES`], or needs no sample.
+fn is_known(name: &str) -> bool {
+    // A file is written under the first name and then renamed. `callers.stale` is `callers` on a full disk.
+    let file = name.trim_end_matches(".new").trim_end_matches(".stale");
+    // No agent reads what was set aside, or the process ID of another run.
+    let is_never_read = name == "lock" || name.contains(".damaged-") || name.contains(".former-");
+    FILES.contains(&file) || is_never_read
+}
+
+/// `SECURITY.md` also lists the files that only rare events create, and `.ci/files-opened` compares it with the system calls.
+#[test]
+fn guard_knows_every_file_of_a_data_directory() {
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/SECURITY.md")).expect("is there");
+    let rows = page.lines().filter_map(|line| line.strip_prefix("| `DATA/")?.split(['`', '/']).next());
+    let mut names: BTreeSet<String> = rows.map(str::to_owned).collect();
+    assert!(
+        FILES.iter().all(|file| names.contains(*file)),
+        "SECURITY.md lists {names:?}: expected {FILES:?}"
+    );
+    for sample in samples() {
+        let left = sample.copy(FILES).start(sample.definitions()).stop();
+        let set_aside: Vec<&String> = left.iter().filter(|name| name.contains(".damaged-")).collect();
+        assert!(set_aside.is_empty(), "{}: cannot read {set_aside:?}", sample.release.display());
+        names.extend(left);
+    }
+    names.retain(|name| !is_known(name));
+    assert!(names.is_empty(), "{names:?}: add each to FILES, and make .ci/upgrading/record.py produce it");
+}
+
+/// A file that is new since the last release cannot have a sample yet, but must get one with the next.
+#[test]
+fn recorded_release_has_a_sample_of_every_file() {
+    let Some(release) = crate::listing::recorded() else { return };
+    let missing: Vec<&&str> = FILES.iter().filter(|file| !release.join(file).exists()).collect();
+    assert!(
+        missing.is_empty(),
+        "{} lacks {missing:?}: make .ci/upgrading/record.py produce them",
+        release.display()
+    );
 }

@@ -12,6 +12,7 @@ mod listing;
 mod metrics;
 mod programs;
 mod routes;
+mod samples;
 mod settings;
 #[path = "../vectors/mod.rs"]
 mod vectors;

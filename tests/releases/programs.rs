@@ -8,5 +8,7 @@
 mod release_0663c49;
 #[path = "3611a43/tests.rs"]
 mod release_3611a43;
+#[path = "52b6f35/tests.rs"]
+mod release_52b6f35;
 #[path = "dc1c511/tests.rs"]
 mod release_dc1c511;

@@ -116,7 +116,7 @@ fn reads_datagrams_of_releases() {
 fn hashes_of_releases_are_still_vectors() {
     let mut count = 0;
     for (file, vectors) in releases() {
-        for name in ["hashes", "digests", "suspicion"] {
+        for name in ["hashes", "digests", "suspicion", "tree"] {
             let path = super::path(&format!("{name}.json"));
             let now: Value =
                 serde_json::from_str(&std::fs::read_to_string(path).expect("is there")).expect("is JSON");
@@ -137,4 +137,17 @@ fn hashes_of_releases_are_still_vectors() {
         }
     }
     assert!(count > 0, "a release has hashes");
+}
+
+/// These frames are not variants of [`Frame`]. Their test decodes the current vectors, which therefore must keep them.
+#[test]
+fn surveys_of_releases_are_still_vectors() {
+    let current = std::fs::read_to_string(super::path("callers.json")).expect("is there");
+    let current: Vec<Value> = serde_json::from_str(&current).expect("is a list");
+    for (file, before) in vectors("callers") {
+        assert!(
+            current.iter().any(|now| says(now, &before)),
+            "{file}: callers.json has nothing like {before}"
+        );
+    }
 }
