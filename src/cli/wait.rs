@@ -114,16 +114,9 @@ fn serves(pid: Pid, service: &ServiceInstance, held: &[HeldId]) -> bool {
 
 async fn is_open(client: &Client, pid: Pid, instance: &Instance) -> bool {
     let port = instance.service.port;
-    if port == 0 || os::has_udp_socket(port) {
-        return true;
-    }
-    match super::hold::connect(client, instance.address(), port).await {
-        Ok(()) => true,
-        // The server may listen on loopback alone.
-        Err(error) if error.kind() == std::io::ErrorKind::ConnectionRefused => false,
-        // A host behind NAT may be unable to reach its own public address.
-        Err(_) => os::listens_below(pid, port),
-    }
+    port == 0
+        || os::has_udp_socket(port)
+        || super::hold::is_served_by(client, pid, instance.address(), port).await
 }
 
 pub(super) async fn wait(args: Wait, output: &mut Output<'_>) -> Result<Exit, CliFailure> {

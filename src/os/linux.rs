@@ -144,14 +144,23 @@ pub(crate) fn has_udp_socket(port: u16) -> bool {
 
 /// Whether a process or one of its descendants listens at a TCP port.
 pub(crate) fn listens_below(root: Pid, port: u16) -> bool {
+    has_listener(root, Some(port))
+}
+
+/// Like [`listens_below`], for any port.
+pub(crate) fn listens_anywhere(root: Pid) -> bool {
+    has_listener(root, None)
+}
+
+fn has_listener(root: Pid, port: Option<u16>) -> bool {
     let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].into_iter().filter_map(read);
     let links: Vec<String> = tables.flat_map(|table| parse_listeners(&table, port)).collect();
     super::family_of(root).iter().any(|process| has_open(Path::new(&format!("/proc/{process}")), &links))
 }
 
-/// The listening sockets at a port (proc_net_tcp), as they appear among the open files of a process.
-fn parse_listeners(table: &str, port: u16) -> Vec<String> {
-    let end = format!(":{port:04X}");
+/// The listening sockets at a port or at all (proc_net_tcp), as they appear among the open files of a process.
+fn parse_listeners(table: &str, port: Option<u16>) -> Vec<String> {
+    let end = port.map(|port| format!(":{port:04X}")).unwrap_or_default();
     let parse = |line: &str| {
         let columns: Vec<&str> = line.split_whitespace().collect();
         let (own, state, inode) = (columns.get(1)?, columns.get(3)?, columns.get(9)?);

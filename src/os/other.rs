@@ -55,6 +55,11 @@ pub(crate) const fn listens_below(_root: Pid, _port: u16) -> bool {
     false
 }
 
+/// Not known, so it is denied.
+pub(crate) const fn listens_anywhere(_root: Pid) -> bool {
+    false
+}
+
 /// Says how to find the process that uses a UDP port.
 pub(crate) fn udp_port_holder(port: u16) -> String {
     format!("another process (see `lsof -nP -iUDP:{port}`)")

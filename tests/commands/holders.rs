@@ -268,6 +268,25 @@ fn definition_waits_for_the_port_of_its_command_and_outlives_it() {
     }
 }
 
+/// The name stands for an address that only callers can reach.
+#[test]
+fn command_behind_nat_is_ready_once_it_listens_on_this_host() {
+    let [port, translated] = free_ports();
+    for advertised in [port, translated] {
+        let place = Place::new();
+        let agent = place.start("one", &[]);
+        let definition =
+            json!({"Name": "web", "Address": "public.invalid", "Port": advertised, "Check": {"TTL": "60s"}});
+        assert_eq!(agent.put("/v1/agent/service/register", &definition.to_string()).status, 200);
+        let mut server = HeldServer::start(ClientKind::Command, &place, port, &[]);
+        wait_for_holder(&agent, advertised, "starting");
+        assert_eq!(ports(&agent), [0; 0]);
+        server.open_port();
+        agent.get_until(PASSING, |found| found[0]["Service"]["Port"] == advertised);
+        server.stop();
+    }
+}
+
 #[test]
 fn maintenance_without_an_instance_is_listed_survives_a_crash_and_can_be_ended() {
     let place = Place::new();

@@ -7,7 +7,8 @@
 //! Commands that start at the same time can choose the same id. The last one to register keeps it, and the others
 //! choose again when they notice.
 
-use super::readiness::{SILENT_MAX, TCP_MAX, connect, pause_after, silent_port};
+use super::port::CommandPort;
+use super::readiness::{SILENT_MAX, pause_after, silent_port};
 use super::{NOT_IN_TIME, REGISTER_MAX, RETRY, TTL, is_temporary};
 use crate::cli::args::Definition;
 use crate::cli::heartbeat::Heartbeat;
@@ -17,14 +18,13 @@ use crate::client::{
 };
 use crate::console::failure::CliFailure;
 use crate::model::CheckStatus;
-use crate::os;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, mpsc, oneshot};
-use tokio::time::{Instant, timeout};
+use tokio::time::timeout;
 
 /// Maximum number of attempts to find the instance, which another command may deregister at the same time.
 const STARTS_MAX: u32 = 3;
@@ -120,11 +120,11 @@ impl EarlierHold {
     async fn watch_port(&self, instance: &HeldInstance, notes: &mpsc::UnboundedSender<String>) -> Infallible {
         if let Some(port) = watched_port(&self.args.definition, &self.checks) {
             let address = self.args.definition.address.as_deref().unwrap_or_default();
-            let began = Instant::now();
+            let watched = CommandPort::new(self.client.clone());
             let mut is_noted = false;
-            while let Err(error) = connect(&self.client, address, port).await {
-                let waited = began.elapsed();
-                if waited > TCP_MAX && os::has_udp_socket(port) {
+            while let Err(error) = watched.accepts(address, port).await {
+                let waited = watched.waited();
+                if watched.serves_udp(port) {
                     break;
                 }
                 if waited > SILENT_MAX && !std::mem::replace(&mut is_noted, true) {
@@ -324,7 +324,7 @@ impl Finder<'_> {
             let heartbeats = checks.get(&format!("service:{id}"));
             return heartbeats.is_some_and(|check| check.status != CheckStatus::Critical);
         }
-        match connect(self.client, &known.address, known.port).await {
+        match CommandPort::new(self.client.clone()).accepts(&known.address, known.port).await {
             Ok(()) => true,
             // A busy server can be too slow.
             Err(error) => error.kind() != io::ErrorKind::ConnectionRefused,

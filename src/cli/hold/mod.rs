@@ -4,6 +4,7 @@
 //! come: [`readiness`] finds out when it can serve. With an agent of an earlier release, [`earlier`] takes over.
 
 mod earlier;
+mod port;
 mod readiness;
 
 use super::heartbeat::Heartbeat;
@@ -14,8 +15,8 @@ use crate::client::{
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use earlier::EarlierHold;
+pub(super) use port::is_served_by;
 use readiness::Readiness;
-pub(super) use readiness::connect;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};

@@ -4,33 +4,26 @@
 //! accepts them. The agent says when that can be the case, and the command is then ready only once one of its own
 //! processes listens, or the other holder is gone.
 
-use crate::client::{ClaimPhase, ClaimStanding, Claimant, Client, Endpoint, ListenerOwner};
+use super::port::{CommandPort, LISTENER_MAX};
+use crate::client::{ClaimPhase, ClaimStanding, Claimant, Client, ListenerOwner};
 use crate::os;
 use nix::unistd::Pid;
 use std::convert::Infallible;
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU16, Ordering};
 use std::time::Duration;
-use tokio::time::{Instant, timeout};
 
-/// Time limit for a connection to the port.
-const CONNECT_MAX: Duration = Duration::from_secs(1);
 /// Limits of the pause between two connections to a port that does not answer. It grows with the time so far.
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// After this time without a connection, a UDP socket at the port is enough.
-pub(super) const TCP_MAX: Duration = Duration::from_secs(5);
 /// After this time a note says that the port does not answer.
 pub(super) const SILENT_MAX: Duration = Duration::from_secs(10);
-/// How long a command with checks is watched for its listener.
-const LISTENER_MAX: Duration = Duration::from_secs(120);
 
 /// The wait for one command.
 pub(super) struct Readiness {
-    client: Client,
+    port: CommandPort,
     /// Whether checks decide the instance's health, so that the port does not have to answer.
     has_checks: bool,
-    began: Instant,
     /// Whether the port was ever found closed. Whatever listens there afterwards is taken for the command's server.
     was_closed: AtomicBool,
     /// The port, if it was open before the command started and no note has said so yet.
@@ -39,7 +32,7 @@ pub(super) struct Readiness {
 
 impl Readiness {
     pub(super) fn new(client: Client, has_checks: bool) -> Self {
-        Self { client, has_checks, began: Instant::now(), was_closed: false.into(), foreign_port: 0.into() }
+        Self { port: CommandPort::new(client), has_checks, was_closed: false.into(), foreign_port: 0.into() }
     }
 
     /// Looks at the port before the command can open it, and reports a command as ready that has nothing to wait for.
@@ -55,12 +48,12 @@ impl Readiness {
         while claimant.phase() == ClaimPhase::Starting {
             if let Some(standing) = claimant.standing()
                 && let Err(error) = self.probe(claimant, &standing).await
-                && self.began.elapsed() > SILENT_MAX
+                && self.port.waited() > SILENT_MAX
                 && !std::mem::replace(&mut is_noted, true)
             {
                 note(silent_port(&claimant.id(), &error));
             }
-            tokio::time::sleep(pause_after(self.began.elapsed())).await;
+            tokio::time::sleep(pause_after(self.port.waited())).await;
         }
         if let port @ 1.. = self.foreign_port.swap(0, Ordering::Relaxed) {
             note(format!(
@@ -85,12 +78,12 @@ impl Readiness {
     async fn refusal_despite_listener(&self, claimant: &Claimant) -> Option<io::Error> {
         let ClaimStanding { address, port, .. } = claimant.standing().filter(|it| it.port != 0)?;
         while !os::listens_below(Pid::this(), port) {
-            if self.began.elapsed() > LISTENER_MAX {
+            if self.port.waited() > LISTENER_MAX {
                 return None;
             }
             tokio::time::sleep(PAUSE_MAX).await;
         }
-        let error = connect(&self.client, &address, port).await.err()?;
+        let error = self.port.accepts(&address, port).await.err()?;
         // The command may have exited meanwhile.
         (error.kind() == io::ErrorKind::ConnectionRefused && os::listens_below(Pid::this(), port))
             .then_some(error)
@@ -101,7 +94,7 @@ impl Readiness {
         let ClaimStanding { address, port, port_taken, .. } = standing;
         let mut listener = ListenerOwner::Unknown;
         if *port != 0 {
-            let connected = connect(&self.client, address, *port).await;
+            let connected = self.port.accepts(address, *port).await;
             let was_closed = self.was_closed.fetch_or(connected.is_err(), Ordering::Relaxed);
             let is_refused =
                 connected.as_ref().is_err_and(|it| it.kind() == io::ErrorKind::ConnectionRefused);
@@ -121,8 +114,9 @@ impl Readiness {
                 return connected
                     .and(Err(io::Error::other(format!("another command still serves port {port}"))));
             }
-            let is_udp = || self.began.elapsed() > TCP_MAX && os::has_udp_socket(*port);
-            connected.or_else(|error| if self.has_checks || is_udp() { Ok(()) } else { Err(error) })?;
+            connected.or_else(|error| {
+                if self.has_checks || self.port.serves_udp(*port) { Ok(()) } else { Err(error) }
+            })?;
         }
         if listener == ListenerOwner::Stranger {
             self.foreign_port.store(*port, Ordering::Relaxed);
@@ -139,21 +133,4 @@ pub(super) fn pause_after(waited: Duration) -> Duration {
 
 pub(super) fn silent_port(id: &str, error: &io::Error) -> String {
     format!("callers do not get {id} until its port answers: {error}")
-}
-
-/// Connects to an instance as callers do. An empty address is that of the node.
-pub(in crate::cli) async fn connect(client: &Client, address: &str, port: u16) -> io::Result<()> {
-    let node = match address {
-        "" => {
-            let agent = client.agent_self().await.map_err(io::Error::other)?;
-            agent["Member"]["Addr"].as_str().unwrap_or_default().to_owned()
-        }
-        address => address.to_owned(),
-    };
-    let place = Endpoint::join(&node, port);
-    match timeout(CONNECT_MAX, os::connect::connect((node.as_str(), port))).await {
-        Ok(Ok(_)) => Ok(()),
-        Ok(Err(error)) => Err(io::Error::new(error.kind(), format!("{place}: {error}"))),
-        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("{place}: no answer"))),
-    }
 }

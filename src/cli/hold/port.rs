@@ -1,0 +1,108 @@
+//! Finds out whether the port of a command is open.
+//!
+//! The best evidence is a connection to the address that callers get. But if that address is not this host's own, a
+//! failure proves nothing: behind NAT, the host often cannot reach its public address, or gets a refusal from the router.
+//! The host's own sockets decide then.
+
+use crate::client::{Client, Endpoint};
+use crate::os;
+use nix::unistd::Pid;
+use std::io;
+use std::net::{IpAddr, Ipv4Addr};
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
+use tokio::net::lookup_host;
+use tokio::time::{Instant, timeout};
+
+/// Time limit for a connection to the port.
+const CONNECT_MAX: Duration = Duration::from_secs(1);
+/// After this time without a connection, another socket is enough: one for UDP, or behind NAT one at another port.
+const TCP_MAX: Duration = Duration::from_secs(5);
+/// How long a command is watched for its listener. Some never have one, such as a reverse tunnel.
+pub(super) const LISTENER_MAX: Duration = Duration::from_secs(120);
+
+/// The port of one command, which is this process or one of its descendants.
+pub(super) struct CommandPort {
+    client: Client,
+    began: Instant,
+    /// Whether the port was ever closed on loopback. A container engine, for example, opens it for its command.
+    was_closed_here: AtomicBool,
+}
+
+impl CommandPort {
+    pub(super) fn new(client: Client) -> Self {
+        Self { client, began: Instant::now(), was_closed_here: false.into() }
+    }
+
+    pub(super) fn waited(&self) -> Duration {
+        self.began.elapsed()
+    }
+
+    /// Whether the command has had time to open a TCP port, and has opened a UDP port instead.
+    pub(super) fn serves_udp(&self, port: u16) -> bool {
+        self.waited() > TCP_MAX && os::has_udp_socket(port)
+    }
+
+    /// Succeeds if callers can connect, as far as this host can tell. An empty address is that of the node.
+    pub(super) async fn accepts(&self, address: &str, port: u16) -> io::Result<()> {
+        let host = host_of(&self.client, address).await?;
+        let Err(error) = connect(&host, port).await else { return Ok(()) };
+        if is_this_host(&host).await {
+            return Err(error);
+        }
+        let is_open_here = connect(&Ipv4Addr::LOCALHOST.to_string(), port).await.is_ok();
+        let was_closed_here = self.was_closed_here.fetch_or(!is_open_here, Ordering::Relaxed);
+        if os::listens_below(Pid::this(), port) || (is_open_here && was_closed_here) {
+            return Ok(());
+        }
+        // NAT may change the port too. A refusal more likely comes from a server that has only opened another port first.
+        let is_translated =
+            error.kind() != io::ErrorKind::ConnectionRefused && os::listens_anywhere(Pid::this());
+        let patience = if is_translated { TCP_MAX } else { LISTENER_MAX };
+        if self.waited() > patience { Ok(()) } else { Err(error) }
+    }
+}
+
+/// Whether callers can connect to the server of the process `pid`, as far as this host can tell.
+pub(in crate::cli) async fn is_served_by(client: &Client, pid: Pid, address: &str, port: u16) -> bool {
+    let Ok(host) = host_of(client, address).await else { return false };
+    match connect(&host, port).await {
+        Ok(()) => true,
+        // The server may listen on loopback alone.
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused && is_this_host(&host).await => false,
+        Err(error) if error.kind() == io::ErrorKind::ConnectionRefused => os::listens_below(pid, port),
+        Err(_) => os::listens_anywhere(pid),
+    }
+}
+
+async fn host_of(client: &Client, address: &str) -> io::Result<String> {
+    if !address.is_empty() {
+        return Ok(address.to_owned());
+    }
+    let agent = client.agent_self().await.map_err(io::Error::other)?;
+    Ok(agent["Member"]["Addr"].as_str().unwrap_or_default().to_owned())
+}
+
+async fn connect(host: &str, port: u16) -> io::Result<()> {
+    let place = Endpoint::join(host, port);
+    match timeout(CONNECT_MAX, os::connect::connect((host, port))).await {
+        Ok(Ok(_)) => Ok(()),
+        Ok(Err(error)) => Err(io::Error::new(error.kind(), format!("{place}: {error}"))),
+        Err(_) => Err(io::Error::new(io::ErrorKind::TimedOut, format!("{place}: no answer"))),
+    }
+}
+
+/// Binding would not tell, because hosts of load balancers often allow any address.
+async fn is_this_host(host: &str) -> bool {
+    let Ok(Ok(found)) = timeout(CONNECT_MAX, lookup_host((host, 0))).await else { return false };
+    let own: Vec<IpAddr> = nix::ifaddrs::getifaddrs()
+        .into_iter()
+        .flatten()
+        .filter_map(|interface| {
+            let address = interface.address?;
+            let v4 = address.as_sockaddr_in().map(|v4| v4.ip().into());
+            v4.or_else(|| Some(address.as_sockaddr_in6()?.ip().into()))
+        })
+        .collect();
+    found.map(|addr| addr.ip()).any(|ip| ip.is_loopback() || ip.is_unspecified() || own.contains(&ip))
+}
