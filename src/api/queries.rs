@@ -1,6 +1,7 @@
 //! `query/*`: prepared queries. They are defined in configuration files; see `docs/links.md`.
 
 use super::catalog::last_contact_ms;
+use super::local_writes::refused;
 use super::recording::NothingFound;
 use super::reply::{Failure, Freshness, HandlerResult, json, text};
 use super::route::Call;
@@ -65,10 +66,6 @@ pub(super) async fn queries(call: &Call) -> HandlerResult {
         Some((name, verb @ ("execute" | "explain"))) => (name, verb),
         _ => (call.id.as_str(), ""),
     };
-    // The local instances must not pass for those of the cluster that was asked for.
-    if verb == "execute" && super::clusters::wanted(&call.query, &call.app.info.datacenter) != Some(ANY) {
-        super::query::check_datacenter(&call.query, &call.app.info.datacenter)?;
-    }
     let view = if verb.is_empty() {
         let options = call.read_options()?;
         call.app.view_after(options.index, options.wait, IndexScope::Queries).await?
@@ -100,6 +97,22 @@ fn fresh(view: &View, mut reply: super::reply::HttpReply) -> HandlerResult {
     Ok(reply)
 }
 
+/// The cluster that the call names, or else the one that the query's failover leads to.
+async fn choose(call: &Call, request: &LookupRequest) -> Result<Chosen, Failure> {
+    let (reader, own) = (call.app.reader(), &call.app.info.datacenter);
+    match super::clusters::wanted(&call.query, own) {
+        Some(name) if call.app.view.load().cluster(name).is_some() => {
+            let view = reader.read_for(name, request).await.map_err(refused)?.load();
+            return Ok(Chosen { cluster: Some(name.to_owned()), view, failovers: 0 });
+        }
+        None | Some(ANY) => {}
+        // The local instances must not pass for those of an unknown cluster.
+        Some(_) => super::query::check_datacenter(&call.query, own)?,
+    }
+    let unix_ms = u64::try_from(call.app.wall_clock().as_millisecond()).unwrap_or_default();
+    reader.choose(request, unix_ms).await.map_err(refused)
+}
+
 async fn execute(call: &Call, query: &PreparedQuery) -> HandlerResult {
     let near = call.query.get("near");
     let limit = match call.query.get("limit") {
@@ -114,9 +127,7 @@ async fn execute(call: &Call, query: &PreparedQuery) -> HandlerResult {
     if !near.is_empty() {
         near.clone_into(&mut request.near);
     }
-    let unix_ms = u64::try_from(call.app.wall_clock().as_millisecond()).unwrap_or_default();
-    let Chosen { view, failovers, .. } =
-        call.app.reader().choose(&request, unix_ms).await.map_err(super::local_writes::refused)?;
+    let Chosen { view, failovers, .. } = choose(call, &request).await?;
     let result = view.lookup(&request);
     let last_resort = result.uses_last_resorts;
     let mut found: Vec<_> = result.preferred().collect();

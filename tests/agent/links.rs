@@ -115,3 +115,31 @@ fn failover_returns_an_error_until_a_cluster_that_was_never_heard_is_skipped() {
     assert_eq!(agent.get("/v1/health/service/web?dc=any").json()[0]["Service"]["ID"], "web");
     agent.get_until(targets[0], |found| found.as_array().is_some_and(Vec::is_empty));
 }
+
+#[test]
+fn prepared_query_selects_from_the_cluster_that_the_request_names() {
+    let (us, eu) = (Place::new(), Place::new());
+    let start = |place: &Place, own: &str, link: String| {
+        let (file, query) =
+            (place.path("link.toml"), "[[query]]\nname = 'main'\nservice = 'db'\ntags = ['main']");
+        fs::write(&file, format!("allow_plaintext = true\n{query}\n[[link]]\nexport = ['db']\n{link}"))
+            .expect("is written");
+        let agent = place.start(own, &["--cluster", own, "--config", &file.display().to_string()]);
+        for tag in ["main", "other"] {
+            let instance = format!(r#"{{"Name": "db", "ID": "{own}-{tag}", "Tags": ["{tag}"]}}"#);
+            assert_eq!(agent.put("/v1/agent/service/register", &instance).status, 200);
+        }
+        agent
+    };
+    let far = start(&eu, "eu", "cluster = 'us'".to_owned());
+    let near = start(&us, "us", format!("cluster = 'eu'\njoin = [{:?}]", far.gossip()));
+    support::poll(PATIENCE, || (near.get("/v1/health/service/db?dc=eu").status == 200).then_some(()));
+    for cluster in ["eu", "us"] {
+        let answer = near.get(&format!("/v1/query/main/execute?dc={cluster}")).json();
+        let ids: Vec<_> =
+            answer["Nodes"].as_array().expect("a list").iter().map(|it| &it["Service"]["ID"]).collect();
+        assert_eq!(ids, [&format!("{cluster}-main")]);
+        assert_eq!(answer["Datacenter"], cluster);
+    }
+    assert_eq!(near.get("/v1/query/main/execute?dc=asia").status, 500);
+}
