@@ -116,7 +116,7 @@ pub(super) async fn join(call: Call) -> HandlerResult {
 }
 
 pub(super) async fn leave(call: Call) -> HandlerResult {
-    call.app.consul_presence.rule_out(call.caller, "leave")?;
+    call.app.consul_presence.rule_out(&call, "leave")?;
     call.ask(Request::Leave).await?.map_err(refused)?;
     Ok(done())
 }
@@ -137,7 +137,7 @@ pub(super) async fn force_leave(call: Call) -> HandlerResult {
 }
 
 pub(super) async fn reload(call: Call) -> HandlerResult {
-    call.app.consul_presence.rule_out(call.caller, "reload")?;
+    call.app.consul_presence.rule_out(&call, "reload")?;
     call.ask(Request::Reload).await?.map_err(refused)?;
     let keys = call.app.needs_restart.load().join(", ");
     let warning = (!keys.is_empty()).then(|| format!("these changes need a restart of the agent: {keys}"));

@@ -1,6 +1,7 @@
 //! The Consul agent on this host during a migration, as `shoal consul` reports it.
 //!
-//! Once this agent has Consul's ports, it gets requests that are meant for Consul's agent. It refuses `leave` and `reload`.
+//! Once this agent has Consul's ports, it gets requests that are meant for Consul's agent. It refuses `consul leave` and
+//! `consul reload`.
 //! Changes of an instance that it knows only as a copy, or of a check that it does not know, go into a queue, from which
 //! `shoal consul` takes them with its next report. The report after that brings the results.
 
@@ -11,6 +12,7 @@ use super::route::Call;
 use crate::definition::relayed::{RelayedChange, RelayedRequest, RelayedResult, RelayedRights};
 use crate::model::{CheckStatus, LocalState, ServiceRecord};
 use http::StatusCode;
+use http::header::USER_AGENT;
 use serde_json::json as object;
 use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -52,10 +54,13 @@ impl ConsulPresence {
         self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Refuses `shoal COMMAND` over TCP while it may be `consul COMMAND`: this agent has the port that Consul had.
-    pub(super) fn rule_out(&self, caller: Caller, command: &str) -> Result<(), Failure> {
+    /// Refuses `consul COMMAND`, which arrives here because this agent has the port that Consul had. Consul's CLI and its
+    /// library send Go's default user agent. Other clients may well mean this agent.
+    pub(super) fn rule_out(&self, call: &Call, command: &str) -> Result<(), Failure> {
         let is_present = self.state().reported_at.is_some_and(|at| at.elapsed() < CONSUL_COUNTS_FOR);
-        if !is_present || !matches!(caller, Caller::Tcp(_)) {
+        let is_go =
+            call.headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"Go-http-client/"));
+        if !is_present || !is_go || !matches!(call.caller, Caller::Tcp(_)) {
             return Ok(());
         }
         let text = format!(

@@ -4,7 +4,7 @@ use super::catalog::CatalogRead;
 use super::filter::{self, Filter};
 use super::lookups::{self, HealthListing};
 use super::recording::NothingFound;
-use super::reply::HandlerResult;
+use super::reply::{HandlerResult, with_warning};
 use super::route::Call;
 use super::shapes::{HealthCheck, ServiceEntry};
 use super::topics::IndexScope;
@@ -56,7 +56,10 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
         });
         (shapes.collect::<Vec<_>>(), headers, is_empty)
     };
-    read.share_service(call, shapes).await
+    let prefer = call.query.get("prefer");
+    let is_ignored = !["", "passing"].contains(&prefer);
+    let warning = is_ignored.then(|| format!("prefer={prefer:.40} is ignored: expected passing"));
+    Ok(with_warning(read.share_service(call, shapes).await?, warning))
 }
 
 pub(super) async fn checks(call: &Call) -> HandlerResult {

@@ -67,13 +67,7 @@ pub(super) fn of_health(
     if matches!(HealthListing::of(query), HealthListing::Preferred | HealthListing::Ranked) {
         let given = |name: &str| Some(query.get(name).to_owned()).filter(|value| !value.is_empty());
         (request.node, request.port) = (given("node"), given("port"));
-        request.prefers_passing = match query.get("prefer") {
-            "" => false,
-            "passing" => true,
-            other => {
-                return Err(Failure::bad(format!("prefer={other}: expected passing, or no such parameter")));
-            }
-        };
+        request.prefers_passing = query.get("prefer") == "passing";
     }
     Ok(request)
 }

@@ -61,7 +61,10 @@ pub struct Containers {
 
 pub(super) async fn containers(args: Containers, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
-    validate_flags(args.address.as_deref(), &args.tags).map_err(CliFailure::usage)?;
+    match validate_flags(args.address.as_deref(), &args.tags) {
+        Err(mistake) if args.dry_run || args.deregister => output.note(mistake),
+        checked => checked.map_err(CliFailure::usage)?,
+    }
     let engine = find_engine(args.engine.as_deref().map(Path::new), |name| std::env::var_os(name))?;
     let options = Options {
         engine_name: real_path(&engine).display().to_string(),

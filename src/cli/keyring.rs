@@ -35,11 +35,16 @@ pub(super) fn keygen(args: &Keygen, output: &mut Output<'_>) -> Result<Exit, Cli
         output.line(key.to_base64())?;
         return Ok(Exit::Done);
     };
-    if path.to_str().is_some_and(|word| word == "help" || word.parse::<u16>().is_ok()) {
-        let word = path.display();
-        return Err(CliFailure::usage(format!(
-            "{word} would become the name of the key file: expected a path such as ./{word}; see `shoal keygen --help`"
-        )));
+    if path.as_os_str() == "help" {
+        return Err(CliFailure::usage(
+            "help would become the name of the key file: expected a path such as ./help; see `shoal keygen --help`",
+        ));
+    }
+    if path.to_str().is_some_and(|word| word.parse::<u16>().is_ok()) {
+        output.note(format_args!(
+            "{} is the name of the key file; all keys have the same length",
+            path.display()
+        ));
     }
     write_new(path, &key).map_err(|error| {
         let shown = path.display();

@@ -57,13 +57,13 @@ pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> R
         output.list(&rows, &["IN MAINTENANCE", "REASON"], cells, &empty)?;
         return Ok(Exit::Done);
     };
-    if args.reason.len() > REASON_BYTES_MAX {
+    let on = state == Switch::On;
+    if on && args.reason.len() > REASON_BYTES_MAX {
         let bytes = args.reason.len();
         return Err(CliFailure::usage(format!(
             "--reason has {bytes} bytes: expected at most {REASON_BYTES_MAX}"
         )));
     }
-    let on = state == Switch::On;
     match &args.service {
         None => client.node_maintenance(on, &args.reason).await?,
         Some(id) => match client.service_maintenance(id, on, &args.reason).await {

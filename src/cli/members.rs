@@ -111,20 +111,24 @@ pub struct Join {
 }
 
 pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    // The resolver would read a number as an IPv4 address.
-    let is_number =
-        |text: &String| (1..=5).contains(&text.len()) && text.bytes().all(|it| it.is_ascii_digit());
-    if let Some(at) = args.addresses.iter().position(is_number) {
-        let before = at.checked_sub(1).map(|before| args.addresses[before].as_str());
-        let host = before.filter(|host| !host.contains(':')).unwrap_or("HOST");
-        let port = &args.addresses[at];
-        return Err(CliFailure::usage(format!(
-            "{port} is a port: expected an address, as in `shoal join {host}:{port}`"
-        )));
-    }
     let client = args.common.client(output)?;
+    // The resolver would read a number as an IPv4 address.
+    let is_port = |word: &String| word.parse::<u32>().is_ok() && word.len() <= 5;
+    let mut addresses: Vec<&String> = Vec::new();
+    for word in &args.addresses {
+        if !is_port(word) {
+            addresses.push(word);
+            continue;
+        }
+        let host = addresses.last().filter(|host| !host.contains(':')).map_or("HOST", |host| host.as_str());
+        let mistake = format!("{word} is a port: expected an address, as in `shoal join {host}:{word}`");
+        if args.addresses.iter().all(is_port) {
+            return Err(CliFailure::usage(mistake));
+        }
+        output.note(format_args!("{mistake}; it is ignored"));
+    }
     let mut joined = false;
-    for address in &args.addresses {
+    for address in addresses {
         match client.join(address).await {
             Ok(()) => {
                 joined = true;

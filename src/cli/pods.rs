@@ -9,12 +9,16 @@ use crate::outbound::{ServerUrl, TlsFiles};
 use crate::registrar::instance::validate_flags;
 use crate::registrar::pods::{KubernetesApi, PodRoute, PodRules, dry_run, keep};
 use crate::registrar::{Registrar, server_url, until_signal};
+use std::collections::BTreeSet;
 use std::fs::{File, TryLockError};
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 
 /// Where Kubernetes puts the credentials of a pod.
 const SERVICE_ACCOUNT: &str = "/var/run/secrets/kubernetes.io/serviceaccount";
+
+/// How often a waiting command tries the lock of another one.
+const LOCK_POLL: std::time::Duration = std::time::Duration::from_millis(100);
 
 /// Flags of `shoal pods`.
 #[derive(Debug, clap::Args)]
@@ -54,7 +58,7 @@ pub struct Pods {
     key_file: Option<PathBuf>,
 
     /// Register only pods in this namespace; repeatable [default: all]
-    #[arg(long = "namespace", value_name = "NAME", value_parser = namespace)]
+    #[arg(long = "namespace", value_name = "NAME")]
     namespaces: Vec<String>,
 
     /// Register only services that are named in an annotation
@@ -123,15 +127,27 @@ impl GivenServer {
     }
 }
 
-fn namespace(text: &str) -> Result<String, &'static str> {
-    let is_valid =
-        !text.is_empty() && text.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-');
-    is_valid
-        .then(|| text.to_owned())
-        .ok_or("expected one name that `kubectl get namespaces` shows; repeat the flag for more")
-}
-
 impl Pods {
+    /// The namespaces that can exist. If none can, the empty set would mean all of them.
+    fn namespaces(&self, output: &mut Output<'_>) -> Result<BTreeSet<String>, CliFailure> {
+        let is_valid = |name: &String| {
+            !name.is_empty()
+                && name.bytes().all(|b| b.is_ascii_lowercase() || b.is_ascii_digit() || b == b'-')
+        };
+        let (valid, invalid): (BTreeSet<_>, BTreeSet<_>) =
+            self.namespaces.iter().cloned().partition(is_valid);
+        for name in invalid {
+            let mistake = format!(
+                "--namespace {name:?}: expected one name that `kubectl get namespaces` shows; repeat the flag for more"
+            );
+            if valid.is_empty() && !self.deregister {
+                return Err(CliFailure::usage(mistake));
+            }
+            output.note(mistake);
+        }
+        Ok(valid)
+    }
+
     fn api_server(&self) -> Result<KubernetesApi, CliFailure> {
         let no_pod =
             "this is no pod (KUBERNETES_SERVICE_HOST is not set): expected --server https://HOST:PORT";
@@ -139,8 +155,12 @@ impl Pods {
             self.server.clone().or_else(GivenServer::of_pod).ok_or_else(|| CliFailure::usage(no_pod))?;
         let has_credentials = self.token_file.is_some() || self.ca_file.is_some() || self.cert_file.is_some();
         let mut is_https = false;
-        if let ServerUrl::Tcp { is_tls, .. } = &mut url {
-            *is_tls |= has_credentials && !has_scheme;
+        if let ServerUrl::Tcp { host, is_tls, .. } = &mut url {
+            // `kubectl proxy` speaks plain HTTP, and an API server on loopback would need a CA.
+            let is_proxy = ["localhost", "127.0.0.1", "[::1]"].contains(&host.as_str())
+                && self.ca_file.is_none()
+                && self.cert_file.is_none();
+            *is_tls |= has_credentials && !has_scheme && !is_proxy;
             is_https = *is_tls;
         }
         let account = Path::new(SERVICE_ACCOUNT);
@@ -163,27 +183,35 @@ impl Pods {
     }
 }
 
-/// Keeps a second `shoal pods` away from this agent, because each would deregister the instances of the other.
+/// Waits until no other `shoal pods` uses this agent, because each would deregister the instances of the other.
 ///
 /// The lock is a file next to the agent's socket. Where that cannot be made, the command runs without it.
-fn lock_node(client: &Client, node: &str) -> Result<Option<File>, CliFailure> {
-    let Address::Unix(socket) = client.address() else { return Ok(None) };
+async fn lock_node(client: &Client, node: &str, output: &mut Output<'_>) -> Option<File> {
+    let Address::Unix(socket) = client.address() else { return None };
     let path = socket.with_extension(format!("pods-{node}.lock"));
     let mut options = File::options();
     options.write(true).create(true).mode(0o600).custom_flags(nix::libc::O_NOFOLLOW | nix::libc::O_NONBLOCK);
-    let Ok(file) = options.open(&path) else { return Ok(None) };
-    match file.try_lock() {
-        Err(TryLockError::WouldBlock) => Err(CliFailure::no(format!(
-            "another `shoal pods` has locked {}: expected one for each node, with a --namespace for each namespace",
+    let file = options.open(&path).ok()?;
+    let is_taken = |file: &File| matches!(file.try_lock(), Err(TryLockError::WouldBlock));
+    if is_taken(&file) {
+        output.error(format_args!(
+            "waiting until another `shoal pods` releases {}: expected one for each node, with a --namespace for each \
+             namespace",
             path.display()
-        ))),
-        Ok(()) | Err(TryLockError::Error(_)) => Ok(Some(file)),
+        ));
+        while is_taken(&file) {
+            tokio::time::sleep(LOCK_POLL).await;
+        }
     }
+    Some(file)
 }
 
 pub(super) async fn pods(args: Pods, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
-    validate_flags(args.address.as_deref(), &args.tags).map_err(CliFailure::usage)?;
+    match validate_flags(args.address.as_deref(), &args.tags) {
+        Err(mistake) if args.dry_run || args.deregister => output.note(mistake),
+        checked => checked.map_err(CliFailure::usage)?,
+    }
     let node = match &args.node_name {
         Some(name) => name.clone(),
         None => client.agent_self().await?["Config"]["NodeName"].as_str().unwrap_or_default().to_lowercase(),
@@ -197,7 +225,7 @@ pub(super) async fn pods(args: Pods, output: &mut Output<'_>) -> Result<Exit, Cl
     }
     let rules = PodRules {
         node,
-        namespaces: args.namespaces.iter().cloned().collect(),
+        namespaces: args.namespaces(output)?,
         explicit: args.explicit,
         routes: args.reach.clone(),
         address: args.address.clone().unwrap_or_default(),
@@ -209,6 +237,6 @@ pub(super) async fn pods(args: Pods, output: &mut Output<'_>) -> Result<Exit, Cl
     if args.dry_run {
         return dry_run(&args.api_server()?, &rules, output).await;
     }
-    let _lock = lock_node(&client, &rules.node)?;
+    let _lock = lock_node(&client, &rules.node, output).await;
     until_signal(async || keep(&args.api_server()?, &rules, &client, output).await).await
 }

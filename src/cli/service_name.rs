@@ -8,6 +8,8 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::suggest::did_you_mean;
 use crate::model::PRIORITY_KEY;
+use std::fs::File;
+use std::io::Read as _;
 use std::path::Path;
 
 const FILE_ADVICE: &str = "put a definition file into the agent's --config-dir and run `shoal reload`";
@@ -15,6 +17,35 @@ const FILE_ADVICE: &str = "put a definition file into the agent's --config-dir a
 fn is_file_name(name: &str) -> bool {
     let extension = Path::new(name).extension().and_then(|it| it.to_str()).unwrap_or_default();
     ["json", "hcl", "toml", "yaml", "yml"].contains(&extension.to_lowercase().as_str())
+}
+
+/// A job may also be named after a file of its own, such as the one that it exports.
+fn is_definition_file(name: &str) -> bool {
+    const KEYS: [&str; 5] = ["service", "services", "check", "checks", "name"];
+    if !is_file_name(name) || !Path::new(name).is_file() {
+        return false;
+    }
+    let mut beginning = Vec::new();
+    File::open(name).and_then(|file| file.take(4_096).read_to_end(&mut beginning)).ok();
+    let text = String::from_utf8_lossy(&beginning).to_lowercase();
+    let lines = text.lines().filter(|line| !line.trim_start().starts_with(['#', '/']));
+    let mut words = lines.flat_map(|line| line.split(|c: char| !c.is_alphanumeric() && c != '_'));
+    words.find(|word| !word.is_empty()).is_some_and(|first| KEYS.contains(&first))
+}
+
+/// What else the name may have been meant as, and what to write instead.
+fn resemblance(name: &str, definition: &Definition) -> Option<(&'static str, &'static str)> {
+    let has_place = definition.port.is_some() || definition.address.is_some();
+    let is_address = name.contains("://") || name.parse::<u16>().is_ok() || with_port(name).is_some();
+    if is_file_name(name) && !has_place {
+        Some(("a file", FILE_ADVICE))
+    } else if is_address && !has_place {
+        Some(("an address", "write the name first, and then the port: web 8080"))
+    } else if name.starts_with("name=") {
+        Some(("a key and a value", "write the name alone"))
+    } else {
+        None
+    }
 }
 
 /// The service in a DNS name such as `v2.web.service.consul`.
@@ -28,39 +59,30 @@ fn with_port(name: &str) -> Option<(&str, u16)> {
     Some((name, port.parse().ok()?))
 }
 
-/// Refuses a registration that would succeed with another meaning, and notes what only may be a mistake. With `--id`,
-/// any name is taken as meant.
+/// Refuses the name of a definition file that exists, and notes what only may be a mistake. With `--id`, any name is taken
+/// as meant.
 pub(super) fn check_registration(
     name: &str,
     definition: &Definition,
     output: &mut Output<'_>,
 ) -> Result<(), CliFailure> {
-    let has_place = definition.port.is_some() || definition.address.is_some();
-    let is_address = name.contains("://") || name.parse::<u16>().is_ok() || with_port(name).is_some();
-    let mistake = match () {
-        () if definition.id.is_some() => None,
-        () if is_file_name(name) && (!has_place || Path::new(name).is_file()) => {
-            Some(("a file", FILE_ADVICE))
+    if definition.id.is_none() {
+        let hint = "If it is the name, pass --id too";
+        if is_definition_file(name) {
+            return Err(CliFailure::usage(format!(
+                "{name:?} is a definition file: expected the name of a service; {FILE_ADVICE}. {hint}"
+            )));
         }
-        () if is_address && !has_place => {
-            Some(("an address", "write the name first, and then the port: web 8080"))
+        if let Some((what, advice)) = resemblance(name, definition) {
+            output.note(format_args!("the name {name:?} looks like {what}; {advice}. {hint}"));
         }
-        () if name.starts_with("name=") => Some(("a key and a value", "write the name alone")),
-        () => None,
-    };
-    if let Some((what, advice)) = mistake {
-        return Err(CliFailure::usage(format!(
-            "{name:?} looks like {what}: expected the name of a service; {advice}. If it is the name, pass --id too"
-        )));
     }
     let priority = definition.priority.map(|priority| priority.to_string());
     let differs = |(key, value): &&(String, String)| {
         key == PRIORITY_KEY && priority.as_ref().is_some_and(|it| it != value)
     };
     if let Some((key, value)) = definition.meta.iter().find(differs) {
-        return Err(CliFailure::usage(format!(
-            "--meta {key}={value} contradicts --priority: expected one of them"
-        )));
+        output.note(format_args!("--meta {key}={value} contradicts --priority: expected one of them"));
     }
     if let Some(service) = in_dns_name(name) {
         output.note(format_args!(

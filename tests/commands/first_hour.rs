@@ -46,21 +46,56 @@ fn habits_that_concern_the_agent_name_the_right_form() {
 }
 
 #[test]
-fn file_or_address_in_the_place_of_a_name_registers_nothing() {
+fn odd_name_gets_a_note_and_only_a_definition_file_is_refused() {
     let place = Place::new();
     let agent = place.start("one", &[]);
     let run =
         |command: &str, rest: &str| run(&format!("{command} --socket {} {rest}", agent.socket().display()));
-    for name in ["web.json", "web:8080", "8080", "http://10.0.0.1", "name=web"] {
-        for refused in [run("register", name), run("heartbeat", &format!("{name} -- true"))] {
-            assert!(refused.code == Some(2) && refused.err.contains("looks like"), "{name}: {}", refused.err);
+    for (file, text) in
+        [("web.json", "{\n\"service\": {"), ("web.toml", "# ours\n[[service]]"), ("web.hcl", "services {")]
+    {
+        let name = place.path(file).display().to_string();
+        fs::write(&name, text).expect("is written");
+        for refused in [run("register", &name), run("heartbeat", &format!("{name} -- true"))] {
+            assert!(
+                refused.code == Some(2) && refused.err.contains("is a definition file"),
+                "{}",
+                refused.err
+            );
         }
     }
     assert_eq!(agent.get("/v1/agent/services").body, "{}");
+    let export = place.path("export.json").display().to_string();
+    fs::write(&export, r#"{"rows": []}"#).expect("is written");
+    for name in [&export, "export.json", "worker:1", "4711", "http://10.0.0.1", "name=web"] {
+        for (done, code) in [(run("heartbeat", &format!("{name} -- false")), 1), (run("register", name), 0)] {
+            assert!(done.code == Some(code) && done.err.contains("looks like"), "{name}: {}", done.err);
+        }
+    }
     assert_eq!(run("register", "web.json --id web.json").code, Some(0));
     assert!(run("register", "web 80 --tag a,b").err.contains("is one tag"));
     assert!(run("resolve", "web.service.consul").err.contains("give the name alone: web"));
     assert!(run("reload", "--format table").err.contains("read no configuration file"));
+}
+
+#[test]
+fn doubtful_input_that_does_something_useful_gets_a_warning() {
+    let (place, other) = (Place::new(), Place::new());
+    let (agent, seed) = (place.start("one", &[]), other.start("two", &[]));
+    let (socket, seed) = (format!("--socket {}", agent.socket().display()), seed.gossip());
+    for (line, warning) in [
+        (format!("join {socket} {seed} 7946"), "7946 is a port"),
+        (format!("config check --join {seed} --join 7946"), "7946 is a port"),
+        (format!("register {socket} web --meta shoal-priority=2 --priority 1"), "contradicts --priority"),
+        (format!("maintenance {socket} off --reason {}", "x".repeat(30_000)), ""),
+        (format!("pods {socket} --deregister --address a:80 --namespace A"), "--address: "),
+    ] {
+        let done = run(&line);
+        assert!(done.code == Some(0) && done.err.contains(warning), "{line:.80}: {}", done.err);
+    }
+    let keygen = crate::support::shoal().args(["keygen", "2026"]).current_dir(place.path("")).output();
+    assert!(keygen.expect("runs").status.success() && place.path("2026").exists());
+    assert_eq!(agent.get("/v1/health/service/web?preferred&prefer=false").status, 200);
 }
 
 #[test]
@@ -148,7 +183,7 @@ fn value_of_another_kind_is_named_as_what_it_is() {
     fs::write(&file, "[service.web]\nport = 8080\n").expect("is written");
     let socket = format!("--socket {}", agent.socket().display());
     for (line, advice) in [
-        (format!("join 127.0.0.1 7946 {socket}"), "`shoal join 127.0.0.1:7946`"),
+        (format!("join 7946 {socket}"), "`shoal join HOST:7946`"),
         (format!("join 127.0.0.1:1 79460 {socket}"), "`shoal join HOST:79460`"),
         (format!("checks critical {socket}"), "`shoal checks --status critical`"),
         (format!("force-leave 127.0.0.1 {socket}"), "expected a name: the node at 127.0.0.1:"),

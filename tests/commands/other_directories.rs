@@ -255,14 +255,18 @@ fn without_a_token_of_the_agent_callers_get_the_default_token() {
 }
 
 #[test]
-fn leave_and_reload_over_tcp_are_refused_once_shoal_consul_has_run() {
+fn consul_leave_and_consul_reload_are_refused_once_shoal_consul_has_run() {
+    // Each follows an empty token.
+    const GO: &str = "\r\nUser-Agent: Go-http-client/1.1";
+    const CURL: &str = "\r\nUser-Agent: curl/8.5.0";
     let place = Place::new();
     let (agent, ask) = over_tcp(&place, &[], "");
-    assert_eq!(ask("PUT /v1/agent/reload", "").status, 200);
+    assert_eq!(ask("PUT /v1/agent/reload", GO).status, 200);
     let copier = RunningCommand::start(&agent, &["consul", "--consul", "127.0.0.1:1"]);
-    wait_for(|| ask("PUT /v1/agent/reload", "").status == 409);
+    wait_for(|| ask("PUT /v1/agent/reload", GO).status == 409);
     drop(copier);
-    assert!(ask("PUT /v1/agent/leave", "").body.contains("`consul leave -http-addr=ADDRESS`"));
+    assert!(ask("PUT /v1/agent/leave", GO).body.contains("`consul leave -http-addr=ADDRESS`"));
+    assert_eq!(ask("PUT /v1/agent/reload", CURL).status, 200);
     assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
 }
 

@@ -4,6 +4,7 @@
 
 use super::other_directories::{RunningCommand, health, wait_for};
 use crate::support::http_server::ScriptedServer;
+use crate::support::terminal::Running;
 use crate::support::{Agent, PATIENCE, Place, finish, shoal};
 use serde_json::{Value, json};
 use std::process::Output;
@@ -182,13 +183,13 @@ fn namespace_that_cannot_be_read_keeps_its_instances_and_does_not_hold_up_the_ot
 }
 
 #[test]
-fn second_command_and_invalid_flags_are_refused_before_they_deregister_anything() {
+fn invalid_flags_are_refused_before_they_deregister_anything() {
     let (cluster, place) = (QuietCluster::start(Some(("1", &["a"]))), Place::new());
     let agent = place.start("one", &[]);
     let _pods = cluster.follow(&agent, &[]);
     wait_for(|| healths(&agent)[0] == 200);
     for (flag, value, reason) in [
-        ("--namespace", "other", "another `shoal pods`"),
+        ("--namespace", "", "--namespace \"\": "),
         ("--address", "10.0.0.1:80", "--address: "),
         ("--address", "$(HOST_IP)", "--address: "),
         ("--tag", "a\nb", "--tag: "),
@@ -199,6 +200,33 @@ fn second_command_and_invalid_flags_are_refused_before_they_deregister_anything(
         assert!(done.code != Some(0) && done.err.contains(reason), "{}", done.err);
     }
     assert_eq!(healths(&agent)[0], 200);
+}
+
+#[test]
+fn second_command_takes_over_when_the_first_exits() {
+    let (old, new) = (QuietCluster::start(Some(("1", &["a"]))), QuietCluster::start(Some(("1", &["b"]))));
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    let first = old.follow(&agent, &[]);
+    wait_for(|| healths(&agent)[0] == 200);
+    let (log, token) = (place.path("second.log"), place.path("token"));
+    std::fs::write(&token, "secret").unwrap();
+    let mut second = shoal();
+    second.args([
+        "pods",
+        "--server",
+        &new.server.addr.to_string(),
+        "--namespace",
+        "default",
+        "--namespace",
+        "",
+    ]);
+    second.arg("--token-file").arg(token).env("SHOAL_SOCKET", agent.socket());
+    let _second = Running(second.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap());
+    wait_for(|| std::fs::read_to_string(&log).unwrap().contains("waiting until another `shoal pods`"));
+    assert_eq!(healths(&agent), [200, 404, 404]);
+    drop(first);
+    wait_for(|| healths(&agent) == [404, 200, 404]);
 }
 
 #[test]

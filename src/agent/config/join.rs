@@ -1,6 +1,6 @@
 //! The setting `join`: addresses of agents, and programs that print such addresses (`exec=PROGRAM ARGS`).
 
-use super::{AgentConfig, ConfigFault, GOSSIP_PORT, JoinAddress, RawConfig};
+use super::{AgentConfig, ConfigFault, GOSSIP_PORT, JoinAddress, RawConfig, Remark};
 use crate::consul_config::cloud_providers;
 use crate::node::address::is_program_line;
 use crate::node::join_program::JoinProgram;
@@ -31,7 +31,10 @@ pub(super) fn split(text: &str) -> Vec<String> {
     items.into_iter().chain([rest]).map(str::trim).filter(|it| !it.is_empty()).map(str::to_owned).collect()
 }
 
-pub(super) fn from_raw(raw: &RawConfig) -> Result<(Vec<JoinAddress>, Vec<ProgramLine>), ConfigFault> {
+pub(super) fn from_raw(
+    raw: &RawConfig,
+    remarks: &mut Vec<Remark>,
+) -> Result<(Vec<JoinAddress>, Vec<ProgramLine>), ConfigFault> {
     let (mut addresses, mut programs) = (Vec::new(), Vec::new());
     // Such a value may hold secrets, so errors show only its beginning.
     let fault = |shown: String, want: String| ConfigFault::Value {
@@ -42,6 +45,11 @@ pub(super) fn from_raw(raw: &RawConfig) -> Result<(Vec<JoinAddress>, Vec<Program
     };
     let texts = raw.texts_split_by(KEY, WANT, split)?;
     let has_program = texts.iter().any(|text| is_program_line(text));
+    // The resolver would read a number as an IP address.
+    let is_port = |text: &String| text.parse::<u32>().is_ok() && text.len() <= 5;
+    if !texts.is_empty() && texts.iter().all(is_port) {
+        return Err(raw.fault(KEY, WANT));
+    }
     for text in texts {
         if let Some(command) = text.trim_start().strip_prefix("exec=") {
             let (name, args) = words(command).map_err(|want| fault(beginning(&text), want.to_owned()))?;
@@ -49,9 +57,13 @@ pub(super) fn from_raw(raw: &RawConfig) -> Result<(Vec<JoinAddress>, Vec<Program
         } else if is_program_line(&text) {
             let (provider, want) = cloud_providers::equivalent(&text);
             return Err(fault(format!("provider={provider} ..."), want));
+        } else if is_port(&text) {
+            remarks.push(Remark::new(
+                format!("join: {text} is a port, and is ignored: expected HOST:{text}"),
+                false,
+            ));
         } else {
-            // The resolver would read a number as an IP address.
-            let address = text.parse().ok().filter(|_| text.parse::<u32>().is_err());
+            let address = text.parse().ok();
             let invalid = || if has_program { fault(text, WANT.to_owned()) } else { raw.fault(KEY, WANT) };
             addresses.push(address.ok_or_else(invalid)?);
         }
@@ -199,7 +211,7 @@ mod tests {
             ("exec=list hunter2 | cut -f1", "exec=sh -c '...'"),
             ("exec=TOKEN=hunter2 list", "exec=env NAME=VALUE PROGRAM"),
             ("7946", r#"join = ["7946"]: expected HOST[:PORT]"#),
-            ("7946,exec=list hunter2", r#"join = "7946": expected HOST[:PORT]"#),
+            ("a:b,exec=list hunter2", r#"join = "a:b": expected HOST[:PORT]"#),
             ("provider=aws tag_key=a tag_value=b,c secret_access_key=hunter2", r#"\"Values\":[\"b,c\"]"#),
             (
                 "region=x provider=vsphere password=hunter2",

@@ -274,8 +274,9 @@ impl AgentConfig {
             remarks.chain(transition.as_ref().and_then(|it| it.remark(crate::node::clock::unix_millis())));
         let remarks =
             remarks.chain(links.unknown_clusters(&queries, &cluster)).chain(links.shared_keys(&keys));
-        let remarks = remarks.chain(of_dns.into_iter().flatten()).chain(location::remarks(&tags)).collect();
-        let (join, join_programs) = join::from_raw(raw)?;
+        let mut remarks =
+            remarks.chain(of_dns.into_iter().flatten()).chain(location::remarks(&tags)).collect();
+        let (join, join_programs) = join::from_raw(raw, &mut remarks)?;
         let config = Self {
             args: args.clone(),
             has_sources: raw.has_sources,

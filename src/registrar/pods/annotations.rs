@@ -24,22 +24,32 @@ const QUOTED_MAX: usize = 80;
 
 type Annotation = (String, String);
 
-/// Appends those of `more` that are valid to `valid`, and returns a complaint about each other one.
+/// Appends those of `more` that are valid to `valid`, and returns a complaint about each other or doubtful one.
 pub(super) fn add_valid<'a>(valid: &mut Vec<&'a Annotation>, more: &'a [Annotation]) -> Vec<String> {
-    let before = valid.len();
-    valid.extend(more);
-    if more.is_empty() || fault(valid).is_none() {
-        return Vec::new();
-    }
-    valid.truncate(before);
+    let are_all_valid =
+        more.is_empty() || fault(&valid.iter().copied().chain(more).collect::<Vec<_>>()).is_none();
     let complaint = |annotation: &'a Annotation| {
         valid.push(annotation);
-        let why = fault(valid)?;
-        valid.pop();
+        let verdict = if !are_all_valid && let Some(why) = fault(valid) {
+            valid.pop();
+            format!("is ignored: {why}")
+        } else if is_doubtful_switch(annotation) {
+            "counts as true: expected true or false".to_owned()
+        } else {
+            return None;
+        };
         let value: String = annotation.1.chars().take(QUOTED_MAX).collect();
-        Some(format!("the annotation {}={value:?} is ignored: {why}", annotation.0))
+        Some(format!("the annotation {}={value:?} {verdict}", annotation.0))
     };
     more.iter().filter_map(complaint).collect()
+}
+
+/// Ignoring such a switch would publish a pod with `shoal.ignore: "y"`.
+fn is_doubtful_switch(annotation: &Annotation) -> bool {
+    let settings = settings(&[annotation]);
+    let is_doubtful = |value: &str| !SWITCH_WORDS.contains(&value.to_ascii_lowercase().as_str());
+    let has_one = |port| SWITCHES.into_iter().filter_map(|key| settings.get(port, key)).any(is_doubtful);
+    !annotation.1.is_empty() && settings.ports().chain([0]).any(has_one)
 }
 
 /// Of two annotations with one name, the later one counts.
@@ -79,10 +89,6 @@ fn fault(annotations: &[&Annotation]) -> Option<String> {
 }
 
 fn fault_of_port(settings: &LabelSettings, port: u16) -> Option<String> {
-    let mut switches = SWITCHES.into_iter().filter_map(|key| settings.get(port, key));
-    if switches.any(|value| !SWITCH_WORDS.contains(&value.to_ascii_lowercase().as_str())) {
-        return Some("expected true or false".to_owned());
-    }
     let draft = InstanceDraft {
         settings,
         port,

@@ -163,7 +163,6 @@ fn invalid_annotation_is_reported_and_the_others_apply() {
         ("shoal.nmae", "x", "unknown annotation shoal.nmae (did you mean shoal.name?)"),
         ("shoal.80.check.script", "true", "it is for containers only"),
         ("shoal.port", "http", "expected ports such as 80 or 80,53/udp"),
-        ("shoal.ignore", "ture", "expected true or false"),
         ("shoal.weight", "heavy", "expected"),
         ("shoal.check.interval", "often", "often"),
         ("shoal.tags", &long, "expected"),
@@ -175,6 +174,14 @@ fn invalid_annotation_is_reported_and_the_others_apply() {
         assert!(what.starts_with(&format!("Service default/web: the annotation {key}=")), "{warning}");
         assert!(why.contains(reason), "{warning}");
     }
+}
+
+#[test]
+fn switch_with_an_unknown_word_is_reported_and_counts_as_true() {
+    let said = one(json!({}), annotated(json!({"shoal.all_instances": "y"})));
+    assert!(said.ends_with(r#"shoal.all_instances="y" counts as true: expected true or false"#), "{said}");
+    let said = one(json!({}), annotated(json!({"shoal.ignore": "y"})));
+    assert!(!said.contains("passing"), "{said}");
 }
 
 #[test]
