@@ -39,14 +39,14 @@ const ROUTING_CHANGED: &str = "routing-changed";
     A change has the fields event (a finer name, see docs/history.md), subject and text. For an instance\n\
     or its check, routing says whether lookups on this host return the instance, and if not why.\n\n\
     Each line has the fields index and kind, plus member, instance or check depending on the kind:\n\
-    member-*    a node joined, changed status or left: name, address, status, generation\n\
-    instance-*  an instance was added, changed or removed: node, address, port, status, service, checks\n\
-    check-*     a check changed status: id, status, output, service_id\n\
-    ranks-changed  with NAME: `shoal resolve` prints something else although no instance has changed,\n\
+    member-*         a node joined, changed status or left: name, address, status, generation\n\
+    instance-*       an instance was added, changed or removed: node, address, port, status, service, checks\n\
+    check-*          a check changed status: id, status, output, service_id\n\
+    ranks-changed    with NAME: `shoal resolve` prints something else although no instance has changed,\n\
     \x20           for example because a host is silent or this host has another zone\n\
     routing-changed  with --routing: lookups now return or exclude these instances, although their\n\
     \x20           health is the same, for example because another one has failed\n\
-    snapshot    the full state (members, instances): printed first with --snapshot, and whenever\n\
+    snapshot         the full state (members, instances): printed first with --snapshot, and whenever\n\
     \x20           changes were missed, for example after an agent restart\n\n\
     CMD runs in /bin/sh, with the batch's lines on standard input and these environment variables:\n\
     SHOAL_SERVICE  NAME, if given\n\

@@ -141,6 +141,23 @@ fn completions_of_every_shell_know_every_command_and_flag() {
 }
 
 #[test]
+fn each_entry_of_a_list_begins_a_line() {
+    let lists: [(&str, &[&str]); 3] = [
+        ("watch", &["member-*", "instance-*", "check-*", "snapshot", "SHOAL_SERVICE", "SHOAL_INDEX"]),
+        ("keyring", &["1.", "2.", "3."]),
+        ("render", &["service(\"web\")", "services()", "nodes()", "members()", "env(\"NAME\")"]),
+    ];
+    for (command, entries) in lists {
+        for columns in [40, 80, 200] {
+            let help = help_at(columns, &[command]).expect("has help");
+            for entry in entries {
+                assert!(help.contains(&format!("\n{entry} ")), "{entry} at {columns}:\n{help}");
+            }
+        }
+    }
+}
+
+#[test]
 fn every_help_fits_a_terminal_and_every_command_has_a_task() {
     for (words, _) in tree() {
         for columns in [80, 100] {

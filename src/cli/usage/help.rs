@@ -79,24 +79,41 @@ fn tasks(program: &Command, columns: usize) -> String {
     text
 }
 
-/// Joins the lines of each paragraph after the flags. clap breaks them again, but would keep the old breaks too.
+/// Fits the text after the flags. clap breaks long lines, but would keep the breaks of the source too.
 fn reflowed(command: Command, columns: usize) -> Command {
     let command = command.mut_subcommands(|it| reflowed(it, columns));
     let Some(written) = command.get_after_help().map(StyledStr::to_string) else { return command };
     let mut lines: Vec<String> = Vec::new();
     for line in written.lines() {
-        let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ');
-        match lines.last_mut().filter(|last| is_prose(last) && is_prose(line)) {
-            Some(last) if !LABELS.iter().any(|label| line.starts_with(label)) => {
-                *last = format!("{last} {line}")
-            }
-            _ if line.trim_start().starts_with("shoal ") && !is_prose(line) => {
-                lines.push(example(line, columns))
-            }
+        match lines.last_mut() {
+            Some(last) if continues(last, line) => *last = format!("{last} {}", line.trim_start()),
             _ => lines.push(line.to_owned()),
         }
     }
-    command.after_help(lines.join("\n"))
+    let fitted = |line: &String| match description_at(line) {
+        Some(at) => format!("{}{}", &line[..at], wrapped(&line[at..], columns - at, &" ".repeat(at))),
+        None if line.starts_with(' ') && line.trim_start().starts_with("shoal ") => example(line, columns),
+        None => line.clone(),
+    };
+    command.after_help(lines.iter().map(fitted).collect::<Vec<_>>().join("\n"))
+}
+
+/// Whether `line` belongs to the paragraph or the entry of a list before it.
+fn continues(before: &str, line: &str) -> bool {
+    if description_at(before).is_some() {
+        return line.starts_with(' ');
+    }
+    let is_prose = |line: &str| !line.is_empty() && !line.starts_with(' ') && description_at(line).is_none();
+    is_prose(before) && is_prose(line) && !LABELS.iter().any(|label| line.starts_with(label))
+}
+
+/// Where the description begins, if the line is an entry of a list: after a number, or after a term and two spaces.
+fn description_at(line: &str) -> Option<usize> {
+    if let [b'1'..=b'9', b'.', b' ', ..] = line.as_bytes() {
+        return Some("1. ".len());
+    }
+    let (term, description) = line.split_once("  ")?;
+    (!term.is_empty()).then(|| line.len() - description.trim_start().len())
 }
 
 /// Breaks an indented command so that it can still be pasted into a shell.
