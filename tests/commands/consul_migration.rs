@@ -6,6 +6,7 @@ use crate::other_directories::{RunningCommand, health, wait_for};
 use crate::support::http_server::ScriptedServer;
 use crate::support::{Agent, Answer, Place, finish};
 use serde_json::{Value, json};
+use std::io::Write as _;
 use std::sync::Mutex;
 
 /// An agent that starts with the instance `web` and its check `ttl`, and applies registrations and deregistrations.
@@ -366,4 +367,18 @@ fn translated_configuration_passes_the_check() {
 fn rejected_url_is_shown_without_its_password() {
     let done = finish(&["consul", "--consul", "https://admin:Zx81secret@10.0.0.5:8501"].map(str::to_owned));
     assert!(done.err.contains("admin:***@") && !done.err.contains("Zx81secret"), "{}", done.err);
+}
+
+#[test]
+fn only_consuls_own_clients_are_refused_a_reload() {
+    let place = Place::new();
+    let agent = place.start("one", &["--http", "127.0.0.1:0"]);
+    assert_eq!(agent.put("/v1/shoal/registrars/consul", "[]").status, 200);
+    let address = agent.printed.iter().find_map(|line| Some(line.split_once("http://")?.1)).unwrap();
+    for (client, status) in [("Go-http-client/1.1", 409), ("curl/8.5.0", 200), ("shoal/0.2.0", 200)] {
+        let mut stream = std::net::TcpStream::connect(address).unwrap();
+        let head = format!("host: localhost\r\nconnection: close\r\nuser-agent: {client}");
+        write!(stream, "PUT /v1/agent/reload HTTP/1.1\r\n{head}\r\n\r\n").unwrap();
+        assert_eq!(Answer::read(stream).status, status, "{client}");
+    }
 }

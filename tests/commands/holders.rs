@@ -268,7 +268,7 @@ fn definition_waits_for_the_port_of_its_command_and_outlives_it() {
     }
 }
 
-/// The name stands for an address that only callers can reach.
+/// A multicast address stands for one that only callers can reach: a connection to it fails without a packet.
 #[test]
 fn command_behind_nat_is_ready_once_it_listens_on_this_host() {
     let [port, translated] = free_ports();
@@ -276,7 +276,7 @@ fn command_behind_nat_is_ready_once_it_listens_on_this_host() {
         let place = Place::new();
         let agent = place.start("one", &[]);
         let definition =
-            json!({"Name": "web", "Address": "public.invalid", "Port": advertised, "Check": {"TTL": "60s"}});
+            json!({"Name": "web", "Address": "224.0.0.1", "Port": advertised, "Check": {"TTL": "60s"}});
         assert_eq!(agent.put("/v1/agent/service/register", &definition.to_string()).status, 200);
         let mut server = HeldServer::start(ClientKind::Command, &place, port, &[]);
         wait_for_holder(&agent, advertised, "starting");

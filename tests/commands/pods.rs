@@ -222,7 +222,7 @@ fn second_command_takes_over_when_the_first_exits() {
         "",
     ]);
     second.arg("--token-file").arg(token).env("SHOAL_SOCKET", agent.socket());
-    let _second = Running(second.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap());
+    let _second = Running::own(second.stderr(std::fs::File::create(&log).unwrap()).spawn().unwrap());
     wait_for(|| std::fs::read_to_string(&log).unwrap().contains("waiting until another `shoal pods`"));
     assert_eq!(healths(&agent), [200, 404, 404]);
     drop(first);
