@@ -48,7 +48,7 @@ pub struct Split {
 /// A service that cannot be split into entries of the permitted size.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct TooLarge {
-    /// Size of the service, or of the single text in it that is too large.
+    /// Size of all entries of the service, or of the piece of it that does not fit into one.
     pub bytes: usize,
     /// Maximum size of either.
     pub max: usize,
@@ -75,7 +75,7 @@ impl Split {
             ..service.clone()
         };
         let fixed = record::encode(&Entry::Service(head.clone())).len() + LISTS_BYTES;
-        let free_bytes = max.saturating_sub(fixed);
+        let Some(free_bytes) = max.checked_sub(fixed) else { return Err(TooLarge { bytes: fixed, max }) };
         let mut filler = Filler { max, free_bytes, first: PartBody::default(), parts: Vec::new() };
         for (tag, address) in &service.tagged_addresses {
             let body = filler.body_for(&(tag, address))?;
@@ -87,8 +87,12 @@ impl Split {
         for (key, value) in &service.meta {
             filler.body_for(&(key, value))?.meta.insert(key.clone(), value.clone());
         }
-        if fixed > max || filler.parts.len() > PARTS_MAX {
-            return Err(TooLarge { bytes, max: max * (1 + PARTS_MAX) });
+        if filler.parts.len() > PARTS_MAX {
+            // Texts are not divided, so the unused ends of full parts count too.
+            return Err(TooLarge {
+                bytes: max * (1 + filler.parts.len()) - filler.free_bytes,
+                max: max * (1 + PARTS_MAX),
+            });
         }
         let bodies: Vec<Vec<u8>> = filler.parts.iter().map(codec::encode).collect();
         let hash = xxhash_rust::xxh3::xxh3_64(&bodies.concat());
@@ -209,6 +213,18 @@ mod tests {
             prop_assert_eq!(ids, split.parts.iter().map(|(id, _)| id.as_str()).collect::<Vec<_>>());
             prop_assert!(keys.iter().all(|key| service_of(key).as_ref() == Some(&service.id)));
             prop_assert_eq!(join(&main, split.parts.iter().map(|(_, body)| body.as_slice())), Ok(service));
+        }
+    }
+
+    proptest! {
+        #[test]
+        fn refusal_names_a_limit_that_is_exceeded(
+            address in "[a-z]{0,1500}",
+            tags in prop::collection::vec("[a-z]{400,600}", 0..20),
+        ) {
+            if let Err(why) = Split::new(&ServiceRecord { address, ..service(tags, BTreeMap::new()) }, MAX) {
+                prop_assert!(why.bytes > why.max, "{why:?}");
+            }
         }
     }
 
