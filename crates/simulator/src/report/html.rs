@@ -115,5 +115,6 @@ pub fn html_with(outcome: &Outcome, preface: &PagePreface) -> String {
     let template = environment.get_template("page.html").expect("it was added one line above");
     let style = format!("{}{STYLE}", palette::css());
     let context = context! { page => Value::from(Serde(&page)), style };
-    template.render(context).expect("the page's template names only what it is given")
+    let page = template.render(context).expect("the page's template names only what it is given");
+    crate::model::visible(&page).into_owned()
 }

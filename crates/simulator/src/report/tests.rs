@@ -81,6 +81,12 @@ fn json_contains_every_figure_of_every_run() {
 }
 
 #[test]
+fn page_shows_hidden_characters_as_escapes() {
+    let page = html(&Outcome { about: "b\u{202e}c".to_owned(), ..outcome(two_runs().to_vec()) });
+    assert!(page.contains(r"b\u{202e}c") && !page.contains('\u{202e}'));
+}
+
+#[test]
 fn page_is_self_contained_and_escapes_names() {
     let page = html(&outcome(two_runs().to_vec()));
     assert!(
