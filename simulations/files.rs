@@ -87,6 +87,11 @@ fn table_that_the_sample_cannot_exercise_is_an_error() {
 /// The runs for a file: the first and the last point of its sample, which are usually the mildest and the most
 /// severe, and the fewest others that exercise the remaining tables of expectations.
 fn runs(file: &ScenarioFile) -> Result<Vec<(Point, Mode)>, String> {
+    let warnings =
+        [file.idle_parts(), file.doubtful_parts(&[])].map(|it| it.expect("it was checked")).concat();
+    if let Some(warning) = warnings.first() {
+        return Err(warning.to_string());
+    }
     let sample = file.grid.sample();
     let unchecked = |(point, mode): &(Point, Mode)| {
         file.unchecked_tables(std::slice::from_ref(point), &[*mode]).unwrap_or_else(|error| panic!("{error}"))

@@ -325,7 +325,7 @@ fn summary_claims_only_what_was_checked() {
     let (code, _, err) = run(&[&file, "--seed", &u64::MAX.to_string()]);
     assert!(code == 2 && err.contains("--seed"), "{err}");
     let (code, _, err) = run(&[&dir.file("typo.toml", &CRASH.replace("[expect]", "[expect.\"n=4\"]"))]);
-    assert!(code == 2 && err.contains("n is one of 3, 5"), "{err}");
+    assert!(code == 0 && err.contains("warning") && err.contains("n is one of 3, 5"), "{err}");
 }
 
 #[test]
@@ -354,4 +354,19 @@ fn failure_of_an_earlier_file_is_in_the_last_line() {
     assert!(code == 1 && out.ends_with("1 of 2 files failed: bad\n"), "{out}");
     let (_, out, _) = run(&[&bad, &good, "-q", "--format", "json"]);
     assert_eq!(out.lines().map(|line| outcome(line)["ok"].clone()).collect::<Vec<_>>(), [false, true]);
+}
+
+#[test]
+fn file_with_doubtful_parts_runs_with_warnings_and_without_an_all_clear() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let file = dir.path().join("old.toml");
+    let text = "lasts = '15s'\ngrid.trial = [1, 2]\nnodes = [{ count = 3, start = 'settled' }]\n\
+                [expect]\nlasted_s = 16\nwrong_views = '>= 0'";
+    std::fs::write(&file, text).expect("is written");
+    let (code, out, err) = run(&[file.to_str().expect("is text"), "--format", "table"]);
+    assert_eq!(code, 0, "{err}");
+    for warning in ["grid.trial", "a plain number is a maximum", "a bound that a run can violate"] {
+        assert!(err.contains(warning), "{err}");
+    }
+    assert!(out.contains("not checked in these runs: line 6") && !out.contains("met all"), "{out}");
 }

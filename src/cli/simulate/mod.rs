@@ -146,8 +146,8 @@ pub(super) async fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result
     if !args.what.is_empty() {
         return questions::answer(&planned, args, &options, output);
     }
-    for idle in planned.iter().filter_map(|one| one.file.idle_part()) {
-        output.note(format_args!("a part of the file has no effect: {idle}"));
+    for warning in planned.iter().flat_map(|one| &one.warnings) {
+        output.error(format_args!("warning: {warning}"));
     }
     if args.compare && planned.len() < 2 {
         return Err(CliFailure::usage("--compare with one file: expected two or more"));

@@ -19,8 +19,11 @@ pub(super) struct PlannedScenario {
     pub(super) modes: Vec<String>,
     /// The first seed and the number of seeds.
     pub(super) seeds: (u64, u64),
-    /// The tables of expectations that apply to none of the planned runs, and the faults that they are too short for.
+    /// The tables of expectations that apply to none of the planned runs, the faults that they are too short for, and the
+    /// places of parts that do nothing.
     pub(super) unchecked: Vec<String>,
+    /// The parts of the file that are probably not meant as they are written.
+    pub(super) warnings: Vec<FileError>,
     /// The question that the scenario answers about the file at `path`.
     question: Option<String>,
     /// The common part of the keys of its runs: a hash of this program, and the text of the file with what it includes.
@@ -165,9 +168,17 @@ impl PlannedScenario {
             return Err(CliFailure::usage(format!("--seed {first}: expected at most {}", u64::MAX - count)));
         }
         let named: Vec<Mode> = modes.iter().filter_map(|mode| Mode::named(mode)).collect();
-        let unchecked = file.unchecked_tables(&points, &named);
+        let invalid = |error: FileError| CliFailure::usage(error.to_string());
+        let mut unchecked = file.unchecked_tables(&points, &named).map_err(invalid)?;
+        let mut warnings = file.idle_parts().map_err(invalid)?;
+        if file.has("expect") {
+            let place = |idle: &FileError| Some(format!("line {} of {}", idle.line?, idle.file));
+            unchecked.extend(warnings.iter().filter_map(place));
+        }
+        warnings.extend(file.doubtful_parts(&named).map_err(invalid)?);
         let mut planned = Self {
-            unchecked: unchecked.map_err(|error| CliFailure::usage(error.to_string()))?,
+            unchecked,
+            warnings,
             path: path.to_owned(),
             points,
             modes,

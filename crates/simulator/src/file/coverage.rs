@@ -14,19 +14,11 @@ impl ScenarioFile {
     /// any of these modes. The expectations of an included file never apply.
     ///
     /// # Errors
-    /// If a table applies neither to these runs nor to any that the file itself defines.
+    /// If `[expect]` is invalid, which parsing has ruled out.
     pub fn unchecked_tables(&self, points: &[Point], modes: &[Mode]) -> Result<Vec<String>, FileError> {
-        let (own_points, mut unchecked) = (self.own_points(), Vec::new());
-        for table in self.expect_tables()?.iter().filter(|table| !table.applies(points, modes)) {
-            if !table.applies(&own_points, &self.modes) {
-                let want = match self.modes.contains(&table.mode) {
-                    true => format!("a table for some point of the grid: {}", self.grid.describe()),
-                    false => format!("a table for a mode that runs: add {:?} to modes", table.mode.word()),
-                };
-                return Err(self.error(table.fault(want)));
-            }
-            unchecked.push(format!("[{}]", table.path));
-        }
+        let mut tables = self.expect_tables()?;
+        tables.retain(|table| !table.applies(points, modes));
+        let mut unchecked: Vec<String> = tables.iter().map(|table| format!("[{}]", table.path)).collect();
         if self.included_expects {
             unchecked.push(format!("[expect] of the included {}", self.included));
         }
@@ -48,27 +40,35 @@ impl ScenarioFile {
         Ok(parts)
     }
 
-    /// Refuses a file with expectations if one of its parts does nothing at any point.
-    pub(super) fn check_claims(&self, parts: IdleParts) -> Result<(), FileError> {
-        if self.expect_tables()?.is_empty() { Ok(()) } else { self.refuse_idle(parts) }
-    }
-
-    /// A part of a file without expectations that does nothing at any point. Such a file still runs.
+    /// The faults, loads, callers and bounds that do nothing at any point. The file runs without them.
     #[doc(hidden)]
-    pub fn idle_part(&self) -> Option<FileError> {
-        self.expect_tables().ok().filter(Vec::is_empty)?;
-        self.refuse_idle(self.check_points().ok()?).err()
-    }
-
-    fn refuse_idle(&self, mut parts: IdleParts) -> Result<(), FileError> {
-        let tables = self.expect_tables()?;
+    pub fn idle_parts(&self) -> Result<Vec<FileError>, FileError> {
+        let (mut parts, tables) = (self.check_points()?, self.expect_tables()?);
         for point in self.own_points() {
-            if parts.first().is_none() {
+            if parts.always().next().is_none() {
                 break;
             }
             self.build_modes(&point, &tables, &mut parts)?;
         }
-        parts.first().cloned().or_else(|| self.unused_parameter()).map_or(Ok(()), |it| Err(self.error(it)))
+        Ok(parts.always().map(|fault| self.error(fault.clone())).collect())
+    }
+
+    /// What else is valid, but probably not meant. `modes` are those that run.
+    #[doc(hidden)]
+    pub fn doubtful_parts(&self, modes: &[Mode]) -> Result<Vec<FileError>, FileError> {
+        let mut faults = Vec::from_iter(self.unused_parameter());
+        let (points, modes) = (self.own_points(), [modes, &self.modes].concat());
+        for table in self.expect_tables()? {
+            faults.extend(table.plain_minimums());
+            if table.applies(&points, &modes) {
+                continue;
+            }
+            faults.push(table.fault(match modes.contains(&table.mode) {
+                true => format!("a table for some point of the grid: {}", self.grid.describe()),
+                false => format!("a table for a mode that runs: add {:?} to modes", table.mode.word()),
+            }));
+        }
+        Ok(faults.into_iter().map(|fault| self.error(fault)).collect())
     }
 
     /// Builds a point in the modes of the file, and in those that only have expectations.

@@ -84,9 +84,24 @@ impl ExpectTable {
         modes.contains(&self.mode) && points.iter().any(|point| self.selects(point))
     }
 
-    /// An error about the table as a whole.
+    /// A complaint about the table as a whole.
     pub(super) fn fault(&self, want: String) -> ScenarioFault {
         value_fault(&self.path, self.table.line, &TomlValue::Table(self.table.clone()), want)
+    }
+
+    /// Warnings about plain numbers, which are maximums, for metrics of which less is not better.
+    pub(super) fn plain_minimums(&self) -> impl Iterator<Item = ScenarioFault> {
+        self.table.keys.iter().filter_map(|(key, item)| {
+            let figure = FigureKind::named(key).filter(|figure| !figure.is_cost())?;
+            let value = listed(item).iter().find_map(|item| match bound(item, figure)? {
+                (None, value) => Some(value),
+                (Some(_), _) => None,
+            })?;
+            let want = format!(
+                r#"">= {value}", "= {value}" or "<= {value}": a plain number is a maximum, and less of {key} is not better"#
+            );
+            Some(value_fault(&format!("{}.{key}", self.path), item.line, &item.value, want))
+        })
     }
 
     fn keys(&self) -> Result<Vec<ExpectKey>, ScenarioFault> {
@@ -171,23 +186,24 @@ pub(super) fn add(mut scenario: Scenario, keys: Vec<ExpectKey>, parts: &mut Idle
     scenario
 }
 
-fn bounds(item: &LocatedValue, path: &str, figure: &FigureKind) -> Result<Vec<Expectation>, ScenarioFault> {
-    let list = match &item.value {
-        TomlValue::List(list) if !list.is_empty() => list.as_slice(),
+/// The items of a list, or else the one value.
+fn listed(item: &LocatedValue) -> &[LocatedValue] {
+    match &item.value {
+        TomlValue::List(list) => list,
         _ => std::slice::from_ref(item),
-    };
-    let expectation = |item: &LocatedValue| {
-        let wrong = |want: &str| value_fault(path, item.line, &item.value, want);
-        let (relation, value) = bound(item, figure).ok_or_else(|| wrong(BOUND_WANT))?;
-        let relation = relation.or(figure.is_cost().then_some(Relation::AtMost)).ok_or_else(|| {
-            wrong(&format!(
-                r#"">= {value}", "= {value}" or "<= {value}": a plain number is a maximum, and less of {} is not better"#,
-                figure.name
-            ))
-        })?;
-        Ok(Expectation::Figure { name: figure.name, relation, value })
-    };
-    list.iter().map(expectation).collect()
+    }
+}
+
+fn bounds(item: &LocatedValue, path: &str, figure: &FigureKind) -> Result<Vec<Expectation>, ScenarioFault> {
+    let mut expectations = Vec::new();
+    // An infinite maximum is no bound, which a point of a grid may want.
+    for item in listed(item).iter().filter(|item| as_number(&item.value) != Some(f64::INFINITY)) {
+        let (relation, value) =
+            bound(item, figure).ok_or_else(|| value_fault(path, item.line, &item.value, BOUND_WANT))?;
+        let relation = relation.unwrap_or(Relation::AtMost);
+        expectations.push(Expectation::Figure { name: figure.name, relation, value });
+    }
+    Ok(expectations)
 }
 
 /// A finite value, with its relation unless it is a plain number.

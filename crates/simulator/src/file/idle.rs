@@ -8,12 +8,12 @@
 use super::error::ScenarioFault;
 use std::collections::BTreeMap;
 
-/// The parts of a file that were built so far, by name. Each has an error for as long as it was always idle.
+/// The parts of a file that were built so far, by name. Each has a warning for as long as it was always idle.
 #[derive(Debug, Default)]
 pub(super) struct IdleParts(BTreeMap<String, Option<ScenarioFault>>);
 
 impl IdleParts {
-    /// Records a part of one scenario, with an error if it does nothing there.
+    /// Records a part of one scenario, with a warning if it does nothing there.
     pub(super) fn record(&mut self, part: String, idle: Option<ScenarioFault>) {
         let known = self.0.entry(part).or_insert_with(|| idle.clone());
         if idle.is_none() {
@@ -21,8 +21,8 @@ impl IdleParts {
         }
     }
 
-    /// The error of the first part that was idle in every scenario.
-    pub(super) fn first(&self) -> Option<&ScenarioFault> {
-        self.0.values().flatten().min_by_key(|fault| fault.line)
+    /// The warnings about the parts that were idle in every scenario.
+    pub(super) fn always(&self) -> impl Iterator<Item = &ScenarioFault> {
+        self.0.values().flatten()
     }
 }

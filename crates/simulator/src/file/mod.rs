@@ -124,7 +124,7 @@ pub struct ScenarioFile {
 }
 
 /// Parses and checks the text of a scenario file. `file` is its name in errors. Whether its tables of expectations
-/// apply to any run depends on the runs, so [`ScenarioFile::unchecked_tables`] checks that.
+/// apply to any run depends on the runs, so [`ScenarioFile::unchecked_tables`] tells that.
 pub fn parse(file: &str, text: &str) -> Result<ScenarioFile, FileError> {
     checked(file, TomlTable::parse(text, 1).map_err(|fault| fault.in_file(file))?, "")
 }
@@ -173,7 +173,7 @@ pub fn parse_including(file: &str, text: &str, included: (&str, &str)) -> Result
 fn checked(file: &str, table: TomlTable, included: &str) -> Result<ScenarioFile, FileError> {
     let mut parsed = ScenarioFile::read(file, table).map_err(|fault| located(fault, file, included))?;
     included.clone_into(&mut parsed.included);
-    parsed.check_claims(parsed.check_points()?)?;
+    parsed.check_points()?;
     Ok(parsed)
 }
 

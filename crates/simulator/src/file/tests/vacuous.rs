@@ -21,6 +21,18 @@ fn assert_refused(lines: &str, want: &str) {
     assert!(error.contains(want), "{lines:?} failed with {error:?}: expected {want:?}");
 }
 
+fn warnings(file: Result<ScenarioFile, FileError>) -> String {
+    let file = file.unwrap_or_else(|error| panic!("{error}"));
+    let all = [file.idle_parts(), file.doubtful_parts(&[])].map(|it| it.expect("it was checked")).concat();
+    all.iter().map(|warning| format!("{warning}\n")).collect()
+}
+
+#[track_caller]
+fn assert_warned(lines: &str, want: &str) {
+    let said = warnings(six(lines));
+    assert!(said.contains(want), "{lines:?} got {said:?}: expected {want:?}");
+}
+
 #[track_caller]
 fn assert_fails(report: &Report, want: &str) {
     assert!(report.failures.iter().any(|it| it.contains(want)), "{:?}: expected {want:?}", report.failures);
@@ -30,7 +42,25 @@ const CALLERS: &str = r#"callers = [{ service = "web", nodes = "n0", rate = 20 }
 const CALM: &str = "expect.false_failures_total = 0";
 
 #[test]
-fn bounds_that_cannot_fail_or_cannot_hold_are_refused() {
+fn bounds_that_cannot_hold_are_refused() {
+    for (line, want) in [
+        (r#"requests_failed_share = ">= 5""#, "bounds that some value meets"),
+        ("wrong_views = nan", "expected a number"),
+        (r#"wrong_views = ["> 3", "< 4"]"#, "bounds that some value meets"),
+        ("wrong_views = 0\nexpect.shoal.wrong_views = \"> 0\"", "does not contradict"),
+    ] {
+        assert_refused(&format!("{CALLERS}\nexpect.{line}"), want);
+    }
+}
+
+#[test]
+fn plain_number_is_a_maximum_for_every_metric() {
+    first_run(six("expect.lasted_s = 21")).assert_met();
+    assert_fails(&first_run(six("expect.members_alive_min = 5")), "expected at most 5");
+}
+
+#[test]
+fn bounds_that_cannot_fail_get_a_warning() {
     for (line, want) in [
         ("members_alive_min = 6", r#"six.toml:4: expect.members_alive_min = 6: expected ">= 6", "= 6" or"#),
         (r#"members_alive_min = "6""#, "a plain number is a maximum"),
@@ -38,12 +68,8 @@ fn bounds_that_cannot_fail_or_cannot_hold_are_refused() {
         ("requests = 100", "a plain number is a maximum"),
         (r#"wrong_views = ">= 0""#, "a bound that a run can violate: it is a whole number from 0"),
         ("requests_failed_share = 5", "so 5 % is 0.05"),
-        (r#"requests_failed_share = ">= 5""#, "bounds that some value meets"),
-        ("wrong_views = inf", "expected a number"),
-        ("wrong_views = nan", "expected a number"),
-        ("wrong_views = []", "expected a number"),
-        (r#"wrong_views = ["> 3", "< 4"]"#, "bounds that some value meets"),
-        ("wrong_views = 0\nexpect.shoal.wrong_views = \"> 0\"", "does not contradict"),
+        ("wrong_views = inf", "a bound that a run can violate"),
+        ("wrong_views = []", "a bound that a run can violate"),
         (r#"members_alive_min = "<= 6""#, "only 6 agents ever run"),
         (r#"requests_failed_until = "< 20s""#, "the run ends at 20s"),
         ("requests_left_zone = 0", "not in different zones"),
@@ -53,16 +79,16 @@ fn bounds_that_cannot_fail_or_cannot_hold_are_refused() {
         ("requests_retried = 0", "no caller retries"),
         ("refused_commands = 0", "no load or fault gives a command"),
     ] {
-        assert_refused(&format!("{CALLERS}\nexpect.{line}"), want);
+        assert_warned(&format!("{CALLERS}\nexpect.{line}"), want);
     }
     let early = "calm_from = \"1s\"\nfaults = [{ at = \"5s\", do = \"crash\", nodes = \"n1\" }]";
-    assert_refused(&format!("{early}\nexpect.converged_within = \"1s\""), "calm_from is before the first");
-    six(r#"expect.batches_max = [">= 0", "<= 4"]"#).expect("together they can fail");
+    assert_warned(&format!("{early}\nexpect.converged_within = \"1s\""), "calm_from is before the first");
+    assert_eq!(warnings(six(r#"expect.batches_max = [">= 0", "<= 4"]"#)), "", "together they can fail");
 }
 
 /// The rule a second time: try many values of the metric, and see which of them meet the bounds.
 #[test]
-fn bounds_are_accepted_exactly_if_some_value_meets_them_and_another_does_not() {
+fn bounds_get_no_complaint_exactly_if_some_value_meets_them_and_another_does_not() {
     use rand::RngExt as _;
     const CLUSTER: &str = r#"
         lasts = "60s"
@@ -98,18 +124,25 @@ fn bounds_are_accepted_exactly_if_some_value_meets_them_and_another_does_not() {
             };
             let texts: Vec<String> = bounds.iter().map(|(sign, bound)| format!("{sign} {bound}")).collect();
             let parsed = parse("any.toml", &format!("{CLUSTER}\nexpect.{} = {texts:?}", figure.name));
-            let is_check = values.iter().any(meets) && !values.iter().all(meets);
-            assert_eq!(parsed.is_ok(), is_check, "{} = {texts:?}: {:?}", figure.name, parsed.err());
+            assert_eq!(parsed.is_ok(), values.iter().any(meets), "{} = {texts:?}", figure.name);
+            if parsed.is_ok() {
+                let said = warnings(parsed);
+                assert_eq!(said.is_empty(), !values.iter().all(meets), "{} = {texts:?}: {said}", figure.name);
+            }
         }
         if figure.name.ends_with("_min") {
             let plain = format!("{CLUSTER}\nexpect.{} = 0.5", figure.name);
-            assert!(parse("any.toml", &plain).is_err(), "{} is a minimum", figure.name);
+            assert!(
+                warnings(parse("any.toml", &plain)).contains("is a maximum"),
+                "{} is a minimum",
+                figure.name
+            );
         }
     }
 }
 
 #[test]
-fn parts_that_do_nothing_are_refused_only_in_files_with_expectations() {
+fn parts_that_do_nothing_get_a_warning() {
     let fault = |keys: &str| format!("faults = [{{ at = \"1s\", {keys} }}]");
     for (lines, want) in [
         (fault(r#"do = "crash", nodes = []"#), "faults.nodes = []: expected at least one node"),
@@ -131,14 +164,14 @@ fn parts_that_do_nothing_are_refused_only_in_files_with_expectations() {
         ("grid.loss = [0.0, 0.5]".to_owned(), "a parameter that the file uses"),
         (format!("grid.n = [0]\n{}", fault(r#"do = "crash", nodes.pick = "$n""#)), "at least one node"),
     ] {
-        six(&lines).unwrap_or_else(|error| panic!("without expectations: {error}"));
-        assert_refused(&format!("{lines}\n{CALM}"), want);
+        assert_warned(&lines, want);
+        assert_warned(&format!("{lines}\n{CALM}"), want);
     }
     for (nodes, want) in
         [(r#"count = 3, start = "never""#, "a node that starts"), ("count = 1", "fewer than two")]
     {
-        let error = parse("few.toml", &format!("lasts = \"5s\"\nnodes = [{{ {nodes} }}]\n{CALM}"));
-        assert!(error.expect_err(want).to_string().contains(want));
+        let file = parse("few.toml", &format!("lasts = \"5s\"\nnodes = [{{ {nodes} }}]\n{CALM}"));
+        assert!(warnings(file).contains(want), "{want}");
     }
 }
 
@@ -153,15 +186,15 @@ fn control_point_of_a_grid_may_do_nothing() {
 }
 
 #[test]
-fn tables_that_apply_to_no_run_are_refused_or_listed() {
+fn tables_that_apply_to_no_run_are_listed() {
     let unchecked = |table: &str, modes: &[Mode]| {
         let file = six(&format!("grid.loss = [0.0, 1.0]\nnetwork.loss = \"$loss\"\n{table}.wrong_views = 0"));
         let file = file.expect("valid");
         file.unchecked_tables(&file.grid.points()[..1], modes).map_err(|error| error.to_string())
     };
-    let error = |table| unchecked(table, &[Mode::Shoal]).expect_err(table);
-    assert!(error("expect.swim").contains(r#"add "swim" to modes"#));
-    assert!(error(r#"expect."loss=0.5""#).contains("loss is one of 0.0, 1.0"));
+    assert_warned("expect.swim.wrong_views = 0", r#"add "swim" to modes"#);
+    assert_warned("grid.loss = [0.0, 1.0]\nexpect.\"loss=0.5\".wrong_views = 0", "loss is one of 0.0, 1.0");
+    assert_eq!(unchecked("expect.swim", &[Mode::Shoal]), Ok(vec!["[expect.swim]".into()]));
     assert_eq!(unchecked("expect.swim", &[Mode::Swim]), Ok(vec![]), "--mode selects it");
     assert_eq!(unchecked(r#"expect."loss=0""#, &[Mode::Shoal]), Ok(vec![]), "0 equals 0.0");
     assert_eq!(unchecked(r#"expect."loss=1.0""#, &[Mode::Shoal]), Ok(vec![r#"[expect."loss=1.0"]"#.into()]));
@@ -292,7 +325,7 @@ fn share_can_be_a_percentage() {
         file.scenario(&Point::default(), Mode::Shoal, 1).expect("it was checked").expectations
     };
     assert_eq!(bounds("< 2.5 %"), bounds("< 0.025"));
-    assert_refused(r#"expect.probes_unanswered = "<= 100%""#, "a bound that a run can violate");
+    assert_warned(r#"expect.probes_unanswered = "<= 100%""#, "a bound that a run can violate");
     assert_refused(r#"expect.false_failures_total = "< 1%""#, "for shares");
 }
 
