@@ -146,6 +146,33 @@ fn reads_try_all_servers_and_a_change_that_may_have_arrived_is_not_repeated() {
 }
 
 #[test]
+fn log_and_config_check_say_who_gets_the_consul_token() {
+    let place = Place::new();
+    let token = place.path("token");
+    std::fs::write(&token, "0123456789abcdef").unwrap();
+    std::fs::set_permissions(&token, std::os::unix::fs::PermissionsExt::from_mode(0o600)).unwrap();
+    for (more, callers) in [
+        (String::new(), Some("every caller of the API")),
+        ("access.consul = ['root']".to_owned(), Some(r#"every caller in access.consul = ["root"]"#)),
+        (format!("http_token_file = {token:?}"), None),
+    ] {
+        let place = Place::new();
+        let agent = forwarding(
+            &place,
+            &["127.0.0.1:1".to_owned()],
+            &format!("consul_token_file = {token:?}\n{more}"),
+        );
+        let file = place.path("consul.toml");
+        let checked = finish(&["config", "check", "--config", file.to_str().unwrap()].map(str::to_owned));
+        assert_eq!(checked.code, Some(0));
+        assert!(checked.err.contains(callers.unwrap_or_default()), "{}", checked.err);
+        for said in [checked.err, agent.log()] {
+            assert_eq!(said.contains("consul_token_file: every caller"), callers.is_some(), "{said}");
+        }
+    }
+}
+
+#[test]
 fn watches_of_the_empty_store_return_when_forwarding_begins() {
     let (consul, place) = (ScriptedServer::start(|_| Some((200, "[]".to_owned()))), Place::new());
     let file = place.path("consul.toml");

@@ -4,7 +4,7 @@
 
 use super::consul::ConsulConfig;
 use super::https::HttpsConfig;
-use super::{ConfigFault, Origin, Place, RawConfig};
+use super::{ConfigFault, Origin, Place, RawConfig, Remark};
 use crate::api::ConsulServers;
 use crate::api::access::{Access, Allowed, Principal, Rules, Terms, Token};
 use crate::model::NodeName;
@@ -113,6 +113,22 @@ impl AccessConfig {
     pub(super) fn used_files(&self) -> impl Iterator<Item = &Path> {
         let certificates = self.https.iter().flat_map(|https| https.files.paths());
         self.token_file.as_deref().into_iter().chain(self.consul.used_files()).chain(certificates)
+    }
+
+    /// Says who gets the agent's Consul token, unless that needs a secret.
+    pub(super) fn remarks(&self) -> Option<Remark> {
+        if !self.consul.lends_token() || self.token.is_some() {
+            return None;
+        }
+        let callers = match &self.consul_rule {
+            Some(allowed) => format!("every caller in access.consul = {:?}", allowed.words),
+            None => "every caller of the API".to_owned(),
+        };
+        let text = format!(
+            "consul_token_file: {callers} that sends no token gets the rights of this one at Consul's servers; to \
+             limit that, set http_token_file or access.consul"
+        );
+        Some(Remark::new(text, false))
     }
 
     pub(in crate::agent) fn consul_servers(&self) -> Option<ConsulServers> {

@@ -61,6 +61,10 @@ impl ConsulConfig {
         (!urls.is_empty()).then(|| ConsulServers::new(urls, &tls, token, allowed))
     }
 
+    pub(super) const fn lends_token(&self) -> bool {
+        self.token.is_some() && !self.urls.is_empty()
+    }
+
     fn paths(&self) -> [Option<&Path>; 4] {
         [&self.token_file, &self.files.ca, &self.files.cert, &self.files.key].map(Option::as_deref)
     }

@@ -267,6 +267,7 @@ impl AgentConfig {
             .remarks(&used)
             .into_iter()
             .chain(of_definitions)
+            .chain(access.remarks())
             .chain(links.remarks())
             .chain(links.mixed_speakers());
         let queries = queries::from_raw(raw)?;
