@@ -7,6 +7,51 @@ import { byName, count, since } from "./format.js";
 import { link } from "./instances.js";
 import { Table } from "./table.js";
 
+/**
+ * `ListedCaller` of callers/report.rs.
+ * @typedef {object} Caller
+ * @property {string} node
+ * @property {string | null} zone
+ * @property {string | null} cluster
+ * @property {string} interface
+ * @property {string | null} address
+ * @property {number | null} uid
+ * @property {string | null} user
+ * @property {string | null} program
+ * @property {string | null} parent
+ * @property {string | null} caller_service
+ * @property {number} count
+ * @property {number} last_unix_ms
+ * @property {boolean} watching
+ * @property {boolean} returned
+ */
+
+/**
+ * The fields that all reports have: `CallerReport` of callers/report.rs.
+ * @typedef {object} Coverage
+ * @property {number} at_unix_ms
+ * @property {number} members_asked
+ * @property {number} members_answered
+ * @property {boolean} complete
+ * @property {string[]} notes
+ */
+
+/** @typedef {Coverage & { callers: Caller[], concentration: { text: string } | null }} ServiceReport */
+
+/** @typedef {Node | string | false | null} Content */
+
+/**
+ * A column of a `Table`.
+ * @template Row
+ * @typedef {object} Column
+ * @property {string} id
+ * @property {string} label
+ * @property {string} [class]
+ * @property {(row: Row) => string | number | boolean} value
+ * @property {(row: Row) => Content | Content[]} cell
+ * @property {(a: Row, b: Row) => number} [order]
+ */
+
 const RANGES = [
   ["1h", "Last hour"],
   ["24h", "Last 24 hours"],
@@ -17,32 +62,46 @@ const RANGES = [
 const DELAY_MS = 250;
 const PATIENCE_MS = 30000;
 
-/** Requests a report about callers, and shows what it may have missed. `onReport` gets it, or `null` while there is none. */
+/**
+ * Requests a report about callers, and shows what it may have missed. `onReport` gets it, or `null` while there is none.
+ * @template {Coverage} Report
+ */
 export class CallerSurvey {
+  /** @type {string | null} */
   #path = null;
   #range = "";
+  /** @type {AbortController | null} */
   #pending = null;
   #onReport;
+  /** @type {HTMLElement} */
   #status = h("p", { class: "muted", role: "status" });
+  /** @type {HTMLElement} */
   #notes = h("ul", { class: "caller-notes" });
 
+  /** @param {(report: Report | null) => void} onReport */
   constructor(onReport) {
     this.#onReport = onReport;
+    /** @param {Event & { target: HTMLSelectElement }} event */
     const change = (event) => {
       this.#range = event.target.value;
       this.#ask();
     };
     const options = RANGES.map(([value, text]) => h("option", { value, selected: value === this.#range }, text));
+    /** @type {HTMLElement} */
     this.controls = h(
       "div",
       { class: "caller-controls" },
       h("select", { "aria-label": "Period of the lookups", onchange: change }, options),
       h("button", { type: "button", onclick: () => this.#ask() }, "Ask again"),
     );
+    /** @type {HTMLElement} */
     this.coverage = h("div", { class: "caller-coverage" }, this.#status, this.#notes);
   }
 
-  /** Asks with this path, which ends in `?` or `&`, or stops for `null`. */
+  /**
+   * Asks with this path, which ends in `?` or `&`, or stops for `null`.
+   * @param {string | null} path
+   */
   open(path) {
     if (path === this.#path) return;
     this.#path = path;
@@ -59,7 +118,9 @@ export class CallerSurvey {
     await new Promise((resolve) => setTimeout(resolve, DELAY_MS));
     if (signal.aborted) return;
     try {
-      const report = await getJson(`${this.#path}since=${this.#range}`, { patience: PATIENCE_MS, signal });
+      const options = { patience: PATIENCE_MS, signal };
+      /** @type {Report} */
+      const report = await getJson(`${this.#path}since=${this.#range}`, options);
       const answered = `${count(report.members_answered)} of ${count(report.members_asked)} live members answered at ${since(report.at_unix_ms)}`;
       const limits = "A lookup is not a call, a DNS forwarder hides the program, and readers of the whole catalog are not seen.";
       if (!signal.aborted) this.#show(report, `${answered}; the result is ${report.complete ? "complete" : "incomplete"}. ${limits}`);
@@ -68,6 +129,10 @@ export class CallerSurvey {
     }
   }
 
+  /**
+   * @param {Report | null} report
+   * @param {string} status
+   */
   #show(report, status) {
     const notes = report?.notes ?? [];
     setText(this.#status, status);
@@ -76,42 +141,56 @@ export class CallerSurvey {
   }
 }
 
+/** @param {Caller} caller */
 function who({ address, uid, user, program, parent }) {
   if (address !== null) return address;
   if (uid === null) return "?";
   return `${program ?? "?"}${parent === null ? "" : ` from ${parent}`} (${user ?? `uid ${uid}`})`;
 }
 
+/** @type {Column<Caller>[]} */
+const COLUMNS = [
+  { id: "node", label: "Node", value: (it) => `${it.node} ${it.zone}`, cell: (it) => [link("members", it.node), it.zone && h("span", { class: "place" }, `zone ${it.zone}`)], order: (a, b) => byName(a.node, b.node) },
+  { id: "caller", label: "Caller", class: "mono", value: who, cell: who, order: (a, b) => byName(who(a), who(b)) },
+  { id: "service", label: "Its service", value: (it) => String(it.caller_service), cell: (it) => (it.caller_service === null ? "–" : link("services", it.caller_service)) },
+  { id: "interface", label: "Interface", class: "tight", value: (it) => `${it.interface} ${it.cluster}`, cell: (it) => it.interface + (it.cluster === null ? "" : `, cluster ${it.cluster}`) },
+  { id: "count", label: "Lookups", class: "number-cell", value: (it) => it.count, cell: (it) => count(it.count), order: (a, b) => b.count - a.count },
+  { id: "last", label: "Last", class: "tight", value: (it) => `${it.watching} ${it.last_unix_ms}`, cell: (it) => (it.watching ? "now" : since(it.last_unix_ms)), order: (a, b) => b.last_unix_ms - a.last_unix_ms },
+  { id: "returned", label: "Got instances", class: "tight", value: (it) => it.returned, cell: (it) => (it.returned ? "yes" : "no") },
+];
+
 /** The callers of one service. */
 export class ServiceCallers {
+  /** @type {CallerSurvey<ServiceReport>} */
   #survey = new CallerSurvey((report) => this.#show(report));
+  /** @type {HTMLElement} */
   #zone = h("p", { class: "caller-zone" });
   #table = new Table({
     caption: "Callers",
-    columns: [
-      { id: "node", label: "Node", value: (it) => `${it.node} ${it.zone}`, cell: (it) => [link("members", it.node), it.zone && h("span", { class: "place" }, `zone ${it.zone}`)], order: (a, b) => byName(a.node, b.node) },
-      { id: "caller", label: "Caller", class: "mono", value: who, cell: who, order: (a, b) => byName(who(a), who(b)) },
-      { id: "service", label: "Its service", value: (it) => String(it.caller_service), cell: (it) => (it.caller_service === null ? "–" : link("services", it.caller_service)) },
-      { id: "interface", label: "Interface", class: "tight", value: (it) => `${it.interface} ${it.cluster}`, cell: (it) => it.interface + (it.cluster === null ? "" : `, cluster ${it.cluster}`) },
-      { id: "count", label: "Lookups", class: "number-cell", value: (it) => it.count, cell: (it) => count(it.count), order: (a, b) => b.count - a.count },
-      { id: "last", label: "Last", class: "tight", value: (it) => `${it.watching} ${it.last_unix_ms}`, cell: (it) => (it.watching ? "now" : since(it.last_unix_ms)), order: (a, b) => b.last_unix_ms - a.last_unix_ms },
-      { id: "returned", label: "Got instances", class: "tight", value: (it) => it.returned, cell: (it) => (it.returned ? "yes" : "no") },
-    ],
+    columns: COLUMNS,
+    /** @param {Caller} it */
     key: (it) => JSON.stringify([it.node, it.interface, it.cluster, it.address, it.uid, it.program, it.parent, it.caller_service]),
     order: "last",
+    rowClass: undefined,
+    empty: undefined,
   });
 
   constructor() {
     const head = h("div", { class: "timeline-head" }, h("h3", {}, "Callers"), this.#survey.controls);
+    /** @type {HTMLElement} */
     this.element = h("section", { class: "callers", hidden: true, "aria-label": "Callers" }, head, this.#zone, this.#table.element, this.#survey.coverage);
   }
 
-  /** Shows the callers of this service, or nothing for `null`. */
+  /**
+   * Shows the callers of this service, or nothing for `null`.
+   * @param {string | null} name
+   */
   open(name) {
     this.element.hidden = name === null;
     this.#survey.open(name === null ? null : `/v1/shoal/callers?service=${encodeURIComponent(name)}&`);
   }
 
+  /** @param {ServiceReport | null} report */
   #show(report) {
     const zone = report?.concentration?.text;
     this.#zone.hidden = zone === undefined;

@@ -6,6 +6,22 @@ import { eventTone } from "./changes.js";
 import { h, icon, refill, setText } from "./dom.js";
 import { clock, count, date, fold, reason, since } from "./format.js";
 
+/**
+ * `HistoryEntry` of history/event.rs.
+ * @typedef {object} Entry
+ * @property {string} at
+ * @property {number} at_unix_ms
+ * @property {number | null} until_unix_ms
+ * @property {string} event
+ * @property {string} subject
+ * @property {string} text
+ * @property {string | null} node
+ * @property {string | null} status
+ * @property {string | null} detail
+ * @property {string | null} by
+ * @property {boolean} late
+ */
+
 const ICONS = { good: "passing", warn: "warning", bad: "critical", quiet: "note" };
 const RANGES = [
   ["1h", "Last hour"],
@@ -19,7 +35,12 @@ const PAGE = 30;
 /** Minimum time between two requests. Each one reads the whole history. */
 const REFRESH_EVERY_MS = 1500;
 
+/**
+ * @param {Entry} entry
+ * @returns {HTMLElement}
+ */
 function item(entry) {
+  /** @type {keyof typeof ICONS} */
   const tone = eventTone(entry.event, entry.status);
   const hasEnd = entry.until_unix_ms !== null && Math.abs(entry.until_unix_ms - entry.at_unix_ms) >= 1000;
   return h(
@@ -42,37 +63,47 @@ function item(entry) {
 }
 
 export class Timeline {
-  /** `service` or `node`. */
   #kind;
+  /** @type {string | null} */
   #name = null;
   #range = "24h";
   #limit = PAGE;
-  /** Newest first; `null` while they are loading. */
+  /** @type {Entry[] | null} Newest first; `null` while they are loading. */
   #entries = null;
+  /** @type {string | null} */
   #problem = null;
   /** Counts the subjects and ranges, so that a late response for an earlier one is dropped. */
   #question = 0;
   #isBusy = false;
   #isStale = false;
+  /** @type {HTMLElement} */
   #list = h("ol", { class: "events", reversed: true, "aria-label": "Timeline, newest first" });
+  /** @type {HTMLElement} */
   #note = h("p", { class: "empty" });
+  /** @type {HTMLElement} */
   #more = h("button", { type: "button", class: "more", onclick: () => {
     this.#limit += 5 * PAGE;
     this.#show();
   } });
 
+  /** @param {"service" | "node"} kind */
   constructor(kind) {
     this.#kind = kind;
+    /** @param {Event & { target: HTMLSelectElement }} event */
     const change = (event) => {
       this.#range = event.target.value;
       this.#restart();
     };
     const options = RANGES.map(([value, text]) => h("option", { value, selected: value === this.#range }, text));
     const head = h("div", { class: "timeline-head" }, h("h3", {}, "Timeline"), h("select", { "aria-label": "Range of the timeline", onchange: change }, options));
+    /** @type {HTMLElement} */
     this.element = h("section", { class: "timeline", hidden: true, "aria-label": "Timeline" }, head, this.#list, this.#note, this.#more);
   }
 
-  /** Shows the history of this service or node, or nothing for `null`. */
+  /**
+   * Shows the history of this service or node, or nothing for `null`.
+   * @param {string | null} name
+   */
   open(name) {
     this.element.hidden = name === null;
     if (name === this.#name) return;
@@ -80,7 +111,10 @@ export class Timeline {
     this.#restart();
   }
 
-  /** Refreshes the list if a change can concern it. `null` stands for any change. */
+  /**
+   * Refreshes the list if a change can concern it. `null` stands for any change.
+   * @param {{ node: string, service?: string | null } | null} change
+   */
   notice(change) {
     if (this.#name === null) return;
     const isOfOther = this.#kind === "node" ? change && fold(change.node) !== fold(this.#name) : change?.service && change.service !== fold(this.#name);
@@ -91,7 +125,7 @@ export class Timeline {
     this.#question += 1;
     [this.#entries, this.#problem, this.#limit] = [null, null, PAGE];
     this.#show();
-    if (this.#name !== null) this.#load();
+    this.#load();
   }
 
   async #refresh() {
@@ -107,10 +141,12 @@ export class Timeline {
   }
 
   async #load() {
+    if (this.#name === null) return;
     const question = this.#question;
+    /** @type {[Entry[] | null, string | null]} */
     let [entries, problem] = [null, "An agent has the history of its own cluster only."];
     try {
-      const query = new URLSearchParams({ [this.#kind]: this.#name, since: this.#range, limit: EVENTS_MAX, fold: "" });
+      const query = new URLSearchParams({ [this.#kind]: this.#name, since: this.#range, limit: String(EVENTS_MAX), fold: "" });
       if (cluster() === null) [entries, problem] = [(await getJson(`/v1/shoal/history?${query}`)).reverse(), null];
     } catch (error) {
       problem = error instanceof Refused ? `No timeline: ${error.message}` : "The timeline could not be loaded.";
