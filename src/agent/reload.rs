@@ -120,6 +120,7 @@ pub(super) fn apply(
         live.access.set(terms);
     }
     live.access.set_consul(current.access().consul_servers());
+    live.access.set_certificates(current.access().own_certificates());
     let waits =
         |key: &&str| !(LIVE.contains(key) || super::config::consul::KEYS.contains(key)) || kept.contains(key);
     let mut waiting: Vec<&str> = differing.iter().map(String::as_str).filter(waits).collect();

@@ -17,6 +17,7 @@ use super::forward::{ConsulServers, is_forwarded};
 use super::query::QueryString;
 use super::reply::Failure;
 use super::route::ApiEndpoint;
+use crate::outbound::OwnCertificate;
 use crate::view::Exposition;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use http::header::{AUTHORIZATION, HOST};
@@ -294,6 +295,8 @@ pub struct Access {
     /// They change together with the terms, and have a rule of their own.
     consul: ArcSwapOption<ConsulServers>,
     consul_changed: tokio::sync::Notify,
+    /// For diagnostics.
+    certificates: ArcSwap<Vec<OwnCertificate>>,
     /// The user id of the agent's process.
     owner: Option<u32>,
     by_rule: AtomicU64,
@@ -422,6 +425,18 @@ impl Access {
     pub(crate) fn set_consul(&self, servers: Option<ConsulServers>) {
         self.consul.store(servers.map(Arc::new));
         self.consul_changed.notify_waiters();
+    }
+
+    pub(crate) fn set_certificates(&self, certificates: Vec<OwnCertificate>) {
+        self.certificates.store(Arc::new(certificates));
+    }
+
+    /// Why peers refuse certificates of this agent, as their files are now.
+    pub(super) async fn certificate_defects(&self) -> Vec<String> {
+        let certificates = self.certificates.load_full();
+        let read = move || certificates.iter().filter_map(OwnCertificate::defect).collect();
+        // That fails only while the runtime shuts down.
+        tokio::task::spawn_blocking(read).await.unwrap_or_default()
     }
 
     /// Returns once there are such servers.

@@ -12,6 +12,7 @@ struct WholeDiagnostic<'a> {
     #[serde(flatten)]
     examination: &'a Examination,
     network: &'a NetworkFacts,
+    certificate_defects: Vec<String>,
 }
 
 /// Tests the path to the member in the parameter `node`, or to a sample of members.
@@ -29,5 +30,6 @@ pub(super) async fn collect(call: Call) -> HandlerResult {
     let network = call.app.network_facts.get().map(|facts| facts.load_full()).unwrap_or_default();
     let registrars = super::registrars::troubles(&call.app.view.load());
     let network = NetworkFacts { registrars, ..NetworkFacts::clone(&network) };
-    json(&WholeDiagnostic { examination: &found, network: &network }, call.pretty())
+    let certificate_defects = call.app.access.certificate_defects().await;
+    json(&WholeDiagnostic { examination: &found, network: &network, certificate_defects }, call.pretty())
 }

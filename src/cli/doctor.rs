@@ -56,6 +56,8 @@ struct ReceivedDiagnostic {
     examination: Examination,
     #[serde(default)]
     network: NetworkFacts,
+    #[serde(default)]
+    certificate_defects: Vec<String>,
 }
 
 #[derive(serde::Deserialize)]
@@ -79,7 +81,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     let query: String = url::form_urlencoded::Serializer::new(String::new())
         .extend_pairs(args.node.iter().map(|node| ("node", node)))
         .finish();
-    let ReceivedDiagnostic { examination, network } = match client
+    let ReceivedDiagnostic { examination, network, certificate_defects } = match client
         .get_with_index(&format!("/v1/shoal/doctor?{query}"))
         .await
     {
@@ -90,6 +92,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     let (generations, _) = client.get_with_index::<Vec<MemberGeneration>>("/v1/shoal/members").await?;
     let facts = Facts {
         network,
+        certificate_defects,
         is_about_one_node: args.node.is_some(),
         started_unix_ms: generations.into_iter().map(|it| (it.name, it.generation)).collect(),
         members: client.members().await?,

@@ -2,6 +2,7 @@
 
 mod address;
 mod buffers;
+mod certificates;
 mod clock;
 mod disk;
 mod failures;
@@ -55,6 +56,8 @@ pub(crate) struct Facts {
     pub(crate) key_report: crate::doctor::key_report::KeyReport,
     /// Links with other clusters.
     pub(crate) links: Vec<ClusterLink>,
+    /// Why peers refuse certificates of the agent. Each begins with the setting.
+    pub(crate) certificate_defects: Vec<String>,
     /// Clients of xDS.
     pub(crate) xds: XdsFacts,
     /// The time of the examination, in milliseconds since 1970.
@@ -95,6 +98,7 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         load::judge,
         disk::judge,
         socket::judge,
+        certificates::judge,
         records::judge,
         registrars::judge,
         versions::judge,

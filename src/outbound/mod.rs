@@ -3,13 +3,17 @@
 //! With [`ServerUrl::send`], each request has a connection of its own: most servers get few requests, or long ones.
 //! [`ConnectionPool`] is for one that gets many.
 
+mod certificate;
 mod lines;
 mod pool;
 mod tls;
+mod trust;
 
+pub(crate) use certificate::{CertificateRole, OwnCertificate};
 pub(crate) use lines::BodyLines;
 pub(crate) use pool::ConnectionPool;
 pub(crate) use tls::{TlsFiles, TlsSettings, certificates, identity};
+pub(crate) use trust::{TrustedCertificates, plain_error};
 
 use bytes::Bytes;
 use http::header::{HOST, HeaderValue};

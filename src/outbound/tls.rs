@@ -1,11 +1,12 @@
 //! TLS for requests: which servers to trust, and the certificate to show them.
 
+use super::trust::{TrustedCertificates, plain_error};
 use crate::os;
 use rustls::crypto::aws_lc_rs;
 use rustls::pki_types::pem::PemObject;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer, ServerName};
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
-use rustls::{ClientConfig, InconsistentKeys, RootCertStore};
+use rustls::{ClientConfig, InconsistentKeys};
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
@@ -58,7 +59,7 @@ impl TlsSettings {
             io::Error::other(format!("server name {name:?}: expected a host name or an address"))
         })?;
         let config = self.config.get_or_init(|| Arc::new(trusting(None).with_no_client_auth()));
-        TlsConnector::from(Arc::clone(config)).connect(name, stream).await
+        TlsConnector::from(Arc::clone(config)).connect(name, stream).await.map_err(plain_error)
     }
 }
 
@@ -71,12 +72,12 @@ pub(super) fn is_unknown_issuer(error: &io::Error) -> bool {
 fn trusting(
     authorities: Option<Vec<CertificateDer<'static>>>,
 ) -> rustls::ConfigBuilder<ClientConfig, rustls::client::WantsClientCert> {
-    let mut roots = RootCertStore::empty();
-    roots.add_parsable_certificates(authorities.unwrap_or_else(|| os::trusted_certificates().0));
+    let trusted = TrustedCertificates::new(authorities.unwrap_or_else(|| os::trusted_certificates().0));
     ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_safe_default_protocol_versions()
         .expect("the provider has cipher suites for them")
-        .with_root_certificates(roots)
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(trusted))
 }
 
 /// Reads a certificate chain and its key.

@@ -3,7 +3,7 @@
 #![allow(clippy::unwrap_used, reason = "tests of real processes")]
 
 use crate::support::{Agent, PATIENCE, Place, finish, poll};
-use rcgen::{CertifiedKey, KeyPair};
+use rcgen::{CertificateParams, CertifiedKey, ExtendedKeyUsagePurpose, KeyPair};
 use rustls::pki_types::PrivateKeyDer;
 use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 use std::io::{self, BufRead as _, BufReader, Write as _};
@@ -11,10 +11,28 @@ use std::net::TcpStream;
 use std::sync::Arc;
 
 type Identity = CertifiedKey<KeyPair>;
+type CertificateChange = fn(&mut CertificateParams);
 type Connection = BufReader<StreamOwned<ClientConnection, TcpStream>>;
 
 fn identity() -> Identity {
     rcgen::generate_simple_self_signed(["localhost".to_owned()]).unwrap()
+}
+
+/// A self-signed certificate for `localhost`, after `change`.
+fn identity_with(change: impl FnOnce(&mut CertificateParams)) -> Identity {
+    let (mut params, signing_key) =
+        (CertificateParams::new(["localhost".to_owned()]).unwrap(), KeyPair::generate().unwrap());
+    change(&mut params);
+    Identity { cert: params.self_signed(&signing_key).unwrap(), signing_key }
+}
+
+/// Marks a certificate as `openssl req -x509` does.
+fn mark_as_ca(params: &mut CertificateParams) {
+    params.is_ca = rcgen::IsCa::Ca(rcgen::BasicConstraints::Unconstrained);
+}
+
+fn expire(params: &mut CertificateParams) {
+    params.not_after = rcgen::date_time_ymd(2001, 1, 1);
 }
 
 fn write_pem(place: &Place, file: &str, label: &str, der: &[u8]) {
@@ -158,4 +176,84 @@ fn pods_command_suggests_ca_file_for_a_server_of_an_unknown_issuer() {
     ];
     let done = finish(&line.map(str::to_owned));
     assert!(done.err.contains("UnknownIssuer") && done.err.contains("--ca-file"), "{}", done.err);
+}
+
+#[test]
+fn client_that_is_marked_as_a_ca_is_served_only_if_it_is_listed_current_and_for_clients() {
+    let (place, server) = (Place::new(), identity());
+    write_certificate(&place, "ca.pem", &identity());
+    let lines = format!("https = '127.0.0.1:0'\nhttps_client_ca_file = {:?}", place.path("ca.pem"));
+    let agent = place.start("one", &["--config", &configure(&place, &server, &lines)]);
+    assert!(!is_served(connect(&agent, &server, Some(&identity_with(mark_as_ca)))));
+    let is_explained =
+        || agent.log().contains("error=the peer's certificate is marked as a CA").then_some(());
+    assert!(poll(PATIENCE, is_explained).is_some(), "{}", agent.log());
+
+    let changes: [(CertificateChange, bool); 3] = [
+        (|_| {}, true),
+        (expire, false),
+        (|params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ServerAuth], false),
+    ];
+    for (change, is_accepted) in changes {
+        let client = identity_with(|params| {
+            mark_as_ca(params);
+            change(params);
+        });
+        write_certificate(&place, "ca.pem", &client);
+        assert_eq!(is_served(connect(&agent, &server, Some(&client))), is_accepted);
+    }
+}
+
+#[test]
+fn server_that_is_marked_as_a_ca_is_trusted_only_if_it_is_listed_and_has_the_name() {
+    let (place, server) = (Place::new(), identity_with(mark_as_ca));
+    let far = place.start("far", &["--config", &configure(&place, &server, "https = '127.0.0.1:0'")]);
+    let url = far.printed.iter().find_map(|line| line.split_once("https://")).unwrap().1.trim();
+    for (trusted, name, problem) in [
+        (&server, "localhost", None),
+        (&server, "other", Some("not valid for name")),
+        (&identity(), "localhost", Some("connect: the peer's certificate is marked as a CA")),
+    ] {
+        let place = Place::new();
+        write_certificate(&place, "ca.pem", trusted);
+        let (ca, file) = (place.path("ca.pem"), place.path("consul.toml"));
+        let text =
+            format!("consul = 'https://{url}'\nconsul_ca_file = {ca:?}\nconsul_server_name = {name:?}");
+        std::fs::write(&file, text).unwrap();
+        let answer = place.start("near", &["--config", file.to_str().unwrap()]).get("/v1/kv/a");
+        assert_eq!(answer.status == 502, problem.is_some(), "{answer:?}");
+        assert!(answer.body.contains(problem.unwrap_or_default()), "{answer:?}");
+    }
+}
+
+#[test]
+fn unusable_certificate_is_reported_by_config_check_the_log_and_the_doctor() {
+    let changes: [(CertificateChange, &str); 4] = [
+        (expire, "the certificate expired on"),
+        (|params| params.not_before = rcgen::date_time_ymd(2999, 1, 1), "is not valid before"),
+        (
+            |params| params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth],
+            "is not for servers",
+        ),
+        (|params| params.subject_alt_names.clear(), "has no subjectAltName"),
+    ];
+    for (change, defect) in changes {
+        let place = Place::new();
+        let file = configure(&place, &identity_with(change), "https = '127.0.0.1:0'");
+        let checked = finish(&["config", "check", "--config", &file].map(str::to_owned));
+        assert_eq!(checked.code, Some(0));
+        let agent = place.start("one", &["--config", &file]);
+        let doctor = || {
+            finish(
+                &["doctor", "--socket", agent.socket().to_str().unwrap(), "--format", "json"]
+                    .map(str::to_owned),
+            )
+            .out
+        };
+        for said in [checked.err, agent.log(), doctor()] {
+            assert!(said.contains("https_cert_file") && said.contains(defect), "{said}");
+        }
+        write_certificate(&place, "cert.pem", &identity());
+        assert!(!doctor().contains("certificate_unusable"));
+    }
 }

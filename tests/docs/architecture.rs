@@ -50,6 +50,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "outbound",
             "model",
             "wire",
             "core",
@@ -139,9 +140,20 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("minijinja", &["sim/report/html.rs", "follow/render/"]),
     ("ratatui", &["screen/", "cli/top/", "demo/view/"]),
     ("crossterm", &["cli/top/", "demo/view/"]),
-    ("rustls", &["agent/http/tls.rs", "node/checks/tls.rs", "outbound/tls.rs", "os/"]),
+    (
+        "rustls",
+        &[
+            "agent/http/tls.rs",
+            "node/checks/tls.rs",
+            "outbound/tls.rs",
+            "outbound/trust.rs",
+            "outbound/certificate.rs",
+            "os/",
+        ],
+    ),
     ("tokio_rustls", &["agent/http/tls.rs", "node/checks/tls.rs", "outbound/tls.rs"]),
     ("rustls_native_certs", &["os/"]),
+    ("x509_parser", &["outbound/certificate.rs"]),
     ("h2", &["node/checks/h2ping.rs"]),
     ("tonic", &["node/checks/grpc.rs", "api/xds/"]),
     ("tonic_prost", &["api/xds/"]),
@@ -151,7 +163,14 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("base64", &["node/checks/http/", "api/event.rs", "types/key.rs"]),
     (
         "aws_lc_rs",
-        &["agent/http/tls.rs", "node/checks/tls.rs", "outbound/tls.rs", "types/key.rs", "wire/seal.rs"],
+        &[
+            "agent/http/tls.rs",
+            "node/checks/tls.rs",
+            "outbound/tls.rs",
+            "outbound/trust.rs",
+            "types/key.rs",
+            "wire/seal.rs",
+        ],
     ),
     ("shoal_client", &["client/"]),
     ("subtle", &["api/access.rs"]),

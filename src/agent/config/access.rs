@@ -9,6 +9,7 @@ use crate::api::ConsulServers;
 use crate::api::access::{Access, Allowed, Principal, Rules, Terms, Token};
 use crate::model::NodeName;
 use crate::node::files;
+use crate::outbound::OwnCertificate;
 use nix::unistd::{Group, User};
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
@@ -135,10 +136,16 @@ impl AccessConfig {
         self.consul.servers(self.consul_rule.clone())
     }
 
+    /// The certificates that the agent shows to others.
+    pub(in crate::agent) fn own_certificates(&self) -> Vec<OwnCertificate> {
+        self.https.iter().map(|https| https.files.own()).chain(self.consul.own_certificate()).collect()
+    }
+
     /// Builds the object that applies the rules.
     pub(in crate::agent) fn build(&self) -> Access {
         let access = Access::by(self.terms()).owned_by(nix::unistd::geteuid().as_raw());
         access.set_consul(self.consul_servers());
+        access.set_certificates(self.own_certificates());
         access
     }
 

@@ -4,7 +4,7 @@ use super::access::read_token;
 use super::{ConfigFault, RawConfig};
 use crate::api::ConsulServers;
 use crate::api::access::{Allowed, Token};
-use crate::outbound::{ServerUrl, TlsFiles, TlsSettings};
+use crate::outbound::{CertificateRole, OwnCertificate, ServerUrl, TlsFiles, TlsSettings};
 use std::path::{Path, PathBuf};
 
 pub(in crate::agent) const KEYS: &[&str] = &[
@@ -59,6 +59,11 @@ impl ConsulConfig {
     pub(super) fn servers(&self, allowed: Option<Allowed>) -> Option<ConsulServers> {
         let Self { urls, tls, token, .. } = self.clone();
         (!urls.is_empty()).then(|| ConsulServers::new(urls, &tls, token, allowed))
+    }
+
+    pub(super) fn own_certificate(&self) -> Option<OwnCertificate> {
+        let path = self.files.cert.clone()?;
+        Some(OwnCertificate { key: "consul_cert_file", path, role: CertificateRole::Client })
     }
 
     pub(super) const fn lends_token(&self) -> bool {

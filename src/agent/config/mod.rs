@@ -275,8 +275,10 @@ impl AgentConfig {
             remarks.chain(transition.as_ref().and_then(|it| it.remark(crate::node::clock::unix_millis())));
         let remarks =
             remarks.chain(links.unknown_clusters(&queries, &cluster)).chain(links.shared_keys(&keys));
-        let mut remarks =
+        let mut remarks: Vec<Remark> =
             remarks.chain(of_dns.into_iter().flatten()).chain(location::remarks(&tags)).collect();
+        let certificates = access.own_certificates();
+        remarks.extend(certificates.iter().filter_map(|it| Some(Remark::new(it.defect()?, false))));
         let (join, join_programs) = join::from_raw(raw, &mut remarks)?;
         let config = Self {
             args: args.clone(),

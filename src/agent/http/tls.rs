@@ -4,11 +4,13 @@
 //! have changed. A renewal writes two files, and until both fit the previous certificate stays in use.
 
 use crate::api::access::Caller;
-use crate::outbound::{certificates, identity};
+use crate::outbound::{
+    CertificateRole, OwnCertificate, TrustedCertificates, certificates, identity, plain_error,
+};
+use rustls::ServerConfig;
 use rustls::crypto::aws_lc_rs;
 use rustls::server::WebPkiClientVerifier;
 use rustls::sign::SingleCertAndKey;
-use rustls::{RootCertStore, ServerConfig};
 use std::os::unix::fs::MetadataExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -41,6 +43,10 @@ impl CertificateFiles {
         [&self.cert, &self.key].into_iter().chain(&self.client_ca).map(PathBuf::as_path)
     }
 
+    pub(in crate::agent) fn own(&self) -> OwnCertificate {
+        OwnCertificate { key: "https_cert_file", path: self.cert.clone(), role: CertificateRole::Server }
+    }
+
     fn stamps(&self) -> Vec<FileStamp> {
         let stamp =
             |path: &Path| path.metadata().ok().map(|it| (it.ino(), it.len(), it.ctime(), it.ctime_nsec()));
@@ -52,13 +58,9 @@ impl CertificateFiles {
         let provider = Arc::new(aws_lc_rs::default_provider());
         let clients = match &self.client_ca {
             None => WebPkiClientVerifier::no_client_auth(),
-            Some(path) => {
-                let mut roots = RootCertStore::empty();
-                roots.add_parsable_certificates(certificates(path)?);
-                let verifier =
-                    WebPkiClientVerifier::builder_with_provider(roots.into(), Arc::clone(&provider));
-                verifier.build().map_err(|e| format!("{}: expected CA certificates: {e}", path.display()))?
-            }
+            Some(path) => TrustedCertificates::new(certificates(path)?)
+                .for_clients()
+                .map_err(|e| format!("{}: expected CA certificates: {e}", path.display()))?,
         };
         // Without ALPN clients choose HTTP/1.1, which the API speaks. HTTP/2 is only for xDS.
         let config = ServerConfig::builder_with_provider(provider)
@@ -91,6 +93,9 @@ impl TlsTerminator {
             match self.files.load() {
                 Ok(new) => {
                     tracing::info!("read the certificate files for https again");
+                    if let Some(reason) = self.files.own().defect() {
+                        tracing::warn!(%reason, "clients will refuse the certificate of https");
+                    }
                     *config = new;
                 }
                 Err(error) => tracing::warn!(%error, "https keeps its previous certificate files"),
@@ -111,11 +116,11 @@ impl TlsTerminator {
             TlsAcceptor::from(config).accept(stream).await
         };
         let result = tokio::time::timeout(HANDSHAKE_MAX, handshake).await.ok()?;
-        result.inspect_err(|error| self.log_failure(error, caller)).ok()
+        result.map_err(|error| self.log_failure(error, caller)).ok()
     }
 
     /// A client that only closes its connection, as a TCP check does, is not worth a warning.
-    fn log_failure(&self, error: &std::io::Error, caller: Caller) {
+    fn log_failure(&self, error: std::io::Error, caller: Caller) {
         let warned_at = &mut *self.warned_at.lock().unwrap_or_else(PoisonError::into_inner);
         let cause = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
         let Some(cause) = cause.filter(|_| warned_at.is_none_or(|at| at.elapsed() >= WARNING_GAP)) else {
@@ -123,14 +128,16 @@ impl TlsTerminator {
         };
         *warned_at = Some(Instant::now());
         let expected = match cause {
-            rustls::Error::InvalidCertificate(_) | rustls::Error::NoCertificatesPresented => {
-                "a current client certificate of X.509 version 3, from a CA in https_client_ca_file"
+            rustls::Error::InvalidCertificate(_)
+            | rustls::Error::NoCertificatesPresented
+            | rustls::Error::General(_) => {
+                "a current client certificate of X.509 version 3 that is in https_client_ca_file, or from a CA in it"
             }
             rustls::Error::AlertReceived(_) => {
                 "a client that trusts https_cert_file, which must not have expired"
             }
             _ => "a client that speaks TLS 1.2 or 1.3, not plain HTTP",
         };
-        tracing::warn!(%caller, %error, expected, "a TLS handshake with the API failed");
+        tracing::warn!(%caller, error = %plain_error(error), expected, "a TLS handshake with the API failed");
     }
 }

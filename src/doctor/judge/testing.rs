@@ -74,6 +74,7 @@ pub(super) fn healthy() -> Facts {
         keys: Vec::new(),
         key_report: Default::default(),
         links: Vec::new(),
+        certificate_defects: Vec::new(),
         xds: super::XdsFacts::default(),
         unix_ms: 1_800_000_000_000,
         socket: Some(super::SocketPermissions { path: "/run/shoal/agent.sock".to_owned(), mode: 0o600 }),

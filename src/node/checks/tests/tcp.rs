@@ -69,7 +69,10 @@ async fn accepts_a_trusted_certificate_that_may_issue_others() {
     let finding = run_for(&identity, "good.example", &identity.trusted()).await;
     assert_eq!(finding.status, CheckStatus::Passing, "{finding:?}");
     assert_critical(&run_for(&identity, "other.example", &identity.trusted()).await, "not valid for name");
-    assert_critical(&run_for(&identity, "good.example", &Identity::new().trusted()).await, "tls: invalid");
+    assert_critical(
+        &run_for(&identity, "good.example", &Identity::new().trusted()).await,
+        "not among the trusted",
+    );
     let expired = Identity::with(|params| {
         may_issue(params);
         params.not_after = rcgen::date_time_ymd(2020, 1, 1);
