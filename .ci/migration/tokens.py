@@ -51,11 +51,10 @@ def check_tokens_and_expiry(host: Host, waits_for_removal: bool) -> None:
     host.kill("copier")
     use(blind)
     host.start("copier")
-    poll("an empty list is reported", lambda: "the copies remain" in host.log("copier"), PATIENCE_S)
+    poll("the hidden instance is reported", lambda: "cannot read web at consul" in host.log("copier"), PATIENCE_S)
     if "deregistered" in host.log("copier"):
         raise Failure("an empty list removed a copy")
     use(enough)
-    poll("Consul is back", lambda: "Consul's agent is back" in host.log("copier"), PATIENCE_S)
     poll("both are renewed", lambda: host.log("copier").count("registered") == 4, PATIENCE_S)
 
     host.kill("copier")

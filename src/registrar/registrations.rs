@@ -110,6 +110,8 @@ pub(crate) struct OwnInstances<'a, R> {
     confirmation: Confirmation,
     /// Prefixes of the ids that the command knows nothing recent about. Those instances stay as they are.
     pub(crate) spared: Vec<String>,
+    /// The same for single instances.
+    pub(crate) spared_ids: BTreeSet<String>,
     /// The node names of earlier runs whose instances the agent has withdrawn.
     replaced: BTreeSet<String>,
     notices: Vec<RegistrarNotice>,
@@ -126,6 +128,7 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
             is_stale: true,
             confirmation: Confirmation::Given,
             spared: Vec::new(),
+            spared_ids: BTreeSet::new(),
             replaced: BTreeSet::new(),
             notices: Vec::new(),
         }
@@ -163,7 +166,7 @@ impl<'a, R: Registry> OwnInstances<'a, R> {
     }
 
     fn is_spared(&self, id: &str) -> bool {
-        self.spared.iter().any(|prefix| id.starts_with(prefix))
+        self.spared_ids.contains(id) || self.spared.iter().any(|prefix| id.starts_with(prefix))
     }
 
     fn is_own(&self, service: &ServiceInstance) -> bool {

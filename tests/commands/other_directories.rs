@@ -92,6 +92,39 @@ fn copy_follows_its_original_and_goes_only_when_consul_confirms_it() {
 }
 
 #[test]
+fn service_that_the_token_may_not_read_does_not_hold_up_the_others() {
+    let is_hidden = Arc::new(Mutex::new(false));
+    let shared = Arc::clone(&is_hidden);
+    let consul = ScriptedServer::start(move |request| {
+        let ids: &[&str] =
+            if *shared.lock().unwrap() { &["vault-ui", "new"] } else { &["vault", "vault-ui"] };
+        let services = ids.iter().map(|id| ((*id).to_owned(), json!({"ID": id, "Service": id})));
+        let checks = json!({"up": {"CheckID": "up", "Status": "critical", "ServiceID": "vault-ui"}});
+        Some(match request.line.as_str() {
+            "GET /v1/agent/self" => {
+                (200, json!({"Config": {"NodeName": "one"}, "Member": {"Addr": "127.0.0.1"}}).to_string())
+            }
+            "GET /v1/agent/services" => (200, services.collect::<serde_json::Value>().to_string()),
+            "GET /v1/agent/checks" if ids.contains(&"new") => (200, checks.to_string()),
+            "GET /v1/agent/checks" => (200, "{}".to_owned()),
+            "GET /v1/agent/service/vault" => (403, "Permission denied".to_owned()),
+            _ => (500, "No known Consul servers".to_owned()),
+        })
+    });
+    let place = Place::new();
+    let (agent, log) = (place.start("one", &[]), place.path("consul.log"));
+    let _copier =
+        RunningCommand::logging(&agent, &["consul", "--from", "--consul", &consul.addr.to_string()], &log);
+    let healths = || ["vault", "vault-ui", "new"].map(|id| health(&agent, &format!("consul:{id}")));
+    wait_for(|| healths() == [200, 200, 404]);
+
+    *is_hidden.lock().unwrap() = true;
+
+    wait_for(|| healths() == [200, 503, 200]);
+    assert_eq!(std::fs::read_to_string(&log).unwrap().matches("cannot read vault at consul").count(), 1);
+}
+
+#[test]
 fn shoal_is_not_taken_for_consul() {
     let place = Place::new();
     let agent = place.start("one", &[]);

@@ -38,6 +38,12 @@ pub(super) fn plan<Source: Directory, Target: Directory>(
     let direct = target.originals.iter().filter(|(id, _)| !is_abandoned(target, id));
     let direct: BTreeSet<_> = direct.map(identity).collect();
     let mut plan = RegistrarPlan::default();
+    for (id, reason) in &source.hidden {
+        plan.warnings.insert(format!(
+            "cannot read {id} at {}, so its copy turns critical in a minute: {reason}",
+            Source::ORIGIN
+        ));
+    }
     for (id, service) in &source.originals {
         if direct.contains(&identity((id, service))) && !handed_over.contains(id.as_str()) {
             continue;

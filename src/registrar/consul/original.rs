@@ -106,6 +106,8 @@ pub(super) struct HostListing {
     pub(super) checks: BTreeMap<String, Check>,
     /// The ids of the originals that its copies were made of.
     pub(super) copied: BTreeSet<String>,
+    /// The ids of instances that it had and now refuses to show, with its reason.
+    pub(super) hidden: BTreeMap<String, String>,
     /// The ids that [`super::alias_targets`] has taken.
     pub(super) placeholders: BTreeSet<String>,
 }
@@ -123,6 +125,11 @@ impl HostListing {
             .filter(|(id, it)| it.service_id.is_empty() && !it.is_maintenance() && !is_drain(id))
     }
 
+    /// Whether the agent has this instance, or may have it.
+    pub(super) fn may_have(&self, id: &str) -> bool {
+        self.originals.contains_key(id) || self.hidden.contains_key(id)
+    }
+
     /// Reads the agent. `known` are the ids of the instances that it had, and `before` its last listing.
     pub(super) async fn read(
         agent: &impl Directory,
@@ -136,7 +143,8 @@ impl HostListing {
             };
             before.checks.iter().any(|(id, check)| is_of_original(check) && !listing.checks.contains_key(id))
         });
-        if lacks_check || known.iter().any(|id| !listing.originals.contains_key(id)) {
+        let was_hidden = |id| before.is_some_and(|before| before.hidden.contains_key(id));
+        if lacks_check || known.iter().any(|id| !listing.originals.contains_key(id) && !was_hidden(id)) {
             sleep(CONFIRM_AFTER).await;
             listing = Self::read_once(agent).await?;
         }
@@ -146,15 +154,21 @@ impl HostListing {
                 || listing.placeholders.contains(*id)
                 || (listing.node.is_shoal && listing.copied.contains(*id)))
         };
+        let (mut hidden, mut is_back) = (BTreeMap::new(), false);
         for id in known.iter().filter(is_unconfirmed) {
             match agent.read::<IgnoredAny>(&format!("/v1/agent/service/{}", encode(id))).await {
+                Ok(_) => is_back = true,
                 Err(error) if error.is_unknown() => {}
+                // The agent has responded, so the rest of its list is true.
+                Err(error @ Error::Api { .. }) => _ = hidden.insert(id.clone(), error.to_string()),
                 Err(error) => return Err(error),
-                // It is back already.
-                Ok(_) => return Self::read_once(agent).await,
             }
         }
-        Ok(listing)
+        if is_back {
+            listing = Self::read_once(agent).await?;
+            hidden.retain(|id, _| !listing.originals.contains_key(id));
+        }
+        Ok(Self { hidden, ..listing })
     }
 
     pub(super) async fn read_once(agent: &impl Directory) -> Result<Self, Error> {
@@ -179,7 +193,8 @@ impl HostListing {
         let (placeholders, copies): (BTreeMap<_, _>, BTreeMap<_, _>) =
             copies.into_iter().partition(|(_, it)| it["Meta"][COPY_MARK] == PLACEHOLDER);
         let copied = copies.keys().filter_map(|id| Some(id.split_once(':')?.1.to_owned())).collect();
-        Ok(Self { node, originals, checks, copied, placeholders: placeholders.into_keys().collect() })
+        let placeholders = placeholders.into_keys().collect();
+        Ok(Self { node, originals, checks, copied, hidden: BTreeMap::new(), placeholders })
     }
 }
 

@@ -85,6 +85,10 @@ impl<'a, D: Directory> SyncSide<'a, D> {
         };
         let plan = plan::<Source, D>(originals, own, handed_over, source.is_outdated());
         own.copied = plan.wanted.keys().map(|id| id[Source::ORIGIN.len() + 1..].to_owned()).collect();
+        own.copied.extend(originals.hidden.keys().cloned());
+        // Without heartbeats their copies turn critical, and are removed later.
+        registrar.registrations.spared_ids =
+            originals.hidden.keys().map(|id| format!("{}:{id}", Source::ORIGIN)).collect();
         registrar.update(&plan, output).await
     }
 
@@ -187,7 +191,7 @@ impl Ownership {
             // While programs talk to Consul, a placeholder could overwrite a registration that is newer than the listing.
             for id in followed.into_iter().filter(|id| follows_shoal && !at_consul.placeholders.contains(*id))
             {
-                if !at_consul.originals.contains_key(id) || finished.contains(id) {
+                if !at_consul.may_have(id) || finished.contains(id) {
                     finished.retain(|it| it != id);
                     drained = drained.and(alias_targets::register(consul.agent, at_consul, id).await);
                 }

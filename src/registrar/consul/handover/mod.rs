@@ -53,7 +53,7 @@ impl Handovers {
             self.successors.clear();
         }
         let Some((new, old)) = self.new_and_old(consul, shoal) else { return };
-        self.successors.retain(|id, _| old.originals.contains_key(id));
+        self.successors.retain(|id, _| old.may_have(id));
         let tags = |service: &Value| -> BTreeSet<String> {
             service["Tags"].as_array().into_iter().flatten().map(Value::to_string).collect()
         };
@@ -142,12 +142,12 @@ impl Handovers {
         let is_ready = |id: &str| {
             let checks = || new.checks_of(id).map(|(_, check)| check);
             !inherited.contains_key(id)
+                && new.originals.contains_key(id)
                 && old.copied.contains(id)
                 && new.checks_of(id).all(|check| is_copied(id, check))
                 && (checks().any(Check::is_maintenance) || checks().all(has_result))
         };
-        let finished =
-            self.successors.iter().filter(|(_, id)| !new.originals.contains_key(*id) || is_ready(id));
+        let finished = self.successors.iter().filter(|(_, id)| !new.may_have(id) || is_ready(id));
         finished.map(|(id, _)| id.clone()).collect()
     }
 }
