@@ -143,3 +143,32 @@ fn prepared_query_selects_from_the_cluster_that_the_request_names() {
     }
     assert_eq!(near.get("/v1/query/main/execute?dc=asia").status, 500);
 }
+
+#[test]
+fn template_follows_the_cluster_that_it_names_and_an_unknown_one_holds_up_no_other() {
+    let (us, eu) = (Place::new(), Place::new());
+    let start = |place: &Place, own: &str, link: String| {
+        let file = place.path("link.toml");
+        fs::write(&file, format!("allow_plaintext = true\n[[link]]\nexport = ['db']\n{link}"))
+            .expect("is written");
+        place.start(own, &["--cluster", own, "--config", &file.display().to_string()])
+    };
+    let far = start(&eu, "eu", "cluster = 'us'".to_owned());
+    let near = start(&us, "us", format!("cluster = 'eu'\njoin = [{:?}]", far.gossip()));
+    let mut render = support::shoal();
+    render.arg("render").env("SHOAL_SOCKET", near.socket()).stderr(std::process::Stdio::null());
+    for cluster in ["asia", "eu"] {
+        let template = us.path(&format!("{cluster}.j2"));
+        fs::write(&template, format!("{{{{ service('main.db@{cluster}')|map(attribute='id')|join }}}}"))
+            .expect("is written");
+        render.arg(format!("{}:{}", template.display(), us.path(cluster).display()));
+    }
+    let _render = support::terminal::Running::own(render.spawn().expect("starts"));
+    for (id, tag, rendered) in [("a", "main", "a"), ("b", "other", "a"), ("c", "main", "ac")] {
+        let instance = format!(r#"{{"Name": "db", "ID": "{id}", "Tags": ["{tag}"]}}"#);
+        assert_eq!(far.put("/v1/agent/service/register", &instance).status, 200);
+        let is_rendered = || (fs::read_to_string(us.path("eu")).ok()? == rendered).then_some(());
+        assert!(support::poll(PATIENCE, is_rendered).is_some(), "{:?}", fs::read_to_string(us.path("eu")));
+    }
+    assert!(!us.path("asia").exists());
+}

@@ -114,6 +114,45 @@ async fn failed_templates_and_commands_replace_no_file_and_exit_with_1() {
 }
 
 #[tokio::test]
+async fn names_of_consul_template_select_by_tag_cluster_and_health() {
+    let world = World::new("");
+    let cluster = Client::connect(world.agent.socket())
+        .expect("a path")
+        .status()
+        .await
+        .expect("responds")
+        .cluster
+        .expect("has one");
+    for (id, name, tags, status) in [
+        ("main", "db", &["Primary", "v1.2"][..], CheckStatus::Passing),
+        ("slow", "db", &["replica"], CheckStatus::Warning),
+        ("down", "db", &["replica", "old"], CheckStatus::Critical),
+        ("dotted", "replica.db", &[], CheckStatus::Passing),
+        ("dotted-down", "v1.2.db", &[], CheckStatus::Critical),
+    ] {
+        world.agent.world().checked_service("n2", service_record(id, name, tags, 80), status);
+    }
+    for (arguments, ids) in [
+        ("'primary.db'", "main"),
+        ("'old.db'", ""),
+        ("'old.db', all=true", "down"),
+        ("'none.db'", ""),
+        ("'replica.db'", "dotted"),
+        ("'v1.2.db'", ""),
+        ("'db|passing'", "main"),
+        ("'db|passing,warning'", "main slow"),
+        ("'db|any'", "down main slow"),
+        ("'db', 'warning, critical'", "down slow"),
+        ("'db~_agent'", "main slow"),
+        (&format!("'primary.db@{cluster}|passing'"), "main"),
+    ] {
+        world.write("in", &format!("{{{{ service({arguments})|map(attribute='id')|join(' ') }}}}"));
+        let (exit, printed) = world.once(&[]).await;
+        assert_eq!((exit, world.read("out").as_str()), (Exit::Done, ids), "{arguments}: {printed}");
+    }
+}
+
+#[tokio::test]
 async fn rejects_endless_templates() {
     let world = World::new("");
     let (exit, printed) = world.run(&["/dev/zero", "-", "--once"], mpsc::unbounded_channel().1).await;

@@ -2,7 +2,8 @@
 //! filters are replaced, because they must distinguish registered text from the template's own.
 
 use super::escape::{EscapeFormat, unmark};
-use super::rows::{KnownRows, Rows, TemplateRow};
+use super::rows::{InstanceValue, KnownRows, Rows, TemplateRow};
+use super::service_name::{NameReading, is_health_filter, readings};
 use super::table::{InstanceSelection, TemplateTopic};
 use super::template::{SharedRows, mark_strings};
 use minijinja::value::{Kwargs, Rest, StringInput, Value, from_args};
@@ -11,8 +12,9 @@ use std::net::IpAddr;
 
 pub(super) fn add(environment: &mut Environment<'static>, format: EscapeFormat, rows: &SharedRows) {
     let asked = rows.clone();
-    environment
-        .add_function("service", move |name: String, args: Kwargs| service(&asked, &unmark(&name), &args));
+    environment.add_function("service", move |name: String, health: Option<String>, args: Kwargs| {
+        service(&asked, &unmark(&name), health.as_deref().map(unmark).as_deref(), &args)
+    });
     let asked = rows.clone();
     environment.add_function("services", move || {
         ask(&asked, TemplateTopic::Services, |rows, known| match known {
@@ -70,24 +72,70 @@ fn shown<'a>(rows: &Rows, all: impl Iterator<Item = &'a TemplateRow>) -> Vec<Val
     all.filter(|row| rows.shows(row)).map(TemplateRow::value).collect()
 }
 
-/// `service(NAME, all=false, backups=false, passing=false, tag=..., node=...)`.
-fn service(rows: &SharedRows, name: &str, args: &Kwargs) -> Result<Value, Error> {
+/// `service(NAME, HEALTH, all=false, backups=false, passing=false, tag=..., node=...)`.
+fn service(rows: &SharedRows, name: &str, health: Option<&str>, args: &Kwargs) -> Result<Value, Error> {
     let all = args.get::<Option<bool>>("all")?.unwrap_or(false);
-    let backups = args.get::<Option<bool>>("backups")?.unwrap_or(all);
+    let backups = args.get::<Option<bool>>("backups")?;
     let passing = args.get::<Option<bool>>("passing")?.unwrap_or(false);
     let (tag, node): (Option<Value>, Option<String>) = (args.get("tag")?, args.get("node")?);
     args.assert_all_used()?;
     let tags = tag.map_or_else(|| Ok(Vec::new()), |tag| tags(&tag))?;
     let node = node.map(|node| unmark(&node).into_owned());
-    let topic = TemplateTopic::Service(name.to_lowercase(), InstanceSelection { tags, node, passing });
-    ask(rows, topic, |rows, known| match known {
+    if let Some(health) = health.filter(|health| !is_health_filter(health)) {
+        let problem =
+            format!("service(_, {health:?}): expected any, or statuses such as \"passing,warning\"");
+        return Err(Error::new(ErrorKind::InvalidOperation, problem));
+    }
+    let name = name.to_lowercase();
+    let Some(reading) = meaning(rows, &name)? else { return Ok(Value::from(Vec::<Value>::new())) };
+    let health: Vec<&str> =
+        health.or(reading.health).iter().flat_map(|it| it.split(',')).map(str::trim).collect();
+    let passing = passing || health == ["passing"];
+    // Any other list than those of the usable instances asks for all that have such a status.
+    let all = all
+        || !(health.is_empty() || health.contains(&"passing"))
+        || health.iter().any(|it| !["passing", "warning"].contains(it));
+    let has_health = |it: &InstanceValue| {
+        health.is_empty() || health.contains(&"any") || health.contains(&it.health.as_str())
+    };
+    let selection = reading.narrow(InstanceSelection { tags, node, passing, ..InstanceSelection::default() });
+    ask(rows, TemplateTopic::Service(reading.service.to_owned(), selection), |rows, known| match known {
         KnownRows::Instances(found) => {
-            let listed = || found.iter().filter(|it| (all || it.is_usable) && rows.shows(&it.row));
+            let listed = || {
+                found
+                    .iter()
+                    .filter(|it| if all { has_health(it) } else { it.is_usable() })
+                    .filter(|it| rows.shows(&it.row))
+            };
             let best = listed().map(|it| it.rank).min();
-            listed().filter(|it| backups || Some(it.rank) == best).map(|it| it.row.value()).collect()
+            listed()
+                .filter(|it| backups.unwrap_or(all) || Some(it.rank) == best)
+                .map(|it| it.row.value())
+                .collect()
         }
         KnownRows::Services(_) | KnownRows::Nodes(_) => Vec::new(),
     })
+}
+
+/// What a name stands for. `None` until the agent has said which of its readings have instances.
+fn meaning<'a>(shared: &SharedRows, name: &'a str) -> Result<Option<NameReading<'a>>, Error> {
+    let readings = readings(name);
+    if let [only] = readings[..] {
+        return Ok(Some(only));
+    }
+    let mut rows = shared.lock();
+    for reading in &readings {
+        let selection = reading.narrow(InstanceSelection { is_trial: true, ..InstanceSelection::default() });
+        let topic = TemplateTopic::Service(reading.service.to_owned(), selection);
+        rows.ask(&topic).map_err(|problem| Error::new(ErrorKind::InvalidOperation, problem))?;
+        match rows.known(&topic) {
+            Some(KnownRows::Instances(found)) if !found.is_empty() => return Ok(Some(*reading)),
+            Some(_) => {}
+            None => return Ok(None),
+        }
+    }
+    // As in DNS. The lookup finds nothing, and `shoal callers --missing` shows it.
+    Ok(readings.iter().find(|reading| reading.tag.is_some()).or(readings.last()).copied())
 }
 
 /// One tag, or a list of them.

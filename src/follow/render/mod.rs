@@ -17,6 +17,7 @@ mod pending;
 mod presence;
 mod process;
 mod rows;
+mod service_name;
 mod source;
 mod table;
 mod target;
@@ -47,7 +48,7 @@ pub(crate) use process::run_worker;
 const ROUNDS_MAX: usize = 16;
 /// Pause before asking again an agent that has just started and is still catching up.
 pub(crate) const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
-/// How often lookups are repeated that may go to any cluster. The stream of changes covers only this one.
+/// How often lookups are repeated that go to another cluster, or may. The stream of changes covers only this one.
 const FAILOVER_POLL: Duration = Duration::from_secs(1);
 /// Pause before asking again an agent that did not answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
@@ -194,7 +195,7 @@ pub(crate) async fn keep<R: RenderReporter>(
         ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         ticks
     });
-    let (mut retry, mut presence) = (None, TemplatePresence::default());
+    let (mut retry, mut poll_at, mut presence) = (None, None, TemplatePresence::default());
     debounce.touch();
     loop {
         tokio::select! {
@@ -215,6 +216,10 @@ pub(crate) async fn keep<R: RenderReporter>(
             }
             () = debounce.ready() => {}
             () = until(retry) => {}
+            () = until(poll_at) => {
+                poll_at = None;
+                work.table.forget_named_clusters();
+            }
             () = until(work.exec_at) => {
                 match work.exec(report).await {
                     Some(good) => report.round_ended(good && work.is_rendered),
@@ -232,7 +237,11 @@ pub(crate) async fn keep<R: RenderReporter>(
         }
         debounce.clear();
         let again = retry.take().is_some();
-        match work.render_all(report).await? {
+        let pass = work.render_all(report).await?;
+        if poll_at.is_none() && work.table.names_clusters() {
+            poll_at = Some(Instant::now() + FAILOVER_POLL);
+        }
+        match pass {
             RenderPass::Done | RenderPass::Failed => {
                 presence.set(work.table.used_services(), &work.client, work.plan.fails_over);
             }
@@ -352,7 +361,8 @@ impl Work {
                 TemplateOutcome::Stopped => ended = Some(RenderPass::Stopped),
                 TemplateOutcome::Unanswered(error) => ended = Some(RenderPass::Unanswered(error)),
             }
-            if ended.is_some() {
+            // One cluster that cannot be read does not hold up the templates that do not need it.
+            if !matches!(ended, None | Some(RenderPass::Unanswered(Error::Api { .. }))) {
                 break;
             }
         }

@@ -17,9 +17,15 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 /// An instance, with the fields that select it.
 #[derive(Debug)]
 pub(super) struct InstanceValue {
-    pub(super) is_usable: bool,
+    pub(super) health: String,
     pub(super) rank: u32,
     pub(super) row: TemplateRow,
+}
+
+impl InstanceValue {
+    pub(super) fn is_usable(&self) -> bool {
+        matches!(self.health.as_str(), "passing" | "warning")
+    }
 }
 
 /// A node as an element of `nodes()` and of `members()`.
@@ -154,11 +160,7 @@ impl Rows {
     fn instance(&mut self, row: TemplateInstance) -> InstanceValue {
         let name = format!("instance {:?} of {:?} on {:?}", row.id, row.service, row.node);
         let value = self.row(name, &row);
-        InstanceValue {
-            is_usable: matches!(row.health.as_str(), "passing" | "warning"),
-            rank: row.rank,
-            row: value,
-        }
+        InstanceValue { health: row.health, rank: row.rank, row: value }
     }
 
     fn service(&mut self, row: &TemplateService) -> TemplateRow {

@@ -1,6 +1,8 @@
 //! Caches the agent's answers to the questions of templates, and discards them when the catalog changes.
 
-use crate::client::{Client, Endpoint, Error, Health, Member, Query, RankedInstance, WatchEvent};
+use crate::client::{
+    Client, Endpoint, Error, Health, LookupPurpose, Member, Query, RankedInstance, WatchEvent,
+};
 use crate::model::MemberStatus;
 use serde::{Deserialize, Serialize};
 use std::collections::{BTreeMap, BTreeSet};
@@ -22,12 +24,22 @@ pub(super) enum TemplateTopic {
     Members,
 }
 
+impl TemplateTopic {
+    const fn names_cluster(&self) -> bool {
+        matches!(self, Self::Service(_, InstanceSelection { cluster: Some(_), .. }))
+    }
+}
+
 /// The instances of a service that a template asks for. The agent selects them, and ranks them among themselves.
 #[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub(super) struct InstanceSelection {
     pub(super) tags: Vec<String>,
     pub(super) node: Option<String>,
     pub(super) passing: bool,
+    /// In place of the one that the command reads.
+    pub(super) cluster: Option<String>,
+    /// The template only asks whether there is any instance, which makes it no caller of the service.
+    pub(super) is_trial: bool,
 }
 
 /// An instance with the fields that templates see.
@@ -111,11 +123,23 @@ impl TemplateTable {
         self.known.clear();
     }
 
+    /// Whether a template names a cluster, whose changes are not in the stream.
+    pub(super) fn names_clusters(&self) -> bool {
+        self.used.iter().any(TemplateTopic::names_cluster)
+    }
+
+    pub(super) fn forget_named_clusters(&mut self) {
+        self.known.retain(|topic, _| !topic.names_cluster());
+    }
+
     /// The services that templates ask about, in order.
     pub(super) fn used_services(&self) -> Vec<String> {
         let name = |topic: &TemplateTopic| match topic {
-            TemplateTopic::Service(name, _) => Some(name.clone()),
-            TemplateTopic::Services | TemplateTopic::Members => None,
+            // Lookups in a named cluster are repeated anyway.
+            TemplateTopic::Service(name, InstanceSelection { cluster: None, is_trial: false, .. }) => {
+                Some(name.clone())
+            }
+            _ => None,
         };
         let mut names: Vec<String> = self.used.iter().filter_map(name).collect();
         names.dedup();
@@ -173,9 +197,15 @@ pub(super) async fn fetch(
 ) -> Result<TemplateData, Error> {
     Ok(match topic {
         TemplateTopic::Service(name, selection) => {
-            let InstanceSelection { tags, node, passing } = selection.clone();
-            let client = if fails_over { &client.in_cluster(ANY_CLUSTER) } else { client };
-            instances(client, name, &Query { tags, node, passing, near: None }).await?
+            let InstanceSelection { tags, node, passing, cluster, is_trial } = selection.clone();
+            let client = if is_trial { &client.with_purpose(LookupPurpose::Monitor) } else { client };
+            let cluster = cluster.as_deref().or(fails_over.then_some(ANY_CLUSTER));
+            let client = cluster.map_or_else(|| client.clone(), |name| client.in_cluster(name));
+            let mut rows = instances(&client, name, &Query { tags, node, passing, near: None }).await?;
+            if is_trial {
+                rows.truncate(1);
+            }
+            TemplateData::Instances(rows)
         }
         TemplateTopic::Services => {
             let services = client.services().await?;
@@ -193,11 +223,11 @@ pub(super) async fn fetch(
     })
 }
 
-async fn instances(client: &Client, name: &str, query: &Query) -> Result<TemplateData, Error> {
+async fn instances(client: &Client, name: &str, query: &Query) -> Result<Vec<TemplateInstance>, Error> {
     let mut rows: Vec<_> = client.ranked(name, query, None).await?.into_iter().map(instance_row).collect();
     // Sort the rows, so that the same catalog always gives the same text.
     rows.sort_by(|a, b| (&a.node, &a.id).cmp(&(&b.node, &b.id)));
-    Ok(TemplateData::Instances(rows))
+    Ok(rows)
 }
 
 fn instance_row(RankedInstance { instance, rank, weight, .. }: RankedInstance) -> TemplateInstance {

@@ -2,6 +2,7 @@
 //! lines, and each of them must have a form that the proxy accepts. `.ci/registered_text.py` tests this with
 //! the proxies themselves.
 
+use super::super::message::WorkerOutcome;
 use super::super::table::{InstanceSelection, TemplateInstance, TemplateService};
 use super::*;
 use proptest::prelude::*;
@@ -111,9 +112,26 @@ fn lines(example: &str, format: EscapeFormat, more: Option<(&str, &[TemplateInst
     answers.extend(services.into_iter().map(|(name, rows)| (topic(name), TemplateData::Instances(rows))));
     let mut renderer = Renderer::new(RenderJob { name: example.to_owned(), source, format });
     renderer.add_answers(&serde_json::to_vec(&answers).expect("is JSON")).expect("are answers");
-    let (reply, text) = renderer.render();
-    let text = text.unwrap_or_else(|| panic!("{:?}", reply.outcome));
-    text.split('\n').map(str::to_owned).collect()
+    loop {
+        let missing = match renderer.render() {
+            (_, Some(text)) => return text.split('\n').map(str::to_owned).collect(),
+            (reply, None) => match reply.outcome {
+                WorkerOutcome::Missing(missing) => missing,
+                other => panic!("{other:?}"),
+            },
+        };
+        // A name with a dot or an `@` has several readings. Only the whole name has instances here.
+        let answer = |asked: TemplateTopic| {
+            let is_whole = |name: &str| match &asked {
+                TemplateTopic::Service(asked, _) => *asked == escape::without_marks(name).to_lowercase(),
+                _ => false,
+            };
+            let rows = more.filter(|(name, _)| is_whole(name)).map(|(_, rows)| rows.to_vec());
+            (asked, TemplateData::Instances(rows.unwrap_or_default()))
+        };
+        let answers = Vec::from_iter(missing.into_iter().map(answer));
+        renderer.add_answers(&serde_json::to_vec(&answers).expect("is JSON")).expect("are answers");
+    }
 }
 
 proptest! {

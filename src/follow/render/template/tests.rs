@@ -71,8 +71,12 @@ fn lists_unusable_instances_only_on_request() {
 fn agent_selects_instances_by_health_tag_and_node() {
     let source = "{{ service('web', passing=true, tag=['v1', 'edge'], node='N2')|length }}";
     let (reply, _) = render_rows(EscapeFormat::Plain, "t", source, instances());
-    let selection =
-        InstanceSelection { tags: vec!["v1".into(), "edge".into()], node: Some("N2".into()), passing: true };
+    let selection = InstanceSelection {
+        tags: vec!["v1".into(), "edge".into()],
+        node: Some("N2".into()),
+        passing: true,
+        ..InstanceSelection::default()
+    };
     assert!(
         reply.asked.iter().eq(&[TemplateTopic::Service("web".to_owned(), selection)]),
         "{:?}",
