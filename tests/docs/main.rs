@@ -10,16 +10,35 @@ mod architecture;
 mod ci;
 mod compare;
 mod pages;
+mod record;
 mod session;
 mod truth;
 
 use pages::Page;
 use session::Session;
+use std::path::Path;
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
 /// Number of pages that run concurrently. They mostly wait.
 const AT_ONCE: usize = 4;
+
+/// Calls `run` for several pages at once. The results are in the order of completion.
+fn map_pages<T: Send>(pages: &[Page], run: impl Fn(&Page) -> T + Sync) -> Vec<T> {
+    let next = AtomicUsize::new(0);
+    let results = Mutex::new(Vec::new());
+    std::thread::scope(|scope| {
+        for _ in 0..AT_ONCE {
+            scope.spawn(|| {
+                while let Some(page) = pages.get(next.fetch_add(1, Ordering::Relaxed)) {
+                    let result = run(page);
+                    results.lock().expect("no thread panics").push(result);
+                }
+            });
+        }
+    });
+    results.into_inner().expect("no thread panics")
+}
 
 #[test]
 fn command_blocks_run_or_state_why_not() {
@@ -49,25 +68,18 @@ fn documented_commands_print_the_documented_output() {
         .filter(|page| only.is_empty() || only.contains(&page.name))
         .filter(|page| page.needs.iter().all(|need| tools.contains(need)))
         .collect();
-    let (next, blocks) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    let faults: Mutex<Vec<String>> = Mutex::default();
-    std::thread::scope(|scope| {
-        for _ in 0..AT_ONCE {
-            scope.spawn(|| {
-                while let Some(page) = pages.get(next.fetch_add(1, Ordering::Relaxed)) {
-                    match Session::run(page, &tools) {
-                        Ok(count) => {
-                            blocks.fetch_add(count, Ordering::Relaxed);
-                        }
-                        Err(fault) => faults.lock().expect("no thread panics").push(fault),
-                    }
-                }
-            });
+    let program = Path::new(env!("CARGO_BIN_EXE_shoal"));
+    let mut blocks = 0;
+    let mut faults = Vec::new();
+    for result in map_pages(&pages, |page| Session::open(page, &pages::root(), program)?.check(page, &tools))
+    {
+        match result {
+            Ok(count) => blocks += count,
+            Err(fault) => faults.push(fault),
         }
-    });
-    let faults = faults.into_inner().expect("no thread panics");
+    }
     assert!(faults.is_empty(), "{}", faults.join("\n======\n"));
-    println!("{} blocks of {} pages", blocks.into_inner(), pages.len());
+    println!("{blocks} blocks of {} pages", pages.len());
     assert!(!only.is_empty() || pages.len() > 10, "the pages were found");
 }
 

@@ -59,6 +59,11 @@ impl Block {
         self.words.iter().find_map(|w| w.strip_prefix(name)?.strip_prefix('='))
     }
 
+    /// The exit code that the page documents.
+    pub(crate) fn exit_code(&self) -> Result<i32, String> {
+        self.value("exit").map_or(Ok(0), str::parse).map_err(|e| format!("exit: {e}"))
+    }
+
     pub(crate) fn is_run(&self) -> bool {
         let is_program = matches!(self.language.as_str(), "sh" | "python");
         (is_program || self.is_configuration()) && self.not_run.is_none()
@@ -100,12 +105,16 @@ impl Page {
 
     /// Every Markdown file of the repository, sorted by name.
     pub(crate) fn all() -> Vec<Self> {
-        let root = root();
+        Self::under(&root())
+    }
+
+    /// Every Markdown file of the checkout at `root`, sorted by name.
+    pub(crate) fn under(root: &Path) -> Vec<Self> {
         let mut files = Vec::new();
-        find(&root, &mut files);
+        find(root, &mut files);
         files.sort();
         let page = |path: PathBuf| {
-            let name = path.strip_prefix(&root).expect("it was found there").display().to_string();
+            let name = path.strip_prefix(root).expect("it was found there").display().to_string();
             Self::parse(&name, &std::fs::read_to_string(&path).expect("a page is UTF-8"))
         };
         files.into_iter().map(page).collect()

@@ -14,12 +14,12 @@
 //! | `ssh 10.0.0.N COMMAND` | runs the command on the N-th host of the page |
 //! | `sudo` | runs the command as it is |
 //!
-//! The shells start in a directory with the repository's `docs`, `simulations`, `packaging` and `tests`.
+//! The shells start in a directory with the checkout's `docs`, `simulations`, `packaging` and `tests`.
 //! Their output is translated back before it is compared. At the end of a page, everything that it started is
 //! killed.
 
 use super::compare;
-use super::pages::{Block, Page, root};
+use super::pages::{Block, Page};
 use nix::sys::signal::{Signal, kill, killpg};
 use nix::unistd::Pid;
 use std::collections::BTreeMap;
@@ -47,11 +47,26 @@ static NETWORKS: AtomicU8 = AtomicU8::new(1);
 struct Host {
     number: usize,
     dir: PathBuf,
+    /// Starts the shell.
+    command: Command,
     shell: Child,
     input: ChildStdin,
 }
 
+/// What a block did. For a repeated block, this is its last attempt.
+#[derive(Default)]
+pub(crate) struct BlockResult {
+    /// `None` for a block that is left running.
+    pub(crate) code: Option<i32>,
+    pub(crate) stdout: String,
+    /// How the result differs from the page.
+    pub(crate) mismatch: Option<String>,
+}
+
+/// The hosts of one page. After [`Session::open`], pass its blocks to [`Session::block`] in their order.
 pub(crate) struct Session {
+    /// The checkout that the page belongs to.
+    root: PathBuf,
     dir: tempfile::TempDir,
     /// "127.A.B."
     network: String,
@@ -86,29 +101,35 @@ fn reserve_network() -> (String, UdpSocket) {
 }
 
 impl Session {
-    pub(crate) fn new() -> Self {
+    fn new(root: &Path, program: &Path) -> Self {
         let (network, _reservation) = reserve_network();
         let dir = tempfile::Builder::new().prefix("sd").tempdir().expect("a temporary directory");
         let bin = dir.path().join("bin");
         fs::create_dir(&bin).expect("is created");
         fs::create_dir(bin.join("real")).expect("is created");
-        symlink(env!("CARGO_BIN_EXE_shoal"), bin.join("real/shoal")).expect("is linked");
+        symlink(program, bin.join("real/shoal")).expect("is linked");
         let shims = [("shoal", SHOAL), ("sudo", "exec \"$@\""), ("cargo", CARGO), ("ssh", SSH)];
         for (name, text) in shims {
             let path = bin.join(name);
             fs::write(&path, format!("#!/bin/sh\n{text}\n")).expect("is written");
             fs::set_permissions(&path, fs::Permissions::from_mode(0o755)).expect("is set");
         }
-        Self { dir, network, _reservation, hosts: BTreeMap::new(), steps: 0 }
+        Self { root: root.to_owned(), dir, network, _reservation, hosts: BTreeMap::new(), steps: 0 }
     }
 
-    /// Runs the blocks of a page and returns their number. `tools` are the programs that they may use.
-    pub(crate) fn run(page: &Page, tools: &[String]) -> Result<usize, String> {
-        let mut session = Self::new();
+    /// Prepares the hosts for a page of the checkout at `root`, with `program` as their `shoal`.
+    pub(crate) fn open(page: &Page, root: &Path, program: &Path) -> Result<Self, String> {
+        let mut session = Self::new(root, program);
         session.make_hosts(page);
         if let Some(command) = &page.with {
             session.start(command).map_err(|e| format!("{}: {command}: {e}", page.name))?;
         }
+        Ok(session)
+    }
+
+    /// Runs the blocks until one differs from the page, and returns their number. `tools` are the programs that
+    /// they may use.
+    pub(crate) fn check(mut self, page: &Page, tools: &[String]) -> Result<usize, String> {
         let mut count = 0;
         for block in page.blocks.iter().filter(|b| b.is_run()) {
             if block.needs().iter().any(|need| !tools.iter().any(|tool| tool == need)) {
@@ -116,7 +137,9 @@ impl Session {
             }
             let at_block =
                 |e: String| format!("{}:{}: {e}\n--- the block\n{}", page.name, block.line, block.text);
-            session.block(block).map_err(at_block)?;
+            if let Some(mismatch) = self.block(block).map_err(at_block)?.mismatch {
+                return Err(at_block(mismatch));
+            }
             count += 1;
         }
         Ok(count)
@@ -132,7 +155,8 @@ impl Session {
             .ok_or_else(|| fs::read_to_string(&log).unwrap_or_default())
     }
 
-    fn block(&mut self, block: &Block) -> Result<(), String> {
+    /// Runs a block. After an error, such as a block that does not end, the session cannot continue.
+    pub(crate) fn block(&mut self, block: &Block) -> Result<BlockResult, String> {
         let name = block.value("host").unwrap_or(HOST).to_owned();
         self.steps += 1;
         let (steps, network) = (self.steps, self.network.clone());
@@ -151,29 +175,31 @@ impl Session {
                 log.display()
             );
             host.input.write_all(line.as_bytes()).map_err(|e| format!("the shell has ended: {e}"))?;
-            let Some(wanted) = wanted else { return Ok(()) };
+            let Some(wanted) = wanted else { return Ok(BlockResult::default()) };
             let mut printed = String::new();
             let found = poll(UNTIL, || {
                 printed = there.restored(&fs::read_to_string(&out).unwrap_or_default());
                 compare::matches(wanted, &printed).then_some(())
             });
-            let logged = || fs::read_to_string(&log).unwrap_or_default();
-            return found.ok_or_else(|| format!("{}--- logged\n{}", differs(wanted, &printed), logged()));
+            let mut mismatch = None;
+            if found.is_none() {
+                let logged = fs::read_to_string(&log).unwrap_or_default();
+                mismatch = Some(format!("{}--- logged\n{logged}", differs(wanted, &printed)));
+            }
+            return Ok(BlockResult { code: None, stdout: printed, mismatch });
         }
-        let code: i32 = block.value("exit").map_or(Ok(0), str::parse).map_err(|e| format!("exit: {e}"))?;
+        let code = block.exit_code()?;
         let deadline = Instant::now() + UNTIL;
         for attempt in 0.. {
             let (got, out, err) = host.once(block, &script, steps, attempt)?;
             let (out, printed) = (there.restored(&out), there.restored(&format!("{out}{err}")));
-            let fault = if got != code {
-                format!("exit code {got}, expected {code}\n--- printed\n{printed}")
-            } else if let Some(wanted) = wanted.filter(|wanted| !is_documented(wanted, &out, &printed)) {
-                differs(wanted, &printed)
-            } else {
-                return Ok(());
+            let mismatch = match wanted {
+                _ if got != code => Some(format!("exit code {got}, expected {code}\n--- printed\n{printed}")),
+                Some(wanted) if !is_documented(wanted, &out, &printed) => Some(differs(wanted, &printed)),
+                _ => None,
             };
-            if !block.has("until") || Instant::now() >= deadline {
-                return Err(fault);
+            if mismatch.is_none() || !block.has("until") || Instant::now() >= deadline {
+                return Ok(BlockResult { code: Some(got), stdout: out, mismatch });
             }
             std::thread::sleep(Duration::from_millis(100));
         }
@@ -204,8 +230,8 @@ impl Session {
         let private = fs::Permissions::from_mode(0o700);
         fs::set_permissions(dir.join("run/shoal"), private).expect("is set");
         for shared in ["docs", "simulations", "packaging", "tests", "README.md"] {
-            if root().join(shared).exists() {
-                symlink(root().join(shared), dir.join("work").join(shared)).expect("is linked");
+            if self.root.join(shared).exists() {
+                symlink(self.root.join(shared), dir.join("work").join(shared)).expect("is linked");
             }
         }
         let there = There { network: self.network.clone(), host: number, dir: dir.clone() };
@@ -236,10 +262,15 @@ impl Session {
             .stdout(Stdio::null())
             .stderr(Stdio::null())
             .process_group(0);
-        let mut shell = command.spawn().expect("there is a bash");
-        let input = shell.stdin.take().expect("is piped");
-        Host { number, dir, shell, input }
+        let (shell, input) = spawn_shell(&mut command);
+        Host { number, dir, command, shell, input }
     }
+}
+
+fn spawn_shell(command: &mut Command) -> (Child, ChildStdin) {
+    let mut shell = command.spawn().expect("there is a bash");
+    let input = shell.stdin.take().expect("is piped");
+    (shell, input)
 }
 
 impl Host {
@@ -276,7 +307,12 @@ impl Host {
                 return Some(text.trim().parse::<i32>().map_err(|e| e.to_string()));
             }
             let status = self.shell.try_wait().expect("can be asked")?;
-            Some(Err(format!("a command failed ({status})")))
+            let Some(code @ 1..) = status.code() else {
+                return Some(Err(format!("the shell has ended ({status})")));
+            };
+            // A command failed. Later blocks get a new shell, without the variables of this one.
+            (self.shell, self.input) = spawn_shell(&mut self.command);
+            Some(Ok(code))
         });
         match code {
             None => Err(ended("it does not end")),
