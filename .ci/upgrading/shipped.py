@@ -1,0 +1,184 @@
+"""Runs what a release shipped with a given program, and returns the results for `behaviour.py` to compare."""
+
+from __future__ import annotations
+
+import grp
+import json
+import math
+import os
+import re
+import subprocess
+import sys
+import textwrap
+import tomllib
+from collections.abc import Iterator
+from dataclasses import dataclass
+from pathlib import Path
+from xml.etree import ElementTree
+
+from agents import Failure
+
+CI = Path(__file__).resolve().parent.parent
+# A larger sample of a scenario's grid can take minutes, so only its first point runs.
+POINTS_MAX = 3
+FENCED = re.compile(r"^ *```(toml|hcl)\n(.*?)^ *```", re.MULTILINE | re.DOTALL)
+CONFIG_MAP = re.compile(r"^  shoal\.(toml): \|\n((?:    .*\n|\n)+)", re.MULTILINE)
+
+
+@dataclass
+class Result:
+    """What one command, block or test did."""
+
+    # An exit status, or a word such as "passed".
+    status: int | str
+    stdout: str = ""
+    # Explains a difference to people. It is not compared.
+    detail: str = ""
+
+
+# By a name that is unique in the release, such as `docs/api.md:84`.
+Results = dict[str, Result]
+
+
+def run(*command: str | Path) -> Result:
+    """Runs a command without the caller's settings for Shoal."""
+    environment = {name: value for name, value in os.environ.items() if not name.startswith("SHOAL_")}
+    done = subprocess.run(command, env=environment, capture_output=True, text=True, stdin=subprocess.DEVNULL)
+    return Result(done.returncode, done.stdout, done.stderr)
+
+
+def must(*command: str | Path) -> str:
+    """Runs a command that has to succeed, and returns its output."""
+    result = run(*command)
+    if result.status != 0:
+        raise Failure(f"{' '.join(map(str, command))}: status {result.status}\n{result.stdout}{result.detail}")
+    return result.stdout
+
+
+class Release:
+    """The source and the program of a release, unpacked into the new directory `work`."""
+
+    def __init__(self, commit: str, work: Path) -> None:
+        self.commit = commit
+        self.work = work
+        self.source = work / "source"
+        self.program = work / "shoal"
+        self.source.mkdir(parents=True)
+        # Unlike `must`, this passes SHOAL_RELEASES on.
+        subprocess.run([CI / "release", "program", commit, self.program], check=True)
+        must("git", "-C", CI.parent, "archive", "--output", work / "source.tar", commit)
+        must("tar", "xf", work / "source.tar", "-C", self.source)
+
+    def files(self, pattern: str) -> Iterator[tuple[str, Path]]:
+        """The names and paths of the matching files."""
+        for path in sorted(self.source.glob(pattern)):
+            yield str(path.relative_to(self.source)), path
+
+    def excerpts(self, pattern: str, excerpt: re.Pattern[str]) -> Iterator[tuple[str, Path]]:
+        """Writes each match in these files to a file of its own. The two groups are its extension and its text."""
+        for name, path in self.files(pattern):
+            text = path.read_text()
+            for match in excerpt.finditer(text):
+                line = text.count("\n", 0, match.start()) + 1
+                file = self.work / f"{name.replace('/', '-')}-{line}.{match[1]}"
+                file.write_text(textwrap.dedent(match[2]))
+                yield f"{name}:{line}", file
+
+
+def client_tests(release: Release, program: Path) -> Results:
+    """Runs the tests of the release's Python client, with that client."""
+    client = release.source / "clients/python"
+    venv = release.work / "venv"
+    report = release.work / "pytest.xml"
+    must(sys.executable, "-m", "venv", venv)
+    must(venv / "bin/pip", "install", client, "pytest", "gunicorn")
+    pytest = run(venv / "bin/pytest", "--shoal", program, "--junit-xml", report, client)
+    if pytest.status not in (0, 1):
+        raise Failure(f"{release.commit}: pytest did not run the tests\n{pytest.stdout}{pytest.detail}")
+    results = {}
+    for case in ElementTree.parse(report).iter("testcase"):
+        problems = [child.text or "" for child in case if child.tag in ("failure", "error")]
+        name = f"clients/python {case.get('classname')}.{case.get('name')}"
+        results[name] = Result("failed" if problems else "passed", detail="\n".join(problems))
+    return results
+
+
+def pages(release: Release, program: Path) -> Results:
+    """Runs the blocks of the release's pages."""
+    record = release.work / "pages.json"
+    must(CI / "docs", "record", release.source, program, record)
+    results = {}
+    for block in json.loads(record.read_text()):
+        # Otherwise a block that fails with both programs, for lack of a tool, would pass.
+        if program == release.program and block["status"] != block["documented"]:
+            raise Failure(f"{release.commit} {block['block']} fails with the release's own program: {block['detail']}")
+        results[block["block"]] = Result(block["status"], block["stdout"], block["detail"])
+    return results
+
+
+def with_stand_ins(release: Release, text: str) -> str:
+    """Replaces the keys, tokens, certificates, users and groups that a configuration expects on its host."""
+    key = release.work / "key.pem"
+    certificate = release.work / "cert.pem"
+    if not key.exists():
+        subject = ["-subj", "/CN=localhost", "-addext", "basicConstraints=CA:FALSE"]
+        must("openssl", "req", "-x509", "-nodes", "-newkey", "rsa:2048", *subject, "-keyout", key, "-out", certificate)
+
+    def stand_in(match: re.Match[str]) -> str:
+        setting = match[1]
+        file = release.work / setting
+        if match[2].endswith(".pem"):
+            file = key if setting.endswith("key_file") else certificate
+        elif not file.exists():
+            # A gossip key also serves as a token.
+            must(release.program, "keygen", file)
+        return f'{setting} = "{file}"'
+
+    text = re.sub(r'^(\w+_file) = "(.*?)"', stand_in, text, flags=re.MULTILINE)
+    group = grp.getgrgid(os.getgid()).gr_name
+    text = text.replace('socket_group = "shoal"', f'socket_group = "{group}"')
+    settings, heading, access = text.partition("[access]\n")
+    access = re.sub(r'"\w+"(?=[],])', '"root"', access)
+    return settings + heading + re.sub(r'"@\w+"', f'"@{group}"', access)
+
+
+def configurations(release: Release, program: Path) -> Results:
+    """Checks the configuration files that are not `toml config` blocks, which `pages` runs."""
+    examples = [
+        *release.files("packaging/system/*.toml"),
+        *release.excerpts("packaging/kubernetes/*.yaml", CONFIG_MAP),
+        *release.excerpts("docs/*.md", FENCED),
+    ]
+    results = {}
+    for name, path in examples:
+        file = release.work / f"example{path.suffix}"
+        file.write_text(with_stand_ins(release, path.read_text()))
+        # Some blocks are fragments or configure other programs, so the release's program decides which count.
+        if run(release.program, "config", "check", "--config", file).status == 0:
+            result = run(program, "config", "check", "--config", file)
+            results[name] = Result(result.status, detail=result.detail)
+    return results
+
+
+def scenarios(release: Release, program: Path) -> Results:
+    """Runs one seed of the sample of each scenario file, and of each complete example in the simulator's manual."""
+    examples = [example for example in release.excerpts("simulations/*.md", FENCED) if is_scenario(example[1])]
+    results = {}
+    reports = []
+    for name, path in [*release.files("simulations/*.toml"), *examples]:
+        options = ["--sample", "--seeds", "1", "--jobs", "1", "--format", "json", "--quiet"]
+        sample = tomllib.loads(path.read_text()).get("grid_sample", {})
+        if math.prod(map(len, sample.values())) > POINTS_MAX:
+            options += [f"--set={parameter}={values[0]}" for parameter, values in sample.items()]
+        result = run("nice", program, "simulate", path, *options)
+        results[name] = Result(result.status, detail=result.detail)
+        reports.append(result.stdout)
+    # The fields of a report depend on what happens in the run, and a seed gives another run in another version.
+    results["simulations"] = Result(0, "".join(reports))
+    return results
+
+
+def is_scenario(path: Path) -> bool:
+    """Whether an example is a complete scenario file."""
+    text = path.read_text()
+    return "[[nodes]]" in text and "[expect" in text
