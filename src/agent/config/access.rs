@@ -116,8 +116,12 @@ impl AccessConfig {
         self.token_file.as_deref().into_iter().chain(self.consul.used_files()).chain(certificates)
     }
 
+    pub(super) fn remarks(&self) -> impl Iterator<Item = Remark> {
+        self.lent_token().into_iter().chain(self.consul.unused_tls())
+    }
+
     /// Says who gets the agent's Consul token, unless that needs a secret.
-    pub(super) fn remarks(&self) -> Option<Remark> {
+    fn lent_token(&self) -> Option<Remark> {
         if !self.consul.lends_token() || self.token.is_some() {
             return None;
         }

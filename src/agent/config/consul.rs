@@ -1,7 +1,7 @@
 //! The settings for Consul's servers, which get requests for keys, sessions and ACLs; see `docs/consul.md`.
 
 use super::access::read_token;
-use super::{ConfigFault, RawConfig};
+use super::{ConfigFault, RawConfig, Remark};
 use crate::api::ConsulServers;
 use crate::api::access::{Allowed, Token};
 use crate::outbound::{CertificateRole, OwnCertificate, ServerUrl, TlsFiles, TlsSettings};
@@ -68,6 +68,21 @@ impl ConsulConfig {
 
     pub(super) const fn lends_token(&self) -> bool {
         self.token.is_some() && !self.urls.is_empty()
+    }
+
+    /// Warns of servers to which the TLS settings do not apply. Switching them to TLS would break a working setup.
+    pub(super) fn unused_tls(&self) -> Option<Remark> {
+        let is_plain = |url: &&ServerUrl| matches!(url, ServerUrl::Tcp { is_tls: false, .. });
+        let plain: Vec<String> = self.urls.iter().filter(is_plain).map(ToString::to_string).collect();
+        if plain.is_empty() || self.files == TlsFiles::default() {
+            return None;
+        }
+        let text = format!(
+            "consul: tokens and values travel unencrypted to {}, because consul_ca_file and the other TLS settings \
+             apply only to https://: expected https://HOST:PORT with Consul's HTTPS port, or no TLS settings",
+            plain.join(", ")
+        );
+        Some(Remark::new(text, false))
     }
 
     fn paths(&self) -> [Option<&Path>; 4] {
