@@ -14,7 +14,6 @@
 
 use super::App;
 use super::forward::{ConsulServers, is_forwarded};
-use super::query::QueryString;
 use super::reply::Failure;
 use super::route::ApiEndpoint;
 use crate::outbound::OwnCertificate;
@@ -166,8 +165,12 @@ impl Token {
     }
 
     /// Compares in constant time, so that the duration does not reveal where the texts differ.
-    fn is(&self, text: &[u8]) -> bool {
-        self.0.as_bytes().ct_eq(text).into()
+    pub(super) fn is(&self, text: &[u8]) -> bool {
+        self.as_bytes().ct_eq(text).into()
+    }
+
+    pub(super) fn as_bytes(&self) -> &[u8] {
+        self.0.as_bytes()
     }
 }
 
@@ -439,6 +442,10 @@ impl Access {
         tokio::task::spawn_blocking(read).await.unwrap_or_default()
     }
 
+    pub(super) fn consul_servers(&self) -> Option<Arc<ConsulServers>> {
+        self.consul.load_full()
+    }
+
     /// Returns once there are such servers.
     pub(super) async fn until_forwarding(&self) {
         loop {
@@ -457,7 +464,7 @@ impl Access {
         caller: Caller,
         usual: Permission<'_>,
     ) -> Result<Option<Arc<ConsulServers>>, Failure> {
-        let Some(servers) = self.consul.load_full() else { return Ok(None) };
+        let Some(servers) = self.consul_servers() else { return Ok(None) };
         match &servers.allowed {
             Some(allowed) => {
                 self.require("access.consul", Some(allowed), caller, "to use Consul's servers")?
@@ -467,20 +474,9 @@ impl Access {
         Ok(Some(servers))
     }
 
-    /// The caller's own token. Otherwise `replacement`, if the caller has sent this agent's token or the agent has none.
-    pub(super) fn token_for_consul<'a>(
-        &self,
-        headers: &'a HeaderMap,
-        query: &'a QueryString,
-        replacement: Option<&'a Token>,
-    ) -> Option<&'a [u8]> {
-        let terms = self.terms.load();
-        let sent =
-            query.all("token").map(str::as_bytes).chain(tokens(headers)).filter(|token| !token.is_empty());
-        let (own, others): (Vec<_>, Vec<_>) =
-            sent.partition(|text| terms.token.as_ref().is_some_and(|own| own.is(text)));
-        let replacement = replacement.filter(|_| !own.is_empty() || terms.token.is_none());
-        others.first().copied().or(replacement.map(|token| token.0.as_bytes()))
+    /// The token of `http_token_file`.
+    pub(super) fn own_token(&self) -> Option<Token> {
+        self.terms.load().token.clone()
     }
 
     /// Checks that `caller` may register at least one service, for requests that do not always name one.

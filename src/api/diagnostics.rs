@@ -1,6 +1,7 @@
 //! `shoal/doctor`: collects a diagnostic of this agent, its host and the network paths to other members on
 //! request.
 
+use super::forward::ServerDiagnosis;
 use super::local_writes::refused;
 use super::reply::{Failure, HandlerResult, json};
 use super::route::Call;
@@ -13,6 +14,7 @@ struct WholeDiagnostic<'a> {
     examination: &'a Examination,
     network: &'a NetworkFacts,
     certificate_defects: Vec<String>,
+    consul_servers: Vec<ServerDiagnosis>,
 }
 
 /// Tests the path to the member in the parameter `node`, or to a sample of members.
@@ -26,10 +28,21 @@ pub(super) async fn collect(call: Call) -> HandlerResult {
         let unknown = || Failure::not_found(format!("no node is named {name:?}"));
         vec![member.ok_or_else(unknown)?.record.name.clone()]
     };
-    let found = call.ask(|reply| Request::Examine(nodes, reply)).await?.map_err(refused)?;
+    let consul_servers = async {
+        match call.app.access.consul_servers() {
+            Some(servers) => Box::pin(servers.diagnose()).await,
+            None => Vec::new(),
+        }
+    };
+    let (found, consul_servers) =
+        tokio::join!(call.ask(|reply| Request::Examine(nodes, reply)), consul_servers);
+    let found = found?.map_err(refused)?;
     let network = call.app.network_facts.get().map(|facts| facts.load_full()).unwrap_or_default();
     let registrars = super::registrars::troubles(&call.app.view.load());
     let network = NetworkFacts { registrars, ..NetworkFacts::clone(&network) };
     let certificate_defects = call.app.access.certificate_defects().await;
-    json(&WholeDiagnostic { examination: &found, network: &network, certificate_defects }, call.pretty())
+    json(
+        &WholeDiagnostic { examination: &found, network: &network, certificate_defects, consul_servers },
+        call.pretty(),
+    )
 }

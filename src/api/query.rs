@@ -26,6 +26,11 @@ impl QueryString {
         Ok(Self(pairs))
     }
 
+    /// Like [`Self::parse`], for a query string that Consul will validate. What cannot be decoded is replaced.
+    pub(super) fn parse_lossy(raw: &str) -> Self {
+        Self(url::form_urlencoded::parse(raw.as_bytes()).into_owned().collect())
+    }
+
     pub(super) fn has(&self, name: &str) -> bool {
         self.0.iter().any(|(n, _)| n == name)
     }

@@ -396,24 +396,31 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
     };
     // HEAD is answered like GET.
     let method = if parts.method == Method::HEAD { Method::GET } else { parts.method };
+    let question = parts.uri.path_and_query().map_or_else(String::new, |text| text.as_str().to_owned());
+    let is_forwarded = forward::is_forwarded(parts.uri.path());
+    // Consul's servers know best which methods, paths and parameters are valid.
+    if is_forwarded && (ANY.contains(&method) || method == Method::OPTIONS) {
+        let permission =
+            if method.is_safe() { access::Permission::Read } else { access::Permission::Administer };
+        if let Some(consul) = app.access.consul_for(caller, permission)? {
+            let query = QueryString::parse_lossy(parts.uri.query().unwrap_or(""));
+            let (id, headers) = (String::new(), parts.headers);
+            let call = Call { app, method, id, query, is_anywhere: false, headers, caller, question, body };
+            // Boxed, so that the many requests that wait for the catalog stay small.
+            return Box::pin(async move { consul.forward(call).await }).await;
+        }
+    }
     if !methods.contains(&method) {
         return Ok(wrong_method(&method, methods));
     }
     let is_list = method == Method::GET && unsupported::is_list(parts.uri.path());
     let endpoint = if is_list { ApiEndpoint::EmptyList } else { endpoint };
     let permission = access::needed_permission(endpoint, &method);
-    let consul = if forward::is_forwarded(parts.uri.path()) {
-        app.access.consul_for(caller, permission)?
-    } else {
-        None
-    };
-    if consul.is_none() {
-        // A reload may have removed the servers since the request was admitted for them.
-        if forward::is_forwarded(parts.uri.path()) && app.access.lacks_token(caller, &parts.headers) {
-            return Err(app.access.refuse_token(caller, ""));
-        }
-        app.permits(caller, permission)?;
+    // A reload may have removed the servers since the request was admitted for them.
+    if is_forwarded && app.access.lacks_token(caller, &parts.headers) {
+        return Err(app.access.refuse_token(caller, ""));
     }
+    app.permits(caller, permission)?;
     if lists_cluster(endpoint) {
         app.view.caught_up().await;
         if app.view.has_ended_early() {
@@ -423,22 +430,6 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
     let undecodable = || Failure::bad("Invalid URL path: expected UTF-8 in percent-encoding");
     let id = decode(id, false).ok_or_else(undecodable)?;
     let query = QueryString::parse(parts.uri.query().unwrap_or(""))?;
-    let question = parts.uri.path_and_query().map_or_else(String::new, |text| text.as_str().to_owned());
-    if let Some(consul) = consul {
-        let call = Call {
-            app,
-            method,
-            id,
-            query,
-            is_anywhere: false,
-            headers: parts.headers,
-            caller,
-            question,
-            body,
-        };
-        // Boxed, so that the many requests that wait for the catalog stay small.
-        return Box::pin(async move { consul.forward(call).await }).await;
-    }
     let lookup = PendingLookup::begin(&app, (endpoint, &id), &query, (caller, &parts.headers)).map(Box::new);
     let AskedCluster { app, query, is_anywhere } = match App::where_asked(app, endpoint, &id, query).await {
         Ok(asked) => asked,

@@ -10,7 +10,7 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::table::on_one_line;
 use crate::doctor::finding::{DoctorFinding, DoctorReport, Severity};
-use crate::doctor::judge::{self, Facts, SocketPermissions, XdsFacts};
+use crate::doctor::judge::{self, ConsulServerFacts, Facts, SocketPermissions, XdsFacts};
 use crate::doctor::offline;
 use crate::model::{Examination, NetworkFacts};
 use serde_json::{Value, json};
@@ -58,6 +58,8 @@ struct ReceivedDiagnostic {
     network: NetworkFacts,
     #[serde(default)]
     certificate_defects: Vec<String>,
+    #[serde(default)]
+    consul_servers: Vec<ConsulServerFacts>,
 }
 
 #[derive(serde::Deserialize)]
@@ -81,7 +83,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     let query: String = url::form_urlencoded::Serializer::new(String::new())
         .extend_pairs(args.node.iter().map(|node| ("node", node)))
         .finish();
-    let ReceivedDiagnostic { examination, network, certificate_defects } = match client
+    let ReceivedDiagnostic { examination, network, certificate_defects, consul_servers } = match client
         .get_with_index(&format!("/v1/shoal/doctor?{query}"))
         .await
     {
@@ -93,6 +95,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     let facts = Facts {
         network,
         certificate_defects,
+        consul_servers,
         is_about_one_node: args.node.is_some(),
         started_unix_ms: generations.into_iter().map(|it| (it.name, it.generation)).collect(),
         members: client.members().await?,

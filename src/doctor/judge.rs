@@ -4,6 +4,7 @@ mod address;
 mod buffers;
 mod certificates;
 mod clock;
+mod consul;
 mod disk;
 mod failures;
 mod joining;
@@ -27,6 +28,7 @@ mod xds;
 use super::finding::DoctorReport;
 use crate::client::{Key, Member};
 use crate::model::{ClusterLink, Examination, MemberStatus, NetworkFacts};
+pub(crate) use consul::ConsulServerFacts;
 use std::collections::BTreeMap;
 pub(crate) use xds::XdsFacts;
 
@@ -58,6 +60,8 @@ pub(crate) struct Facts {
     pub(crate) links: Vec<ClusterLink>,
     /// Why peers refuse certificates of the agent. Each begins with the setting.
     pub(crate) certificate_defects: Vec<String>,
+    /// The servers in the setting `consul`.
+    pub(crate) consul_servers: Vec<ConsulServerFacts>,
     /// Clients of xDS.
     pub(crate) xds: XdsFacts,
     /// The time of the examination, in milliseconds since 1970.
@@ -103,6 +107,7 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         registrars::judge,
         versions::judge,
         xds::judge,
+        consul::judge,
     ] {
         examine(facts, &mut report);
     }

@@ -6,6 +6,7 @@
 mod support;
 
 mod consul_checks;
+mod consul_forwarding;
 mod consul_migration;
 mod containers;
 mod demo;

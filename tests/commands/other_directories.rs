@@ -48,7 +48,7 @@ fn count(server: &ScriptedServer, start: &str) -> usize {
     server.seen().iter().filter(|request| request.line.starts_with(start)).count()
 }
 
-fn forwarding(place: &Place, servers: &[String], more: &str) -> Agent {
+pub(super) fn forwarding(place: &Place, servers: &[String], more: &str) -> Agent {
     std::fs::write(place.path("consul.toml"), format!("consul = {servers:?}\n{more}")).unwrap();
     place.start("one", &["--config", place.path("consul.toml").to_str().unwrap()])
 }
@@ -277,7 +277,7 @@ fn over_tcp(place: &Place, servers: &[String], more: &str) -> (Agent, impl Fn(&s
     (agent, ask)
 }
 
-fn write_token(place: &Place, key: &str, token: &str) -> String {
+pub(super) fn write_token(place: &Place, key: &str, token: &str) -> String {
     let file = std::fs::File::options().create_new(true).write(true).mode(0o600).open(place.path(key));
     file.unwrap().write_all(token.as_bytes()).unwrap();
     format!("{key} = {:?}\n", place.path(key))
@@ -436,7 +436,7 @@ fn only_sessions_with_a_ttl_and_transactions_of_keys_are_passed_on() {
         ("/v1/session/%63reate", r#"{"TTL": "0s"}"#, 400),
         ("/v1/session/create", r#"{"TTL": "10s", "checks": ["disk"]}"#, 400),
         ("/v1/txn", r#"[{"KV": {}}, {"Service": {}}]"#, 501),
-        ("/v1/kv/%2e%2e/agent/leave", "", 400),
+        ("/v1/kv/%2e%2e/agent/leave", "", 301),
         ("/v1/agent/token/default", "{}", 401),
     ] {
         assert_eq!(agent.put(path, body).status, status, "{path} {body}");
@@ -456,7 +456,7 @@ fn token_of_the_agent_is_replaced_and_a_rule_limits_the_callers() {
         + &write_token(&place, "consul_token_file", "token-from-the-file");
     let agent = forwarding(&place, &[consul.addr.to_string()], &settings);
     for (query, header, expected) in [
-        ("", "Accept: */*", None),
+        ("", "Accept: */*", Some("anonymous")),
         ("", "Authorization: Bearer token-of-the-agent", Some("token-from-the-file")),
         ("?token=token-of-the-agent", "X-Consul-Token: own", Some("own")),
         ("?token=own", "X-Consul-Token: token-of-the-agent", Some("own")),

@@ -3,9 +3,15 @@
 //! A request goes to the server that answered last, and to the next one if that fails. A change is repeated only if it cannot
 //! have been made. Like Consul's agents, each host picks a server at random every few minutes, so that a server that has
 //! restarted gets its share again.
+//!
+//! A caller gets what a Consul client agent would give it. `.ci/consul-forwarding` compares the two.
 
+mod redirect;
 mod request;
 mod server;
+mod token;
+
+pub(super) use server::ServerDiagnosis;
 
 use super::access::{Allowed, Token};
 use super::query::{WaitLimits, parse_blocking};
@@ -17,7 +23,7 @@ use http::header::{CONNECTION, HeaderValue, TRANSFER_ENCODING};
 use http::{Response, StatusCode};
 use http_body_util::BodyExt as _;
 use hyper::body::Incoming;
-use request::ForwardedRequest;
+use request::{ForwardedRequest, RequestEffect};
 use serde_json::Value;
 use server::{ConsulServer, REQUESTS_MAX, RequestPermit, WATCHES_MAX};
 use std::sync::Arc;
@@ -26,8 +32,13 @@ use std::time::Duration;
 use tokio::sync::Mutex;
 use tokio::time::{Instant, timeout};
 
-/// Maximum time for an answer, apart from the wait of a blocking query. Consul holds a request for 7 s while it has no leader.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time for the response to a read, apart from the wait of a blocking query: Consul's `limits.rpc_client_timeout`.
+const READ_TIMEOUT: Duration = Duration::from_secs(60);
+/// The same for a change. Consul holds a request for 7 s while it has no leader. A longer wait would cost a session its
+/// renewal when a healthy server passes it on to a frozen leader.
+const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Maximum time for a short body to follow its headers.
+const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 /// Consul's defaults.
 const WAIT: WaitLimits = WaitLimits { default: Duration::from_secs(300), max: Duration::from_secs(600) };
 const PICK_INTERVAL: Duration = Duration::from_secs(150);
@@ -42,7 +53,7 @@ pub(crate) fn is_forwarded(path: &str) -> bool {
 /// The configured servers.
 #[derive(Debug)]
 pub(crate) struct ConsulServers {
-    servers: Vec<ConsulServer>,
+    servers: Vec<Arc<ConsulServer>>,
     /// For callers without a token of Consul.
     token: Option<Token>,
     /// The rule `access.consul`.
@@ -66,7 +77,7 @@ impl ConsulServers {
     ) -> Self {
         Self {
             first: AtomicUsize::new(rand::random_range(0..urls.len())),
-            servers: urls.into_iter().map(|url| ConsulServer::new(url, tls.clone())).collect(),
+            servers: urls.into_iter().map(|url| Arc::new(ConsulServer::new(url, tls.clone()))).collect(),
             token,
             allowed,
             picked_at: Mutex::new(Instant::now()),
@@ -79,35 +90,42 @@ impl ConsulServers {
         self.pick_again_if_due();
         let access = Arc::clone(&call.app.access);
         let token =
-            access.token_for_consul(&call.headers, &call.query, self.token.as_ref()).map(<[u8]>::to_vec);
-        if access.lacks_token(call.caller, &call.headers) && !self.is_issued(&call, token.as_deref()).await? {
+            token::choose(&call.query, &call.headers, access.own_token().as_ref(), self.token.as_ref());
+        if access.lacks_token(call.caller, &call.headers) && !self.is_issued(&call, token.as_ref()).await? {
             return Err(access.refuse_token(call.caller, ", or a token that Consul has issued"));
         }
+        if let Some(redirect) = redirect::to_clean_path(&call.method, &call.question) {
+            return Ok(redirect);
+        }
         let body = call.body().await?;
-        let request = ForwardedRequest::new(&call, body, token.as_deref(), self.via)?;
-        let (index, wait) = parse_blocking(&call.query, WAIT)?;
-        let (creates_session, wait) = (request.creates_session, (index != 0).then_some(wait + wait / 16));
-        let (response, permit) = self.send(request, wait).await?;
-        if creates_session && response.status() == StatusCode::FORBIDDEN {
-            let reason = timeout(ANSWER_TIMEOUT, read_reason(response.into_body())).await.unwrap_or_default();
-            let text = format!(
-                "{reason}. The session would belong to a server of Consul and not to this host: expected a token that may \
-                 write sessions of the servers' nodes, as with session_prefix \"\" {{ policy = \"write\" }}"
-            );
-            return Err(Failure::new(StatusCode::FORBIDDEN, text));
+        let is_anonymous = token.is_none();
+        let request = ForwardedRequest::new(&call, body, token, self.via)?;
+        let effect = request.effect;
+        // The servers reject invalid values, on the endpoints that use them.
+        let wait = match parse_blocking(&call.query, WAIT) {
+            Ok((index, wait)) if index != 0 && effect == RequestEffect::Read => Some(wait + wait / 16),
+            _ => None,
+        };
+        let (mut response, permit) = self.send(request, wait).await?;
+        if effect == RequestEffect::CreateSession && response.status() == StatusCode::FORBIDDEN {
+            return Err(session_refusal(response.into_body()).await);
+        }
+        if is_anonymous {
+            // Consul does not tell a caller without a token that there is more to see.
+            response.headers_mut().remove("x-consul-results-filtered-by-acls");
         }
         Ok(reply(response, permit))
     }
 
     /// Whether Consul has issued this token. Without ACLs it has issued none.
-    async fn is_issued(&self, call: &Call, token: Option<&[u8]>) -> Result<bool, Failure> {
+    async fn is_issued(&self, call: &Call, token: Option<&HeaderValue>) -> Result<bool, Failure> {
         let Some(token) = token else { return Ok(false) };
         let (response, _permit) = self.send(ForwardedRequest::of_token(call, token, self.via)?, None).await?;
         let status = response.status();
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
             return Err(Failure::new(status, "Consul's servers cannot check the token now"));
         }
-        let body = timeout(ANSWER_TIMEOUT, read_body(response.into_body(), 1 << 20)).await;
+        let body = timeout(BODY_TIMEOUT, read_body(response.into_body(), 1 << 20)).await;
         let token: Option<Value> = body.ok().and_then(|body| serde_json::from_slice(&body.ok()?).ok());
         let accessor = token.as_ref().and_then(|token| token["AccessorID"].as_str());
         Ok(status == StatusCode::OK && accessor.is_some_and(|it| it != ANONYMOUS_ACCESSOR))
@@ -124,8 +142,11 @@ impl ConsulServers {
         for at in (first..first + count).map(|at| at % count) {
             let server = &self.servers[at];
             let Some(permit) = server.permit(wait.is_some()) else { continue };
-            let patience = ANSWER_TIMEOUT + wait.unwrap_or_default();
-            let response = server.send(request.http.clone(), &permit, patience).await;
+            let response = if request.effect == RequestEffect::Read {
+                server.send_unless_frozen(request.http.clone(), READ_TIMEOUT + wait.unwrap_or_default()).await
+            } else {
+                server.send(request.http.clone(), CHANGE_TIMEOUT).await
+            };
             let status = response.as_ref().ok().map(Response::status);
             let is_turned_away =
                 matches!(status, Some(StatusCode::TOO_MANY_REQUESTS | StatusCode::LOOP_DETECTED));
@@ -136,11 +157,11 @@ impl ConsulServers {
                 self.first.compare_exchange(at, (at + 1) % count, Ordering::Relaxed, Ordering::Relaxed).ok();
             }
             match response {
-                Ok(response) if is_turned_away || (has_failed && request.is_repeatable) => {
+                Ok(response) if is_turned_away || (has_failed && request.effect.is_repeatable()) => {
                     refusal = Some((response, permit));
                 }
                 Ok(response) => return Ok((response, permit)),
-                Err(OutboundError::Broken(problem)) if !request.is_repeatable => {
+                Err(OutboundError::Broken(problem)) if !request.effect.is_repeatable() => {
                     let text = format!("Consul at {}: {problem}; the change may have been made", server.url);
                     return Err(Failure::new(StatusCode::BAD_GATEWAY, text));
                 }
@@ -166,6 +187,11 @@ impl ConsulServers {
         })
     }
 
+    /// Tests all servers concurrently.
+    pub(super) async fn diagnose(&self) -> Vec<ServerDiagnosis> {
+        futures_util::future::join_all(self.servers.iter().map(|server| server.diagnose())).await
+    }
+
     /// Moves to a random server if it responds, so that no caller has to find out that it does not.
     fn pick_again_if_due(self: &Arc<Self>) {
         let Some(mut picked_at) = self.picked_at.try_lock().ok().filter(|at| at.elapsed() >= PICK_INTERVAL)
@@ -180,6 +206,16 @@ impl ConsulServers {
             }
         });
     }
+}
+
+/// Consul's reason, and the likely cause if the token is valid.
+async fn session_refusal(body: Incoming) -> Failure {
+    let mut text = timeout(BODY_TIMEOUT, read_reason(body)).await.unwrap_or_default();
+    if text.contains("Permission denied") {
+        text += ". The session would belong to a server of Consul and not to this host: expected a token that may write \
+                 sessions of the servers' nodes, as with session_prefix \"\" { policy = \"write\" }";
+    }
+    Failure::new(StatusCode::FORBIDDEN, text)
 }
 
 fn reply(answer: Response<Incoming>, permit: RequestPermit) -> HttpReply {

@@ -3,64 +3,92 @@
 //! Consul ties a session to the node that got the request, and ends it when that node fails. Here that node is a server, whose
 //! health says nothing about the caller. So a session gets no checks, and must have a TTL.
 
-use super::super::query::{QueryString, decode};
+use super::super::query::QueryString;
 use super::super::reply::Failure;
 use super::super::route::Call;
+use super::token;
 use crate::model::parse_go_duration;
 use bytes::Bytes;
-use http::header::VIA;
+use http::header::{HeaderValue, VIA};
 use http::{Method, Request, StatusCode};
+use percent_encoding::percent_decode_str;
+use serde::de::DeserializeOwned;
 use serde_json::{Map, Value, json};
 
-const HEADERS: [&str; 6] =
-    ["accept", "accept-encoding", "content-type", "user-agent", "x-consul-namespace", "x-consul-partition"];
+const HEADERS: [&str; 7] = [
+    "accept",
+    "accept-encoding",
+    "cache-control",
+    "content-type",
+    "user-agent",
+    "x-consul-namespace",
+    "x-consul-partition",
+];
 /// How an agent's entry in the header `Via` begins.
 const VIA_PREFIX: &str = "1.1 shoal-";
 /// Agents that may pass one request on, such as that of a container and that of its host.
 const HOPS_MAX: usize = 2;
+/// The operations of a transaction that change nothing.
+const READING_VERBS: [&str; 6] =
+    ["get", "get-or-empty", "get-tree", "check-index", "check-session", "check-not-exists"];
 
 pub(super) struct ForwardedRequest {
     pub(super) http: Request<Bytes>,
-    /// Whether it does no harm if it arrives twice.
-    pub(super) is_repeatable: bool,
-    pub(super) creates_session: bool,
+    pub(super) effect: RequestEffect,
+}
+
+/// What a request does on the servers.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RequestEffect {
+    Read,
+    RenewSession,
+    CreateSession,
+    OtherChange,
+}
+
+impl RequestEffect {
+    /// Whether it does no harm if the request arrives twice.
+    pub(super) const fn is_repeatable(self) -> bool {
+        matches!(self, Self::Read | Self::RenewSession)
+    }
 }
 
 impl ForwardedRequest {
     /// `via` identifies this agent.
-    pub(super) fn new(call: &Call, body: Vec<u8>, token: Option<&[u8]>, via: u64) -> Result<Self, Failure> {
+    pub(super) fn new(
+        call: &Call,
+        body: Vec<u8>,
+        token: Option<HeaderValue>,
+        via: u64,
+    ) -> Result<Self, Failure> {
         let (path, query) = call.question.split_once('?').unwrap_or((&call.question, ""));
-        let decoded = decode(path, false).unwrap_or_default();
-        if decoded.split('/').any(|segment| segment == "..") {
-            return Err(Failure::bad(format!("Invalid URL path {path:?}: expected no \"..\" in it")));
-        }
-        let creates_session = decoded == "/v1/session/create";
-        let body = match decoded.as_str() {
-            _ if creates_session => session(&body)?,
-            "/v1/txn" => require_only_keys(&body).map(|()| body)?,
-            _ => body,
+        let decoded: Vec<u8> = percent_decode_str(path).collect();
+        let (effect, body) = match (&call.method, decoded.as_slice()) {
+            (&Method::PUT, b"/v1/session/create") => (RequestEffect::CreateSession, session(&body)?),
+            (&Method::PUT, b"/v1/txn") => transaction(&body)?,
+            (method, _) if method.is_safe() => (RequestEffect::Read, body),
+            (_, path) if path.starts_with(b"/v1/session/renew/") => (RequestEffect::RenewSession, body),
+            _ => (RequestEffect::OtherChange, body),
         };
         // The name of this cluster stands for the datacenter of the servers.
-        let is_kept = |it: &QueryString| !it.has("token") && it.get("dc") != call.app.info.datacenter;
+        let is_local = call.query.get("dc") == call.app.info.datacenter;
+        let is_kept = |pair: &QueryString| !(pair.has("token") || (is_local && pair.has("dc")));
         let uri = with_query(path, query, is_kept);
         let mut request =
             Request::builder().method(call.method.clone()).uri(uri).header(VIA, hops(call, via)?);
         for (name, value) in HEADERS.into_iter().filter_map(|name| Some((name, call.headers.get(name)?))) {
             request = request.header(name, value.as_bytes());
         }
-        if let Some(token) = token {
-            request = request.header("x-consul-token", token);
-        }
-        let http = request.body(body.into()).map_err(invalid)?;
-        let is_repeatable = call.method == Method::GET || decoded.starts_with("/v1/session/renew/");
-        Ok(Self { http, is_repeatable, creates_session })
+        let token = token.unwrap_or_else(|| token::placeholder(&decoded));
+        let http = request.header("x-consul-token", token).body(body.into()).map_err(invalid)?;
+        Ok(Self { http, effect })
     }
 
     /// The request for the description of a token.
-    pub(super) fn of_token(call: &Call, token: &[u8], via: u64) -> Result<Self, Failure> {
+    pub(super) fn of_token(call: &Call, token: &HeaderValue, via: u64) -> Result<Self, Failure> {
         let request = Request::get("/v1/acl/token/self").header(VIA, hops(call, via)?);
         let http = request.header("x-consul-token", token).body(Bytes::new()).map_err(invalid)?;
-        Ok(Self { http, is_repeatable: true, creates_session: false })
+        Ok(Self { http, effect: RequestEffect::Read })
     }
 
     /// Makes a blocking query return at once.
@@ -76,7 +104,7 @@ fn invalid(error: http::Error) -> Failure {
 }
 
 fn with_query(path: &str, query: &str, is_kept: impl Fn(&QueryString) -> bool) -> String {
-    let kept = query.split('&').filter(|pair| QueryString::parse(pair).is_ok_and(|it| is_kept(&it)));
+    let kept = query.split('&').filter(|pair| is_kept(&QueryString::parse_lossy(pair)));
     let query = kept.collect::<Vec<_>>().join("&");
     if query.is_empty() { path.to_owned() } else { format!("{path}?{query}") }
 }
@@ -102,15 +130,20 @@ fn take(object: &mut Map<String, Value>, field: &str) -> Vec<Value> {
     keys.iter().filter_map(|key| object.remove(key)).collect()
 }
 
-fn undecodable(error: serde_json::Error) -> Failure {
-    Failure::bad(format!("Request decode failed: {error}"))
+/// The first JSON value and its text. Like Consul, this ignores what follows it.
+fn first_value<T: DeserializeOwned + Default>(body: &[u8]) -> Result<(T, &[u8]), Failure> {
+    let mut values = serde_json::Deserializer::from_slice(body).into_iter::<Option<T>>();
+    match values.next() {
+        Some(Ok(value)) => Ok((value.unwrap_or_default(), &body[..values.byte_offset()])),
+        Some(Err(error)) => Err(Failure::bad(format!("Request decode failed: {error}"))),
+        None => Err(Failure::bad("Request decode failed: the body is empty, expected JSON")),
+    }
 }
 
 /// The body that creates a session without a node and without checks.
 fn session(body: &[u8]) -> Result<Vec<u8>, Failure> {
     let body = if body.trim_ascii().is_empty() { b"{}" } else { body };
-    let mut session =
-        serde_json::from_slice::<Option<Map<_, _>>>(body).map_err(undecodable)?.unwrap_or_default();
+    let (mut session, _) = first_value::<Map<String, Value>>(body)?;
     let ttl = take(&mut session, "TTL").pop().unwrap_or_default();
     if ttl.as_str().and_then(parse_go_duration).is_none_or(|ttl| ttl.is_zero()) {
         return Err(Failure::bad(format!(
@@ -120,6 +153,9 @@ fn session(body: &[u8]) -> Result<Vec<u8>, Failure> {
     }
     for field in ["Checks", "NodeChecks", "ServiceChecks"] {
         let lists = take(&mut session, field);
+        if let Some(other) = lists.iter().find(|list| !list.is_array() && !list.is_null()) {
+            return Err(Failure::bad(format!("Invalid Session {field} {other}: expected a list")));
+        }
         if let Some(check) =
             lists.iter().filter_map(Value::as_array).flatten().find(|check| *check != "serfHealth")
         {
@@ -137,20 +173,25 @@ fn session(body: &[u8]) -> Result<Vec<u8>, Failure> {
     Ok(Value::Object(session).to_string().into_bytes())
 }
 
-/// Other operations would change Consul's catalog, past the rules of `[access.register]`.
-fn require_only_keys(body: &[u8]) -> Result<(), Failure> {
-    let operations: Vec<Map<String, Value>> = serde_json::from_slice(body).map_err(undecodable)?;
-    match operations
-        .iter()
-        .flatten()
-        .find(|(kind, value)| !kind.eq_ignore_ascii_case("KV") && !value.is_null())
-    {
-        Some((kind, _)) => Err(Failure::new(
-            StatusCode::NOT_IMPLEMENTED,
-            format!(
+/// Accepts only operations on keys. Others would change Consul's catalog, past the rules of `[access.register]`.
+fn transaction(body: &[u8]) -> Result<(RequestEffect, Vec<u8>), Failure> {
+    let (operations, text) = first_value::<Vec<Map<String, Value>>>(body)?;
+    let mut effect = RequestEffect::Read;
+    for (kind, operation) in operations.iter().flatten().filter(|(_, operation)| !operation.is_null()) {
+        if !kind.eq_ignore_ascii_case("KV") {
+            let text = format!(
                 "Transaction with an operation {kind:?}: expected only KV, because nothing else is passed on to Consul"
-            ),
-        )),
-        None => Ok(()),
+            );
+            return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, text));
+        }
+        let mut verbs = operation
+            .as_object()
+            .into_iter()
+            .flatten()
+            .filter(|(field, _)| field.eq_ignore_ascii_case("Verb"));
+        if verbs.any(|(_, verb)| !READING_VERBS.iter().any(|reading| verb == reading)) {
+            effect = RequestEffect::OtherChange;
+        }
     }
+    Ok((effect, text.to_vec()))
 }

@@ -1,0 +1,64 @@
+//! Chooses the token that a request carries to Consul's servers.
+//!
+//! A client agent talks RPC to the servers, where an empty token means the anonymous one. Shoal talks HTTP, where a server
+//! replaces an empty token with its own `acl.tokens.default`. So every request carries a token, also if the caller has none.
+
+use super::super::access::Token;
+use super::super::query::QueryString;
+use http::HeaderMap;
+use http::header::{AUTHORIZATION, HeaderValue};
+
+/// The secret of the anonymous token, in every Consul cluster.
+const ANONYMOUS: HeaderValue = HeaderValue::from_static("anonymous");
+/// A secret for which Consul finds no token: the ones that it issues are UUIDs.
+const UNKNOWN: HeaderValue = HeaderValue::from_static("no-such-token");
+/// These act on the caller's token itself. For a caller without one, they do not fall back to the anonymous token.
+const ABOUT_OWN_TOKEN: [&[u8]; 2] = [b"/v1/acl/token/self", b"/v1/acl/logout"];
+
+/// The token that Consul would find in the request, if the agent's `own` token were not in it. Otherwise `default`, if the
+/// caller has sent `own` or the agent has none.
+pub(super) fn choose(
+    query: &QueryString,
+    headers: &HeaderMap,
+    own: Option<&Token>,
+    default: Option<&Token>,
+) -> Option<HeaderValue> {
+    // In Consul's order of precedence. Only the first value of each counts, even if it is empty.
+    let sources: [Vec<&[u8]>; 3] = [
+        query.all("token").map(str::as_bytes).collect(),
+        headers.get_all("x-consul-token").iter().map(HeaderValue::as_bytes).collect(),
+        headers.get_all(AUTHORIZATION).iter().map(bearer_token).collect(),
+    ];
+    let is_own = |token: &[u8]| own.is_some_and(|own| own.is(token.trim_ascii()));
+    let mut first_values = sources.iter().filter_map(|values| values.iter().find(|token| !is_own(token)));
+    if let Some(token) = first_values.find(|token| !token.is_empty()) {
+        return Some(header_value(token));
+    }
+    if own.is_some() && !sources.iter().flatten().any(|token| is_own(token)) {
+        return None;
+    }
+    default.map(|token| header_value(token.as_bytes()))
+}
+
+/// What to send for a caller without a token. `path` is decoded.
+pub(super) fn placeholder(path: &[u8]) -> HeaderValue {
+    if ABOUT_OWN_TOKEN.contains(&path) { UNKNOWN } else { ANONYMOUS }
+}
+
+/// The first word after `Bearer`. Empty for other schemes.
+fn bearer_token(authorization: &HeaderValue) -> &[u8] {
+    match authorization.as_bytes().split_at_checked("Bearer ".len()) {
+        Some((scheme, rest)) if scheme.eq_ignore_ascii_case(b"Bearer ") => {
+            rest.trim_ascii().split(|byte| *byte == b' ').next().unwrap_or_default().trim_ascii()
+        }
+        _ => b"",
+    }
+}
+
+/// A server trims headers, which would turn a padded token into a valid one, and a blank one into its default token.
+fn header_value(token: &[u8]) -> HeaderValue {
+    match HeaderValue::from_bytes(token) {
+        Ok(value) if token.trim_ascii() == token => value,
+        _ => UNKNOWN,
+    }
+}

@@ -1,0 +1,45 @@
+//! The servers in the setting `consul`, to which the agent forwards requests for keys, sessions and ACLs.
+
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::{Facts, count};
+
+/// The agent's test of one server.
+#[derive(Debug, Clone, serde::Deserialize)]
+pub(crate) struct ConsulServerFacts {
+    url: String,
+    /// Why the server cannot serve requests.
+    problem: Option<String>,
+}
+
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
+    let servers = &facts.consul_servers;
+    if servers.is_empty() {
+        return;
+    }
+    let problems: Vec<String> = servers
+        .iter()
+        .filter_map(|server| Some(format!("{}: {}", server.url, server.problem.as_ref()?)))
+        .collect();
+    if problems.is_empty() {
+        return report.pass_since(
+            report.findings.len(),
+            "consul",
+            format!("reached {}", count(servers.len(), "server")),
+        );
+    }
+    let (severity, which, means) = if problems.len() == servers.len() {
+        (Severity::Critical, "no server".to_owned(), "requests for keys, sessions and ACLs fail on this host")
+    } else {
+        let which = format!("only {} of {} servers", servers.len() - problems.len(), servers.len());
+        (Severity::Warning, which, "requests for keys, sessions and ACLs depend on the remaining servers")
+    };
+    report.add(
+        DoctorFinding::new("consul_unreachable", severity, "Consul")
+            .seen(format!("{which} in the setting consul can be reached: {}", problems.join("; ")))
+            .means(means)
+            .remedy(
+                "check that these servers run and accept other hosts (client_addr), and that the scheme, the port and \
+                 the TLS settings match theirs",
+            ),
+    );
+}
