@@ -16,7 +16,9 @@ use super::{
     registrars, routing, shoal, ui, unsupported, watch,
 };
 use axum::body::Body;
-use http::header::{ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue, IF_NONE_MATCH};
+use http::header::{
+    ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue, IF_NONE_MATCH, USER_AGENT,
+};
 use http::request::Parts;
 use http::{HeaderMap, Method, Request, StatusCode};
 use http_body_util::BodyExt as _;
@@ -448,7 +450,8 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
 }
 
 /// All headers that handlers read.
-const HEADERS_READ: [HeaderName; 7] = [
+const HEADERS_READ: [HeaderName; 8] = [
+    USER_AGENT,
     PURPOSE_HEADER,
     ACCEPT,
     CACHE_CONTROL,
