@@ -1,6 +1,6 @@
 //! Runs the diagnostics that callers request, one at a time.
 
-use super::callers::Callers;
+use super::requesters::Requesters;
 use crate::core::Agent;
 use crate::core::diagnostics::{Link, SUBJECTS_MAX, Trip};
 use crate::model::{
@@ -72,20 +72,20 @@ impl DiagnosticQueue {
         nodes: Vec<NodeName>,
         reply: Reply<Box<Examination>>,
         agent: &mut Agent,
-        callers: &mut Callers,
+        requesters: &mut Requesters,
         now: Instant,
     ) {
         if self.waiting.len() >= WAITING_MAX {
-            callers.respond(reply, Err(RequestError::Busy("too many diagnostics are already waiting")));
+            requesters.respond(reply, Err(RequestError::Busy("too many diagnostics are already waiting")));
             return;
         }
         self.waiting.push_back(DiagnosticCaller { nodes, reply });
         if !self.is_running {
-            self.start_next(agent, callers, now);
+            self.start_next(agent, requesters, now);
         }
     }
 
-    fn start_next(&mut self, agent: &mut Agent, callers: &mut Callers, now: Instant) {
+    fn start_next(&mut self, agent: &mut Agent, requesters: &mut Requesters, now: Instant) {
         let Some(DiagnosticCaller { nodes, .. }) = self.waiting.front() else { return };
         let keys =
             if nodes.is_empty() { sample(agent, now) } else { nodes.iter().map(NodeName::key).collect() };
@@ -94,7 +94,7 @@ impl DiagnosticQueue {
         if !self.is_running
             && let Some(caller) = self.waiting.pop_front()
         {
-            callers.respond(caller.reply, Err(RequestError::ShuttingDown));
+            requesters.respond(caller.reply, Err(RequestError::ShuttingDown));
         }
     }
 
@@ -105,7 +105,7 @@ impl DiagnosticQueue {
         (found, network): (Examination, NetworkFacts),
         query: SystemQuery,
         agent: &mut Agent,
-        callers: &mut Callers,
+        requesters: &mut Requesters,
         now: Instant,
     ) {
         self.is_running = false;
@@ -118,7 +118,7 @@ impl DiagnosticQueue {
                 drop(caller.reply.send(Ok(Box::new(found))));
             });
         }
-        self.start_next(agent, callers, now);
+        self.start_next(agent, requesters, now);
     }
 
     /// Returns what the protocol knows. The facts about process, socket, disk and joins are left empty.
@@ -223,15 +223,15 @@ mod tests {
 
     #[tokio::test]
     async fn callers_beyond_the_limit_are_refused_while_the_others_wait() {
-        let (mut agent, (mut callers, ..)) = (lone_agent(), Callers::new());
+        let (mut agent, (mut requesters, ..)) = (lone_agent(), Requesters::new());
         let mut queue = DiagnosticQueue::new(None, None, Handle::current());
         let mut responses = Vec::new();
         for _ in 0..=WAITING_MAX {
             let (reply, response) = oneshot::channel();
-            queue.request(Vec::new(), reply, &mut agent, &mut callers, NOW);
+            queue.request(Vec::new(), reply, &mut agent, &mut requesters, NOW);
             responses.push(response);
         }
-        callers.send_responses();
+        requesters.send_responses();
         assert!(queue.is_running());
         let mut last = responses.pop().expect("was pushed");
         assert!(matches!(last.try_recv(), Ok(Err(RequestError::Busy(_)))));

@@ -1,10 +1,10 @@
 //! Keeps the node and its peers able to find each other: joins the cluster, explains failed attempts, and follows
 //! changes of this host's addresses.
 
-use super::callers::Callers;
 use super::first_boot::{FirstBoot, OpenSearch};
 use super::jobs::BackgroundJobs;
 use super::join_programs::JoinPrograms;
+use super::requesters::Requesters;
 use super::schedule::CatalogProgress;
 use crate::core::Agent;
 use crate::model::{Instant, JoinFacts, JoinProgramFacts, LostAddress};
@@ -50,16 +50,21 @@ impl Discovery {
         self.joiner.next_wake().into_iter().chain(self.host.next()).min()
     }
 
-    pub(super) fn handle_timeout(&mut self, jobs: &BackgroundJobs, callers: &mut Callers, now: Instant) {
+    pub(super) fn handle_timeout(
+        &mut self,
+        jobs: &BackgroundJobs,
+        requesters: &mut Requesters,
+        now: Instant,
+    ) {
         if let Some(job) = self.joiner.due(now) {
             jobs.resolve(job);
         }
-        callers.respond_all(self.joiner.overdue(now));
+        requesters.respond_all(self.joiner.overdue(now));
     }
 
     /// Fails the joins that callers still wait for.
-    pub(super) fn close(self, callers: &mut Callers) {
-        callers.respond_all(self.joiner.close());
+    pub(super) fn close(self, requesters: &mut Requesters) {
+        requesters.respond_all(self.joiner.close());
     }
 
     // ---- joining
@@ -70,31 +75,31 @@ impl Discovery {
         addrs: &[String],
         reply: Reply<usize>,
         jobs: &BackgroundJobs,
-        callers: &mut Callers,
+        requesters: &mut Requesters,
         now: Instant,
     ) {
         match self.joiner.ask(addrs, reply, now) {
             Ok(job) => jobs.resolve(job),
-            Err((reply, refusal)) => callers.respond(reply, refusal),
+            Err((reply, refusal)) => requesters.respond(reply, refusal),
         }
     }
 
     /// Returns the resolved addresses that the protocol should join through.
-    pub(super) fn resolved(&mut self, resolved: Resolved, callers: &mut Callers) -> Vec<SocketAddr> {
+    pub(super) fn resolved(&mut self, resolved: Resolved, requesters: &mut Requesters) -> Vec<SocketAddr> {
         let (addrs, refusal) = self.joiner.resolved(resolved);
-        callers.respond_all(refusal);
+        requesters.respond_all(refusal);
         self.has_family_news = true;
         addrs
     }
 
     /// A cluster with this many members has responded.
-    pub(super) fn joined(&mut self, members: usize, callers: &mut Callers) {
-        callers.respond_all(self.joiner.joined(members));
+    pub(super) fn joined(&mut self, members: usize, requesters: &mut Requesters) {
+        requesters.respond_all(self.joiner.joined(members));
     }
 
     /// `live` are the addresses of all live members, including this node.
-    pub(super) fn members_changed(&mut self, live: &[SocketAddr], callers: &mut Callers, now: Instant) {
-        callers.respond_all(self.joiner.members(live, now));
+    pub(super) fn members_changed(&mut self, live: &[SocketAddr], requesters: &mut Requesters, now: Instant) {
+        requesters.respond_all(self.joiner.members(live, now));
     }
 
     pub(super) fn note_undelivered(&mut self, addr: SocketAddr, why: DeliveryFailure) {

@@ -1,6 +1,6 @@
 //! Marks failed members as left (force-leave): on request, and those that have a former name of this host.
 
-use super::callers::Callers;
+use super::requesters::Requesters;
 use crate::core::{Agent, ForceLeaveError};
 use crate::model::{Instant, MemberStatus, NodeKey, NodeName};
 use crate::node::former::{FormerName, FormerNames};
@@ -25,7 +25,7 @@ impl ForceLeaves {
         prune: bool,
         reply: Reply<()>,
         agent: &mut Agent,
-        callers: &mut Callers,
+        requesters: &mut Requesters,
         now: Instant,
     ) {
         let result = agent.force_leave(&node, prune, now);
@@ -39,11 +39,11 @@ impl ForceLeaves {
             Ok(()) => tracing::info!(%node, prune, "marked a failed member as left"),
             Err(error) => tracing::debug!(%node, %error, "cannot mark a member as left"),
         }
-        callers.respond(reply, result.map_err(|e| RequestError::ForceLeave(e.to_string())));
+        requesters.respond(reply, result.map_err(|e| RequestError::ForceLeave(e.to_string())));
     }
 
     /// Answers the callers that waited for this member: it has responded, or it has not.
-    pub(super) fn failure_awaited(&mut self, key: NodeKey, is_silent: bool, callers: &mut Callers) {
+    pub(super) fn failure_awaited(&mut self, key: NodeKey, is_silent: bool, requesters: &mut Requesters) {
         for (node, reply) in self.waiting.extract_if(.., |(node, _)| node.key() == key) {
             let result = if is_silent {
                 tracing::info!(%node, "a member does not respond and will be marked as left once it has failed");
@@ -52,7 +52,7 @@ impl ForceLeaves {
                 let error = ForceLeaveError::NotFailed(node, MemberStatus::Alive);
                 Err(RequestError::ForceLeave(error.to_string()))
             };
-            callers.respond(reply, result);
+            requesters.respond(reply, result);
         }
     }
 
@@ -85,24 +85,24 @@ mod tests {
 
     #[test]
     fn unknown_member_is_refused_without_waiting() {
-        let (mut leaves, (mut callers, ..)) = (ForceLeaves::new(Vec::new()), Callers::new());
+        let (mut leaves, (mut requesters, ..)) = (ForceLeaves::new(Vec::new()), Requesters::new());
         let (reply, mut response) = oneshot::channel();
-        leaves.request(name("two"), false, reply, &mut lone_agent(), &mut callers, NOW);
-        callers.send_responses();
+        leaves.request(name("two"), false, reply, &mut lone_agent(), &mut requesters, NOW);
+        requesters.send_responses();
         assert!(matches!(response.try_recv(), Ok(Err(RequestError::ForceLeave(_)))));
     }
 
     #[test]
     fn verdict_goes_only_to_the_callers_that_wait_for_that_member() {
-        let (mut leaves, (mut callers, ..)) = (ForceLeaves::new(Vec::new()), Callers::new());
+        let (mut leaves, (mut requesters, ..)) = (ForceLeaves::new(Vec::new()), Requesters::new());
         let [mut silent, mut alive, mut undecided] = ["silent", "alive", "undecided"].map(|node| {
             let (reply, response) = oneshot::channel();
             leaves.waiting.push((name(node), reply));
             response
         });
-        leaves.failure_awaited(name("silent").key(), true, &mut callers);
-        leaves.failure_awaited(name("alive").key(), false, &mut callers);
-        callers.send_responses();
+        leaves.failure_awaited(name("silent").key(), true, &mut requesters);
+        leaves.failure_awaited(name("alive").key(), false, &mut requesters);
+        requesters.send_responses();
         assert_eq!(silent.try_recv(), Ok(Ok(())));
         assert!(matches!(alive.try_recv(), Ok(Err(RequestError::ForceLeave(_)))));
         assert_eq!(undecided.try_recv(), Err(oneshot::error::TryRecvError::Empty));

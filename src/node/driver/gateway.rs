@@ -3,8 +3,8 @@
 //!
 //! The gateway passes each datagram to the protocol that it belongs to, and sends the datagrams of all three.
 
-use super::callers::Callers;
 use super::jobs::BackgroundJobs;
+use super::requesters::Requesters;
 use crate::core::{Agent, Event, Outgoing};
 use crate::model::{ClusterPart, Instant, LinkCounts, RefusedSend, SocketFacts};
 use crate::node::farewell::Farewell;
@@ -198,8 +198,8 @@ impl Gateway {
     }
 
     /// Carries the published view to other clusters, and what they have sent to this one.
-    pub(super) fn run_links(&mut self, agent: &mut Agent, callers: &mut Callers, now: Instant) {
-        callers.respond_all(self.links.run(agent, now));
+    pub(super) fn run_links(&mut self, agent: &mut Agent, requesters: &mut Requesters, now: Instant) {
+        requesters.respond_all(self.links.run(agent, now));
     }
 
     /// Returns the linked clusters if they have changed since the last call.

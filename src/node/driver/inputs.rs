@@ -3,10 +3,10 @@
 //! [`Driver::handle`] is the only entry. It drains the protocol's outputs after each input, so no handler has to.
 
 use super::Driver;
-use super::callers::QueuedRequest;
 use super::diagnostics::path_samples;
 use super::gateway::ReceivedDatagram;
 use super::jobs::JobResult;
+use super::requesters::QueuedRequest;
 use super::steps::StepScope;
 use super::termination::ShutdownSignal;
 use crate::core::diagnostics::Link;
@@ -63,7 +63,7 @@ impl Driver {
     pub(super) fn handle(&mut self, input: LoopInput, now: Instant) {
         self.dispatch(input, now);
         self.drain(now);
-        while self.storage.apply_next(&mut self.agent, &mut self.callers, now) {
+        while self.storage.apply_next(&mut self.agent, &mut self.requesters, now) {
             self.drain(now);
             self.reporter.local_changed(&self.agent);
         }
@@ -87,7 +87,7 @@ impl Driver {
     }
 
     fn dispatch(&mut self, input: LoopInput, now: Instant) {
-        let Self { agent, callers, .. } = self;
+        let Self { agent, requesters, .. } = self;
         match input {
             LoopInput::Signal(ShutdownSignal::Abort) => self.termination.abort(),
             LoopInput::Signal(_) if self.termination.is_ending() => {}
@@ -117,7 +117,7 @@ impl Driver {
                 if result.is_err() {
                     self.reporter.write_failed();
                 }
-                self.storage.written(result, callers, now);
+                self.storage.written(result, requesters, now);
                 if self.storage.update_keys_at_risk(agent) {
                     self.reporter.set_key_trouble(self.storage.key_trouble());
                 }
@@ -139,7 +139,7 @@ impl Driver {
             }
             LoopInput::PartTimers => {
                 self.gateway.handle_timeout(agent, &self.jobs, now);
-                self.discovery.handle_timeout(&self.jobs, callers, now);
+                self.discovery.handle_timeout(&self.jobs, requesters, now);
                 self.termination.handle_timeout(now);
                 self.storage.handle_timeout(agent, now);
                 self.checks.registrars.handle_timeout(agent, now);
@@ -152,7 +152,7 @@ impl Driver {
                     self.reporter.expedite_status(now);
                 }
             }
-            LoopInput::DiskDeadline => self.storage.bypass_hanging_disk(callers, now),
+            LoopInput::DiskDeadline => self.storage.bypass_hanging_disk(requesters, now),
             LoopInput::StatusUpdated => {
                 let moment = self.clock.moment();
                 self.reporter.observe_clock(moment);
@@ -163,7 +163,7 @@ impl Driver {
                     self.storage.save_former_names(names, now);
                 }
             }
-            LoopInput::ViewPublished => self.gateway.run_links(agent, callers, now),
+            LoopInput::ViewPublished => self.gateway.run_links(agent, requesters, now),
         }
     }
 
@@ -194,11 +194,11 @@ impl Driver {
     }
 
     fn job_finished(&mut self, result: JobResult, now: Instant) {
-        let Self { agent, callers, .. } = self;
+        let Self { agent, requesters, .. } = self;
         match result {
             JobResult::Resolved(mut resolved) => {
                 resolved.replace_aliases(&self.gateway.aliases(agent));
-                let addrs = self.discovery.resolved(resolved, callers);
+                let addrs = self.discovery.resolved(resolved, requesters);
                 // Whether all join addresses have live members may have changed.
                 self.reporter.request_recount();
                 if !addrs.is_empty() && !self.termination.is_ending() {
@@ -222,13 +222,13 @@ impl Driver {
             }
             JobResult::Step(step) => {
                 let Self { storage, discovery, gateway, .. } = self;
-                step(&mut StepScope::new(agent, storage, discovery, gateway, callers.is_embedded()), now);
+                step(&mut StepScope::new(agent, storage, discovery, gateway, requesters.is_embedded()), now);
             }
         }
     }
 
     fn event(&mut self, event: Event, now: Instant) {
-        let Self { agent, callers, reporter, .. } = self;
+        let Self { agent, requesters, reporter, .. } = self;
         self.gateway.note_event(&event, agent);
         match event {
             Event::MemberChanged(key) => {
@@ -247,7 +247,7 @@ impl Driver {
             }
             Event::Examined(links) => self.finish_diagnostic(&links, now),
             Event::FailureAwaited { key, is_silent } => {
-                self.force_leaves.failure_awaited(key, is_silent, callers)
+                self.force_leaves.failure_awaited(key, is_silent, requesters)
             }
             Event::UserEventHeard(event) => {
                 if let Some(event) = self.jobs.filter(event, agent) {
@@ -284,14 +284,18 @@ impl Driver {
             Event::Joined { via, members } => {
                 tracing::info!(%via, members, "joined the cluster");
                 reporter.expedite_status(now);
-                self.discovery.joined(members, callers);
+                self.discovery.joined(members, requesters);
             }
             Event::JoinRetried { addr, attempts } => {
                 // Warn only after some seconds, because hosts may start at the same time. `shoal doctor` also
                 // reports this.
                 if attempts == WARN_ATTEMPT {
-                    let reason =
-                        self.discovery.why_no_answer(addr, agent, self.gateway.addr(), callers.is_embedded());
+                    let reason = self.discovery.why_no_answer(
+                        addr,
+                        agent,
+                        self.gateway.addr(),
+                        requesters.is_embedded(),
+                    );
                     tracing::warn!(%addr, %reason, "no answer from a join address; the agent keeps trying");
                 }
             }
@@ -308,7 +312,7 @@ impl Driver {
     fn name_holder_changed(&mut self) {
         let node = &self.agent.identity().name;
         match self.agent.name_holder() {
-            Some(holder) if self.callers.is_embedded() => self.name_taken(node.clone(), holder),
+            Some(holder) if self.requesters.is_embedded() => self.name_taken(node.clone(), holder),
             Some(holder) => tracing::error!(
                 %node,
                 %holder,
@@ -320,7 +324,7 @@ impl Driver {
     }
 
     fn name_taken(&mut self, name: NodeName, holder: SocketAddr) {
-        if self.callers.is_embedded() {
+        if self.requesters.is_embedded() {
             tracing::error!(node = %name, %holder, "another live node has this node's name; this one ends");
         } else {
             tracing::error!(
@@ -334,7 +338,7 @@ impl Driver {
 
     fn log_missing_key(&self, missing: &MissingKey) {
         let Some(ring) = self.agent.keyring() else { return };
-        let advice = if self.callers.is_embedded() {
+        let advice = if self.requesters.is_embedded() {
             "if the sender belongs to this cluster, start both nodes with the same keys".to_owned()
         } else {
             keys::advice(missing, ring.primary().id())
@@ -344,7 +348,7 @@ impl Driver {
 
     /// The protocol has measured the `links` to the members. Each part adds its own facts.
     fn finish_diagnostic(&mut self, links: &[Link], now: Instant) {
-        let Self { agent, gateway, discovery, reporter, storage, diagnostics, callers, .. } = self;
+        let Self { agent, gateway, discovery, reporter, storage, diagnostics, requesters, .. } = self;
         let bound = gateway.addr();
         let found = Examination {
             bound: bound.map_or_else(String::new, |addr| addr.to_string()),
@@ -352,7 +356,7 @@ impl Driver {
             others: reporter.other_members(),
             process: reporter.process_facts(agent, self.clock.moment()),
             disk: storage.disk_facts(now),
-            joins: discovery.join_facts(agent, bound, callers.is_embedded()),
+            joins: discovery.join_facts(agent, bound, requesters.is_embedded()),
             lost_addresses: discovery.lost_addresses(),
             ..diagnostics.protocol_facts(links, agent, now)
         };
@@ -364,6 +368,6 @@ impl Driver {
             // The API reads them from the view.
             registrars: Vec::new(),
         };
-        diagnostics.finish((found, network), query, agent, callers, now);
+        diagnostics.finish((found, network), query, agent, requesters, now);
     }
 }

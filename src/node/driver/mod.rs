@@ -9,7 +9,6 @@
 //! afterwards, so a caller can always see the change that was confirmed to it. The loop never waits for a disk, a name
 //! server or a reader.
 
-mod callers;
 mod changes;
 mod diagnostics;
 mod discovery;
@@ -23,6 +22,7 @@ mod join_programs;
 mod keys;
 mod registrars;
 mod reporter;
+mod requesters;
 mod requests;
 mod schedule;
 pub(crate) mod start;
@@ -41,7 +41,6 @@ use super::host::Purpose;
 use super::program::NodeProgram;
 use crate::core::Agent;
 use crate::model::Instant;
-use callers::{Callers, QueuedRequest};
 use diagnostics::DiagnosticQueue;
 use discovery::Discovery;
 use forcing::ForceLeaves;
@@ -50,6 +49,7 @@ use health_checks::HealthChecks;
 use inputs::LoopInput;
 use jobs::BackgroundJobs;
 use reporter::StateReporter;
+use requesters::{QueuedRequest, Requesters};
 use std::time::Duration;
 use storage::StateKeeper;
 use termination::{ShutdownSignal, Termination};
@@ -72,7 +72,7 @@ struct Driver {
     reporter: StateReporter,
     storage: StateKeeper,
     discovery: Discovery,
-    callers: Callers,
+    requesters: Requesters,
     jobs: BackgroundJobs,
     checks: HealthChecks,
     diagnostics: DiagnosticQueue,
@@ -101,7 +101,7 @@ impl Driver {
             self.turn(first, now);
             program.exchange_callers(self.agent.callers(now));
             self.follow_host(&mut program, now);
-            self.callers.take_reloads().for_each(|reply| program.reload(reply));
+            self.requesters.take_reloads().for_each(|reply| program.reload(reply));
             if self.termination.is_ending() && !std::mem::replace(&mut is_ending, true) {
                 program.ending();
             }
@@ -142,7 +142,7 @@ impl Driver {
             result = self.jobs.next() => Some(LoopInput::Job(result)),
             input = self.checks.next() => Some(input),
             () = timer => None,
-            request = self.callers.next(), if has_room => Some(LoopInput::Request(request)),
+            request = self.requesters.next(), if has_room => Some(LoopInput::Request(request)),
             () = self.gateway.ready() => None,
         }
     }
@@ -155,8 +155,8 @@ impl Driver {
         match first {
             Some(abort @ LoopInput::Signal(ShutdownSignal::Abort)) => return self.handle(abort, now),
             Some(leave @ LoopInput::Signal(ShutdownSignal::Leave)) => {
-                for _ in 0..self.callers.due_before_leave() {
-                    let Some(request) = self.callers.poll_request() else { break };
+                for _ in 0..self.requesters.due_before_leave() {
+                    let Some(request) = self.requesters.poll_request() else { break };
                     self.handle(LoopInput::Request(request), now);
                 }
                 self.handle(leave, now);
@@ -168,8 +168,8 @@ impl Driver {
         self.fire_agent_timer(now);
         self.handle(LoopInput::PartTimers, now);
         self.take_datagrams(PER_TURN_MAX, now);
-        self.take_requests(Callers::poll_request, now);
-        self.take_requests(Callers::poll_holder_request, now);
+        self.take_requests(Requesters::poll_request, now);
+        self.take_requests(Requesters::poll_holder_request, now);
     }
 
     fn fire_agent_timer(&mut self, now: Instant) {
@@ -208,12 +208,12 @@ impl Driver {
         }
     }
 
-    fn take_requests(&mut self, poll: fn(&mut Callers) -> Option<QueuedRequest>, now: Instant) {
+    fn take_requests(&mut self, poll: fn(&mut Requesters) -> Option<QueuedRequest>, now: Instant) {
         for _ in 0..PER_TURN_MAX {
             if !self.storage.has_room() {
                 break;
             }
-            let Some(request) = poll(&mut self.callers) else { break };
+            let Some(request) = poll(&mut self.requesters) else { break };
             self.handle(LoopInput::Request(request), now);
         }
     }
@@ -246,11 +246,11 @@ impl Driver {
         self.handle(LoopInput::DiskDeadline, now);
         self.discovery.start_due_programs(&mut self.agent, &self.jobs);
         if let Some(mut live) = self.reporter.recount_members(&self.agent) {
-            self.discovery.members_changed(&live, &mut self.callers, now);
+            self.discovery.members_changed(&live, &mut self.requesters, now);
             live.retain(|addr| *addr != self.agent.identity().addr);
             self.storage.save_address_book(&live, now);
         }
-        self.storage.start_write(&self.agent, &self.clock, &mut self.callers);
+        self.storage.start_write(&self.agent, &self.clock, &mut self.requesters);
         if self.reporter.update_status(&self.agent, self.gateway.stats(), &self.storage, now) {
             self.handle(LoopInput::StatusUpdated, now);
         }
@@ -263,12 +263,12 @@ impl Driver {
         // Only now, so that readers who wait for the end of catching up also find the linked clusters.
         self.reporter.check_catch_up(|| self.discovery.catalog_progress(&self.agent, now), now);
         self.reporter.publish(now);
-        self.callers.send_responses();
+        self.requesters.send_responses();
     }
 
     async fn finish(mut self, ended: Ended, program: impl NodeProgram) -> Ended {
         // A reader of the last view can tell that the node has ended.
-        self.callers.close();
+        self.requesters.close();
         if ended == Ended::Aborted {
             // Behave as if the process had been killed: callers see a closed connection.
             return ended;
@@ -277,14 +277,14 @@ impl Driver {
         let grace = if is_restart { self.agent.config().restart_grace } else { Duration::ZERO };
         self.checks.registrars.close(grace).await;
         let writes = self.storage.write_stats();
-        self.storage.close(&self.agent, &self.clock, &mut self.callers).await;
-        self.termination.close(&mut self.callers);
+        self.storage.close(&self.agent, &self.clock, &mut self.requesters).await;
+        self.termination.close(&mut self.requesters);
         self.reporter.publish_last(&self.agent, self.gateway.stats(), writes, self.clock.now());
         // Only now, so that readers who wait for the search can tell that it was broken off.
-        self.discovery.close(&mut self.callers);
-        self.callers.send_responses();
+        self.discovery.close(&mut self.requesters);
+        self.requesters.send_responses();
         // Callers whose requests are still queued get no answer.
-        drop(self.callers);
+        drop(self.requesters);
         program.ended().await;
         ended
     }

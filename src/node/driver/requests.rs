@@ -1,7 +1,7 @@
 //! Passes each request of a caller to the part that serves it.
 
 use super::Driver;
-use super::callers::QueuedRequest;
+use super::requesters::QueuedRequest;
 use crate::core::Agent;
 use crate::model::Instant;
 use crate::node::pending::PendingCommand;
@@ -16,7 +16,7 @@ impl Driver {
             QueuedRequest::Holder(request) => {
                 let change = PendingCommand::of_holder(request, self.agent.local());
                 if is_ending {
-                    self.callers.defer(change.refuse(RequestError::ShuttingDown));
+                    self.requesters.defer(change.refuse(RequestError::ShuttingDown));
                 } else {
                     self.storage.submit(change, now);
                 }
@@ -25,12 +25,12 @@ impl Driver {
     }
 
     fn serve(&mut self, request: Request, now: Instant) {
-        let Self { agent, callers, .. } = self;
+        let Self { agent, requesters, .. } = self;
         match request {
             Request::Local(command, reply) => {
                 self.storage.submit(PendingCommand::of_caller(command, reply, agent.local()), now)
             }
-            Request::Join(addrs, reply) => self.discovery.join(&addrs, reply, &self.jobs, callers, now),
+            Request::Join(addrs, reply) => self.discovery.join(&addrs, reply, &self.jobs, requesters, now),
             Request::Leave(reply) => {
                 self.termination.respond_at_end(reply);
                 self.begin_leave(now);
@@ -40,56 +40,56 @@ impl Driver {
                 self.termination.begin_restart(agent, now);
             }
             Request::ForceLeave { node, prune, reply } => {
-                self.force_leaves.request(node, prune, reply, agent, callers, now);
+                self.force_leaves.request(node, prune, reply, agent, requesters, now);
             }
             Request::Keyring(command, reply) => match agent.change_keyring(&command, now) {
                 Ok(()) => {
                     tracing::info!(?command, "changed this node's keyring");
-                    self.storage.save_and_respond(reply, callers, now);
+                    self.storage.save_and_respond(reply, requesters, now);
                 }
-                Err(error) => callers.respond(reply, Err(RequestError::Keyring(error))),
+                Err(error) => requesters.respond(reply, Err(RequestError::Keyring(error))),
             },
             Request::SetTags(tags, reply) => {
-                callers.respond(reply, agent.set_tags(tags, now).map_err(RequestError::Local));
+                requesters.respond(reply, agent.set_tags(tags, now).map_err(RequestError::Local));
             }
             Request::SetValue(key, value, reply) => {
-                callers.respond(reply, agent.put_value(&key, value, now).map_err(RequestError::Local));
+                requesters.respond(reply, agent.put_value(&key, value, now).map_err(RequestError::Local));
             }
             Request::Fire(content, reply) => {
                 // The handle of an embedded node has applied the limit, and has reported success.
-                let fire = if callers.is_embedded() { Agent::fire_unlimited } else { Agent::fire };
+                let fire = if requesters.is_embedded() { Agent::fire_unlimited } else { Agent::fire };
                 let result = fire(agent, *content, now).map_err(RequestError::Fire);
                 if let Err(error) = &result {
                     tracing::debug!(%error, "a user event was refused");
                 }
-                callers.respond(reply, result);
+                requesters.respond(reply, result);
             }
-            Request::Examine(nodes, reply) => self.diagnostics.request(nodes, reply, agent, callers, now),
+            Request::Examine(nodes, reply) => self.diagnostics.request(nodes, reply, agent, requesters, now),
             Request::ReadCluster(cluster, part, reply) => {
                 self.gateway.read_cluster(cluster, part, reply, now)
             }
-            Request::Links(reply) => callers.respond(reply, Ok(self.gateway.link_counts())),
-            Request::Reload(reply) => callers.queue_reload(reply),
+            Request::Links(reply) => requesters.respond(reply, Ok(self.gateway.link_counts())),
+            Request::Reload(reply) => requesters.queue_reload(reply),
         }
     }
 
     /// Refuses requests while the agent is leaving. Only a further request to leave or to stop is
     /// accepted; it is answered together with the first.
     fn refuse(&mut self, request: Request) {
-        let (callers, gone) = (&mut self.callers, RequestError::ShuttingDown);
+        let (requesters, gone) = (&mut self.requesters, RequestError::ShuttingDown);
         match request {
             Request::Leave(reply) | Request::Stop(reply) => self.termination.respond_at_end(reply),
-            Request::Join(_, reply) => callers.respond(reply, Err(gone)),
-            Request::Fire(_, reply) => callers.respond(reply, Err(gone)),
-            Request::Examine(_, reply) => callers.respond(reply, Err(gone)),
-            Request::ReadCluster(_, _, reply) => callers.respond(reply, Err(gone)),
-            Request::Links(reply) => callers.respond(reply, Err(gone)),
+            Request::Join(_, reply) => requesters.respond(reply, Err(gone)),
+            Request::Fire(_, reply) => requesters.respond(reply, Err(gone)),
+            Request::Examine(_, reply) => requesters.respond(reply, Err(gone)),
+            Request::ReadCluster(_, _, reply) => requesters.respond(reply, Err(gone)),
+            Request::Links(reply) => requesters.respond(reply, Err(gone)),
             Request::Local(_, reply)
             | Request::Reload(reply)
             | Request::Keyring(_, reply)
             | Request::SetTags(_, reply)
             | Request::SetValue(_, _, reply)
-            | Request::ForceLeave { reply, .. } => callers.respond(reply, Err(gone)),
+            | Request::ForceLeave { reply, .. } => requesters.respond(reply, Err(gone)),
         }
     }
 }

@@ -8,7 +8,6 @@
 //!
 //! A failure in any step leaves nothing behind except directories.
 
-use super::callers::Callers;
 use super::diagnostics::DiagnosticQueue;
 use super::discovery::Discovery;
 use super::first_boot::FirstBoot;
@@ -20,6 +19,7 @@ use super::join_programs::JoinPrograms;
 use super::keys::KeyWatch;
 use super::registrars::RegistrarWatch;
 use super::reporter::StateReporter;
+use super::requesters::Requesters;
 use super::storage::StateKeeper;
 use super::termination::{ShutdownHandle, ShutdownSignal, Termination};
 use super::{CheckRules, Driver, Ended, Steps};
@@ -218,7 +218,7 @@ impl BoundNode {
         if has_peers || !setup.links.links.is_empty() {
             reporter.begin_catch_up(now);
         }
-        let (callers, requests, holder_requests) = Callers::new();
+        let (requesters, requests, holder_requests) = Requesters::new();
         let start_writer = |dir| StateWriter::start(dir, kept, run.former.clone(), run.holders);
         let writer = data_dir.map(start_writer).transpose()?;
         let mut links = NodeLinks::new(setup.links, &identity, view.clone(), now);
@@ -239,7 +239,7 @@ impl BoundNode {
             reporter,
             storage: StateKeeper::new(commits, setup.data_dir, setup.keys),
             discovery: Discovery::new(joiner, programs, first_boot, setup.addresses.advertise.is_some()),
-            callers,
+            requesters,
             jobs: BackgroundJobs::new(),
             checks: HealthChecks::new(setup.check_rules, registrars, runtime.clone()),
             diagnostics,
@@ -355,7 +355,7 @@ impl ReadyNode {
     ) -> Result<RunningNode, StartError> {
         let Self { identity, requests, addr, mut driver, protocol, .. } = self;
         let now = driver.clock.now();
-        driver.callers.set_embedded(program.is_embedded());
+        driver.requesters.set_embedded(program.is_embedded());
         driver.discovery.watch(in_use, now);
         driver.gateway.set_interference(interference);
         driver.storage.schedule_version_update(&driver.agent, now);

@@ -4,8 +4,8 @@
 //! [`StateKeeper::apply_next`] applies cleared changes to the agent one at a time, so that the loop can handle the
 //! effects of each before the next.
 
-use super::callers::Callers;
 use super::changes;
+use super::requesters::Requesters;
 use crate::core::Agent;
 use crate::model::{DiskFacts, Instant, KeyId, KeyMaterial};
 use crate::node::clock::Clock;
@@ -102,14 +102,19 @@ impl StateKeeper {
 
     /// Applies the next cleared change or batch that the agent accepts, and responds to its callers. Returns false
     /// if none is left.
-    pub(super) fn apply_next(&mut self, agent: &mut Agent, callers: &mut Callers, now: Instant) -> bool {
+    pub(super) fn apply_next(
+        &mut self,
+        agent: &mut Agent,
+        requesters: &mut Requesters,
+        now: Instant,
+    ) -> bool {
         while let Some(cleared) = self.cleared.pop_front() {
             let before = agent.local().clone();
             match cleared {
                 ClearedChange::Batch(batch, tried) => {
                     if tried.apply(agent, now) {
                         for change in batch {
-                            callers.defer(changes::confirm(change, &before, agent, None));
+                            requesters.defer(changes::confirm(change, &before, agent, None));
                         }
                         return true;
                     }
@@ -119,16 +124,16 @@ impl StateKeeper {
                     }
                 }
                 ClearedChange::Single(change, Some(reason)) if change.disk_need() == DiskNeed::Always => {
-                    callers.defer(change.refuse(RequestError::NotDurable(reason)));
+                    requesters.defer(change.refuse(RequestError::NotDurable(reason)));
                 }
                 ClearedChange::Single(change, unsaved) => match change.dry_run(agent, &before, now) {
                     Ok((change, after)) => {
                         let is_applied = agent.apply_checked(&before, after, now);
                         debug_assert!(is_applied, "nothing has changed since the dry run");
-                        callers.defer(changes::confirm(change, &before, agent, unsaved));
+                        requesters.defer(changes::confirm(change, &before, agent, unsaved));
                         return true;
                     }
-                    Err(refusal) => callers.defer(refusal),
+                    Err(refusal) => requesters.defer(refusal),
                 },
             }
         }
@@ -148,9 +153,9 @@ impl StateKeeper {
     }
 
     /// Like [`Self::save_now`], and responds to `reply` when the write has ended.
-    pub(super) fn save_and_respond(&mut self, reply: Reply<()>, callers: &mut Callers, now: Instant) {
+    pub(super) fn save_and_respond(&mut self, reply: Reply<()>, requesters: &mut Requesters, now: Instant) {
         if let Some(reply) = self.commits.promise(reply, now) {
-            callers.respond(reply, Ok(()));
+            requesters.respond(reply, Ok(()));
         }
     }
 
@@ -176,8 +181,8 @@ impl StateKeeper {
     // ---- writes
 
     /// Starts the next write if one is due.
-    pub(super) fn start_write(&mut self, agent: &Agent, clock: &Clock, callers: &mut Callers) {
-        self.commits.advance(agent, clock).into_iter().for_each(|refusal| callers.defer(refusal));
+    pub(super) fn start_write(&mut self, agent: &Agent, clock: &Clock, requesters: &mut Requesters) {
+        self.commits.advance(agent, clock).into_iter().for_each(|refusal| requesters.defer(refusal));
     }
 
     /// Waits for the end of the current write, whose result belongs in [`Self::written`].
@@ -186,10 +191,10 @@ impl StateKeeper {
     }
 
     /// Clears the changes of the write that has ended.
-    pub(super) fn written(&mut self, result: Result<(), String>, callers: &mut Callers, now: Instant) {
+    pub(super) fn written(&mut self, result: Result<(), String>, requesters: &mut Requesters, now: Instant) {
         self.stats.finished += 1;
         for reply in self.commits.promised() {
-            callers.respond(reply, result.clone().map_err(RequestError::NotKept));
+            requesters.respond(reply, result.clone().map_err(RequestError::NotKept));
         }
         match self.commits.settle(result, now) {
             CommitResult::Durable(batch, Some(tried)) => {
@@ -204,17 +209,17 @@ impl StateKeeper {
     }
 
     /// Clears the changes that have waited too long for the disk, as unsaved.
-    pub(super) fn bypass_hanging_disk(&mut self, callers: &mut Callers, now: Instant) {
+    pub(super) fn bypass_hanging_disk(&mut self, requesters: &mut Requesters, now: Instant) {
         let Some((overdue, reason)) = self.commits.overdue(now) else { return };
         for reply in self.commits.promised() {
-            callers.respond(reply, Err(RequestError::NotKept(reason.clone())));
+            requesters.respond(reply, Err(RequestError::NotKept(reason.clone())));
         }
         self.clear(overdue, Some(&reason));
     }
 
     /// Refuses all waiting changes, and writes the agent's final state.
-    pub(super) async fn close(self, agent: &Agent, clock: &Clock, callers: &mut Callers) {
-        self.commits.close(agent, clock).await.into_iter().for_each(|refusal| callers.defer(refusal));
+    pub(super) async fn close(self, agent: &Agent, clock: &Clock, requesters: &mut Requesters) {
+        self.commits.close(agent, clock).await.into_iter().for_each(|refusal| requesters.defer(refusal));
     }
 
     pub(super) const fn write_stats(&self) -> WriteStats {
@@ -299,36 +304,42 @@ mod tests {
     }
 
     /// Writes the submitted changes, and returns the result.
-    async fn write(storage: &mut StateKeeper, agent: &Agent, callers: &mut Callers) -> Result<(), String> {
-        storage.start_write(agent, &Clock::start(), callers);
+    async fn write(
+        storage: &mut StateKeeper,
+        agent: &Agent,
+        requesters: &mut Requesters,
+    ) -> Result<(), String> {
+        storage.start_write(agent, &Clock::start(), requesters);
         storage.write_finished().await
     }
 
     #[tokio::test]
     async fn registration_is_applied_only_after_its_write() {
-        let ((_dir, mut storage), mut agent, (mut callers, ..)) = (on_disk(), lone_agent(), Callers::new());
+        let ((_dir, mut storage), mut agent, (mut requesters, ..)) =
+            (on_disk(), lone_agent(), Requesters::new());
         let mut response = submit(&mut storage, register("a"));
-        let result = write(&mut storage, &agent, &mut callers).await;
-        assert!(!storage.apply_next(&mut agent, &mut callers, NOW));
+        let result = write(&mut storage, &agent, &mut requesters).await;
+        assert!(!storage.apply_next(&mut agent, &mut requesters, NOW));
 
-        storage.written(result, &mut callers, NOW);
-        assert!(storage.apply_next(&mut agent, &mut callers, NOW));
+        storage.written(result, &mut requesters, NOW);
+        assert!(storage.apply_next(&mut agent, &mut requesters, NOW));
         assert_eq!(agent.local().checks.len(), 1);
-        callers.send_responses();
+        requesters.send_responses();
         assert_eq!(response.try_recv(), Ok(Ok(())));
     }
 
     #[tokio::test]
     async fn outdated_batch_is_applied_one_change_at_a_time_and_in_order() {
-        let ((_dir, mut storage), mut agent, (mut callers, ..)) = (on_disk(), lone_agent(), Callers::new());
+        let ((_dir, mut storage), mut agent, (mut requesters, ..)) =
+            (on_disk(), lone_agent(), Requesters::new());
         submit(&mut storage, register("a"));
         submit(&mut storage, LocalCommand::DeregisterCheck(CheckId::new("a").expect("valid")));
-        let result = write(&mut storage, &agent, &mut callers).await;
+        let result = write(&mut storage, &agent, &mut requesters).await;
 
         let later = NOW + Duration::from_secs(3_600);
-        storage.written(result, &mut callers, later);
+        storage.written(result, &mut requesters, later);
         let mut checks = Vec::new();
-        while storage.apply_next(&mut agent, &mut callers, later) {
+        while storage.apply_next(&mut agent, &mut requesters, later) {
             checks.push(agent.local().checks.len());
         }
         assert_eq!(checks, [1, 0]);
@@ -336,16 +347,17 @@ mod tests {
 
     #[tokio::test]
     async fn failed_write_refuses_a_registration_but_applies_a_withdrawal() {
-        let ((_dir, mut storage), mut agent, (mut callers, ..)) = (on_disk(), lone_agent(), Callers::new());
+        let ((_dir, mut storage), mut agent, (mut requesters, ..)) =
+            (on_disk(), lone_agent(), Requesters::new());
         let mut registration = submit(&mut storage, register("a"));
         let maintenance = LocalCommand::NodeMaintenance { enable: true, reason: Default::default() };
         let mut withdrawal = submit(&mut storage, maintenance);
-        write(&mut storage, &agent, &mut callers).await.expect("is written");
+        write(&mut storage, &agent, &mut requesters).await.expect("is written");
 
-        storage.written(Err("full".to_owned()), &mut callers, NOW);
-        assert!(storage.apply_next(&mut agent, &mut callers, NOW));
-        assert!(!storage.apply_next(&mut agent, &mut callers, NOW));
-        callers.send_responses();
+        storage.written(Err("full".to_owned()), &mut requesters, NOW);
+        assert!(storage.apply_next(&mut agent, &mut requesters, NOW));
+        assert!(!storage.apply_next(&mut agent, &mut requesters, NOW));
+        requesters.send_responses();
         assert_eq!(registration.try_recv(), Ok(Err(RequestError::NotDurable("full".to_owned()))));
         assert_eq!(withdrawal.try_recv(), Ok(Err(RequestError::NotKept("full".to_owned()))));
         assert_eq!(storage.write_stats(), WriteStats { finished: 1, failed: 1 });

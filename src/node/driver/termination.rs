@@ -4,7 +4,7 @@
 //! gossiping until enough members have acknowledged that, or until [`LEAVE_MAX`] has passed. An abort and a lost
 //! name end it at once.
 
-use super::callers::Callers;
+use super::requesters::Requesters;
 use crate::core::Agent;
 use crate::model::{Instant, NodeName};
 use crate::request::Reply;
@@ -150,8 +150,8 @@ impl Termination {
     }
 
     /// Responds to the callers that waited for the end.
-    pub(super) fn close(self, callers: &mut Callers) {
-        callers.respond_all(self.waiting.into_iter().map(|reply| (reply, Ok(()))));
+    pub(super) fn close(self, requesters: &mut Requesters) {
+        requesters.respond_all(self.waiting.into_iter().map(|reply| (reply, Ok(()))));
     }
 }
 

@@ -5,7 +5,7 @@
 //! them. It goes by rank and not by age, which works the same whether a hundred hosts vanish in a minute or in a week.
 //! Another request goes to any address, so no member is ever given up.
 
-use super::join::ADDRESSES_MAX;
+use super::join_schedule::ADDRESSES_MAX;
 use crate::core::members::Peers;
 use crate::model::Instant;
 use rand::RngExt as _;

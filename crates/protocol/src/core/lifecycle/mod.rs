@@ -1,13 +1,13 @@
 //! The lifecycle: how this node joins, keeps its name, moves, and ends.
 //!
 //! It is the only part that changes [`OwnNode`], and it steers the parts below it, which it borrows as [`LowerParts`].
-//! This file has the node's record and its end. `joining` asks for admission and grants it, and `naming` begins new
+//! This file has the node's record and its end. `admission` asks for admission and grants it, and `naming` begins new
 //! epochs and settles contests for the name.
 
+mod admission;
 mod crowding;
 mod healing;
-mod join;
-mod joining;
+mod join_schedule;
 mod leave;
 mod naming;
 mod own_node;
@@ -31,7 +31,7 @@ use crate::wire::frame::{Record, Restarting};
 use crate::wire::{Frame, record};
 use bytes::Bytes;
 use crowding::JoinCrowding;
-use join::{ADMISSION_WAIT, JoinState};
+use join_schedule::{ADMISSION_WAIT, JoinSchedule};
 use leave::{LeaveAnnouncement, LeaveOutput};
 use naming::Naming;
 use program::{PrintedAddresses, ProgramSchedule};
@@ -52,7 +52,7 @@ enum Ending {
 
 /// This node's membership, from its first join request to its last datagram.
 pub(crate) struct Lifecycle {
-    join: JoinState,
+    join: JoinSchedule,
     /// `None` if the node has no join program.
     program: Option<ProgramSchedule>,
     printed: PrintedAddresses,
@@ -127,7 +127,7 @@ impl Lifecycle {
         let (program, printed) =
             (cx.config.has_join_program().then(schedule), PrintedAddresses::new(seed ^ 1));
         Self {
-            join: JoinState::new(seed, cx.now),
+            join: JoinSchedule::new(seed, cx.now),
             program,
             printed,
             crowding: JoinCrowding::new(cx.now),

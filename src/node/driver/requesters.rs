@@ -17,7 +17,7 @@ pub(super) enum QueuedRequest {
 }
 
 /// Incoming requests and deferred responses.
-pub(super) struct Callers {
+pub(super) struct Requesters {
     requests: mpsc::Receiver<Request>,
     holder_requests: mpsc::Receiver<HolderRequest>,
     responses: Vec<DeferredReply>,
@@ -26,7 +26,7 @@ pub(super) struct Callers {
     is_embedded: bool,
 }
 
-impl Callers {
+impl Requesters {
     /// Also returns the senders of both queues.
     pub(super) fn new() -> (Self, mpsc::Sender<Request>, mpsc::Sender<HolderRequest>) {
         let (sender, requests) = mpsc::channel(REQUESTS_MAX);
@@ -116,29 +116,29 @@ mod tests {
 
     #[test]
     fn responses_wait_until_they_are_sent() {
-        let (mut callers, ..) = Callers::new();
+        let (mut requesters, ..) = Requesters::new();
         let (reply, mut response) = oneshot::channel();
-        callers.respond(reply, Ok(7));
+        requesters.respond(reply, Ok(7));
         assert!(response.try_recv().is_err());
-        callers.send_responses();
+        requesters.send_responses();
         assert_eq!(response.try_recv(), Ok(Ok(7)));
     }
 
     #[test]
     fn only_requests_of_an_embedded_node_go_before_its_leave() {
-        let (mut callers, requests, _) = Callers::new();
+        let (mut requesters, requests, _) = Requesters::new();
         requests.try_send(Request::Reload(oneshot::channel().0)).expect("has room");
-        assert_eq!(callers.due_before_leave(), 0);
-        callers.set_embedded(true);
-        assert_eq!(callers.due_before_leave(), 1);
+        assert_eq!(requesters.due_before_leave(), 0);
+        requesters.set_embedded(true);
+        assert_eq!(requesters.due_before_leave(), 1);
     }
 
     #[test]
     fn closed_queues_deliver_their_rest_and_then_never_wake_the_loop() {
-        let (mut callers, requests, holder_requests) = Callers::new();
+        let (mut requesters, requests, holder_requests) = Requesters::new();
         requests.try_send(Request::Reload(oneshot::channel().0)).expect("has room");
         drop((requests, holder_requests));
-        assert!(callers.next().now_or_never().is_some());
-        assert!(callers.next().now_or_never().is_none());
+        assert!(requesters.next().now_or_never().is_some());
+        assert!(requesters.next().now_or_never().is_none());
     }
 }

@@ -1,7 +1,7 @@
-//! Join requests: this node's own, whose schedule is in [`super::join`], and the answers to those of others. Answering
+//! Join requests: this node's own, whose schedule is in [`super::join_schedule`], and the answers to those of others. Answering
 //! keeps no state: the tables of members and entries decide.
 
-use super::join::{ADDRESSES_MAX, ELSEWHERE_MAX, JoinStep};
+use super::join_schedule::{ADDRESSES_MAX, ELSEWHERE_MAX, JoinStep};
 use super::{Ending, Lifecycle, LowerParts, end_silently, healing};
 use crate::core::context::Cx;
 use crate::core::event::Event;

@@ -91,7 +91,7 @@ pub(crate) enum JoinStep {
 }
 
 /// This node's requests to be admitted. Its inputs return the steps that the caller has to take.
-pub(crate) struct JoinState {
+pub(crate) struct JoinSchedule {
     targets: BTreeMap<SocketAddr, JoinTarget>,
     targets_added: u64,
     forgotten: ForgottenAddresses,
@@ -114,7 +114,7 @@ pub(crate) struct JoinState {
     rng: SmallRng,
 }
 
-impl JoinState {
+impl JoinSchedule {
     pub(crate) fn new(seed: u64, now: Instant) -> Self {
         Self {
             targets: BTreeMap::new(),
@@ -450,7 +450,7 @@ mod tests {
         SocketAddr::from(([10, 0, 0, 1], n))
     }
 
-    fn asked(join: &mut JoinState, reached: u16, now: Instant) -> Vec<SocketAddr> {
+    fn asked(join: &mut JoinSchedule, reached: u16, now: Instant) -> Vec<SocketAddr> {
         let reached = |a: &SocketAddr| *a == addr(reached);
         let steps = join.steps(&Config::default(), Vec::new, &reached, false, now);
         let to = steps.into_iter().filter_map(|step| match step {
@@ -462,7 +462,7 @@ mod tests {
 
     #[test]
     fn keeps_trying_addresses_of_forgotten_members_without_a_live_one() {
-        let mut join = JoinState::new(1, Instant::START);
+        let mut join = JoinSchedule::new(1, Instant::START);
         join.set_joined();
         join.remember(addr(2));
         join.remember(addr(3));
@@ -478,14 +478,14 @@ mod tests {
 
     #[test]
     fn keeps_the_last_256_join_addresses() {
-        let mut join = JoinState::new(1, Instant::START);
+        let mut join = JoinSchedule::new(1, Instant::START);
         (0..1_000).for_each(|n| join.add(addr(n), Instant::START));
         assert!(join.addresses().eq((744..1_000).map(addr)));
     }
 
     #[test]
     fn full_address_book_leaves_room_for_join_addresses_and_is_soon_asked_rarely() {
-        let mut join = JoinState::new(1, Instant::START);
+        let mut join = JoinSchedule::new(1, Instant::START);
         join.add(addr(1), Instant::START);
         (1_000..1_256).for_each(|n| join.add_hint(addr(n), Instant::START));
         join.add(addr(2), Instant::START);
