@@ -75,6 +75,10 @@ impl ClusterReader {
     /// make callers drop the instances that they have. This ends when the cluster is skipped for its silence.
     pub(crate) async fn choose(&self, request: &LookupRequest, unix_ms: u64) -> Result<Chosen, RequestError> {
         let own = self.view.load();
+        // Another cluster is a standby too.
+        if !own.can_answer_lookup(request) {
+            return Err(RequestError::Busy("the agent is still catching up with its own cluster"));
+        }
         let (mut failovers, mut unread) = (0, None);
         let others = fallbacks(&own, &request.failover, unix_ms);
         if !others.is_empty() && !own.lookup(request).has_usable {

@@ -168,6 +168,30 @@ tests:
               summary: "The agent at n1:8500 has received nothing from other members for 3m 0s"
               description: "It answers from its last known state. Its host has lost the network, or its gossip port is blocked."
               runbook_url: "docs/alerts.md#shoalcutoff"
+  - name: ShoalNeverJoined
+    interval: 1m
+    input_series:
+      - series: 'shoal_catalog_state{instance="n1:8500", job="shoal",state="unreached"}'
+        values: '1 1 0x10'
+      - series: 'shoal_catalog_state{instance="n1:8500", job="shoal",state="complete"}'
+        values: '0 0 1x10'
+      - series: 'shoal_catalog_state{instance="n2:8500", job="shoal",state="unreached"}'
+        values: '1x12'
+    alert_rule_test:
+      - eval_time: 1m
+        alertname: ShoalNeverJoined
+        exp_alerts: []
+      - eval_time: 5m
+        alertname: ShoalNeverJoined
+        exp_alerts:
+          - exp_labels:
+              severity: critical
+              instance: "n2:8500"
+              job: "shoal"
+            exp_annotations:
+              summary: "The agent at n2:8500 has not got its cluster's catalog since it started"
+              description: "Lookups of services on other hosts fail there. It reaches no member, or still waits for members."
+              runbook_url: "docs/alerts.md#shoalneverjoined"
   - name: ShoalMembersDisagree
     interval: 1m
     input_series:

@@ -127,6 +127,11 @@ impl Shell {
         let needs_restart = api.needs_restart();
         let (holders, reports) = (ready.holder_requests.clone(), ready.registrar_reports.clone());
         api.connect(holders, Arc::clone(&ready.key_status), ready.network_facts(), reports);
+        let steps = ready.steps();
+        api.on_stop_waiting(Box::new(move || {
+            let steps = steps.clone();
+            Box::pin(async move { steps.run(|scope, now| scope.stop_waiting(now)).await })
+        }));
         let on_call = config.on_call();
         let history = on_call.history_bytes().map(|bytes| (History::new(config.data_dir()), bytes));
         let mut callers = AgentCallers::restore(&config, &mut ready);
@@ -184,6 +189,7 @@ impl Shell {
         );
         let view = ready.view.clone();
         let node = ready.start(program, watched, wiring.interference)?;
+        wiring.runtime.spawn(super::systemd::report_catalog_state(view.clone()));
         Ok(Running { node, view, socket, http: http_addr, https: https_addr, xds: xds_addr, dns: dns_addr })
     }
 }

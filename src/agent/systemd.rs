@@ -3,7 +3,8 @@
 //! The watchdog notification is sent from the driver loop. If the loop hangs, no notification is sent, even
 //! if other threads still answer. Without systemd these functions do nothing.
 
-use crate::model::Instant;
+use crate::model::{CatalogState, Instant};
+use crate::view::ViewReader;
 use sd_notify::NotifyState;
 use std::time::Duration;
 use tokio::runtime::Handle;
@@ -12,6 +13,24 @@ use tokio::runtime::Handle;
 pub(super) fn notify(state: &[NotifyState<'_>]) {
     if let Err(error) = sd_notify::notify(state) {
         tracing::warn!(%error, "cannot notify the service manager");
+    }
+}
+
+/// Keeps systemd's status line up to date until the agent ends, and logs when it begins and ceases to be unreached.
+pub(super) async fn report_catalog_state(view: ViewReader) {
+    view.settled_after_start().await;
+    let (mut next, mut has_warned) = (Some(view.load().catalog_state()), false);
+    while let Some(state) = next {
+        if state == CatalogState::Unreached && !std::mem::replace(&mut has_warned, true) {
+            tracing::warn!(
+                "the agent does not have its cluster's catalog yet; until then, lookups of services on other hosts fail"
+            );
+        } else if state.is_ready() && std::mem::take(&mut has_warned) {
+            tracing::info!(state = state.as_str(), "the agent has stopped waiting for the catalog");
+        }
+        let line = format!("The agent {}", state.describe());
+        drop(tokio::task::spawn_blocking(move || notify(&[NotifyState::Status(&line)])).await);
+        next = view.state_after(state).await;
     }
 }
 

@@ -9,7 +9,7 @@ use super::reply::{Failure, Freshness, HandlerResult, HttpReply, done, json, to_
 use super::route::Call;
 use super::shapes::{NodeJson, NodeService, ServiceNode};
 use super::topics::{IndexScope, Revision};
-use crate::view::{self, View};
+use crate::view::{self, ReadKind, View};
 use http::{HeaderMap, StatusCode};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
@@ -45,7 +45,12 @@ impl Call {
         options: ReadOptions,
         question: IndexScope<'_>,
     ) -> Result<CatalogRead, Failure> {
-        let view = self.app.view_after(options.index, options.wait, question).await?;
+        let mut view = self.app.view_after(options.index, options.wait, question).await?;
+        // The first entries of an arriving catalog have woken the request.
+        if options.index != 0 && view.catalog_state().holds_lookups() {
+            self.app.view.settled().await;
+            view = self.app.view.load();
+        }
         let revision = question.revision(&view);
         Ok(CatalogRead {
             view,
@@ -216,6 +221,7 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
     let name = call.id_or("Missing service name")?;
     let request = lookups::of_catalog(name, &options)?;
     let read = call.read_with(options, IndexScope::Service(name)).await?;
+    call.expect_answer(&read.view, || ReadKind::returning(&read.view.lookup(&request).instances))?;
     let shapes = || {
         let found = read.view.lookup(&request).instances.into_iter();
         let is_empty = found.len() == 0;
@@ -242,6 +248,9 @@ async fn read_node(call: &Call) -> Result<(CatalogRead, Filter, &str), Failure> 
     let name = call.id_or("Missing node name")?;
     let filter = Filter::of_read(&options, filter::NODE_SERVICE)?;
     let read = call.read_with(options, IndexScope::NodeOrId(name)).await?;
+    call.expect_answer(&read.view, || ReadKind::Lookup {
+        has_primary: find_node(&read.view, name).is_some(),
+    })?;
     Ok((read, filter, name))
 }
 

@@ -218,6 +218,7 @@ impl App {
             key_status: Default::default(),
             network_facts: Default::default(),
             registrar_reports: Default::default(),
+            stop_waiting: Default::default(),
             consul_presence: Default::default(),
             history: std::sync::OnceLock::new(),
             service_metrics: std::sync::OnceLock::new(),

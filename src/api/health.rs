@@ -9,7 +9,7 @@ use super::route::Call;
 use super::shapes::{HealthCheck, ServiceEntry};
 use super::topics::IndexScope;
 use crate::model::CheckStatus;
-use crate::view::{self, LookupResult};
+use crate::view::{self, LookupResult, ReadKind};
 use http::{HeaderMap, Uri};
 
 /// Number of instances in an answer that are kept as a last resort.
@@ -34,19 +34,25 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
     let read = call.read_with(options, listing.index_scope(name)).await?;
     let view = &*read.view;
     request.scope = listing.scope(view, call.caller.ip());
-    let shapes = || {
-        let LookupResult { mut instances, uses_last_resorts, .. } = view.lookup(&request);
-        instances.retain(|it| match listing {
+    let listed = || {
+        let mut result = view.lookup(&request);
+        result.instances.retain(|it| match listing {
             HealthListing::All | HealthListing::Ranked => it.is_usable || !request.only_passing,
             HealthListing::Passing | HealthListing::Preferred => it.is_preferred(),
         });
+        result
+    };
+    // Clients drop the instances without a rank.
+    let is_used = |it: &&view::FoundInstance<'_>| listing != HealthListing::Ranked || it.rank.is_some();
+    call.expect_answer(view, || ReadKind::returning(listed().instances.iter().filter(is_used)))?;
+    let shapes = || {
+        let LookupResult { instances, uses_last_resorts, .. } = listed();
         let held = instances.iter().filter(|it| uses_last_resorts && it.node.is_held(it.instance)).count();
         let mut headers = HeaderMap::new();
         if held > 0 {
             headers.insert(LAST_RESORT_HEADER, held.into());
         }
-        // Clients drop the instances without a rank.
-        let is_empty = instances.iter().all(|it| listing == HealthListing::Ranked && it.rank.is_none());
+        let is_empty = !instances.iter().any(|it| is_used(&it));
         let shapes = instances.into_iter().map(|it| {
             let entry = ServiceEntry::new(it.node, it.instance, uses_last_resorts, view.datacenter());
             match it.rank {
@@ -81,6 +87,7 @@ pub(super) async fn checks(call: &Call) -> HandlerResult {
             .filter(|shape| filter.keeps(shape))
             .collect()
     };
+    call.expect_answer(&read.view, || ReadKind::Lookup { has_primary: !shapes().is_empty() })?;
     let mut reply = read.share(call, shapes).await?;
     NothingFound::mark(&mut reply, read.view.service(name).is_none());
     Ok(reply)
@@ -91,6 +98,7 @@ pub(super) async fn node(call: &Call) -> HandlerResult {
     let name = call.id_or("Missing node name")?;
     let filter = Filter::of_read(&options, filter::HEALTH_CHECK)?;
     let read = call.read_with(options, IndexScope::Node(name)).await?;
+    call.expect_answer(&read.view, || ReadKind::Lookup { has_primary: read.view.node(name).is_some() })?;
     let shapes = || -> Vec<HealthCheck<'_>> {
         read.view
             .node(name)

@@ -39,6 +39,10 @@ fn values(call: &Call, view: &View) -> Vec<(String, u64)> {
         ("shoal_api_waiting_requests", waiting),
     ];
     let mut list: Vec<(String, u64)> = own.into_iter().map(|(n, v)| (n.to_owned(), v as u64)).collect();
+    for state in crate::model::CatalogState::ALL {
+        let series = format!("shoal_catalog_state{{state=\"{}\"}}", state.as_str());
+        list.push((series, u64::from(state == view.catalog_state())));
+    }
     if let Some(logs) = &call.app.logs {
         list.push(("shoal_log_lines_lost_total".to_owned(), logs.lost()));
     }

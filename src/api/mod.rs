@@ -50,6 +50,7 @@ mod service_metrics;
 mod shapes;
 mod shoal;
 mod snapshot;
+mod startup;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
@@ -211,6 +212,7 @@ struct App {
     key_status: OnceLock<SharedKeyStatus>,
     network_facts: OnceLock<SharedNetworkFacts>,
     registrar_reports: OnceLock<mpsc::Sender<RegistrarReport>>,
+    stop_waiting: OnceLock<startup::StopWaiting>,
     consul_presence: consul_agent::ConsulPresence,
     /// Unset if the history is off.
     history: OnceLock<history::HistoryReader>,
@@ -280,6 +282,7 @@ impl Api {
             key_status: OnceLock::new(),
             network_facts: OnceLock::new(),
             registrar_reports: OnceLock::new(),
+            stop_waiting: OnceLock::new(),
             consul_presence: consul_agent::ConsulPresence::default(),
             history: OnceLock::new(),
             service_metrics: OnceLock::new(),
@@ -308,6 +311,11 @@ impl Api {
         self.0.network_facts.get_or_init(|| network_facts);
         self.0.holder_requests.get_or_init(|| holder_requests);
         self.0.key_status.get_or_init(|| key_status);
+    }
+
+    /// Adds the way to tell the loop that it need not wait for other hosts.
+    pub(crate) fn on_stop_waiting(&self, stop_waiting: startup::StopWaiting) {
+        self.0.stop_waiting.get_or_init(|| stop_waiting);
     }
 
     /// Adds the history, unless it is off, and the record of callers. Selects the services that have metrics.

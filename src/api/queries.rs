@@ -9,7 +9,7 @@ use super::shapes::ServiceEntry;
 use super::topics::IndexScope;
 use crate::clusters::{ANY, Chosen};
 use crate::model::{NodeId, PreparedQuery};
-use crate::view::{LookupRequest, View};
+use crate::view::{LookupRequest, ReadKind, View};
 use http::{Method, StatusCode};
 use rand::SeedableRng as _;
 use rand::rngs::SmallRng;
@@ -72,6 +72,7 @@ pub(super) async fn queries(call: &Call) -> HandlerResult {
     } else {
         call.app.view.load()
     };
+    call.expect_answer(&view, || ReadKind::Lookup { has_primary: find(&view, name).is_some() })?;
     if call.id.is_empty() {
         let all: Vec<Value> = view.queries().map(|query| definition(query)).collect();
         return fresh(&view, json(&all, call.pretty())?);

@@ -225,7 +225,7 @@ impl App {
         let caller = Caller::of(request.extensions());
         let key = key_for(question, caller, &view);
         let answer = Arc::clone(self.rendered.lock().find(&key)?);
-        if has_tenancy(request.headers()) {
+        if has_tenancy(request.headers()) || !view.catalog_state().is_ready() {
             return None;
         }
         let scope = if answer.is_ranked { IndexScope::Ranks } else { IndexScope::Service };

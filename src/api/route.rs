@@ -13,7 +13,7 @@ use super::unread::UnreadBody;
 use super::{
     App, agent, catalog, catalog_writes, claims, clusters, coordinate, diagnostics, event, forward, health,
     history, keyring, local_reads, local_writes, metrics, migration, monitor, openapi, origin, queries,
-    registrars, routing, shoal, ui, unsupported, watch,
+    registrars, routing, shoal, startup, ui, unsupported, watch,
 };
 use axum::body::Body;
 use http::header::{
@@ -51,6 +51,7 @@ pub(super) enum ApiEndpoint {
     Join,
     Leave,
     Stop,
+    StopWaiting,
     ForceLeave,
     Reload,
     AgentMetrics,
@@ -147,6 +148,7 @@ const EXACT: &[(&str, &[Method], ApiEndpoint)] = &[
     ("/v1/status/leader", GET, ApiEndpoint::Leader),
     ("/v1/status/peers", GET, ApiEndpoint::Peers),
     ("/v1/shoal/stop", PUT, ApiEndpoint::Stop),
+    ("/v1/shoal/stop-waiting", PUT, ApiEndpoint::StopWaiting),
     ("/v1/shoal/status", GET, ApiEndpoint::ShoalStatus),
     ("/v1/shoal/members", GET, ApiEndpoint::ShoalMembers),
     ("/v1/shoal/troubles", GET, ApiEndpoint::ShoalTroubles),
@@ -283,6 +285,7 @@ pub(super) async fn dispatch(app: Arc<App>, request: Request<Body>) -> HttpReply
     let mut reply = answer(app, parts, Arc::clone(&body)).await.unwrap_or_else(Failure::into_reply);
     body.read_rest().await;
     counting.counts.answered(position, reply.status());
+    startup::mark_incomplete(&counting, &mut reply);
     if in_v1 && !reply.headers().contains_key("x-consul-default-acl-policy") {
         set_header(&mut reply, "x-consul-default-acl-policy", "allow");
     }
@@ -334,38 +337,6 @@ pub(super) fn status_is_health(position: usize) -> bool {
     let endpoint =
         position.checked_sub(EXACT.len()).and_then(|at| WITH_ID.get(at)).map(|(.., endpoint)| *endpoint);
     matches!(endpoint, Some(ApiEndpoint::LocalHealthById | ApiEndpoint::LocalHealthByName))
-}
-
-/// Whether the answer lists nodes, instances, links or prepared queries of the whole cluster, so that it has to wait
-/// while the agent is catching up.
-const fn lists_cluster(endpoint: ApiEndpoint) -> bool {
-    matches!(
-        endpoint,
-        ApiEndpoint::Members
-            | ApiEndpoint::Peers
-            | ApiEndpoint::CatalogNodes
-            | ApiEndpoint::CatalogServices
-            | ApiEndpoint::CatalogService
-            | ApiEndpoint::CatalogNode
-            | ApiEndpoint::CatalogNodeServices
-            | ApiEndpoint::HealthService
-            | ApiEndpoint::HealthNode
-            | ApiEndpoint::HealthChecks
-            | ApiEndpoint::HealthState
-            | ApiEndpoint::Coordinates
-            | ApiEndpoint::CoordinatesOfNode
-            | ApiEndpoint::ShoalMembers
-            | ApiEndpoint::ShoalTroubles
-            | ApiEndpoint::ShoalWatch
-            | ApiEndpoint::ShoalCallers(_)
-            | ApiEndpoint::ShoalChanges
-            | ApiEndpoint::ShoalRouting
-            | ApiEndpoint::ShoalRtt
-            | ApiEndpoint::ShoalLinks
-            | ApiEndpoint::Datacenters
-            | ApiEndpoint::CoordinatesOfDatacenters
-            | ApiEndpoint::Queries
-    )
 }
 
 /// All paths and prefixes, with their methods and whether an id follows.
@@ -423,16 +394,15 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
         return Err(app.access.refuse_token(caller, ""));
     }
     app.permits(caller, permission)?;
-    if lists_cluster(endpoint) {
-        app.view.caught_up().await;
-        if app.view.has_ended_early() {
-            return Err(local_writes::refused(crate::request::RequestError::ShuttingDown));
-        }
-    }
     let undecodable = || Failure::bad("Invalid URL path: expected UTF-8 in percent-encoding");
     let id = decode(id, false).ok_or_else(undecodable)?;
     let query = QueryString::parse(parts.uri.query().unwrap_or(""))?;
     let lookup = PendingLookup::begin(&app, (endpoint, &id), &query, (caller, &parts.headers)).map(Box::new);
+    if !app.view.load().catalog_state().is_ready()
+        && let Err(failure) = Box::pin(app.await_catalog(endpoint, &query, &parts.headers)).await
+    {
+        return PendingLookup::end(lookup, Err(failure));
+    }
     let AskedCluster { app, query, is_anywhere } = match App::where_asked(app, endpoint, &id, query).await {
         Ok(asked) => asked,
         Err(failure) => return PendingLookup::end(lookup, Err(failure)),
@@ -514,6 +484,7 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::Join => agent::join(call).await,
         ApiEndpoint::Leave => agent::leave(call).await,
         ApiEndpoint::Stop => agent::stop(call).await,
+        ApiEndpoint::StopWaiting => Box::pin(startup::stop_waiting(&call)).await,
         ApiEndpoint::ForceLeave => agent::force_leave(call).await,
         ApiEndpoint::Reload => agent::reload(call).await,
         ApiEndpoint::Datacenters => clusters::names(&call),
@@ -531,7 +502,7 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::ShoalStatus => shoal::status(&call),
         ApiEndpoint::ShoalMembers => shoal::members(&call),
         ApiEndpoint::ShoalTroubles => shoal::troubles(&call),
-        ApiEndpoint::ShoalWatch => watch::stream(&call),
+        ApiEndpoint::ShoalWatch => watch::stream(call),
         ApiEndpoint::ShoalCallers(listing) => Box::pin(callers::list(&call, listing)).await,
         ApiEndpoint::TemplateServices => Box::pin(recording::keep_template_current(call)).await,
         ApiEndpoint::ShoalChanges => watch::newest_changes(&call),

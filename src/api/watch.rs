@@ -31,7 +31,9 @@ use super::topics::{IndexScope, TopicSubscription};
 use crate::callers::WatchRecord;
 use crate::history::{HistoryEvent, Routing, RoutingRow};
 use crate::model::ServiceLocality;
-use crate::view::{Change, ChangeKind, Check, Folded, Health, Instance, Node, View, fold};
+use crate::view::{
+    Change, ChangeKind, Check, Folded, Health, Instance, LookupRequest, Node, ReadKind, View, fold,
+};
 use axum::body::Body;
 use axum::response::IntoResponse as _;
 use axum::response::sse::{Event, KeepAlive, Sse};
@@ -72,7 +74,7 @@ struct Watcher {
     _permit: OwnedSemaphorePermit,
 }
 
-pub(super) fn stream(call: &Call) -> HandlerResult {
+pub(super) fn stream(call: Call) -> HandlerResult {
     let permit = call.app.waiter_permit()?;
     let service = Some(call.query.get("service")).filter(|name| !name.is_empty()).map(fold);
     let instances = match call.query.get("snapshot") {
@@ -82,6 +84,34 @@ pub(super) fn stream(call: &Call) -> HandlerResult {
             return Err(Failure::bad(format!("snapshot={other}: expected members, or no such parameter")));
         }
     };
+    let view = call.app.view.load();
+    let kind = || match &service {
+        Some(name) if !call.headers.contains_key("last-event-id") => {
+            ReadKind::returning(&view.lookup(&LookupRequest::new(name, None)).instances)
+        }
+        _ => ReadKind::Listing,
+    };
+    if call.expect_answer(&view, kind).is_ok() {
+        return Ok(open(&call, service, instances, permit));
+    }
+    // An error would end clients that have just started, so the stream opens now, and begins when the catalog is there.
+    let comments = stream::unfold(call.app.view.clone(), |view| async move {
+        let is_waiting = tokio::time::timeout(KEEP_ALIVE, view.ready()).await.is_err();
+        is_waiting.then(|| (Ok::<Event, Infallible>(Event::default().comment("alive")), view))
+    });
+    let (head, comments) = Sse::new(comments).into_response().into_parts();
+    let events = stream::once(async move {
+        let has_ended = call.app.view.has_ended_early();
+        if has_ended { Body::empty() } else { open(&call, service, instances, permit).into_body() }
+    });
+    let body = comments.into_data_stream().chain(events.flat_map(Body::into_data_stream));
+    let mut reply = HttpReply::from_parts(head, Body::from_stream(body));
+    super::reply::set_header(&mut reply, "x-accel-buffering", "no");
+    Ok(reply)
+}
+
+/// Begins the stream with a snapshot, which has `instances` or only members, or with the changes that the client has missed.
+fn open(call: &Call, service: Option<Folded>, instances: bool, permit: OwnedSemaphorePermit) -> HttpReply {
     let topic = service.as_deref().map_or(IndexScope::Changes, IndexScope::ChangesOf);
     let seat = call.app.topics.register(topic, &call.app.view);
     let ranked = service.as_deref().filter(|_| call.query.has("ranks"));
@@ -127,7 +157,7 @@ pub(super) fn stream(call: &Call) -> HandlerResult {
     let snapshot = stream::iter(snapshot.into_iter().flatten().map(Ok));
     let mut reply = HttpReply::from_parts(head, Body::from_stream(snapshot.chain(events.into_data_stream())));
     super::reply::set_header(&mut reply, "x-accel-buffering", "no");
-    Ok(reply)
+    reply
 }
 
 /// Number of the newest change: of all changes, or of those of one service.

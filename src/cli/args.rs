@@ -50,7 +50,10 @@ impl Common {
             Ok(token) if !token.is_empty() => client.and_then(|c| c.with_token(&token)),
             _ => client,
         };
-        Ok(client.map_err(|e| CliFailure::usage(e.to_string()))?.with_purpose(LookupPurpose::Monitor))
+        let client =
+            client.map_err(|e| CliFailure::usage(e.to_string()))?.with_purpose(LookupPurpose::Monitor);
+        output.agent = Some(client.clone());
+        Ok(client)
     }
 }
 

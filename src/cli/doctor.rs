@@ -92,7 +92,10 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         Err(error) => return Err(error.into()),
     };
     let (generations, _) = client.get_with_index::<Vec<MemberGeneration>>("/v1/shoal/members").await?;
+    let status = client.status().await?.all;
     let facts = Facts {
+        is_unreached: status["catalog_state"] == crate::model::CatalogState::Unreached.as_str(),
+        missing_members: serde_json::from_value(status["missing_members"].clone()).unwrap_or_default(),
         network,
         certificate_defects,
         consul_servers,

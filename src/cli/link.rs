@@ -8,7 +8,7 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::spans::short_millis;
 use crate::console::suggest::did_you_mean;
-use crate::follow::render::CATCH_UP_PAUSE;
+use crate::follow::render::{CATCH_UP_PAUSE, stays_unreached};
 use crate::model::ClusterLink;
 
 /// Stands for the nearest cluster with usable instances.
@@ -41,15 +41,21 @@ impl ClusterFlag {
     }
 
     /// For a command that waits for its agent anyway: returns once the agent knows the cluster, or has caught up without it.
+    /// With `is_once`, it also returns if the agent stays unreached.
     pub(super) async fn wait_until_known(
         &self,
         client: &Client,
+        is_once: bool,
         output: &mut Output<'_>,
     ) -> Result<(), CliFailure> {
         let Some(name) = &self.cluster else { return Ok(()) };
         let mut note =
             Some(format!("the agent is still joining its cluster; waiting for its link with {name}"));
-        while !client.clusters().await?.contains(name) && client.status().await?.catching_up {
+        while !client.clusters().await?.contains(name) {
+            let status = client.status().await?;
+            if !status.catching_up || (is_once && stays_unreached(&status)) {
+                break;
+            }
             note.take().into_iter().for_each(|note| output.note(note));
             tokio::time::sleep(CATCH_UP_PAUSE).await;
         }

@@ -103,8 +103,13 @@ pub(super) async fn members(args: Members, output: &mut Output<'_>) -> Result<Ex
 #[command(after_help = "Exit status 1: none of the addresses responded.")]
 pub struct Join {
     /// IP address or DNS name of an agent in the cluster
-    #[arg(required = true, value_name = "ADDR[:PORT]")]
+    #[arg(required_unless_present = "stop_waiting", value_name = "ADDR[:PORT]")]
     addresses: Vec<String>,
+
+    /// Instead of joining, treat the hosts that have not responded since the agent's start as gone. Lookups of their services
+    /// then return no instances instead of failing
+    #[arg(long, conflicts_with = "addresses")]
+    stop_waiting: bool,
 
     #[command(flatten)]
     common: Common,
@@ -112,6 +117,15 @@ pub struct Join {
 
 pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
+    if args.stop_waiting {
+        if !client.status().await?.catching_up {
+            output.done("the agent waits for nobody")?;
+            return Ok(Exit::Done);
+        }
+        client.put_json("/v1/shoal/stop-waiting", &serde_json::json!({})).await?;
+        output.done("the agent no longer waits for other hosts; it still joins them if they come back")?;
+        return Ok(Exit::Done);
+    }
     // The resolver would read a number as an IPv4 address.
     let is_port = |word: &String| word.parse::<u32>().is_ok() && word.len() <= 5;
     let mut addresses: Vec<&String> = Vec::new();

@@ -205,11 +205,22 @@ pub fn report_parse_error<'a>(error: &clap::Error, out: &'a mut dyn Write, err: 
 
 /// Executes a command. `program` describes the whole program, for completions and the manual.
 pub fn execute(command: Command, program: clap::Command, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
-    run_to_end(async |output| dispatch(command, program, output).await, out, err)
+    let shows_catalog = matches!(
+        command,
+        Command::Services(_)
+            | Command::Resolve(_)
+            | Command::Members(_)
+            | Command::Link(_)
+            | Command::Rtt(_)
+            | Command::Checks(_)
+            | Command::ForceLeave(_)
+    );
+    run_to_end(async |output| dispatch(command, program, output).await, shows_catalog, out, err)
 }
 
 /// Executes one of the further commands.
 pub fn execute_extra(command: ExtraCommand, out: &mut dyn Write, err: &mut dyn Write) -> Exit {
+    let shows_catalog = matches!(command, ExtraCommand::Callers(_));
     let dispatch = async |output: &mut Output<'_>| match command {
         ExtraCommand::Callers(args) => callers::callers(*args, output).await,
         ExtraCommand::History(args) => history::history(*args, output).await,
@@ -217,11 +228,13 @@ pub fn execute_extra(command: ExtraCommand, out: &mut dyn Write, err: &mut dyn W
         ExtraCommand::Status(args) => status::status(args, output).await,
         ExtraCommand::Wait(args) => wait::wait(args, output).await,
     };
-    run_to_end(dispatch, out, err)
+    run_to_end(dispatch, shows_catalog, out, err)
 }
 
+/// A command that `shows_catalog` ends with a warning if the agent may have only a part of it.
 fn run_to_end(
     command: impl AsyncFnOnce(&mut Output<'_>) -> Result<Exit, CliFailure>,
+    shows_catalog: bool,
     out: &mut dyn Write,
     err: &mut dyn Write,
 ) -> Exit {
@@ -234,6 +247,13 @@ fn run_to_end(
     };
     let mut output = Output::new(out, err).on_terminal(crate::screen::width());
     let done = runtime.block_on(command(&mut output));
+    let has_reached_agent = matches!(done, Ok(_) | Err(CliFailure::Message { exit: Exit::No, .. }));
+    if let Some(agent) = output.agent.take()
+        && shows_catalog
+        && has_reached_agent
+    {
+        runtime.block_on(status::note_if_catching_up(&agent, &mut output));
+    }
     // Do not wait for a call that is still resolving a host name.
     runtime.shutdown_background();
     match done.and_then(|exit| output.flush().map(|()| exit)) {

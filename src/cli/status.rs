@@ -8,7 +8,7 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::spans::short_age;
 use crate::console::table::on_one_line;
-use crate::model::MemberStatus;
+use crate::model::{CatalogState, MemberStatus};
 use serde::Serialize;
 use serde_json::Value;
 use std::time::Duration;
@@ -20,8 +20,8 @@ const NAMED_MAX: usize = 5;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "`shoal info` prints every detail, and `shoal doctor` looks for the causes of problems.\n\
-    JSON fields: node, cluster, address, version, started_unix_ms, catching_up, name_held_by, key (null without\n\
-    encryption), members, suspect, failed, services, instances, unavailable (services without a usable\n\
+    JSON fields: node, cluster, address, version, started_unix_ms, catching_up, catalog_state, name_held_by,\n\
+    key (null without encryption), members, suspect, failed, services, instances, unavailable (services without a usable\n\
     instance), local_instances, local_unhealthy, maintenance (the reason, or null).\n\
     Exit status 0 whenever the agent responds, unless you pass --ready."
 )]
@@ -42,6 +42,8 @@ struct AgentSummary {
     version: String,
     started_unix_ms: u64,
     catching_up: bool,
+    /// `None` for an agent of an earlier release.
+    catalog_state: Option<String>,
     name_held_by: Option<String>,
     key: Option<String>,
     /// Without those that have left.
@@ -70,6 +72,7 @@ impl AgentSummary {
             version: text(&status.all["versions"]["shoal"]).unwrap_or_default(),
             started_unix_ms: status.all["started_unix_ms"].as_u64().unwrap_or_default(),
             catching_up: status.catching_up,
+            catalog_state: text(&status.all["catalog_state"]),
             name_held_by: text(&status.all["name_held_by"]),
             key: text(&status.all["encryption"]["primary"]),
             members: members.iter().filter(|it| it.status != MemberStatus::Left).count(),
@@ -100,7 +103,7 @@ impl AgentSummary {
         let age = short_age(Duration::from_millis(unix_ms.saturating_sub(self.started_unix_ms)));
         let state = match &self.name_held_by {
             Some(other) => format!("; the agent at {other} has its name"),
-            None if self.catching_up => "; still catching up with the cluster".to_owned(),
+            None if self.catching_up => format!("; it {}", catching_up(self.catalog_state.as_deref())),
             None => String::new(),
         };
         let members = match self.members - self.suspect.len() - self.failed.len() {
@@ -128,6 +131,27 @@ impl AgentSummary {
     }
 }
 
+/// What an agent does that is catching up, to follow "the agent".
+fn catching_up(state: Option<&str>) -> String {
+    match state.and_then(CatalogState::from_name) {
+        Some(state @ CatalogState::Unreached) => format!("{}; `shoal doctor` says why", state.describe()),
+        Some(state) => state.describe().to_owned(),
+        None => "is still catching up with the cluster".to_owned(),
+    }
+}
+
+/// Warns if what a command has shown may be only a part of the catalog.
+pub(super) async fn note_if_catching_up(client: &Client, output: &mut Output<'_>) {
+    if let Ok(status) = client.status().await
+        && status.catching_up
+    {
+        let state = catching_up(status.all["catalog_state"].as_str());
+        output.note(format_args!(
+            "warning: services, members and links may be missing, because the agent {state}"
+        ));
+    }
+}
+
 fn instances(count: usize) -> String {
     format!("{count} instance{}", if count == 1 { "" } else { "s" })
 }
@@ -142,7 +166,7 @@ fn named(what: &str, names: &[String]) -> String {
 }
 
 /// Fails with the reason why the agent is not ready. An agent that has met a member stays ready if it loses it: a probe
-/// cannot heal a partition. One that is alone is ready only if it has nobody to join.
+/// cannot heal a partition.
 async fn expect_ready(client: &Client) -> Result<Exit, CliFailure> {
     let (status, no) = (client.status().await?, |why: &str| Err(CliFailure::no(format!("not ready: {why}"))));
     if let Some(other) = status.all["name_held_by"].as_str() {
@@ -151,7 +175,9 @@ async fn expect_ready(client: &Client) -> Result<Exit, CliFailure> {
     if status.all["leaving"] == true {
         return no("the agent is leaving the cluster");
     }
-    if client.members().await?.len() <= 1 {
+    let state = status.all["catalog_state"].as_str();
+    // An agent of an earlier release stops catching up after a while, even if it has reached nobody.
+    if state.is_none() && client.members().await?.len() <= 1 {
         let (found, _): (Value, _) = client.get_with_index("/v1/shoal/doctor").await?;
         let mut programs = found["network"]["join_programs"].as_array().into_iter().flatten();
         let lists_others = |run: &Value| run["addresses"] != 1 || !run["trouble"].is_null();
@@ -159,7 +185,7 @@ async fn expect_ready(client: &Client) -> Result<Exit, CliFailure> {
             return no("the agent has not reached any member; `shoal doctor` says why");
         }
     }
-    if status.catching_up { no("the agent is still catching up with the cluster") } else { Ok(Exit::Done) }
+    if status.catching_up { no(&format!("the agent {}", catching_up(state))) } else { Ok(Exit::Done) }
 }
 
 pub(super) async fn status(args: StatusFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {

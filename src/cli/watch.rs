@@ -200,6 +200,7 @@ async fn follow(
                 if !std::mem::replace(&mut begun, true) && !args.snapshot {
                     continue;
                 }
+                super::status::note_if_catching_up(client, output).await;
                 (snapshot.index, snapshot_line(snapshot.raw))
             }
             WatchEvent::Change(change) => (change.index, change.raw),

@@ -23,11 +23,13 @@ pub(crate) struct Output<'a> {
     quiet: bool,
     /// Width of the terminal in columns; `None` if the output is not a terminal.
     width: Option<usize>,
+    /// The agent that the command talks to, once it has chosen one.
+    pub(crate) agent: Option<crate::client::Client>,
 }
 
 impl<'a> Output<'a> {
     pub(crate) fn new(out: &'a mut dyn Write, err: &'a mut dyn Write) -> Self {
-        Self { out, err, format: OutputFormat::Table, quiet: false, width: None }
+        Self { out, err, format: OutputFormat::Table, quiet: false, width: None, agent: None }
     }
 
     /// Sets the width of the terminal in columns.

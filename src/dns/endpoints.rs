@@ -131,6 +131,8 @@ pub(super) struct ServiceRecords {
     lookup_index: u64,
     /// Whether there is a healthy instance, even if none of its addresses is in the response.
     pub(super) has_healthy: bool,
+    /// Whether one of them is no standby.
+    pub(super) has_primary: bool,
     pub(super) ttl: u32,
     /// Distinct addresses.
     pub(super) ips: Vec<IpAddr>,
@@ -160,6 +162,7 @@ impl ServiceRecords {
             view_index: view.index(),
             lookup_index: view.lookup_index(&request),
             has_healthy: result.has_usable,
+            has_primary: result.instances.iter().any(|it| it.is_usable && it.instance.record.priority() == 0),
             ttl: options.service_ttl.of(&result.service.to_lowercase()),
             ..Self::default()
         };

@@ -259,6 +259,10 @@ impl Responder {
         };
         let options = Arc::clone(&self.options);
         let in_zone = zone_of(&options, &query);
+        let state = asked.view.catalog_state();
+        if state.holds_lookups() && (in_zone.is_some() || lookup::parse_reverse(&query.name).is_some()) {
+            return self.code(&query, Rcode::ServFail, asked.transport, out);
+        }
         let limits = limits(&query, asked.transport, &options);
         let mut context = DnsContext {
             options: &options,
@@ -289,6 +293,9 @@ impl Responder {
             },
         };
         match resolution {
+            Resolution::Plan(plan) if plan.rcode == Rcode::NxDomain && !state.is_ready() => {
+                self.code(&query, Rcode::ServFail, asked.transport, out)
+            }
             Resolution::Plan(plan) => {
                 frame.datacenter = &self.datacenter.wire;
                 let cut = packet::write(out, &mut self.slots, &query, &frame, &plan, limits);

@@ -7,18 +7,23 @@ use super::packet::{Data, DnsRecord, NameRef, NodeTexts, ResponsePlan};
 use super::query::{Rcode, rtype};
 use super::responder::{DnsContext, Reply, Resolution};
 use super::zone::{self, Workspace};
-use crate::view::LookupRequest;
+use crate::view::{LookupRequest, ReadKind};
 use rand::RngExt;
 use rand::rngs::SmallRng;
 
 /// The minimum size of a record in bytes.
 const RECORD_BYTES_MIN: usize = 16;
 
+/// Whether the name of these records exists. Without its cluster's catalog, the agent turns a denial into a failure.
+fn has_answer(context: &DnsContext<'_>, found: &ServiceRecords) -> bool {
+    found.has_healthy && context.view.can_answer(|| ReadKind::Lookup { has_primary: found.has_primary })
+}
+
 /// Whether a service has healthy instances.
 pub(super) fn exists(context: &DnsContext<'_>, service: &str, tag: &str, cache: &mut DnsCache) -> bool {
     let prepared =
         cache.get(context.view, service, tag, (WantedRecords::Srv, context.scope), context.options);
-    prepared.is_some_and(|prepared| prepared.has_healthy)
+    prepared.is_some_and(|prepared| has_answer(context, prepared))
 }
 
 /// Answers a query for the instances of a service.
@@ -32,7 +37,7 @@ pub(super) fn answer<'a>(
 ) -> Resolution<'a> {
     let wanted = WantedRecords::of(context.query.rtype);
     let found = cache.get(context.view, service, tag, (wanted, context.scope), context.options);
-    match found.filter(|found| found.has_healthy) {
+    match found.filter(|found| has_answer(context, found)) {
         Some(found) => with_records(context, found, work, rng),
         None if is_empty_non_terminal(context, service, tag) => {
             Resolution::Plan(zone::negative(context, Rcode::NoError))
@@ -53,7 +58,7 @@ pub(super) fn answer_prepared<'a>(
     request.scope = Some(context.scope);
     let found =
         ServiceRecords::new(context.view, request, WantedRecords::of(context.query.rtype), context.options);
-    match found.filter(|found| found.has_healthy) {
+    match found.filter(|found| has_answer(context, found)) {
         Some(found) => with_records(context, cache.uncached.insert(found), work, rng),
         None => Resolution::Plan(zone::negative(context, Rcode::NxDomain)),
     }

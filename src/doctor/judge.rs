@@ -2,6 +2,7 @@
 
 mod address;
 mod buffers;
+mod catalog;
 mod certificates;
 mod clock;
 mod consul;
@@ -48,6 +49,10 @@ pub(crate) struct Facts {
     pub(crate) network: NetworkFacts,
     /// Whether the user has asked about the path to one member.
     pub(crate) is_about_one_node: bool,
+    /// Whether the agent's search has not brought it its cluster's catalog.
+    pub(crate) is_unreached: bool,
+    /// The last addresses of the remembered members that it still waits for.
+    pub(crate) missing_members: Vec<String>,
     /// All members that the agent knows, including itself.
     pub(crate) members: Vec<Member>,
     /// The generation of each member, which is when its agent started unless its clock was wrong.
@@ -91,6 +96,7 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         reach::judge,
         loss::judge,
         joining::judge,
+        catalog::judge,
         size::judge,
         address::judge,
         names::judge,

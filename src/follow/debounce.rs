@@ -35,6 +35,11 @@ impl Debounce {
         self.waiting = Some(PendingBurst { until: at_the_latest.min(now + self.quiet), at_the_latest });
     }
 
+    /// Whether there are changes that were not acted on.
+    pub(crate) const fn is_pending(&self) -> bool {
+        self.waiting.is_some()
+    }
+
     /// Resets the state when the changes so far are acted on.
     pub(crate) fn clear(&mut self) {
         self.waiting = None;

@@ -74,7 +74,7 @@ pub(super) struct CommitQueue {
     failing: bool,
     /// Whether the current write was reported as hanging.
     is_hanging: bool,
-    /// The address book on disk, and the one in the current write.
+    /// The addresses that are saved, in the address book or as members, and those in the current write.
     book: BTreeSet<SocketAddr>,
     book_in_flight: BTreeSet<SocketAddr>,
     former_names: Vec<FormerName>,
@@ -153,12 +153,15 @@ impl CommitQueue {
         self.write_by(now + LAZY);
     }
 
-    /// Schedules a write of the address book. It changes in bursts, so this can wait. It is written at once
-    /// if the saved book contains none of the `live` members, because the agent could not find them after a
-    /// restart.
+    /// Schedules a write of the address book and the members. They change in bursts, so this can wait, but not long if a `live`
+    /// member is not saved: the next run would not wait for it. If none is saved, the next run could not even find them.
     pub(super) fn book_changed(&mut self, live: &[SocketAddr], now: Instant) {
-        let is_lost = !live.is_empty() && !live.iter().any(|addr| self.book.contains(addr));
-        self.write_by(if is_lost { now } else { now + REFRESH });
+        let saved = live.iter().filter(|addr| self.book.contains(addr)).count();
+        self.write_by(match saved {
+            _ if saved == live.len() => now + REFRESH,
+            0 => now,
+            _ => now + LAZY,
+        });
     }
 
     /// Replaces the list of this host's former names.
@@ -270,13 +273,14 @@ impl CommitQueue {
             let (before, after) = (agent.local().clone(), state.clone());
             Box::new(Tried { before, after, at: moment.now })
         });
-        let address_book = agent.address_book();
-        self.book_in_flight = address_book.iter().copied().collect();
+        let (address_book, members) = (agent.address_book(), agent.inspect().members_to_remember());
+        self.book_in_flight = address_book.iter().copied().chain(members.iter().map(|it| it.addr)).collect();
         writer.begin(WriteRequest {
             content: Content { author: agent.into(), local: state, address_book },
             moment,
             keyring: agent.keyring().cloned(),
             passed_deadline: agent.inspect().passed_deadline(),
+            members,
             former_names: self.former_names.clone(),
             is_last: false,
         });
@@ -342,6 +346,7 @@ impl CommitQueue {
             moment: clock.moment(),
             keyring: agent.keyring().cloned(),
             passed_deadline: agent.inspect().passed_deadline(),
+            members: agent.inspect().members_to_remember(),
             former_names: self.former_names.clone(),
             is_last: true,
         });
@@ -425,8 +430,10 @@ mod tests {
         r.write_at = None;
         r.book_in_flight = BTreeSet::from([addr(2)]);
         r.settle(Ok(()), NOW);
-        r.book_changed(&[addr(2), addr(3)], NOW);
+        r.book_changed(&[addr(2)], NOW);
         assert_eq!(r.next_wake(), Some(NOW + REFRESH));
+        r.book_changed(&[addr(2), addr(3)], NOW);
+        assert_eq!(r.next_wake(), Some(NOW + LAZY), "the next run has to wait for the new member");
         r.book_changed(&[addr(3)], NOW);
         assert_eq!(r.next_wake(), Some(NOW), "the only known address is of no use any more");
     }

@@ -284,10 +284,12 @@ impl Joiner {
         self.families
     }
 
-    /// Whether the configured names, if any, have been resolved, to no other node than this one.
-    pub(super) fn found_only_this_node(&self) -> bool {
-        self.found.len() == self.names.len()
-            && self.found.iter().all(|(_, found)| found.as_ref().is_ok_and(Vec::is_empty))
+    /// The addresses of the configured names and the number of names without any, once they have been resolved.
+    pub(super) fn result(&self) -> Option<(Vec<SocketAddr>, usize)> {
+        let addrs =
+            self.found.iter().filter_map(|(_, found)| found.as_ref().ok()).flatten().copied().collect();
+        let failures = self.found.iter().filter(|(_, found)| found.is_err()).count();
+        (self.found.len() == self.names.len()).then_some((addrs, failures))
     }
 
     /// Remembers why the network could not deliver to this address.
@@ -476,18 +478,19 @@ mod tests {
 
     #[test]
     fn join_addresses_of_this_node_alone_lead_to_nobody_else() {
+        let found_nobody = |j: &Joiner| j.result() == Some((Vec::new(), 0));
         let mut j = joiner(&["seed"]);
-        assert!(!j.found_only_this_node(), "nothing is resolved yet");
+        assert!(!found_nobody(&j), "nothing is resolved yet");
         j.resolved(found(None, &["10.0.0.1:7946"]));
-        assert!(j.found_only_this_node());
+        assert!(found_nobody(&j));
         j.resolved(found(None, &["10.0.0.1:7946", "10.0.0.2:7946"]));
-        assert!(!j.found_only_this_node());
+        assert!(!found_nobody(&j));
         j.resolved(found(None, &["10.0.0.1:7946", "[::1]:7946"]));
-        assert!(j.found_only_this_node(), "this host's name has both IP versions");
+        assert!(found_nobody(&j), "this host's name has both IP versions");
         j.resolved(found(None, &["[::1]:7946"]));
-        assert!(!j.found_only_this_node(), "another agent may be there");
+        assert!(!found_nobody(&j), "another agent may be there");
         j.resolved(found(None, &["10.0.0.1:7946", "[2001:db8::2]:7946"]));
-        assert!(!j.found_only_this_node(), "the cluster may use the other IP version");
+        assert!(!found_nobody(&j), "the cluster may use the other IP version");
     }
 
     #[test]

@@ -8,7 +8,7 @@ use super::clock;
 use super::join::lookup;
 use crate::core::{Agent, Identity};
 use crate::links::Links;
-use crate::model::{ClusterPart, Instant};
+use crate::model::{CatalogState, ClusterPart, Instant};
 use crate::request::{Reply, RequestError};
 use crate::view::ViewReader;
 use std::collections::BTreeMap;
@@ -17,9 +17,6 @@ use std::time::Duration;
 
 /// How long a reader waits for the whole of what it asked for. Afterwards it gets what is known.
 const READ_WITHIN: Duration = Duration::from_millis(1_500);
-/// How long after the start of this agent readers wait for the first contact with a cluster. A gateway host first has to
-/// take up its role, and the other side to notice that it has restarted.
-const FIRST_CONTACT_WITHIN: Duration = Duration::from_secs(4);
 /// Readers that can wait at the same time. Others get what is known.
 const READERS_MAX: usize = 1_024;
 /// Pauses between two resolutions of the names of a cluster that does not answer.
@@ -54,7 +51,6 @@ pub(super) struct NodeLinks {
     resolve_at: Instant,
     pause: Duration,
     waiting: Vec<WaitingReader>,
-    first_contact_by: Instant,
     view: ViewReader,
 }
 
@@ -70,7 +66,6 @@ impl NodeLinks {
             resolve_at: now,
             pause: RESOLVE_FIRST,
             waiting: Vec::new(),
-            first_contact_by: now + FIRST_CONTACT_WITHIN,
             view,
         }
     }
@@ -114,19 +109,23 @@ impl NodeLinks {
         self.links.run(agent, &self.view.load(), unix_ms, now);
         let mut answered = Vec::new();
         for waiting in std::mem::take(&mut self.waiting) {
-            match self.links.read(&waiting.cluster, waiting.part.clone(), unix_ms, now) {
+            let read = self.links.read(&waiting.cluster, waiting.part.clone(), unix_ms, now);
+            let state = self.links.catalog_state(&waiting.cluster, now);
+            match read {
                 None => {
                     let error = RequestError::UnknownCluster(waiting.cluster);
                     answered.push((waiting.reply, Err(error)));
                 }
-                Some(_) if self.links.awaits_first_contact(&waiting.cluster, now) => {
-                    if now < self.first_contact_by && self.waiting.len() < READERS_MAX {
+                Some(_) if matches!(state, CatalogState::Searching | CatalogState::Unreached) => {
+                    if state.holds_lookups() && self.waiting.len() < READERS_MAX {
                         self.waiting.push(WaitingReader { until: now + READ_WITHIN, ..waiting });
                         continue;
                     }
-                    let error = RequestError::Busy(
-                        "the linked cluster does not respond, and this agent has no earlier state of it",
-                    );
+                    let error = RequestError::Busy(if agent.inspect().catalog_state().is_ready() {
+                        "the linked cluster does not respond, and this agent has no earlier state of it"
+                    } else {
+                        "the agent is still catching up with its own cluster, through which it reads the linked one"
+                    });
                     answered.push((waiting.reply, Err(error)));
                 }
                 Some((reader, is_whole)) if is_whole || waiting.until <= now => {

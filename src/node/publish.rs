@@ -8,7 +8,7 @@ use super::keys;
 use super::udp::SocketStats;
 use crate::core::{Agent, Ages, Effective, Stats};
 use crate::mirror::Mirror;
-use crate::model::Instant;
+use crate::model::{CatalogState, Instant};
 use crate::view::{AgentStatus, Counted, Durations, ViewBuilder};
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -44,6 +44,7 @@ pub(super) struct NodeCounters {
 /// Keeps the view up to date: the protocol's state through the mirror, and the agent's own status.
 pub(super) struct Publisher {
     pub(super) mirror: Mirror,
+    catalog_state: CatalogState,
     key_trouble: Option<String>,
     addresses_due: Instant,
 }
@@ -51,11 +52,28 @@ pub(super) struct Publisher {
 impl Publisher {
     pub(super) fn new(mut builder: ViewBuilder, withdraw_max: u8) -> Self {
         builder.set_withdraw_max(withdraw_max);
-        Self { mirror: Mirror::new(builder), key_trouble: None, addresses_due: Instant::START }
+        Self {
+            mirror: Mirror::new(builder),
+            catalog_state: CatalogState::default(),
+            key_trouble: None,
+            addresses_due: Instant::START,
+        }
+    }
+
+    /// Returns whether the state has changed.
+    pub(super) fn set_catalog_state(&mut self, state: CatalogState, agent: &Agent) -> bool {
+        let before = std::mem::replace(&mut self.catalog_state, state);
+        if before == state {
+            return false;
+        }
+        self.mirror.catalog_state(state, agent.inspect().missing_members().collect());
+        tracing::debug!(state = state.as_str(), "the state of the catalog has changed");
+        true
     }
 
     /// Updates the agent's own status.
-    pub(super) fn status(&mut self, agent: &Agent, now: Instant, counters: NodeCounters, catching_up: bool) {
+    pub(super) fn status(&mut self, agent: &Agent, now: Instant, counters: NodeCounters) {
+        self.mirror.catalog_state(self.catalog_state, agent.inspect().missing_members().collect());
         let stats = agent.stats();
         // The node's own coordinate changes with every probe. Copying it once per second is enough.
         self.mirror.member(agent, agent.identity().name.key());
@@ -68,7 +86,7 @@ impl Publisher {
             since_difference_ms: ago(stats.last_difference),
             since_heard_ms: ago(stats.last_heard),
             gossip_addr: agent.identity().addr.to_string(),
-            catching_up,
+            catching_up: !self.catalog_state.is_ready(),
             name_held_by: agent.name_holder().map(|addr| addr.to_string()),
             leaving: agent.is_leaving(),
             key_advice: self.key_trouble.clone().or_else(|| key_advice(agent, now)),

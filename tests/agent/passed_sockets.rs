@@ -68,6 +68,9 @@ impl Manager {
         });
         let mut descriptors: Vec<OwnedFd> = rights.flatten().collect();
         let text = String::from_utf8_lossy(&text[..length]).trim_end().to_owned();
+        if text.starts_with("STATUS=") {
+            return self.notification();
+        }
         if text == "BARRIER=1" {
             // The agent waits until this one is closed.
             descriptors.clear();

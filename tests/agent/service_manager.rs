@@ -16,6 +16,7 @@ const WITHIN: Duration = Duration::from_millis(600);
 
 struct Manager {
     socket: UnixDatagram,
+    status: std::cell::RefCell<String>,
     place: Place,
     agent: Child,
 }
@@ -35,7 +36,7 @@ impl Manager {
             command.env("WATCHDOG_USEC", WITHIN.as_micros().to_string());
         }
         let agent = command.spawn().expect("the binary starts");
-        Self { socket, place, agent }
+        Self { socket, status: Default::default(), place, agent }
     }
 
     /// The next notification, or `None` if none arrives within `patience`.
@@ -43,7 +44,13 @@ impl Manager {
         self.socket.set_read_timeout(Some(patience)).expect("is set");
         let mut buffer = [0; 4096];
         match self.socket.recv(&mut buffer) {
-            Ok(length) => Some(String::from_utf8_lossy(&buffer[..length]).trim_end().to_owned()),
+            Ok(length) => {
+                let text = String::from_utf8_lossy(&buffer[..length]).trim_end().to_owned();
+                // The status line comes at any time between the others.
+                let Some(line) = text.strip_prefix("STATUS=") else { return Some(text) };
+                self.status.replace(line.to_owned());
+                self.notification_within(patience)
+            }
             Err(e) if matches!(e.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => None,
             Err(e) => panic!("{e}"),
         }
@@ -158,4 +165,14 @@ fn watchdog_notifications_stop_when_the_loop_is_stuck() {
     manager.signal(Signal::SIGTERM);
     assert_eq!(manager.notification_except_watchdog(), "STOPPING=1");
     assert_eq!(manager.exit_code(), Some(0), "{}", manager.log());
+}
+
+#[test]
+fn status_line_has_the_state_of_the_catalog() {
+    let manager = Manager::start(false);
+    let line = crate::support::poll(PATIENCE, || {
+        manager.notification_within(Duration::from_millis(10));
+        Some(manager.status.borrow().clone()).filter(|line| !line.is_empty())
+    });
+    assert_eq!(line.as_deref(), Some("The agent is the first host of its cluster"));
 }

@@ -23,6 +23,7 @@ pub(crate) const FILES: &[&str] = &[
     "keyring",
     "former-names",
     "cluster",
+    "members",
     "holders",
     "lease",
     "passed-deadline",

@@ -328,6 +328,7 @@ FRAMES = {
     37: ("branch_ack", struct(**receipt)),
     38: ("callers_request", caller_request),
     39: ("callers_response", caller_response),
+    40: ("readiness", u8),
 }
 
 
@@ -531,7 +532,7 @@ def main():
     here = pathlib.Path(__file__).parent
     load = lambda name: json.loads((here / name).read_text())
     rings = []
-    for vector in load("frames.json") + load("tree.json")["frames"] + load("callers.json"):
+    for vector in load("frames.json") + load("tree.json")["frames"] + load("callers.json") + load("readiness.json"):
         found = frames(bytes.fromhex(vector["hex"]))
         same(f"frame {vector['name']}", found, [vector["frame"]])
         rings += [f["says"] for f in found if f["kind"] == "keyring"]

@@ -7,6 +7,7 @@
 
 mod callers;
 mod meaning;
+mod readiness;
 mod released;
 mod samples;
 mod tree;

@@ -3,7 +3,9 @@
 //! The disk holds what the agent's shell makes durable, at the same moments:
 //! - the generation, when it is chosen or raised;
 //! - the registrations, with every accepted command and soon after they changed by themselves;
-//! - the address book, at intervals.
+//! - the address book, at intervals;
+//! - the members to wait for, when the agent ends. A real agent saves a new one within a second, but a list for each running
+//!   agent would take more memory than the agents do.
 
 use super::HostId;
 use super::programs::Programs;
@@ -11,8 +13,8 @@ use super::reference::Reference;
 use crate::core::start::{SavedMembership, StartDecision, WantedMembership};
 use crate::core::{Config, Keyring};
 use crate::model::{
-    Generation, Instant, KeyMaterial, LocalCheck, LocalState, NodeId, NodeName, ServiceDefinition,
-    UserEventId,
+    Generation, Instant, KeyMaterial, LocalCheck, LocalState, NodeId, NodeName, RememberedMember,
+    ServiceDefinition, UserEventId,
 };
 use crate::view::WITHDRAW_MAX;
 use std::collections::{BTreeMap, BTreeSet};
@@ -87,12 +89,13 @@ pub(crate) struct Disk {
     pub(crate) generation: Option<Generation>,
     pub(crate) local: LocalState,
     pub(crate) book: Vec<SocketAddr>,
+    pub(crate) members: Vec<RememberedMember>,
     pub(crate) keyring: Option<Keyring>,
 }
 
 impl Disk {
     pub(crate) const fn blank(id: NodeId, local: LocalState) -> Self {
-        Self { id, generation: None, local, book: Vec::new(), keyring: None }
+        Self { id, generation: None, local, book: Vec::new(), members: Vec::new(), keyring: None }
     }
 
     /// Decides between the saved keyring and the key file, with the code that the agent uses.

@@ -1,6 +1,7 @@
 //! Small clusters on a simulated network: joining, registrations, failures and leaving.
 
 mod aliases;
+mod bootstrap;
 mod bounds;
 mod checks;
 mod cuts;
@@ -39,6 +40,8 @@ struct Net {
     /// Further addresses at which agents receive.
     aliases: BTreeMap<SocketAddr, SocketAddr>,
     router: Router,
+    /// Sees each agent after each of its inputs.
+    observer: Box<dyn FnMut(&Agent, Instant)>,
 }
 
 /// Sees each datagram with its sender. Returns the source and the destination with which it arrives, if it does.
@@ -90,6 +93,7 @@ impl Net {
             lost: Box::new(|_, _, _| false),
             aliases: BTreeMap::new(),
             router: Box::new(|from, out, _| Some((from, out.to))),
+            observer: Box::new(|_, _| {}),
         };
         for i in 1..=n {
             net.start(i, 1_000);
@@ -133,6 +137,7 @@ impl Net {
         while let Some(event) = agent.poll_event() {
             self.events.push((at, event));
         }
+        (self.observer)(agent, self.now);
     }
 
     fn run(&mut self, time: Duration) {

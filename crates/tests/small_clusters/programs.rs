@@ -38,7 +38,9 @@ impl Fleet {
                     self.runs.push(n);
                     let Some(printed) = program(n) else { continue };
                     let printed = Vec::from_iter(printed.into_iter().map(addr));
-                    self.net.with(n, |agent, now| agent.handle_join_program(&printed, now));
+                    self.net.with(n, |agent, now| {
+                        agent.handle_search(SearchInput::ProgramsEnded { addrs: &printed, failures: 0 }, now)
+                    });
                 }
             }
             self.net.run(SECOND / 4);

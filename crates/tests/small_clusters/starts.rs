@@ -36,7 +36,8 @@ fn replacement_can_be_called_off_only_before_its_deadline() {
     let [old, new] = [1, 2].map(|byte| KeyMaterial::from_bytes([byte; 32]));
     let keyring = StartDecision::new(&SavedMembership::default(), &wanted(&new, &old, 5_000), 0).keyring;
     for (unix_ms, passed_deadline, key) in [(4_999, 0, &old), (5_000, 0, &new), (0, 5_000, &new)] {
-        let saved = SavedMembership { keyring: keyring.clone(), cluster: None, passed_deadline };
+        let saved =
+            SavedMembership { keyring: keyring.clone(), passed_deadline, ..SavedMembership::default() };
         let back = StartDecision::new(&saved, &wanted(&old, &new, 9_000), unix_ms);
         assert_eq!(back.keyring.expect("has one").ids(), [key.id()], "at {unix_ms}");
     }

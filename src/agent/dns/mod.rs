@@ -19,7 +19,7 @@ use crate::callers::{
     CallerRecorder, CallerSource, LookupInterface, ObservedLookup, is_defined, query_row_name,
 };
 use crate::clusters::ClusterReader;
-use crate::dns::{AskedService, Metrics, Options, Outcome, Responder};
+use crate::dns::{AskedService, Metrics, Options, Outcome, Reply, Responder};
 use crate::view::{View, ViewReader};
 use reverse::Names;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -35,6 +35,8 @@ use tokio_util::task::TaskTracker;
 
 /// Maximum number of queries that cannot be answered from memory, for all clients together.
 const SLOW_MAX: usize = 512;
+/// Maximum number of further queries that wait for the catalog. Those that arrive during a restart come all at once.
+const HELD_MAX: usize = 4_096;
 /// Number of tasks that receive datagrams. It equals the number of threads of the API's runtime.
 const UDP_TASKS: usize = 2;
 /// Requested size of each UDP socket buffer in bytes.
@@ -111,17 +113,12 @@ struct DnsServerState {
     /// Answers queries over TCP and slow queries. The lock is held for microseconds.
     responder: Mutex<Responder>,
     slow: Arc<Semaphore>,
+    held: Arc<Semaphore>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
 
 impl DnsServerState {
-    /// Waits until the agent has caught up with its cluster. Earlier queries wait in the kernel's buffers.
-    /// Returns false if the server or the agent ends first.
-    async fn has_caught_up(&self) -> bool {
-        self.stop.run_until_cancelled(self.view.caught_up()).await.is_some() && !self.view.has_ended_early()
-    }
-
     /// Records the lookups of a query that has got its response. A name that exists counts as returned, because resolvers
     /// ask for both address families.
     fn record(&self, view: &View, from: IpAddr, asked: &[AskedService], outcome: Outcome) {
@@ -144,6 +141,11 @@ impl DnsServerState {
         // Its caches are checked before use, so a panic while the lock was held does no harm.
         self.responder.lock().unwrap_or_else(PoisonError::into_inner)
     }
+}
+
+/// Whether `reply` is a failure only because the catalog is on its way, so that the query should wait for it.
+fn awaits_catalog(reply: &Reply, view: &View) -> bool {
+    matches!(reply, Reply::Answer { outcome: Outcome::ServFail, .. }) && view.catalog_state().holds_lookups()
 }
 
 /// The running DNS server.
@@ -177,6 +179,7 @@ impl DnsServer {
             recorder,
             names: Names::default(),
             slow: Arc::new(Semaphore::new(SLOW_MAX)),
+            held: Arc::new(Semaphore::new(HELD_MAX)),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });

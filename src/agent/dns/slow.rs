@@ -1,5 +1,5 @@
-//! Answers queries that need more than the data in memory: those for recursors, and reverse lookups with an
-//! outdated index.
+//! Answers queries that need more than the data in memory: those for recursors, those that wait for the catalog, and
+//! reverse lookups with an outdated index.
 
 use super::{DnsServerState, forward, system};
 use crate::clusters::ANY;
@@ -20,12 +20,14 @@ struct RemoteLookup {
     responder: Responder,
 }
 
-/// A query that occupies one of [`super::SLOW_MAX`] slots.
+/// A query that occupies one of [`super::SLOW_MAX`] or [`super::HELD_MAX`] slots.
 pub(super) struct SlowQuery {
     shared: Arc<DnsServerState>,
     from: IpAddr,
     message: Vec<u8>,
     transport: Transport,
+    /// Whether it waits for the catalog first.
+    is_held: bool,
     _place: OwnedSemaphorePermit,
 }
 
@@ -56,17 +58,31 @@ impl SlowQuery {
         from: IpAddr,
         message: &[u8],
         transport: Transport,
+        is_held: bool,
     ) -> Option<Self> {
-        let place = Arc::clone(&shared.slow).try_acquire_owned().ok()?;
-        Some(Self { shared: Arc::clone(shared), from, message: message.to_vec(), transport, _place: place })
+        let slots = if is_held { &shared.held } else { &shared.slow };
+        let place = Arc::clone(slots).try_acquire_owned().ok()?;
+        Some(Self {
+            shared: Arc::clone(shared),
+            from,
+            message: message.to_vec(),
+            transport,
+            is_held,
+            _place: place,
+        })
     }
 
     /// Returns the answer, or `None` if the agent ends or the query gets no answer.
     pub(super) async fn answer(self) -> Option<Vec<u8>> {
         let stop = self.shared.stop.clone();
+        if self.is_held {
+            stop.run_until_cancelled(self.shared.view.settled()).await;
+        }
         tokio::select! {
-            () = stop.cancelled() => None,
+            // A query that was held fails at once, also when the agent ends.
+            biased;
             answer = self.steps() => answer,
+            () = stop.cancelled() => None,
         }
     }
 

@@ -27,9 +27,6 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 /// Accepts connections until the agent ends.
 pub(super) async fn serve(shared: Arc<DnsServerState>, listener: TcpListener) {
     let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    if !shared.has_caught_up().await {
-        return;
-    }
     loop {
         let accepted = tokio::select! {
             () = shared.stop.cancelled() => return,
@@ -107,7 +104,7 @@ async fn read(
         message.resize(length, 0);
         within(reader.read_exact(&mut message)).await?;
         let mut out = Vec::new();
-        let reply = {
+        let (reply, is_held) = {
             let view = shared.view.load();
             let asked = Asked {
                 message: &message,
@@ -120,25 +117,29 @@ async fn read(
             };
             let mut responder = shared.responder();
             let reply = responder.answer_to(Some(from), &asked, &mut out);
-            if let Reply::Answer { outcome, .. } = reply {
+            let is_held = super::awaits_catalog(&reply, &view);
+            if let Reply::Answer { outcome, .. } = reply
+                && !is_held
+            {
                 shared.record(&view, from, responder.asked_services(), outcome);
             }
-            reply
+            (reply, is_held)
         };
         match reply {
-            Reply::Answer { rtype, outcome, cut } => shared.metrics.answered(rtype, outcome, cut),
+            Reply::Answer { rtype, outcome, cut } if !is_held => shared.metrics.answered(rtype, outcome, cut),
             Reply::Drop(why) => {
                 // The client does not speak DNS.
                 shared.metrics.dropped(why);
                 return Ok(());
             }
-            Reply::Forward { .. }
+            Reply::Answer { .. }
+            | Reply::Forward { .. }
             | Reply::Resolve(_)
             | Reply::Reverse
             | Reply::Cluster { .. }
             | Reply::Query(_) => {
                 let Ok(place) = Arc::clone(&waiting).acquire_owned().await else { return Ok(()) };
-                if let Some(job) = slow::SlowQuery::new(shared, from, &message, Transport::Tcp) {
+                if let Some(job) = slow::SlowQuery::new(shared, from, &message, Transport::Tcp, is_held) {
                     let answers = answers.clone();
                     shared.tasks.spawn(async move {
                         let _place = place;

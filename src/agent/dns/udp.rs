@@ -3,7 +3,7 @@
 //! Each task has its own buffer and its own responder with caches. Queries that can be answered from memory
 //! are answered in place, in batches that share one view. Other queries are answered in separate tasks.
 
-use super::{DnsServerState, slow};
+use super::{DnsServerState, awaits_catalog, slow};
 use crate::dns::{Asked, Dropped, Reply, Responder, Transport};
 use crate::node::clock;
 use rand::rngs::SmallRng;
@@ -24,9 +24,6 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
     let mut responder = Responder::new(Arc::clone(&shared.options), &shared.datacenter);
     let mut rng = SmallRng::seed_from_u64(rand::random());
     let (mut buffer, mut out) = (vec![0; QUERY_BYTES_MAX], Vec::with_capacity(QUERY_BYTES_MAX));
-    if !shared.has_caught_up().await {
-        return;
-    }
     loop {
         let ready = tokio::select! {
             () = shared.stop.cancelled() => return,
@@ -58,6 +55,7 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
                 seed: rng.random(),
             };
             match responder.answer_to(Some(from.ip()), &asked, &mut out) {
+                reply if awaits_catalog(&reply, &view) => later(&shared, &socket, asked.message, from, true),
                 Reply::Answer { rtype, outcome, cut } => {
                     send(&shared, &socket, from, &out);
                     shared.metrics.answered(rtype, outcome, cut);
@@ -69,7 +67,7 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
                 | Reply::Reverse
                 | Reply::Cluster { .. }
                 | Reply::Query(_) => {
-                    later(&shared, &socket, asked.message, from);
+                    later(&shared, &socket, asked.message, from, false);
                 }
             }
         }
@@ -78,8 +76,14 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
 }
 
 /// Answers a query in a separate task.
-fn later(shared: &Arc<DnsServerState>, socket: &Arc<UdpSocket>, message: &[u8], from: SocketAddr) {
-    let Some(job) = slow::SlowQuery::new(shared, from.ip(), message, Transport::Udp) else {
+fn later(
+    shared: &Arc<DnsServerState>,
+    socket: &Arc<UdpSocket>,
+    message: &[u8],
+    from: SocketAddr,
+    is_held: bool,
+) {
+    let Some(job) = slow::SlowQuery::new(shared, from.ip(), message, Transport::Udp, is_held) else {
         let mut out = Vec::new();
         slow::refuse(shared, message, Transport::Udp, &mut out);
         send(shared, socket, from, &out);

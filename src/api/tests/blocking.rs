@@ -345,12 +345,96 @@ async fn first_lists_wait_until_the_agent_has_caught_up() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn lists_are_answered_one_second_after_the_start_at_the_latest() {
+async fn each_read_does_what_the_table_says_for_each_state() {
+    use crate::model::CatalogState::{Complete, FirstHost, Pulling, Searching, Unreached};
+    // Each with its status while the agent is pulling, and while it is unreached.
+    let reads = [
+        ("/v1/health/service/web", 500, 200),
+        ("/v1/health/service/web?passing", 500, 200),
+        ("/v1/health/service/web?ranked", 500, 200),
+        ("/v1/catalog/service/web", 500, 200),
+        ("/v1/catalog/node/n1", 500, 200),
+        ("/v1/health/service/web?tag=other", 500, 500),
+        ("/v1/health/service/unknown", 500, 500),
+        ("/v1/health/checks/unknown", 500, 500),
+        ("/v1/catalog/service/unknown", 500, 500),
+        ("/v1/health/service/standby", 500, 500),
+        ("/v1/health/service/standby?passing", 500, 500),
+        ("/v1/catalog/service/standby", 500, 500),
+        ("/v1/health/service/unknown?dc=any", 500, 503),
+        ("/v1/catalog/node/unknown", 500, 500),
+        ("/v1/health/node/unknown", 500, 500),
+        ("/v1/catalog/services", 500, 500),
+        ("/v1/catalog/nodes", 500, 500),
+        ("/v1/health/state/any", 500, 500),
+        ("/v1/query", 500, 500),
+        ("/v1/catalog/datacenters", 500, 500),
+        ("/v1/shoal/members", 200, 200),
+        ("/v1/agent/members", 200, 200),
+        ("/v1/agent/services", 200, 200),
+    ];
+    for state in [Searching, Pulling, Unreached, Complete, FirstHost] {
+        let world = World::new();
+        let mut standby = service_record("s1", "standby", &[], 80);
+        standby.meta.insert(crate::model::PRIORITY_KEY.to_owned(), "1".to_owned());
+        world.service("n1", standby);
+        world.service("n1", service_record("w1", "web", &[], 80));
+        world.edit(|builder| builder.set_catalog_state(state, Vec::new()));
+        for (target, pulling, unreached) in reads {
+            let (answer, took) = timed(&world, target).await;
+            let wanted = if state.holds_lookups() {
+                pulling
+            } else if state.is_ready() {
+                200
+            } else {
+                unreached
+            };
+            let wait = if state.holds_lookups() && wanted == 500 { 8_000 } else { 0 };
+            assert_eq!((answer.status, took), (wanted, wait), "{state:?} {target}: {answer:?}");
+        }
+        if !state.holds_lookups() {
+            let answer = world.get("/v1/health/service/web").await;
+            assert_eq!(answer.header("x-consul-knownleader"), state.is_ready().to_string());
+            assert_eq!(answer.header("x-consul-lastcontact") == "0", state.is_ready());
+        }
+    }
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocking_query_from_before_the_start_waits_for_the_whole_catalog() {
+    use crate::model::CatalogState::{Complete, Unreached};
     let world = World::new();
-    set_catching_up(&world, true);
-    sleep(Duration::from_millis(400)).await;
-    assert_eq!(timed(&world, "/v1/health/service/web").await.1, 600);
-    assert_eq!(timed(&world, "/v1/catalog/services").await.1, 0, "the second counts from the start");
+    world.edit(|builder| builder.set_catalog_state(Unreached, Vec::new()));
+    world.service("n1", service_record("w1", "web", &[], 80));
+    let (answer, took) = timed(&world, "/v1/health/service/web?index=1&wait=60s").await;
+    assert!(answer.status == 500 && took > 55_000, "{answer:?} after {took} ms");
+    let completes = async {
+        sleep(Duration::from_secs(20)).await;
+        world.edit(|builder| builder.set_catalog_state(Complete, Vec::new()));
+    };
+    let ((answer, took), ()) =
+        tokio::join!(timed(&world, "/v1/health/service/web?index=1&wait=60s"), completes);
+    assert_eq!((answer.status, took), (200, 20_000));
+}
+
+#[tokio::test(start_paused = true)]
+async fn blocking_query_that_an_arriving_catalog_wakes_waits_for_all_of_it() {
+    use crate::model::CatalogState::{Complete, Pulling, Unreached};
+    let world = World::new();
+    world.edit(|builder| builder.set_catalog_state(Unreached, Vec::new()));
+    world.service("n1", service_record("w1", "web", &[], 80));
+    let index = world.get("/v1/health/service/web").await.header("x-consul-index").to_owned();
+    let arrives = async {
+        for (state, id) in [(Pulling, "w2"), (Pulling, "w3")] {
+            sleep(Duration::from_secs(1)).await;
+            world.edit(|builder| builder.set_catalog_state(state, Vec::new()));
+            world.service("n1", service_record(id, "web", &[], 80));
+        }
+        world.edit(|builder| builder.set_catalog_state(Complete, Vec::new()));
+    };
+    let target = format!("/v1/health/service/web?index={index}");
+    let (answer, ()) = tokio::join!(world.get(&target), arrives);
+    assert_eq!((answer.status, answer.json().as_array().map(Vec::len)), (200, Some(3)));
 }
 
 #[tokio::test(start_paused = true)]

@@ -2,9 +2,9 @@
 //!
 //! Each name has a task that follows its service while at least one stream is subscribed.
 //!
-//! Until the agent has caught up with its cluster, endpoints are *provisional*. A new client gets them, because they are
-//! better than none. A client that connects again keeps the endpoints that it has, instead of losing those that the
-//! agent does not know yet.
+//! Until the agent has its cluster's catalog, endpoints are *provisional*. A new client gets them if a lookup would, because
+//! they are better than none. A client that connects again keeps the endpoints that it has, instead of losing those that
+//! the agent does not know yet.
 
 use super::endpoints::{Assignment, request_for};
 use super::resource::Resource;
@@ -27,9 +27,6 @@ pub(super) const NAMES_MAX: usize = 16_384;
 const SEARCH_EVERY: Duration = Duration::from_secs(10);
 /// How long the first endpoints wait for those of linked clusters.
 const FIRST_SEARCH_MAX: Duration = Duration::from_secs(2);
-/// How long usable endpoints stay provisional at most. A client that connects again may lack some names, and after 15 s it
-/// concludes that they do not exist (gRPC proposal A57).
-const PROVISIONAL_MAX: Duration = Duration::from_secs(10);
 
 /// Tells a stream which endpoints have changed.
 #[derive(Debug, Default)]
@@ -135,12 +132,18 @@ impl XdsTable {
         Some(Seat { app: Arc::clone(app), name: Arc::clone(name), number })
     }
 
-    fn publish(&self, name: &Arc<str>, resource: Resource, is_provisional: bool, has_endpoints: bool) {
+    fn publish(
+        &self,
+        name: &Arc<str>,
+        resource: Option<Resource>,
+        is_provisional: bool,
+        has_endpoints: bool,
+    ) {
         let mut entries = self.lock();
         let Some(entry) = entries.get_mut(name) else { return };
-        if entry.current.as_ref() != Some(&resource) || entry.is_provisional != is_provisional {
+        if entry.current != resource || entry.is_provisional != is_provisional {
             (entry.is_provisional, entry.has_endpoints) = (is_provisional, has_endpoints);
-            entry.current = Some(resource);
+            entry.current = resource;
             entry.streams.values().for_each(|inbox| inbox.put(name));
         }
     }
@@ -154,9 +157,7 @@ struct FailoverCluster {
 
 /// Keeps the endpoints of a name up to date.
 async fn follow(app: Arc<App>, name: Arc<str>) {
-    let provisional_until = Instant::now() + PROVISIONAL_MAX;
-    let mut is_provisional = true;
-    app.view.caught_up().await;
+    app.view.settled().await;
     let request = request_for(&name);
     let seats = subscribe(&app, &request);
     let search = || Box::pin(find_linked(&app, &request));
@@ -174,10 +175,8 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
         let further: Vec<_> = next.iter().map(|next| next.cluster.view.load()).collect();
         let Assignment { resource, unusable, has_endpoints } =
             Assignment::new(&name, &view, further.iter().map(|it| &**it));
-        let is_early = Instant::now() < provisional_until;
-        is_provisional = is_provisional
-            && view.status().catching_up
-            && (is_early || !Assignment::new(&name, &view, []).has_endpoints);
+        let state = view.catalog_state();
+        let resource = view.can_answer_lookup(&request).then_some(resource);
         drop((view, further));
         if unusable != warned && unusable > 0 {
             tracing::warn!(
@@ -187,7 +186,7 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
             );
         }
         warned = unusable;
-        app.xds.table.publish(&name, resource, is_provisional, has_endpoints);
+        app.xds.table.publish(&name, resource, !state.is_ready(), has_endpoints);
         if is_last {
             // The agent has stopped.
             return;
@@ -201,15 +200,7 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
         let found = tokio::select! {
             () = own_changes => continue,
             () = others_change => continue,
-            () = app.view.complete(), if is_provisional => {
-                is_provisional = app.view.load().status().catching_up;
-                if is_provisional {
-                    // The agent has stopped.
-                    return;
-                }
-                continue;
-            }
-            () = tokio::time::sleep_until(provisional_until), if is_provisional && is_early => continue,
+            Some(_) = app.view.state_after(state) => continue,
             found = found => Some(found),
             () = tokio::time::sleep_until(search_at) => None,
             () = app.links_differ_from(searched.clone()) => None,

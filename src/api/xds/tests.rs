@@ -345,14 +345,10 @@ fn cluster_lifts_the_limit_of_calls_in_flight() {
 }
 
 #[tokio::test(start_paused = true)]
-async fn agent_without_its_cluster_answers_before_clients_give_up() {
+async fn agent_without_its_cluster_answers_only_new_clients_of_known_services() {
     let world = World::new();
-    let set_catching_up = |catching_up| {
-        world.edit(|builder| {
-            builder.set_status(crate::view::AgentStatus { catching_up, ..Default::default() })
-        });
-    };
-    set_catching_up(true);
+    let set_state = |state| world.edit(|builder| builder.set_catalog_state(state, Vec::new()));
+    set_state(crate::model::CatalogState::Unreached);
     world.service("n1", service_record("w1", "web", &[], 80));
     let began = tokio::time::Instant::now();
     let seconds_until_answer = async |name: &str, version: &str| {
@@ -366,14 +362,15 @@ async fn agent_without_its_cluster_answers_before_clients_give_up() {
         client.body.frame().await.expect("is open").expect("is valid");
         began.elapsed().as_secs()
     };
-    let (new, resumed, resumed_and_unknown, ()) = tokio::join!(
+    let (new, unknown, resumed, resumed_and_unknown, ()) = tokio::join!(
         seconds_until_answer("web", ""),
+        seconds_until_answer("db", ""),
         seconds_until_answer("web", "1"),
         seconds_until_answer("db", "1"),
         async {
             tokio::time::sleep(Duration::from_secs(25)).await;
-            set_catching_up(false);
+            set_state(crate::model::CatalogState::Complete);
         }
     );
-    assert_eq!((new, resumed, resumed_and_unknown), (1, 10, 25));
+    assert_eq!((new, unknown, resumed, resumed_and_unknown), (0, 25, 25, 25));
 }

@@ -139,7 +139,7 @@ pub(super) async fn render(args: Render, output: &mut Output<'_>) -> Result<Exit
         .map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;
     if !args.elsewhere.is_any() {
         tokio::select! {
-            known = args.elsewhere.wait_until_known(&client, output) => known?,
+            known = args.elsewhere.wait_until_known(&client, args.once, output) => known?,
             () = async { while signals.recv().await == Some(Signal::SIGHUP) {} } => {
                 return Ok(if args.once { Exit::No } else { Exit::Done });
             }
@@ -161,7 +161,9 @@ async fn keep_rendered(
         return match render::once(plan, client, signals, output).await? {
             RenderPass::Done => Ok(Exit::Done),
             // With --once, the exit code says whether the files were written.
-            RenderPass::Failed | RenderPass::Stopped | RenderPass::TooEarly => Ok(Exit::No),
+            RenderPass::Failed | RenderPass::Stopped | RenderPass::TooEarly | RenderPass::Unreached => {
+                Ok(Exit::No)
+            }
             RenderPass::Unanswered(error) => Err(error.into()),
         };
     }

@@ -66,6 +66,8 @@ pub(super) fn healthy() -> Facts {
         ..Examination::default()
     };
     Facts {
+        is_unreached: false,
+        missing_members: Vec::new(),
         examination,
         members: (1..=3).map(|n| member(n, "alive")).collect(),
         network: Default::default(),

@@ -27,7 +27,8 @@ mod worker;
 use super::command_run::{Attention, CommandCapture, RunEnd, ShellCommand};
 use super::debounce::Debounce;
 use super::exit::describe_exit;
-use crate::client::{Client, Error, LookupPurpose, Watch, WatchEvent};
+use crate::client::{Client, Error, LookupPurpose, Status, Watch, WatchEvent};
+use crate::model::CatalogState;
 use message::{RenderJob, WorkerOutcome as Rendered};
 use nix::sys::signal::Signal;
 use presence::TemplatePresence;
@@ -148,6 +149,8 @@ pub(crate) enum RenderPass {
     Unanswered(Error),
     /// The agent has just started and is still catching up.
     TooEarly,
+    /// The agent still does not have its cluster's catalog, long after its start.
+    Unreached,
 }
 
 /// Why [`keep`] ended.
@@ -174,6 +177,10 @@ pub(crate) async fn once<R: RenderReporter>(
                 Some(()) => {}
                 None => return Ok(RenderPass::Stopped),
             },
+            RenderPass::Unreached => {
+                report.failed("the agent does not have its cluster's catalog, so no file was written; see `shoal doctor`");
+                return Ok(RenderPass::Failed);
+            }
             outcome => return Ok(outcome),
         }
     }
@@ -196,8 +203,10 @@ pub(crate) async fn keep<R: RenderReporter>(
         ticks
     });
     let (mut retry, mut poll_at, mut presence) = (None, None, TemplatePresence::default());
+    let mut was_unreached = false;
     debounce.touch();
     loop {
+        let mut is_retry = false;
         tokio::select! {
             event = events.next() => {
                 let Some(event) = event else { return Ok(RenderEnd::Over) };
@@ -215,7 +224,7 @@ pub(crate) async fn keep<R: RenderReporter>(
                 continue;
             }
             () = debounce.ready() => {}
-            () = until(retry) => {}
+            () = until(retry) => is_retry = !debounce.is_pending(),
             () = until(poll_at) => {
                 poll_at = None;
                 work.table.forget_named_clusters();
@@ -258,6 +267,15 @@ pub(crate) async fn keep<R: RenderReporter>(
                 }
                 retry = Some(Instant::now() + CATCH_UP_PAUSE);
             }
+            RenderPass::Unreached => {
+                if !std::mem::replace(&mut was_unreached, true) {
+                    report.remark("the agent does not have its cluster's catalog; until it has, only missing files are written");
+                }
+                if !work.render_provisional(is_retry, report).await? {
+                    return Ok(RenderEnd::Stopped);
+                }
+                retry = Some(Instant::now() + RETRY_PAUSE);
+            }
         }
     }
 }
@@ -293,6 +311,8 @@ struct Work {
     attention: Attention,
     /// The agent has not been asked yet whether it is still catching up.
     is_fresh: bool,
+    /// The files that did not exist and were rendered without the whole catalog, by their number in the plan.
+    provisional: BTreeSet<usize>,
     /// Whether the last pass rendered every template.
     is_rendered: bool,
     /// Whether an earlier process replaced a file and ended before the `--exec` command had succeeded.
@@ -311,6 +331,7 @@ impl Work {
             table: TemplateTable::default(),
             attention: Attention::new(signals),
             is_fresh: true,
+            provisional: BTreeSet::new(),
             is_rendered: false,
             exec_at: None,
             exec_pause: EXEC_PAUSE_MIN,
@@ -323,7 +344,8 @@ impl Work {
         let mut is_told = false;
         loop {
             // Events only say which responses are outdated, so the content of a snapshot is never used.
-            match self.attention.or_stopped(self.client.watch_changes()).await.transpose() {
+            let client = self.client.with_purpose(LookupPurpose::Monitor);
+            match self.attention.or_stopped(client.watch_changes()).await.transpose() {
                 Err(error) if is_transient(&error) && !error.is_unreachable() => {
                     if !std::mem::replace(&mut is_told, true) {
                         report.remark(&format!("{error}; the files remain unchanged, retrying"));
@@ -341,8 +363,14 @@ impl Work {
     async fn render_all<R: RenderReporter>(&mut self, report: &mut R) -> Result<RenderPass, R::Stop> {
         if self.is_fresh {
             match self.attention.or_stopped(self.client.status()).await {
+                Some(Ok(status)) if stays_unreached(&status) => return Ok(RenderPass::Unreached),
                 Some(Ok(status)) if status.catching_up => return Ok(RenderPass::TooEarly),
-                Some(Ok(_)) => self.is_fresh = false,
+                Some(Ok(_)) => {
+                    self.is_fresh = false;
+                    if !std::mem::take(&mut self.provisional).is_empty() {
+                        self.table.forget_all();
+                    }
+                }
                 Some(Err(error)) if is_transient(&error) => return Ok(RenderPass::Unanswered(error)),
                 Some(Err(error)) => return Err(error.into()),
                 None => return Ok(RenderPass::Stopped),
@@ -382,6 +410,34 @@ impl Work {
             report.round_ended(!failed && self.exec_at.is_none());
         }
         Ok(ended.unwrap_or(if failed { RenderPass::Failed } else { RenderPass::Done }))
+    }
+
+    /// Renders the files that do not exist from what the agent knows, because a program may not start without them. Unless
+    /// `is_unchanged`, also renders those again that were written so. Returns false if a signal ended it.
+    async fn render_provisional<R: RenderReporter>(
+        &mut self,
+        is_unchanged: bool,
+        report: &mut R,
+    ) -> Result<bool, R::Stop> {
+        let monitor = self.client.with_purpose(LookupPurpose::Monitor);
+        let strict = std::mem::replace(&mut self.client, monitor);
+        let mut replaced = false;
+        for at in 0..self.plan.files.len() {
+            let file = &self.plan.files[at];
+            let is_new = (file.is_printed() || !file.out.exists()) && self.provisional.insert(at);
+            if !is_new && (is_unchanged || !self.provisional.contains(&at)) {
+                continue;
+            }
+            match self.render_one(at, report).await? {
+                TemplateOutcome::Replaced => replaced = true,
+                TemplateOutcome::Failed(problem) => report.failed(&problem),
+                TemplateOutcome::Stopped => return Ok(false),
+                TemplateOutcome::Unanswered(_) if is_new => drop(self.provisional.remove(&at)),
+                TemplateOutcome::Unchanged | TemplateOutcome::Unanswered(_) => {}
+            }
+        }
+        self.client = strict;
+        Ok(!replaced || self.exec(report).await.is_some())
     }
 
     /// Runs the `--exec` command, if there is one, and schedules a retry if it fails. Returns `None` if a
@@ -530,6 +586,12 @@ impl Work {
             Err(error) => TemplateOutcome::Failed(format!("cannot run /bin/sh for --{name}: {error}")),
         }
     }
+}
+
+/// Whether the agent lacks its cluster's catalog although hosts that booted with it have had the time to start.
+pub(crate) fn stays_unreached(status: &Status) -> bool {
+    status.all["catalog_state"] == CatalogState::Unreached.as_str()
+        && status.all["uptime_s"].as_f64() >= Some(CatalogState::BOOT_TIME.as_secs_f64())
 }
 
 /// Whether a retry may succeed, because the agent is unreachable or busy. Other errors would repeat.

@@ -1,12 +1,10 @@
 //! Keeps the node and its peers able to find each other: joins the cluster, explains failed attempts, and follows
 //! changes of this host's addresses.
 
-use super::first_boot::{FirstBoot, OpenSearch};
 use super::jobs::BackgroundJobs;
 use super::join_programs::JoinPrograms;
 use super::requesters::Requesters;
-use super::schedule::CatalogProgress;
-use crate::core::Agent;
+use crate::core::{Agent, SearchInput};
 use crate::model::{Instant, JoinFacts, JoinProgramFacts, LostAddress};
 use crate::node::host::{AddressWatch, Families, Family, Purpose, WatchedAddress};
 use crate::node::join::{Joiner, Resolved};
@@ -20,7 +18,6 @@ use std::net::SocketAddr;
 pub(super) struct Discovery {
     joiner: Joiner,
     programs: JoinPrograms,
-    first_boot: Option<FirstBoot>,
     host: AddressWatch,
     /// Whether the node advertises another address than the one that it has bound.
     has_own_advertise: bool,
@@ -29,20 +26,8 @@ pub(super) struct Discovery {
 }
 
 impl Discovery {
-    pub(super) fn new(
-        joiner: Joiner,
-        programs: JoinPrograms,
-        first_boot: Option<FirstBoot>,
-        has_own_advertise: bool,
-    ) -> Self {
-        Self {
-            joiner,
-            programs,
-            first_boot,
-            host: AddressWatch::default(),
-            has_own_advertise,
-            has_family_news: true,
-        }
+    pub(super) fn new(joiner: Joiner, programs: JoinPrograms, has_own_advertise: bool) -> Self {
+        Self { joiner, programs, host: AddressWatch::default(), has_own_advertise, has_family_news: true }
     }
 
     /// When [`Self::handle_timeout`] and [`Self::replacement_addresses`] must be called next.
@@ -85,10 +70,19 @@ impl Discovery {
     }
 
     /// Returns the resolved addresses that the protocol should join through.
-    pub(super) fn resolved(&mut self, resolved: Resolved, requesters: &mut Requesters) -> Vec<SocketAddr> {
+    pub(super) fn resolved(
+        &mut self,
+        resolved: Resolved,
+        agent: &mut Agent,
+        requesters: &mut Requesters,
+        now: Instant,
+    ) -> Vec<SocketAddr> {
         let (addrs, refusal) = self.joiner.resolved(resolved);
         requesters.respond_all(refusal);
         self.has_family_news = true;
+        if let Some((all, failures)) = self.joiner.result() {
+            agent.handle_search(SearchInput::Resolved { addrs: &all, failures }, now);
+        }
         addrs
     }
 
@@ -109,41 +103,6 @@ impl Discovery {
     /// Joins through the configured addresses again, because the protocol has forgotten them.
     pub(super) fn start_over(&mut self, now: Instant) {
         self.joiner.start_over(now);
-    }
-
-    pub(super) fn catalog_progress(&self, agent: &Agent, now: Instant) -> CatalogProgress {
-        if self.has_whole_view(agent, now) {
-            CatalogProgress::Complete
-        } else if agent.is_pulling() {
-            CatalogProgress::Arriving
-        } else {
-            CatalogProgress::Missing
-        }
-    }
-
-    /// Whether the node has all that it can expect from its cluster.
-    fn has_whole_view(&self, agent: &Agent, now: Instant) -> bool {
-        (agent.has_all_tables() && !self.expects_more_members(agent, now))
-            || (self.found_only_this_node() && agent.inspect().has_all_tables_as_first_host())
-    }
-
-    /// Whether the live members may be only a part of the cluster, or hosts that know as little as this one.
-    fn expects_more_members(&self, agent: &Agent, now: Instant) -> bool {
-        let (live, printed) = (agent.live_count(), self.programs.just_printed(now));
-        let own = agent.identity().addr;
-        let is_askable = |addr: SocketAddr| addr != own && addr.is_ipv4() == own.is_ipv4();
-        let search = OpenSearch {
-            has_silent_address: agent.unanswered_joins().next().is_some(),
-            has_running_program: self.programs.is_first_run_pending(),
-            has_printed_more: printed > 0 && agent.inspect().unmet_printed().any(is_askable),
-        };
-        live * 2 <= printed
-            || self.first_boot.is_some_and(|boot| boot.expects_older_hosts(search, agent, now))
-    }
-
-    /// The first host of a cluster often has a configuration that only names itself.
-    fn found_only_this_node(&self) -> bool {
-        self.joiner.found_only_this_node() && self.programs.found_nobody()
     }
 
     /// Describes the join addresses that do not work. For the arguments see [`Self::why_no_answer`].
@@ -302,8 +261,8 @@ mod tests {
     use crate::node::driver::testing::{NOW, addr, lone_agent};
 
     fn discovery(has_own_advertise: bool) -> Discovery {
-        let programs = JoinPrograms::new(Vec::new(), None, tokio::runtime::Handle::current());
-        Discovery::new(Joiner::new(addr(1), Vec::new(), NOW), programs, None, has_own_advertise)
+        let programs = JoinPrograms::new(Vec::new(), tokio::runtime::Handle::current());
+        Discovery::new(Joiner::new(addr(1), Vec::new(), NOW), programs, has_own_advertise)
     }
 
     #[tokio::test]

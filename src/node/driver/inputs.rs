@@ -185,7 +185,7 @@ impl Driver {
         let farewell = Farewell::new(identity, config, switch.address_book, Some(switch.keyring), now);
         self.gateway.begin_farewell(farewell);
         // The view is empty again, so readers wait as they do after a start.
-        self.reporter.begin_catch_up(now);
+        self.reporter.set_catalog_state(self.agent.inspect().catalog_state(), &self.agent);
         self.discovery.start_over(now);
         // The protocol has forgotten the diagnostic, and will not finish it.
         if self.diagnostics.is_running() {
@@ -198,7 +198,7 @@ impl Driver {
         match result {
             JobResult::Resolved(mut resolved) => {
                 resolved.replace_aliases(&self.gateway.aliases(agent));
-                let addrs = self.discovery.resolved(resolved, requesters);
+                let addrs = self.discovery.resolved(resolved, agent, requesters, now);
                 // Whether all join addresses have live members may have changed.
                 self.reporter.request_recount();
                 if !addrs.is_empty() && !self.termination.is_ending() {

@@ -12,7 +12,6 @@
 mod changes;
 mod diagnostics;
 mod discovery;
-mod first_boot;
 mod forcing;
 mod gateway;
 mod health_checks;
@@ -260,8 +259,12 @@ impl Driver {
         if let Some(clusters) = self.gateway.take_clusters() {
             self.reporter.clusters_changed(clusters);
         }
-        // Only now, so that readers who wait for the end of catching up also find the linked clusters.
-        self.reporter.check_catch_up(|| self.discovery.catalog_progress(&self.agent, now), now);
+        // Only now, so that readers who wait for the catalog also find the linked clusters.
+        let state = self.agent.inspect().catalog_state();
+        if self.reporter.set_catalog_state(state, &self.agent) && state.is_ready() {
+            self.reporter.expedite_status(now);
+            self.storage.save_now(now);
+        }
         self.reporter.publish(now);
         self.requesters.send_responses();
     }
@@ -280,7 +283,6 @@ impl Driver {
         self.storage.close(&self.agent, &self.clock, &mut self.requesters).await;
         self.termination.close(&mut self.requesters);
         self.reporter.publish_last(&self.agent, self.gateway.stats(), writes, self.clock.now());
-        // Only now, so that readers who wait for the search can tell that it was broken off.
         self.discovery.close(&mut self.requesters);
         self.requesters.send_responses();
         // Callers whose requests are still queued get no answer.

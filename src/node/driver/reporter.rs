@@ -4,10 +4,10 @@
 //! [`StateReporter::publish`].
 
 use super::keys::KeyWatch;
-use super::schedule::{CatalogProgress, StatusSchedule};
+use super::schedule::StatusSchedule;
 use super::storage::StateKeeper;
 use crate::core::Agent;
-use crate::model::{CheckId, CheckStatus, EntryKey, Instant, NodeKey, ProcessFacts, UserEvent};
+use crate::model::{CatalogState, CheckId, CheckStatus, EntryKey, Instant, NodeKey, ProcessFacts, UserEvent};
 use crate::node::ViewObserver;
 use crate::node::check_log::CheckLog;
 use crate::node::clock::ClockReading;
@@ -64,7 +64,7 @@ impl StateReporter {
     /// Publishes the restored state.
     pub(super) fn publish_first(&mut self, agent: &Agent, storage: &StateKeeper, now: Instant) {
         self.publisher.mirror.everything(agent);
-        self.publisher.status(agent, now, NodeCounters::default(), self.schedule.is_catching_up());
+        self.publisher.status(agent, now, NodeCounters::default());
         self.publish(now);
         self.key_watch.publish(agent, storage.data_dir(), storage.has_key_file());
         self.publisher.mirror.set_observed(ObservationScope::OwnChecks);
@@ -103,7 +103,7 @@ impl StateReporter {
         self.check_log.finish();
         self.observer.iter_mut().for_each(|observer| observer.ended());
         let counters = NodeCounters { socket, turns: self.stats, writes };
-        self.publisher.status(agent, now, counters, self.schedule.is_catching_up());
+        self.publisher.status(agent, now, counters);
         self.publisher.mirror.publish_last();
     }
 
@@ -195,14 +195,9 @@ impl StateReporter {
         self.schedule.expedite(now);
     }
 
-    /// Tells readers that the view is incomplete, until the tables of other members have arrived.
-    pub(super) fn begin_catch_up(&mut self, now: Instant) {
-        self.schedule.begin_catch_up(now);
-    }
-
-    /// See [`StatusSchedule::check_catch_up`].
-    pub(super) fn check_catch_up(&mut self, progress: impl FnOnce() -> CatalogProgress, now: Instant) {
-        self.schedule.check_catch_up(progress, now);
+    /// Shows whether the agent has its cluster's catalog. Returns whether that has changed.
+    pub(super) fn set_catalog_state(&mut self, state: CatalogState, agent: &Agent) -> bool {
+        self.publisher.set_catalog_state(state, agent)
     }
 
     /// Sets advice about keys that could not be saved, or removes it.
@@ -226,7 +221,7 @@ impl StateReporter {
             return false;
         }
         let counters = NodeCounters { socket, turns: self.stats, writes: storage.write_stats() };
-        self.publisher.status(agent, now, counters, self.schedule.is_catching_up());
+        self.publisher.status(agent, now, counters);
         self.key_watch.publish(agent, storage.data_dir(), storage.has_key_file());
         self.schedule.published(now);
         true

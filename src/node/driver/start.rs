@@ -10,7 +10,6 @@
 
 use super::diagnostics::DiagnosticQueue;
 use super::discovery::Discovery;
-use super::first_boot::FirstBoot;
 use super::forcing::ForceLeaves;
 use super::gateway::Gateway;
 use super::health_checks::HealthChecks;
@@ -24,8 +23,11 @@ use super::storage::StateKeeper;
 use super::termination::{ShutdownHandle, ShutdownSignal, Termination};
 use super::{CheckRules, Driver, Ended, Steps};
 use crate::core::start::{AgentParts, SavedMembership, StartDecision, WantedMembership};
-use crate::core::{Agent, Config, Identity};
-use crate::model::{CheckId, CheckStatus, Generation, KeyMaterial, LocalState, NodeId, NodeName};
+use crate::core::{Agent, Config, Identity, SearchInput};
+use crate::model::{
+    CatalogState, CheckId, CheckStatus, Generation, KeyMaterial, LocalState, NodeId, NodeName,
+    RememberedMember,
+};
 use crate::node::StartError;
 use crate::node::address::JoinAddress;
 use crate::node::clock::{self, Clock};
@@ -155,12 +157,20 @@ impl BoundNode {
             Some(Farewell::new(identity, setup.core.clone(), former_book, kept.keyring.clone(), clock.now()))
         });
         let moved_from = kept.cluster.clone().filter(|_| has_moved);
+        // Earlier releases saved only the address book.
+        let members = kept.members.clone().filter(|_| decision.keeps_address_book);
+        let members =
+            members.unwrap_or_else(|| run.address_book.iter().copied().map(RememberedMember::at).collect());
         if let Some(dir) = &data_dir {
             // Save the state before the first datagram is sent. If peers knew a generation that is not on
             // disk, the next run could choose the same one.
             let (keyring, passed_deadline) = (decision.keyring.clone(), decision.passed_deadline());
-            let membership =
-                SavedMembership { keyring, cluster: Some(setup.cluster.clone()), passed_deadline };
+            let membership = SavedMembership {
+                keyring,
+                cluster: Some(setup.cluster.clone()),
+                passed_deadline,
+                members: Some(members.clone()),
+            };
             // Write former names first: the state file is the only place that holds the latest one.
             let names = || if run.former == former { Ok(()) } else { dir.save_former_names(&run.former) };
             let (state, holdings) = (run.saved(clock), (run.local.holdings(), run.generation));
@@ -188,14 +198,9 @@ impl BoundNode {
         };
         // Microseconds, so that the view's index keeps rising across restarts.
         let index_seed = clock::unix_micros();
-        let (mut builder, mut view) =
-            ViewBuilder::new(identity.cluster.clone(), identity.name.key(), index_seed);
+        let (mut builder, view) = ViewBuilder::new(identity.cluster.clone(), identity.name.key(), index_seed);
         builder.set_preference(setup.preference);
         let (local, book) = (run.local, run.address_book);
-        let has_peers = !setup.join.is_empty() || !setup.join_programs.is_empty() || !book.is_empty();
-        // A host that has never had a peer cannot ask anybody before its join program has ended.
-        let is_searching = !setup.join_programs.is_empty() && book.is_empty();
-        let search = is_searching.then(|| view.wait_for_search());
         let on_disk = book.clone();
         let (id, now) = (identity.clone(), clock.now());
         let core = setup.core.with_agent_version(&run.version).with_relay(run.is_relay);
@@ -205,7 +210,8 @@ impl BoundNode {
         let unreached = if setup.transition.is_some() { on_disk.clone() } else { Vec::new() };
         let key_watch = KeyWatch::new(decision.notes.clone(), unreached);
         let key_status = key_watch.status();
-        let agent = decision.build(parts, clock::unix_millis(), now);
+        let mut agent = decision.build(parts, clock::unix_millis(), now);
+        agent.handle_search(SearchInput::Begin { members: &members, has_names: !setup.join.is_empty() }, now);
         let plan = setup.transition.as_ref();
         if let Some(plan) = plan.filter(|_| agent.accepts_former_until().is_some()) {
             tracing::warn!(former = plan.describe(), until = %plan.until, "datagrams of the former kind are accepted");
@@ -215,9 +221,12 @@ impl BoundNode {
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
         reporter.set_clock(index_seed / 1_000);
         // Links appear in the view in the loop's first turn, and a reader can be faster than that.
-        if has_peers || !setup.links.links.is_empty() {
-            reporter.begin_catch_up(now);
-        }
+        let state = if setup.links.links.is_empty() {
+            agent.inspect().catalog_state()
+        } else {
+            CatalogState::Searching
+        };
+        reporter.set_catalog_state(state, &agent);
         let (requesters, requests, holder_requests) = Requesters::new();
         let start_writer = |dir| StateWriter::start(dir, kept, run.former.clone(), run.holders);
         let writer = data_dir.map(start_writer).transpose()?;
@@ -230,15 +239,14 @@ impl BoundNode {
         };
         let commits = CommitQueue::new(writer, &on_disk, run.former.clone());
         let joiner = Joiner::new(identity.addr, setup.join, now);
-        let programs = JoinPrograms::new(setup.join_programs, search, runtime.clone());
-        let first_boot = on_disk.is_empty().then_some(FirstBoot { started: now });
+        let programs = JoinPrograms::new(setup.join_programs, runtime.clone());
         let driver = Driver {
             agent,
             clock,
             gateway: Gateway::new(socket, links, farewell),
             reporter,
             storage: StateKeeper::new(commits, setup.data_dir, setup.keys),
-            discovery: Discovery::new(joiner, programs, first_boot, setup.addresses.advertise.is_some()),
+            discovery: Discovery::new(joiner, programs, setup.addresses.advertise.is_some()),
             requesters,
             jobs: BackgroundJobs::new(),
             checks: HealthChecks::new(setup.check_rules, registrars, runtime.clone()),

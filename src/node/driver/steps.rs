@@ -4,7 +4,7 @@ use super::discovery::Discovery;
 use super::gateway::Gateway;
 use super::jobs::JobResult;
 use super::storage::StateKeeper;
-use crate::core::Agent;
+use crate::core::{Agent, SearchInput};
 use crate::model::{Instant, JoinFacts, KeyMaterial};
 use crate::request::RequestError;
 use tokio::sync::{mpsc, oneshot};
@@ -67,6 +67,11 @@ impl<'a> StepScope<'a> {
     /// Has the join programs run now if one of them had trouble.
     pub(crate) fn retry_join_programs(&mut self, now: Instant) {
         self.discovery.retry_programs(self.agent, now);
+    }
+
+    /// Lets the agent go on without the hosts that have not responded since its start.
+    pub(crate) fn stop_waiting(&mut self, now: Instant) {
+        self.agent.handle_search(SearchInput::StopWaiting, now);
     }
 
     /// Describes the join addresses that do not work.

@@ -1,17 +1,24 @@
-//! The files that tie a host to its cluster: `keyring`, `cluster` and `passed-deadline`.
+//! The files that tie a host to its cluster: `keyring`, `cluster`, `members` and `passed-deadline`.
 
-use super::{CLUSTER, DEADLINE, DataDir, DataDirError, KEYRING};
+use super::{CLUSTER, DEADLINE, DataDir, DataDirError, KEYRING, MEMBERS};
 use crate::core::Keyring;
 use crate::core::start::SavedMembership;
 use crate::model::KeyMaterial;
 use crate::wire::keyring::SharedKeyring;
 
 impl DataDir {
-    /// Reads the three files. One that is damaged is set aside, and counts as missing.
+    /// Reads the four files. One that is damaged is set aside, and counts as missing.
     pub(crate) fn load_membership(&self) -> Result<SavedMembership, DataDirError> {
         let lost = "the file with the last deadline of a migration is damaged; it was set aside";
         let passed_deadline = self.read(DEADLINE, lost)?.map_or(0, |(deadline, _)| deadline);
-        Ok(SavedMembership { keyring: self.load_keyring()?, cluster: self.load_cluster()?, passed_deadline })
+        let lost = "the file with the members to wait for is damaged; it was set aside, and the address book takes its place";
+        let members = self.read(MEMBERS, lost)?.map(|(members, _)| members);
+        Ok(SavedMembership {
+            keyring: self.load_keyring()?,
+            cluster: self.load_cluster()?,
+            passed_deadline,
+            members,
+        })
     }
 
     pub(super) fn load_keyring(&self) -> Result<Option<Keyring>, DataDirError> {
@@ -47,6 +54,10 @@ impl DataDir {
                 None => self.remove(KEYRING)?,
             }
             kept.keyring.clone_from(&new.keyring);
+        }
+        if let Some(members) = new.members.as_ref().filter(|_| kept.members != new.members) {
+            self.replace(MEMBERS, members)?;
+            kept.members.clone_from(&new.members);
         }
         if let Some(name) = new.cluster.as_ref().filter(|_| kept.cluster != new.cluster) {
             self.replace(CLUSTER, name)?;

@@ -51,6 +51,8 @@ const CLUSTER: &str = "cluster";
 const HOLDERS: &str = "holders";
 /// Earlier releases ignore a file with this name.
 const DEADLINE: &str = "passed-deadline";
+/// Earlier releases ignore a file with this name.
+const MEMBERS: &str = "members";
 const LOCK: &str = "lock";
 
 /// Why a data directory cannot be used.

@@ -95,6 +95,7 @@ pub(super) fn request(content: Content) -> WriteRequest {
         moment: MOMENT,
         keyring: None,
         passed_deadline: 0,
+        members: Vec::new(),
         former_names: Vec::new(),
         is_last: false,
     }

@@ -7,7 +7,7 @@ use super::store::StateStore;
 use super::{Content, DataDir, HoldersFile};
 use crate::core::Keyring;
 use crate::core::start::SavedMembership;
-use crate::model::Instant;
+use crate::model::{Instant, RememberedMember};
 use crate::node::clock::ClockReading;
 use crate::node::former::FormerName;
 use std::path::PathBuf;
@@ -21,6 +21,7 @@ pub(crate) struct WriteRequest {
     pub(crate) moment: ClockReading,
     pub(crate) keyring: Option<Keyring>,
     pub(crate) passed_deadline: u64,
+    pub(crate) members: Vec<RememberedMember>,
     pub(crate) former_names: Vec<FormerName>,
     /// Whether the agent ends after this write. Then everything is in the state file, which all releases read.
     pub(crate) is_last: bool,
@@ -59,7 +60,9 @@ impl StateWriter {
             let mut store = StateStore::new(dir);
             while let Ok(request) = inbox.recv() {
                 let (keyring, passed_deadline) = (request.keyring.clone(), request.passed_deadline);
-                let membership = SavedMembership { keyring, cluster: cluster.clone(), passed_deadline };
+                let members = Some(request.members.clone());
+                let membership =
+                    SavedMembership { keyring, cluster: cluster.clone(), passed_deadline, members };
                 let saved = store.dir().save_membership(&mut kept, &membership);
                 let saved = saved.and_then(|()| {
                     if former_names != request.former_names {

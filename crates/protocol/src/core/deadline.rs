@@ -22,6 +22,7 @@ macro_rules! timers {
 timers! {
     AskAgain "ask again",
     AwaitedFailure "awaited failure",
+    Bootstrap "bootstrap",
     Branch "branch",
     Callers "callers",
     Check "check",

@@ -1,12 +1,13 @@
 //! Read access to details of the parts that only other packages of Shoal need. They can change in every version, so they
 //! stay out of the agent's own interface.
 
+use super::context::Cx;
 use super::diagnostics::{LinkSample, LinkTests};
 use super::keys::Keys;
-use super::lifecycle::Lifecycle;
-use super::members::Peers;
+use super::lifecycle::Bootstrap;
+use super::members::MemberList;
 use super::replica::Replica;
-use crate::model::{Instant, KeyId, NodeKey};
+use crate::model::{CatalogState, Instant, KeyId, NodeKey, RememberedMember};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -14,40 +15,42 @@ use std::time::Duration;
 #[derive(Clone, Copy)]
 pub struct Inspection<'a> {
     pub(super) keys: &'a Keys,
-    pub(super) peers: &'a Peers,
+    pub(super) cx: &'a Cx,
+    pub(super) members: &'a MemberList,
     pub(super) replica: &'a Replica,
-    pub(super) lifecycle: &'a Lifecycle,
+    pub(super) bootstrap: &'a Bootstrap,
     pub(super) link_tests: &'a LinkTests,
-    pub(super) last_heard: Option<Instant>,
 }
 
 impl<'a> Inspection<'a> {
     /// When the last valid datagram arrived.
     pub const fn last_heard(self) -> Option<Instant> {
-        self.last_heard
+        self.cx.out.stats.last_heard
     }
 
-    /// Whether the agent is the first host of a cluster, and has the tables of all that have joined it. Such a host has no
-    /// address to ask, so it never joins.
-    pub fn has_all_tables_as_first_host(self) -> bool {
-        !self.lifecycle.has_join_addresses()
-            && !self.replica.is_pulling()
-            && self.replica.has_all_tables(self.peers)
+    /// Whether the agent has its cluster's catalog. No event reports a change, so read it after each input.
+    pub const fn catalog_state(self) -> CatalogState {
+        self.bootstrap.state()
     }
 
-    /// The addresses that the join program has printed last, and at which no other live member is.
-    pub fn unmet_printed(self) -> impl Iterator<Item = SocketAddr> + 'a {
-        self.lifecycle.printed().filter(move |addr| !self.peers.is_live_at(*addr))
+    /// The last addresses of the remembered members that the agent still waits for.
+    pub fn missing_members(self) -> impl Iterator<Item = SocketAddr> + 'a {
+        self.bootstrap.missing()
+    }
+
+    /// The members that the next run has to wait for. Save them with the address book.
+    pub fn members_to_remember(self) -> Vec<RememberedMember> {
+        self.bootstrap.to_remember(self.members, self.cx)
     }
 
     /// For how long a member has had its state.
     pub fn in_state_for(self, key: NodeKey, now: Instant) -> Option<Duration> {
-        self.peers.get(key).map(|peer| peer.in_state_for(now))
+        self.members.peers().get(key).map(|peer| peer.in_state_for(now))
     }
 
     /// For how long a member had been failed or left when the agent first learned of it.
     pub fn earlier_absence(self, key: NodeKey) -> Duration {
-        self.peers.get(key).map_or(Duration::ZERO, |peer| peer.earlier())
+        self.members.peers().get(key).map_or(Duration::ZERO, |peer| peer.earlier())
     }
 
     /// Identifies the memory of an owner's table. Agents of a settled cluster share tables until they change.

@@ -65,6 +65,8 @@ pub use keys::keyring::Keyring;
 pub use keys::sealing::MissingKey;
 pub use keys::transition::FormerEnvelope;
 pub use lifecycle::Identity;
+#[doc(hidden)]
+pub use lifecycle::SearchInput;
 pub use members::ForceLeaveError;
 pub use members::port_checks::PortCheck;
 pub use members::swim::{StockFoca, StockId};

@@ -9,7 +9,9 @@
 //! to the file's keys; see `key_scout.rs`.
 
 use super::{Agent, Config, FormerEnvelope, Identity, Keyring};
-use crate::model::{Instant, KeyId, KeyMaterial, KeyringError, LocalState, MigrationNotice};
+use crate::model::{
+    Instant, KeyId, KeyMaterial, KeyringError, LocalState, MigrationNotice, RememberedMember,
+};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use std::net::SocketAddr;
@@ -24,6 +26,8 @@ pub struct SavedMembership {
     pub cluster: Option<String>,
     /// The latest `former_until` that this host has seen pass, in milliseconds since 1970.
     pub passed_deadline: u64,
+    /// The members to wait for, if the release that wrote the directory saved them.
+    pub members: Option<Vec<RememberedMember>>,
 }
 
 /// What the configuration says about it.

@@ -4,6 +4,7 @@
 //! reads no clock. The encoding of these values on the network is the task of [`crate::wire`].
 
 mod active_check;
+mod catalog_state;
 mod check;
 mod cluster_part;
 pub(crate) mod consul_copy;
@@ -40,6 +41,8 @@ mod time;
 mod user_event;
 
 pub use active_check::{ActiveCheck, CheckTarget, CheckTls, HttpCheck};
+#[doc(hidden)]
+pub use catalog_state::{CatalogState, RememberedMember};
 pub use check::{Alias, CheckDefinition, CheckKind, CheckRecord};
 pub use cluster_part::ClusterPart;
 #[doc(hidden)]

@@ -19,6 +19,7 @@
 use super::callers::CallerFrame;
 use super::codec::Malformed;
 use super::frame::{FRAME_OVERHEAD_BYTES, Frame};
+use super::readiness::Readiness;
 use super::seal::NONCE_BYTES;
 use super::tree::TreeFrame;
 use crate::model::KeyId;
@@ -231,6 +232,7 @@ pub(crate) enum KnownFrame {
     Released(Frame),
     Tree(TreeFrame),
     Callers(Box<CallerFrame>),
+    Readiness(Readiness),
 }
 
 impl KnownFrame {
@@ -240,6 +242,9 @@ impl KnownFrame {
         }
         if let Some(frame) = TreeFrame::decode(kind, body)? {
             return Ok(Some(Self::Tree(frame)));
+        }
+        if let Some(readiness) = Readiness::decode(kind, body)? {
+            return Ok(Some(Self::Readiness(readiness)));
         }
         Ok(CallerFrame::decode(kind, body)?.map(|frame| Self::Callers(Box::new(frame))))
     }

@@ -5,7 +5,7 @@
 //!
 //! The table in this file lists the frames, each with its number, its label in counters, and its body. A number
 //! never changes and is never used again. [`Frame`] is released and exhaustive, so later frames have types of their own: 36 and
-//! 37 are in `wire::tree`, 38 and 39 in `wire::callers`.
+//! 37 are in `wire::tree`, 38 and 39 in `wire::callers`, 40 in `wire::readiness`.
 
 use super::codec::{self, Malformed};
 use super::exam::Exam;

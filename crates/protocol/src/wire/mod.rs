@@ -21,6 +21,8 @@ mod messages;
 pub mod packed;
 pub mod port_report;
 pub mod query;
+#[doc(hidden)]
+pub mod readiness;
 pub mod record;
 pub mod seal;
 #[cfg(test)]

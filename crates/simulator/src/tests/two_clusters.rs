@@ -64,6 +64,7 @@ impl HostDisk {
             keyring: agent.keyring().cloned(),
             cluster: Some(agent.identity().cluster.clone()),
             passed_deadline: agent.inspect().passed_deadline(),
+            members: None,
         };
         Self { membership, book: agent.address_book(), generation: Some(agent.identity().generation) }
     }

@@ -424,11 +424,7 @@ impl World {
             self.oracle.paused(host, true, now);
         }
         self.engine.start(host, program);
-        self.handle_events();
-        if !join.is_empty() {
-            self.engine.call(host, |program, now| program.join(&join, now));
-            self.handle_events();
-        }
+        resolving::begin_search(self, host, &join);
         self.join_links(host);
         for definition in services {
             let command = LocalCommand::RegisterService {
@@ -532,6 +528,7 @@ impl World {
         let stats = program.agent().map(Agent::stats).unwrap_or_default();
         let node = self.node_mut(host);
         let reap_after = node.spec.config.reap_after;
+        node.disk.members = program.agent().map(|it| it.inspect().members_to_remember()).unwrap_or_default();
         node.stage = ProcessStage::Down;
         node.faulty |= end == End::Crash;
         node.rejoins_before += program.renewals();

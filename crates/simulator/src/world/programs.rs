@@ -12,9 +12,6 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// How long an agent that has just started lets requests wait, until it knows what others know.
-const CATCH_UP_MAX: Duration = Duration::from_secs(1);
-
 /// Programs that report their state to TTL checks, one after the other.
 pub(super) struct Heartbeats {
     /// The host and port of each program, and the check of its instance.
@@ -177,10 +174,7 @@ impl World {
 impl Agents for World {
     fn answering(&self, host: HostId) -> Option<&Agent> {
         let agent = self.agent(host).filter(|_| !self.is_paused(host) && !self.is_blocked(host))?;
-        let runs_for = self.now().since(self.engine.host(host).started);
-        let expects_others = !self.node(host).spec.join.is_empty();
-        let catches_up = expects_others && runs_for < CATCH_UP_MAX && !agent.has_all_tables();
-        (!catches_up).then_some(agent)
+        agent.inspect().catalog_state().is_ready().then_some(agent)
     }
 
     fn withdraw_max(&self, host: HostId) -> u8 {

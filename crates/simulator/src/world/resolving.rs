@@ -2,8 +2,22 @@
 
 use super::World;
 use crate::HostId;
+use crate::core::SearchInput;
 use crate::node::{Contact, ProcessStage};
 use std::net::SocketAddr;
+
+/// Lets the agent that has just started on `host` look for its cluster. Its names resolve to `join` at once.
+pub(super) fn begin_search(world: &mut World, host: HostId, join: &[SocketAddr]) {
+    if !join.is_empty() {
+        world.engine.call(host, |program, now| program.join(join, now));
+    }
+    let members = world.node(host).disk.members.clone();
+    world.call(host, |agent, now| {
+        agent.handle_search(SearchInput::Begin { members: &members, has_names: true }, now);
+        agent.handle_search(SearchInput::Resolved { addrs: join, failures: 0 }, now);
+    });
+    world.handle_events();
+}
 
 impl World {
     /// The addresses for which the join names of `host` stand.
@@ -47,7 +61,8 @@ impl World {
             self.node_mut(host).join_program_runs += 1;
             let is_listed = |other: &HostId| self.node(*other).spec.cluster == self.node(host).spec.cluster;
             let printed: Vec<SocketAddr> = self.hosts().filter(is_listed).map(|it| self.addr(it)).collect();
-            self.call(host, |agent, now| agent.handle_join_program(&printed, now));
+            let ended = SearchInput::ProgramsEnded { addrs: &printed, failures: 0 };
+            self.call(host, |agent, now| agent.handle_search(ended, now));
             self.handle_events();
         }
     }

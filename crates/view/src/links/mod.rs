@@ -44,7 +44,7 @@ mod tests;
 pub use export::Exports;
 
 use crate::core::{Agent, Event, Identity, Outgoing};
-use crate::model::{ClusterPart, Instant, KeyMaterial, LinkCounts, MemberStatus, NodeKey};
+use crate::model::{CatalogState, ClusterPart, Instant, KeyMaterial, LinkCounts, MemberStatus, NodeKey};
 use crate::view::{LinkedCluster, PreferenceSettings, View, ViewReader};
 use crate::wire::datagram;
 use crate::wire::linked::{LinkState, LinkedKey, Speaker, decode, encode};
@@ -63,8 +63,6 @@ use std::time::Duration;
 const SETTLED_AFTER: Duration = Duration::from_secs(5);
 /// How long after its start a host that has met no other one speaks for its cluster all the same. They may all be down.
 const ALONE_MAX: Duration = Duration::from_secs(15);
-/// How long after its start an agent takes a linked cluster without content for one that has not been imported yet.
-const FIRST_IMPORT_MAX: Duration = Duration::from_secs(30);
 /// Time between two looks at everything that depends on time alone.
 const TICK: Duration = Duration::from_secs(1);
 /// Time after which all members know that a host can speak.
@@ -337,6 +335,7 @@ impl Links {
         if !self.knows(cluster) {
             return None;
         }
+        let name = cluster;
         let cluster: Arc<str> = Arc::from(cluster);
         if !self.remotes.contains_key(&cluster) {
             // A view that is built again continues with higher indexes, so that waiting callers notice.
@@ -363,22 +362,30 @@ impl Links {
                 self.members_changed |= self.reads.insert(read, now).is_none();
             }
         }
-        // A restarted speaker hears the other cluster a moment before it has its services.
-        is_whole &= !remote.is_empty() || now.since(self.started) >= FIRST_IMPORT_MAX;
-        Some((remote.reader(), is_whole))
+        let reader = remote.reader();
+        Some((reader, is_whole && self.catalog_state(name, now).is_ready()))
     }
 
-    /// Whether this agent knows nothing about the linked `cluster`, and does not hear it. An empty answer would then make
-    /// callers drop the instances that they have.
+    /// Whether this agent has the services of the linked `cluster`, as far as it was read.
     #[doc(hidden)]
-    pub fn awaits_first_contact(&self, cluster: &str, now: Instant) -> bool {
+    pub fn catalog_state(&self, cluster: &str, now: Instant) -> CatalogState {
+        let runs_for = now.since(self.started);
+        let is_booting = runs_for < CatalogState::BOOT_TIME;
         // A gateway host that has lost contact still has the other side's addresses, and knows that nothing is exported.
         let is_unheard = |it: &LinkedCluster| {
-            it.name == cluster
-                && it.silent_since_unix_ms.is_some()
-                && (it.speakers.is_empty() || now.since(self.started) < FIRST_IMPORT_MAX)
+            it.name == cluster && it.silent_since_unix_ms.is_some() && (it.speakers.is_empty() || is_booting)
         };
-        self.clusters.iter().any(is_unheard) && self.remotes.get(cluster).is_none_or(Remote::is_empty)
+        if self.remotes.get(cluster).is_some_and(|remote| !remote.is_empty()) {
+            CatalogState::Complete
+        } else if !self.clusters.iter().any(is_unheard) {
+            // A restarted speaker hears the other cluster a moment before it has its services.
+            if is_booting { CatalogState::Pulling } else { CatalogState::Complete }
+        } else if runs_for < CatalogState::LOOKUP_WAIT_MAX {
+            // A gateway host first has to take up its role, and the other side to notice that it has restarted.
+            CatalogState::Searching
+        } else {
+            CatalogState::Unreached
+        }
     }
 
     // ---- keeping everything in step
@@ -458,7 +465,9 @@ impl Links {
         let runs_for = now.since(self.started);
         self.has_waited |= runs_for >= if agent.live_count() > 1 { SETTLED_AFTER } else { ALONE_MAX };
         let host = self.host(agent);
-        let is_settled = runs_for >= if host.is_up_to_date { ANNOUNCED_AFTER } else { SETTLED_AFTER };
+        // The other side takes what a speaker lacks for gone, but keeps the last state while the link is silent.
+        let is_settled = agent.inspect().catalog_state().is_ready()
+            && runs_for >= if host.is_up_to_date { ANNOUNCED_AFTER } else { SETTLED_AFTER };
         let able: Vec<(NodeKey, Speaker)> = self
             .board
             .owners(&LinkedKey::Speaker)

@@ -182,6 +182,13 @@ impl Mirror {
         self.dirty = true;
     }
 
+    /// See [`ViewBuilder::set_catalog_state`].
+    #[doc(hidden)]
+    pub fn catalog_state(&mut self, state: crate::model::CatalogState, missing: Vec<std::net::SocketAddr>) {
+        self.builder.set_catalog_state(state, missing);
+        self.dirty = true;
+    }
+
     /// Sets the addresses of this host.
     #[doc(hidden)]
     pub fn host_addresses(&mut self, addresses: BTreeSet<IpAddr>) {

@@ -21,14 +21,14 @@ use super::table::{Folded, Node, fold};
 use super::touched::Touched;
 use super::{AgentStatus, LinkedCluster, PreferenceSettings, USER_EVENTS_MAX, View, ViewReader};
 use crate::model::{
-    CheckId, CheckRecord, Generation, InstanceId, LocalState, Member, NodeKey, NodeName, NodeRecord,
-    PackedCheck, PackedService, PreparedQuery, ServiceRecord, UserEvent, Version,
+    CatalogState, CheckId, CheckRecord, Generation, InstanceId, LocalState, Member, NodeKey, NodeName,
+    NodeRecord, PackedCheck, PackedService, PreparedQuery, ServiceRecord, UserEvent, Version,
 };
 pub(super) use agents::AgentState;
 use arc_swap::ArcSwap;
 use known::OwnerState;
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::IpAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
@@ -46,7 +46,7 @@ pub struct ViewBuilder {
     hosts: census::HostCounts,
     shared: Arc<ArcSwap<View>>,
     wake: watch::Sender<u64>,
-    behind: watch::Sender<bool>,
+    catalog_state: watch::Sender<CatalogState>,
     /// The next view differs from the published one.
     dirty: bool,
     /// The next view has a visible change, so the next publish increments the index.
@@ -71,10 +71,9 @@ impl ViewBuilder {
         let next = View::new(datacenter, own, index_seed.max(1));
         let shared = Arc::new(ArcSwap::from_pointee(next.clone()));
         let (wake, waked) = watch::channel(0);
-        let (behind, is_behind) = watch::channel(false);
+        let (catalog_state, state) = watch::channel(CatalogState::Complete);
         let created = tokio::time::Instant::now();
-        let reader =
-            ViewReader { shared: Arc::clone(&shared), wake: waked, behind: is_behind, created, search: None };
+        let reader = ViewReader { shared: Arc::clone(&shared), wake: waked, state, created };
         let builder = Self {
             next,
             owners: BTreeMap::new(),
@@ -83,7 +82,7 @@ impl ViewBuilder {
             hosts: census::HostCounts::default(),
             shared,
             wake,
-            behind,
+            catalog_state,
             dirty: false,
             visible: false,
             wakes: false,
@@ -261,7 +260,22 @@ impl ViewBuilder {
 
     /// Sets the status of the agent itself. This wakes no waiting reader.
     pub fn set_status(&mut self, status: AgentStatus) {
+        if status.catching_up == self.next.progress.state.is_ready() {
+            let state = if status.catching_up { CatalogState::Searching } else { CatalogState::Complete };
+            self.set_catalog_state(state, Vec::new());
+        }
         self.next.status = Arc::new(status);
+        self.dirty = true;
+    }
+
+    /// Sets whether the agent has its cluster's catalog, and the members that it waits for. [`AgentStatus::catching_up`] follows.
+    #[doc(hidden)]
+    pub fn set_catalog_state(&mut self, state: CatalogState, missing: Vec<SocketAddr>) {
+        if self.next.progress.state.is_ready() != state.is_ready() {
+            self.next.progress.since_index = self.next.index;
+            Arc::make_mut(&mut self.next.status).catching_up = !state.is_ready();
+        }
+        (self.next.progress.state, self.next.progress.missing) = (state, missing.into());
         self.dirty = true;
     }
 
@@ -305,8 +319,8 @@ impl ViewBuilder {
         if self.visible || self.wakes {
             self.wake.send_modify(|count| *count = count.wrapping_add(1));
         }
-        let catching_up = self.next.status.catching_up;
-        self.behind.send_if_modified(|behind| std::mem::replace(behind, catching_up) != catching_up);
+        let state = self.next.progress.state;
+        self.catalog_state.send_if_modified(|known| std::mem::replace(known, state) != state);
         self.dirty = false;
         self.visible = false;
         self.wakes = false;
@@ -314,7 +328,7 @@ impl ViewBuilder {
 
     /// Closes the channel on which readers wait, and leaves its value as it is.
     pub(crate) fn abandon_catch_up(&mut self) {
-        self.behind = watch::Sender::new(false);
+        self.catalog_state = watch::Sender::new(CatalogState::Complete);
     }
 
     /// Returns the index of the next publish, and marks the next view as visibly changed.

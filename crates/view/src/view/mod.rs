@@ -41,6 +41,7 @@ mod queries;
 mod reader;
 mod routing;
 mod sorted;
+mod startup;
 mod table;
 #[cfg(test)]
 mod tests;
@@ -65,6 +66,8 @@ pub use reader::{Closed, FIRST_ANSWERS_WITHIN, ViewReader, ViewWaiter};
 #[doc(hidden)]
 pub use routing::{RoutedInstance, pair_instances};
 pub use sorted::{Order, Sorted, Values};
+#[doc(hidden)]
+pub use startup::ReadKind;
 pub use table::{Check, Folded, Instance, MemberView, Node, SERF_HEALTH, Service, Substitute, fold};
 pub use touched::Touched;
 pub use values::Value;
@@ -96,7 +99,7 @@ pub struct AgentStatus {
     pub since_heard_ms: Option<u64>,
     /// The `ip:port` that this agent advertises to others.
     pub gossip_addr: String,
-    /// The agent has just started and has not received the complete catalog yet. Clients that act on missing
+    /// The agent does not have its cluster's catalog yet. Clients that act on missing
     /// entries should wait.
     pub catching_up: bool,
     /// The `ip:port` of another live node that has this node's name. Until that node leaves or fails, this
@@ -226,6 +229,7 @@ pub struct View {
     values: ValueSet,
     values_revision: u64,
     status: Arc<AgentStatus>,
+    progress: startup::CatalogProgress,
     clusters: Arc<[LinkedCluster]>,
     /// Prepared queries by their lower-case names.
     queries: OrdMap<Folded, queries::QueryDefinitions>,
@@ -271,6 +275,7 @@ impl View {
             values: ValueSet::new(),
             values_revision: 0,
             status: Arc::new(AgentStatus::default()),
+            progress: startup::CatalogProgress::default(),
             clusters: Arc::from([]),
             queries: OrdMap::new(),
         }

@@ -1,28 +1,24 @@
 //! Read access to the view: load the current one, or wait for the next one.
 
 use super::View;
+use crate::model::CatalogState;
 use arc_swap::ArcSwap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
-use tokio::time::Instant;
+use tokio::time::{Instant, timeout_at};
 
-/// How long after the start of an agent its first readers wait for the catalog of the cluster. Without a
-/// limit, an agent whose peers are all down would not answer.
-pub const FIRST_ANSWERS_WITHIN: Duration = Duration::from_secs(1);
-/// The same for an agent that searches for its peers. The tools of cloud providers take a few seconds.
-const SEARCH_MAX: Duration = Duration::from_secs(8);
+/// How long after the start of an agent [`ViewReader::caught_up`] waits for the catalog of the cluster.
+pub const FIRST_ANSWERS_WITHIN: Duration = CatalogState::SEARCH_TIME;
 
 /// Loads the current view. Cheap to clone, and never blocks.
 #[derive(Debug, Clone)]
 pub struct ViewReader {
     pub(super) shared: Arc<ArcSwap<View>>,
     pub(super) wake: watch::Receiver<u64>,
-    /// Whether the published status says that the agent is catching up.
-    pub(super) behind: watch::Receiver<bool>,
+    /// That of the published view. The channel is closed when the agent ends.
+    pub(super) state: watch::Receiver<CatalogState>,
     pub(super) created: Instant,
-    /// Closed when the agent's search for peers is over; see [`Self::wait_for_search`].
-    pub(super) search: Option<watch::Receiver<()>>,
 }
 
 impl ViewReader {
@@ -32,47 +28,57 @@ impl ViewReader {
     }
 
     /// Returns once the agent has caught up with its cluster, or [`FIRST_ANSWERS_WITHIN`] after its start.
-    /// Readers that list instances wait for this, because their callers would take missing instances for
-    /// deregistered ones.
+    /// [`AgentStatus::catching_up`](super::AgentStatus::catching_up) tells which.
     pub async fn caught_up(&self) {
-        let mut behind = self.behind.clone();
-        let caught_up = behind.wait_for(|behind| !behind);
-        // Answer anyway if the time is over, or if the agent has ended.
-        let mut caught_up = std::pin::pin!(caught_up);
-        if tokio::time::timeout_at(self.created + FIRST_ANSWERS_WITHIN, &mut caught_up).await.is_ok() {
-            return;
+        drop(timeout_at(self.created + FIRST_ANSWERS_WITHIN, self.ready()).await);
+    }
+
+    /// Like [`Self::caught_up`], but waits for 30 seconds after the start, and beyond that while a catalog is arriving.
+    pub async fn complete(&self) {
+        if timeout_at(self.created + CatalogState::BOOT_TIME, self.ready()).await.is_err() {
+            self.until(|state| state != CatalogState::Pulling).await;
         }
-        let Some(mut search) = self.search.clone() else { return };
-        let _ = tokio::time::timeout_at(self.created + SEARCH_MAX, async {
-            tokio::select! {
-                _ = caught_up => {}
-                _ = search.changed() => {}
-            }
-        })
-        .await;
+    }
+
+    /// Returns once the agent has its cluster's catalog, or has ended.
+    #[doc(hidden)]
+    pub async fn ready(&self) {
+        self.until(CatalogState::is_ready).await;
+    }
+
+    /// Waits for as long as a lookup does: while the catalog is expected in a moment, but not without limit.
+    #[doc(hidden)]
+    pub async fn settled(&self) {
+        self.settled_since(Instant::now()).await;
+    }
+
+    /// Like [`Self::settled`], but the limit counts from the start of the agent.
+    #[doc(hidden)]
+    pub async fn settled_after_start(&self) {
+        self.settled_since(self.created).await;
+    }
+
+    async fn settled_since(&self, since: Instant) {
+        drop(
+            timeout_at(since + CatalogState::LOOKUP_WAIT_MAX, self.until(|state| !state.holds_lookups()))
+                .await,
+        );
+    }
+
+    /// Returns the next state that differs from `known`, or `None` if the agent ends first.
+    #[doc(hidden)]
+    pub async fn state_after(&self, known: CatalogState) -> Option<CatalogState> {
+        self.until(|state| state != known).await
+    }
+
+    async fn until(&self, accepts: impl Fn(CatalogState) -> bool) -> Option<CatalogState> {
+        self.state.clone().wait_for(|state| accepts(*state)).await.ok().map(|state| *state)
     }
 
     /// Whether the agent has ended before it had caught up. Its last view then says nothing about what exists.
     #[doc(hidden)]
     pub fn has_ended_early(&self) -> bool {
-        self.behind.has_changed().is_err() && *self.behind.borrow()
-    }
-
-    /// Makes [`Self::caught_up`] wait longer, for an agent that first has to search for its peers: until the returned value is
-    /// dropped, or for eight seconds. Only later clones of this reader do so too.
-    #[doc(hidden)]
-    pub fn wait_for_search(&mut self) -> watch::Sender<()> {
-        let (sender, search) = watch::channel(());
-        self.search = Some(search);
-        sender
-    }
-
-    /// Like [`Self::caught_up`], but without that limit, for readers that have an older answer to go on with. An agent
-    /// whose peers are all down still stops catching up after a while.
-    pub async fn complete(&self) {
-        let mut behind = self.behind.clone();
-        // An agent that has ended publishes nothing more.
-        let _ = behind.wait_for(|behind| !behind).await;
+        self.state.has_changed().is_err() && !self.state.borrow().is_ready()
     }
 
     /// Whether both read the same sequence of views.

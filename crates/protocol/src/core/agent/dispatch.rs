@@ -112,9 +112,9 @@ impl Agent {
 
             // A displaced agent only pulls tables, and takes no part in the cluster.
             _ if cx.own.is_displaced() => {}
-            Frame::JoinReply(reply) => {
-                self.with_lifecycle(|it, lower, cx| it.handle_reply(asker, reply, lower, cx))
-            }
+            Frame::JoinReply(reply) => self.with_lifecycle(|it, lower, cx| {
+                it.handle_reply(asker, reply, datagram.frames.readiness, lower, cx)
+            }),
             Frame::JoinElsewhere(addrs) => {
                 self.with_lifecycle(|it, lower, cx| it.handle_elsewhere(asker, &addrs, lower, cx))
             }
@@ -335,6 +335,7 @@ impl Agent {
             Signal::FirstPullEnded { peer, has_failed } => {
                 lifecycle.handle_first_pull(peer, has_failed, members, cx)
             }
+            Signal::Pulled(peer, readiness) => lifecycle.handle_pull(peer, readiness),
             Signal::KeysChanged => self.with_lifecycle(Lifecycle::announce_record),
             Signal::ScoutDue => self.with_lifecycle(Lifecycle::send_scout),
         }

@@ -7,7 +7,7 @@ use crate::core::callers::CallerExchange;
 use crate::core::config::Effective;
 use crate::core::inspection::Inspection;
 use crate::core::keys::KeyEvidence;
-use crate::core::lifecycle::{self, Identity, Lifecycle, Phase};
+use crate::core::lifecycle::{self, Identity, Lifecycle, Phase, SearchInput};
 use crate::core::members::{ForceLeaveError, OpenPortsFound};
 use crate::core::registry::{self, RunResult};
 use crate::core::replica::catalog::{MergeRefusal, ServiceState};
@@ -535,22 +535,16 @@ impl Agent {
         self.lifecycle.join(addrs, &mut self.keys, self.cx.at(now));
     }
 
-    /// Returns whether the join program is to run now. Pass what it printed to [`Self::handle_join_program`].
+    /// Returns whether the join program is to run now. Pass what it printed to [`Self::handle_search`].
     #[doc(hidden)]
     pub fn poll_join_program(&mut self) -> bool {
         self.lifecycle.poll_program(&self.cx)
     }
 
-    /// The join program has ended. A run that failed has printed no addresses.
+    /// Handles news about the search for peers, from which [`Inspection::catalog_state`] follows.
     #[doc(hidden)]
-    pub fn handle_join_program(&mut self, printed: &[SocketAddr], now: Instant) {
-        self.input(now, |it| it.with_lifecycle(|it, lower, cx| it.handle_program_end(printed, lower, cx)));
-    }
-
-    /// Has the join program run out of turn, unless it is running.
-    #[doc(hidden)]
-    pub fn rerun_join_program(&mut self, now: Instant) {
-        self.input(now, |it| it.lifecycle.rerun_program());
+    pub fn handle_search(&mut self, input: SearchInput<'_>, now: Instant) {
+        self.input(now, |it| it.with_lifecycle(|it, lower, cx| it.handle_search(input, lower, cx)));
     }
 
     /// Changes the address at which other members reach this node. The node starts a new epoch, as after a
@@ -583,9 +577,8 @@ impl Agent {
     /// Details of the parts, for other packages of Shoal.
     #[doc(hidden)]
     pub fn inspect(&self) -> Inspection<'_> {
-        let Self { keys, replica, lifecycle, link_tests, .. } = self;
-        let (peers, last_heard) = (self.members.peers(), self.cx.out.stats.last_heard);
-        Inspection { keys, peers, replica, lifecycle, link_tests, last_heard }
+        let Self { cx, keys, members, replica, lifecycle, link_tests, .. } = self;
+        Inspection { cx, keys, members, replica, bootstrap: lifecycle.bootstrap(), link_tests }
     }
 
     /// Counters since the start, and a few current values.

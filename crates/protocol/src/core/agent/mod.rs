@@ -15,14 +15,14 @@ use super::keys::keyring::Keyring;
 use super::keys::sealing::Sealing;
 use super::keys::transition::FormerEnvelope;
 use super::keys::{KeyEvidence, Keys};
-use super::lifecycle::{Identity, Lifecycle, LowerParts, OwnNode};
+use super::lifecycle::{Identity, Lifecycle, LowerParts, OwnNode, SearchInput};
 use super::members::{Evidence, MemberList};
 use super::outbox::Outbox;
 use super::registry::LocalRegistry;
 use super::replica::{OwnTable, Replica};
 use super::transport::PeerTransport;
 use super::user_events::SeenEvents;
-use crate::model::{Generation, Instant, LocalState};
+use crate::model::{Generation, Instant, LocalState, RememberedMember};
 use rand::rngs::{SmallRng, StdRng};
 use rand::{RngExt as _, SeedableRng as _};
 use std::net::SocketAddr;
@@ -163,6 +163,10 @@ impl Agent {
         if old.members.shows_returns_at_once() {
             self.members.show_returns_at_once();
         }
+        self.handle_search(
+            SearchInput::Begin { members: &[RememberedMember::at(responder)], has_names: false },
+            now,
+        );
         self.cx.out.emit(Event::KeyringChanged);
         let switch =
             KeySwitch { responder, keyring: old.keyring()?.clone(), address_book: old.address_book() };

@@ -1,8 +1,9 @@
 //! Join requests: this node's own, whose schedule is in [`super::join_schedule`], and the answers to those of others. Answering
 //! keeps no state: the tables of members and entries decide.
 
+use super::bootstrap::PeerSource;
 use super::join_schedule::{ADDRESSES_MAX, ELSEWHERE_MAX, JoinStep};
-use super::{Ending, Lifecycle, LowerParts, end_silently, healing};
+use super::{Bootstrap, Ending, Lifecycle, LowerParts, SearchInput, end_silently, healing};
 use crate::core::context::Cx;
 use crate::core::event::Event;
 use crate::core::keys::Keys;
@@ -11,6 +12,7 @@ use crate::core::transport::JoinSender;
 use crate::model::{Instant, JoinProgramStatus, NodeKey};
 use crate::wire::Frame;
 use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, Liveness, MemberUpdate};
+use crate::wire::readiness::Readiness;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -24,9 +26,8 @@ impl Lifecycle {
         self.join.is_joined()
     }
 
-    /// Addresses from the address book of an earlier run count too.
-    pub(crate) fn has_join_addresses(&self) -> bool {
-        self.join.addresses().next().is_some()
+    pub(crate) const fn bootstrap(&self) -> &Bootstrap {
+        &self.bootstrap
     }
 
     pub(crate) const fn unreached_by(&self) -> Option<(SocketAddr, SocketAddr)> {
@@ -38,11 +39,6 @@ impl Lifecycle {
         // In a cluster it is normal that the program prints hosts without an agent.
         let printed = self.printed.asked().filter(|_| peers.live().is_empty());
         self.join.unanswered().chain(printed).filter(|addr| !peers.is_live_at(*addr))
-    }
-
-    /// What the join program has printed last.
-    pub(crate) fn printed(&self) -> impl Iterator<Item = SocketAddr> {
-        self.printed.iter()
     }
 
     /// Live members first, then join addresses, failed members and forgotten ones.
@@ -78,13 +74,26 @@ impl Lifecycle {
         cx.own.is_running() && self.program.as_mut().is_some_and(|program| program.poll_run(cx.now))
     }
 
+    pub(crate) fn handle_search(&mut self, input: SearchInput<'_>, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        let peers = lower.members.peers();
+        match input {
+            SearchInput::Begin { members, has_names } => {
+                self.bootstrap = Bootstrap::begin(members, has_names, cx)
+            }
+            SearchInput::Resolved { addrs, failures } => {
+                self.bootstrap.handle_source(PeerSource::Names, addrs, failures, peers, cx.now);
+            }
+            SearchInput::ProgramsEnded { addrs, failures } => {
+                self.bootstrap.handle_source(PeerSource::Program, addrs, failures, peers, cx.now);
+                self.handle_program_end(addrs, lower, cx);
+            }
+            SearchInput::RerunPrograms => self.program.iter_mut().for_each(|program| program.rerun()),
+            SearchInput::StopWaiting => self.bootstrap.stop_waiting(),
+        }
+    }
+
     /// The join program has ended. After a run without addresses, those of the run before still count.
-    pub(crate) fn handle_program_end(
-        &mut self,
-        printed: &[SocketAddr],
-        lower: &mut LowerParts<'_>,
-        cx: &mut Cx,
-    ) {
+    fn handle_program_end(&mut self, printed: &[SocketAddr], lower: &mut LowerParts<'_>, cx: &mut Cx) {
         let status = if printed.is_empty() { JoinProgramStatus::Fails } else { JoinProgramStatus::Works };
         if self.program.as_mut().is_some_and(|program| program.handle_end(status, cx.now)) {
             cx.own.set_join_program(status);
@@ -94,10 +103,6 @@ impl Lifecycle {
             self.printed.replace(printed, cx.now);
             lower.keys.hurry_scout(cx.now);
         }
-    }
-
-    pub(crate) fn rerun_program(&mut self) {
-        self.program.iter_mut().for_each(|program| program.rerun());
     }
 
     pub(crate) fn set_wall(&mut self, unix_ms: u64, now: Instant) {
@@ -143,6 +148,7 @@ impl Lifecycle {
 
     /// A member that has left will not come back by itself, so the next run must not wait for it.
     pub(crate) fn follow_member(&mut self, key: NodeKey, peers: &Peers) {
+        self.bootstrap.follow_member(key, peers);
         let left = peers.get(key).filter(|peer| peer.state == Liveness::Left && !peers.is_live_at(peer.addr));
         if let Some(peer) = left.filter(|_| self.join.is_joined()) {
             self.join.remove_hint(peer.addr);
@@ -160,6 +166,13 @@ impl Lifecycle {
         for step in self.join.handle_members(is_alone) {
             self.take_step(step, lower, cx);
         }
+        for member in self.bootstrap.update(lower.members, lower.replica, cx) {
+            self.send_request(member, lower, cx);
+        }
+    }
+
+    pub(crate) fn handle_pull(&mut self, peer: SocketAddr, readiness: Readiness) {
+        self.bootstrap.handle_pull(peer, readiness);
     }
 
     pub(crate) fn handle_first_pull(
@@ -238,8 +251,9 @@ impl Lifecycle {
             JoinStep::NameHeld(epoch) => {
                 self.naming.begin_contest(epoch > lower.members.epoch(), lower.members, cx)
             }
-            JoinStep::Admitted(by) => {
-                if lower.replica.pull_after_admission(by, !self.join.is_joined(), cx) {
+            JoinStep::Admitted(by, readiness) => {
+                let readiness = self.bootstrap.if_searching(readiness);
+                if lower.replica.pull_after_admission(by, !self.join.is_joined(), readiness, cx) {
                     self.join.settled(by);
                 }
             }
@@ -270,18 +284,21 @@ impl Lifecycle {
         &mut self,
         sender: JoinSender,
         reply: JoinReply,
+        readiness: Option<Readiness>,
         lower: &mut LowerParts<'_>,
         cx: &mut Cx,
     ) {
         let Some(asked) = self.asked_address(sender, lower, cx) else { return };
-        if matches!(reply, JoinReply::Welcome { .. }) {
+        let readiness = readiness.unwrap_or(Readiness::Complete);
+        if let JoinReply::Welcome { from } = reply {
+            self.bootstrap.handle_welcome(from, readiness);
             lower.transport.note_admission(asked, sender.token);
         }
         if !self.join.is_joined() && self.printed.contains(asked) {
             // Joining takes more steps, and each can be lost.
             self.join.add_hint(asked, cx.now + cx.config.probe_timeout);
         }
-        let step = self.join.handle_reply(asked, reply, cx.now);
+        let step = self.join.handle_reply(asked, reply, readiness, cx.now);
         self.take_step(step, lower, cx);
     }
 
@@ -368,7 +385,9 @@ impl Lifecycle {
         if key == cx.own.key() && request.epoch == epoch && request.id == cx.own.identity().id {
             // This agent's own request, which arrived through another of its addresses.
             let asked = self.join.asked_for(sender.addr, sender.token, lower.transport.proofs());
-            self.join.settled(asked.unwrap_or(sender.addr));
+            let asked = asked.unwrap_or(sender.addr);
+            self.join.settled(asked);
+            self.bootstrap.handle_own_address(asked);
         } else if key == cx.own.key() {
             lower.transport.note_name_taken(request.addr, &request.name, cx.now);
             sender.answer(Frame::JoinReply(JoinReply::NameHeld { holder: cx.own.addr(), epoch }), cx);
@@ -376,7 +395,7 @@ impl Lifecycle {
             self.hand_on(sender, lower, cx);
         } else if lower.transport.admits_join(sender, request.addr, lower.members.peers(), cx) {
             let reply = judge(request, lower, cx);
-            sender.answer(Frame::JoinReply(reply), cx);
+            sender.answer_as(self.bootstrap.readiness(cx.now), Frame::JoinReply(reply), cx);
             if matches!(reply, JoinReply::Welcome { .. }) {
                 self.crowding.note_admission(cx.now);
                 cx.sender = Some(key);

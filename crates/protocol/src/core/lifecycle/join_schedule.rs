@@ -19,6 +19,7 @@ use crate::core::members::swim::Peers;
 use crate::core::transport::proof::Proofs;
 use crate::model::Instant;
 use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, MemberUpdate};
+use crate::wire::readiness::Readiness;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, VecDeque};
@@ -77,7 +78,7 @@ pub(crate) enum JoinStep {
     /// The holder did not answer. This node takes the name in an epoch after that one.
     NameIsFree(Epoch),
     /// The member at this address has admitted the node. Compare tables with it.
-    Admitted(SocketAddr),
+    Admitted(SocketAddr, Readiness),
     /// Members know another node with this name, in this epoch.
     NameHeld(Epoch),
     /// The member at this address knows a later epoch of this node. Ask it again in an epoch after that one.
@@ -220,12 +221,18 @@ impl JoinSchedule {
         }
     }
 
-    pub(crate) fn handle_reply(&mut self, asked: SocketAddr, reply: JoinReply, now: Instant) -> JoinStep {
+    pub(crate) fn handle_reply(
+        &mut self,
+        asked: SocketAddr,
+        reply: JoinReply,
+        readiness: Readiness,
+        now: Instant,
+    ) -> JoinStep {
         self.unreached = None;
         match reply {
             JoinReply::Welcome { .. } => {
                 self.name_checked = false;
-                JoinStep::Admitted(asked)
+                JoinStep::Admitted(asked, readiness)
             }
             JoinReply::NameHeld { .. } if self.only_leaves => JoinStep::End,
             JoinReply::NameHeld { holder, epoch } => {

@@ -2,9 +2,10 @@
 //!
 //! It is the only part that changes [`OwnNode`], and it steers the parts below it, which it borrows as [`LowerParts`].
 //! This file has the node's record and its end. `admission` asks for admission and grants it, and `naming` begins new
-//! epochs and settles contests for the name.
+//! epochs and settles contests for the name. `bootstrap` decides when this agent has its cluster's catalog.
 
 mod admission;
+mod bootstrap;
 mod crowding;
 mod healing;
 mod join_schedule;
@@ -15,6 +16,8 @@ mod program;
 #[cfg(test)]
 mod tests;
 
+pub(crate) use bootstrap::Bootstrap;
+pub use bootstrap::SearchInput;
 pub use own_node::Identity;
 pub(crate) use own_node::{OwnNode, Phase};
 
@@ -53,6 +56,7 @@ enum Ending {
 /// This node's membership, from its first join request to its last datagram.
 pub(crate) struct Lifecycle {
     join: JoinSchedule,
+    bootstrap: Bootstrap,
     /// `None` if the node has no join program.
     program: Option<ProgramSchedule>,
     printed: PrintedAddresses,
@@ -128,6 +132,7 @@ impl Lifecycle {
             (cx.config.has_join_program().then(schedule), PrintedAddresses::new(seed ^ 1));
         Self {
             join: JoinSchedule::new(seed, cx.now),
+            bootstrap: Bootstrap::complete(),
             program,
             printed,
             crowding: JoinCrowding::new(cx.now),
@@ -302,6 +307,10 @@ impl Lifecycle {
                 .filter(|_| cx.own.is_running())
                 .map(|it| (it.next_deadline(), AgentTimer::JoinProgram)),
             self.printed.next_deadline().filter(|_| cx.own.is_running()).map(|at| (at, AgentTimer::Join)),
+            self.bootstrap
+                .next_deadline()
+                .filter(|_| cx.own.serves_host())
+                .map(|at| (at, AgentTimer::Bootstrap)),
             self.naming.next_deadline().filter(|_| cx.own.serves_host()),
             self.postponed.map(|(_, at)| (at, AgentTimer::Leave)),
             self.leave

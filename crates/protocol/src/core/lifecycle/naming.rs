@@ -19,6 +19,7 @@ use crate::core::members::MemberList;
 use crate::model::{Generation, Instant, Version};
 use crate::wire::Frame;
 use crate::wire::frame::{Epoch, Head, NameClaim, Row};
+use crate::wire::readiness::Readiness;
 use rand::RngExt as _;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -308,7 +309,8 @@ impl Lifecycle {
             let contacts = self.contacts(2, lower.members, cx);
             compared = contacts.iter().copied().find(|peer| holder.compared != Some(*peer)).or(compared);
             if let Some(peer) = compared {
-                lower.replica.compare_with(peer);
+                // No member admits a displaced agent, so none says how ready it is.
+                lower.replica.compare_with(peer, self.bootstrap.if_searching(Readiness::Presumed));
             }
         }
         self.naming.holder = Some(NameHolder { gone, due: cx.now + wait, compared, ..holder });

@@ -203,10 +203,6 @@ impl PrintedAddresses {
         self.addrs.iter().filter(|(_, requests)| *requests > 0).map(|(addr, _)| *addr)
     }
 
-    pub(super) fn iter(&self) -> impl Iterator<Item = SocketAddr> {
-        self.addrs.iter().map(|(addr, _)| *addr)
-    }
-
     /// A few addresses, at random.
     pub(super) fn sample(&mut self) -> Vec<SocketAddr> {
         self.addrs.partial_shuffle(&mut self.rng, PICKS).0.iter().map(|(addr, _)| *addr).collect()

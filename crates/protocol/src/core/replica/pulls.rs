@@ -12,6 +12,7 @@ use crate::model::{Generation, Instant, Version};
 use crate::wire::Frame;
 use crate::wire::datagram::HEADER_BYTES;
 use crate::wire::frame::{Answer, Ask, Digest, FRAME_OVERHEAD_BYTES, Head, Held, Row, Want};
+use crate::wire::readiness::Readiness;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use std::net::SocketAddr;
@@ -45,6 +46,16 @@ impl Replica {
         !self.repair.is_idle()
     }
 
+    /// Whether tables that are known to be missing are on their way. A comparison that has found none does not count.
+    pub(crate) fn is_fetching(&self) -> bool {
+        self.repair.is_fetching()
+    }
+
+    /// How ready the best of the members is from which this agent is pulling its first catalog.
+    pub(crate) fn best_pull(&self) -> Option<Readiness> {
+        self.repair.best_pull()
+    }
+
     /// Whether the table of each live member is whole.
     pub(crate) fn has_all_tables(&self, peers: &Peers) -> bool {
         let is_whole = |owner: &Owner| owner.live_count() > 0 && !owner.is_behind();
@@ -54,17 +65,24 @@ impl Replica {
     // ---- asking
 
     /// Begins to pull from a member that has admitted this node. Returns false if there is no room for a session.
-    pub(crate) fn pull_after_admission(&mut self, peer: SocketAddr, is_first: bool, cx: &Cx) -> bool {
-        let has_begun = self.repair.begin(peer, is_first, self.tree.has_only(cx.own.key()));
+    /// With `readiness`, success is reported as [`Signal::Pulled`].
+    pub(crate) fn pull_after_admission(
+        &mut self,
+        peer: SocketAddr,
+        is_first: bool,
+        readiness: Option<Readiness>,
+        cx: &Cx,
+    ) -> bool {
+        let has_begun = self.repair.begin(peer, is_first, self.tree.has_only(cx.own.key()), readiness);
         if has_begun && is_first {
             self.repair.look_again(cx.now);
         }
         has_begun
     }
 
-    /// Compares all tables with a peer's.
-    pub(crate) fn compare_with(&mut self, peer: SocketAddr) {
-        self.repair.begin(peer, false, false);
+    /// Compares all tables with a peer's. For `readiness` see [`Self::pull_after_admission`].
+    pub(crate) fn compare_with(&mut self, peer: SocketAddr, readiness: Option<Readiness>) {
+        self.repair.begin(peer, false, false, readiness);
     }
 
     pub(crate) fn handle_root(&mut self, from: SocketAddr, theirs: Digest, cx: &Cx) {
@@ -110,6 +128,11 @@ impl Replica {
         }
         for ended in ended.iter().filter(|it| it.joining) {
             cx.out.signal(Signal::FirstPullEnded { peer: ended.peer, has_failed: ended.has_failed() });
+        }
+        for session in ended.iter().filter(|it| !it.has_failed()) {
+            if let Some(readiness) = session.readiness {
+                cx.out.signal(Signal::Pulled(session.peer, readiness));
+            }
         }
     }
 

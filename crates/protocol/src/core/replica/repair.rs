@@ -10,6 +10,7 @@ use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::replica::session::{MissingEntries, RepairSession};
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::Digest;
+use crate::wire::readiness::Readiness;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -162,8 +163,16 @@ impl Repair {
 
     /// Compares everything with `peer`, after a join or a partition. An agent that knows nothing yet takes
     /// over the peer's tables without a comparison. Returns false if there are too many sessions.
-    pub(crate) fn begin(&mut self, peer: SocketAddr, joining: bool, knows_nothing: bool) -> bool {
+    /// For `readiness` see [`RepairSession::readiness`].
+    pub(crate) fn begin(
+        &mut self,
+        peer: SocketAddr,
+        joining: bool,
+        knows_nothing: bool,
+        readiness: Option<Readiness>,
+    ) -> bool {
         if let Some(x) = self.sessions.iter_mut().find(|x| x.peer == peer) {
+            x.follow_readiness(readiness);
             x.make_full(joining);
             return true;
         }
@@ -172,7 +181,20 @@ impl Repair {
         }
         self.rounds += 1;
         let make = if knows_nothing { RepairSession::everything } else { RepairSession::repair };
-        self.start(|id| make(peer, id, joining))
+        self.start(|id| {
+            let mut session = make(peer, id, joining);
+            session.readiness = readiness;
+            session
+        })
+    }
+
+    /// The highest [`RepairSession::readiness`] of all sessions.
+    pub(crate) fn best_pull(&self) -> Option<Readiness> {
+        self.sessions.iter().filter_map(|x| x.readiness).max()
+    }
+
+    pub(crate) fn is_fetching(&self) -> bool {
+        self.sessions.iter().any(RepairSession::is_fetching)
     }
 
     /// Schedules comparisons with other members after this node has joined, until they find no difference.
@@ -202,7 +224,7 @@ impl Repair {
         let looks = looks + 1;
         self.look = (looks < LOOKS_MAX).then(|| (now + LOOK_AGAIN * (1 << looks), looks));
         if let Some(peer) = other() {
-            self.begin(peer, false, false);
+            self.begin(peer, false, false, None);
         }
     }
 
@@ -410,7 +432,7 @@ mod tests {
     #[test]
     fn sessions_and_owners_with_missing_entries_are_bounded() {
         let mut repair = Repair::new(1);
-        let begun = (1..100).filter(|n| repair.begin(addr(*n), false, false)).count();
+        let begun = (1..100).filter(|n| repair.begin(addr(*n), false, false, None)).count();
         assert_eq!((begun, repair.sessions.len()), (EXCHANGES_MAX, EXCHANGES_MAX));
         for owner in 0..10_000 {
             repair.note_behind(NodeKey(owner), addr(1), true, Instant::START);
@@ -422,7 +444,7 @@ mod tests {
     #[test]
     fn waiting_owners_cost_nothing_and_are_pulled_when_a_session_ends() {
         let mut repair = Repair::new(1);
-        assert!((1..).take(EXCHANGES_MAX).all(|n| repair.begin(addr(n), false, false)));
+        assert!((1..).take(EXCHANGES_MAX).all(|n| repair.begin(addr(n), false, false, None)));
         (0..1_000).for_each(|owner| repair.note_behind(NodeKey(owner), addr(99), true, Instant::START));
         repair.pull_behind(Instant::START, |owner| panic!("{owner:?} is looked up"), || None);
 
@@ -452,7 +474,7 @@ mod tests {
     #[test]
     fn joining_node_requests_the_tables_of_at_most_3_members_at_once() {
         let mut repair = Repair::new(1);
-        assert!((1..100).all(|n| repair.begin(addr(n), true, true)), "no member has to be asked again");
+        assert!((1..100).all(|n| repair.begin(addr(n), true, true, None)), "no member has to be asked again");
         assert_eq!(repair.sessions.len(), CONTACTS_MAX);
     }
 

@@ -9,6 +9,7 @@ use crate::core::replica::pull::{Fetch, Pull};
 use crate::core::replica::window::{QuestionWindow, WINDOW};
 use crate::model::{Generation, Instant, NodeKey, Version};
 use crate::wire::frame::{Ask, Digest, Item, Page, Want};
+use crate::wire::readiness::Readiness;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -73,6 +74,8 @@ pub(crate) struct RepairSession {
     pub(crate) peer: SocketAddr,
     /// Whether this node joins the cluster through the peer.
     pub(crate) joining: bool,
+    /// How ready the peer said it was, if this agent waits for its catalog and has compared everything since.
+    pub(crate) readiness: Option<Readiness>,
     /// The session compares everything, not only single owners.
     pub(crate) full: bool,
     /// The session brought something new.
@@ -96,6 +99,7 @@ impl RepairSession {
         Self {
             peer,
             joining: false,
+            readiness: None,
             full: false,
             useful: false,
             differs: false,
@@ -130,6 +134,16 @@ impl RepairSession {
         if !self.full {
             self.full = true;
             self.tasks.push_back(Task::Buckets);
+        }
+    }
+
+    /// Compares everything once more if the peer has become more ready, because it has more tables now.
+    pub(crate) fn follow_readiness(&mut self, readiness: Option<Readiness>) {
+        if readiness > self.readiness {
+            self.readiness = readiness;
+            if self.full {
+                self.tasks.push_back(Task::Buckets);
+            }
         }
     }
 
@@ -191,6 +205,11 @@ impl RepairSession {
 
     pub(crate) fn is_pulling(&self, owner: NodeKey) -> bool {
         self.pulling.contains_key(&owner)
+    }
+
+    /// Whether it has found tables to pull, and has not got them yet.
+    pub(crate) fn is_fetching(&self) -> bool {
+        !self.pulling.is_empty()
     }
 
     /// Owners that are not pulled yet.

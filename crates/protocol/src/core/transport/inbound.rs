@@ -14,6 +14,7 @@ use crate::wire::codec::Malformed;
 use crate::wire::datagram::{Frames, KnownFrame};
 use crate::wire::frame::{Digest, Frame, Held, Record};
 use crate::wire::packed::Packed;
+use crate::wire::readiness::Readiness;
 use crate::wire::seal::SEAL_BYTES;
 use crate::wire::tree::TreeFrame;
 use std::net::SocketAddr;
@@ -57,6 +58,8 @@ pub(crate) struct SortedFrames {
     pub(crate) tree: Option<TreeFrame>,
     /// The last frame of a survey.
     pub(crate) callers: Option<Box<CallerFrame>>,
+    /// How ready the agent is that admits this node, if it says so.
+    pub(crate) readiness: Option<Readiness>,
     /// The frames that stand for themselves.
     pub(crate) others: Vec<Frame>,
     /// The token of the join request in this datagram, or of the request that it answers.
@@ -82,6 +85,7 @@ impl SortedFrames {
         (self.members.swim, self.members.location, self.meant_for) = (None, None, None);
         (self.join_token, self.size_limit, self.held) = (None, None, None);
         (self.tree, self.callers, self.has_packed) = (None, None, false);
+        self.readiness = None;
         self.members.updates.clear();
         self.ages.clear();
         self.others.clear();
@@ -171,6 +175,10 @@ impl PeerTransport {
                 }
                 Ok(KnownFrame::Callers(frame)) => {
                     sorted.callers = Some(frame);
+                    continue;
+                }
+                Ok(KnownFrame::Readiness(readiness)) => {
+                    sorted.readiness = Some(readiness);
                     continue;
                 }
                 Err(Malformed) => return self.drop_from(source, Dropped::Malformed, cx),

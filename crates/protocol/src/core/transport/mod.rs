@@ -25,6 +25,7 @@ use crate::model::{Instant, NodeName};
 use crate::wire::Frame;
 use crate::wire::datagram::frames_of_plain;
 use crate::wire::frame::{Digest, SwimMessage};
+use crate::wire::readiness::Readiness;
 use detours::Detours;
 use proof::{ProofRefusal, Proofs};
 use std::net::SocketAddr;
@@ -53,6 +54,18 @@ impl JoinSender {
     pub(crate) fn answer(self, answer: Frame, cx: &mut Cx) {
         let frames: Vec<Frame> = [answer].into_iter().chain(self.token.map(Frame::JoinToken)).collect();
         cx.out.send(self.addr, &frames);
+    }
+
+    /// Like [`Self::answer`], and says how ready this agent is unless it is complete.
+    pub(crate) fn answer_as(self, readiness: Readiness, answer: Frame, cx: &mut Cx) {
+        let mut datagram = cx.out.datagrams.build(cx.config.plain_bytes_max());
+        for frame in [answer].into_iter().chain(self.token.map(Frame::JoinToken)) {
+            datagram.push(&frame);
+        }
+        if readiness != Readiness::Complete {
+            datagram.push_with(|out| readiness.encode_into(out));
+        }
+        cx.out.datagrams.push(Outgoing { to: self.addr, bytes: datagram.finish() });
     }
 }
 

@@ -148,5 +148,23 @@ fn host_knows_a_link_as_soon_as_a_gateway_host_announces_it() {
     world.run(Duration::from_millis(300));
     assert_eq!(world.speakers(1), [], "nobody reports on the link yet");
     let links = &world.hosts[&addr(1, 4)].links;
-    assert!(links.knows("eu") && links.awaits_first_contact("eu", world.now));
+    assert!(
+        links.knows("eu") && links.catalog_state("eu", world.now) == crate::model::CatalogState::Searching
+    );
+}
+
+#[test]
+fn gateway_without_its_own_catalog_leaves_the_last_state_to_the_other_side() {
+    let mut world = World { seeds: 1, gateways: 1, ..World::new(0) };
+    [(1, 1), (2, 1), (2, 2)].into_iter().for_each(|(cluster, host)| world.start_in(cluster, host));
+    world.register(addr(2, 2), "web", "w1");
+    world.until_seen("web", &["w1"], Duration::from_secs(20));
+    world.hosts.remove(&addr(2, 2));
+    world.start_in(2, 1);
+    let members = [crate::model::RememberedMember::at(addr(2, 2))];
+    let restarted = &mut world.hosts.get_mut(&addr(2, 1)).expect("it is there").agent;
+    restarted
+        .handle_search(crate::core::SearchInput::Begin { members: &members, has_names: false }, world.now);
+    world.run(Duration::from_secs(90));
+    assert_eq!(world.ids(addr(1, 1), "eu", "web"), ["w1"]);
 }

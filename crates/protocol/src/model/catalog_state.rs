@@ -1,0 +1,91 @@
+//! Whether an agent has its cluster's catalog, and the times that go with that question.
+//!
+//! `core::lifecycle::bootstrap` decides the state. `view::startup` says what readers get in each.
+
+use super::NodeKey;
+use serde::{Deserialize, Serialize};
+use std::net::SocketAddr;
+use std::time::Duration;
+
+/// How much an agent knows about its cluster's catalog. Once it [is ready](Self::is_ready), it stays so for the run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum CatalogState {
+    /// The agent has just started, and its first requests are under way.
+    Searching,
+    /// The catalog is arriving.
+    Pulling,
+    /// The agent has reached nobody, or still waits for members. Services may exist that it does not know.
+    Unreached,
+    /// The agent has the catalog.
+    #[default]
+    Complete,
+    /// The agent had nobody to wait for, so the cluster began with its own entries.
+    FirstHost,
+}
+
+impl CatalogState {
+    /// All states.
+    pub const ALL: [Self; 5] =
+        [Self::Searching, Self::Pulling, Self::Unreached, Self::Complete, Self::FirstHost];
+
+    /// How long an agent is [`Self::Searching`], unless a join program needs longer.
+    pub const SEARCH_TIME: Duration = Duration::from_secs(1);
+    /// How long a lookup waits at most. The tools of cloud providers take a few seconds to list hosts.
+    pub const LOOKUP_WAIT_MAX: Duration = Duration::from_secs(8);
+    /// The time within which hosts that boot together have normally found each other.
+    pub const BOOT_TIME: Duration = Duration::from_secs(30);
+
+    /// Whether a service that the agent does not know does not exist.
+    pub const fn is_ready(self) -> bool {
+        matches!(self, Self::Complete | Self::FirstHost)
+    }
+
+    /// Whether the catalog is expected in a moment, so that lookups wait for it.
+    pub const fn holds_lookups(self) -> bool {
+        matches!(self, Self::Searching | Self::Pulling)
+    }
+
+    /// Its name in the API and in metrics.
+    pub const fn as_str(self) -> &'static str {
+        match self {
+            Self::Searching => "searching",
+            Self::Pulling => "pulling",
+            Self::Unreached => "unreached",
+            Self::Complete => "complete",
+            Self::FirstHost => "first_host",
+        }
+    }
+
+    /// The state with this name.
+    pub fn from_name(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|state| state.as_str() == name)
+    }
+
+    /// What the agent does or has, to follow "the agent".
+    pub const fn describe(self) -> &'static str {
+        match self {
+            Self::Searching => "is still catching up: it is looking for its cluster",
+            Self::Pulling => "is still catching up: it is receiving the catalog",
+            Self::Unreached => "is still catching up: it has not reached its cluster, or waits for members",
+            Self::Complete => "has the catalog of its cluster",
+            Self::FirstHost => "is the first host of its cluster",
+        }
+    }
+}
+
+/// A member that was live or had open ports in the last run, so that the next run waits for it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct RememberedMember {
+    /// `None` if only its address is known. Any member there counts then.
+    pub key: Option<NodeKey>,
+    /// Where it was.
+    pub addr: SocketAddr,
+}
+
+impl RememberedMember {
+    /// Whichever member is at `addr`.
+    pub const fn at(addr: SocketAddr) -> Self {
+        Self { key: None, addr }
+    }
+}
