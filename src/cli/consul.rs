@@ -5,13 +5,13 @@ use crate::client::Client;
 use crate::console::Exit;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::consul_config::{ConsulSettings, translate};
+use crate::consul_config::{ConsulHost, ConsulSettings, PortSwap, translate};
 use crate::outbound::{ServerUrl, TlsFiles};
 use crate::registrar::consul::{ConsulAgent, CopyDirections, PrimaryAgent, deregister, diff, keep};
 use crate::registrar::settings::is_on;
 use crate::registrar::{server_url, until_signal};
 use clap::builder::{PossibleValuesParser, TypedValueParser as _};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 /// Flags of `shoal consul`.
 #[derive(Debug, clap::Args)]
@@ -57,8 +57,9 @@ enum ConsulTask {
 
     /// Print the Shoal configuration for a Consul agent's
     #[command(
-        after_help = "Each key without a counterpart gets a comment. Keys and tokens are never printed. Flags of\n\
-        `consul agent` are not seen, so put them into a further file.\n\n\
+        after_help = "Each key without a counterpart gets a comment, and also a warning if it restricts callers. Keys\n\
+        and tokens are never printed. Run the command on Consul's host, because it evaluates address\n\
+        templates. Flags of `consul agent` are not seen, so put them into a further file.\n\n\
         Example:\n  shoal consul config /etc/consul.d > /etc/shoal/from-consul.toml"
     )]
     Config {
@@ -69,6 +70,26 @@ enum ConsulTask {
         /// Omit the addresses of the API and of DNS, because Consul still uses them
         #[arg(long)]
         no_listeners: bool,
+    },
+
+    /// Move this host's Consul agent to other ports, so that Shoal can take its own
+    #[command(
+        after_help = "Writes zz-ports.hcl into Consul's directory, and points `shoal consul` at the new port. Ports that\n\
+        are off stay off. Nothing is restarted: see step 3 of docs/consul.md.\n\n\
+        Example:\n  shoal consul swap-ports /etc/consul.d"
+    )]
+    SwapPorts {
+        /// Consul's files and directories, as for `shoal consul config`. The last one must be a directory
+        #[arg(value_name = "PATH", required = true)]
+        paths: Vec<PathBuf>,
+
+        /// The environment file of `shoal consul`
+        #[arg(long, value_name = "FILE", default_value = "/etc/default/shoal-consul")]
+        env_file: PathBuf,
+
+        /// Give Consul its ports back
+        #[arg(long)]
+        undo: bool,
     },
 }
 
@@ -134,6 +155,32 @@ impl BothAgents {
     }
 }
 
+fn print_config(paths: &[PathBuf], has_listeners: bool, output: &mut Output<'_>) -> Result<(), CliFailure> {
+    let mut settings = ConsulSettings::default();
+    paths.iter().try_for_each(|path| settings.read(path)).map_err(CliFailure::usage)?;
+    let host = ConsulHost::read().map_err(CliFailure::usage)?;
+    let file = translate(settings, &host, has_listeners).map_err(CliFailure::usage)?;
+    for warning in &file.warnings {
+        output.error(format_args!("warning: {warning}"));
+    }
+    output.raw(file.text.as_bytes())
+}
+
+fn swap_ports(
+    paths: &[PathBuf],
+    env_file: &Path,
+    undo: bool,
+    output: &mut Output<'_>,
+) -> Result<(), CliFailure> {
+    let host = ConsulHost::read().map_err(CliFailure::usage)?;
+    let mut swap = PortSwap::read(paths, env_file, &host).map_err(CliFailure::usage)?;
+    let moves = if undo { swap.undo() } else { swap.apply() }.map_err(CliFailure::usage)?;
+    if !undo {
+        swap.warnings().for_each(|warning| output.error(format_args!("warning: {warning}")));
+    }
+    moves.iter().try_for_each(|line| output.done(line))
+}
+
 pub(super) async fn consul(args: ConsulCommand, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     match args.task {
         Some(ConsulTask::Diff(agents)) => {
@@ -141,10 +188,10 @@ pub(super) async fn consul(args: ConsulCommand, output: &mut Output<'_>) -> Resu
             return diff(&consul, &shoal, agents.primary, output).await;
         }
         Some(ConsulTask::Config { paths, no_listeners }) => {
-            let mut settings = ConsulSettings::default();
-            paths.iter().try_for_each(|path| settings.read(path)).map_err(CliFailure::usage)?;
-            output.raw(translate(settings, !no_listeners).map_err(CliFailure::usage)?.as_bytes())?;
-            return Ok(Exit::Done);
+            return print_config(&paths, !no_listeners, output).map(|()| Exit::Done);
+        }
+        Some(ConsulTask::SwapPorts { paths, env_file, undo }) => {
+            return swap_ports(&paths, &env_file, undo, output).map(|()| Exit::Done);
         }
         None => {}
     }

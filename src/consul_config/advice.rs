@@ -1,7 +1,39 @@
 //! What to do about each of Consul's keys that has no counterpart.
 
+use super::ShoalFile;
+
 /// Keys, or beginnings of keys with a `*`, and the advice for them. The first match counts.
-const ADVICE: &[(&[&str], &str)] = &[
+type AdviceTable = [(&'static [&'static str], &'static str)];
+
+/// The keys with which Consul can refuse what Shoal allows.
+const RESTRICTIONS: &AdviceTable = &[
+    (
+        &["acl.enabled", "acl.default_policy", "acl_datacenter", "acl_default_policy"],
+        "Shoal has no ACLs, so callers of its API may read and register every service, and DNS hides none. Restrict the API with [access] or http_token_file",
+    ),
+    (
+        &["http_config.block_endpoints"],
+        "Shoal serves these endpoints too. Restrict its API with [access] or http_token_file",
+    ),
+    (
+        &["http_config.allow_write_http_from"],
+        "Shoal accepts writes from every address that reaches it. To refuse those over TCP, omit `tcp` from administer, register and consul in [access]",
+    ),
+    (
+        &["tls_min_version", "tls.defaults.tls_min_version", "tls.https.tls_min_version"],
+        "Shoal's https always accepts TLS 1.2 and 1.3",
+    ),
+    (
+        &["tls_cipher_suites", "tls.defaults.tls_cipher_suites", "tls.https.tls_cipher_suites"],
+        "Shoal's https always accepts ECDHE with AES-GCM or ChaCha20",
+    ),
+    (
+        &["unix_sockets"],
+        "Shoal's socket has socket_mode and socket_group; the packages open it to the group shoal",
+    ),
+];
+
+const ADVICE: &AdviceTable = &[
     (
         &["service", "services", "check", "checks"],
         "definitions work unchanged; move them to Shoal's configuration directory in step 4",
@@ -86,14 +118,29 @@ const ADVICE: &[(&[&str], &str)] = &[
     (&["gossip_lan", "gossip_wan"], "choose a profile (docs/configuration.md)"),
 ];
 
-/// One line for each key, with its file and line.
-pub(super) fn for_keys<'a>(keys: impl Iterator<Item = (&'a str, &'a str)>) -> Vec<String> {
-    let line = |(key, origin): (&str, &str)| {
-        let matches = |pattern: &&str| {
-            pattern.strip_suffix('*').map_or(key == *pattern, |start| key.starts_with(start))
-        };
-        let advice = ADVICE.iter().find(|(patterns, _)| patterns.iter().any(matches));
-        format!("{key} ({origin}): {}.", advice.map_or("no counterpart", |(_, advice)| advice))
-    };
-    keys.map(line).collect()
+fn find(table: &AdviceTable, key: &str) -> Option<&'static str> {
+    let matches =
+        |pattern: &&str| pattern.strip_suffix('*').map_or(key == *pattern, |start| key.starts_with(start));
+    table.iter().find(|(patterns, _)| patterns.iter().any(matches)).map(|(_, advice)| *advice)
+}
+
+/// Writes one comment for each key, with its file and line. Restrictions come first, and are warnings.
+pub(super) fn write<'a>(keys: impl Iterator<Item = (&'a str, String)>, file: &mut ShoalFile) {
+    let (mut restrictions, mut others) = (Vec::new(), Vec::new());
+    for (key, origin) in keys {
+        match find(RESTRICTIONS, key) {
+            Some(advice) => restrictions.push(format!("{key} ({origin}): {advice}.")),
+            None => {
+                others.push(format!("{key} ({origin}): {}.", find(ADVICE, key).unwrap_or("no counterpart")))
+            }
+        }
+    }
+    if !restrictions.is_empty() {
+        file.text.push_str("\n# Not translated, so Shoal may allow what Consul refuses:\n");
+        restrictions.into_iter().for_each(|line| file.warn(line));
+    }
+    if !others.is_empty() {
+        file.text.push_str("\n# Not translated:\n");
+        others.iter().for_each(|line| file.comment(line));
+    }
 }

@@ -3,14 +3,14 @@
 use crate::definition::hcl;
 use crate::definition::json::Json;
 use crate::model::read_text;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::Read as _;
 use std::path::{Path, PathBuf};
 
 /// Maximum size of a file in bytes.
 const FILE_BYTES_MAX: u64 = 16 << 20;
-/// The file with which `docs/consul.md` moves Consul's ports. Shoal gets the ports from before, also if that step is repeated.
-const MOVED_PORTS_FILE: &str = "zz-ports.hcl";
+/// The file with which the swap moves Consul's ports. Shoal gets the ports from before, also if that step is repeated.
+pub(super) const MOVED_PORTS_FILE: &str = "zz-ports.hcl";
 /// Keys whose values are tables with keys of the user's choice.
 const MAPS: &[&str] = &["node_meta", "dns_config.service_ttl"];
 /// Keys whose values are tables of settings. All other values stay whole.
@@ -20,6 +20,7 @@ const SECTIONS: &[&str] = &[
     "addresses",
     "dns_config",
     "dns_config.soa",
+    "http_config",
     "locality",
     "ports",
     "tls",
@@ -27,9 +28,24 @@ const SECTIONS: &[&str] = &[
     "tls.https",
 ];
 
-/// The values by their dotted keys, each with the file and line that set it last.
+/// The merged files of a Consul agent.
 #[derive(Debug, Default)]
-pub(crate) struct ConsulSettings(BTreeMap<String, (Json, String)>);
+pub(crate) struct ConsulSettings {
+    /// By their dotted keys.
+    values: BTreeMap<String, ConsulValue>,
+    /// In the order of reading.
+    files: Vec<String>,
+    /// The sections that some file has.
+    sections: BTreeSet<String>,
+}
+
+/// A value, with the index of the file and the line that set it last.
+#[derive(Debug)]
+struct ConsulValue {
+    json: Json,
+    file: usize,
+    line: usize,
+}
 
 impl ConsulSettings {
     /// Reads a file, or the `*.hcl` and `*.json` of a directory in the order of their names.
@@ -39,15 +55,7 @@ impl ConsulSettings {
             return Ok(());
         }
         if !path.is_dir() {
-            let mut bytes = Vec::new();
-            std::fs::File::open(path)
-                .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
-                .map_err(unreadable)?;
-            if bytes.len() as u64 > FILE_BYTES_MAX {
-                return Err(format!("{}: expected at most {FILE_BYTES_MAX} bytes", path.display()));
-            }
-            let name = path.display().to_string();
-            return self.add(&name, &read_text(bytes).map_err(|error| format!("{name}: {error}"))?);
+            return self.read_file(path);
         }
         let entries = std::fs::read_dir(path).and_then(|all| all.map(|it| Ok(it?.path())).collect());
         let mut files: Vec<PathBuf> = entries.map_err(unreadable)?;
@@ -57,6 +65,18 @@ impl ConsulSettings {
             return Err(format!("{}: expected a directory with *.hcl or *.json files", path.display()));
         }
         files.iter().try_for_each(|file| self.read(file))
+    }
+
+    pub(super) fn read_file(&mut self, path: &Path) -> Result<(), String> {
+        let name = path.display().to_string();
+        let mut bytes = Vec::new();
+        std::fs::File::open(path)
+            .and_then(|file| file.take(FILE_BYTES_MAX + 1).read_to_end(&mut bytes))
+            .map_err(|error| format!("cannot read {name}: {error}"))?;
+        if bytes.len() as u64 > FILE_BYTES_MAX {
+            return Err(format!("{name}: expected at most {FILE_BYTES_MAX} bytes"));
+        }
+        self.add(&name, &read_text(bytes).map_err(|error| format!("{name}: {error}"))?)
     }
 
     pub(super) fn add(&mut self, name: &str, text: &str) -> Result<(), String> {
@@ -70,12 +90,14 @@ impl ConsulSettings {
         // A word without quotes may be a secret.
         let without_value =
             |error: String| format!("{name}: {}", error.split(", found ").next().unwrap_or_default());
-        self.merge("", parsed.map_err(without_value)?, name);
+        self.merge("", parsed.map_err(without_value)?, self.files.len());
+        self.files.push(name.to_owned());
         Ok(())
     }
 
-    fn merge(&mut self, section: &str, value: Json, file: &str) {
+    fn merge(&mut self, section: &str, value: Json, file: usize) {
         let Json::Object(fields) = value else { return };
+        self.sections.insert(section.to_owned());
         for (name, value) in fields {
             let key = if section.is_empty() {
                 name.to_lowercase()
@@ -89,21 +111,27 @@ impl ConsulSettings {
                 value => vec![value],
             };
             for value in values {
-                match (self.0.get_mut(&key), value) {
+                match (self.values.get_mut(&key).map(|known| &mut known.json), value) {
                     (_, Json::Null) => {}
                     (_, value @ Json::Object(_)) if SECTIONS.contains(&key.as_str()) => {
                         self.merge(&key, value, file)
                     }
-                    (Some((Json::List(known), _)), Json::List(more)) => known.extend(more),
-                    (Some((Json::Object(known), _)), Json::Object(more)) => known.extend(more),
-                    (_, value) => drop(self.0.insert(key.clone(), (value, format!("{file}:{}", name.line)))),
+                    (Some(Json::List(known)), Json::List(more)) => known.extend(more),
+                    (Some(Json::Object(known)), Json::Object(more)) => known.extend(more),
+                    (_, json) => {
+                        self.values.insert(key.clone(), ConsulValue { json, file, line: name.line });
+                    }
                 }
             }
         }
     }
 
     pub(super) fn take(&mut self, key: &str) -> Option<Json> {
-        self.0.remove(key).map(|(value, _)| value)
+        self.values.remove(key).map(|value| value.json)
+    }
+
+    fn origin(&self, value: &ConsulValue) -> String {
+        format!("{}:{}", self.files[value.file], value.line)
     }
 
     fn typed<T>(
@@ -112,15 +140,34 @@ impl ConsulSettings {
         want: &str,
         read: impl FnOnce(&Json) -> Option<T>,
     ) -> Result<Option<T>, String> {
-        let Some((value, origin)) = self.0.remove(key) else { return Ok(None) };
+        let Some(value) = self.values.remove(key) else { return Ok(None) };
         // A line for a cloud provider may hold credentials.
-        let shown = if key.ends_with("_join") { "...".to_owned() } else { value.shown() };
-        read(&value).map(Some).ok_or_else(|| format!("{origin}: {key} = {shown}: expected {want}"))
+        let shown = if key.ends_with("_join") { "...".to_owned() } else { value.json.shown() };
+        read(&value.json)
+            .map(Some)
+            .ok_or_else(|| format!("{}: {key} = {shown}: expected {want}", self.origin(&value)))
+    }
+
+    /// Takes a setting that has two names. The later file wins, and within a file the new name.
+    pub(super) fn renamed<T>(
+        &mut self,
+        old: &str,
+        new: &str,
+        read: fn(&mut Self, &str) -> Result<Option<T>, String>,
+    ) -> Result<Option<T>, String> {
+        let file = |key: &str| self.values.get(key).map(|value| value.file);
+        let (winner, loser) = if file(old) > file(new) { (old, new) } else { (new, old) };
+        read(self, loser)?;
+        read(self, winner)
+    }
+
+    pub(super) fn text_or_empty(&mut self, key: &str) -> Result<Option<String>, String> {
+        self.typed(key, "a text in quotes", as_text)
     }
 
     /// An empty text counts as not set.
     pub(super) fn text(&mut self, key: &str) -> Result<Option<String>, String> {
-        Ok(self.typed(key, "a text in quotes", as_text)?.filter(|text| !text.is_empty()))
+        Ok(self.text_or_empty(key)?.filter(|text| !text.is_empty()))
     }
 
     pub(super) fn texts(&mut self, key: &str) -> Result<Vec<String>, String> {
@@ -144,8 +191,27 @@ impl ConsulSettings {
     }
 
     /// The keys that were not taken, each with its file and line.
-    pub(super) fn remaining(&self) -> impl Iterator<Item = (&str, &str)> {
-        self.0.iter().map(|(key, (_, origin))| (key.as_str(), origin.as_str()))
+    pub(super) fn remaining(&self) -> impl Iterator<Item = (&str, String)> {
+        self.values.iter().map(|(key, value)| (key.as_str(), self.origin(value)))
+    }
+
+    pub(super) fn has_section(&self, name: &str) -> bool {
+        self.sections.contains(name)
+    }
+
+    /// The keys that begin with one of `starts`, each with the file that set it last.
+    pub(super) fn files_of(&self, starts: &[&str]) -> Vec<(&str, &Path)> {
+        let found = self.values.iter().filter(|(key, _)| starts.iter().any(|start| key.starts_with(start)));
+        found.map(|(key, value)| (key.as_str(), Path::new(&self.files[value.file]))).collect()
+    }
+
+    /// The ports that are set and not turned off, by their keys.
+    pub(super) fn ports(&self) -> BTreeMap<String, u16> {
+        let port = |(key, value): (&String, &ConsulValue)| {
+            let port = as_text(&value.json)?.parse().ok().filter(|port| *port != 0)?;
+            Some((key.strip_prefix("ports.")?.to_owned(), port))
+        };
+        self.values.iter().filter_map(port).collect()
     }
 }
 

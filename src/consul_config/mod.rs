@@ -2,87 +2,86 @@
 //!
 //! [`files`] merges the files as Consul does. Each rule here takes the keys that it translates out of them, so whatever
 //! remains has no counterpart, and gets a comment from [`advice`]. Comments never repeat a value, because Consul's files
-//! hold keys and tokens.
+//! hold keys and tokens. A comment about a difference begins with Consul's key. Templates are evaluated on this [`host`].
+//! `.ci/consul-config` compares the result with a real Consul.
 
-mod addresses;
 mod advice;
 pub(crate) mod cloud_providers;
+mod dns;
 mod files;
+mod gossip;
+mod host;
+mod listeners;
+mod port_swap;
+mod sockaddr;
 #[cfg(test)]
 mod tests;
 
 pub(crate) use files::ConsulSettings;
+pub(crate) use host::ConsulHost;
+pub(crate) use port_swap::PortSwap;
 
 use crate::definition::json::{Json, JsonKey};
-use crate::model::visible;
+use crate::model::{NodeName, visible};
 use std::fmt::Write as _;
 
 /// Where the packages suggest keeping the gossip key.
 const KEY_FILE: &str = "/etc/shoal/gossip.key";
 
-/// Consul's keys whose values Shoal takes unchanged, with their names there.
-const RENAMED: &[(&str, &str)] = &[
-    ("node_name", "node"),
-    ("domain", "dns_domain"),
-    ("alt_domain", "dns_alt_domain"),
-    ("recursors", "dns_recursors"),
-    ("dns_config.recursor_timeout", "dns_recursor_timeout"),
-    ("dns_config.only_passing", "dns_only_passing"),
-    ("dns_config.node_ttl", "dns_node_ttl"),
-    ("dns_config.service_ttl", "dns_service_ttl"),
-    ("dns_config.a_record_limit", "dns_a_record_limit"),
-    ("dns_config.udp_answer_limit", "dns_udp_answer_limit"),
-    ("dns_config.enable_truncate", "dns_enable_truncate"),
-    ("dns_config.enable_additional_node_meta_txt", "dns_node_meta_txt"),
-    ("reconnect_timeout", "reap_after"),
-];
-
-/// The text of a configuration file for Shoal.
+/// A configuration file for Shoal.
 #[derive(Debug, Default)]
-struct ShoalFile(String);
+pub(crate) struct ShoalFile {
+    pub(crate) text: String,
+    /// The comments that must not be overlooked: Shoal would allow more than Consul, or not start.
+    pub(crate) warnings: Vec<String>,
+}
 
 impl ShoalFile {
     fn set(&mut self, key: &str, value: impl Into<toml::Value>) {
-        writeln!(self.0, "{key} = {}", value.into()).expect("a string has room");
+        writeln!(self.text, "{key} = {}", value.into()).expect("a string has room");
     }
 
     fn comment(&mut self, text: &str) {
-        writeln!(self.0, "# {}", visible(text).replace('\n', " ")).expect("a string has room");
+        writeln!(self.text, "# {}", visible(text).replace('\n', " ")).expect("a string has room");
+    }
+
+    fn warn(&mut self, text: String) {
+        self.comment(&text);
+        self.warnings.push(text);
     }
 }
 
 /// Returns the configuration. Without `has_listeners` it leaves the ports of the API and of DNS to Consul.
-pub(crate) fn translate(mut consul: ConsulSettings, has_listeners: bool) -> Result<String, String> {
+pub(crate) fn translate(
+    mut consul: ConsulSettings,
+    host: &ConsulHost,
+    has_listeners: bool,
+) -> Result<ShoalFile, String> {
     let mut file = ShoalFile::default();
     file.set("cluster", consul.text("datacenter")?.unwrap_or_else(|| "dc1".to_owned()).to_lowercase());
-    addresses::gossip(&mut consul, &mut file)?;
+    match consul.text("node_name")? {
+        Some(name) if NodeName::new(&name).is_ok() => file.set("node", name),
+        Some(_) => file.comment("node_name: omitted, because node takes up to 128 letters, digits, -, _ and dots. The default is the hostname."),
+        None => {}
+    }
+    gossip::addresses(&mut consul, host, &mut file)?;
+    gossip::join(&mut consul, &mut file)?;
+    if let Some(timeout) = consul.text("reconnect_timeout")? {
+        file.set("reap_after", timeout);
+    }
     file.comment("Create this file once with `shoal keygen`, and copy it to every host.");
     file.set("key_file", KEY_FILE);
-    let mut listeners = ShoalFile::default();
-    addresses::listeners(&mut consul, &mut listeners)?;
     if has_listeners {
-        file.0.push_str(&listeners.0);
+        listeners::translate(&mut consul, host, &mut file)?;
     } else {
+        listeners::translate(&mut consul, host, &mut ShoalFile::default())?;
         file.comment("Without --no-listeners, this command also prints the addresses of the API and of DNS.");
     }
-    for (theirs, ours) in RENAMED {
-        if let Some(value) = consul.take(theirs).as_ref().and_then(as_toml) {
-            file.set(ours, value);
-        }
-    }
-    for name in ["refresh", "retry", "expire", "min_ttl"] {
-        if let Some(seconds) = consul.number(&format!("dns_config.soa.{name}"))? {
-            file.set(&format!("dns_soa_{name}"), format!("{seconds}s"));
-        }
-    }
+    dns::translate(&mut consul, host, &mut file)?;
     tags(&mut consul, &mut file)?;
     scripts_and_log(&mut consul, &mut file)?;
-    let rest = advice::for_keys(consul.remaining());
-    if !rest.is_empty() {
-        file.0.push_str("\n# Not translated:\n");
-        rest.iter().for_each(|line| file.comment(line));
-    }
-    Ok(file.0)
+    advice::write(consul.remaining(), &mut file);
+    Ok(file)
 }
 
 fn tags(consul: &mut ConsulSettings, file: &mut ShoalFile) -> Result<(), String> {
@@ -109,9 +108,9 @@ fn tags(consul: &mut ConsulSettings, file: &mut ShoalFile) -> Result<(), String>
 fn scripts_and_log(consul: &mut ConsulSettings, file: &mut ShoalFile) -> Result<(), String> {
     let from_callers = consul.flag("enable_script_checks")?;
     if from_callers {
-        file.comment("enable_script_checks: this covers definition files only. For API callers, also set enable_script_checks, with a token or [access] rules.");
+        file.comment("enable_script_checks: API callers may not register scripts unless you set enable_script_checks, with a token or [access] rules.");
     }
-    if consul.flag("enable_local_script_checks")? || from_callers {
+    if consul.optional_flag("enable_local_script_checks")?.unwrap_or(from_callers) {
         file.set("enable_local_script_checks", true);
     }
     if let Some(level) = consul.text("log_level")?.map(|level| level.to_lowercase()) {

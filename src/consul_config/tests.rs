@@ -1,19 +1,49 @@
+use super::sockaddr::HostAddress;
 use super::*;
+use crate::node::host::HostNetwork;
 use proptest::prelude::*;
 use serde_json::json;
 
-fn translated(files: &[&str]) -> Result<String, String> {
-    let mut settings = ConsulSettings::default();
-    files.iter().try_for_each(|text| settings.add("f", text))?;
-    translate(settings, true)
+const HTTPS: &str = "ports { https = 8501 }\ncert_file = \"c\"\nkey_file = \"k\"\nca_file = \"a\"\n";
+
+/// A host with addresses such as `eth0=10.0.0.5/24`, and the default route on eth0.
+fn host(addresses: &str) -> ConsulHost {
+    let parse = |text: &str| {
+        let [interface, ip, bits] = text.split(['=', '/']).collect::<Vec<_>>()[..] else { panic!("{text}") };
+        HostAddress {
+            interface: interface.to_owned(),
+            ip: ip.parse().unwrap(),
+            prefix_bits: bits.parse().unwrap(),
+            is_up: true,
+            has_default_route: interface == "eth0",
+        }
+    };
+    let addresses: Vec<HostAddress> =
+        ["lo=127.0.0.1/8"].into_iter().chain(addresses.split(' ')).map(parse).collect();
+    let for_shoal = HostNetwork::with(addresses.iter().map(|one| (one.interface.clone(), one.ip)), "eth0");
+    ConsulHost { addresses, for_shoal }
 }
 
-fn setting(consul: &str, key: &str) -> String {
-    let table: toml::Table = translated(&[consul]).unwrap().parse().unwrap();
+fn translated_on(addresses: &str, files: &[&str]) -> Result<ShoalFile, String> {
+    let mut settings = ConsulSettings::default();
+    files.iter().try_for_each(|text| settings.add("f", text))?;
+    translate(settings, &host(addresses), true)
+}
+
+fn translated(files: &[&str]) -> Result<String, String> {
+    Ok(translated_on("eth0=10.0.0.5/24", files)?.text)
+}
+
+fn value_in(text: &str, key: &str) -> String {
+    let table: toml::Table = text.parse().unwrap();
     table
         .get(key)
         .map(|value| value.as_str().map_or_else(|| value.to_string(), str::to_owned))
         .unwrap_or_default()
+}
+
+fn setting(consul: &str, key: &str) -> String {
+    value_in(&translated(&[consul]).unwrap(), key)
 }
 
 #[test]
@@ -44,6 +74,138 @@ fn translates_addresses_and_templates() {
         ),
     ] {
         assert_eq!(setting(consul, key), expected, "{consul}");
+    }
+}
+
+#[test]
+fn gossip_uses_the_address_that_consul_uses() {
+    let shared = "docker0=172.17.0.1/16 eth0=100.64.3.5/24";
+    for (addresses, bind_addr, expected) in [
+        (shared, "{{ GetPrivateIP }}", "eth0"),
+        ("docker0=172.17.0.1/16 eth0=10.0.3.5/24", "{{ GetPrivateIP }}", "private"),
+        ("eth0=10.0.3.5/24 eth0=10.8.0.5/16", "{{ GetPrivateIP }}", "10.8.0.0/16"),
+        ("eth0=10.0.3.5/24 eth0=10.8.0.5/16", "{{ GetInterfaceIP `eth0` }}", "10.8.0.0/16"),
+        ("eth0=10.0.3.5/24 eth1=10.8.0.5/16", "{{ GetInterfaceIP `eth|ens` }}", "eth1"),
+        ("eth0=10.0.3.5/24 eth1=93.184.3.5/24", "{{ GetPublicIP }}", "eth1"),
+        (shared, "{{ GetPrivateInterfaces | exclude `rfc` `6598` | attr `address` }}", "private"),
+        ("eth0=100.64.3.5/24", "0.0.0.0", "eth0"),
+        ("eth0=10.0.3.5/24 eth0=2a00:1::5/64", "[::]", "2a00:1::/64"),
+    ] {
+        let text = translated_on(addresses, &[&format!("bind_addr = {bind_addr:?}")]).unwrap().text;
+        assert_eq!(value_in(&text, "bind"), expected, "{bind_addr} on {addresses}");
+        assert!(!text.contains("# bind_addr"), "{text}");
+    }
+}
+
+#[test]
+fn uncertain_gossip_address_gets_a_comment() {
+    for (bind_addr, expected) in [
+        ("0.0.0.0", "private"),
+        ("{{ GetPrivateIP }}", "private"),
+        ("{{ GetInterfaceIP `wg0` }}", "wg0"),
+        ("{{ GetAllInterfaces | offset 1 | attr `address` }}", "private"),
+    ] {
+        let file =
+            translated_on("eth0=10.0.3.5/24 eth0=10.0.3.6/24", &[&format!("bind_addr = {bind_addr:?}")])
+                .unwrap();
+        assert_eq!(value_in(&file.text, "bind"), expected);
+        assert!(file.text.contains("# bind_addr: "), "{}", file.text);
+    }
+}
+
+#[test]
+fn translation_behaves_as_consul_does() {
+    for (consul, key, expected) in [
+        (r#"bind_addr = "10.0.0.5", serf_lan = "10.0.0.6""#, "advertise", "10.0.0.5"),
+        (r#"advertise_addr = "fd00::5""#, "bind", "::"),
+        (r#"client_addr = """#, "http", ""),
+        (r#"client_addr = "{{ GetPublicIP }}""#, "dns", ""),
+        (r#"addresses { dns = "{{ GetPublicIP }}" }"#, "dns", "127.0.0.1:8600"),
+        ("enable_script_checks = true, enable_local_script_checks = false", "enable_local_script_checks", ""),
+        ("", "dns_udp_answer_limit", "3"),
+        (r#"dns_config { node_ttl = "1500ms" }"#, "dns_node_ttl", "1s"),
+        (r#"dns_config { service_ttl { db = "500ms" } }"#, "dns_service_ttl", r#"{ db = "0s" }"#),
+        (
+            r#"recursors = ["{{ GetPrivateIP }}", "1.1.1.1:54"]"#,
+            "dns_recursors",
+            r#"["10.0.0.5", "1.1.1.1:54"]"#,
+        ),
+    ] {
+        assert_eq!(setting(consul, key), expected, "{consul}");
+    }
+}
+
+#[test]
+fn value_that_shoal_would_refuse_becomes_a_comment() {
+    for (consul, theirs, ours) in [
+        (r#"node_name = "web 1""#, "node_name", "node"),
+        (r#"recursors = ["dns.example"]"#, "recursors", "dns_recursors"),
+        (r#"dns_config { recursor_timeout = "2m" }"#, "dns_config.recursor_timeout", "dns_recursor_timeout"),
+        (r#"bind_addr = "10.0.0.5", advertise_addr = "fd00::5""#, "advertise_addr", "advertise"),
+    ] {
+        let text = translated(&[consul]).unwrap();
+        assert!(text.contains(&format!("# {theirs}: ")) && value_in(&text, ours).is_empty(), "{text}");
+    }
+}
+
+#[test]
+fn comment_about_a_listener_names_consuls_key() {
+    let text = translated(&[r#"client_addr = "0.0.0.0", addresses { http = "10.0.0.5" }"#]).unwrap();
+    assert!(
+        text.contains("# client_addr: Consul serves dns") && text.contains("# addresses.http: "),
+        "{text}"
+    );
+}
+
+#[test]
+fn lost_restrictions_and_privileged_ports_are_warnings() {
+    for (consul, key) in [
+        ("ports { dns = 53 }", "ports.dns"),
+        (r#"acl { default_policy = "deny" }"#, "acl.default_policy"),
+        (r#"acl_datacenter = "dc1""#, "acl_datacenter"),
+        (r#"http_config { block_endpoints = ["/v1/agent"] }"#, "http_config.block_endpoints"),
+        (r#"http_config { allow_write_http_from = ["::1/128"] }"#, "http_config.allow_write_http_from"),
+        (r#"tls { https { tls_min_version = "TLSv1_3" } }"#, "tls.https.tls_min_version"),
+        (r#"unix_sockets { mode = "0600" }"#, "unix_sockets"),
+    ] {
+        let file = translated_on("eth0=10.0.0.5/24", &[consul]).unwrap();
+        assert!(
+            matches!(&file.warnings[..], [only] if only.starts_with(key) && file.text.contains(only)),
+            "{file:?}"
+        );
+    }
+}
+
+#[test]
+fn https_serves_other_hosts_only_if_certificates_are_its_only_restriction() {
+    for (more, expected) in [
+        ("verify_incoming = true", "0.0.0.0:8501"),
+        ("", "127.0.0.1:8501"),
+        ("verify_incoming = true, acl { enabled = true }", "127.0.0.1:8501"),
+        (r#"verify_incoming = true, http_config { block_endpoints = ["/"] }"#, "127.0.0.1:8501"),
+    ] {
+        assert_eq!(
+            setting(&format!("{HTTPS}client_addr = \"0.0.0.0\"\n{more}"), "https"),
+            expected,
+            "{more}"
+        );
+    }
+}
+
+#[test]
+fn old_and_new_keys_for_client_certificates_get_the_stricter_reading() {
+    let (default_off, https_off) =
+        ("tls { defaults { verify_incoming = false } }", "tls { https { verify_incoming = false } }");
+    for (first, second, expected, is_commented) in [
+        ("verify_incoming_https = true", default_off, "a", false),
+        (default_off, "verify_incoming = true", "a", false),
+        (https_off, "verify_incoming_https = true", "a", false),
+        ("verify_incoming_https = true", https_off, "", false),
+        ("verify_incoming = true", "verify_incoming_https = false", "a", true),
+    ] {
+        let text = translated(&[HTTPS, first, second]).unwrap();
+        assert_eq!(value_in(&text, "https_client_ca_file"), expected, "{first}, {second}");
+        assert_eq!(text.contains("# verify_incoming_https: "), is_commented, "{text}");
     }
 }
 
@@ -107,5 +269,6 @@ fn ports_stay_the_same_after_consul_has_been_moved_away_from_them() {
     std::fs::write(directory.path().join("zz-ports.hcl"), "ports { http = 8510, dns = 8610 }").unwrap();
     let mut settings = ConsulSettings::default();
     settings.read(directory.path()).unwrap();
-    assert_eq!(translate(settings, true), translated(&["ports { dns = 53 }"]));
+    let text = translate(settings, &host("eth0=10.0.0.5/24"), true).unwrap().text;
+    assert_eq!(Ok(text), translated(&["ports { dns = 53 }"]));
 }

@@ -221,6 +221,16 @@ pub(crate) fn default_route_interfaces() -> BTreeSet<String> {
     parse_default_routes(&table("/proc/self/net/route"), &table("/proc/self/net/ipv6_route"))
 }
 
+/// The interface of the preferred IPv4 default route that has a gateway.
+pub(crate) fn ipv4_gateway_interface() -> Option<String> {
+    const NONE: &str = "00000000";
+    let table = read("/proc/self/net/route").unwrap_or_default();
+    table.lines().find_map(|line| match line.split_whitespace().collect::<Vec<_>>()[..] {
+        [name, NONE, gateway, _, _, _, _, NONE, ..] if gateway != NONE => Some(name.to_owned()),
+        _ => None,
+    })
+}
+
 fn parse_default_routes(v4: &str, v6: &str) -> BTreeSet<String> {
     let columns = |line: &str| line.split_whitespace().map(str::to_owned).collect::<Vec<_>>();
     let v4 = v4.lines().skip(1).map(columns).filter_map(|c| {

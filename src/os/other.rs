@@ -80,6 +80,11 @@ pub(crate) const fn process_origin(_id: i32) -> Option<super::ProcessOrigin> {
     None
 }
 
+/// One of the interfaces with a default route.
+pub(crate) fn ipv4_gateway_interface() -> Option<String> {
+    default_route_interfaces().pop_first()
+}
+
 /// The interfaces whose addresses the kernel would use towards other networks.
 pub(crate) fn default_route_interfaces() -> BTreeSet<String> {
     // Connecting a UDP socket sends nothing. These addresses are for documentation (RFC 5737, RFC 3849).

@@ -8,6 +8,7 @@ mod support;
 mod consul_checks;
 mod consul_forwarding;
 mod consul_migration;
+mod consul_ports;
 mod containers;
 mod demo;
 mod doctor;

@@ -11,7 +11,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("core", &["model", "wire"]),
     ("view", &["model"]),
     ("definition", &["model"]),
-    ("consul_config", &["model", "definition"]),
+    ("consul_config", &["model", "definition", "node", "os", "outbound"]),
     ("os", &[]),
     ("outbound", &["os"]),
     ("request", &["model", "view"]),

@@ -142,6 +142,13 @@ impl HostNetwork {
         }
     }
 
+    /// A host with these addresses on these interfaces, of which `routed` has the default route.
+    #[cfg(test)]
+    pub(crate) fn with(addresses: impl Iterator<Item = (String, IpAddr)>, routed: &str) -> Self {
+        let owned = addresses.map(|(interface, ip)| Owned { interface, ip }).collect();
+        Self { owned, routed: [routed.to_owned()].into(), ..Self::default() }
+    }
+
     /// Returns the interface that has this address.
     fn interface_of(&self, ip: IpAddr) -> Option<String> {
         self.owned.iter().find(|a| a.ip == ip).map(|a| a.interface.clone())
