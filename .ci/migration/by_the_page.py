@@ -2,7 +2,7 @@
 
 Patroni runs `db`, Nomad runs `web`, and a definition file has `cache`. Callers on each host look them up over HTTP and
 DNS. They may go without an answer for as long as the page says. After each step, every host must return exactly the
-instances that run.
+instances that run, and listen at no new address. With `--https-only`, no host has plain HTTP.
 """
 
 from __future__ import annotations
@@ -11,6 +11,7 @@ import http.client
 import itertools
 import json
 import subprocess
+import sys
 import threading
 import time
 from collections.abc import Callable
@@ -59,13 +60,14 @@ class Gaps:
 class Site:
     """Consul's servers, and three hosts with applications."""
 
-    def __init__(self, work: Path) -> None:
+    def __init__(self, work: Path, has_http: bool) -> None:
         for command in ("ca create", "cert create -server", "cert create -client"):
             subprocess.run(["consul", "tls", *command.split()], cwd=work, check=True, capture_output=True)
         subprocess.run(["shoal", "keygen", work / "gossip.key"], check=True, capture_output=True)
-        self.servers = [Machine(work, f"s{n}", address) for n, address in enumerate(SERVERS, 1)]
-        self.clients = one, two, three = [Machine(work, f"c{n}", f"10.0.0.1{n}") for n in (1, 2, 3)]
-        policy, variables, servers = page.blocks("Before you start")
+        self.servers = [Machine(work, f"s{n}", address, has_http) for n, address in enumerate(SERVERS, 1)]
+        self.clients = one, two, three = [Machine(work, f"c{n}", f"10.0.0.1{n}", has_http) for n in (1, 2, 3)]
+        # No server is restarted, so the setting for that is left out.
+        policy, variables, servers, _ = page.blocks("Before you start", "hcl ini toml")
         for host in self.servers:
             host.run("systemctl enable --now consul")
         create_tokens(self.servers[0], policy)
@@ -127,6 +129,8 @@ class Site:
         except Failure as failure:
             raise Failure("\n".join([str(failure), *wrong])) from None
         if what:
+            for host in self.clients:
+                host.check_closed()
             print(f"{time.monotonic() - self.began:4.0f} s  {what}", flush=True)
 
     def compare(self, host: Machine, what: str) -> str:
@@ -241,7 +245,7 @@ def main() -> None:
     work.mkdir()
     run("ip link add switch up type bridge")
     try:
-        site = Site(work)
+        site = Site(work, has_http="--https-only" not in sys.argv)
         site.start_callers()
         site.migrate()
         site.go_back()

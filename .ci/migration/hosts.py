@@ -33,6 +33,7 @@ class Host:
         self.home.mkdir()
         self.consul_port, self.shoal_port = 8500, 8520
         self.consul_settings: dict[str, Any] = {}
+        self.consul_hcl = ""
         self.shoal_settings = ""
         self.processes: dict[str, subprocess.Popen[bytes]] = {}
         self.environment = {"PATH": os.environ["PATH"], "SHOAL_SOCKET": str(self.home / "agent.sock")}
@@ -52,9 +53,13 @@ class Host:
             finally:
                 ctypes.CDLL(None).setns(outer.fileno(), CLONE_NEWNET)
 
+    def connection(self, port: int) -> http.client.HTTPConnection:
+        """To the host's loopback."""
+        return http.client.HTTPConnection("127.0.0.1", port, timeout=30)
+
     def request(self, port: int, method: str, path: str, body: object = None, token: str = "") -> tuple[int, str]:
         """The status and the text of an answer on the host's loopback."""
-        connection = http.client.HTTPConnection("127.0.0.1", port, timeout=30)
+        connection = self.connection(port)
         try:
             with self.inside():
                 connection.connect()
@@ -89,17 +94,17 @@ class Host:
             own = {"node_name": self.name, "bind_addr": self.address, "data_dir": str(self.home / "consul")}
             settings = {**own, "disable_update_check": True, **self.consul_settings, "ports": ports}
             (self.home / "consul.json").write_text(json.dumps(settings))
-            words = ("consul", "agent", f"-config-file={self.home}/consul.json")
+            words = ["consul", "agent", f"-config-file={self.home}/consul.json", f"-hcl={self.consul_hcl}"]
         elif what == "shoal":
             (self.home / "shoal.toml").write_text(
                 f'node = "{self.name}"\ncluster = "dc1"\nbind = "{self.address}"\nallow_plaintext = true\n'
                 f'data_dir = "{self.home}/shoal"\nhttp = "127.0.0.1:{self.shoal_port}"\n'
                 f'dns = "127.0.0.1:{self.shoal_port + 100}"\n{self.shoal_settings}'
             )
-            words = ("shoal", "agent", f"--config={self.home}/shoal.toml")
+            words = ["shoal", "agent", f"--config={self.home}/shoal.toml"]
         else:
-            words = ("shoal", "consul", "--format=table")
-        line, environment = self._line(words)
+            words = ["shoal", "consul", "--format=table"]
+        line, environment = self._line(tuple(words))
         with (self.home / f"{what}.log").open("ab") as log:
             self.processes[what] = subprocess.Popen(line, env=environment, stdout=log, stderr=log)
         if what != "copier":

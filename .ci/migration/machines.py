@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import http.client
 import json
 import os
 import shutil
+import ssl
 import subprocess
 import uuid
 from pathlib import Path
@@ -21,15 +23,15 @@ CLIENT = """
 bind_addr = "{{{{ GetInterfaceIP \\"eth0\\" }}}}"
 node_meta {{ rack = "{name}" }}
 acl {{ tokens {{ default = "{default}" }} }}
-dns_config {{ allow_stale = false }}
 """
 
 
 class Machine(Host):
     """A host on which Shoal's package is installed, and Consul is configured."""
 
-    def __init__(self, work: Path, name: str, address: str) -> None:
+    def __init__(self, work: Path, name: str, address: str, has_http: bool) -> None:
         super().__init__(work, Path("shoal"), name, address)
+        self.has_http = has_http
         for directory in DIRECTORIES:
             self.file(directory).mkdir(parents=True)
         for directory in ("/run/shoal", "/var/lib/shoal"):
@@ -46,12 +48,32 @@ class Machine(Host):
             **{**TLS, "verify_incoming": True, "verify_outgoing": True, "verify_server_hostname": True},
             "acl": {"enabled": True, "default_policy": "deny", "tokens": {"agent": OPERATOR}},
         }
+        self.tls = ssl.create_default_context(cafile=self.file(TLS["ca_file"]))
+        self.tls.load_cert_chain(self.file(TLS["cert_file"]), self.file(TLS["key_file"]))
+        if not has_http:
+            settings["ports"]["http"] = -1
         if is_server:
             settings |= {"server": True, "bootstrap_expect": 3, "bind_addr": address, "addresses": {"https": "0.0.0.0"}}
             settings["acl"]["tokens"]["master"] = OPERATOR
         else:
             self.file("/etc/consul.d/client.hcl").write_text(CLIENT.format(name=name, default=ANONYMOUS))
         self.file("/etc/consul.d/consul.json").write_text(json.dumps(settings))
+
+    def connection(self, port: int) -> http.client.HTTPConnection:
+        """Without plain HTTP, requests for its port go to that of HTTPS."""
+        if port == 8500 and not self.has_http:
+            return http.client.HTTPSConnection("127.0.0.1", 8501, timeout=30, context=self.tls)
+        return super().connection(port)
+
+    def check_closed(self) -> None:
+        """Fails if an agent listens for a protocol that was off, or has left loopback."""
+        allowed = {f"{self.address}:8301", *(f"127.0.0.1:{port}" for port in (8501, 8511, 8600, 8610))}
+        if self.has_http:
+            allowed |= {"127.0.0.1:8500", "127.0.0.1:8510"}
+        sockets = self.attempt("ss --no-header --listening --numeric --tcp --processes").stdout.splitlines()
+        found = {line.split()[3] for line in sockets if '"consul"' in line or '"shoal"' in line}
+        if not found or not found <= allowed:
+            raise Failure(f"{self.name} listens at {sorted(found)}: expected some of {sorted(allowed)}")
 
     def file(self, path: str) -> Path:
         """Where a path of this host is."""

@@ -15,6 +15,7 @@ from concurrent.futures import ThreadPoolExecutor
 from functools import partial
 from pathlib import Path
 
+import page
 from agents import Failure, poll
 from callers import PORTS, Callers, by_http, serve
 from hosts import PATIENCE_S, Host, run
@@ -55,8 +56,8 @@ class Migration:
                 **{"verify_incoming_https": True, "addresses": {"https": host.address}, "ports": {"https": 8501}},
             }
         for host in self.clients:
-            # By default any server answers for DNS, and a restarted one has an empty catalog for some seconds.
-            host.consul_settings["dns_config"] = {"allow_stale": False}
+            # This test restarts servers, for which the page has a setting.
+            _, host.consul_hcl = page.blocks("Before you start", "hcl")
             host.shoal_settings += (
                 f"consul = {[f'https://{address}:8501' for address in SERVERS]}\n"
                 f'consul_server_name = "server.dc1.consul"\nconsul_ca_file = "{ca}.pem"\n'

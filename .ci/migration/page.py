@@ -8,11 +8,11 @@ from pathlib import Path
 TEXT = (Path(__file__).parents[2] / "docs/consul.md").read_text()
 
 
-def blocks(heading: str) -> list[str]:
-    """The commands and files of the section whose heading begins like this."""
+def blocks(heading: str, languages: str = "sh") -> list[str]:
+    """The commands of the section whose heading begins like this, or its files in these languages."""
     (section,) = (it for it in TEXT.split("\n## ") if it.startswith(heading))
     found = re.findall(r"^```(\w+)[^\n]*\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
-    return [text for language, text in found if language != "text"]
+    return [text for language, text in found if language in languages.split()]
 
 
 def seconds(before: str) -> int:
