@@ -247,3 +247,20 @@ fn doctor_gives_the_cause_for_each_server_that_cannot_be_reached() {
     assert_eq!(finding(&[broken[0].0.clone(), healthy.clone()]).unwrap()["severity"], "warning");
     assert_eq!(finding(&[healthy]), None);
 }
+
+#[test]
+fn doctor_says_when_the_servers_do_not_know_the_default_token() {
+    for (status, text, is_reported) in
+        [(403, "ACL not found", true), (200, "{}", false), (401, "ACL support disabled", false)]
+    {
+        let place = Place::new();
+        std::fs::write(place.path("token"), "a-token-that-was-revoked\n").unwrap();
+        std::fs::set_permissions(place.path("token"), std::os::unix::fs::PermissionsExt::from_mode(0o600))
+            .unwrap();
+        let server = ScriptedServer::start(move |_| Some((status, text.to_owned())));
+        let settings = format!("consul_token_file = {:?}", place.path("token"));
+        let agent = forwarding(&place, &[server.addr.to_string()], &settings);
+        let report = finish(&["doctor", "--socket", agent.socket().to_str().unwrap()].map(str::to_owned)).out;
+        assert_eq!(report.contains("consul_token_unknown"), is_reported, "{report}");
+    }
+}

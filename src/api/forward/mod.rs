@@ -189,7 +189,8 @@ impl ConsulServers {
 
     /// Tests all servers concurrently.
     pub(super) async fn diagnose(&self) -> Vec<ServerDiagnosis> {
-        futures_util::future::join_all(self.servers.iter().map(|server| server.diagnose())).await
+        let token = self.token.as_ref().map(Token::as_bytes);
+        futures_util::future::join_all(self.servers.iter().map(|server| server.diagnose(token))).await
     }
 
     /// Moves to a random server if it responds, so that no caller has to find out that it does not.

@@ -43,6 +43,7 @@ pub(in crate::api) struct ServerDiagnosis {
     url: String,
     /// Why the server cannot serve requests.
     problem: Option<String>,
+    refuses_token: bool,
 }
 
 impl ConsulServer {
@@ -93,11 +94,28 @@ impl ConsulServer {
         matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(_)))
     }
 
-    pub(super) async fn diagnose(&self) -> ServerDiagnosis {
-        let problem = timeout(DIAGNOSIS_TIMEOUT, self.find_problem()).await;
+    /// `token` is that of `consul_token_file`.
+    pub(super) async fn diagnose(&self, token: Option<&[u8]>) -> ServerDiagnosis {
+        let (problem, refuses_token) = tokio::join!(
+            timeout(DIAGNOSIS_TIMEOUT, self.find_problem()),
+            timeout(DIAGNOSIS_TIMEOUT, self.refuses(token))
+        );
         let problem =
             problem.unwrap_or_else(|_| Some(format!("no response within {} s", DIAGNOSIS_TIMEOUT.as_secs())));
-        ServerDiagnosis { url: self.url.to_string(), problem }
+        ServerDiagnosis { url: self.url.to_string(), problem, refuses_token: refuses_token.unwrap_or(false) }
+    }
+
+    /// Whether the server says that it does not know the token.
+    async fn refuses(&self, token: Option<&[u8]>) -> bool {
+        let Some(token) = token else { return false };
+        let request = Request::get("/v1/acl/token/self").header("x-consul-token", token).body(Bytes::new());
+        let Ok(request) = request else { return false };
+        match self.pool.send(request).await {
+            Ok(response) if response.status() == StatusCode::FORBIDDEN => {
+                read_reason(response.into_body()).await.contains("ACL not found")
+            }
+            _ => false,
+        }
     }
 
     async fn find_problem(&self) -> Option<String> {

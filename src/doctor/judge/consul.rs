@@ -9,6 +9,8 @@ pub(crate) struct ConsulServerFacts {
     url: String,
     /// Why the server cannot serve requests.
     problem: Option<String>,
+    #[serde(default)]
+    refuses_token: bool,
 }
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
@@ -16,16 +18,21 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     if servers.is_empty() {
         return;
     }
+    let before = report.findings.len();
+    if let Some(server) = servers.iter().find(|server| server.refuses_token) {
+        report.add(
+            DoctorFinding::new("consul_token_unknown", Severity::Critical, "consul_token_file")
+                .seen(format!("{} responds to this token with \"ACL not found\"", server.url))
+                .means("requests for keys, sessions and ACLs fail unless the caller sends a token of its own")
+                .remedy("put the secret of an existing token into the file, and run `shoal reload`"),
+        );
+    }
     let problems: Vec<String> = servers
         .iter()
         .filter_map(|server| Some(format!("{}: {}", server.url, server.problem.as_ref()?)))
         .collect();
     if problems.is_empty() {
-        return report.pass_since(
-            report.findings.len(),
-            "consul",
-            format!("reached {}", count(servers.len(), "server")),
-        );
+        return report.pass_since(before, "consul", format!("reached {}", count(servers.len(), "server")));
     }
     let (severity, which, means) = if problems.len() == servers.len() {
         (Severity::Critical, "no server".to_owned(), "requests for keys, sessions and ACLs fail on this host")
