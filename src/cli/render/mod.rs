@@ -157,6 +157,11 @@ async fn keep_rendered(
 ) -> Result<Exit, CliFailure> {
     let once = args.once;
     let plan = args.plan()?;
+    for out in plan.files.iter().map(|file| file.out.to_string_lossy()).filter(|out| out.contains(':')) {
+        output.note(format_args!(
+            "warning: {out:?} is the name of the file; pass a command with --exec, not after a colon"
+        ));
+    }
     if once {
         return match render::once(plan, client, signals, output).await? {
             RenderPass::Done => Ok(Exit::Done),

@@ -90,6 +90,9 @@ pub(crate) async fn diff(
     let mismatch = HostMatcher::default().mismatch(&at_consul, shoal, &at_shoal.node).await?;
     warnings.extend(mismatch.or_else(|| preflight::left_behind(primary, &at_consul, &at_shoal)));
     warnings.extend(preflight::node_heartbeats(&at_consul));
+    if node.has_acls && rows.iter().any(|row| row.consul.is_none()) {
+        warnings.push("Consul leaves out the services and nodes that the token may not read, so these may only seem to be missing there".to_owned());
+    }
     warnings.extend(node.has_acls.then(|| ACLS_END.to_owned()));
     warnings.extend((!in_shoal.has_servers).then(|| SERVERS_END.to_owned()));
     warnings.iter().for_each(|warning| output.note(format_args!("warning: {warning}")));
