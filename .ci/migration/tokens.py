@@ -57,6 +57,12 @@ def check_tokens_and_expiry(host: Host, waits_for_removal: bool) -> None:
     use(enough)
     poll("both are renewed", lambda: host.log("copier").count("registered") == 4, PATIENCE_S)
 
+    if "may not read the node" in host.log("copier"):
+        raise Failure("a token that may read the node was reported")
+    use(token_with("nodeless", 'agent "alone" { policy = "read" } service_prefix "" { policy = "write" }'))
+    poll("a hidden node is reported", lambda: "may not read the node alone" in host.log("copier"), PATIENCE_S)
+    poll("both are renewed again", lambda: host.log("copier").count("registered") == 6, PATIENCE_S)
+
     host.kill("copier")
     killed = time.monotonic()
     for status, what, earliest in [(503, "critical", 55), (404, "removed", 650)][: 1 + waits_for_removal]:

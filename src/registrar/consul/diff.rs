@@ -90,8 +90,8 @@ pub(crate) async fn diff(
     let mismatch = HostMatcher::default().mismatch(&at_consul, shoal, &at_shoal.node).await?;
     warnings.extend(mismatch.or_else(|| preflight::left_behind(primary, &at_consul, &at_shoal)));
     warnings.extend(preflight::node_heartbeats(&at_consul));
-    if node.has_acls && rows.iter().any(|row| row.consul.is_none()) {
-        warnings.push("Consul leaves out the services and nodes that the token may not read, so these may only seem to be missing there".to_owned());
+    if node.has_acls {
+        warnings.push("Consul leaves out the services and prepared queries that the token may not read: compare with an operator's token".to_owned());
     }
     warnings.extend(node.has_acls.then(|| ACLS_END.to_owned()));
     warnings.extend((!in_shoal.has_servers).then(|| SERVERS_END.to_owned()));

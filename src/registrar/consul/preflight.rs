@@ -53,6 +53,18 @@ async fn hidden(consul: &ConsulAgent) -> Result<Option<String>, Error> {
     Ok(is_hidden.then(|| text.to_owned()))
 }
 
+/// Without `node:read`, Consul's agent lists no checks of the node, so the copies would pass while the node fails.
+pub(super) async fn hidden_node(consul: &ConsulAgent, name: &str) -> Option<String> {
+    let (members, _): (Vec<Value>, _) = consul.read("/v1/agent/members").await.ok()?;
+    let is_listed = members.iter().any(|member| member["Name"] == name);
+    (!is_listed).then(|| {
+        format!(
+            "the token may not read the node {name}, so copies ignore its checks and its maintenance: expected a token with \
+             node_prefix \"\" {{ policy = \"read\" }}"
+        )
+    })
+}
+
 async fn queries(consul: &ConsulAgent, shoal: &Client) -> Result<Option<String>, Error> {
     async fn names(agent: &impl Directory) -> Result<BTreeSet<String>, Error> {
         let (queries, _): (Option<Vec<Value>>, _) = agent.read("/v1/query").await?;

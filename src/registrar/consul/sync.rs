@@ -8,7 +8,7 @@ use super::copies::plan;
 use super::handover::{Handovers, PrimaryAgent};
 use super::nomad::NomadLeftovers;
 use super::original::{Directory, HostListing, watch};
-use super::preflight::ACLS_END;
+use super::preflight::{ACLS_END, hidden_node};
 use super::relay::{self, RelayScope};
 use super::same_host::HostMatcher;
 use super::{CopyDirections, alias_targets, drains};
@@ -264,11 +264,19 @@ pub(crate) async fn keep(
             {
                 output.error(ACLS_END);
             }
-            // Consul syncs a copy to its catalog with the token of its registration, which may be deleted soon.
             if let Ok(present) = consul.agent.token().await
-                && token.replace(present.clone()).is_some_and(|former| former != present)
+                && let Some(listing) = &consul.listing
+                && token.as_ref() != Some(&present)
             {
-                consul.registrar.iter_mut().for_each(|it| it.registrations.register_again());
+                if listing.node.has_acls
+                    && let Some(warning) = hidden_node(consul.agent, &listing.node.name).await
+                {
+                    output.error(warning);
+                }
+                // Consul syncs a copy to its catalog with the token of its registration, which may be deleted soon.
+                if token.replace(present).is_some() {
+                    consul.registrar.iter_mut().for_each(|it| it.registrations.register_again());
+                }
             }
             ownership.drain_shoal(&consul, &shoal, output).await;
             scope.replace(ownership.follow(&consul, &shoal, output).await);
