@@ -36,7 +36,7 @@ def healthy(agent: Agent, names: list[str]) -> list[str]:
 
 
 def claiming(agent: Agent) -> list[str]:
-    """The instances whose only holder is a client of this version."""
+    """The instances whose only holder is a client that sends claims."""
     held = agent.get("/v1/shoal/holders")
     return [it["ID"] for it in held if [holder["PID"] > 0 for holder in it["Holders"]] == [True]]
 
@@ -70,7 +70,8 @@ def hold_through(programs: list[Path], new: Path, old: Path, home: Path) -> None
             # Until then, heartbeats from before the restart could keep the instances healthy.
             time.sleep(TTL_S)
             poll(f"all holders are healthy under {program}", lambda: healthy(agent, names) == names)
-        poll("today's clients send claims again", lambda: claiming(agent) == ["new", "python"])
+        # The old command sends claims too since release 52b6f35.
+        poll("today's clients send claims again", lambda: {"new", "python"} <= set(claiming(agent)))
         for holder in holders:
             holder.terminate()
             holder.wait(PATIENCE_S)
