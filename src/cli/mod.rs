@@ -247,12 +247,10 @@ fn run_to_end(
     };
     let mut output = Output::new(out, err).on_terminal(crate::screen::width());
     let done = runtime.block_on(command(&mut output));
-    let has_reached_agent = matches!(done, Ok(_) | Err(CliFailure::Message { exit: Exit::No, .. }));
     if let Some(agent) = output.agent.take()
         && shows_catalog
-        && has_reached_agent
     {
-        runtime.block_on(status::note_if_catching_up(&agent, &mut output));
+        status::note_if_catching_up(&agent, &mut output);
     }
     // Do not wait for a call that is still resolving a host name.
     runtime.shutdown_background();

@@ -140,12 +140,10 @@ fn catching_up(state: Option<&str>) -> String {
     }
 }
 
-/// Warns if what a command has shown may be only a part of the catalog.
-pub(super) async fn note_if_catching_up(client: &Client, output: &mut Output<'_>) {
-    if let Ok(status) = client.status().await
-        && status.catching_up
-    {
-        let state = catching_up(status.all["catalog_state"].as_str());
+/// Warns if the last answer to `client` may have had only a part of the catalog.
+pub(super) fn note_if_catching_up(client: &Client, output: &mut Output<'_>) {
+    if let Some(state) = client.incomplete_catalog() {
+        let state = catching_up(Some(&state));
         output.note(format_args!(
             "warning: services, members and links may be missing, because the agent {state}"
         ));

@@ -200,7 +200,10 @@ async fn follow(
                 if !std::mem::replace(&mut begun, true) && !args.snapshot {
                     continue;
                 }
-                super::status::note_if_catching_up(client, output).await;
+                // Only the stream for people begins without the whole catalog.
+                if for_people && client.status().await.is_ok() {
+                    super::status::note_if_catching_up(client, output);
+                }
                 (snapshot.index, snapshot_line(snapshot.raw))
             }
             WatchEvent::Change(change) => (change.index, change.raw),

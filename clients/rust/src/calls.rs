@@ -157,6 +157,12 @@ impl Client {
         self.transport.warning.lock().unwrap_or_else(std::sync::PoisonError::into_inner).take()
     }
 
+    /// The state of the agent's catalog at its last answer, unless that was complete.
+    #[doc(hidden)]
+    pub fn incomplete_catalog(&self) -> Option<String> {
+        self.transport.incomplete.lock().unwrap_or_else(std::sync::PoisonError::into_inner).clone()
+    }
+
     // ---- registrations of this host
 
     /// Registers an instance, and sends no further heartbeats.

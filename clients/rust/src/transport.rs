@@ -12,7 +12,7 @@ use hyper::client::conn::http1::{SendRequest, handshake};
 use hyper_util::rt::TokioIo;
 use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Mutex, PoisonError};
+use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpStream, UnixStream};
@@ -59,6 +59,8 @@ pub(super) struct AgentConnection {
     connections: AtomicU64,
     /// The last warning that came with an answer.
     pub(super) warning: Mutex<Option<String>>,
+    /// The state of the catalog in the last answer, if that was incomplete. Shared with the transports for other purposes.
+    pub(super) incomplete: Arc<Mutex<Option<String>>>,
 }
 
 impl AgentConnection {
@@ -71,6 +73,7 @@ impl AgentConnection {
             kept: Mutex::new(None),
             connections: AtomicU64::new(0),
             warning: Mutex::new(None),
+            incomplete: Arc::default(),
         }
     }
 
@@ -92,6 +95,7 @@ impl AgentConnection {
         Self {
             authorization: self.authorization.clone(),
             purpose,
+            incomplete: Arc::clone(&self.incomplete),
             ..Self::new(self.address.clone(), self.trust)
         }
     }
@@ -127,6 +131,8 @@ impl AgentConnection {
             if let Some(warning) = response.headers().get("x-shoal-warning").and_then(|it| it.to_str().ok()) {
                 *self.warning.lock().unwrap_or_else(PoisonError::into_inner) = Some(warning.to_owned());
             }
+            let state = response.headers().get("x-shoal-catalog").and_then(|it| it.to_str().ok());
+            *self.incomplete.lock().unwrap_or_else(PoisonError::into_inner) = state.map(str::to_owned);
             let index =
                 response.headers().get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
             let body = read(call, response).await?;
