@@ -119,7 +119,7 @@ class Site:
             "if the new name is a mistake.*otherwise set `join`": partial(self.deploy, here, self.goal),
             "add the former_ settings": lambda: self.deploy(self.named(advice), everything),
             "run `shoal doctor` on": partial(self.consult_trusted, there),
-            "wait for the deadline|`shoal keyring list` shows": lambda: None,
+            "wait for the deadline|`shoal keyring list` shows|act on the other findings": lambda: None,
         }
         known = [action for words, action in actions.items() if re.search(words, advice)]
         if not known:

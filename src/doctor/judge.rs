@@ -96,7 +96,6 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         reach::judge,
         loss::judge,
         joining::judge,
-        catalog::judge,
         size::judge,
         address::judge,
         names::judge,
@@ -113,6 +112,8 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         registrars::judge,
         versions::judge,
         xds::judge,
+        // After its possible causes.
+        catalog::judge,
         consul::judge,
     ] {
         examine(facts, &mut report);

@@ -23,8 +23,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             .seen(seen)
             .means("lookups fail unless the agent knows an instance of the service, and rendered files stay as they are")
             .remedy(
-                "start the agents of the other hosts, or repair the path to them. If they are gone for good, run `shoal join \
-                 --stop-waiting`, and remove their addresses from `join`",
+                "act on the other findings first, and start the agents that are down. Only if those hosts are gone for good, \
+                 run `shoal join --stop-waiting`, and remove their addresses from `join`",
             ),
     );
 }
