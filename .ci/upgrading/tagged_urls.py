@@ -1,6 +1,7 @@
 """URLs among tagged addresses in a mixed cluster: `tagged_urls.py NEW OLD`.
 
-The old agent shows the instance without them, and passes them on to a new agent that joins when the owner is gone.
+The old agent shows the instance, without them before release 52b6f35. It passes them on to a new agent that joins when
+the owner is gone.
 """
 
 from __future__ import annotations
@@ -34,7 +35,7 @@ def main() -> None:
                 agent.start(program)
                 agent.wait_ready()
             owner.put("/v1/agent/service/register", {"Name": "greeter", "Port": 9000, "TaggedAddresses": TAGGED})
-            poll("the old agent shows the instance", lambda: shows(relay, None))
+            poll("the old agent shows the instance", lambda: shows(relay, None) or shows(relay, TAGGED))
             owner.end(signal.SIGKILL)
             late.start(new)
             late.wait_ready()
