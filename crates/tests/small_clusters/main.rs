@@ -40,9 +40,11 @@ struct Net {
     /// Further addresses at which agents receive.
     aliases: BTreeMap<SocketAddr, SocketAddr>,
     router: Router,
-    /// Sees each agent after each of its inputs.
-    observer: Box<dyn FnMut(&Agent, Instant)>,
+    observer: Observer,
 }
+
+/// Sees each agent after each of its inputs.
+type Observer = Box<dyn FnMut(&Agent, Instant)>;
 
 /// Sees each datagram with its sender. Returns the source and the destination with which it arrives, if it does.
 type Router = Box<dyn FnMut(SocketAddr, &Outgoing, Instant) -> Option<(SocketAddr, SocketAddr)>>;
