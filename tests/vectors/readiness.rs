@@ -4,13 +4,16 @@ use super::meaning::hex;
 use super::{check_file, unhex};
 use serde_json::json;
 use shoal::wire::Frame;
-use shoal::wire::readiness::{READINESS_KIND, Readiness};
+use shoal::wire::readiness::{CatalogReadiness, READINESS_KIND};
 
 #[test]
 fn readiness_encodes_to_its_vectors_and_back() {
-    let samples =
-        [(Readiness::Waiting, "waiting"), (Readiness::Willing, "willing"), (Readiness::Presumed, "presumed")];
-    let vector = |(readiness, name): &(Readiness, &str)| {
+    let samples = [
+        (CatalogReadiness::Waiting, "waiting"),
+        (CatalogReadiness::Willing, "willing"),
+        (CatalogReadiness::Presumed, "presumed"),
+    ];
+    let vector = |(readiness, name): &(CatalogReadiness, &str)| {
         let mut bytes = Vec::new();
         readiness.encode_into(&mut bytes);
         json!({"name": name, "hex": hex(&bytes), "frame": {"kind": READINESS_KIND.1, "says": *readiness as u8}})
@@ -20,8 +23,8 @@ fn readiness_encodes_to_its_vectors_and_back() {
         let mut bytes = unhex(&vectors[at]["hex"]);
         // A newer version may append further fields.
         bytes.extend([1, 2, 3]);
-        assert_eq!(Readiness::decode(bytes[0], &bytes[3..]), Ok(Some(readiness)));
+        assert_eq!(CatalogReadiness::decode(bytes[0], &bytes[3..]), Ok(Some(readiness)));
         assert_eq!(Frame::decode(bytes[0], &bytes[3..]), Ok(None));
     }
-    assert_eq!(Readiness::decode(READINESS_KIND.0, &[9]), Ok(Some(Readiness::Waiting)));
+    assert_eq!(CatalogReadiness::decode(READINESS_KIND.0, &[9]), Ok(Some(CatalogReadiness::Waiting)));
 }

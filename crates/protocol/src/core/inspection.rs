@@ -4,7 +4,7 @@
 use super::context::Cx;
 use super::diagnostics::{LinkSample, LinkTests};
 use super::keys::Keys;
-use super::lifecycle::Bootstrap;
+use super::lifecycle::CatalogBootstrap;
 use super::members::MemberList;
 use super::replica::Replica;
 use crate::model::{CatalogState, Instant, KeyId, NodeKey, RememberedMember};
@@ -18,7 +18,7 @@ pub struct Inspection<'a> {
     pub(super) cx: &'a Cx,
     pub(super) members: &'a MemberList,
     pub(super) replica: &'a Replica,
-    pub(super) bootstrap: &'a Bootstrap,
+    pub(super) bootstrap: &'a CatalogBootstrap,
     pub(super) link_tests: &'a LinkTests,
 }
 

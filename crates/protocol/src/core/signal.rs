@@ -5,7 +5,7 @@
 
 use crate::model::{EntryKey, Generation, NodeKey};
 use crate::wire::frame::{CoordinateMessage, Epoch, Head, MemberUpdate, SwimFrame};
-use crate::wire::readiness::Readiness;
+use crate::wire::readiness::CatalogReadiness;
 use bytes::Bytes;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -49,7 +49,7 @@ pub(crate) enum Signal {
     /// The first pull from a member that admitted this node has ended.
     FirstPullEnded { peer: SocketAddr, has_failed: bool },
     /// All tables of a peer were pulled, after it had said how ready it is.
-    Pulled(SocketAddr, Readiness),
+    Pulled(SocketAddr, CatalogReadiness),
     /// The ids of the accepted keys, or the migration, have changed. Both stand in this node's record.
     KeysChanged,
     /// It is time to look for a member that uses the keys of the key file.

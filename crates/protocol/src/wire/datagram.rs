@@ -19,7 +19,7 @@
 use super::callers::CallerFrame;
 use super::codec::Malformed;
 use super::frame::{FRAME_OVERHEAD_BYTES, Frame};
-use super::readiness::Readiness;
+use super::readiness::CatalogReadiness;
 use super::seal::NONCE_BYTES;
 use super::tree::TreeFrame;
 use crate::model::KeyId;
@@ -232,7 +232,7 @@ pub(crate) enum KnownFrame {
     Released(Frame),
     Tree(TreeFrame),
     Callers(Box<CallerFrame>),
-    Readiness(Readiness),
+    Readiness(CatalogReadiness),
 }
 
 impl KnownFrame {
@@ -243,7 +243,7 @@ impl KnownFrame {
         if let Some(frame) = TreeFrame::decode(kind, body)? {
             return Ok(Some(Self::Tree(frame)));
         }
-        if let Some(readiness) = Readiness::decode(kind, body)? {
+        if let Some(readiness) = CatalogReadiness::decode(kind, body)? {
             return Ok(Some(Self::Readiness(readiness)));
         }
         Ok(CallerFrame::decode(kind, body)?.map(|frame| Self::Callers(Box::new(frame))))

@@ -10,7 +10,7 @@ pub const READINESS_KIND: (u8, &str) = (40, "readiness");
 
 /// What the catalog of an admitting agent is worth. A greater value is worth more.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Readiness {
+pub enum CatalogReadiness {
     /// It is starting, and expects members or a catalog.
     Waiting = 0,
     /// It is starting, and has found only agents that are starting too.
@@ -21,7 +21,7 @@ pub enum Readiness {
     Complete = 3,
 }
 
-impl Readiness {
+impl CatalogReadiness {
     /// Appends the frame.
     pub fn encode_into(self, out: &mut Vec<u8>) {
         super::frame::enclose(out, |out| {

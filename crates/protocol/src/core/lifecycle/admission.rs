@@ -3,7 +3,7 @@
 
 use super::bootstrap::PeerSource;
 use super::join_schedule::{ADDRESSES_MAX, ELSEWHERE_MAX, JoinStep};
-use super::{Bootstrap, Ending, Lifecycle, LowerParts, SearchInput, end_silently, healing};
+use super::{CatalogBootstrap, Ending, Lifecycle, LowerParts, SearchInput, end_silently, healing};
 use crate::core::context::Cx;
 use crate::core::event::Event;
 use crate::core::keys::Keys;
@@ -12,7 +12,7 @@ use crate::core::transport::JoinSender;
 use crate::model::{Instant, JoinProgramStatus, NodeKey};
 use crate::wire::Frame;
 use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, Liveness, MemberUpdate};
-use crate::wire::readiness::Readiness;
+use crate::wire::readiness::CatalogReadiness;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
 
@@ -26,7 +26,7 @@ impl Lifecycle {
         self.join.is_joined()
     }
 
-    pub(crate) const fn bootstrap(&self) -> &Bootstrap {
+    pub(crate) const fn bootstrap(&self) -> &CatalogBootstrap {
         &self.bootstrap
     }
 
@@ -78,7 +78,7 @@ impl Lifecycle {
         let peers = lower.members.peers();
         match input {
             SearchInput::Begin { members, has_names } => {
-                self.bootstrap = Bootstrap::begin(members, has_names, cx)
+                self.bootstrap = CatalogBootstrap::begin(members, has_names, cx)
             }
             SearchInput::Resolved { addrs, failures } => {
                 self.bootstrap.handle_source(PeerSource::Names, addrs, failures, peers, cx.now);
@@ -171,7 +171,7 @@ impl Lifecycle {
         }
     }
 
-    pub(crate) fn handle_pull(&mut self, peer: SocketAddr, readiness: Readiness) {
+    pub(crate) fn handle_pull(&mut self, peer: SocketAddr, readiness: CatalogReadiness) {
         self.bootstrap.handle_pull(peer, readiness);
     }
 
@@ -284,12 +284,12 @@ impl Lifecycle {
         &mut self,
         sender: JoinSender,
         reply: JoinReply,
-        readiness: Option<Readiness>,
+        readiness: Option<CatalogReadiness>,
         lower: &mut LowerParts<'_>,
         cx: &mut Cx,
     ) {
         let Some(asked) = self.asked_address(sender, lower, cx) else { return };
-        let readiness = readiness.unwrap_or(Readiness::Complete);
+        let readiness = readiness.unwrap_or(CatalogReadiness::Complete);
         if let JoinReply::Welcome { from } = reply {
             self.bootstrap.handle_welcome(from, readiness);
             lower.transport.note_admission(asked, sender.token);

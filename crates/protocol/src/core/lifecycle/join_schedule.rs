@@ -19,7 +19,7 @@ use crate::core::members::swim::Peers;
 use crate::core::transport::proof::Proofs;
 use crate::model::Instant;
 use crate::wire::frame::{Digest, Epoch, JoinReply, JoinRequest, MemberUpdate};
-use crate::wire::readiness::Readiness;
+use crate::wire::readiness::CatalogReadiness;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
 use std::collections::{BTreeMap, VecDeque};
@@ -78,7 +78,7 @@ pub(crate) enum JoinStep {
     /// The holder did not answer. This node takes the name in an epoch after that one.
     NameIsFree(Epoch),
     /// The member at this address has admitted the node. Compare tables with it.
-    Admitted(SocketAddr, Readiness),
+    Admitted(SocketAddr, CatalogReadiness),
     /// Members know another node with this name, in this epoch.
     NameHeld(Epoch),
     /// The member at this address knows a later epoch of this node. Ask it again in an epoch after that one.
@@ -225,7 +225,7 @@ impl JoinSchedule {
         &mut self,
         asked: SocketAddr,
         reply: JoinReply,
-        readiness: Readiness,
+        readiness: CatalogReadiness,
         now: Instant,
     ) -> JoinStep {
         self.unreached = None;

@@ -16,7 +16,7 @@ mod program;
 #[cfg(test)]
 mod tests;
 
-pub(crate) use bootstrap::Bootstrap;
+pub(crate) use bootstrap::CatalogBootstrap;
 pub use bootstrap::SearchInput;
 pub use own_node::Identity;
 pub(crate) use own_node::{OwnNode, Phase};
@@ -56,7 +56,7 @@ enum Ending {
 /// This node's membership, from its first join request to its last datagram.
 pub(crate) struct Lifecycle {
     join: JoinSchedule,
-    bootstrap: Bootstrap,
+    bootstrap: CatalogBootstrap,
     /// `None` if the node has no join program.
     program: Option<ProgramSchedule>,
     printed: PrintedAddresses,
@@ -132,7 +132,7 @@ impl Lifecycle {
             (cx.config.has_join_program().then(schedule), PrintedAddresses::new(seed ^ 1));
         Self {
             join: JoinSchedule::new(seed, cx.now),
-            bootstrap: Bootstrap::complete(),
+            bootstrap: CatalogBootstrap::complete(),
             program,
             printed,
             crowding: JoinCrowding::new(cx.now),

@@ -19,7 +19,7 @@ use crate::core::members::MemberList;
 use crate::model::{Generation, Instant, Version};
 use crate::wire::Frame;
 use crate::wire::frame::{Epoch, Head, NameClaim, Row};
-use crate::wire::readiness::Readiness;
+use crate::wire::readiness::CatalogReadiness;
 use rand::RngExt as _;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -310,7 +310,7 @@ impl Lifecycle {
             compared = contacts.iter().copied().find(|peer| holder.compared != Some(*peer)).or(compared);
             if let Some(peer) = compared {
                 // No member admits a displaced agent, so none says how ready it is.
-                lower.replica.compare_with(peer, self.bootstrap.if_searching(Readiness::Presumed));
+                lower.replica.compare_with(peer, self.bootstrap.if_searching(CatalogReadiness::Presumed));
             }
         }
         self.naming.holder = Some(NameHolder { gone, due: cx.now + wait, compared, ..holder });

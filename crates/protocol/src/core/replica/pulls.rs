@@ -12,7 +12,7 @@ use crate::model::{Generation, Instant, Version};
 use crate::wire::Frame;
 use crate::wire::datagram::HEADER_BYTES;
 use crate::wire::frame::{Answer, Ask, Digest, FRAME_OVERHEAD_BYTES, Head, Held, Row, Want};
-use crate::wire::readiness::Readiness;
+use crate::wire::readiness::CatalogReadiness;
 use rand::RngExt;
 use rand::rngs::SmallRng;
 use std::net::SocketAddr;
@@ -52,7 +52,7 @@ impl Replica {
     }
 
     /// How ready the best of the members is from which this agent is pulling its first catalog.
-    pub(crate) fn best_pull(&self) -> Option<Readiness> {
+    pub(crate) fn best_pull(&self) -> Option<CatalogReadiness> {
         self.repair.best_pull()
     }
 
@@ -70,7 +70,7 @@ impl Replica {
         &mut self,
         peer: SocketAddr,
         is_first: bool,
-        readiness: Option<Readiness>,
+        readiness: Option<CatalogReadiness>,
         cx: &Cx,
     ) -> bool {
         let has_begun = self.repair.begin(peer, is_first, self.tree.has_only(cx.own.key()), readiness);
@@ -81,7 +81,7 @@ impl Replica {
     }
 
     /// Compares all tables with a peer's. For `readiness` see [`Self::pull_after_admission`].
-    pub(crate) fn compare_with(&mut self, peer: SocketAddr, readiness: Option<Readiness>) {
+    pub(crate) fn compare_with(&mut self, peer: SocketAddr, readiness: Option<CatalogReadiness>) {
         self.repair.begin(peer, false, false, readiness);
     }
 

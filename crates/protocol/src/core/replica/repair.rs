@@ -10,7 +10,7 @@ use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::replica::session::{MissingEntries, RepairSession};
 use crate::model::{Instant, NodeKey};
 use crate::wire::frame::Digest;
-use crate::wire::readiness::Readiness;
+use crate::wire::readiness::CatalogReadiness;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -169,7 +169,7 @@ impl Repair {
         peer: SocketAddr,
         joining: bool,
         knows_nothing: bool,
-        readiness: Option<Readiness>,
+        readiness: Option<CatalogReadiness>,
     ) -> bool {
         if let Some(x) = self.sessions.iter_mut().find(|x| x.peer == peer) {
             x.follow_readiness(readiness);
@@ -189,7 +189,7 @@ impl Repair {
     }
 
     /// The highest [`RepairSession::readiness`] of all sessions.
-    pub(crate) fn best_pull(&self) -> Option<Readiness> {
+    pub(crate) fn best_pull(&self) -> Option<CatalogReadiness> {
         self.sessions.iter().filter_map(|x| x.readiness).max()
     }
 

@@ -9,7 +9,7 @@ use crate::core::replica::pull::{Fetch, Pull};
 use crate::core::replica::window::{QuestionWindow, WINDOW};
 use crate::model::{Generation, Instant, NodeKey, Version};
 use crate::wire::frame::{Ask, Digest, Item, Page, Want};
-use crate::wire::readiness::Readiness;
+use crate::wire::readiness::CatalogReadiness;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -75,7 +75,7 @@ pub(crate) struct RepairSession {
     /// Whether this node joins the cluster through the peer.
     pub(crate) joining: bool,
     /// How ready the peer said it was, if this agent waits for its catalog and has compared everything since.
-    pub(crate) readiness: Option<Readiness>,
+    pub(crate) readiness: Option<CatalogReadiness>,
     /// The session compares everything, not only single owners.
     pub(crate) full: bool,
     /// The session brought something new.
@@ -138,7 +138,7 @@ impl RepairSession {
     }
 
     /// Compares everything once more if the peer has become more ready, because it has more tables now.
-    pub(crate) fn follow_readiness(&mut self, readiness: Option<Readiness>) {
+    pub(crate) fn follow_readiness(&mut self, readiness: Option<CatalogReadiness>) {
         if readiness > self.readiness {
             self.readiness = readiness;
             if self.full {

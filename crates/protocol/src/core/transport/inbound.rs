@@ -14,7 +14,7 @@ use crate::wire::codec::Malformed;
 use crate::wire::datagram::{Frames, KnownFrame};
 use crate::wire::frame::{Digest, Frame, Held, Record};
 use crate::wire::packed::Packed;
-use crate::wire::readiness::Readiness;
+use crate::wire::readiness::CatalogReadiness;
 use crate::wire::seal::SEAL_BYTES;
 use crate::wire::tree::TreeFrame;
 use std::net::SocketAddr;
@@ -59,7 +59,7 @@ pub(crate) struct SortedFrames {
     /// The last frame of a survey.
     pub(crate) callers: Option<Box<CallerFrame>>,
     /// How ready the agent is that admits this node, if it says so.
-    pub(crate) readiness: Option<Readiness>,
+    pub(crate) readiness: Option<CatalogReadiness>,
     /// The frames that stand for themselves.
     pub(crate) others: Vec<Frame>,
     /// The token of the join request in this datagram, or of the request that it answers.

@@ -25,7 +25,7 @@ use crate::model::{Instant, NodeName};
 use crate::wire::Frame;
 use crate::wire::datagram::frames_of_plain;
 use crate::wire::frame::{Digest, SwimMessage};
-use crate::wire::readiness::Readiness;
+use crate::wire::readiness::CatalogReadiness;
 use detours::Detours;
 use proof::{ProofRefusal, Proofs};
 use std::net::SocketAddr;
@@ -57,12 +57,12 @@ impl JoinSender {
     }
 
     /// Like [`Self::answer`], and says how ready this agent is unless it is complete.
-    pub(crate) fn answer_as(self, readiness: Readiness, answer: Frame, cx: &mut Cx) {
+    pub(crate) fn answer_as(self, readiness: CatalogReadiness, answer: Frame, cx: &mut Cx) {
         let mut datagram = cx.out.datagrams.build(cx.config.plain_bytes_max());
         for frame in [answer].into_iter().chain(self.token.map(Frame::JoinToken)) {
             datagram.push(&frame);
         }
-        if readiness != Readiness::Complete {
+        if readiness != CatalogReadiness::Complete {
             datagram.push_with(|out| readiness.encode_into(out));
         }
         cx.out.datagrams.push(Outgoing { to: self.addr, bytes: datagram.finish() });

@@ -1,6 +1,6 @@
 //! Decides whether this agent has its cluster's catalog: the [`CatalogState`], and every deadline on the way there.
 //!
-//! The usual way is short. An agent that admits a node says how [ready](Readiness) it is itself, and a node that has pulled
+//! The usual way is short. An agent that admits a node says how [ready](CatalogReadiness) it is itself, and a node that has pulled
 //! from a complete member is complete.
 //!
 //! Without such a member, as when all hosts boot together, the agent first finishes its own search. One that remembers members
@@ -18,7 +18,7 @@ use crate::core::context::Cx;
 use crate::core::members::{MemberList, Peers};
 use crate::core::replica::Replica;
 use crate::model::{CatalogState, Instant, NodeKey, RememberedMember};
-use crate::wire::readiness::Readiness;
+use crate::wire::readiness::CatalogReadiness;
 use sources::PeerSources;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -64,7 +64,7 @@ pub enum SearchInput<'a> {
 
 /// See the [module documentation](self).
 #[derive(Debug)]
-pub(crate) struct Bootstrap {
+pub(crate) struct CatalogBootstrap {
     state: CatalogState,
     /// `None` once the agent is ready.
     search: Option<Box<PeerSearch>>,
@@ -86,8 +86,8 @@ struct PeerSearch {
     /// Whether a ready member has admitted this node. Only that catalog will do then, for this agent and for those that ask it.
     has_found_catalog: bool,
     /// The best that a member had said before a pull from it succeeded.
-    pulled: Option<Readiness>,
-    /// Contacts that last said [`Readiness::Waiting`].
+    pulled: Option<CatalogReadiness>,
+    /// Contacts that last said [`CatalogReadiness::Waiting`].
     waiting: BTreeSet<NodeKey>,
     /// Since when only tables are missing.
     tables_since: Option<Instant>,
@@ -96,7 +96,7 @@ struct PeerSearch {
     wake_at: Option<Instant>,
 }
 
-impl Bootstrap {
+impl CatalogBootstrap {
     /// That of an agent with nothing to wait for.
     pub(super) const fn complete() -> Self {
         Self { state: CatalogState::Complete, search: None, presumed_until: Instant::START }
@@ -153,17 +153,17 @@ impl Bootstrap {
     }
 
     /// What to tell a node that this agent admits.
-    pub(super) fn readiness(&self, now: Instant) -> Readiness {
+    pub(super) fn readiness(&self, now: Instant) -> CatalogReadiness {
         match &self.search {
-            Some(search) if search.is_over && !search.has_found_catalog => Readiness::Willing,
-            Some(_) => Readiness::Waiting,
-            None if now < self.presumed_until => Readiness::Presumed,
-            None => Readiness::Complete,
+            Some(search) if search.is_over && !search.has_found_catalog => CatalogReadiness::Willing,
+            Some(_) => CatalogReadiness::Waiting,
+            None if now < self.presumed_until => CatalogReadiness::Presumed,
+            None => CatalogReadiness::Complete,
         }
     }
 
     /// `readiness`, unless this agent is ready and has no use for it.
-    pub(super) fn if_searching(&self, readiness: Readiness) -> Option<Readiness> {
+    pub(super) fn if_searching(&self, readiness: CatalogReadiness) -> Option<CatalogReadiness> {
         self.search.as_ref().map(|_| readiness)
     }
 
@@ -213,10 +213,10 @@ impl Bootstrap {
     }
 
     /// The member `by` has admitted this node.
-    pub(super) fn handle_welcome(&mut self, by: NodeKey, readiness: Readiness) {
+    pub(super) fn handle_welcome(&mut self, by: NodeKey, readiness: CatalogReadiness) {
         let Some(search) = &mut self.search else { return };
-        search.has_found_catalog |= readiness >= Readiness::Presumed;
-        if readiness != Readiness::Waiting {
+        search.has_found_catalog |= readiness >= CatalogReadiness::Presumed;
+        if readiness != CatalogReadiness::Waiting {
             search.waiting.remove(&by);
         } else if search.waiting.len() < WAITING_MAX {
             search.waiting.insert(by);
@@ -224,7 +224,7 @@ impl Bootstrap {
     }
 
     /// A pull from `peer` has succeeded, which began after the peer had said `readiness`.
-    pub(super) fn handle_pull(&mut self, peer: SocketAddr, readiness: Readiness) {
+    pub(super) fn handle_pull(&mut self, peer: SocketAddr, readiness: CatalogReadiness) {
         if let Some(search) = &mut self.search {
             search.pulled = search.pulled.max(Some(readiness));
             search.sources.note_met(peer);
@@ -252,7 +252,7 @@ impl Bootstrap {
                 search.wake_at = Some(tables_by).filter(|at| *at > now);
                 return Vec::new();
             }
-            if search.pulled != Some(Readiness::Complete) {
+            if search.pulled != Some(CatalogReadiness::Complete) {
                 self.presumed_until = now + CatalogState::BOOT_TIME;
             }
             self.state =
@@ -264,8 +264,8 @@ impl Bootstrap {
         search.tables_since = None;
         let searching_until = search.searching_until(cx);
         // Further pulls from agents that are starting too bring little, so lookups do not wait for them.
-        let is_pulling =
-            running > search.pulled && (search.pulled.is_none() || running >= Some(Readiness::Presumed));
+        let is_pulling = running > search.pulled
+            && (search.pulled.is_none() || running >= Some(CatalogReadiness::Presumed));
         self.state = if is_pulling {
             CatalogState::Pulling
         } else if now < searching_until {
@@ -296,7 +296,7 @@ impl PeerSearch {
             let (met, unmet) = self.sources.counts()?;
             return Some(if unmet == 0 {
                 self.began
-            } else if is_most(met, unmet) || self.pulled >= Some(Readiness::Presumed) {
+            } else if is_most(met, unmet) || self.pulled >= Some(CatalogReadiness::Presumed) {
                 self.sources.extended_at() + ADDRESS_WAIT
             } else {
                 longest
@@ -313,8 +313,8 @@ impl PeerSearch {
     }
 
     /// Whether the live members are all that there are to find. `running` is the best pull under way.
-    fn has_heard_enough(&mut self, peers: &Peers, running: Option<Readiness>) -> bool {
-        if self.pulled == Some(Readiness::Complete) {
+    fn has_heard_enough(&mut self, peers: &Peers, running: Option<CatalogReadiness>) -> bool {
+        if self.pulled == Some(CatalogReadiness::Complete) {
             return true;
         }
         // A contact is known as a member only after the pull from it.
@@ -325,9 +325,9 @@ impl PeerSearch {
         let is_first = self.remembered.is_empty() && self.sources.name_nobody();
         let has_nobody_to_ask = self.is_stopped || is_first || peers.live().is_empty();
         let do_contacts_agree = match self.pulled {
-            Some(Readiness::Presumed | Readiness::Complete) => true,
-            Some(Readiness::Willing) => self.waiting.is_empty() && !self.has_found_catalog,
-            Some(Readiness::Waiting) | None => false,
+            Some(CatalogReadiness::Presumed | CatalogReadiness::Complete) => true,
+            Some(CatalogReadiness::Willing) => self.waiting.is_empty() && !self.has_found_catalog,
+            Some(CatalogReadiness::Waiting) | None => false,
         };
         self.is_over && (has_nobody_to_ask || do_contacts_agree)
     }
