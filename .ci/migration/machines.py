@@ -60,7 +60,7 @@ class Machine(Host):
         self.file("/etc/consul.d/consul.json").write_text(json.dumps(settings))
 
     def connection(self, port: int) -> http.client.HTTPConnection:
-        """Without plain HTTP, requests for its port go to that of HTTPS."""
+        """Without plain HTTP, requests go to the HTTPS port."""
         if port == 8500 and not self.has_http:
             return http.client.HTTPSConnection("127.0.0.1", 8501, timeout=30, context=self.tls)
         return super().connection(port)

@@ -48,7 +48,7 @@ class Network:
         return cls({name: random.choice(INTERFACES[name]) for name in names}, [it for it in routed if it in names])
 
     def addresses(self) -> list[str]:
-        """Without those of loopback."""
+        """Without loopback addresses."""
         return [address.split("/")[0] for addresses in self.interfaces.values() for address in addresses]
 
     def enter(self) -> None:

@@ -1,7 +1,7 @@
 //! Evaluates the address templates of go-sockaddr, such as `{{ GetPrivateIP }}`.
 //!
 //! A template is a pipeline that filters and sorts the addresses of a host. Shoal's rules look similar but choose
-//! differently: `private` has fewer networks, and prefers an interface's first address to that of its largest network. So
+//! differently: `private` has fewer networks, and prefers an interface's first address to the one in its largest network. So
 //! the only way to tell whether a rule can replace a template is to evaluate both.
 
 use crate::node::place::Which;

@@ -178,7 +178,7 @@ fn remembers_what_came_from_definition_files_of_releases() {
     assert!(with_files > 0);
 }
 
-/// The lease of a sample is that of this boot; with another one, the states of pods need a confirmation.
+/// The lease of a sample belongs to this boot; with another one, the states of pods need a confirmation.
 #[test]
 fn leases_of_releases_end_with_a_reboot() {
     for sample in samples_with("lease") {

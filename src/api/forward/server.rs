@@ -94,7 +94,7 @@ impl ConsulServer {
         matches!(timeout(PROBE_TIMEOUT, probe).await, Ok(Ok(_)))
     }
 
-    /// `token` is that of `consul_token_file`.
+    /// `token` comes from `consul_token_file`.
     pub(super) async fn diagnose(&self, token: Option<&[u8]>) -> ServerDiagnosis {
         let (problem, refuses_token) = tokio::join!(
             timeout(DIAGNOSIS_TIMEOUT, self.find_problem()),

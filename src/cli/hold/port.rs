@@ -43,7 +43,7 @@ impl CommandPort {
         self.waited() > TCP_MAX && os::has_udp_socket(port)
     }
 
-    /// Succeeds if callers can connect, as far as this host can tell. An empty address is that of the node.
+    /// Succeeds if callers can connect, as far as this host can tell. An empty address means the node's.
     pub(super) async fn accepts(&self, address: &str, port: u16) -> io::Result<()> {
         let host = host_of(&self.client, address).await?;
         let Err(error) = connect(&host, port).await else { return Ok(()) };

@@ -91,7 +91,7 @@ fn service(rows: &SharedRows, name: &str, health: Option<&str>, args: &Kwargs) -
     let health: Vec<&str> =
         health.or(reading.health).iter().flat_map(|it| it.split(',')).map(str::trim).collect();
     let passing = passing || health == ["passing"];
-    // Any other list than those of the usable instances asks for all that have such a status.
+    // A list with other statuses than the usable ones selects every instance that has one of them.
     let all = all
         || !(health.is_empty() || health.contains(&"passing"))
         || health.iter().any(|it| !["passing", "warning"].contains(it));

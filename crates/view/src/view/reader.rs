@@ -16,7 +16,7 @@ pub const FIRST_ANSWERS_WITHIN: Duration = CatalogState::SEARCH_TIME;
 pub struct ViewReader {
     pub(super) shared: Arc<ArcSwap<View>>,
     pub(super) wake: watch::Receiver<u64>,
-    /// That of the published view. The channel is closed when the agent ends.
+    /// The catalog state of the published view. The channel is closed when the agent ends.
     pub(super) state: watch::Receiver<CatalogState>,
     pub(super) created: Instant,
 }

@@ -32,7 +32,7 @@ pub enum ReadKind {
 }
 
 impl ReadKind {
-    /// That of a lookup that returns these instances.
+    /// The kind of a lookup that returns these instances.
     pub fn returning<'a, 'v: 'a>(instances: impl IntoIterator<Item = &'a FoundInstance<'v>>) -> Self {
         Self::Lookup { has_primary: instances.into_iter().any(|found| found.instance.record.priority() == 0) }
     }

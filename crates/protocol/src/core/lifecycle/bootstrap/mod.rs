@@ -97,7 +97,7 @@ struct PeerSearch {
 }
 
 impl CatalogBootstrap {
-    /// That of an agent with nothing to wait for.
+    /// For an agent with nothing to wait for.
     pub(super) const fn complete() -> Self {
         Self { state: CatalogState::Complete, search: None, presumed_until: Instant::START }
     }
