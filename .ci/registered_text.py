@@ -48,7 +48,7 @@ JSON_TEMPLATE = """[{% for s in services() %}{% for i in service(s.name) %}
 
 @dataclass
 class Table:
-    """The services that the server has."""
+    """The services that the server has, with their usable instances."""
 
     services: dict[str, list[dict[str, Any]]] = field(default_factory=dict)
 
@@ -79,7 +79,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
             name = path.removeprefix("/v1/health/service/")
             services = self.server.table.services.items()
             found = [rows for known, rows in services if MARKS.sub("\ufffd", known).lower() == name]
-            answer = found[0] if found else []
+            answer = (found[0] or [failing_instance(name)]) if found else []
         body = json.dumps(answer).encode()
         self.send_response(200)
         self.send_header("Content-Length", str(len(body)))
@@ -118,6 +118,11 @@ def instance(chance: random.Random, service: str) -> dict[str, Any]:
     }
 
 
+def failing_instance(service: str) -> dict[str, Any]:
+    """An agent lists no service without an instance. Templates would read such a name as `TAG.NAME@CLUSTER`."""
+    return instance(random.Random(0), service) | {"Checks": [{"CheckID": "c", "Status": "critical"}]}
+
+
 def services(chance: random.Random) -> dict[str, list[dict[str, Any]]]:
     """Services with any names; two that differ in case alone are one to an agent."""
     named: dict[str, str] = {}
@@ -125,7 +130,7 @@ def services(chance: random.Random) -> dict[str, list[dict[str, Any]]]:
         # Letters newer than Python's Unicode tables have a lower case that only Shoal knows.
         name = "".join(letter for letter in text(chance) if unicodedata.category(letter) != "Cn")
         if name:
-            named.setdefault(name.lower(), name)
+            named.setdefault(MARKS.sub("\ufffd", name).lower(), name)
     return {name: [instance(chance, name) for _ in range(chance.randrange(4))] for name in named.values()}
 
 
