@@ -19,7 +19,6 @@ use std::os::linux::net::SocketAddrExt;
 use std::os::unix::fs::MetadataExt;
 use std::os::unix::net::UnixListener;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 fn read(path: &str) -> Option<String> {
     fs::read_to_string(path).ok()
@@ -318,9 +317,11 @@ pub(crate) fn own_program() -> io::Result<PathBuf> {
     Ok(PathBuf::from("/proc/self/exe"))
 }
 
-/// The time since the host booted, rounded up.
-pub(crate) fn uptime() -> Option<Duration> {
-    nix::sys::sysinfo::sysinfo().ok().map(|info| info.uptime() + Duration::from_secs(1))
+/// A random text that the kernel draws at each boot.
+pub(crate) fn boot_id() -> Option<&'static str> {
+    static READ: std::sync::OnceLock<Option<String>> = std::sync::OnceLock::new();
+    let text = READ.get_or_init(|| std::fs::read_to_string("/proc/sys/kernel/random/boot_id").ok());
+    text.as_deref().filter(|text| !text.is_empty())
 }
 
 /// The load average of the last minute, in thousandths.

@@ -159,7 +159,7 @@ pub(crate) fn own_program() -> io::Result<PathBuf> {
 }
 
 /// Not known.
-pub(crate) const fn uptime() -> Option<std::time::Duration> {
+pub(crate) const fn boot_id() -> Option<&'static str> {
     None
 }
 

@@ -43,7 +43,7 @@ use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
 use crate::node::observer::ViewObserver;
 use crate::node::persist::{
-    DataDir, FoundHoldings, HoldersFile, Saved, StateAuthor, StateLease, StateWriter,
+    DataDir, HoldersFile, Saved, SavedHoldings, StateAuthor, StateLease, StateWriter,
 };
 use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
@@ -90,7 +90,7 @@ pub(crate) struct BoundNode {
     clock: Clock,
     data_dir: Option<DataDir>,
     saved: Option<Saved>,
-    holdings: Option<FoundHoldings>,
+    holdings: Option<SavedHoldings>,
     former: Vec<FormerName>,
     on_disk: SavedMembership,
     decision: StartDecision,
@@ -457,7 +457,7 @@ impl InitialState {
     fn new(
         node: NodeName,
         saved: Option<Saved>,
-        holdings: Option<FoundHoldings>,
+        holdings: Option<SavedHoldings>,
         former: Vec<FormerName>,
         clock: Clock,
     ) -> Self {
@@ -473,6 +473,9 @@ impl InitialState {
                 "the data directory belongs to another node, as after a clone or a change of name: this node \
                  takes a new identifier and keeps the registrations; deregister services that do not run here"
             );
+        }
+        if saved.as_ref().is_some_and(Saved::predates_boot) {
+            tracing::info!("the host was rebooted, so each check is critical until its next result");
         }
         let renamed = stranger.is_some();
         let former = former::with_last(former, stranger.map(|s| (s.node.as_str(), s.generation)), &node);
@@ -515,6 +518,7 @@ impl InitialState {
             generation: self.generation,
             version: self.version.clone(),
             is_relay: self.is_relay,
+            boot_id: crate::os::boot_id(),
         };
         Saved::new(author, &self.local, self.address_book.clone(), clock.moment())
     }

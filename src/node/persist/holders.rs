@@ -8,19 +8,10 @@ use super::saved::{Saved, SavedHoldings};
 use super::{DataDir, DataDirError, HOLDERS};
 use crate::model::{Generation, Holdings, LocalState};
 use crate::node::clock::ClockReading;
-use crate::os;
-
-/// What a start finds in the file.
-#[derive(Debug)]
-pub(crate) struct FoundHoldings {
-    pub(super) saved: SavedHoldings,
-    /// Whether the file was written before the host last booted.
-    pub(super) has_rebooted: bool,
-}
 
 impl DataDir {
     /// Reads the saved holdings. Returns `None` as [`Self::load`] does.
-    pub(crate) fn load_holdings(&self) -> Result<Option<FoundHoldings>, DataDirError> {
+    pub(crate) fn load_holdings(&self) -> Result<Option<SavedHoldings>, DataDirError> {
         let lost =
             "the file of holders is damaged; it was set aside, and holders return with their next heartbeat";
         let Some((text, _)) = self.read::<String>(HOLDERS, lost)? else { return Ok(None) };
@@ -29,10 +20,7 @@ impl DataDir {
             tracing::error!(set_aside = %aside.display(), "{lost}");
             return Ok(None);
         };
-        let written = std::fs::metadata(self.path.join(HOLDERS)).and_then(|about| about.modified());
-        let age = written.ok().and_then(|written| written.elapsed().ok());
-        let has_rebooted = age.zip(os::uptime()).is_some_and(|(age, uptime)| age > uptime);
-        Ok(Some(FoundHoldings { saved, has_rebooted }))
+        Ok(Some(saved))
     }
 }
 
@@ -51,7 +39,7 @@ impl HoldersFile {
     /// Restores this host's registrations from the state and the holdings that a start has found.
     pub(crate) fn restore(
         saved: &Saved,
-        found: Option<&FoundHoldings>,
+        found: Option<&SavedHoldings>,
         moment: ClockReading,
     ) -> (LocalState, Self) {
         let (state, holdings) = saved.restore_with(found, moment);

@@ -4,6 +4,7 @@
 //! process leaves it in the page cache, and after a crash of the host the boot id differs.
 
 use crate::node::{clock, files};
+use crate::os;
 use std::fs::File;
 use std::io::{self, Read as _};
 use std::os::unix::fs::{FileExt as _, OpenOptionsExt as _};
@@ -11,18 +12,17 @@ use std::path::{Path, PathBuf};
 use std::time::{Duration, UNIX_EPOCH};
 
 const NAME: &str = "lease";
-/// Only Linux has it. Elsewhere the time alone decides.
-const BOOT_ID: &str = "/proc/sys/kernel/random/boot_id";
 
 #[derive(Debug, Clone)]
 pub(in crate::node) struct StateLease {
     path: PathBuf,
-    boot_id_file: PathBuf,
+    /// Only Linux has one. Elsewhere the time alone decides.
+    boot_id: &'static str,
 }
 
 impl StateLease {
     pub(in crate::node) fn new(data_dir: &Path) -> Self {
-        Self { path: data_dir.join(NAME), boot_id_file: BOOT_ID.into() }
+        Self { path: data_dir.join(NAME), boot_id: os::boot_id().unwrap_or_default() }
     }
 
     /// False without the file: earlier versions write none, and an upgrade must not withdraw anything.
@@ -44,7 +44,7 @@ impl StateLease {
             files::require_regular_file(&file.metadata()?)?;
             if !self.is_of_this_boot(&file) {
                 file.set_len(0)?;
-                file.write_all_at(self.boot_id().as_bytes(), 0)?;
+                file.write_all_at(self.boot_id.as_bytes(), 0)?;
             }
             file.set_modified(UNIX_EPOCH + unix_time() + lasts)
         };
@@ -55,11 +55,7 @@ impl StateLease {
 
     fn is_of_this_boot(&self, file: &File) -> bool {
         let mut saved = String::new();
-        file.take(100).read_to_string(&mut saved).is_ok() && saved == self.boot_id()
-    }
-
-    fn boot_id(&self) -> String {
-        std::fs::read_to_string(&self.boot_id_file).unwrap_or_default()
+        file.take(100).read_to_string(&mut saved).is_ok() && saved == self.boot_id
     }
 }
 
@@ -78,8 +74,7 @@ mod tests {
         assert!(!lease.is_over(), "of an earlier version");
         lease.renew(Duration::from_secs(600));
         assert!(!lease.is_over());
-        let after_reboot = StateLease { boot_id_file: dir.path().join("boot_id"), ..lease };
-        std::fs::write(&after_reboot.boot_id_file, "another").expect("is written");
+        let after_reboot = StateLease { boot_id: "another", ..lease };
         assert!(after_reboot.is_over());
         after_reboot.renew(Duration::from_secs(600));
         assert!(!after_reboot.is_over());

@@ -17,8 +17,9 @@ mod store;
 mod tests;
 mod writer;
 
-pub(crate) use holders::{FoundHoldings, HoldersFile};
+pub(crate) use holders::HoldersFile;
 pub(in crate::node) use lease::StateLease;
+pub(crate) use saved::SavedHoldings;
 pub(crate) use saved::{Content, Saved, StateAuthor};
 pub(crate) use writer::{StateWriter, WriteRequest};
 

@@ -6,9 +6,9 @@ mod holders;
 
 pub(crate) use changes::Content;
 pub(super) use changes::StateDelta;
-pub(super) use holders::SavedHoldings;
+pub(crate) use holders::SavedHoldings;
 
-use super::{FoundHoldings, format};
+use super::format;
 use crate::core::config::FIRST_VERSION;
 use crate::core::{Agent, local};
 use crate::model::{
@@ -17,6 +17,7 @@ use crate::model::{
     TaggedAddress, Weights,
 };
 use crate::node::clock::ClockReading;
+use crate::os;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -32,6 +33,8 @@ pub(crate) struct StateAuthor {
     pub(crate) version: String,
     /// Whether the record says that the node relays along trees.
     pub(crate) is_relay: bool,
+    /// The boot of the host to which the results of checks belong.
+    pub(crate) boot_id: Option<&'static str>,
 }
 
 impl From<&Agent> for StateAuthor {
@@ -43,6 +46,7 @@ impl From<&Agent> for StateAuthor {
             generation: identity.generation,
             version: agent.config().agent_version().to_owned(),
             is_relay: agent.config().is_relay(),
+            boot_id: os::boot_id(),
         }
     }
 }
@@ -57,8 +61,8 @@ pub(crate) struct Saved {
     pub(crate) address_book: Vec<SocketAddr>,
     /// The name of the node that wrote the state; empty in files of format version 1.
     pub(crate) node: String,
-    /// The ids of services that definition files define, which of them are suspended ([`suspended`]), and the version in
-    /// the node's record ([`record_items`]).
+    /// The ids of services that definition files define, which of them are suspended ([`suspended`]), and facts about
+    /// the run ([`run_items`]).
     services_from_files: Vec<String>,
     /// The ids of checks that definition files define, and limits of output ([`LIMIT`]).
     checks_from_files: Vec<String>,
@@ -144,6 +148,16 @@ impl Saved {
         self.services_from_files.iter().any(|item| item == RELAY_MARK)
     }
 
+    /// Whether the host has booted since this state was written. Earlier releases save no boot ID, and an upgrade must not
+    /// withdraw anything. The ID is part of the state, so that no crash can separate it from the results.
+    pub(crate) fn predates_boot(&self) -> bool {
+        self.boot_id().zip(os::boot_id()).is_some_and(|(saved, present)| saved != present)
+    }
+
+    fn boot_id(&self) -> Option<&str> {
+        self.services_from_files.iter().find_map(|item| item.strip_prefix(BOOT_MARK))
+    }
+
     /// The number of registered services.
     pub(crate) fn services(&self) -> usize {
         self.services.len()
@@ -158,7 +172,7 @@ impl Saved {
     /// Like [`Self::restore`], and derives held instances from their holdings. Also returns those that fit this state.
     pub(super) fn restore_with(
         &self,
-        found: Option<&FoundHoldings>,
+        found: Option<&SavedHoldings>,
         moment: ClockReading,
     ) -> (LocalState, Holdings) {
         let mut state = LocalState::default();
@@ -198,8 +212,12 @@ impl Saved {
         for id in self.services_from_files.iter().filter_map(|text| text.strip_prefix(MARK)) {
             InstanceId::new(id).iter().for_each(|id| state.checks.suspend(id));
         }
+        let has_rebooted = self.predates_boot();
+        if has_rebooted {
+            local::forget_results(&mut state, moment.now);
+        }
         let restore =
-            |it: &FoundHoldings| it.saved.restore((&state, self.generation), it.has_rebooted, moment.now);
+            |saved: &SavedHoldings| saved.restore((&state, self.generation), has_rebooted, moment.now);
         let holdings = found.map(restore).unwrap_or_default();
         local::holders::restore(&mut state, &holdings, moment.now);
         local::expire(&mut state, moment.now);
@@ -249,7 +267,7 @@ fn around_entries<'a>(
     let limited =
         local.checks.values().map(|c| &c.definition).filter(|d| d.output_bytes_max != OUTPUT_BYTES_MAX);
     checks.extend(limited.map(|d| limit_of(&d.id, d.output_bytes_max)));
-    services.extend(record_items(&author.version, author.is_relay));
+    services.extend(run_items(&author.version, author.is_relay, author.boot_id));
     ((author.generation, author.node_id), (address_book, author.node.to_string(), services, checks))
 }
 
@@ -258,6 +276,7 @@ fn around_entries<'a>(
 const MARK: char = '\u{1}';
 const VERSION_MARK: &str = "\u{1}\u{1}";
 const RELAY_MARK: &str = "\u{1}\u{2}";
+const BOOT_MARK: &str = "\u{1}\u{3}";
 
 /// An instance that is suspended. Earlier releases register it again at their start.
 fn suspended(id: &str) -> String {
@@ -274,10 +293,12 @@ fn read_limit(text: &str) -> Option<(&str, usize)> {
     Some((id, bytes.parse().ok()?))
 }
 
-/// What the node's record says about the program, which the next run repeats at first. The first releases do not save it.
-fn record_items(version: &str, is_relay: bool) -> Vec<String> {
+/// What the node's record says about the program, which the next run repeats at first, and the boot ID. Earlier releases
+/// do not save all of these.
+fn run_items(version: &str, is_relay: bool, boot_id: Option<&str>) -> Vec<String> {
+    let boot = boot_id.map(|id| format!("{BOOT_MARK}{id}"));
     let version = (version != FIRST_VERSION).then(|| format!("{VERSION_MARK}{version}"));
-    version.into_iter().chain(is_relay.then(|| RELAY_MARK.to_owned())).collect()
+    version.into_iter().chain(is_relay.then(|| RELAY_MARK.to_owned())).chain(boot).collect()
 }
 
 fn save_service(s: &ServiceRecord) -> SavedService {

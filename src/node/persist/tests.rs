@@ -69,6 +69,7 @@ fn author(generation: u64) -> StateAuthor {
         generation: Generation(generation),
         version,
         is_relay: false,
+        boot_id: None,
     }
 }
 
@@ -558,4 +559,20 @@ fn output_limit_of_a_check_is_restored() {
     assert_eq!(&*state.checks["short"].output, "...  well (captured 5 of 11 bytes)");
     let saved = Saved::new(author(1), &state, Vec::new(), MOMENT);
     assert_eq!(saved.restore(MOMENT), state);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn only_another_boot_id_invalidates_saved_results_and_maintenance_survives() {
+    let restored = |boot_id| {
+        let saved = Saved::new(StateAuthor { boot_id, ..author(1) }, &sample(), Vec::new(), MOMENT);
+        let read: Saved = file_value(&file_bytes(&saved).expect("encodes")).expect("decodes");
+        read.restore(MOMENT)
+    };
+    assert_eq!(restored(None), sample());
+    assert_eq!(restored(crate::os::boot_id()), sample());
+    let rebooted = restored(Some("an earlier boot"));
+    assert!(rebooted.checks.keys().eq(sample().checks.keys()));
+    assert!(rebooted.checks.values().all(|check| check.status == CheckStatus::Critical && check.counts()));
+    assert_eq!(rebooted.checks["ttl"].reap_at(), None, "the application has time to start");
 }

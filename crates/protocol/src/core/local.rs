@@ -15,8 +15,8 @@ pub use files::taken_from_callers;
 
 use crate::model::{
     CheckDefinition, CheckId, CheckKind, CheckStatus, DismissalCause, EntryKey, InstanceId, Instant,
-    LocalCheck, LocalCommand, LocalError, LocalState, OUTPUT_BYTES_MAX, ServiceDefinition, captured_output,
-    shorten_output,
+    LocalCheck, LocalCommand, LocalError, LocalState, OUTPUT_BYTES_MAX, RegistrarKind, ServiceDefinition,
+    captured_output, shorten_output,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,6 +24,8 @@ use std::time::Duration;
 /// The text of a result holds the captured output, and what was requested.
 const FINDING_BYTES_MAX: usize = 2 * OUTPUT_BYTES_MAX;
 
+/// The output of a check after [`forget_results`].
+pub(super) const REBOOTED: &str = "no result since the host was rebooted";
 const NODE_REASON: &str = "The node is in maintenance; no reason was given.";
 const SERVICE_REASON: &str = "The service is in maintenance; no reason was given.";
 
@@ -269,6 +271,24 @@ fn ttl_of(definition: &CheckDefinition) -> Option<Duration> {
     match definition.kind {
         CheckKind::Ttl { ttl } => Some(ttl),
         CheckKind::Maintenance | CheckKind::ActiveCheck(_) | CheckKind::Alias(_) => None,
+    }
+}
+
+/// Invalidates the results that were saved before the host booted: the processes that they describe are gone. Each check is
+/// critical until its next result.
+#[doc(hidden)]
+pub fn forget_results(state: &mut LocalState, now: Instant) {
+    let healthy = state.checks.values().filter(|check| check.status != CheckStatus::Critical);
+    for definition in healthy.map(|check| Arc::clone(&check.definition)).collect::<Vec<_>>() {
+        let output = RegistrarKind::of_check(&definition).map_or(REBOOTED, RegistrarKind::unconfirmed);
+        state.checks.put(LocalCheck {
+            status: CheckStatus::Critical,
+            output: Arc::from(output),
+            deadline: ttl_of(&definition).map(|ttl| now + ttl),
+            // An instance gets as much time to start as after its registration. A check of the node has to count at once.
+            critical_since: definition.service_id.is_none().then_some(now),
+            definition,
+        });
     }
 }
 

@@ -1,6 +1,6 @@
 //! The difference between two states, as the journal holds it.
 
-use super::{Saved, SavedCheck, SavedService, StateAuthor, read_limit, record_items, suspended};
+use super::{Saved, SavedCheck, SavedService, StateAuthor, read_limit, run_items, suspended};
 use crate::model::{EntryKey, LocalState};
 use crate::node::clock::ClockReading;
 use imbl::ordmap::DiffItem;
@@ -111,7 +111,7 @@ struct SavedEntry<T> {
 struct Entries {
     services: BTreeMap<String, SavedEntry<SavedService>>,
     checks: BTreeMap<String, SavedEntry<SavedCheck>>,
-    /// The items that describe the version of the node.
+    /// The items that describe the run: its version and its boot.
     version: Vec<String>,
 }
 
@@ -139,7 +139,7 @@ impl Saved {
     }
 
     fn take_entries(&mut self) -> Entries {
-        let version = record_items(self.agent_version(), self.is_relay());
+        let version = run_items(self.agent_version(), self.is_relay(), self.boot_id());
         let mut services_from_files: BTreeSet<String> =
             std::mem::take(&mut self.services_from_files).into_iter().collect();
         let (mut checks_from_files, mut limits) = (BTreeSet::new(), BTreeMap::new());

@@ -16,7 +16,7 @@ use crate::node::clock::ClockReading;
 use crate::node::persist::holders::union;
 use crate::node::persist::saved::SavedHoldings;
 use crate::node::persist::{
-    DataDir, DataDirError, FoundHoldings, HOLDERS, HoldersFile, Saved, file_bytes, file_value,
+    DataDir, DataDirError, HOLDERS, HoldersFile, Saved, StateAuthor, file_bytes, file_value,
 };
 use rand::rngs::SmallRng;
 use rand::seq::{IndexedRandom, SliceRandom};
@@ -287,10 +287,7 @@ impl HolderDay {
         let file = file_bytes(&Saved::new(author(1), state, Vec::new(), moment(self.now))).expect("encodes");
         let text = holdings
             .map(|it| serde_json::to_string(&SavedHoldings::new(it, vec![Generation(1)])).expect("encodes"));
-        let found = text.map(|text| FoundHoldings {
-            saved: serde_json::from_str(&text).expect("decodes"),
-            has_rebooted: false,
-        });
+        let found = text.map(|text| serde_json::from_str(&text).expect("decodes"));
         for process in self.processes.iter_mut().filter(|it| self.now < it.counts_until) {
             process.counts_until = self.now + down + TTL;
         }
@@ -542,8 +539,8 @@ fn save(file: &mut HoldersFile, dir: &DataDir, state: &LocalState, generation: u
     file.around(dir, (state.holdings(), Generation(generation)), || dir.save(&saved)).expect("saves");
 }
 
-fn load(dir: &DataDir, has_rebooted: bool) -> LocalState {
-    let found = dir.load_holdings().expect("reads").map(|found| FoundHoldings { has_rebooted, ..found });
+fn load(dir: &DataDir) -> LocalState {
+    let found = dir.load_holdings().expect("reads");
     HoldersFile::restore(&dir.load().expect("reads").expect("is there"), found.as_ref(), MOMENT).0
 }
 
@@ -568,8 +565,10 @@ fn no_holder_survives_a_reboot() {
     let (day, place) = (day_with_holder(), super::dir());
     let dir = DataDir::open(place.path()).expect("opens");
     save(&mut HoldersFile::default(), &dir, day.agent.local(), 1);
-    assert_eq!(load(&dir, false).services["web"].port, day.processes[0].port);
-    let rebooted = load(&dir, true);
+    assert_eq!(load(&dir).services["web"].port, day.processes[0].port);
+    let earlier = StateAuthor { boot_id: Some("an earlier boot"), ..author(1) };
+    dir.save(&Saved::new(earlier, day.agent.local(), Vec::new(), MOMENT)).expect("saves");
+    let rebooted = load(&dir);
     assert_eq!(rebooted.services["web"].port, DEFINED_PORT);
     assert!(rebooted.checks.values().any(|check| &*check.output == "TTL expired"));
 }
@@ -580,7 +579,7 @@ fn holders_are_ignored_once_an_earlier_release_has_written_the_state() {
     let dir = DataDir::open(place.path()).expect("opens");
     save(&mut HoldersFile::default(), &dir, day.agent.local(), 1);
     dir.save(&Saved::new(author(2), &LocalState::default(), Vec::new(), MOMENT)).expect("saves");
-    assert_eq!(load(&dir, false), LocalState::default());
+    assert_eq!(load(&dir), LocalState::default());
 }
 
 #[test]
@@ -591,7 +590,7 @@ fn holders_still_fit_the_old_state_if_the_new_one_cannot_be_written() {
     save(&mut file, &dir, day.agent.local(), 1);
     let fails = || Err(DataDirError::InUse { dir: place.path().to_owned(), holder: String::new() });
     assert!(file.around(&dir, (&Holdings::default(), Generation(2)), fails).is_err());
-    assert!(load(&dir, false).holdings().get("web").is_some_and(|it| it.definition.is_some()));
+    assert!(load(&dir).holdings().get("web").is_some_and(|it| it.definition.is_some()));
 }
 
 #[test]

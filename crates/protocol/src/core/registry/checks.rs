@@ -5,8 +5,9 @@
 //! together do not keep running together. Each further run starts an interval after the end of the previous
 //! one, so that a slow target never has two runs at once.
 //!
-//! A check that was registered as critical often waits for a program that is being started, and its instance gets no
-//! callers meanwhile. So its first run comes sooner, and it is repeated after short pauses until it succeeds. The
+//! A check that was registered as critical, or whose host has rebooted, often waits for a program that is being started,
+//! and its instance gets no callers meanwhile.
+//! So its first run comes sooner, and it is repeated after short pauses until it succeeds. The
 //! pauses grow with the time so far, until they reach the interval.
 //!
 //! A status changes after as many successes or failures in a row as the definition demands. Only the very
@@ -14,6 +15,7 @@
 //!
 //! This module does not run checks. The caller does, and returns each result with the number of its run.
 
+use crate::core::local::REBOOTED;
 use crate::model::{ActiveCheck, CheckId, CheckKind, CheckStatus, Instant, LocalCheck};
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
@@ -121,7 +123,7 @@ impl Schedule {
             return false;
         }
         let replaced = self.remove(id);
-        if check.awaits_result() {
+        if check.awaits_result() || &*check.output == REBOOTED {
             self.waiting.insert(id.clone(), now);
         }
         let due = now + self.first_run_within(id).mul_f64(self.rng.random());
