@@ -10,9 +10,10 @@
 //! most of a service. When silent hosts are kept, zones do not count either, because the caller's zone may have no others.
 
 use super::View;
+use super::lookup::evidence::HostDoubt;
 use super::table::{Instance, Node};
 use super::zones::ZoneCensus;
-use crate::model::{Health, PortToCheck, ServiceLocality, Silence, Weights};
+use crate::model::{Health, ServiceLocality, Weights};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
@@ -68,14 +69,6 @@ pub struct InstanceRank {
     /// Why it is in a later group: `standby`, `silent`, `flapping`, `zone`, `overflow` if it is in the caller's own zone,
     /// `warning` for a caller that prefers passing instances, or `unhealthy`.
     pub reason: Option<&'static str>,
-}
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
-enum HostDoubt {
-    #[default]
-    None,
-    Flapping,
-    Silent,
 }
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
@@ -153,15 +146,6 @@ impl<'a> RankedCandidate<'a> {
     }
 }
 
-impl Node {
-    /// Whether nothing shows that the instance still answers. Without a port that others can try, only its agent shows that.
-    pub fn is_silent_for(&self, instance: &Instance) -> bool {
-        let has_port =
-            || matches!(instance.record.port_to_check(self.record.addr.ip()), PortToCheck::Port(_));
-        self.agent.silence.is_some_and(|silence| silence == Silence::Host || !has_port())
-    }
-}
-
 impl View {
     /// The agent's settings for the preference rule.
     pub const fn preference(&self) -> PreferenceSettings {
@@ -235,6 +219,9 @@ impl View {
             let tier_of = |it: &RankedCandidate<'_>| (it.key.is_unhealthy, it.key.priority);
             for tier in sorted.chunk_by_mut(|a, b| tier_of(a) == tier_of(b)) {
                 let tolerated = self.tolerate_doubts(tier);
+                if scope == PreferenceScope::Silence && tolerated != HostDoubt::Silent {
+                    self.keep_needed_primaries(tier);
+                }
                 let mixes_silent = tolerated == HostDoubt::Silent && tier.iter().any(|it| !it.is_silent);
                 if let Some(census) = &self.zones
                     && scope == PreferenceScope::Zone
@@ -256,6 +243,21 @@ impl View {
         }
     }
 
+    /// A caller that gets all priorities chooses among them itself. Standbys must not displace silent primaries, so it gets
+    /// the primaries that the whole rule would keep.
+    fn keep_needed_primaries(&self, all: &mut [&mut RankedCandidate<'_>]) {
+        if all.iter().all(|candidate| !candidate.is_silent) {
+            return;
+        }
+        let priority = |candidate: &&mut RankedCandidate<'_>| candidate.instance.record.priority();
+        all.sort_by_key(priority);
+        if let Some(primaries) = all.chunk_by_mut(|a, b| priority(a) == priority(b)).next()
+            && self.tolerate_doubts(primaries) == HostDoubt::Silent
+        {
+            primaries.iter_mut().for_each(|primary| primary.key.doubt = HostDoubt::None);
+        }
+    }
+
     /// Ignores the doubts about the instances of one priority that would overload the others. Returns the worst doubt
     /// that is ignored.
     fn tolerate_doubts(&self, tier: &mut [&mut RankedCandidate<'_>]) -> HostDoubt {
@@ -273,16 +275,18 @@ impl View {
 }
 
 /// Sets the distances of the instances of one priority. Instances with a warning count as a zone's capacity only if
-/// none passes, so callers prefer another zone to an own one that has nothing but warnings.
+/// none passes, so callers prefer another zone to an own one that has nothing but warnings. Likewise, instances with a weight
+/// of 0 count only if all have it.
 fn choose_zones(census: &ZoneCensus, tier: &mut [&mut RankedCandidate<'_>], tolerated: HostDoubt) {
     let zone_of = |it: &&mut RankedCandidate<'_>| {
         census.zone_of(ServiceLocality::of_instance(&it.instance.record, &it.node.record))
     };
     let zones: Vec<ServiceLocality> = tier.iter().map(zone_of).collect();
     let trusted = || tier.iter().zip(&zones).filter(|(it, _)| it.key.doubt == tolerated);
-    let health = trusted().map(|(it, _)| it.health).min();
+    let fitness = |candidate: &RankedCandidate<'_>| (candidate.weight == 0, candidate.health);
+    let best = trusted().map(|(it, _)| fitness(it)).min();
     let mut capacities = BTreeMap::new();
-    for (it, zone) in trusted().filter(|(it, _)| Some(it.health) == health) {
+    for (it, zone) in trusted().filter(|(it, _)| Some(fitness(it)) == best) {
         *capacities.entry(zone).or_default() += it.capacity;
     }
     let chosen = census.choose(&capacities);

@@ -119,7 +119,14 @@ fn in_cluster(catalog: &ModelCatalog, cluster: &ModelCluster, request: &ModelReq
         && let Some(enough) =
             [steady, not_silent].into_iter().find(|rest| 2 * 8 * total(rest) >= eighths * total(&found))
     {
-        found = enough;
+        let primaries = |all: &Instances<'_>| {
+            total(&all.iter().copied().filter(|instance| Some(instance.priority) == lowest).collect())
+        };
+        let needs_silent = request.only_silence && 2 * 8 * primaries(&enough) < eighths * primaries(&found);
+        found.retain(|instance| {
+            enough.iter().any(|kept| kept.number == instance.number)
+                || (needs_silent && Some(instance.priority) == lowest)
+        });
     }
     // Step 6.
     let is_mixed = found.iter().any(|it| is_silent(it)) && found.iter().any(|it| !is_silent(it));
@@ -135,8 +142,12 @@ fn in_cluster(catalog: &ModelCatalog, cluster: &ModelCluster, request: &ModelReq
         return vec![weighted(found, request)];
     }
     let zone = |it: &ModelInstance| it.location.unwrap_or(it.host.location).0;
-    let counted: Instances<'_> =
-        found.iter().copied().filter(|it| passes(it) || !found.iter().any(|it| passes(it))).collect();
+    let mut counted = found.clone();
+    for is_fit in [|instance: &ModelInstance| weight(instance) > 0, passes] {
+        if counted.iter().any(|instance| is_fit(instance)) {
+            counted.retain(|instance| is_fit(instance));
+        }
+    }
     let capacity = |is_wanted: &dyn Fn(&str) -> bool| -> usize {
         counted.iter().filter(|it| is_wanted(zone(it))).map(|it| usize::from(it.weights.passing)).sum()
     };

@@ -4,9 +4,15 @@ use super::ViewBuilder;
 use super::withdrawal_limit::WithdrawalLimit;
 use crate::model::{CheckStatus, Member, MemberStatus, OnAgentFailure, OpenPorts, PortToCheck, Silence};
 use crate::view::log::ChangeKind;
+use crate::view::lookup::evidence::AgentlessEvidence;
 use crate::view::table::{Check, Folded, Instance, Node, Substitute, fold};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+
+const FLAPPING_OUTPUT: &str =
+    "Agent alive again, but it keeps failing; a last resort until it has been alive for a while";
+const KEPT_OUTPUT: &str =
+    "Agent not reachable; kept as a last resort, because the agents of too many instances failed";
 
 /// What matters of a member for its instances.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -16,8 +22,8 @@ pub(in crate::view) struct AgentState {
     pub(in crate::view) silence: Option<Silence>,
     restarting: bool,
     /// The agent is alive again, but keeps failing.
-    held: bool,
-    open_ports: Option<Arc<OpenPorts>>,
+    pub(in crate::view) held: bool,
+    pub(in crate::view) open_ports: Option<Arc<OpenPorts>>,
 }
 
 impl AgentState {
@@ -143,15 +149,6 @@ impl ViewBuilder {
     }
 }
 
-/// Keeps all instances of a node as a last resort.
-fn last_resorts(node: &Node, output: &str) -> Option<Arc<BTreeMap<Box<str>, Substitute>>> {
-    let check = Check::serf(CheckStatus::Warning, output, node.serf.create_index, node.serf.modify_index);
-    let all = node.instances.values().map(|instance| instance.record.id().into());
-    let all: BTreeMap<_, _> =
-        all.map(|id| (id, Substitute { check: check.clone(), is_held: true })).collect();
-    (!all.is_empty()).then(|| Arc::new(all))
-}
-
 /// What replaces `serfHealth` for the instances of a node. `None` if nothing does.
 pub(super) fn substitutes(
     node: &Node,
@@ -160,39 +157,26 @@ pub(super) fn substitutes(
     if node.agent.status.is_live() {
         return None;
     }
-    if node.agent.held {
-        let output =
-            "Agent alive again, but it keeps failing; a last resort until it has been alive for a while";
-        return last_resorts(node, output);
-    }
-    if node.record.on_agent_failure() == OnAgentFailure::Critical {
-        return None;
-    }
-    let mut passing: BTreeMap<usize, Check> = BTreeMap::new();
-    let mut held: Option<Check> = None;
-    let (created, modified) = (node.serf.create_index, node.serf.modify_index);
+    let mut known: BTreeMap<AgentlessEvidence, Substitute> = BTreeMap::new();
     let substitute = |instance: &Arc<Instance>| {
         let id = instance.record.id();
-        match instance.record.port_to_check(node.record.addr.ip()) {
-            PortToCheck::Port(port) => {
-                let members = *node.agent.open_ports.as_ref()?.get(&port)?;
-                let check = passing.entry(members).or_insert_with(|| {
-                    let plural = if members == 1 { "" } else { "s" };
-                    let output = format!("Agent not reachable, answers to {members} member{plural}");
-                    Check::serf(CheckStatus::Passing, &output, created, modified)
-                });
-                Some((id.into(), Substitute { check: check.clone(), is_held: false }))
+        let evidence = node.evidence_without_agent(instance);
+        let (status, output) = match evidence {
+            AgentlessEvidence::OpenPort(members) => {
+                let plural = if members == 1 { "" } else { "s" };
+                (CheckStatus::Passing, format!("Agent not reachable, answers to {members} member{plural}"))
             }
-            PortToCheck::None if limit.is_held(&node.folded, id) => {
-                let check = held.get_or_insert_with(|| {
-                    let output = "Agent not reachable; kept as a last resort, because the agents of too many instances \
-                                  failed";
-                    Check::serf(CheckStatus::Warning, output, created, modified)
-                });
-                Some((id.into(), Substitute { check: check.clone(), is_held: true }))
+            AgentlessEvidence::FlappingHold => (CheckStatus::Warning, FLAPPING_OUTPUT.to_owned()),
+            AgentlessEvidence::Uncheckable if limit.is_held(&node.folded, id) => {
+                (CheckStatus::Warning, KEPT_OUTPUT.to_owned())
             }
-            PortToCheck::None | PortToCheck::Forbidden => None,
-        }
+            AgentlessEvidence::Uncheckable | AgentlessEvidence::Nothing => return None,
+        };
+        let substitute = known.entry(evidence).or_insert_with(|| Substitute {
+            check: Check::serf(status, &output, node.serf.create_index, node.serf.modify_index),
+            is_held: status != CheckStatus::Passing,
+        });
+        Some((id.into(), substitute.clone()))
     };
     let found: BTreeMap<_, _> = node.instances.values().filter_map(substitute).collect();
     (!found.is_empty()).then(|| Arc::new(found))

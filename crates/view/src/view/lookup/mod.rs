@@ -5,13 +5,15 @@
 //! over HTTP. The order of the steps matters, which is why no interface selects instances itself:
 //!
 //! 1. *Match*: tags, port, node, metadata and filter.
-//! 2. *Health*: which of the matching instances are usable, and whether last resorts are needed ([`super::last_resort`]).
+//! 2. *Health*: which of the matching instances are usable ([`evidence`]), and whether last resorts are needed
+//!    ([`super::last_resort`]).
 //! 3. *Address family*, but never so that a standby replaces a primary. Applications ask for A and AAAA records together.
 //! 4. *Rank* ([`super::preference`]).
 //!
 //! `docs/preference.md` states the rule for users, and the agent's test `lookup_model` compares every interface with it.
 
 mod address;
+pub(super) mod evidence;
 mod request;
 
 pub use address::{AddressFamily, InstanceAddress};
