@@ -24,6 +24,7 @@ mod lifecycle;
 mod membership;
 mod names;
 mod repair;
+mod returns;
 mod scale;
 mod sealed;
 mod silence;

@@ -64,6 +64,28 @@ fn host_without_power_is_avoided_long_before_its_verdict() {
 }
 
 #[test]
+fn true_reports_do_not_slow_down_the_next_ones() {
+    each_seed(2, |seed| {
+        let (mut world, hosts) = calm("true_reports", seed, 0);
+        let (mut avoided, mut used) = (Vec::new(), Vec::new());
+        for round in 0..31 {
+            let frozen = [hosts[round * 7 % hosts.len()]];
+            world.pause(frozen[0]);
+            avoided
+                .push(time_until(&mut world, |world| opinions(world, &hosts, &frozen).all(|avoids| avoids)));
+            world.run_for(secs(2).saturating_sub(avoided[round]));
+            world.resume(frozen[0]);
+            used.push(time_until(&mut world, |world| !opinions(world, &hosts, &frozen).any(|avoids| avoids)));
+            world.run_for(secs(2) + ms(round as u64 * 377 % 1_000));
+        }
+        avoided.sort_unstable();
+        used.sort_unstable();
+        println!("avoided after {:?}, used again after {:?} (medians)", avoided[15], used[15]);
+        assert!(avoided[15] <= ms(1_100) && used[30] <= ms(100), "{avoided:?} {used:?}");
+    });
+}
+
+#[test]
 fn host_that_stops_again_and_again_is_used_as_soon_as_it_runs() {
     each_seed(3, |seed| {
         let (mut world, hosts) = calm("host_that_stops", seed, 0);

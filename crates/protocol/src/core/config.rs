@@ -319,6 +319,12 @@ impl Config {
         rtt.map_or(timeout, |rtt| (rtt * ROUND_TRIPS).clamp(timeout / 5, timeout))
     }
 
+    /// Whether this node marks its returns in its table. Its first record after an upgrade repeats the record of the earlier
+    /// release, which does not promise that.
+    pub(crate) fn marks_returns(&self) -> bool {
+        self.is_relay() && !self.agent_version().starts_with("0.2.")
+    }
+
     /// The worst local health score, or 0 if local health is not used.
     pub(crate) fn health_max(&self) -> u32 {
         match self.membership {

@@ -28,13 +28,15 @@ pub(crate) enum Signal {
     MemberChanged(NodeKey),
     /// A member was forgotten. One that had failed may come back at `addr`, which the lifecycle remembers.
     MemberRemoved { key: NodeKey, addr: Option<SocketAddr> },
+    /// A member is back, and readers wait for its table. With `from`, no rumour will bring it.
+    TableAwaited { owner: NodeKey, from: Option<SocketAddr> },
     /// A probe of this member took this long.
     RoundTrip(NodeKey, Duration),
     /// This agent has a new report about the ports of a member, or withdraws it.
     PortsChecked { subject: NodeKey, report: Option<Bytes> },
 
-    // ---- for the local registry
-    /// Readers see a change in this node or in its entries.
+    // ---- for the local registry and the member list
+    /// Something has changed about this node or its table.
     NodeChanged(NodeKey),
 
     // ---- for the lifecycle

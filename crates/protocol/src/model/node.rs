@@ -30,6 +30,8 @@ const SUSPICION_MIN_FIELD: u16 = 3;
 const JOIN_PROGRAM_FIELD: u16 = 5;
 /// The extension field of a node that relays records along trees and reads packed frames.
 const RELAY_FIELD: u16 = 6;
+/// The extension field of a node that marks its returns in its table.
+const RETURN_MARKS_FIELD: u16 = 7;
 /// The `suspicion_min` of nodes whose record has no such field.
 const SUSPICION_MIN: Duration = Duration::from_secs(2);
 
@@ -99,6 +101,15 @@ impl NodeRecord {
         } else {
             self.extensions.remove(&RELAY_FIELD);
         }
+    }
+
+    /// Whether the node marks its returns in its table.
+    pub(crate) fn marks_returns(&self) -> bool {
+        self.extensions.contains_key(&RETURN_MARKS_FIELD)
+    }
+
+    pub(crate) fn promise_return_marks(&mut self) {
+        self.extensions.insert(RETURN_MARKS_FIELD, Vec::new());
     }
 
     /// The node's own setting of `suspicion_min`: the time that it needs to refute a suspicion.

@@ -24,6 +24,8 @@ pub mod query;
 #[doc(hidden)]
 pub mod readiness;
 pub mod record;
+#[doc(hidden)]
+pub mod return_mark;
 pub mod seal;
 #[cfg(test)]
 mod tests;

@@ -5,7 +5,7 @@
 
 use super::codec::{self, Malformed};
 use super::frame::Epoch;
-use crate::model::{EntryKey, Incarnation, NodeKey, Port};
+use crate::model::{EntryKey, Generation, Incarnation, NodeKey, Port, Version};
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
@@ -37,6 +37,16 @@ impl PortReport {
     /// Encodes the body of an entry.
     pub fn encode(&self) -> Vec<u8> {
         codec::encode(self)
+    }
+
+    /// Like [`Self::encode`], followed by how far the reporter's copy of the node's table is complete.
+    pub(crate) fn encode_with_table(&self, table: (Generation, Version)) -> Vec<u8> {
+        codec::encode(&(self, table))
+    }
+
+    /// What [`Self::encode_with_table`] has appended. Earlier releases append nothing.
+    pub(crate) fn table_in(body: &[u8]) -> Option<(Generation, Version)> {
+        codec::decode::<(Self, _)>(body).ok().map(|(_, table)| table)
     }
 }
 

@@ -8,6 +8,7 @@
 use super::grid::{ExpectedRow, ObserverGrid};
 use super::{NodeState, OwnerIx};
 use crate::model::{EntryKey, Generation, Instant, Version};
+use shoal_protocol::wire::return_mark::RETURN_MARK_KIND;
 use std::collections::BTreeMap;
 
 /// A write or a deletion of an entry by its owner.
@@ -322,7 +323,8 @@ impl CatalogOracle {
 
     /// Spares a visit to each cell of the many rows that all observers show.
     fn may_be_unseen(&self, row: usize) -> bool {
-        self.grid.wrong_in(row) > 0 || self.slots[row].ops.last().is_some_and(|op| op.content.is_none())
+        let OracleSlot { key, ops, .. } = &self.slots[row];
+        is_measured(key) && (self.grid.wrong_in(row) > 0 || ops.last().is_some_and(|op| op.content.is_none()))
     }
 
     fn unseen_in(&self, row: usize, observer: usize) -> impl Iterator<Item = UnseenWrite> + use<> {
@@ -397,6 +399,11 @@ impl CatalogOracle {
         });
         ExpectedEntry::OneOf(same.map(|(_, number)| number).collect())
     }
+}
+
+/// Whether the writes of an entry count as changes of the catalog. A return mark is news about a member.
+pub(super) const fn is_measured(key: &EntryKey) -> bool {
+    !matches!(key, EntryKey::Unknown(RETURN_MARK_KIND, _))
 }
 
 /// Those of `ops` that follow the view `cell`, and would have changed it for readers.

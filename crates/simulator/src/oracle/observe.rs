@@ -1,6 +1,7 @@
 //! Handles the events that agents report. Each event updates the tables of views, and is checked against the
 //! invariants and measured.
 
+use super::catalog::is_measured;
 use super::members::ObservedMember;
 use super::{FalseFailure, NodeState, Oracle, OwnerIx, Standing, Verdict, content};
 use crate::HostId;
@@ -244,7 +245,7 @@ impl Oracle {
         if own || (state == NodeState::Crashed && self.catalog.is_wrong(owner, key, column)) {
             self.catalog.update_expected_of(owner, key, state);
         }
-        if let Some(arrival) = arrival {
+        if let Some(arrival) = arrival.filter(|_| is_measured(key)) {
             self.record_arrival(owner, column, &arrival, now);
         }
         Ok(())

@@ -63,10 +63,7 @@ fn each_question_gets_an_answer_and_only_advice_that_helps() {
         (
             "migration=6s",
             CLUSTER,
-            &[
-                "6 live hosts are marked failed",
-                "Not advised: with suspicion_min = \"6s\" and suspicion_mult = 6, more calls fail",
-            ],
+            &["6 live hosts are marked failed", "Better with suspicion_min = \"6s\" and suspicion_mult = 6"],
         ),
         (
             "upgrade=25%",
@@ -81,6 +78,17 @@ fn each_question_gets_an_answer_and_only_advice_that_helps() {
         let answer = ask(question, cluster);
         assert!(parts.iter().all(|part| answer.contains(part)), "{question}: {answer}");
     }
+}
+
+#[test]
+fn remedy_that_makes_more_calls_fail_is_not_advised() {
+    let rehearsal = rehearsal("migration=6s", CLUSTER).expect("it applies");
+    let advice = rehearsal.advice_for_runs(&[&|_| Some(1.0)], &[&|_| Some(2.0)]);
+    let refusal = advice.expect("there is a remedy").expect_err("it does harm");
+    assert!(
+        refusal.starts_with("Not advised: with suspicion_min") && refusal.contains("more calls fail"),
+        "{refusal}"
+    );
 }
 
 #[test]

@@ -61,7 +61,7 @@ impl Agent {
         }
         datagram.frames.others = others;
         self.transport.reuse(datagram);
-        self.replica.run_pulls(self.members.peers(), &mut self.cx);
+        self.replica.run_pulls(&self.members, &mut self.cx);
         self.settle();
     }
 
@@ -211,6 +211,7 @@ impl Agent {
                 self.replica.handle_stall(late, now);
             }
         }
+        self.replica.mark_return(&self.members, &mut self.cx);
         self.transport.handle_timeout(&self.members, &mut self.cx);
         self.with_members(MemberList::handle_timeout);
         self.with_lifecycle(Lifecycle::handle_timeout);
@@ -221,7 +222,7 @@ impl Agent {
         self.replica.retry_branches(&self.members, &mut self.cx);
         self.drain();
         // These two serve the timers of the replica and of the rumours, and also run after each datagram.
-        self.replica.run_pulls(self.members.peers(), &mut self.cx);
+        self.replica.run_pulls(&self.members, &mut self.cx);
         self.settle();
     }
 
@@ -275,6 +276,7 @@ impl Agent {
         self.drain();
         self.cx.sender = None;
         loop {
+            self.members.review_returns(self.replica.catalog(), &mut self.cx);
             self.with_registry(LocalRegistry::follow_others);
             self.with_lifecycle(Lifecycle::follow_members);
             if !self.drain() {
@@ -321,7 +323,11 @@ impl Agent {
             Signal::PortsChecked { subject, report } => {
                 replica.own_table(members).tell_port_report(subject, report, cx)
             }
-            Signal::NodeChanged(key) => registry.note_changed(key),
+            Signal::TableAwaited { owner, from } => replica.pull_returned(owner, from, cx.now),
+            Signal::NodeChanged(key) => {
+                members.note_changed(key, cx);
+                registry.note_changed(key);
+            }
             Signal::OwnTableSeen(head) => {
                 self.with_lifecycle(|it, lower, cx| it.handle_own_head(&head, lower, cx))
             }

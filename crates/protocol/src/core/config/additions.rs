@@ -47,6 +47,8 @@ additions! {
     exchanges_coordinates,
     /// A member that keeps failing is held back.
     damps_members,
+    /// A member that comes back is shown once its table is up to date.
+    ties_returns_to_tables,
     /// A restart is announced again when the state of its member changes.
     spreads_restarts,
     /// The ports of a member whose agent does not answer can be checked.

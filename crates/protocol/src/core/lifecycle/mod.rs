@@ -115,6 +115,9 @@ fn own_record(keys: &Keys, cx: &Cx) -> NodeRecord {
     node.set_suspicion_min(cx.config.suspicion_min);
     node.set_join_program(cx.config.has_join_program().then(|| cx.own.join_program()));
     node.set_relay(cx.config.is_relay());
+    if cx.config.marks_returns() {
+        node.promise_return_marks();
+    }
     keys.describe(&mut node);
     node
 }

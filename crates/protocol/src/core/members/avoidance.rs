@@ -84,6 +84,8 @@ struct SilenceReport {
     since: Instant,
     belief: Belief,
     believed_at: Instant,
+    /// The member was heard again only after the report had proved right.
+    was_right: bool,
     /// The first ping that is not answered yet, and the last one.
     unanswered_since: Option<Instant>,
     pinged: Instant,
@@ -170,6 +172,7 @@ impl Avoidance {
             since: now,
             belief: if is_doubted { Belief::Doubted } else { Belief::Believed },
             believed_at: now,
+            was_right: false,
             unanswered_since: None,
             pinged: now,
             host: HostEvidence::Unknown,
@@ -190,11 +193,14 @@ impl Avoidance {
     /// No report about the member stands. `is_alive` says whether that is because it runs.
     pub(crate) fn handle_end(&mut self, key: NodeKey, is_alive: bool, config: &Config, now: Instant) {
         let Some(report) = self.reports.remove(&key) else { return };
-        // A host that was stalled for seconds was really silent, and will be the next time.
-        let was_wrong = report.belief != Belief::Believed || now.since(report.since) < config.probe_timeout;
-        if is_alive && was_wrong {
+        if is_alive && !report.is_right(config, now) {
             self.mistakes.entry(key).or_default().add(config, now);
             self.all_mistakes.add(config, now);
+        } else if is_alive {
+            // A stall that ends just after its report looks like a mistake. Only mistakes that outnumber true reports count.
+            for mistakes in self.mistakes.get_mut(&key).into_iter().chain([&mut self.all_mistakes]) {
+                mistakes.count = mistakes.count.saturating_sub(1);
+            }
         }
         if is_alive && report.belief == Belief::Believed && self.reports.len() + 1 >= MANY {
             self.recovers_until = now + config.probe_interval * RECOVERY_INTERVALS;
@@ -219,6 +225,7 @@ impl Avoidance {
             return;
         };
         report.unanswered_since = None;
+        report.was_right = report.is_right(config, now);
         if std::mem::replace(&mut report.belief, Belief::Disproved(now)) == Belief::Believed {
             self.output.push_back(AvoidanceOutput::Changed(key));
         }
@@ -318,6 +325,11 @@ impl Avoidance {
 }
 
 impl SilenceReport {
+    /// A host that was stalled was really silent, and will be the next time, however its return becomes known.
+    fn is_right(&self, config: &Config, now: Instant) -> bool {
+        self.was_right || (self.belief == Belief::Believed && now.since(self.since) >= config.probe_timeout)
+    }
+
     /// Decides what has waited for long enough. Returns whether anything changed.
     fn review(&mut self, most_hosts_run: bool, config: &Config, now: Instant) -> bool {
         let before = (self.belief, self.awaits_ports);

@@ -128,6 +128,12 @@ impl MemberList {
             state: known.state,
             addr: known.addr,
         };
+        if let Some(table) = &row.table
+            && known.state.is_live()
+            && catalog.wants(row.key, table)
+        {
+            self.returns.note_vouched(row.key, table);
+        }
         if !self.is_about_the_forgotten(&update, catalog) {
             let (by, is_new) = (self.peers().live_at(from), self.peers().get(row.key).is_none());
             self.swim.handle_update(&update, false, by, cx.now);
@@ -169,6 +175,10 @@ impl MemberList {
         evidence: Evidence<'_>,
         cx: &mut Cx,
     ) {
+        // An announcement keeps instances in use. It does not bring back failed ones, whose entries may be outdated.
+        if self.returns.is_gone(notice.key) && evidence.catalog.owner(notice.key).is_some() {
+            return;
+        }
         let output = self.restarts.handle_notice(from, &notice, self.swim.peers(), cx.now);
         if output.confirm {
             cx.out.send(from, &[Frame::LeaveAck(cx.own.key(), notice.epoch.generation())]);
@@ -348,7 +358,7 @@ impl MemberList {
             self.run_avoidance(cx);
         }
         while cx.own.serves_host()
-            && let Some(key) = self.damping.release(now).or_else(|| self.returns.release(now))
+            && let Some(key) = self.damping.release(now)
         {
             cx.out.emit(Event::MemberChanged(key));
         }

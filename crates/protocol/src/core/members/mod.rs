@@ -2,8 +2,8 @@
 //!
 //! [`swim`] decides the state of a member. The other modules refine it for readers, each with evidence of its own:
 //! announced [`restarts`], [`silence`] notices, a [`headcount`] after many failures, and [`port_checks`].
-//! [`avoidance`] decides which reports make callers avoid a host. [`MemberList`] connects them: this file has what it
-//! answers, `inputs` what it is given, and `outputs` what follows from that.
+//! [`avoidance`] decides which reports make callers avoid a host, and [`returns`] when they use it again.
+//! [`MemberList`] connects them: this file has what it answers, `inputs` what it is given, and `outputs` what follows from that.
 
 mod avoidance;
 mod coordinates;
@@ -42,7 +42,7 @@ use port_checks::PortChecks;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use restarts::Restarts;
-use returns::DelayedReturns;
+use returns::Returns;
 use silence::SilenceNotices;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -53,7 +53,7 @@ use swim::{Peer, Swim};
 pub(crate) struct MemberList {
     swim: Swim,
     damping: Damping,
-    returns: DelayedReturns,
+    returns: Returns,
     coordinates: Coordinates,
     restarts: Restarts,
     port_checks: PortChecks,
@@ -77,7 +77,7 @@ impl MemberList {
         Self {
             swim: Swim::new(cx.own.key(), epoch, cx.own.addr(), cx.config.clone(), seed, cx.now),
             damping: Damping::default(),
-            returns: DelayedReturns::default(),
+            returns: Returns::default(),
             // These draw from copies, so that the agent's other random choices do not depend on them.
             coordinates: Coordinates::new(cx.rng.clone().random()),
             headcount: Headcount::new(cx.rng.clone()),
@@ -114,6 +114,11 @@ impl MemberList {
     /// What decides how often a rumour is sent.
     pub(crate) fn need(&self) -> Need {
         Need { live: self.peers().live().len(), factor: self.swim.loss_factor() }
+    }
+
+    /// Whether probes show that the network loses a fifth of all datagrams or more.
+    pub(crate) fn is_lossy(&self) -> bool {
+        self.swim.loss_factor() > 1.0
     }
 
     /// The addresses of up to `count` random live members.
@@ -154,13 +159,23 @@ impl MemberList {
         if key == cx.own.key() {
             return Some(self.own_member(cx));
         }
+        self.actual(key, cx).map(|actual| self.returns.shown(actual))
+    }
+
+    /// Whether readers see the member as absent only because its table may be outdated.
+    pub(crate) fn awaits_table(&self, key: NodeKey) -> bool {
+        self.returns.awaits_table(key)
+    }
+
+    /// Another member, without regard to its table.
+    fn actual(&self, key: NodeKey, cx: &Cx) -> Option<Member> {
         let peer = self.peers().get(key)?;
         let replaced = self.swim.is_replaced(key);
-        let held = self.damping.is_held(key) && !replaced;
+        let held = self.damping.is_held(key) && peer.state.is_live() && !replaced;
         let has_announced = self.restarts.is_restarting(key, peer) && !replaced;
         let is_off = has_announced && self.port_checks.is_switched_off(key, peer);
         let restarting = has_announced && !is_off;
-        let is_hidden = held || replaced || is_off || self.returns.is_delayed(key);
+        let is_hidden = held || replaced || is_off;
         let status = match peer.state {
             Liveness::Alive | Liveness::Suspect | Liveness::Down if restarting => MemberStatus::Suspect,
             Liveness::Alive | Liveness::Suspect if is_hidden => MemberStatus::Failed,
@@ -169,7 +184,7 @@ impl MemberList {
             Liveness::Down => MemberStatus::Failed,
             Liveness::Left => MemberStatus::Left,
         };
-        let is_reported = status.is_live() && self.is_reported_silent(key, peer, &cx.config);
+        let is_reported = (status.is_live() || held) && self.is_reported_silent(key, peer, &cx.config);
         let silence = is_reported.then(|| self.avoidance.silence(key)).flatten();
         let silence = silence.map(|it| if self.is_host_reached(key, peer) { Silence::Agent } else { it });
         Some(Member {

@@ -3,14 +3,15 @@
 
 use super::avoidance::AvoidanceOutput;
 use super::headcount::HeadcountOutput;
-use super::port_checks::has_states;
 use super::port_checks::{PortCheckContext, PortCheckOutput, PortChecks};
+use super::returns::{ReturnFacts, ReturnStep};
 use super::swim::SwimOutput;
 use super::{Evidence, MemberList};
 use crate::core::context::Cx;
 use crate::core::event::Event;
+use crate::core::replica::catalog::Catalog;
 use crate::core::signal::{OutgoingSwim, Signal};
-use crate::model::{MemberStatus, NodeKey, NodeRecord};
+use crate::model::{NodeKey, NodeRecord};
 use crate::wire::Frame;
 use crate::wire::frame::{
     Accusation, Charge, CoordinateMessage, Liveness, MemberUpdate, SilenceNotice, SwimFrame, SwimMessage,
@@ -81,7 +82,8 @@ impl MemberList {
             SwimOutput::Removed(key, addr) => {
                 self.coordinates.forget(key);
                 self.damping.forget(key);
-                self.returns.set_down(key, false);
+                self.returns.forget(key);
+                self.port_checks.forget(key);
                 self.restarts.remove(key);
                 self.avoidance.forget(key);
                 cx.out.signal(Signal::MemberRemoved { key, addr });
@@ -164,10 +166,7 @@ impl MemberList {
         while let Some(output) = self.port_checks.poll() {
             match output {
                 PortCheckOutput::Connect(check) => cx.out.emit(Event::PortCheckDue(check)),
-                PortCheckOutput::Changed(key) => {
-                    self.note_down(key, cx);
-                    cx.out.emit(Event::MemberChanged(key));
-                }
+                PortCheckOutput::Changed(key) => cx.out.emit(Event::MemberChanged(key)),
                 PortCheckOutput::Ping(key) => {
                     self.plain_ping(key).into_iter().for_each(|(addr, ping)| cx.out.send(addr, &[ping]))
                 }
@@ -268,15 +267,39 @@ impl MemberList {
         cx.out.emit(Event::MemberChanged(key));
     }
 
-    /// Remembers whether readers see a member that is not live as failed.
-    fn note_down(&mut self, key: NodeKey, cx: &Cx) {
-        if self.peers().get(key).is_some_and(|peer| !peer.state.is_live()) {
-            self.returns.set_down(key, self.get(key, cx).is_some_and(|it| it.status == MemberStatus::Failed));
+    /// The member or its table has changed.
+    pub(crate) fn note_changed(&mut self, key: NodeKey, cx: &Cx) {
+        if cx.config.ties_returns_to_tables() {
+            self.returns.note_changed(key);
+        }
+    }
+
+    /// Call this at the end of each input: shows the members that are back and whose tables have arrived.
+    pub(crate) fn review_returns(&mut self, catalog: &Catalog, cx: &mut Cx) {
+        while let Some(key) = self.returns.take_due(cx.now) {
+            let (Some(actual), Some(peer)) = (self.actual(key, cx), self.swim.peers().get(key)) else {
+                continue;
+            };
+            let is_reported = self.is_reported_silent(key, peer, &cx.config);
+            let facts = ReturnFacts {
+                current: (peer.epoch, peer.incarnation),
+                is_reported,
+                is_lossy: self.is_lossy(),
+                is_behind_reports: self.port_checks.is_table_behind_reports(key, catalog),
+                catalog,
+            };
+            match self.returns.review(&actual, &facts, cx.now) {
+                Some(ReturnStep::Pull { from_member }) => {
+                    cx.out
+                        .signal(Signal::TableAwaited { owner: key, from: from_member.then_some(peer.addr) });
+                }
+                Some(ReturnStep::Show) => cx.out.emit(Event::MemberChanged(key)),
+                None => {}
+            }
         }
     }
 
     fn review_reports(&mut self, key: NodeKey, cx: &Cx) {
-        self.note_down(key, cx);
         let Some(peer) = self.swim.peers().get(key) else { return };
         if self.is_reported_silent(key, peer, &cx.config) {
             self.avoidance.handle_report(key, (peer.epoch, peer.incarnation), &cx.config, cx.now);
@@ -292,12 +315,6 @@ impl MemberList {
             let counts = !(self.swim.is_isolated(cx.now) || self.restarts.is_restarting(key, peer));
             if cx.config.damps_members() && (peer.state != Liveness::Down || counts) {
                 self.damping.note(key, peer.state, peer.epoch.generation(), &cx.config, cx.now);
-            }
-            if peer.state.is_live() {
-                // Instances at open ports have stayed in use, and must not have a gap now.
-                let is_unused = || self.port_checks.open(key).is_none_or(|open| open.is_empty());
-                let needs_delay = || evidence.catalog.owner(key).is_some_and(has_states) && is_unused();
-                self.returns.handle_live(key, needs_delay, cx.now);
             }
             self.coordinates.handle_member(key, peer.addr);
             if peer.state == Liveness::Suspect {

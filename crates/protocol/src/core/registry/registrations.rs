@@ -161,9 +161,14 @@ impl Registrations {
             }
             changes.for_aliases.defined.insert(id);
         }
-        // Other nodes apply the entries one by one. They must not see an instance without its checks.
+        // Other nodes apply the entries one by one. In between, no instance may look healthier than before and after.
+        let improves = |new: &LocalCheck| {
+            let instance = new.definition.service_id.as_ref();
+            let was_published = instance.is_none_or(|id| !before.checks.suspended().contains(id));
+            was_published && before.checks.get(&new.definition.id).is_some_and(|old| new.status < old.status)
+        };
         changes.entries.sort_by_key(|key| match key {
-            EntryKey::Check(id) if self.state.checks.contains_key(id) => 0,
+            EntryKey::Check(id) if self.state.checks.get(id).is_some_and(|check| !improves(check)) => 0,
             EntryKey::Check(_) => 2,
             EntryKey::Node | EntryKey::Service(_) | EntryKey::Unknown(..) => 1,
         });

@@ -5,7 +5,7 @@ use crate::core::context::Cx;
 use crate::core::damping::InstanceRole;
 use crate::core::members::MemberList;
 use crate::core::replica::catalog::{Catalog, Owner};
-use crate::model::{CheckStatus, Member, MemberStatus, PortToCheck, Silence, Version};
+use crate::model::{CheckStatus, Member, MemberStatus, PortToCheck, Silence};
 use crate::wire::record;
 use std::collections::BTreeSet;
 
@@ -35,9 +35,8 @@ fn remove_passing(owner: &Owner, member: &Member, roles: &mut BTreeSet<InstanceR
     if !matches!(member.status, MemberStatus::Alive | MemberStatus::Suspect) && member.open_ports.is_none() {
         return;
     }
-    let entries = || owner.after(Version(0)).map(|(_, entry)| entry);
     let mut found: Vec<(InstanceRole, String)> = Vec::new();
-    for service in entries().filter_map(record::unpack_service) {
+    for service in owner.entries().filter_map(record::unpack_service) {
         let name = service.name().to_lowercase();
         if roles.iter().any(|role| role.service == name)
             && answers(member, service.port_to_check(member.addr.ip()))
@@ -48,7 +47,8 @@ fn remove_passing(owner: &Owner, member: &Member, roles: &mut BTreeSet<InstanceR
     if found.is_empty() {
         return;
     }
-    let failing = entries().filter_map(record::unpack_check).filter(|it| it.status() != CheckStatus::Passing);
+    let failing =
+        owner.entries().filter_map(record::unpack_check).filter(|it| it.status() != CheckStatus::Passing);
     let failing: BTreeSet<Option<String>> =
         failing.map(|check| check.service_id().map(str::to_owned)).collect();
     if failing.contains(&None) {

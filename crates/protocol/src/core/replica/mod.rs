@@ -53,11 +53,12 @@ use crate::core::outbox::rumours::Age;
 use crate::core::outbox::tree::Relays;
 use crate::core::signal::Signal;
 use crate::core::stats::Stats;
-use crate::model::{EntryKey, Generation, NodeKey};
+use crate::model::{EntryKey, Generation, Instant, NodeKey};
 use crate::wire::Frame;
-use crate::wire::frame::{Digest, Head, Item, Liveness, Record};
+use crate::wire::frame::{Digest, Epoch, Head, Item, Liveness, Record};
+use crate::wire::return_mark::{self, RETURN_MARK_KIND, ReturnMark};
 use answer::{AnswerBudget, RepairTables};
-use catalog::{Catalog, MergeOutcome, MergeRefusal};
+use catalog::{Catalog, MergeOutcome, MergeRefusal, Owner};
 use digest::{DigestTree, row_digest};
 use influx::Influx;
 use repair::Repair;
@@ -76,6 +77,9 @@ pub(crate) struct Replica {
     packed_readers: PackedReaders,
     /// How much fits into packed answers.
     packing: Packing,
+    /// The last epoch and incarnation of this node that need no further return mark, and since when one is due.
+    marked: ReturnMark,
+    mark_due: Option<Instant>,
 }
 
 impl Replica {
@@ -90,6 +94,8 @@ impl Replica {
             relays: Relays::default(),
             packed_readers: PackedReaders::default(),
             packing: Packing::default(),
+            marked: (Epoch::first_of(cx.own.generation()), 0),
+            mark_due: None,
         }
     }
 
@@ -124,8 +130,30 @@ impl Replica {
 
     // ---- rumours
 
-    /// Sends the rumours that are due.
-    pub(crate) fn flush_rumours(&self, members: &MemberList, cx: &mut Cx) {
+    /// Writes the return mark if it is due. That waits for a timeout, so that it follows whatever the host withdraws when it
+    /// learns that it was marked failed.
+    pub(crate) fn mark_return(&mut self, members: &MemberList, cx: &mut Cx) {
+        if self.mark_due.take().is_none() || !cx.own.is_running() {
+            return;
+        }
+        let own = members.own_update();
+        self.marked = (own.epoch, own.incarnation);
+        let body = return_mark::encode(self.marked).into();
+        let record = self.own_table(members).write(return_mark::key(), Some(body), cx);
+        cx.out.rumours.record(record, return_mark::key(), Age::new(None, cx.now), None, cx.now);
+    }
+
+    /// Sends the rumours that are due. The news that this node is back waits for its mark, so that both travel together.
+    pub(crate) fn flush_rumours(&mut self, members: &MemberList, cx: &mut Cx) {
+        let own = members.own_update();
+        let marked = self.marked.max((Epoch::first_of(cx.own.generation()), 0));
+        if own.epoch == marked.0 && own.incarnation > marked.1 && members.is_lossy() {
+            // Refutations are routine then. Each mark that got lost would be a gap, which delays this node's later writes.
+            self.marked = (own.epoch, own.incarnation);
+        } else if (own.epoch, own.incarnation) > marked && cx.own.is_running() && cx.config.marks_returns() {
+            self.mark_due.get_or_insert(cx.now);
+            return;
+        }
         let (tree, mut tree_cx) = self.lend_tree(members, cx);
         tree.send_own(members.need(), &mut tree_cx);
         let (peers, out) = (members.peers(), &mut cx.out);
@@ -212,7 +240,12 @@ impl Replica {
         if let Some(age) = path.age.filter(|_| outcome.news) {
             cx.out.stats.propagation.add(age);
         }
-        self.note_progress(head.owner, path.from, &outcome, false, cx);
+        // No rumour will bring what the owner wrote while it was away.
+        let has_returned = outcome.news && record.item.kind == RETURN_MARK_KIND;
+        self.note_progress(head.owner, Some(path.from), &outcome, has_returned, cx);
+        if has_returned && outcome.behind {
+            self.repair.announce_later(head.owner);
+        }
         self.report_left(head.owner, cx);
         outcome.news
     }
@@ -236,7 +269,7 @@ impl Replica {
     fn merge_head(&mut self, from: SocketAddr, head: &Head, members: &MemberList, cx: &mut Cx) {
         let outcome = self.catalog.apply_head(head);
         let Some(outcome) = self.take_outcome(head.owner, outcome, members, cx) else { return };
-        self.note_progress(head.owner, from, &outcome, true, cx);
+        self.note_progress(head.owner, Some(from), &outcome, true, cx);
         if outcome.news && outcome.behind {
             self.repair.announce_later(head.owner);
         } else if outcome.news {
@@ -295,6 +328,9 @@ impl Replica {
             cx.out.count_drop(why.as_str());
         }
         self.touch(owner, members);
+        if members.awaits_table(owner) {
+            cx.out.signal(Signal::NodeChanged(owner));
+        }
         if outcome.changed.contains(&EntryKey::Node) {
             self.follow_relay(owner, members);
         }
@@ -304,7 +340,7 @@ impl Replica {
     fn note_progress(
         &mut self,
         owner: NodeKey,
-        from: SocketAddr,
+        from: Option<SocketAddr>,
         outcome: &MergeOutcome,
         at_once: bool,
         cx: &mut Cx,
@@ -329,7 +365,10 @@ impl Replica {
     fn touch(&mut self, key: NodeKey, members: &MemberList) {
         let row = self.tables(members).row(key);
         let digest = (row.member.is_some() || row.table.is_some()).then(|| row_digest(&row));
-        self.tree.set(key, digest);
+        // A table can have all entries without being settled. It must differ from its owner's, so that a repair settles it.
+        let is_live = row.member.is_some_and(|member| member.state.is_live());
+        let is_unsettled = is_live && self.catalog.owner(key).is_some_and(Owner::withholds);
+        self.tree.set(key, digest.map(|digest| if is_unsettled { !digest } else { digest }));
     }
 
     fn tables<'a>(&'a self, members: &'a MemberList) -> RepairTables<'a> {

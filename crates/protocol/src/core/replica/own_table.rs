@@ -41,7 +41,12 @@ impl<'a> OwnTable<'a> {
         let record = self.replica.catalog.write_own(own, cx.own.generation(), key.clone(), body);
         self.replica.touch(own, self.members);
         if key == EntryKey::Node {
+            let before = self.replica.relays.position_of(own);
             self.replica.follow_relay(own, self.members);
+            // Trees can miss a node while members disagree about its zone.
+            if before.is_some() && before != self.replica.relays.position_of(own) {
+                self.replica.repair.look_soon(cx.now);
+            }
         }
         cx.out.emit(Event::EntryChanged(own, key));
         record

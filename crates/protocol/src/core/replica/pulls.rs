@@ -5,10 +5,10 @@ use super::catalog::Owner;
 use super::session::{MissingEntries, RepairProgress};
 use super::{Replica, admits};
 use crate::core::context::Cx;
-use crate::core::deadline::AgentTimer;
+use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::members::{MemberList, Peers};
 use crate::core::signal::Signal;
-use crate::model::{Generation, Instant, Version};
+use crate::model::{Generation, Instant, NodeKey, Version};
 use crate::wire::Frame;
 use crate::wire::datagram::HEADER_BYTES;
 use crate::wire::frame::{Answer, Ask, Digest, FRAME_OVERHEAD_BYTES, Head, Held, Row, Want};
@@ -85,6 +85,11 @@ impl Replica {
         self.repair.begin(peer, false, false, readiness);
     }
 
+    /// Pulls the table of a member that is back: at once `from` that address, or from any member if no rumour brings it.
+    pub(crate) fn pull_returned(&mut self, owner: NodeKey, from: Option<SocketAddr>, now: Instant) {
+        self.repair.note_behind(owner, from, from.is_some(), now);
+    }
+
     pub(crate) fn handle_root(&mut self, from: SocketAddr, theirs: Digest, cx: &Cx) {
         self.repair.on_root(from, theirs, self.tree.root(), &cx.config, cx.now);
     }
@@ -100,22 +105,27 @@ impl Replica {
         self.repair.postpone(stall, now);
     }
 
-    /// When [`Self::run_pulls`] has something to do, unless a datagram comes first.
+    /// When [`Self::run_pulls`] or [`Self::mark_return`] has something to do, unless a datagram comes first.
     pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
-        cx.own.serves_host().then(|| self.repair.next_deadline()).flatten()
+        let pull = cx.own.serves_host().then(|| self.repair.next_deadline()).flatten();
+        earliest(&[pull, self.mark_due.map(|at| (at, AgentTimer::ReturnMark))])
     }
 
     /// Sends the requests that are due and ends the sessions that are finished.
-    pub(crate) fn run_pulls(&mut self, peers: &Peers, cx: &mut Cx) {
+    pub(crate) fn run_pulls(&mut self, members: &MemberList, cx: &mut Cx) {
         if !cx.own.serves_host() {
             return;
         }
         let (catalog, own, now) = (&self.catalog, cx.own.key(), cx.now);
+        let peers = members.peers();
         let want = |owner| {
-            let known = catalog.owner(owner).filter(|known| owner != own && known.is_behind())?;
+            let is_awaited = members.awaits_table(owner);
+            let known =
+                catalog.owner(owner).filter(|known| owner != own && (known.is_behind() || is_awaited))?;
             let (generation, have) = (known.generation(), known.complete_to());
             let want = Want { owner, generation, have, cursor: None };
-            Some(MissingEntries { want, upto: (generation, known.newest()) })
+            let upto = known.newest().max(Version(have.0.saturating_add(1)));
+            Some(MissingEntries { want, upto: (generation, upto) })
         };
         let mut other = || random_peer(peers, &mut cx.rng);
         self.repair.share(&mut other);
@@ -322,6 +332,7 @@ impl Replica {
         if owner == cx.own.key() {
             return;
         }
+        let has_ended = matches!(&progress, RepairProgress::Complete(pulled) if pulled.whole);
         let outcome = match progress {
             RepairProgress::Page(mut page) => {
                 page.items.retain(|item| admits(members.peers(), owner, page.generation, Some(item)));
@@ -342,8 +353,10 @@ impl Replica {
                 session.useful = true;
             }
         }
-        if !outcome.behind && !self.catalog.owner(owner).is_some_and(Owner::is_behind) {
-            self.note_progress(owner, peer, &outcome, false, cx);
+        // A peer that had nothing new may be waiting for the same table, so the pull of a returned member is repeated.
+        let is_fruitless = outcome.changed.is_empty() && members.awaits_table(owner);
+        if has_ended && !is_fruitless {
+            self.note_progress(owner, None, &outcome, false, cx);
         }
         self.report_left(owner, cx);
     }

@@ -50,7 +50,8 @@ const LOOKS_MAX: u32 = 5;
 struct Behind {
     due: Instant,
     since: Instant,
-    teller: SocketAddr,
+    /// The member to ask next; a random one if nobody has said since the last try that it has the entries.
+    teller: Option<SocketAddr>,
     tries: u32,
     /// Announce the owner's table once it is complete here. Only then can this agent answer questions about
     /// it.
@@ -240,7 +241,13 @@ impl Repair {
 
     /// Records that `teller` has entries of `owner` that are missing here. Unless `at_once` is set, the pull
     /// waits for rumours that are only out of order.
-    pub(crate) fn note_behind(&mut self, owner: NodeKey, teller: SocketAddr, at_once: bool, now: Instant) {
+    pub(crate) fn note_behind(
+        &mut self,
+        owner: NodeKey,
+        teller: Option<SocketAddr>,
+        at_once: bool,
+        now: Instant,
+    ) {
         if self.behind.len() >= BEHIND_MAX && !self.behind.contains_key(&owner) {
             return;
         }
@@ -248,11 +255,16 @@ impl Repair {
         let since = now;
         let entry =
             self.behind.entry(owner).or_insert(Behind { due, since, teller, tries: 0, announce: false });
+        if teller.is_none() {
+            return;
+        }
         // While further records arrive, the missing ones may be on their way. Asking now would transfer many
         // of them twice.
         let flowing = !at_once && entry.tries == 0 && now.since(entry.since) < FLOW_PATIENCE;
         entry.due = if flowing { due } else { entry.due.min(due) };
-        entry.teller = teller;
+        if at_once || entry.tries == 0 {
+            entry.teller = teller;
+        }
     }
 
     /// Postpones the announcement of `owner`'s table until it is complete here. Members that receive the
@@ -288,12 +300,10 @@ impl Repair {
                 self.behind.remove(&owner);
                 continue;
             };
-            if behind.tries > 0
-                && let Some(addr) = other()
-            {
-                behind.teller = addr;
-            }
-            let teller = behind.teller;
+            let Some(teller) = behind.teller.or_else(&mut other) else {
+                self.behind.remove(&owner);
+                continue;
+            };
             let known = self.sessions.iter().any(|x| x.peer == teller);
             if !known && !self.start(|id| RepairSession::targeted(teller, id)) {
                 // There are too many sessions. The pull starts when one has ended.
@@ -302,6 +312,7 @@ impl Repair {
             if let Some(behind) = self.behind.get_mut(&owner) {
                 behind.due = now + PULL_AGAIN * (1 << behind.tries);
                 behind.tries += 1;
+                behind.teller = None;
             }
             if let Some(x) = self.sessions.iter_mut().find(|x| x.peer == teller) {
                 x.want(want);
@@ -435,7 +446,7 @@ mod tests {
         let begun = (1..100).filter(|n| repair.begin(addr(*n), false, false, None)).count();
         assert_eq!((begun, repair.sessions.len()), (EXCHANGES_MAX, EXCHANGES_MAX));
         for owner in 0..10_000 {
-            repair.note_behind(NodeKey(owner), addr(1), true, Instant::START);
+            repair.note_behind(NodeKey(owner), Some(addr(1)), true, Instant::START);
         }
         assert_eq!(repair.behind.len(), BEHIND_MAX);
         assert_eq!(repair.next_deadline(), None, "pulls wait for room");
@@ -445,7 +456,7 @@ mod tests {
     fn waiting_owners_cost_nothing_and_are_pulled_when_a_session_ends() {
         let mut repair = Repair::new(1);
         assert!((1..).take(EXCHANGES_MAX).all(|n| repair.begin(addr(n), false, false, None)));
-        (0..1_000).for_each(|owner| repair.note_behind(NodeKey(owner), addr(99), true, Instant::START));
+        (0..1_000).for_each(|owner| repair.note_behind(NodeKey(owner), Some(addr(99)), true, Instant::START));
         repair.pull_behind(Instant::START, |owner| panic!("{owner:?} is looked up"), || None);
 
         repair.sessions.pop();
@@ -463,7 +474,7 @@ mod tests {
                 (1..).take(EXCHANGES_MAX).all(|n| repair.start(|id| RepairSession::targeted(addr(n), id)))
             );
             match why {
-                AgentTimer::Pull => repair.note_behind(NodeKey(1), addr(99), true, Instant::START),
+                AgentTimer::Pull => repair.note_behind(NodeKey(1), Some(addr(99)), true, Instant::START),
                 _ => repair.look_again(Instant::START),
             }
             assert_eq!(repair.ended(&Config::default(), later).len(), EXCHANGES_MAX);

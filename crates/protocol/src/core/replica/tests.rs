@@ -55,7 +55,7 @@ fn gap_in_a_table_is_pulled_from_the_sender() {
     write(&mut owner, "lost");
     receive(&mut node, 2, &write(&mut owner, "b"));
     let (due, _) = node.replica.poll_timeout(&node.cx).expect("a pull is planned");
-    node.replica.run_pulls(node.members.peers(), node.cx.at(due));
+    node.replica.run_pulls(&node.members, node.cx.at(due));
     let Some((_, Frame::Ask(id, ask))) = node.sent().pop() else { panic!("no question") };
     owner.replica.answer(
         addr(1),

@@ -28,18 +28,17 @@
 mod restart_watch;
 mod results;
 
-pub(super) use restart_watch::has_states;
 pub use results::PortCheck;
 
 use crate::core::config::Config;
 use crate::core::deadline::earliest;
 use crate::core::members::restarts::Restarts;
 use crate::core::members::swim::{Peer, Swim};
-use crate::core::replica::catalog::Catalog;
+use crate::core::replica::catalog::{Catalog, Owner};
 use crate::core::transport::proof::Proofs;
 use crate::model::{EntryKey, Instant, NodeKey, OnAgentFailure, OpenPorts, Port, PortToCheck};
-use crate::wire::frame::{Accusation, Liveness};
-use crate::wire::port_report::{PortReport, subject_of};
+use crate::wire::frame::{Accusation, Epoch, Liveness};
+use crate::wire::port_report::{PortReport, report_key, subject_of};
 use crate::wire::record;
 use bytes::Bytes;
 use restart_watch::RestartWatch;
@@ -71,6 +70,12 @@ pub(crate) struct PortCheckContext<'a> {
 }
 
 impl PortCheckContext<'_> {
+    /// The epoch in which a member has failed or restarts.
+    fn absent_in(&self, key: NodeKey) -> Option<Epoch> {
+        let peer = self.swim.peers().get(key)?;
+        (peer.state == Liveness::Down || self.is_restarting(key)).then_some(peer.epoch)
+    }
+
     fn is_restarting(&self, key: NodeKey) -> bool {
         self.swim.peers().get(key).is_some_and(|peer| self.restarts.is_restarting(key, peer))
     }
@@ -103,6 +108,13 @@ impl PortChecks {
         self.results.open(node)
     }
 
+    /// Whether a member that has reported about the node has more of the node's table than this agent.
+    pub(crate) fn is_table_behind_reports(&self, node: NodeKey, catalog: &Catalog) -> bool {
+        let table_at = |reporter| PortReport::table_in(catalog.bytes(reporter, &report_key(node))?);
+        let here = || catalog.owner(node).map(Owner::position);
+        self.results.reporters(node).any(|reporter| table_at(reporter) > here())
+    }
+
     /// When to call [`Self::handle_timeout`].
     pub(crate) fn next(&self) -> Option<Instant> {
         earliest(&[self.results.next(), self.restart_watch.next()])
@@ -125,6 +137,11 @@ impl PortChecks {
             self.output.push_back(PortCheckOutput::Report(key, None));
         }
         self.begin(key, cx);
+    }
+
+    /// The member was reaped.
+    pub(crate) fn forget(&mut self, key: NodeKey) {
+        self.results.forget_deleted(key);
     }
 
     /// No process listens at `addr`.
@@ -218,7 +235,7 @@ impl PortChecks {
     fn place(key: NodeKey, cx: &PortCheckContext<'_>) -> f64 {
         let peers = cx.swim.peers();
         // How many members have probed the node is unknown. This agent has probed the same share of all members.
-        let probed = peers.live().iter().filter(|key| peers.rtt(**key).is_some()).count();
+        let probed = peers.live().iter().filter(|key| peers.has_answered(**key)).count();
         let share = probed as f64 / peers.live().len().max(1) as f64;
         cx.swim.rank(key, peers.live()) as f64 * share
     }
@@ -226,7 +243,9 @@ impl PortChecks {
     /// Begins to check the ports of a member that this agent accuses.
     pub(crate) fn begin(&mut self, key: NodeKey, cx: &PortCheckContext<'_>) {
         let Some((accused, addr)) = self.accused(key, cx) else { return };
-        if cx.is_restarting(key) || !self.results.may_begin(key, accused, cx.now) {
+        if cx.is_restarting(key)
+            || !(self.results.may_begin(key, accused, cx.now) || self.has_skipped(key, cx))
+        {
             return;
         }
         if self.was_reached_early(key, cx.config, cx.now) && self.results.adopt_early(key, accused, cx.now) {
@@ -237,6 +256,12 @@ impl PortChecks {
             let check = self.results.begin(key, accused, PortTarget { addr, ports }, cx.now);
             self.output.push_back(PortCheckOutput::Connect(check));
         }
+    }
+
+    /// Whether the member has failed, and this agent did not check it because it had done so for an earlier accusation.
+    fn has_skipped(&self, key: NodeKey, cx: &PortCheckContext<'_>) -> bool {
+        let failed = cx.swim.peers().get(key).filter(|peer| peer.state == Liveness::Down);
+        failed.is_some_and(|peer| self.results.is_outdated(key, (peer.epoch, peer.incarnation)))
     }
 
     /// The epoch and incarnation of a suspect or failed member, and its address, if this agent may connect to
@@ -250,7 +275,7 @@ impl PortChecks {
     fn checkable(&self, key: NodeKey, peer: &Peer, cx: &PortCheckContext<'_>) -> Option<(Accused, IpAddr)> {
         // A member proves its address to this agent when it answers a probe or a join request there, or returns a cookie to
         // join. The cookie expires, but not between two checks.
-        let is_proven = cx.swim.peers().rtt(key).is_some()
+        let is_proven = cx.swim.peers().has_answered(key)
             || cx.proofs.is_proven(peer.addr, cx.now)
             || cx.proofs.was_admitted_by(peer.addr)
             || self.results.has_checked(key, peer.addr.ip());
@@ -292,7 +317,9 @@ impl PortChecks {
             return;
         }
         if let Some(report) = self.results.report(key, accused) {
-            self.output.push_back(PortCheckOutput::Report(key, Some(Bytes::from(report.encode()))));
+            let table = cx.catalog.owner(key).map(Owner::position).unwrap_or_default();
+            self.output
+                .push_back(PortCheckOutput::Report(key, Some(Bytes::from(report.encode_with_table(table)))));
         }
     }
 
@@ -307,6 +334,9 @@ impl PortChecks {
     pub(crate) fn handle_report(&mut self, by: NodeKey, entry: &EntryKey, cx: &PortCheckContext<'_>) {
         let Some(subject) = subject_of(entry) else { return };
         let body = cx.catalog.packed(by, entry).and_then(|(_, _, entry)| record::body(entry));
+        if let (None, Some(epoch)) = (&body, cx.absent_in(subject)) {
+            self.results.keep_deleted(subject, by, epoch, cx.now);
+        }
         self.results.put_report(subject, by, body.and_then(|body| PortReport::decode(&body).ok()));
         self.evaluate_reports(subject, cx);
         if cx.swim.peers().get(subject).is_some_and(|peer| peer.state.is_live()) || cx.is_restarting(subject)
@@ -350,7 +380,11 @@ impl PortChecks {
 
     /// The state of a member changed: reports about it may begin or cease to count.
     pub(crate) fn handle_member(&mut self, key: NodeKey, cx: &PortCheckContext<'_>) {
+        if cx.absent_in(key).is_none() {
+            self.results.forget_deleted(key);
+        }
         match cx.swim.peers().get(key).map(|peer| peer.state) {
+            Some(Liveness::Down) if self.has_skipped(key, cx) => self.begin(key, cx),
             Some(Liveness::Down) => self.report_ports(key, cx),
             // An agent that hears from nobody accuses nobody. It may be the last one that runs.
             Some(Liveness::Suspect) if cx.swim.accusers_of(key) == 0 => self.begin(key, cx),
@@ -391,6 +425,10 @@ impl PortChecks {
                         Some(check) => self.output.push_back(PortCheckOutput::Connect(check)),
                         None => self.evaluate_reports(key, cx),
                     }
+                }
+                PortCheckTimer::Lapse(key) => {
+                    self.evaluate_reports(key, cx);
+                    self.output.push_back(PortCheckOutput::Changed(key));
                 }
                 PortCheckTimer::End(key) => {
                     self.evaluate_reports(key, cx);

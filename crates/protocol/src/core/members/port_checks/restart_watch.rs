@@ -62,7 +62,7 @@ pub(super) struct RestartWatch {
 }
 
 /// Whether a node has pods or containers.
-pub(in crate::core::members) fn has_states(owner: &Owner) -> bool {
+fn has_states(owner: &Owner) -> bool {
     owner.keys().any(
         |entry| matches!(entry, EntryKey::Check(id) if RegistrarKind::of_check_id(id.as_str()).is_some()),
     )

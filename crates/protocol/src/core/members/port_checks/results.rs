@@ -34,6 +34,9 @@ const CHECKS_MAX: usize = 256;
 const HOSTS_MAX: usize = 64;
 /// Longer than the time between two rounds.
 const FORGOTTEN_AFTER: Duration = Duration::from_secs(120);
+/// How long the open ports of a deleted report still count. Its author has usually seen the node come back, and that news
+/// may be later than the deletion.
+const DELETED_COUNTS_FOR: Duration = Duration::from_secs(2);
 /// Members whose reports about one node are kept.
 const REPORTS_MAX: usize = 16;
 /// Distinct ports that are checked on one node.
@@ -75,12 +78,23 @@ struct PortCheckRun {
 #[derive(Debug, Default)]
 struct Subject {
     reports: BTreeMap<NodeKey, PortReport>,
+    /// Reports that were deleted while the node is still absent here. A deletion is no evidence, so their closed ports stay
+    /// closed.
+    deleted: Vec<PortReport>,
+    /// When their open ports stop to count.
+    lapses_at: Option<Instant>,
     /// What the reports say together, for the epoch and incarnation in which the node failed.
     open: Option<Arc<OpenPorts>>,
     /// When this agent repeats the check.
     repeat_at: Option<Instant>,
     /// When the reports stop to count.
     ends_at: Option<Instant>,
+}
+
+impl Subject {
+    fn evidence(&self) -> impl Iterator<Item = &PortReport> + Clone {
+        self.reports.values().chain(&self.deleted)
+    }
 }
 
 /// The ports to connect to.
@@ -111,6 +125,8 @@ pub(super) enum PortCheckTimer {
     StandIn(NodeKey),
     /// The check of this node is to be repeated.
     Repeat(NodeKey),
+    /// The open ports of deleted reports count no longer.
+    Lapse(NodeKey),
     /// The reports about this node count no longer.
     End(NodeKey),
 }
@@ -132,6 +148,11 @@ impl PortResults {
             Some(run) => run.accused != accused && now.since(run.began) >= AGAIN_AFTER,
             None => self.runs.len() < CHECKS_MAX || self.oldest(now).is_some(),
         }
+    }
+
+    /// Whether this agent's last check of the node was about an earlier accusation.
+    pub(super) fn is_outdated(&self, node: NodeKey, accused: Accused) -> bool {
+        self.runs.get(&node).is_some_and(|run| run.accused != accused)
     }
 
     /// The node whose check makes room for another one.
@@ -175,8 +196,8 @@ impl PortResults {
         let subject = self.subjects.get_mut(&node)?;
         subject.repeat_at = None;
         let ports: Vec<Port> = subject.open.as_ref()?.keys().copied().collect();
-        let last = subject.reports.values().map(|report| report.round).max()?;
-        let closed = subject.reports.values().flat_map(|report| &report.closed).copied();
+        let last = subject.evidence().map(|report| report.round).max()?;
+        let closed = subject.evidence().flat_map(|report| &report.closed).copied();
         let closed: BTreeSet<Port> = closed.filter(|port| ports.binary_search(port).is_err()).collect();
         let round = if is_alone { last.max(2) } else { last.saturating_add(1) };
         let check = self.start(node, accused, round, PortTarget { addr, ports }, now);
@@ -281,9 +302,7 @@ impl PortResults {
 
     /// Whether a member reports an open port of a node that was accused in this epoch and incarnation.
     pub(super) fn is_reached(&self, node: NodeKey, accused: Accused) -> bool {
-        self.subjects
-            .get(&node)
-            .is_some_and(|subject| !open_ports(subject.reports.values(), accused).is_empty())
+        self.subjects.get(&node).is_some_and(|subject| !open_ports(subject.evidence(), accused).is_empty())
     }
 
     /// Whether this agent began to check the node so long ago that it reports without a second accuser.
@@ -336,16 +355,35 @@ impl PortResults {
             None => {
                 let Some(subject) = self.subjects.get_mut(&node) else { return };
                 subject.reports.remove(&by);
-                if subject.reports.is_empty() {
+                if subject.evidence().next().is_none() {
                     self.subjects.remove(&node);
                 }
             }
         }
     }
 
+    /// Keeps what a member has reported about a node that is absent in `epoch`. Call this before its report is removed.
+    pub(super) fn keep_deleted(&mut self, node: NodeKey, by: NodeKey, epoch: Epoch, now: Instant) {
+        let Some(subject) = self.subjects.get_mut(&node) else { return };
+        if let Some(report) = subject.reports.get(&by).filter(|report| report.epoch == epoch) {
+            subject.deleted.insert(0, report.clone());
+            subject.deleted.truncate(REPORTS_MAX);
+            subject.lapses_at = Some(now + DELETED_COUNTS_FOR);
+        }
+    }
+
+    /// The node is no longer absent, or no longer a member.
+    pub(super) fn forget_deleted(&mut self, node: NodeKey) {
+        let Some(subject) = self.subjects.get_mut(&node) else { return };
+        subject.deleted.clear();
+        if subject.reports.is_empty() {
+            self.subjects.remove(&node);
+        }
+    }
+
     /// For each watcher of a restart in this epoch that has reported, whether it takes the host for switched off.
     pub(super) fn watchers_say_off(&self, node: NodeKey, epoch: Epoch) -> impl Iterator<Item = bool> + '_ {
-        let reports = self.subjects.get(&node).into_iter().flat_map(|subject| subject.reports.values());
+        let reports = self.subjects.get(&node).into_iter().flat_map(|subject| subject.evidence());
         reports
             .filter(move |report| report.round == super::restart_watch::ROUND && report.epoch == epoch)
             .map(|report| !report.closed.is_empty())
@@ -368,7 +406,7 @@ impl PortResults {
     ) -> bool {
         let Some(subject) = self.subjects.get_mut(&node) else { return false };
         let failed = failed.filter(|(_, until)| *until > now);
-        let open = failed.map(|(accused, _)| open_ports(subject.reports.values(), accused));
+        let open = failed.map(|(accused, _)| open_ports(subject.evidence(), accused));
         let open = open.filter(|open| !open.is_empty());
         let rank = rank.filter(|rank| open.is_some() && *rank < RANKS_MAX);
         subject.repeat_at = rank.map(|rank| now + REPEAT_AFTER + RANK_DELAY * rank as u32);
@@ -391,9 +429,9 @@ impl PortResults {
     /// When there is something to do.
     pub(super) fn next(&self) -> Option<Instant> {
         let standing_in = self.standing_in.values().copied().min();
-        self.subjects
-            .values()
-            .fold(standing_in, |at, subject| earliest(&[at, subject.repeat_at, subject.ends_at]))
+        self.subjects.values().fold(standing_in, |at, subject| {
+            earliest(&[at, subject.repeat_at, subject.lapses_at, subject.ends_at])
+        })
     }
 
     /// Returns what is due first.
@@ -402,7 +440,12 @@ impl PortResults {
             self.standing_in.remove(&node);
             return Some(PortCheckTimer::StandIn(node));
         }
-        self.subjects.iter().find_map(|(node, subject)| {
+        self.subjects.iter_mut().find_map(|(node, subject)| {
+            if subject.lapses_at.take_if(|at| *at <= now).is_some() {
+                subject.deleted.retain(|report| !report.closed.is_empty());
+                subject.deleted.iter_mut().for_each(|report| report.open.clear());
+                return Some(PortCheckTimer::Lapse(*node));
+            }
             let is_due = |at: Option<Instant>| at.is_some_and(|at| at <= now);
             if is_due(subject.ends_at) {
                 return Some(PortCheckTimer::End(*node));
@@ -536,6 +579,23 @@ mod tests {
         assert_eq!(checks.due(until), Some(PortCheckTimer::End(NODE)));
         assert!(checks.evaluate(NODE, Some((ACCUSED, until)), None, until));
         assert_eq!((checks.open(NODE), checks.next()), (None, None));
+    }
+
+    #[test]
+    fn deleted_report_reopens_no_port_and_keeps_its_open_ones_for_a_moment() {
+        let (mut results, node, now) = (PortResults::default(), NodeKey(9), Instant::START);
+        let second = report(2, &[81], &[80]);
+        let accused = (second.epoch, second.incarnation);
+        results.put_report(node, NodeKey(1), Some(report(1, &[80], &[])));
+        results.put_report(node, NodeKey(2), Some(second));
+        results.keep_deleted(node, NodeKey(2), accused.0, now);
+        results.put_report(node, NodeKey(2), None);
+        let open = |results: &PortResults| {
+            Vec::from_iter(open_ports(results.subjects[&node].evidence(), accused).into_keys())
+        };
+        assert_eq!(open(&results), [81]);
+        assert_eq!(results.due(now + DELETED_COUNTS_FOR), Some(PortCheckTimer::Lapse(node)));
+        assert!(open(&results).is_empty());
     }
 
     #[test]

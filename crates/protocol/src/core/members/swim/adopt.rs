@@ -36,6 +36,8 @@ impl Swim {
                 && p.incarnation <= u.incarnation
                 && p.state != u.state
                 && p.state != Liveness::Left
+                // That member's verdict is only later than this one.
+                && (p.state, u.state) != (Liveness::Down, Liveness::Suspect)
         };
         self.following && self.peers.get(u.key).is_some_and(differs)
     }

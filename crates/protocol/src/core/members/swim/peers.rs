@@ -59,6 +59,8 @@ pub(crate) struct Peers {
     at: OrdSet<(SocketAddr, NodeKey)>,
     failed: BTreeSet<NodeKey>,
     rtts: BTreeMap<NodeKey, Duration>,
+    /// Members that have answered only repeated pings, which measure nothing.
+    answered_late: BTreeSet<NodeKey>,
     /// When a member was last notified that it is marked failed.
     noticed: BTreeMap<NodeKey, Instant>,
 }
@@ -144,6 +146,17 @@ impl Peers {
         self.rtts.get(&key).copied()
     }
 
+    /// Whether the member has answered a probe of this agent at its present address.
+    pub(crate) fn has_answered(&self, key: NodeKey) -> bool {
+        self.rtts.contains_key(&key) || self.answered_late.contains(&key)
+    }
+
+    pub(crate) fn note_late_answer(&mut self, key: NodeKey) {
+        if self.table.contains_key(&key) && !self.has_answered(key) {
+            self.answered_late.insert(key);
+        }
+    }
+
     pub(crate) fn set_rtt(&mut self, key: NodeKey, rtt: Duration) {
         self.rtts.insert(key, rtt);
     }
@@ -185,6 +198,7 @@ impl Peers {
         let former = known.map(|p| p.addr);
         if former.is_some_and(|addr| addr != u.addr) {
             self.rtts.remove(&u.key);
+            self.answered_late.remove(&u.key);
         }
         let MemberUpdate { key, epoch, incarnation, state, addr } = *u;
         self.table.insert(key, Peer { epoch, incarnation, state, addr, since, earlier_s });
@@ -213,6 +227,7 @@ impl Peers {
         self.set_live(key, false);
         self.failed.remove(&key);
         self.rtts.remove(&key);
+        self.answered_late.remove(&key);
         self.noticed.remove(&key);
         Some(peer)
     }

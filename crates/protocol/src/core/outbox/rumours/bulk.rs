@@ -49,7 +49,8 @@ impl BulkRumours {
         });
         let targets = readers.len() as u32;
         for topic in &topics {
-            let rounds = if matches!(topic, RumourTopic::Member(_)) { 2 } else { 1 };
+            let rounds =
+                if matches!(topic, RumourTopic::Member(_)) || topic.is_about_return() { 2 } else { 1 };
             self.queue.sent(topic, targets, rounds * targets);
             self.queue.postpone(topic, now + REPEAT_AFTER);
         }

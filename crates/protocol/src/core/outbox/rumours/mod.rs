@@ -55,6 +55,7 @@ use crate::wire::frame::{
     SilenceNotice,
 };
 use crate::wire::packed::share_heads;
+use crate::wire::return_mark::RETURN_MARK_KIND;
 use crate::wire::{ClusterHash, DatagramBuilder, Frame, codec};
 use bulk::{BULK_GAP, BulkRumours};
 use payload::{Payload, RumourTopic};
@@ -222,6 +223,13 @@ impl Rumours {
         limited.then(|| self.member_datagrams.ready_at(targets, MEMBER_DATAGRAMS))
     }
 
+    /// Whether news about members would have to wait for [`MEMBER_DATAGRAMS`], and spreads in bulk instead.
+    fn are_members_held(&self, now: Instant) -> bool {
+        let is_held = self.queues[MEMBERS].len() >= MANY_MEMBERS
+            || self.members_may_at().is_some_and(|at| at > now + BULK_GAP);
+        is_held && self.config.spreads_in_bulk()
+    }
+
     /// The first tick at `at` or later.
     fn tick_after(&self, at: Instant, tick: Duration) -> Instant {
         let ticks = at.since(self.phase).as_nanos().div_ceil(tick.as_nanos());
@@ -241,9 +249,7 @@ impl Rumours {
         }
         let bytes = codec::encode(&u).len();
         // The limit is for accusations. It must not hold back the news that members are alive.
-        let is_held = self.queues[MEMBERS].len() >= MANY_MEMBERS
-            || self.members_may_at().is_some_and(|at| at > now + BULK_GAP);
-        if is_held && u.state == Liveness::Alive && self.config.spreads_in_bulk() {
+        if u.state == Liveness::Alive && self.are_members_held(now) {
             self.bulk.queue.push(RumourTopic::Member(u.key), Payload::Member(u), bytes, from, now);
         }
         self.queues[MEMBERS].push(RumourTopic::Member(u.key), Payload::Member(u), bytes, from, now);
@@ -295,6 +301,9 @@ impl Rumours {
     ) {
         if self.muted == Some(record.head.owner) {
             return;
+        }
+        if record.item.kind == RETURN_MARK_KIND && self.are_members_held(now) {
+            return self.bulk_record(record, key, age, now);
         }
         let Some(bytes) = eager_bytes(&record) else { return self.head(record.head, from, now) };
         let topic = RumourTopic::Entry(record.head.owner, key);
@@ -528,7 +537,7 @@ impl Rumours {
                 break;
             }
             let bytes = sample.finish();
-            if taken[CATALOG].is_empty() && taken[USER_EVENTS].is_empty() {
+            if taken[CATALOG].iter().all(RumourTopic::is_about_return) && taken[USER_EVENTS].is_empty() {
                 self.member_datagrams.refill(MEMBER_DATAGRAMS, now);
                 self.member_datagrams.spend(targets.len() as f64);
             }

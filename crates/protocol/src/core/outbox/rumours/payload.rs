@@ -5,6 +5,7 @@ use crate::wire::Frame;
 use crate::wire::frame::{
     AGE_UNKNOWN, Accusation, Charge, Head, MemberUpdate, Record, Restarting, SilenceNotice,
 };
+use crate::wire::return_mark::RETURN_MARK_KIND;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -25,6 +26,13 @@ pub(crate) enum RumourTopic {
     /// The announcement of a restart.
     Restart(NodeKey),
     UserEvent(UserEventId),
+}
+
+impl RumourTopic {
+    /// A return mark is spread and limited like the news about its member.
+    pub(super) const fn is_about_return(&self) -> bool {
+        matches!(self, Self::Entry(_, EntryKey::Unknown(RETURN_MARK_KIND, _)))
+    }
 }
 
 #[derive(Debug, Clone)]

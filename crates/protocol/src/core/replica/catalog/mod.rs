@@ -22,8 +22,10 @@
 //! **Digests cover the version of an entry as well as its content.** With content alone, a table passed for
 //! complete when it held an old entry under a version that the entry no longer had.
 //!
-//! **A new generation replaces the old table only when it is complete.** Readers see the old one until then.
-//! After a restart an owner numbers unchanged entries in the order of their keys, and every reader does the
+//! **Readers see good news only when nothing before it is missing**, and the old generation's entries until the new one
+//! is complete ([`withheld`]).
+//!
+//! **An unchanged table is not sent again.** After a restart an owner numbers unchanged entries in the order of their keys, and every reader does the
 //! same. An unchanged restart therefore costs one head of 30 bytes and no record.
 //!
 //! **Memory decides the layout**, because every agent may hold a million instances. Catalog and view share
@@ -31,13 +33,13 @@
 //! differently, such as one of a newer version, is kept as it came: a relay always passes on the owner's
 //! bytes.
 
-mod arrivals;
 mod owner;
 mod places;
 mod pulled;
 mod table;
 #[cfg(test)]
 mod tests;
+mod withheld;
 
 pub(crate) use owner::{MergeOutcome, Owner};
 pub(crate) use pulled::Pulled;
@@ -79,7 +81,7 @@ impl MergeRefusal {
 pub enum ServiceState {
     /// There is no such service, or this version cannot show it.
     Absent,
-    /// Its record has arrived, but some of its parts or checks may not have.
+    /// Its record has arrived, but some of its parts may not have.
     Incomplete,
     /// All of it has arrived.
     Whole(PackedService),
@@ -190,9 +192,6 @@ impl Catalog {
         let Some(service) = entry.and_then(|(_, _, entry)| record::unpack_service(entry)) else {
             return ServiceState::Absent;
         };
-        if self.owners.get(&owner).is_some_and(|o| o.awaits_checks(id)) {
-            return ServiceState::Incomplete;
-        }
         let keys = large::parts_of(&service);
         if keys.is_empty() {
             return ServiceState::Whole(service);
@@ -300,7 +299,7 @@ impl Catalog {
         let owner = Arc::make_mut(self.owners.entry(own).or_default());
         let before = Totals::of(owner);
         if owner.generation() != generation {
-            owner.begin(generation);
+            owner.begin(generation, 0);
         }
         let version = Version(owner.newest().0 + 1);
         let (kind, id) = record::key_parts(&key);
@@ -309,9 +308,8 @@ impl Catalog {
             None => PackedEntry::deleted(kind, id),
         };
         owner.write(own, version, entry, body.as_deref().map_or(0, owner::body_hash));
-        owner.complete(version);
         // The caller reports what it writes.
-        owner.release();
+        owner.complete(version);
         self.totals.replace(before, Totals::of(owner));
         Record {
             head: Head { owner: own, generation, version, digest: owner.digest() },
@@ -381,7 +379,6 @@ impl Catalog {
                 outcome.changed.extend(o.keep_only_node(owner, true));
             }
             outcome.changed.extend(o.settle());
-            outcome.changed.extend(o.release());
             outcome.behind = o.is_behind();
             outcome
         });
@@ -413,8 +410,7 @@ impl Catalog {
     fn claim(&mut self, head: &Head) -> MergeOutcome {
         self.with_owner(head.owner, |o| {
             let news = o.claim(head.version, head.digest);
-            let mut changed = o.settle();
-            changed.extend(o.release());
+            let changed = o.settle();
             MergeOutcome { news, behind: o.is_behind(), changed, refused: None }
         })
         .unwrap_or_default()
@@ -427,7 +423,7 @@ impl Catalog {
             return Ok(MergeOutcome::default());
         };
         if page.next.is_some() || page.items.iter().any(|item| matches!(item.body, Body::Large(_))) {
-            self.with_owner(page.owner, Owner::await_pages);
+            self.with_owner(page.owner, |owner| owner.await_pages(page.complete_to));
         }
         let mut outcome = MergeOutcome::default().with_changed(uncovered);
         for item in &page.items {
@@ -461,7 +457,6 @@ impl Catalog {
             if left && outcome.news {
                 outcome.changed.extend(o.keep_only_node(owner, true));
             }
-            outcome.changed.extend(o.release());
             outcome
         });
         Ok(outcome.unwrap_or_default().with_changed(uncovered))
@@ -482,17 +477,13 @@ impl Catalog {
                 if joins && o.has_only(pulled.from, pulled.complete_to, &pulled.standing) {
                     o.complete_partly(pulled.complete_to);
                 }
-                return MergeOutcome {
-                    behind: o.is_behind(),
-                    changed: o.release(),
-                    ..MergeOutcome::default()
-                };
+                return MergeOutcome { behind: o.is_behind(), ..MergeOutcome::default() };
             }
+            let digest = o.digest();
             let mut changed = o.keep_only(owner, pulled.from, pulled.complete_to, &pulled.standing);
-            let news = !changed.is_empty();
+            let news = o.digest() != digest;
             changed.extend(o.complete_as_peer(pulled.complete_to));
             changed.extend(o.settle());
-            changed.extend(o.release());
             MergeOutcome { news, behind: o.is_behind(), changed, refused: None }
         })
         .unwrap_or_default()
@@ -557,7 +548,8 @@ impl Catalog {
         if known.is_none_or(|g| generation > g) {
             self.owners.entry(key).or_default();
             self.dropped.remove(&key);
-            return Ok(self.with_owner(key, |o| o.begin(generation)));
+            let entries_max = 2 * self.slots_max();
+            return Ok(self.with_owner(key, |o| o.begin(generation, entries_max)));
         }
         Ok((known == Some(generation)).then(Vec::new))
     }
@@ -576,20 +568,20 @@ impl Catalog {
         };
         let entry = record::pack_or_hide(owner, &key, bytes);
         let slots = self.owners.get(&owner).map_or(0, |o| o.slot_count());
-        // Remembered deletions and the node's own record need room beyond the limit for registrations.
-        let room = self.config.max_entries_per_node + 128;
-        if slots >= room || self.totals.bytes + entry.size() > self.bytes_max {
+        if slots >= self.slots_max() || self.totals.bytes + entry.size() > self.bytes_max {
             return Err(MergeRefusal::Full);
         }
         Ok(Some(entry))
     }
 
+    /// Remembered deletions and the node's own record need room beyond the limit for registrations.
+    fn slots_max(&self) -> usize {
+        self.config.max_entries_per_node + 128
+    }
+
     fn note_refused(&mut self, owner: NodeKey, item: &Item, why: MergeRefusal) -> MergeOutcome {
         self.refused += 1;
-        let released = self.with_owner(owner, |o| {
-            o.note_refused(why);
-            o.release()
-        });
+        let released = self.with_owner(owner, |o| o.note_refused(why));
         // A service with a refused part is shown without that part.
         let part = item.key().ok().filter(|key| large::service_of(key).is_some());
         let changed = part.into_iter().chain(released.into_iter().flatten()).collect();

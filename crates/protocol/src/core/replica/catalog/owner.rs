@@ -6,11 +6,12 @@
 //! (Almeida, Shoker, Baquero 2016) for a single writer.
 
 use super::MergeRefusal;
-use super::arrivals::ArrivedVersions;
 use super::table::EntryTable;
-use crate::model::{CheckStatus, EntryKey, Generation, InstanceId, NodeKey, PackedEntry, Version};
-use crate::wire::frame::Held;
-use crate::wire::record::{self, CHECK_KIND, SERVICE_KIND};
+use super::withheld::{StampedEntry, WithheldWrites, is_good_news};
+use crate::model::{EntryKey, Generation, NodeKey, PackedEntry, Version};
+use crate::wire::frame::{Epoch, Held};
+use crate::wire::record;
+use crate::wire::return_mark::{self, RETURN_MARK_KIND, ReturnMark};
 use crate::wire::value::VALUE_KIND;
 use std::collections::BTreeSet;
 
@@ -35,11 +36,6 @@ fn kept_hash(entry: &PackedEntry) -> u64 {
     record::with_body(entry, body_hash).unwrap_or_default()
 }
 
-/// Whether readers see a difference when `new` replaces `known`. Of a value they see the version as well.
-fn differs_visibly(known: &PackedEntry, new: &PackedEntry) -> bool {
-    known != new || new.kind() == VALUE_KIND
-}
-
 /// The effect of a merge on an owner's table.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(crate) struct MergeOutcome {
@@ -61,18 +57,6 @@ impl MergeOutcome {
     }
 }
 
-/// What the node's own record says. It is read for every record that arrives, so it is decoded only once.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-struct NodeFacts {
-    left: bool,
-}
-
-impl NodeFacts {
-    fn of(entry: &PackedEntry) -> Self {
-        record::unpack_node(entry).map(|node| Self { left: node.left }).unwrap_or_default()
-    }
-}
-
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Owner {
     generation: Generation,
@@ -91,11 +75,10 @@ pub(crate) struct Owner {
     /// shown and kept up to date, but not passed on: an agent that pulled it would delete the missing
     /// entries.
     refused: Option<MergeRefusal>,
-    node: NodeFacts,
-    arrivals: ArrivedVersions,
-    /// Deleted checks that readers still see, because they failed and an earlier write is missing. It may have deleted
-    /// their instance, which would pass without them.
-    late_deletions: BTreeSet<EntryKey>,
+    /// The generation of the node's latest record, if that says that the node left. It is read for every record that
+    /// arrives, so it is decoded only once.
+    left_in: Option<Generation>,
+    withheld: WithheldWrites,
     /// The newest version that the owner has announced, with the digest of its table at that version.
     claim: Option<(Version, u64)>,
     /// The highest write that may have been a deletion and is not remembered as one.
@@ -103,8 +86,6 @@ pub(crate) struct Owner {
     /// Entries were dropped because the owner was marked as left, although its own record does not say so. Such a
     /// table is not passed on: an agent that pulled it would delete the entries as well.
     is_trimmed: bool,
-    /// The table of the previous generation. It is shown until the current one is complete.
-    before: Option<Box<Self>>,
 }
 
 impl Owner {
@@ -116,13 +97,18 @@ impl Owner {
         self.complete_to
     }
 
+    /// How far the table is complete, comparable across generations.
+    pub(crate) const fn position(&self) -> (Generation, Version) {
+        (self.generation, self.complete_to)
+    }
+
     pub(crate) fn digest(&self) -> u64 {
         self.digest
     }
 
-    /// Bytes of entries in the current and the previous generation.
+    /// Bytes of entries, including the replaced ones that readers still see.
     pub(crate) fn bytes(&self) -> usize {
-        self.bytes + self.before.as_ref().map_or(0, |b| b.bytes)
+        self.bytes + self.withheld.bytes()
     }
 
     /// The number of entries and remembered deletions.
@@ -136,9 +122,9 @@ impl Owner {
     }
 
     /// The number of live entries besides the node's record, services and checks: values, port reports, and
-    /// parts of large services.
+    /// parts of large services. The return mark does not count against the limit on registrations.
     pub(crate) fn other_count(&self) -> usize {
-        self.other
+        self.other.saturating_sub(self.table.get(RETURN_MARK_KIND, "").is_some().into())
     }
 
     /// The number of live entries of this generation that this version cannot show.
@@ -151,49 +137,35 @@ impl Owner {
         self.refused
     }
 
-    /// An entry of the current generation or, while its table is incomplete, of the previous one.
+    /// An entry as readers see it; see [`super::withheld`].
     pub(crate) fn entry(&self, key: &EntryKey) -> Option<(Generation, Version, &PackedEntry)> {
+        if let Some(shown) = self.withheld.instead_of(key) {
+            return shown.as_ref().map(|(generation, version, entry)| (*generation, *version, entry));
+        }
         let (kind, id) = record::key_parts(key);
-        self.shown(kind, id)
+        let (version, entry) = self.table.get(kind, id).filter(|(_, entry)| !entry.is_deleted())?;
+        Some((self.generation, version, entry))
     }
 
-    fn shown(&self, kind: u8, id: &str) -> Option<(Generation, Version, &PackedEntry)> {
-        match self.table.get(kind, id) {
-            Some((_, entry)) if entry.is_deleted() => None,
-            Some((version, entry)) => Some((self.generation, version, entry)),
-            None => self.before.as_ref().and_then(|b| b.shown(kind, id)),
-        }
+    /// Whether some writes wait until the table is settled.
+    pub(crate) fn withholds(&self) -> bool {
+        !self.withheld.is_empty()
     }
 
-    /// Whether an instance is new here and its checks may not have arrived yet.
-    pub(super) fn awaits_checks(&self, id: &InstanceId) -> bool {
-        self.is_waiting(SERVICE_KIND, id.as_str())
-    }
-
-    fn is_waiting(&self, kind: u8, id: &str) -> bool {
-        match self.table.get(kind, id) {
-            Some((version, _)) => self.arrivals.is_waiting(version),
-            None => self.before.as_ref().is_some_and(|b| b.is_waiting(kind, id)),
-        }
-    }
-
-    /// The generation and the content of the node's record that [`Self::entry`] returns.
-    fn node(&self) -> Option<(Generation, NodeFacts)> {
-        let (kind, id) = record::key_parts(&EntryKey::Node);
-        match self.table.get(kind, id) {
-            Some((_, entry)) if entry.is_deleted() => None,
-            Some(_) => Some((self.generation, self.node)),
-            None => self.before.as_ref().and_then(|b| b.node()),
-        }
+    /// Whether readers see what the owner had written when it began this epoch and incarnation, and up to this version.
+    /// A table that is too large never gets there, so nobody waits for it.
+    pub(crate) fn is_as_new_as(&self, wanted: ReturnMark, version: (Generation, Version)) -> bool {
+        let mark =
+            self.entry(&return_mark::key()).and_then(|(.., entry)| return_mark::decode(entry.raw_body()?));
+        let reached = mark.max(Some((Epoch::first_of(self.generation), 0)));
+        let is_settled =
+            self.withheld.has_settled() && (self.generation, self.withheld.settled_to()) >= version;
+        (is_settled && reached >= Some(wanted)) || self.refused == Some(MergeRefusal::Full)
     }
 
     /// The generation in which the owner left, if its latest node record says that it did.
-    pub(crate) fn left_in(&self) -> Option<Generation> {
-        // This is asked for each record that arrives, and the search in the table is rarely needed.
-        if !self.node.left && self.before.is_none() {
-            return None;
-        }
-        self.node().filter(|(_, node)| node.left).map(|(generation, _)| generation)
+    pub(crate) const fn left_in(&self) -> Option<Generation> {
+        self.left_in
     }
 
     /// Whether this agent has everything that the owner wrote until `version`, and knows of no later write. A
@@ -203,9 +175,10 @@ impl Owner {
     }
 
     /// All entries that [`Self::entry`] returns.
-    fn entries(&self) -> impl Iterator<Item = &PackedEntry> {
-        let there = self.before.iter().flat_map(|b| b.table.live());
-        self.table.live().chain(there.filter(|e| self.table.get(e.kind(), e.id()).is_none()))
+    pub(crate) fn entries(&self) -> impl Iterator<Item = &PackedEntry> {
+        let is_shown =
+            |entry: &&PackedEntry| !self.withholds() || self.withheld.instead_of(&entry.key()).is_none();
+        self.table.live().filter(is_shown).chain(self.withheld.replaced().map(|(.., entry)| entry))
     }
 
     /// The keys of all entries that [`Self::entry`] returns.
@@ -221,7 +194,7 @@ impl Owner {
 
     /// Whether the table may be passed on: everything up to `complete_to` is here, with the checks of its instances.
     pub(crate) fn is_reliable(&self) -> bool {
-        self.refused.is_none() && !self.is_trimmed && !self.arrivals.has_half_pulled_instances()
+        self.refused.is_none() && !self.is_trimmed && !self.withheld.is_half_pulled()
     }
 
     /// Whether a write of the owner is known to be missing.
@@ -285,59 +258,51 @@ impl Owner {
 
     // ---- writes
 
-    /// Starts a new generation. The old table stays readable until the new one is complete. Returns the
-    /// entries that readers see differently from now on.
-    pub(super) fn begin(&mut self, generation: Generation) -> Vec<EntryKey> {
-        let mut before = std::mem::replace(self, Self { generation, ..Self::default() });
-        let mut changed: Vec<EntryKey> = std::mem::take(&mut before.late_deletions).into_iter().collect();
-        // The previous generation was not complete, so readers saw entries of two tables. Only one is kept.
-        if let Some(older) = before.before.take() {
-            if before.complete_to == Version(0) {
-                let shown = |e: &PackedEntry| (!e.is_deleted()).then(|| e.clone());
-                let again = |e: &PackedEntry| older.shown(e.kind(), e.id()).map(|(_, _, e)| e.clone());
-                let differs = |e: &PackedEntry| match (shown(e), again(e)) {
-                    (Some(known), Some(new)) => differs_visibly(&known, &new),
-                    (known, new) => known != new,
-                };
-                changed.extend(before.table.by_key().filter(|(_, e)| differs(e)).map(|(_, e)| e.key()));
-                before = *older;
-            } else {
-                let gone = older.table.live().filter(|e| before.table.get(e.kind(), e.id()).is_none());
-                changed.extend(gone.map(PackedEntry::key));
+    /// Starts a new generation. Readers see the old entries until it has settled, unless generations that never did have
+    /// left more than `entries_max` of them. Returns the entries that readers see differently from now on.
+    pub(super) fn begin(&mut self, generation: Generation, entries_max: usize) -> Vec<EntryKey> {
+        let mut new = Self { generation, left_in: self.left_in, ..Self::default() };
+        let mut keys: Vec<EntryKey> = self.keys().collect();
+        if keys.len() <= entries_max {
+            for key in keys.drain(..) {
+                let shown = self.stamped(&key);
+                new.withheld.withhold(key, shown);
             }
         }
-        if before.live > 0 {
-            self.before = Some(Box::new(before));
-        }
-        changed
+        *self = new;
+        keys
     }
 
-    /// The live entries in key order, numbered as the first writes of a new generation.
+    fn stamped(&self, key: &EntryKey) -> Option<StampedEntry> {
+        self.entry(key).map(|(generation, version, entry)| (generation, version, entry.clone()))
+    }
+
+    /// The live entries in key order, numbered as the first writes of a new generation. That needs no return mark.
     fn renumbered(&self) -> impl Iterator<Item = (Version, &PackedEntry)> {
-        (1u64..).map(Version).zip(self.table.live())
+        (1u64..).map(Version).zip(self.table.live().filter(|entry| entry.kind() != RETURN_MARK_KIND))
     }
 
     /// Turns the known table into the first writes of a new generation. An owner that restarted unchanged and
     /// all agents that know its table number the entries in the same way. Returns the entries that readers see
     /// differently from now on.
     pub(super) fn adopt(&mut self, owner: NodeKey, generation: Generation) -> Vec<EntryKey> {
-        let mut changed = self.arrivals.release(true, &self.table);
-        changed.extend(std::mem::take(&mut self.late_deletions));
+        let mut changed = self.withheld.reveal_where(|_, _| true);
+        // Readers see the version of a value.
+        let differing =
+            self.table.live().filter(|entry| [VALUE_KIND, RETURN_MARK_KIND].contains(&entry.kind()));
+        changed.extend(differing.map(PackedEntry::key));
         let mut new = Self { generation, ..Self::default() };
         for (version, entry) in self.renumbered() {
-            new.write(owner, version, entry.clone(), kept_hash(entry));
-            new.complete_to = version;
+            new.store(owner, version, entry.clone(), kept_hash(entry));
         }
+        new.complete(new.newest());
         *self = new;
-        changed.extend(self.table.live().filter(|entry| differs_visibly(entry, entry)).map(PackedEntry::key));
         changed
     }
 
     /// Whether [`Self::adopt`] would produce the table that `version` and `digest` describe.
     pub(super) fn would_adopt(&self, owner: NodeKey, version: Version, digest: u64) -> bool {
-        self.before.is_none()
-            && self.live as u64 == version.0
-            && self.live > 0
+        self.renumbered().last().is_some_and(|(last, _)| last == version)
             && self
                 .renumbered()
                 .fold(0u64, |sum, (v, e)| sum.wrapping_add(digest_of(owner, v, e, kept_hash(e))))
@@ -357,25 +322,33 @@ impl Owner {
         if version <= self.complete_to || self.table.get(kind, id).is_some_and(|(v, _)| v >= version) {
             return MergeOutcome { behind: self.is_behind(), ..MergeOutcome::default() };
         }
-        let shown = self.shown(kind, id).map(|(_, _, e)| e);
-        let is_new_instance =
-            kind == SERVICE_KIND && !entry.is_deleted() && (shown.is_none() || self.is_waiting(kind, id));
+        let changed = self.show_or_withhold(&entry).into_iter().collect();
+        self.store(owner, version, entry, body);
+        MergeOutcome { news: true, changed, ..MergeOutcome::default() }
+    }
+
+    /// Call this before `new` goes into the table. Returns its key if readers see a difference at once.
+    fn show_or_withhold(&mut self, new: &PackedEntry) -> Option<EntryKey> {
+        let key = new.key();
+        let shown = self.stamped(&key);
+        // A table with refused entries may never settle.
+        if self.refused.is_none() && is_good_news(shown.as_ref().map(|(.., entry)| entry), new) {
+            self.withheld.withhold(key, shown);
+            return None;
+        }
+        self.withheld.reveal(&key);
         let differs = match shown {
-            Some(known) => is_new_instance || differs_visibly(known, &entry),
-            None => !entry.is_deleted(),
+            // A new generation repeats most entries. Readers see the version of a value as well.
+            Some((generation, _, old)) => {
+                generation == self.generation || old != *new || new.kind() == VALUE_KIND
+            }
+            None => !new.is_deleted(),
         };
-        let failed =
-            |known| record::unpack_check(known).is_some_and(|it| it.status() != CheckStatus::Passing);
-        let is_late = entry.is_deleted() && shown.is_some_and(failed);
-        let key = (differs && !is_late).then(|| entry.key());
-        if kind == CHECK_KIND && entry.is_deleted() && shown.is_none() {
-            self.arrivals.deleted_unseen_check(version);
-        }
-        if is_late {
-            self.late_deletions.insert(entry.key());
-        } else if !entry.is_deleted() && !self.late_deletions.is_empty() {
-            self.late_deletions.remove(&entry.key());
-        }
+        differs.then_some(key)
+    }
+
+    fn store(&mut self, owner: NodeKey, version: Version, entry: PackedEntry, body: u64) {
+        let (kind, id) = (entry.kind(), entry.id());
         self.drop_entry(owner, kind, id);
         if entry.is_deleted() {
             self.deletions.insert(version);
@@ -386,20 +359,14 @@ impl Owner {
             self.hidden += usize::from(entry.is_hidden());
         }
         if kind == record::key_parts(&EntryKey::Node).0 {
-            self.node = NodeFacts::of(&entry);
+            self.left_in = super::is_left_record(&entry).then_some(self.generation);
         }
         self.bytes += entry.size();
         self.table.insert(version, entry);
-        let newest = is_new_instance.then(|| self.newest());
-        self.arrivals.arrived(version, newest, &self.table);
-        // An instance that waits is reported when it is released, after its checks. Readers handle reports in order.
-        let changed = key.filter(|_| !self.arrivals.is_waiting(version)).into_iter().collect();
-        MergeOutcome { news: true, changed, ..MergeOutcome::default() }
     }
 
     fn drop_entry(&mut self, owner: NodeKey, kind: u8, id: &str) -> Option<Version> {
         let (version, entry) = self.table.remove(kind, id)?;
-        self.arrivals.removed(version);
         self.bytes -= entry.size();
         if entry.is_deleted() {
             self.deletions.remove(&version);
@@ -413,14 +380,20 @@ impl Owner {
         Some(version)
     }
 
-    /// Notes that an entry of this generation was refused.
-    pub(super) fn note_refused(&mut self, why: MergeRefusal) {
-        self.refused = Some(why);
+    /// Notes that an entry of this generation was refused. Returns the writes that no longer wait for it.
+    pub(super) fn note_refused(&mut self, why: MergeRefusal) -> Vec<EntryKey> {
+        if self.refused.replace(why).is_some() {
+            return Vec::new();
+        }
+        self.withheld.reveal_where(|_, key| {
+            let (kind, id) = record::key_parts(key);
+            self.table.get(kind, id).is_some()
+        })
     }
 
-    /// Notes that a pull has more to deliver. New instances wait until it ends, or until the digest matches.
-    pub(super) const fn await_pages(&mut self) {
-        self.arrivals.set_awaits_pages(true);
+    /// Notes that a pull has more to deliver, of a table that is complete up to `version`.
+    pub(super) fn await_pages(&mut self, version: Version) {
+        self.withheld.await_pages(version);
     }
 
     /// Notes the owner's announcement that its live entries have this digest after write `version`. If the
@@ -433,69 +406,45 @@ impl Owner {
         true
     }
 
-    /// Completes the table if it matches the owner's announcement. Returns the entries that disappear with
-    /// the previous generation.
+    /// Completes the table if it matches the owner's announcement. Returns the entries that readers see differently.
     pub(super) fn settle(&mut self) -> Vec<EntryKey> {
         match self.claim {
-            Some((version, digest)) if digest == self.digest && self.has_nothing_after(version) => {
+            Some((version, digest))
+                if digest == self.digest && self.table.last_version() <= Some(version) =>
+            {
                 self.refused = None;
-                self.arrivals.set_awaits_pages(false);
                 self.complete(version)
             }
-            _ => Vec::new(),
+            Some((version, _)) => self.withheld.follow_arrivals(version, &self.table),
+            None => Vec::new(),
         }
     }
 
-    fn has_nothing_after(&self, version: Version) -> bool {
-        self.table.last_version().is_none_or(|v| v <= version)
-    }
-
-    /// Returns the instances that readers see from now on, because their checks have arrived or never will, and the
-    /// failed checks that they do not see any more.
-    pub(super) fn release(&mut self) -> Vec<EntryKey> {
-        let mut released = self.arrivals.release(self.refused.is_some(), &self.table);
-        if !self.late_deletions.is_empty() && (self.refused.is_some() || !self.is_behind()) {
-            released.extend(std::mem::take(&mut self.late_deletions));
-        }
-        released
-    }
-
-    /// Marks all writes up to `version` as accounted for. Returns the entries that disappear with the
-    /// previous generation.
+    /// Marks all writes up to `version` as accounted for, and settles the table there. Returns the entries that readers see
+    /// differently.
     pub(super) fn complete(&mut self, version: Version) -> Vec<EntryKey> {
-        if version <= self.complete_to && self.before.is_none() {
-            return Vec::new();
-        }
-        self.note_unseen(version);
-        self.complete_to = self.complete_to.max(version);
-        self.arrivals.accounted_to(self.complete_to, &self.table);
-        if self.claim.is_some_and(|(v, _)| v <= self.complete_to) {
-            self.claim = None;
-        }
-        self.forget_deletions();
-        let Some(before) = self.before.take() else { return Vec::new() };
-        before.entries().filter(|e| self.shown(e.kind(), e.id()).is_none()).map(PackedEntry::key).collect()
+        self.complete_partly(version);
+        self.claim.take_if(|(claimed, _)| *claimed <= self.complete_to);
+        self.withheld.settle(version, &self.table)
     }
 
-    /// Marks all writes up to `version` as accounted for, as they are at a peer. The peer may still be pulling
-    /// this generation itself. So while the owner is known to have written more, the entries of the previous
+    /// Marks all writes up to `version` as accounted for, as they are at a peer. A peer of an earlier release may still be
+    /// pulling this generation itself. So while the owner is known to have written more, the entries of the previous
     /// generation stay.
     pub(super) fn complete_as_peer(&mut self, version: Version) -> Vec<EntryKey> {
-        self.arrivals.set_awaits_pages(false);
-        if self.before.is_some() && self.newest() > version.max(self.complete_to) {
+        let shows_previous = !self.withheld.has_settled() && self.withheld.replaced().next().is_some();
+        if shows_previous && self.newest() > version {
             self.complete_partly(version);
             return Vec::new();
         }
         self.complete(version)
     }
 
-    /// Marks all writes up to `version` as accounted for while more of this generation is to come. Until then
-    /// the entries of the previous generation are shown.
+    /// Marks all writes up to `version` as accounted for while more is to come.
     pub(super) fn complete_partly(&mut self, version: Version) {
         if version > self.complete_to {
             self.note_unseen(version);
             self.complete_to = version;
-            self.arrivals.accounted_to(version, &self.table);
             self.forget_deletions();
         }
     }
@@ -533,7 +482,8 @@ impl Owner {
         mine.filter(|(_, e)| !e.is_deleted()).all(|(version, _)| standing.binary_search(&version).is_ok())
     }
 
-    /// Drops the live writes in `(from, to]` that are not in `standing` (sorted). Returns their keys.
+    /// Drops the live writes in `(from, to]` that are not in `standing` (sorted). Returns the entries that readers see
+    /// differently.
     pub(super) fn keep_only(
         &mut self,
         owner: NodeKey,
@@ -547,19 +497,22 @@ impl Owner {
             .filter(|(version, e)| !e.is_deleted() && standing.binary_search(version).is_err())
             .map(|(_, e)| e.clone())
             .collect();
+        let mut changed = Vec::new();
         for entry in &gone {
+            changed.extend(self.show_or_withhold(&PackedEntry::deleted(entry.kind(), entry.id())));
             if let Some(version) = self.drop_entry(owner, entry.kind(), entry.id()) {
                 self.forgotten_to = self.forgotten_to.max(version);
             }
         }
-        gone.iter().map(PackedEntry::key).collect()
+        changed
     }
 
     /// Drops all entries except the node's own record, because the owner left.
     pub(super) fn keep_only_node(&mut self, owner: NodeKey, has_left: bool) -> Vec<EntryKey> {
         let mut gone: Vec<EntryKey> = self.keys().filter(|k| *k != EntryKey::Node).collect();
-        gone.extend(std::mem::take(&mut self.late_deletions));
-        self.before = None;
+        gone.extend(self.withheld.reveal_where(|_, key| *key != EntryKey::Node));
+        gone.sort_unstable();
+        gone.dedup();
         let mine: Vec<PackedEntry> =
             self.table.by_key().map(|(_, e)| e.clone()).filter(|e| e.key() != EntryKey::Node).collect();
         for entry in mine {
@@ -577,7 +530,7 @@ impl Owner {
     pub(super) fn untrim(&mut self) {
         if std::mem::take(&mut self.is_trimmed) {
             self.complete_to = Version(0);
-            self.arrivals = ArrivedVersions::default();
+            self.withheld.restart();
         }
     }
 }

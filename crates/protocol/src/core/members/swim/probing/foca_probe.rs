@@ -96,6 +96,9 @@ impl Swim {
         }
         let rtt = probe.rtt(answer, now);
         self.note_success(rtt.is_some());
+        if rtt.is_none() && answer.direct {
+            self.peers.note_late_answer(answer.by);
+        }
         // The answer may be for another probe of this member with the same number.
         if let Some(rtt) = rtt.filter(|_| !self.probing.shoal.awaits(answer)) {
             self.take_sample(answer.by, rtt);

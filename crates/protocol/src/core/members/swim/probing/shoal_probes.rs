@@ -203,6 +203,9 @@ impl Swim {
         if regular {
             self.note_success(rtt.is_some());
         }
+        if rtt.is_none() && answer.direct {
+            self.peers.note_late_answer(answer.by);
+        }
         // Measuring one neighbour repeatedly does not help to find this node's network coordinate. So the
         // successor is measured only once here.
         let wanted = self.successor() != Some(answer.by) || self.peers.rtt(answer.by).is_none();
