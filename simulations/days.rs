@@ -526,6 +526,8 @@ fn judge_catches_an_avoided_instance_while_other_things_keep_changing() {
 #[should_panic = "0 times instead of once"]
 fn judge_catches_a_missing_instance_while_other_hosts_are_cut_off_from_each_other() {
     run_with_hasty_agents(|world, hosts| {
+        // The closed port shows that the host runs, so nobody avoids it before the verdict.
+        world.set_conditions(Conditions { unreachable_reports: true, ..Conditions::default() });
         world.impair(&Links::OneWay(vec![hosts[4]], vec![hosts[5]]), Impairment::CUT);
     });
 }

@@ -4,15 +4,8 @@ use crate::each_seed;
 use shoal::sim::swarm;
 
 #[test]
-fn swarm_keeps_invariants_and_converges() {
-    each_seed(40, |seed| swarm("swarm::swarm_keeps_invariants_and_converges", seed).run(seed).assert_met());
-}
-
-#[test]
-fn callers_get_what_is_true_in_the_swarm() {
-    each_seed(40, |seed| {
-        swarm("swarm::callers_get_what_is_true_in_the_swarm", seed).judged().run(seed).assert_met()
-    });
+fn swarm_keeps_invariants_and_callers_get_what_is_true() {
+    each_seed(60, |seed| swarm("swarm::swarm_keeps", seed).judged().run(seed).assert_met());
 }
 
 #[test]
@@ -51,15 +44,18 @@ fn runs_are_deterministic() {
 ///   (`core::members::swim::timers`).
 /// - 7243: a process that was blocked while it left sent a single message afterwards, which was lost (`core::lifecycle::leave`).
 /// - 579: a large body that an earlier pull had asked for ended the next pull early (`core::replica::pull`).
-const FALLEN: [u64; 21] = [
-    153, 353, 579, 1_306, 1_928, 2_665, 2_719, 2_744, 2_909, 3_084, 3_618, 3_661, 3_792, 3_943, 4_151, 4_391,
-    5_096, 6_519, 7_243, 8_848, 8_934,
+/// - 66, 562, 869, 1452: a member came back before its table (`core::members::returns`); 74 and 2343 at a displaced agent.
+/// - 758: the deletion of a check overtook the deletion of its instance (`core::replica::catalog::withheld`).
+/// - 572: the deletion of a report reopened a port; 807: no ports were checked on a slow link (`core::members::port_checks`).
+const FALLEN: [u64; 30] = [
+    66, 74, 562, 572, 758, 807, 869, 1_452, 2_343, 153, 353, 579, 1_306, 1_928, 2_665, 2_719, 2_744, 2_909,
+    3_084, 3_618, 3_661, 3_792, 3_943, 4_151, 4_391, 5_096, 6_519, 7_243, 8_848, 8_934,
 ];
 
 #[test]
 fn seeds_that_failed_before_pass() {
     for seed in FALLEN {
-        swarm("swarm::seeds_that_failed_before_pass", seed).run(seed).assert_met();
+        swarm("swarm::seeds_that_failed_before_pass", seed).judged().run(seed).assert_met();
     }
 }
 

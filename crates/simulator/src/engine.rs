@@ -62,6 +62,8 @@ pub(crate) struct SimHost<P> {
     pub(crate) powered: bool,
     pub(crate) started: Instant,
     pub(crate) traffic: Traffic,
+    /// Datagrams from or to this host that the network lost, or that went to a hindered process.
+    pub(crate) lost: u64,
     /// The engine reports a violation if a datagram is longer than this.
     pub(crate) datagram_bytes_max: usize,
     hindered: Option<Box<Hindrance>>,
@@ -157,6 +159,7 @@ impl<P: SimProcess> Engine<P> {
             powered: true,
             started: self.now,
             traffic: Traffic::default(),
+            lost: 0,
             datagram_bytes_max,
             hindered: None,
             wake: None,
@@ -394,6 +397,10 @@ impl<P: SimProcess> Engine<P> {
         let Some(&to_host) = self.by_addr.get(&out.to) else { return };
         self.zones.count(id, to_host, bytes);
         let passage = self.network.send(id, to_host, bytes);
+        if passage.first.is_none() || self.hosts[to_host.index()].is_hindered() {
+            self.hosts[id.index()].lost += 1;
+            self.hosts[to_host.index()].lost += 1;
+        }
         let Some(crossing) = self.lines.cross(id, to_host, bytes, now) else { return };
         let mut put = |after, bytes| {
             let datagram = Datagram { from, from_host: Some(id), to: out.to, bytes };

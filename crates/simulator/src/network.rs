@@ -307,11 +307,6 @@ impl SimNetwork {
         self.active.is_empty()
     }
 
-    /// Is the link between two hosts impaired, in either direction?
-    pub(crate) fn is_impaired(&self, a: HostId, b: HostId) -> bool {
-        a != b && self.active.iter().any(|it| it.links.covers(a, b) || it.links.covers(b, a))
-    }
-
     /// Are all datagrams from `from` to `to` lost?
     pub(crate) fn is_cut(&self, from: HostId, to: HostId) -> bool {
         self.active.iter().any(|a| a.impairment.loss >= 1.0 && a.links.covers(from, to))
@@ -335,7 +330,7 @@ impl SimNetwork {
     }
 
     /// The share of datagrams that pass a link, and their additional delay.
-    fn link(&self, from: HostId, to: HostId) -> (f64, Duration) {
+    pub(crate) fn link(&self, from: HostId, to: HostId) -> (f64, Duration) {
         let covering = self.active.iter().filter(|a| a.links.covers(from, to));
         covering.fold((1.0 - self.conditions.loss, Duration::ZERO), |(pass, extra), a| {
             (pass * (1.0 - a.impairment.loss), extra + a.impairment.delay)

@@ -10,10 +10,11 @@
 use super::HostId;
 use super::programs::Programs;
 use super::reference::Reference;
+use super::world::applications::Application;
 use crate::core::start::{SavedMembership, StartDecision, WantedMembership};
-use crate::core::{Config, Keyring};
+use crate::core::{Config, Keyring, local};
 use crate::model::{
-    Generation, Instant, KeyMaterial, LocalCheck, LocalState, NodeId, NodeName, RememberedMember,
+    Generation, Holdings, Instant, KeyMaterial, LocalCheck, LocalState, NodeId, NodeName, RememberedMember,
     ServiceDefinition, UserEventId,
 };
 use crate::view::WITHDRAW_MAX;
@@ -108,9 +109,9 @@ impl Disk {
         decision
     }
 
-    /// The registrations as a new process loads them. Its clock reads zero, and every TTL check gets its full
-    /// time again.
-    pub(crate) fn restored(&self) -> LocalState {
+    /// The registrations as a new process loads them. Its clock reads zero, and every TTL check and holder gets
+    /// its full time again.
+    pub(crate) fn restored(&self, has_rebooted: bool) -> LocalState {
         let mut local = self.local.clone();
         for check in self.local.checks.values() {
             let deadline = match check.definition.kind {
@@ -122,6 +123,18 @@ impl Disk {
             let restored = LocalCheck { deadline, ..(**check).clone() };
             local.checks.put(restored.restarted(Instant::START));
         }
+        if has_rebooted {
+            local::forget_results(&mut local, Instant::START);
+        }
+        let mut holdings = Holdings::default();
+        for (id, holding) in self.local.holdings().iter() {
+            let mut holding = holding.clone();
+            for holder in &mut holding.holders {
+                holder.deadline = (holder.is_live() && !has_rebooted).then(|| Instant::START + holder.ttl);
+            }
+            holdings.set(id, Some(holding));
+        }
+        local::holders::restore(&mut local, &holdings, Instant::START);
         local
     }
 }
@@ -143,7 +156,10 @@ pub(crate) struct SimNode {
     pub(crate) spec: NodeSpec,
     pub(crate) disk: Disk,
     pub(crate) programs: Programs,
+    pub(crate) application: Option<Application>,
     pub(crate) stage: ProcessStage,
+    /// The host lost its power while its agent did not respond anyway, so only port checks can notice that.
+    pub(crate) is_off_unnoticed: bool,
     /// The next agent was to start before the last one had ended. It starts right after that.
     pub(crate) start_next: bool,
     /// Milliseconds by which this host's wall clock is ahead of true time.

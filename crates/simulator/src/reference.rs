@@ -14,6 +14,9 @@ use bytes::Bytes;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+/// The id of the instance of a host's [application](crate::world::applications), which this model skips.
+pub(crate) const APPLICATION_ID: &str = "simulated-application";
+
 #[derive(Debug, Clone)]
 struct ReferenceCheck {
     service: Option<InstanceId>,
@@ -130,6 +133,19 @@ impl Reference {
             }
             check.critical_since = check.critical_since.map(|_| now);
         }
+    }
+
+    /// The host has booted, so no result counts any more. Returns the heartbeats that report the same results again.
+    pub(crate) fn rebooted(&mut self, now: Instant) -> Vec<LocalCommand> {
+        let mut heartbeats = Vec::new();
+        for (id, check) in &mut self.checks {
+            let status = std::mem::replace(&mut check.status, CheckStatus::Critical);
+            if let Some(ttl) = check.time_to_live.filter(|_| status != CheckStatus::Critical) {
+                check.expires = Some(now + ttl);
+                heartbeats.push(LocalCommand::UpdateCheck { id: id.clone(), status, output: String::new() });
+            }
+        }
+        heartbeats
     }
 
     /// Applies a command that the agent has accepted.
@@ -277,6 +293,8 @@ impl Reference {
         let (mut services, mut checks, mut values) = (0, 0, BTreeMap::new());
         for key in agent.entry_keys(own) {
             match key {
+                EntryKey::Service(id) if id.as_str() == APPLICATION_ID => {}
+                EntryKey::Check(id) if id.as_str().contains(APPLICATION_ID) => {}
                 EntryKey::Service(_) => services += 1,
                 EntryKey::Check(_) => checks += 1,
                 EntryKey::Node => {}

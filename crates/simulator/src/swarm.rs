@@ -1,11 +1,12 @@
 //! Random scenarios from a seed: nodes, network conditions, faults and load, all combined.
 //!
-//! While faults are active, only invariants are checked. Then all faults end, most of the stopped nodes are
+//! While faults are active, the oracle checks only invariants. Then all faults end, most of the stopped nodes are
 //! started again, and the cluster must converge within a bounded time.
 
 use super::network::{Conditions, Impairment, Latency, Links};
 use super::scenario::{Expectation, Load, LoadKind, Scenario};
 use super::seed;
+use super::world::applications::ApplicationSpec;
 use super::{Action, HostId, NodeSpec};
 use crate::core::{Config, Settings};
 use crate::model::ValueKey;
@@ -15,7 +16,9 @@ use rand::rngs::SmallRng;
 use std::time::Duration;
 
 /// Largest number of nodes, not counting a second node with a name that is taken.
-const NODES_MAX: usize = 12;
+const NODES_MAX: usize = 40;
+/// Most runs have at most this many, because the cost of a run grows with the square of its size.
+const FEW_NODES_MAX: usize = 12;
 /// The time at which all faults end.
 const FAULTS_LAST: Duration = Duration::from_secs(90);
 /// Longest time from the end of all faults to convergence.
@@ -38,14 +41,18 @@ pub fn swarm(name: &str, seed: u64) -> Scenario {
     let mut faults = seed::stream(seed, "swarm faults", 0);
     let mut load = seed::stream(seed, "swarm load", 0);
 
-    let count = nodes.random_range(2..=NODES_MAX);
+    let mut sizes = seed::stream(seed, "swarm sizes", 0);
+    let few = nodes.random_range(2..=FEW_NODES_MAX);
+    let count = if sizes.random_bool(0.06) { sizes.random_range(FEW_NODES_MAX..=NODES_MAX) } else { few };
     let settings = if nodes.random_bool(0.5) { Settings::lan() } else { Settings::local() };
     let config = Config::new(settings).expect("presets are valid");
-    let apart = millis(&mut nodes, 0..2_000);
+    let apart = millis(&mut nodes, 0..2_000) * few as u32 / count as u32;
     let mut scenario = Scenario::new(name)
         .conditions(draw_conditions(&mut network))
         .nodes(count, &config, apart)
         .services_each(nodes.random_range(0..4));
+
+    scenario = draw_applications(scenario, seed);
 
     for _ in 0..load.random_range(0..5) {
         let hosts = (0..count).map(HostId).filter(|_| load.random_bool(0.5)).collect();
@@ -93,6 +100,32 @@ pub fn swarm(name: &str, seed: u64) -> Scenario {
         .lasts(FAULTS_LAST + LIVENESS + Duration::from_secs(10))
         .without_stimuli()
         .expect(Expectation::ConvergedWithin(LIVENESS))
+}
+
+/// Adds zones, a service with primaries and standbys, reboots and planned restarts.
+fn draw_applications(mut scenario: Scenario, seed: u64) -> Scenario {
+    let mut rng = seed::stream(seed, "swarm applications", 0);
+    let count = scenario.len();
+    if rng.random_bool(0.5) {
+        for node in &mut scenario.nodes {
+            node.tags.insert("zone".to_owned(), format!("z{}", rng.random_range(0..3)));
+        }
+    }
+    let hosts = rng.random_range(2..=count.min(6));
+    let hosts = rand::seq::index::sample(&mut rng, count, hosts);
+    for (number, host) in hosts.into_iter().map(HostId).enumerate() {
+        let priority = u16::from(number > 0 && rng.random_bool(0.7));
+        let is_holder = rng.random_bool(0.5);
+        scenario.applications.push(ApplicationSpec { host, priority, is_holder, calm_from: FAULTS_LAST });
+        let stop = match rng.random_range(0..8) {
+            0 | 1 => Action::PowerOff(host),
+            2 => Action::EndForRestart(host),
+            _ => continue,
+        };
+        let (from, lasts) = (millis(&mut rng, 10_000..70_000), millis(&mut rng, 100..20_000));
+        scenario = scenario.at(from, stop).at(from + lasts, Action::Start(host));
+    }
+    scenario
 }
 
 /// Adds faults that draw from streams of their own: two clusters that merge, a second node with a name that

@@ -5,7 +5,7 @@
 //! until when agents may still give the instance out, and since when they must.
 
 use super::HostId;
-use crate::model::Instant;
+use crate::model::{Instant, NodeKey};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::net::SocketAddr;
@@ -91,6 +91,10 @@ impl fmt::Display for InstanceState {
 pub(crate) struct DefinedInstance {
     pub(crate) place: ServedAddress,
     pub(crate) host: HostId,
+    pub(crate) node: NodeKey,
+    pub(crate) id: String,
+    /// Its port accepts connections.
+    pub(crate) listens: bool,
     pub(crate) standing: InstanceState,
     /// It has checks besides those of maintenance.
     pub(crate) is_checked: bool,
@@ -120,6 +124,8 @@ impl Fact {
                 gone == GoneReason::Withdrawn && self.standing == InstanceState::Gone(GoneReason::Unnoticed);
             self.tolerated_until = match self.standing {
                 InstanceState::Serves { .. } => until,
+                // Its drain has ended before a check noticed that its program is gone.
+                InstanceState::Gone(GoneReason::Withdrawn) if gone == GoneReason::Unnoticed => until,
                 InstanceState::Gone(_) if is_news && self.tolerated_until > Instant::START => until,
                 InstanceState::Gone(_) => self.tolerated_until.min(until),
             };
@@ -146,6 +152,8 @@ impl Fact {
 pub(crate) struct TrueInstances {
     /// By the host that defined it.
     facts: BTreeMap<ServedAddress, BTreeMap<HostId, Fact>>,
+    /// How often the instances of each service have changed.
+    revisions: BTreeMap<String, u64>,
 }
 
 impl TrueInstances {
@@ -171,6 +179,7 @@ impl TrueInstances {
         }
         let mut changes = Vec::new();
         let mut note = |place: &ServedAddress, host: HostId, standing: InstanceState| {
+            *self.revisions.entry(place.service.clone()).or_default() += 1;
             changes.push(format!("{} at {} ({host:?}) {standing}", place.service, place.addr));
         };
         for (place, hosts) in &mut self.facts {
@@ -200,9 +209,22 @@ impl TrueInstances {
         changes
     }
 
-    /// The hosts that have defined an instance at this address.
-    pub(crate) fn owners(&self, place: &ServedAddress) -> impl Iterator<Item = HostId> {
-        self.facts.get(place).into_iter().flat_map(|hosts| hosts.keys().copied())
+    /// The names of all services that ever had an instance.
+    pub(crate) fn services(&self) -> impl Iterator<Item = &str> {
+        self.revisions.keys().map(String::as_str)
+    }
+
+    /// A number that rises with each change of the service's instances.
+    pub(crate) fn revision(&self, service: &str) -> u64 {
+        self.revisions.get(service).copied().unwrap_or(0)
+    }
+
+    /// The addresses at which a service is served at this moment, in ascending order.
+    pub(crate) fn addresses(&self, cluster: &str, service: &str) -> impl Iterator<Item = SocketAddr> {
+        let serves = |fact: &Fact| matches!(fact.standing, InstanceState::Serves { .. });
+        let places =
+            self.facts.iter().filter(move |(place, _)| place.service == service && place.cluster == cluster);
+        places.filter(move |(_, hosts)| hosts.values().any(serves)).map(|(place, _)| place.addr)
     }
 
     /// Whether each agent that knows the instance at this address also knows a check of it.
@@ -210,18 +232,19 @@ impl TrueInstances {
         self.facts.get(place).is_some_and(|hosts| hosts.values().all(|fact| fact.is_checked))
     }
 
-    /// Whether an agent may return this address now, if news takes `delay` longer than usual. The error says how it stands.
+    /// Whether an agent may return this address now, if news of a host takes `delay` longer than usual. The error says
+    /// how it stands.
     pub(crate) fn may_give_out(
         &self,
         place: &ServedAddress,
-        delay: Duration,
+        delay: impl Fn(HostId) -> Duration,
         now: Instant,
     ) -> Result<(), String> {
         let Some(hosts) = self.facts.get(place) else { return Err("which never existed".to_owned()) };
-        let tolerated = |fact: &Fact| match fact.standing {
+        let tolerated = |(host, fact): (&HostId, &Fact)| match fact.standing {
             InstanceState::Serves { .. } => true,
             InstanceState::Gone(_)
-                if fact.tolerated_until > Instant::START && fact.tolerated_until + delay >= now =>
+                if fact.tolerated_until > Instant::START && fact.tolerated_until + delay(*host) >= now =>
             {
                 true
             }
@@ -230,7 +253,7 @@ impl TrueInstances {
             }
             InstanceState::Gone(GoneReason::Withdrawn | GoneReason::Replaced) => false,
         };
-        if hosts.values().any(tolerated) {
+        if hosts.iter().any(tolerated) {
             return Ok(());
         }
         let (_, last) = hosts.iter().max_by_key(|(_, fact)| fact.since).expect("a place has a host");
@@ -254,26 +277,28 @@ impl TrueInstances {
         others.flat_map(|(_, hosts)| hosts.values()).any(is_known)
     }
 
-    /// The places in a cluster that agents must return by now, each with its host and why agents may doubt it.
+    /// The addresses of a service that agents must return by now, each with its host and why agents may doubt it.
     pub(crate) fn serving<'a>(
         &'a self,
         cluster: &'a str,
+        service: &'a str,
         now: Instant,
-    ) -> impl Iterator<Item = (&'a ServedAddress, HostId, Option<DoubtReason>)> {
-        self.facts.iter().filter(move |(place, _)| place.cluster == cluster).filter_map(
-            move |(place, hosts)| {
+    ) -> impl Iterator<Item = (SocketAddr, HostId, Option<DoubtReason>)> {
+        self.facts
+            .iter()
+            .filter(move |(place, _)| place.service == service && place.cluster == cluster)
+            .filter_map(move |(place, hosts)| {
                 // The instance that another host had at this address may still be returned as well.
                 let is_contested = |own: &HostId| {
                     hosts.iter().any(|(host, fact)| host != own && fact.tolerated_until >= now)
                 };
                 hosts.iter().find_map(|(host, fact)| match fact.standing {
                     InstanceState::Serves { doubt } if now >= fact.expected_from && !is_contested(host) => {
-                        Some((place, *host, doubt.or_else(|| fact.lingering_doubt(now))))
+                        Some((place.addr, *host, doubt.or_else(|| fact.lingering_doubt(now))))
                     }
                     _ => None,
                 })
-            },
-        )
+            })
     }
 }
 
@@ -307,13 +332,20 @@ mod tests {
     impl Told {
         /// Updates the truth, and tells whether agents may give the instance out 1, 5 and 8 seconds later.
         fn becomes(&mut self, standing: Option<InstanceState>, ms: u64) -> [bool; 3] {
-            let defined =
-                |standing| DefinedInstance { place: place(), host: HostId(0), standing, is_checked: true };
+            let defined = |standing| DefinedInstance {
+                place: place(),
+                host: HostId(0),
+                node: NodeKey(0),
+                id: "web".to_owned(),
+                listens: true,
+                standing,
+                is_checked: true,
+            };
             let current = standing.map(defined);
             let undefined = |_: &ServedAddress, _, _| InstanceState::Gone(GoneReason::Withdrawn);
             self.0.update(current.into_iter().collect(), undefined, at(ms));
             [1_000, 5_000, 8_000]
-                .map(|after| self.0.may_give_out(&place(), Duration::ZERO, at(ms + after)).is_ok())
+                .map(|after| self.0.may_give_out(&place(), |_| Duration::ZERO, at(ms + after)).is_ok())
         }
     }
 
@@ -338,15 +370,15 @@ mod tests {
         let mut told = Told(TrueInstances::default());
         told.becomes(Some(InstanceState::Serves { doubt: Some(DoubtReason::Unchecked) }), 0);
         told.becomes(SERVES, 5_000);
-        let doubts = |ms| told.0.serving("sim", at(ms)).map(|(_, _, doubt)| doubt).collect::<Vec<_>>();
+        let doubts = |ms| told.0.serving("sim", "web", at(ms)).map(|(_, _, doubt)| doubt).collect::<Vec<_>>();
         assert_eq!((doubts(5_999), doubts(6_000)), (vec![Some(DoubtReason::Unchecked)], vec![None]));
     }
 
     #[test]
     fn instance_that_never_served_may_never_be_given_out() {
         let mut told = Told(TrueInstances::default());
-        assert!(told.0.may_give_out(&place(), Duration::ZERO, at(0)).is_err(), "it does not exist");
+        assert!(told.0.may_give_out(&place(), |_| Duration::ZERO, at(0)).is_err(), "it does not exist");
         assert_eq!(told.becomes(Some(InstanceState::Gone(GoneReason::Withdrawn)), 1), [false; 3]);
-        assert!(told.0.may_give_out(&place(), Duration::ZERO, at(1)).is_err());
+        assert!(told.0.may_give_out(&place(), |_| Duration::ZERO, at(1)).is_err());
     }
 }

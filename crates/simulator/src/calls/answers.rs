@@ -212,23 +212,25 @@ fn addr_of(found: &FoundInstance<'_>) -> SocketAddr {
     SocketAddr::new(ip, found.record.port)
 }
 
-/// Everything that an agent with this view returns to some caller, ordered by service.
-pub(crate) fn given_out(view: &View) -> Vec<GivenOut> {
-    let mut all = Vec::new();
-    for service in view.services().map(|service| service.name.as_str()) {
-        let request = passing_request(service, PreferenceScope::Zone);
-        let found = view.lookup(&request).instances;
-        all.extend(found.iter().filter(|it| it.is_usable).map(|it| GivenOut {
-            service: service.to_owned(),
-            addr: addr_of(it),
-            owner: it.node.key,
-            id: it.record.id.to_owned(),
-            priority: it.instance.record.priority(),
-            is_flapping: it.node.flapping,
-            is_silent: it.node.is_silent_for(it.instance),
-            zone: zone_of(it),
-            is_preferred: it.is_preferred(),
-        }));
-    }
-    all
+/// The instances of a service that an agent with this view returns to some caller.
+pub(crate) fn given_out(view: &View, service: &str) -> Vec<GivenOut> {
+    let requests =
+        [PreferenceScope::Zone, PreferenceScope::Silence].map(|scope| passing_request(service, scope));
+    // The scope changes only the ranks.
+    let [ranked, listed] = requests.each_ref().map(|request| view.lookup(request).instances);
+    let usable = ranked.iter().zip(&listed).filter(|(found, _)| found.is_usable);
+    let given = usable.map(|(found, listed)| GivenOut {
+        service: service.to_owned(),
+        addr: addr_of(found),
+        owner: found.node.key,
+        id: found.record.id.to_owned(),
+        priority: found.instance.record.priority(),
+        is_flapping: found.node.flapping,
+        is_silent: found.node.is_silent_for(found.instance),
+        zone: zone_of(found),
+        is_preferred: found.is_preferred(),
+        is_listed: listed.is_preferred(),
+        has_checks: !found.instance.checks.is_empty(),
+    });
+    given.collect()
 }

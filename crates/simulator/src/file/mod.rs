@@ -289,9 +289,12 @@ impl ScenarioFile {
         ] {
             reader.item(key);
         }
+        // The protocols that Shoal is compared with do not make its promises.
+        let is_judged = reader.flag("judge")?.unwrap_or(false) && mode == Mode::Shoal;
+        let judged = |scenario: Scenario| if is_judged { scenario.judged() } else { scenario };
         if self.is_swarm {
             reader.finish()?;
-            return Ok(swarm(&self.name, seed).mode(mode));
+            return Ok(judged(swarm(&self.name, seed)).mode(mode));
         }
         other_files::refuse_other_kind_of_file(table)?;
         let lasts = reader.need_duration("lasts")?;
@@ -357,7 +360,7 @@ impl ScenarioFile {
         });
         let scenario = lines.into_iter().fold(self.populate(nodes, base), Scenario::line);
         let scenario = latencies.into_iter().fold(scenario, Scenario::latency);
-        let mut scenario = scenario.mode(mode).calm_from(calm).lasts(lasts);
+        let mut scenario = judged(scenario).mode(mode).calm_from(calm).lasts(lasts);
         if let Some(every) = sample_every {
             scenario = scenario.sample_every(every);
         }

@@ -1,42 +1,98 @@
-//! Remembers which agents could not know better because of a fault.
+//! What the network really prevented between two hosts. Only that extends the judge's deadlines.
 
 use crate::HostId;
 use crate::model::Instant;
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-/// How long a fault excuses an agent after it has ended. Members that were marked failed have to rejoin, and are then held
-/// back if they flap.
-pub(super) const RECOVERY: Duration = Duration::from_secs(20);
+/// The longest time for which a fault matters after it has ended. Members that were marked failed have to find each other
+/// again, and are then held back if they flap.
+const RECOVERY_MAX: Duration = Duration::from_secs(20);
+/// What one lost datagram can cost: it is made up for by a repair, which begins with a later probe.
+const PER_LOST_DATAGRAM: Duration = Duration::from_secs(2);
+/// Datagrams that may have to travel one after the other, for a rumour and a repair.
+const HOPS_MAX: u32 = 20;
 
-/// When there were faults last.
+/// The last time during which two hosts could not talk to each other.
+#[derive(Debug, Clone, Copy)]
+struct Separation {
+    from: Instant,
+    until: Instant,
+}
+
+impl Separation {
+    /// Retries back off, so the recovery from a short separation is short too.
+    fn matters_at(self, now: Instant) -> bool {
+        now.since(self.until) <= (PER_LOST_DATAGRAM + self.until.since(self.from) * 4).min(RECOVERY_MAX)
+    }
+}
+
+/// The state of the network at one moment.
+#[derive(Debug)]
+pub(crate) struct NetworkSample {
+    pub(crate) at: Instant,
+    /// For each host, how many datagrams from or to it have been lost so far.
+    pub(crate) lost: Vec<u64>,
+    /// How much longer than on a LAN a datagram can take.
+    pub(crate) lag: Duration,
+    /// An agent cannot reach a host through which it joins.
+    pub(crate) blocks_a_join: bool,
+}
+
+/// The faults that still matter.
 #[derive(Debug, Default)]
 pub(crate) struct RecentFaults {
-    anywhere: Option<Instant>,
     /// By the host that asks and the host that it is about.
-    between: BTreeMap<(HostId, HostId), Instant>,
-    /// Hosts whose agent is down, and whose ports a fault may have kept from being checked. That is tried only once.
+    separations: BTreeMap<(HostId, HostId), Separation>,
+    samples: VecDeque<NetworkSample>,
+    /// The longest lag in the samples.
+    lag: Duration,
+    /// Whether any sample blocks a join, so that some hosts may not have met.
+    pub(super) has_blocked_a_join: bool,
+    /// Hosts whose agent is down, and whose ports may have been unreachable or closed when they were checked. That is tried
+    /// only once.
     pub(crate) unchecked: BTreeSet<HostId>,
-    /// Hosts that were cut off while they were leaving. Others may take them for crashed.
+    /// Hosts that were cut off while they were leaving. To others that is a crash.
     pub(crate) unheard: BTreeSet<HostId>,
 }
 
 impl RecentFaults {
-    /// There is a fault at this moment. It keeps the first host of each of the `pairs` from hearing of the second.
-    pub(crate) fn note(&mut self, pairs: impl Iterator<Item = (HostId, HostId)>, now: Instant) {
-        self.anywhere = Some(now);
-        self.between.extend(pairs.map(|pair| (pair, now)));
+    /// Notes the state of the network, and the pairs of hosts that cannot talk to each other.
+    pub(crate) fn note(&mut self, sample: NetworkSample, pairs: impl Iterator<Item = (HostId, HostId)>) {
+        let now = sample.at;
+        self.separations.retain(|_, separation| separation.matters_at(now));
+        for pair in pairs {
+            self.separations.entry(pair).or_insert(Separation { from: now, until: now }).until = now;
+        }
+        self.samples.retain(|earlier| now.since(earlier.at) <= RECOVERY_MAX);
+        self.samples.push_back(sample);
+        self.lag = self.samples.iter().map(|sample| sample.lag).max().unwrap_or_default();
+        self.has_blocked_a_join = self.samples.iter().any(|sample| sample.blocks_a_join);
     }
 
-    /// Whether `host` may know nothing about `owner`.
-    pub(super) fn separate(&self, host: HostId, owner: HostId, now: Instant) -> bool {
-        self.unheard.contains(&owner)
-            || self.between.get(&(host, owner)).is_some_and(|at| now.since(*at) <= RECOVERY)
+    /// `host` gets its first copy of the owner's table, possibly from a peer that was separated from the owner.
+    pub(super) fn note_first_copy(&mut self, host: HostId, owner: HostId, now: Instant) {
+        if self.separations.keys().any(|(peer, of)| *peer != host && *of == owner) {
+            let separation =
+                self.separations.entry((host, owner)).or_insert(Separation { from: now, until: now });
+            *separation = Separation { from: separation.from + now.since(separation.until), until: now };
+        }
     }
 
-    /// How much later than usual hosts may learn of each other that no fault separates. Rumours and accusations pass through
-    /// others.
-    pub(super) fn delay(&self, now: Instant) -> Duration {
-        if self.anywhere.is_some_and(|at| now.since(at) <= RECOVERY) { RECOVERY } else { Duration::ZERO }
+    /// Whether `host` may know nothing new about `owner`.
+    pub(super) fn separate(&self, host: HostId, owner: HostId) -> bool {
+        self.separations.contains_key(&(host, owner))
+    }
+
+    /// How many datagrams from or to the host were lost recently.
+    pub(crate) fn lost(&self, host: HostId) -> u64 {
+        let count = |sample: Option<&NetworkSample>| sample?.lost.get(host.index()).copied();
+        count(self.samples.back()).unwrap_or(0) - count(self.samples.front()).unwrap_or(0)
+    }
+
+    /// How much later than usual `host` may learn something about `owner`.
+    pub(super) fn delay(&self, host: HostId, owner: HostId) -> Duration {
+        let lost = u32::try_from(self.lost(host) + self.lost(owner)).unwrap_or(u32::MAX);
+        (PER_LOST_DATAGRAM * lost + self.lag * HOPS_MAX).min(RECOVERY_MAX)
     }
 }

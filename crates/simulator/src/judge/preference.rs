@@ -36,8 +36,11 @@ impl CallerZone {
 
 /// Fails if an agent prefers the wrong ones among `all` instances of a service. All have the same weight.
 pub(super) fn follows_preference(all: &[GivenOut], caller: Option<&CallerZone>) -> Result<(), String> {
-    let best = all.iter().map(|it| it.priority).min();
-    let (primaries, standbys): (Vec<_>, Vec<_>) = all.iter().partition(|it| Some(it.priority) == best);
+    let Some(best) = all.iter().map(|it| it.priority).min() else { return Ok(()) };
+    let (primaries, standbys): (Vec<_>, Vec<_>) = all.iter().partition(|it| it.priority == best);
+    if !primaries.iter().any(|primary| primary.is_listed) {
+        return Err(format!("lists no primary as passing, although {} passes", primaries[0]));
+    }
     if let Some(standby) = standbys.iter().find(|it| it.is_preferred) {
         return Err(format!("prefers the standby {standby}, although {} passes", primaries[0]));
     }
@@ -82,7 +85,8 @@ mod tests {
         ServiceLocality { region: String::new(), zone: name.to_owned() }
     }
 
-    /// Each word is an instance: its zone, then `*` if it is preferred, `s` if silent, `f` if flapping, `1` for a standby.
+    /// Each word is an instance: its zone, then `*` if it is preferred, `s` if silent, `f` if flapping, `1` for a standby,
+    /// `-` if `?passing` omits it.
     fn verdict(words: &str, share: Option<f64>) -> String {
         let instance = |(port, word): (u16, &str)| GivenOut {
             service: "web".to_owned(),
@@ -94,6 +98,8 @@ mod tests {
             is_silent: word.contains('s'),
             zone: zone(&word[..1]),
             is_preferred: word.contains('*'),
+            is_listed: !word.contains('-'),
+            has_checks: true,
         };
         let all: Vec<_> = (1..).zip(words.split(' ')).map(instance).collect();
         let caller = share.map(|share| CallerZone { zone: zone("a"), share });
@@ -104,6 +110,7 @@ mod tests {
     fn wrong_groups_are_caught() {
         for (words, share, expected) in [
             ("a* a1*", None, "prefers the standby"),
+            ("as*- a1", None, "lists no primary"),
             ("a b", None, "prefers no instance"),
             ("as* as* b", Some(0.5), "prefers only silent hosts"),
             ("a* b", None, "excludes"),

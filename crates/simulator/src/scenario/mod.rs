@@ -31,6 +31,7 @@ use super::node::{Contact, NodeSpec};
 use super::world::{Action, World};
 use crate::core::Config;
 use crate::model::{Instant, ServiceDefinition};
+use crate::world::applications::{self, ApplicationSpec};
 use std::collections::BTreeMap;
 use std::time::Duration;
 
@@ -95,6 +96,7 @@ pub struct Scenario {
     batches_from: Option<Duration>,
     logged: bool,
     is_judged: bool,
+    pub(crate) applications: Vec<ApplicationSpec>,
     pub(crate) conditions: Conditions,
     lines: Vec<Line>,
     pub(crate) latencies: Vec<GroupLatency>,
@@ -124,6 +126,7 @@ impl Scenario {
             batches_from: None,
             logged: false,
             is_judged: false,
+            applications: Vec::new(),
             conditions: Conditions::default(),
             lines: Vec::new(),
             latencies: Vec::new(),
@@ -390,6 +393,7 @@ impl Scenario {
         // Foca alone has no catalog that programs could ask.
         if self.mode.membership().is_some() {
             world.run_programs(&self.services, &self.callers);
+            self.applications.iter().for_each(|spec| applications::install(&mut world, *spec));
         }
         world.sample_every(self.sample_every.unwrap_or(self.lasts / SAMPLES));
         let first_fault = self.timeline.iter().filter(|(_, a)| a.is_fault()).map(|(time, _)| *time).min();

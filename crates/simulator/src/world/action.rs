@@ -174,8 +174,9 @@ impl World {
     pub fn act(&mut self, action: &Action) {
         let now = self.now();
         self.engine.trace.record_act(now, action);
-        if self.oracle.journal.is_some() {
+        if self.oracle.journal.is_some() || self.judge.is_some() {
             let what = self.describe(action);
+            self.tell(&what);
             self.log_action(what);
         }
         let refused = match action {

@@ -1,12 +1,13 @@
-//! Faults of a host's process: paused, blocked, clogged, starved or slow.
+//! Faults of a host's process (paused, blocked, clogged, starved or slow) and of its links.
 //!
 //! The oracle expects nothing of a process that is paused, blocked, clogged or starved, and does not count
 //! its views. After the fault ends, failure verdicts that may result from it are excused for a while.
 
 use super::{EXCUSED_AFTER_FAULT, World};
 use crate::node::ProcessStage;
-use crate::{HostId, Links, seed};
+use crate::{Conditions, HostId, Impairment, ImpairmentId, Links, seed};
 use std::collections::BTreeSet;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 impl World {
@@ -159,5 +160,55 @@ impl World {
         for host in named {
             self.node_mut(host).faulty = true;
         }
+    }
+
+    // ---- network conditions
+
+    /// Changes the conditions of the whole network.
+    pub fn set_conditions(&mut self, conditions: Conditions) {
+        self.engine.network.set_conditions(conditions);
+    }
+
+    /// The conditions of the whole network.
+    pub const fn conditions(&self) -> &Conditions {
+        self.engine.network.conditions()
+    }
+
+    /// Impairs links until [`Self::lift`] or [`Self::heal`].
+    pub fn impair(&mut self, links: &Links, impairment: Impairment) -> ImpairmentId {
+        self.mark_faulty(links);
+        self.engine.network.impair(links, impairment)
+    }
+
+    /// Sets the travel time between two groups of hosts.
+    pub fn add_latency(&mut self, latency: &crate::GroupLatency) {
+        self.engine.network.add_latency(latency);
+    }
+
+    /// Cuts all links between these groups of hosts, in both directions.
+    pub fn partition(&mut self, groups: &[&[HostId]]) -> ImpairmentId {
+        let groups = groups.iter().map(|g| g.to_vec()).collect();
+        self.impair(&Links::Between(groups), Impairment::CUT)
+    }
+
+    /// Ends one impairment.
+    pub fn lift(&mut self, id: ImpairmentId) {
+        self.engine.network.lift(id);
+        self.excused_until = self.now() + EXCUSED_AFTER_FAULT;
+    }
+
+    /// Ends all impairments of links.
+    pub fn heal(&mut self) {
+        if !self.engine.network.is_whole() {
+            self.engine.network.lift_all();
+            self.excused_until = self.now() + EXCUSED_AFTER_FAULT;
+        }
+        self.labels.clear();
+    }
+
+    /// Delivers a datagram to `host` that no agent sent.
+    pub fn inject(&mut self, from: SocketAddr, host: HostId, bytes: Vec<u8>) {
+        let to = self.addr(host);
+        self.engine.inject(from, to, bytes);
     }
 }

@@ -1,16 +1,18 @@
 //! Tells the judge what is true in the world.
 
-use super::{PlannedEvent, World};
+use super::{PlannedEvent, World, applications};
 use crate::HostId;
 use crate::calls::Agents as _;
-use crate::judge::{JudgedHost, LOOK_EVERY, RecentFaults};
-use crate::node::ProcessStage;
+use crate::judge::{JudgedHost, LOOK_EVERY, NetworkSample, RecentFaults};
+use crate::node::{Contact, ProcessStage};
 use crate::truth::{DefinedInstance, DoubtReason, GoneReason, InstanceState, ServedAddress};
 use std::net::SocketAddr;
 use std::time::Duration;
 
-/// A network with a longer mean latency counts as a fault, because the judge's deadlines are for a LAN.
+/// The judge's deadlines hold up to this mean latency.
 const LATENCY_MAX: Duration = Duration::from_millis(10);
+/// Hosts count as separated if more than this share of their datagrams is lost. Probes then fail often enough for verdicts.
+const LOSS_MAX: f64 = 0.25;
 
 impl World {
     /// From now on, the run ends when an agent returns an instance that is gone, or excludes one that serves. The
@@ -48,6 +50,7 @@ impl World {
         let now = self.now();
         let asked = self.hosts().map(|host| JudgedHost {
             host,
+            name: self.name_of(host),
             key: self.name_of(host).key(),
             addr: self.addr(host),
             cluster: &self.node(host).spec.cluster,
@@ -56,45 +59,72 @@ impl World {
             agent: self.answering(host),
         });
         let asked: Vec<JudgedHost<'_>> = asked.collect();
-        if !judge.read(&asked, all, now) && !all {
-            self.judge = Some(judge);
-            return;
+        if all || judge.is_outdated() {
+            let undefined = |place: &ServedAddress, host, before| self.undefined(place, host, before);
+            let agents = self.hosts().filter_map(|host| self.agent(host));
+            judge.learn(self.hosts().flat_map(|host| self.defined(host)).collect(), undefined, agents, now);
+            self.note_faults(&asked, &mut judge.faults);
         }
-        let undefined = |place: &ServedAddress, host, before| self.undefined(place, host, before);
-        judge.learn(self.hosts().flat_map(|host| self.defined(host)).collect(), undefined, now);
-        self.note_faults(&mut judge.faults);
-        let verdict = judge.compare(&asked, all, now);
+        let verdict = judge.look(&asked, all, now);
         self.judge = Some(judge);
         if let Err((host, what)) = verdict {
             self.violated(host, &what);
         }
     }
 
-    fn note_faults(&self, faults: &mut RecentFaults) {
+    fn note_faults(&self, hosts: &[JudgedHost<'_>], faults: &mut RecentFaults) {
         let (network, conditions) = (&self.engine.network, self.engine.network.conditions());
-        let is_lossy =
-            conditions.loss > 0.0 || conditions.reorder > 0.0 || conditions.latency.mean() > LATENCY_MAX;
         // Of two agents with one name, one serves only its own host.
-        let has_twin =
-            |host| self.hosts().any(|other| other != host && self.name_of(other) == self.name_of(host));
-        let hindered: Vec<_> =
-            self.hosts().filter(|host| self.engine.host(*host).is_hindered() || has_twin(*host)).collect();
+        let has_twin = |one: &JudgedHost<'_>| {
+            hosts
+                .iter()
+                .any(|other| other.host != one.host && other.key == one.key && self.has_run(other.host))
+        };
+        let is_hindered: Vec<bool> =
+            hosts.iter().map(|one| self.engine.host(one.host).is_hindered() || has_twin(one)).collect();
+        let is_broken = |from, to| {
+            let (pass, delay) = network.link(from, to);
+            from != to && (pass < 1.0 - LOSS_MAX || delay > LATENCY_MAX)
+        };
+        let are_separated = |&(a, b): &(HostId, HostId)| {
+            is_hindered[a.index()] || is_hindered[b.index()] || is_broken(a, b) || is_broken(b, a)
+        };
+        let is_join_blocked = |host: HostId| {
+            let is_unreachable = |contact: &Contact| match *contact {
+                Contact::Host(contact) => self.agent(contact).is_none() || are_separated(&(host, contact)),
+                Contact::Addr(_) => false,
+            };
+            self.agent(host).is_some() && self.node(host).spec.join.iter().any(is_unreachable)
+        };
+        // A host that has never reached its cluster cannot tell anybody anything.
+        let is_outside = |host: HostId| {
+            self.agent(host).is_some_and(|agent| agent.owners().nth(1).is_none()) && is_join_blocked(host)
+        };
+        let is_outside: Vec<bool> = self.hosts().map(is_outside).collect();
+        let held_up = if conditions.reorder > 0.0 { conditions.reorder_delay } else { Duration::ZERO };
+        let sample = NetworkSample {
+            at: self.now(),
+            lost: self.hosts().map(|host| self.engine.host(host).lost).collect(),
+            lag: conditions.latency.mean().saturating_sub(LATENCY_MAX) + held_up,
+            blocks_a_join: self.hosts().any(is_join_blocked),
+        };
+        let pairs = self.hosts().flat_map(|a| self.hosts().map(move |b| (a, b)));
+        faults.note(sample, pairs.filter(|pair| is_outside[pair.1.index()] || are_separated(pair)));
+
         faults.unchecked.retain(|host| self.agent(*host).is_none());
         faults.unheard.retain(|host| self.has_left(*host));
-        if hindered.is_empty() && network.is_whole() && !is_lossy {
-            return;
+        for host in self.hosts() {
+            let mut others = self.hosts().filter(|other| *other != host).map(|other| (other, host));
+            if self.node(host).stage == ProcessStage::Leaving && others.all(|pair| are_separated(&pair)) {
+                faults.unheard.insert(host);
+            } else if self.agent(host).is_none()
+                && (faults.lost(host) > 0
+                    || applications::is_down(self.node(host))
+                    || others.any(|pair| are_separated(&pair)))
+            {
+                faults.unchecked.insert(host);
+            }
         }
-        let are_separated = |&(a, b): &(HostId, HostId)| {
-            hindered.contains(&a) || hindered.contains(&b) || network.is_impaired(a, b)
-        };
-        let pairs = || self.hosts().flat_map(|a| self.hosts().map(move |b| (a, b)));
-        faults.note(pairs().filter(are_separated), self.now());
-        let disturbed = pairs().filter(|pair| is_lossy || are_separated(pair)).map(|(_, host)| host);
-        let is_cut_off =
-            |host: &HostId| self.hosts().all(|other| other == *host || are_separated(&(other, *host)));
-        let leaving = self.hosts().filter(|host| self.node(*host).stage == ProcessStage::Leaving);
-        faults.unheard.extend(leaving.filter(is_cut_off));
-        faults.unchecked.extend(disturbed.filter(|host| self.agent(*host).is_none()));
     }
 
     fn has_left(&self, host: HostId) -> bool {
@@ -126,7 +156,7 @@ impl World {
         let (node, addr) = (self.node(host), self.addr(host));
         let of_host = if self.engine.host_at(addr) != Some(host) || node.changes_cluster {
             Some(GoneReason::Replaced)
-        } else if !node.programs.has_power() {
+        } else if !node.programs.has_power() && !node.is_off_unnoticed {
             Some(GoneReason::Silent)
         } else {
             self.has_left(host).then_some(GoneReason::Withdrawn)
@@ -143,13 +173,17 @@ impl World {
                 InstanceState::Serves { doubt: is_unchecked.then_some(DoubtReason::Unchecked) }
             }
         };
-        let defined = node.reference.health(self.now()).map(|(service, health)| DefinedInstance {
+        let instances = node.reference.health(self.now()).chain(applications::health(node));
+        let defined = instances.map(|(service, health)| DefinedInstance {
             place: ServedAddress {
                 cluster: node.spec.cluster.clone(),
                 service: service.name.as_str().to_owned(),
                 addr: SocketAddr::new(service.address.parse().unwrap_or(addr.ip()), service.port),
             },
             host,
+            node: node.spec.name.key(),
+            id: service.id.to_string(),
+            listens: node.programs.listening_since(service.port).is_some(),
             standing: standing(service.port, health.passes, health.flaps),
             is_checked: health.is_checked,
         });

@@ -7,6 +7,7 @@
 //! that replays the run.
 
 mod action;
+pub(crate) mod applications;
 mod describe;
 mod effects;
 mod ending;
@@ -39,7 +40,7 @@ use super::engine::Engine;
 use super::errors::Errors;
 use super::judge::Judge;
 use super::mode::Mode;
-use super::network::{Conditions, Impairment, Links};
+use super::network::Conditions;
 use super::node::{Contact, Disk, NodeSpec, ProcessStage, SimNode};
 use super::oracle::{Distribution, End, Metrics};
 use super::oracles::Oracles;
@@ -75,6 +76,7 @@ enum PlannedEvent {
     Load(usize),
     Hostile(usize),
     Heartbeat(usize),
+    Application(HostId),
     PortsFound(SimPortsFound),
     Judge,
     CountBatches,
@@ -362,7 +364,9 @@ impl World {
             disk: Disk::blank(self.fresh_id(host, 0), LocalState::default()),
             spec,
             programs: Programs::default(),
+            application: None,
             stage: ProcessStage::Down,
+            is_off_unnoticed: false,
             start_next: false,
             clock_ahead_ms: 0,
             runs: 0,
@@ -452,6 +456,8 @@ impl World {
         let first_run = node.disk.generation.is_none();
         let generation = Generation::for_new_run(node.disk.generation, wall_ms);
         node.disk.generation = Some(generation);
+        let has_booted = !node.programs.has_power();
+        node.disk.local = node.disk.restored(has_booted);
         let config = node.spec.config.clone();
         let program = if let Some(membership) = mode.membership() {
             let identity = Identity {
@@ -462,7 +468,7 @@ impl World {
                 generation,
                 tags: node.spec.tags.clone(),
             };
-            let (local, book) = (node.disk.restored(), node.disk.book.clone());
+            let (local, book) = (node.disk.local.clone(), node.disk.book.clone());
             let linked = linked::links_of(&node.spec, &identity, seed, wall_ms);
             let config = config.with_membership(membership);
             let decision = node.disk.decide_start(&node.spec, wall_ms);
@@ -483,6 +489,7 @@ impl World {
             HostProgram::Foca(Box::new(stock))
         };
         node.programs.power_on(now);
+        applications::handle_start(node, has_booted, now);
         node.runs += 1;
         node.stage = ProcessStage::Running;
         node.name_taken = false;
@@ -493,8 +500,13 @@ impl World {
         node.excused_until = now + EXCUSED_AFTER_FAULT;
         node.reference.set_tags(node.spec.tags.clone());
         node.reference.restarted(now);
+        let heartbeats = if has_booted { node.reference.rebooted(now) } else { Vec::new() };
         let takes_services = first_run && program.agent().is_some();
         let services = if takes_services { node.spec.services.clone() } else { Vec::new() };
+        // Programs start with their host, and report to their checks at once.
+        for heartbeat in heartbeats {
+            self.plan(now, PlannedEvent::Act(Action::Command(host, heartbeat)));
+        }
         (program, services)
     }
 
@@ -510,6 +522,9 @@ impl World {
 
     /// Kills the agent and powers off its machine, with all programs on it.
     pub fn power_off(&mut self, host: HostId) {
+        if self.node(host).programs.has_power() {
+            self.node_mut(host).is_off_unnoticed = !self.is_live(host);
+        }
         self.engine.set_powered(host, false);
         let now = self.now();
         self.node_mut(host).programs.power_off(now);
@@ -631,56 +646,6 @@ impl World {
         }
         self.handle_events();
         done
-    }
-
-    // ---- network conditions
-
-    /// Changes the conditions of the whole network.
-    pub fn set_conditions(&mut self, conditions: Conditions) {
-        self.engine.network.set_conditions(conditions);
-    }
-
-    /// The conditions of the whole network.
-    pub const fn conditions(&self) -> &Conditions {
-        self.engine.network.conditions()
-    }
-
-    /// Impairs links until [`Self::lift`] or [`Self::heal`].
-    pub fn impair(&mut self, links: &Links, impairment: Impairment) -> ImpairmentId {
-        self.mark_faulty(links);
-        self.engine.network.impair(links, impairment)
-    }
-
-    /// Sets the travel time between two groups of hosts.
-    pub fn add_latency(&mut self, latency: &crate::GroupLatency) {
-        self.engine.network.add_latency(latency);
-    }
-
-    /// Cuts all links between these groups of hosts, in both directions.
-    pub fn partition(&mut self, groups: &[&[HostId]]) -> ImpairmentId {
-        let groups = groups.iter().map(|g| g.to_vec()).collect();
-        self.impair(&Links::Between(groups), Impairment::CUT)
-    }
-
-    /// Ends one impairment.
-    pub fn lift(&mut self, id: ImpairmentId) {
-        self.engine.network.lift(id);
-        self.excused_until = self.now() + EXCUSED_AFTER_FAULT;
-    }
-
-    /// Ends all impairments of links.
-    pub fn heal(&mut self) {
-        if !self.engine.network.is_whole() {
-            self.engine.network.lift_all();
-            self.excused_until = self.now() + EXCUSED_AFTER_FAULT;
-        }
-        self.labels.clear();
-    }
-
-    /// Delivers a datagram to `host` that no agent sent.
-    pub fn inject(&mut self, from: SocketAddr, host: HostId, bytes: Vec<u8>) {
-        let to = self.addr(host);
-        self.engine.inject(from, to, bytes);
     }
 }
 

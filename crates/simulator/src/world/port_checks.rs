@@ -48,6 +48,13 @@ impl World {
             }
         }
         open.sort_unstable();
+        if self.judge.is_some() {
+            self.tell(&format!(
+                "{} checks the ports of {}, and reaches {open:?}",
+                self.name_of(host),
+                check.addr
+            ));
+        }
         let mut reports: Vec<(Duration, Vec<Port>)> = Vec::new();
         for (after, port) in open {
             match reports.last_mut() {

@@ -1,6 +1,6 @@
 //! Advances virtual time, and checks the world after every step.
 
-use super::{EXCUSED_AFTER_FAULT, PlannedEvent, World};
+use super::{EXCUSED_AFTER_FAULT, PlannedEvent, World, applications};
 use crate::core::{Agent, Event};
 use crate::engine::{Engine, EngineStep};
 use crate::errors::Errors;
@@ -130,6 +130,7 @@ impl World {
                 Some(PlannedEvent::Load(load)) => self.fire(load),
                 Some(PlannedEvent::Hostile(number)) => self.attack(number),
                 Some(PlannedEvent::Heartbeat(number)) => self.beat(number),
+                Some(PlannedEvent::Application(host)) => applications::step(self, host),
                 Some(PlannedEvent::PortsFound(found)) => self.ports_found(found),
                 Some(PlannedEvent::Judge) => self.judge_all(),
                 Some(PlannedEvent::CountBatches) => self.oracle.forget_batches(),
@@ -243,10 +244,14 @@ impl World {
                 self.name_moved(host);
             }
             Event::PortCheckDue(check) => self.check_ports(host, check),
-            // Simulated programs report to their checks. No check probes them.
-            Event::ProbeDue { .. } | Event::ProbeEnded(_) => {}
+            Event::ProbeDue { id, number, .. } => {
+                if let Some(application) = &mut node.application {
+                    application.handle_check_due(id, *number);
+                }
+            }
             Event::UserEventHeard(_) => self.note_event(host, event),
             Event::EntryChanged(..)
+            | Event::ProbeEnded(_)
             | Event::JoinRetried { .. }
             | Event::KeyMissing(_)
             | Event::Examined(_)
