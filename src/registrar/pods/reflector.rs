@@ -50,8 +50,13 @@ impl<T: KubeResource> Reflector<'_, T> {
     pub(super) async fn run(self) -> Infallible {
         let (mut version, mut relists) = (None, self.relists.clone());
         let (mut pause, mut paused_at) = (PAUSE_MIN, Instant::now());
+        let mut last_round = None;
         loop {
             let (round, began) = (*relists.borrow_and_update(), Instant::now());
+            // A request can also come just as an attempt ends by itself.
+            if last_round.replace(round) != Some(round) {
+                version = None;
+            }
             let attempt = async {
                 match self.follow(&mut version, round).await {
                     Ok(()) if began.elapsed() >= WATCH_MIN => return,
@@ -67,7 +72,7 @@ impl<T: KubeResource> Reflector<'_, T> {
             };
             tokio::select! {
                 () = attempt => {}
-                Ok(()) = relists.changed() => version = None,
+                Ok(()) = relists.changed() => {}
             }
         }
     }
