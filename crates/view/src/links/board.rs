@@ -72,9 +72,9 @@ impl LinkEntries {
         let is_shared = key.is_content() || (self.shares_wants && matches!(key, LinkedKey::Wanted(..)));
         let held = self.held.entry(key.clone()).or_default();
         let has_ended = |held: &OwnedLinkEntry| {
-            agent
-                .member(owner)
-                .is_none_or(|it| it.generation != held.generation || it.status == MemberStatus::Left)
+            // Readers see a member in its former generation until its table is here.
+            agent.epoch_of(owner).is_none_or(|(epoch, _)| epoch.generation() != held.generation)
+                || agent.member(owner).is_some_and(|member| member.status == MemberStatus::Left)
         };
         match (new, held.iter().position(|held| held.owner == owner)) {
             (Some(new), _) => {

@@ -53,6 +53,7 @@ use pool::{LinkSpeaker, Pool};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
 use remote::Remote;
+use reports::LinkContact;
 use silence::{SilenceClock, Testimonies};
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -117,6 +118,7 @@ struct RunningLink {
     /// Entries to take over from the other cluster.
     imports: BTreeSet<LinkedKey>,
     is_importer: bool,
+    contact: LinkContact,
     /// Whether the pool had the whole table at the last import, and whether it was a newcomer.
     knowledge: (bool, bool),
     /// When each part of the other cluster was last wanted.
@@ -170,6 +172,7 @@ impl Links {
                 pool: Pool::new(&own, spec, rng.random(), now),
                 imports: BTreeSet::new(),
                 is_importer: false,
+                contact: LinkContact::Steady,
                 knowledge: (false, true),
                 wanted: BTreeMap::new(),
                 reported: None,

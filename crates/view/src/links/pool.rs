@@ -25,6 +25,8 @@ use std::time::Duration;
 
 /// How long a host goes on as a speaker after others were chosen.
 const LINGER: Duration = Duration::from_secs(10);
+/// Speakers that are not back this long after the end of a silence have really failed.
+const RETURN_WAIT: Duration = Duration::from_secs(3);
 /// Parts that one cluster reads as a whole in another.
 pub(super) const PARTS_MAX: usize = 500;
 /// Shortest time between two descriptions of the same cluster.
@@ -212,6 +214,19 @@ impl Pool {
     /// Whether the other side is heard and its table is complete here, so that what is missing is gone.
     pub(super) fn knows_all(&self) -> bool {
         self.agent.as_ref().is_some_and(|agent| agent.is_up_to_date()) && !self.remote_speakers().is_empty()
+    }
+
+    /// Whether this host has what the other side wrote during a silence that ended at `since`. A speaker shows as alive only
+    /// with its table, and any of them may have been the writer.
+    pub(super) fn has_caught_up(&self, since: Instant, now: Instant) -> bool {
+        let is_missing = |member: Member| {
+            let is_away = !matches!(member.status, MemberStatus::Alive | MemberStatus::Left)
+                || member.silence.is_some();
+            is_away && self.members.get(&member.key).is_some_and(|(side, _)| *side == self.remote)
+        };
+        let has_all =
+            self.knows_all() && !self.agent.iter().flat_map(|agent| agent.members()).any(is_missing);
+        has_all || now.since(since) >= RETURN_WAIT
     }
 
     /// Whether this speaker has been on the link for so long that a writer of the other side would have written `key`.

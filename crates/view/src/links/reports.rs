@@ -2,7 +2,7 @@
 
 use super::board::own_body;
 use super::silence::SilenceClock;
-use super::{Links, TICK, is_alive, speakers};
+use super::{Links, RunningLink, TICK, is_alive, speakers};
 use crate::core::Agent;
 use crate::model::{Instant, NodeKey};
 use crate::view::LinkedCluster;
@@ -17,6 +17,31 @@ const REPORT_GAP: Duration = Duration::from_secs(30);
 /// The same for the number of services, by which operators check their exports.
 const SERVICES_GAP: Duration = Duration::from_secs(3);
 
+/// How far a speaker has recovered from a silence of the other cluster. Readers use that cluster again when a speaker reports
+/// that it is heard, so the report has to follow the changes that they have missed.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum LinkContact {
+    Steady,
+    Lost,
+    /// Datagrams have arrived again since this time.
+    CatchingUp(Instant),
+    Importing,
+}
+
+impl RunningLink {
+    fn follow_contact(&mut self, now: Instant) {
+        self.contact = match self.contact {
+            _ if self.pool.heard_at.is_some_and(|at| now.since(at) >= SILENT_AFTER) => LinkContact::Lost,
+            LinkContact::Lost => LinkContact::CatchingUp(now),
+            LinkContact::Importing if self.imports.is_empty() => LinkContact::Steady,
+            unchanged => unchanged,
+        };
+        if matches!(self.contact, LinkContact::CatchingUp(since) if self.pool.has_caught_up(since, now)) {
+            self.contact = LinkContact::Importing;
+        }
+    }
+}
+
 impl Links {
     /// Tells this cluster what its speaker here knows about the others.
     pub(super) fn report(&mut self, agent: &mut Agent, now: Instant) {
@@ -28,6 +53,12 @@ impl Links {
                     agent.put_entry(entry, None, now);
                 }
                 link.is_importer = false;
+                link.contact = LinkContact::Steady;
+                continue;
+            }
+            link.follow_contact(now);
+            if matches!(link.contact, LinkContact::CatchingUp(_) | LinkContact::Importing) {
+                self.members_changed = true;
                 continue;
             }
             let silent = link.pool.heard_at.map(|at| now.since(at));
@@ -59,7 +90,8 @@ impl Links {
                 let state = self.board.get_of(*owner, &key).and_then(|body| decode::<LinkState>(body).ok());
                 is_alive(agent, *owner) && state.is_some_and(|state| state.is_heard)
             });
-            let first = heard.min_by_key(|owner| speakers::rank(*owner, cluster));
+            let resuming = (link.contact == LinkContact::Importing).then_some(own);
+            let first = heard.chain(resuming).min_by_key(|owner| speakers::rank(*owner, cluster));
             let is_importer = first == Some(own) && link.pool.agent().is_some();
             if is_importer && !link.is_importer {
                 link.imports.extend(link.pool.content().cloned());

@@ -127,3 +127,22 @@ fn link_works_in_both_directions_after_all_gateway_hosts_have_changed_their_addr
         assert_eq!(world.ids(addr(2, 1), "us", "api"), ["api-1"], "seed {seed}");
     }
 }
+
+#[test]
+fn healed_link_does_not_bring_back_an_instance_that_was_deregistered_meanwhile() {
+    for seed in seeds(8) {
+        let mut world = World::after_cut(seed);
+        let command = LocalCommand::DeregisterService(InstanceId::new("web-1").expect("valid"));
+        let owner = world.hosts.get_mut(&addr(2, 1)).expect("it runs");
+        owner.agent.apply(&command, world.now).expect("is accepted");
+        world.register(addr(2, 1), "web", "web-2");
+        world.run(STALE_AFTER + Duration::from_millis(5_000 + seed * 377));
+        world.is_cut = false;
+        let passing = |id: &str| Some(vec![(id.to_owned(), Health::Passing)]);
+        for _ in 0..2_000 {
+            world.run(Duration::from_millis(2));
+            assert_ne!(world.read(addr(1, HOSTS), "eu", "web"), passing("web-1"), "seed {seed}");
+        }
+        assert_eq!(world.read(addr(1, HOSTS), "eu", "web"), passing("web-2"), "seed {seed}");
+    }
+}
