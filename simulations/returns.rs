@@ -95,6 +95,24 @@ fn open_port_does_not_bring_back_what_a_crashed_agent_withdrew_behind_a_partitio
 }
 
 #[test]
+fn port_that_one_side_of_a_partition_could_not_reach_is_in_use_after_the_heal() {
+    each_seed(8, |seed| {
+        let (mut world, hosts) = calm("port_that_one_side", seed, &Config::default());
+        let (owner, readers, far) = (hosts[0], &hosts[1..], &hosts[4..]);
+        world.crash(owner);
+        world.run_for(secs(6));
+        world.partition(&[far]);
+        while !returning(&world, far, owner).is_empty() {
+            assert!(world.now().since_start() < secs(150), "the port is never checked again");
+            world.run_for(ms(100));
+        }
+        world.heal();
+        world.run_for(secs(15));
+        assert_eq!(returning(&world, readers, owner).len(), readers.len(), "replay: {}", world.replay());
+    });
+}
+
+#[test]
 fn instance_at_an_open_port_has_no_gap_when_its_flapping_agent_returns() {
     each_seed(3, |seed| {
         let (mut world, hosts) = calm("instance_at_an_open_port", seed, &Config::default());

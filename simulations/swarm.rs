@@ -47,9 +47,10 @@ fn runs_are_deterministic() {
 /// - 66, 562, 869, 1452: a member came back before its table (`core::members::returns`); 74 and 2343 at a displaced agent.
 /// - 758: the deletion of a check overtook the deletion of its instance (`core::replica::catalog::withheld`).
 /// - 572: the deletion of a report reopened a port; 807: no ports were checked on a slow link (`core::members::port_checks`).
-const FALLEN: [u64; 30] = [
-    66, 74, 562, 572, 758, 807, 869, 1_452, 2_343, 153, 353, 579, 1_306, 1_928, 2_665, 2_719, 2_744, 2_909,
-    3_084, 3_618, 3_661, 3_792, 3_943, 4_151, 4_391, 5_096, 6_519, 7_243, 8_848, 8_934,
+/// - 3193: an agent whose verdict was due just before its isolation began woke endlessly (`core::members::swim::isolation`).
+const FALLEN: [u64; 31] = [
+    66, 74, 153, 353, 562, 572, 579, 758, 807, 869, 1_306, 1_452, 1_928, 2_343, 2_665, 2_719, 2_744, 2_909,
+    3_084, 3_193, 3_618, 3_661, 3_792, 3_943, 4_151, 4_391, 5_096, 6_519, 7_243, 8_848, 8_934,
 ];
 
 #[test]

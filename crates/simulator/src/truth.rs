@@ -200,7 +200,11 @@ impl TrueInstances {
                 standing,
                 is_checked,
                 since: now,
-                tolerated_until: Instant::START,
+                tolerated_until: match standing {
+                    // Its host has moved, and still offers it.
+                    InstanceState::Gone(gone @ GoneReason::Unnoticed) => now + gone.within(),
+                    _ => Instant::START,
+                },
                 expected_from: now + KNOWN_AFTER,
                 ended_doubt: None,
             };

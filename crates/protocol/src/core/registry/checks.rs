@@ -25,6 +25,8 @@ use std::time::Duration;
 
 /// The first run of a check starts at a random moment within this time.
 const FIRST_RUN_WITHIN: Duration = Duration::from_secs(1);
+/// Time between the first runs of the checks with which an agent starts.
+const RESUMED_APART: Duration = Duration::from_millis(1);
 /// Minimum pause between two runs of a check that waits for its first success.
 const RETRY_PAUSE_MIN: Duration = Duration::from_millis(100);
 /// The pause as a part of the time that the check has waited.
@@ -140,6 +142,19 @@ impl Schedule {
         };
         self.table.insert(id.clone(), scheduled);
         replaced
+    }
+
+    /// Adds a check of an earlier run of this agent. Its saved result may be outdated, so it runs as soon as the number of
+    /// checks allows.
+    pub(super) fn resume(&mut self, check: &LocalCheck, now: Instant) {
+        let earlier = u32::try_from(self.table.len()).unwrap_or(u32::MAX);
+        self.put(check, now);
+        let id = &check.definition.id;
+        if let Some(due) = self.table.get_mut(id).and_then(|scheduled| scheduled.due.as_mut()) {
+            self.by_due.remove(&(*due, id.clone()));
+            *due = (now + RESUMED_APART.saturating_mul(earlier)).min(*due);
+            self.by_due.insert((*due, id.clone()));
+        }
     }
 
     /// The time within which a first run starts.

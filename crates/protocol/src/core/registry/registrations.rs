@@ -85,7 +85,7 @@ impl Registrations {
     pub(super) fn resume(&mut self, now: Instant) {
         for check in self.state.checks.values() {
             self.outdated_outputs.resume(check);
-            self.schedule.put(check, now);
+            self.schedule.resume(check, now);
             self.aliases.put(check);
         }
     }

@@ -338,6 +338,12 @@ impl PortChecks {
             self.results.keep_deleted(subject, by, epoch, cx.now);
         }
         self.results.put_report(subject, by, body.and_then(|body| PortReport::decode(&body).ok()));
+        if let Some((open, (accused, addr))) = self.results.watched(subject).zip(self.accused(subject, cx)) {
+            let target = PortTarget { addr, ports: open.keys().copied().collect() };
+            self.output.extend(
+                self.results.second_opinion(subject, accused, target, cx.now).map(PortCheckOutput::Connect),
+            );
+        }
         self.evaluate_reports(subject, cx);
         if cx.swim.peers().get(subject).is_some_and(|peer| peer.state.is_live()) || cx.is_restarting(subject)
         {

@@ -207,6 +207,33 @@ impl PortResults {
         Some(check)
     }
 
+    /// The open ports of a node, if this agent is among those that repeat its check.
+    pub(super) fn watched(&self, node: NodeKey) -> Option<Arc<OpenPorts>> {
+        self.subjects.get(&node).filter(|subject| subject.repeat_at.is_some())?.open.clone()
+    }
+
+    /// Joins the last round if that has closed any of the `target`'s ports. Its reporter may have been cut off from the node.
+    pub(super) fn second_opinion(
+        &mut self,
+        node: NodeKey,
+        accused: Accused,
+        target: PortTarget,
+        now: Instant,
+    ) -> Option<PortCheck> {
+        let reports = self.subjects.get(&node)?.reports.values().filter(|report| report.epoch == accused.0);
+        let last = reports.max_by_key(|report| report.round)?;
+        let (disputed, closed): (Vec<Port>, Vec<Port>) =
+            last.closed.iter().partition(|port| target.ports.contains(port));
+        let has_taken_part =
+            self.runs.get(&node).is_some_and(|run| run.accused == accused && run.round >= last.round);
+        if disputed.is_empty() || has_taken_part {
+            return None;
+        }
+        let check = self.start(node, accused, last.round, target, now);
+        self.runs.entry(node).and_modify(|run| run.closed_before = closed);
+        Some(check)
+    }
+
     fn start(
         &mut self,
         node: NodeKey,

@@ -13,11 +13,13 @@ pub(super) struct Isolation {
     pub(super) last: Instant,
     /// When suspects last got additional time for isolation or a stall.
     forgiven_at: Instant,
+    /// When a verdict last waited for the isolation. It may have been due before that began, if the timeout came late.
+    pub(super) suspended_at: Instant,
 }
 
 impl Isolation {
     pub(super) const fn new(now: Instant) -> Self {
-        Self { last: now, forgiven_at: now }
+        Self { last: now, forgiven_at: now, suspended_at: now }
     }
 }
 

@@ -221,7 +221,7 @@ impl Swim {
     pub(crate) fn next_suspicion(&self) -> Option<(Instant, AgentTimer)> {
         let at = self.suspicions.next()?;
         // An isolated agent marks no suspect as failed before the isolation timeout is over.
-        let isolated = self.is_isolated(at);
+        let isolated = self.is_isolated(at.max(self.isolation.suspended_at));
         let live = self.peers.live().len() + 1;
         let at =
             if isolated { at.max(self.isolation.last + self.config.isolation_timeout(live)) } else { at };

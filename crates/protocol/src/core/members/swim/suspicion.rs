@@ -372,6 +372,7 @@ impl Swim {
     /// missing, this agent's own health is bad, or other suspects expire soon.
     fn must_wait(&mut self, key: NodeKey, now: Instant) -> bool {
         if self.is_isolated(now) {
+            self.isolation.suspended_at = now;
             self.judge_as_deaf(now);
             return true;
         }
