@@ -3,9 +3,8 @@
 //! The disk holds what the agent's shell makes durable, at the same moments:
 //! - the generation, when it is chosen or raised;
 //! - the registrations, with every accepted command and soon after they changed by themselves;
-//! - the address book, at intervals;
-//! - the members to wait for, when the agent ends. A real agent saves a new one within a second, but a list for each running
-//!   agent would take more memory than the agents do.
+//! - the address book and the members to wait for, when the agent ends. A real agent saves a new member within a second, but a
+//!   list for each running agent would take more memory than the agents do.
 
 use super::HostId;
 use super::programs::Programs;
@@ -24,9 +23,6 @@ use std::time::Duration;
 
 /// The cluster of nodes that name none.
 pub(crate) const CLUSTER: &str = "sim";
-
-/// Shortest time between two writes of the address book.
-pub(crate) const BOOK_INTERVAL: Duration = Duration::from_secs(10);
 
 /// A join address.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -168,9 +164,6 @@ pub(crate) struct SimNode {
     /// How often the host has changed its address.
     pub(crate) moves: u8,
     pub(crate) reference: Reference,
-    /// The address book has changed since it was last written.
-    pub(crate) book_dirty: bool,
-    pub(crate) book_saved: Instant,
     /// Failure verdicts by or about this host are excused before this time, because it was paused or started
     /// recently.
     pub(crate) excused_until: Instant,

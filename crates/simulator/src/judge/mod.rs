@@ -311,7 +311,7 @@ impl Judge {
         now: Instant,
     ) -> Result<(), String> {
         let delay = |owner| {
-            let is_cut_off = self.faults.separate(asked.host, owner) || self.faults.unheard.contains(&owner);
+            let is_cut_off = self.faults.separate(asked.host, owner);
             if is_cut_off { now.since_start() } else { self.faults.delay(asked.host, owner) }
         };
         answers.try_for_each(|given| {

@@ -100,7 +100,8 @@ impl World {
         let is_outside = |host: HostId| {
             self.agent(host).is_some_and(|agent| agent.owners().nth(1).is_none()) && is_join_blocked(host)
         };
-        let is_outside: Vec<bool> = self.hosts().map(is_outside).collect();
+        let is_unheard: Vec<bool> =
+            self.hosts().map(|host| is_outside(host) || faults.unheard.contains(&host)).collect();
         let held_up = if conditions.reorder > 0.0 { conditions.reorder_delay } else { Duration::ZERO };
         let sample = NetworkSample {
             at: self.now(),
@@ -109,7 +110,7 @@ impl World {
             blocks_a_join: self.hosts().any(is_join_blocked),
         };
         let pairs = self.hosts().flat_map(|a| self.hosts().map(move |b| (a, b)));
-        faults.note(sample, pairs.filter(|pair| is_outside[pair.1.index()] || are_separated(pair)));
+        faults.note(sample, pairs.filter(|pair| is_unheard[pair.1.index()] || are_separated(pair)));
 
         faults.unchecked.retain(|host| self.agent(*host).is_none());
         faults.unheard.retain(|host| self.has_left(*host));
@@ -138,13 +139,13 @@ impl World {
         let node = self.node(host);
         let was_announced =
             matches!(before, InstanceState::Gone(GoneReason::Withdrawn | GoneReason::Replaced));
-        if node.changes_cluster {
+        let has_moved = self.addr(host).ip() != place.addr.ip();
+        // An agent at a new address first asks the old one whether its name is free.
+        if node.changes_cluster || has_moved && self.agent(host).is_some() {
             InstanceState::Gone(GoneReason::Replaced)
         } else if was_announced || self.agent(host).is_some() || self.has_left(host) {
             InstanceState::Gone(GoneReason::Withdrawn)
-        } else if self.addr(host).ip() == place.addr.ip()
-            && node.programs.listening_since(place.addr.port()).is_some()
-        {
+        } else if !has_moved && node.programs.listening_since(place.addr.port()).is_some() {
             InstanceState::Serves { doubt: Some(DoubtReason::Unchecked) }
         } else {
             InstanceState::Gone(GoneReason::Unnoticed)

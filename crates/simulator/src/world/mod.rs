@@ -372,8 +372,6 @@ impl World {
             runs: 0,
             moves: 0,
             reference: Reference::default(),
-            book_dirty: false,
-            book_saved: Instant::START,
             excused_until: Instant::START,
             faulty: false,
             joined_after: None,
@@ -496,7 +494,6 @@ impl World {
         node.replaced_by = None;
         node.joined_after = None;
         node.left_acknowledged_by = None;
-        node.book_saved = now;
         node.excused_until = now + EXCUSED_AFTER_FAULT;
         node.reference.set_tags(node.spec.tags.clone());
         node.reference.restarted(now);
@@ -543,7 +540,10 @@ impl World {
         let stats = program.agent().map(Agent::stats).unwrap_or_default();
         let node = self.node_mut(host);
         let reap_after = node.spec.config.reap_after;
-        node.disk.members = program.agent().map(|it| it.inspect().members_to_remember()).unwrap_or_default();
+        if let Some(agent) = program.agent() {
+            node.disk.book = agent.address_book();
+            node.disk.members = agent.inspect().members_to_remember();
+        }
         node.stage = ProcessStage::Down;
         node.faulty |= end == End::Crash;
         node.rejoins_before += program.renewals();

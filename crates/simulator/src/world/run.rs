@@ -5,7 +5,7 @@ use crate::core::{Agent, Event};
 use crate::engine::{Engine, EngineStep};
 use crate::errors::Errors;
 use crate::model::{Instant, LocalCommand};
-use crate::node::{BOOK_INTERVAL, ProcessStage, SimNode};
+use crate::node::{ProcessStage, SimNode};
 use crate::oracle::{Difference, End, EntryReader, Standing};
 use crate::process::HostProgram;
 use crate::{Action, HostId, Load};
@@ -232,10 +232,7 @@ impl World {
                 node.joined_after.get_or_insert(now.since(started));
                 node.disk.book = agent.address_book();
             }
-            Event::MemberChanged(_) | Event::MemberRemoved(_) => {
-                node.book_dirty = true;
-                self.update_displaced(host);
-            }
+            Event::MemberChanged(_) | Event::MemberRemoved(_) => self.update_displaced(host),
             Event::NameTaken { holder, .. } => {
                 node.name_taken = true;
                 node.replaced_by = Some(*holder);
@@ -291,22 +288,13 @@ impl World {
     }
 
     fn after_wake(&mut self, host: HostId) {
-        let now = self.now();
         let Some(program) = self.engine.host(host).process.as_ref() else { return };
         let (waiting, max) = program.queue();
         self.queue_max = self.queue_max.max(waiting);
         if waiting > max {
             self.violated(host, &format!("{waiting} rumours wait: expected at most {max}"));
         }
-        let node = &mut self.nodes[host.index()];
-        let Some(agent) = program.agent() else { return };
-        let has_join_program = agent.config().has_join_program();
-        if node.book_dirty && now.since(node.book_saved) >= BOOK_INTERVAL {
-            node.book_dirty = false;
-            node.book_saved = now;
-            node.disk.book = agent.address_book();
-        }
-        if has_join_program {
+        if program.agent().is_some_and(|agent| agent.config().has_join_program()) {
             self.run_join_program(host);
         }
     }

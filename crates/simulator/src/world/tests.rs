@@ -6,6 +6,7 @@ use crate::core::{Agent, Config};
 use crate::model::ValueKey;
 use crate::scenario::cluster;
 use crate::{Action, Caller, DepartureKind, HostileKind, Scenario};
+use crate::{Impairment, Links};
 use bytes::Bytes;
 
 fn settled(count: usize) -> World {
