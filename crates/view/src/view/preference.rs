@@ -264,7 +264,8 @@ impl View {
         let weight_up_to = |doubt| -> u64 {
             tier.iter().filter(|it| it.key.doubt <= doubt).map(|it| u64::from(it.weight.max(1))).sum()
         };
-        let needed = weight_up_to(HostDoubt::Silent) * self.answering_share as u64;
+        // No instance at all is never enough, even if no member answers.
+        let needed = (weight_up_to(HostDoubt::Silent) * self.answering_share as u64).max(1);
         let is_enough =
             |doubt: &HostDoubt| weight_up_to(*doubt) * DOUBT_LOAD_MAX * SHARE_STEPS as u64 >= needed;
         let tolerated =
