@@ -370,6 +370,9 @@ impl PortChecks {
         if self.results.evaluate(key, failed, rank, cx.now) {
             self.output.push_back(PortCheckOutput::Changed(key));
         }
+        if peers.live().len() >= ACCUSERS_TO_REPORT {
+            self.results.confirm_sole_report(key, cx.own, cx.now);
+        }
     }
 
     /// This agent's place among the members that repeat the check of a node: those that have reported, and if

@@ -445,6 +445,18 @@ impl PortResults {
         true
     }
 
+    /// Brings the second round forward if only this agent has reached the node. It may have been cut off, and so have
+    /// checked before the node failed.
+    pub(super) fn confirm_sole_report(&mut self, node: NodeKey, own: NodeKey, now: Instant) {
+        let is_first = self.runs.get(&node).is_some_and(|run| run.round == 1 && run.is_over);
+        if let Some(subject) = self.subjects.get_mut(&node)
+            && is_first
+            && subject.reports.keys().eq([&own])
+        {
+            subject.repeat_at = subject.repeat_at.map(|_| now + UNCONFIRMED_FOR);
+        }
+    }
+
     /// Forgets what this agent found on a node.
     pub(super) fn forget_run(&mut self, node: NodeKey, now: Instant) {
         // Remember a recent one, so that a node that is accused often is not checked each time.

@@ -149,7 +149,7 @@ fn instance_without_checks_appears_at_once() {
     }
 }
 
-/// The peer has the deletion of the check, and not yet that of its instance.
+/// The peer has the deletion of the check, but not yet the deletion of its instance.
 #[test]
 fn pulled_instance_waits_if_its_check_may_have_been_deleted() {
     let (mut own, records) = written([check(0), service(0)]);
