@@ -380,7 +380,7 @@ fn report_about_a_replaced_member_is_deleted() {
     ordinary_day(7851);
 }
 
-/// A table was pulled from a member that had the deletion of a failed check, and not yet that of its instance.
+/// A table was pulled from a member that had the deletion of a failed check, but not yet the deletion of its instance.
 #[test]
 fn instance_whose_check_was_deleted_before_it_arrived_is_not_given_out() {
     ordinary_day(8927);

@@ -170,9 +170,12 @@ impl TrueInstances {
         for it in current {
             // Of several instances at one address, the best one counts.
             let (standing, is_checked) = seen.entry((it.place, it.host)).or_insert((it.standing, true));
-            if matches!(standing, InstanceState::Gone(_))
-                || it.standing == (InstanceState::Serves { doubt: None })
-            {
+            let is_better = match (*standing, it.standing) {
+                (InstanceState::Gone(known), InstanceState::Gone(other)) => other.within() > known.within(),
+                (InstanceState::Gone(_), _) => true,
+                (_, other) => other == InstanceState::Serves { doubt: None },
+            };
+            if is_better {
                 *standing = it.standing;
             }
             *is_checked &= it.is_checked;

@@ -10,7 +10,7 @@ const FORMER: u16 = 2;
 const SUCCESSOR: u16 = 9;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
-enum Absence {
+enum AbsenceKind {
     Paused,
     CutOff,
 }
@@ -24,7 +24,7 @@ impl Net {
 }
 
 /// Lets a node return when its successor has joined. Returns the holder of the name as each of the two sees it.
-fn holders_after(absence: Absence, loss: f64, seed: u64) -> [Option<SocketAddr>; 2] {
+fn holders_after(absence: AbsenceKind, loss: f64, seed: u64) -> [Option<SocketAddr>; 2] {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut net = Net::of(0);
     let nodes = rng.random_range(3..=5);
@@ -34,7 +34,7 @@ fn holders_after(absence: Absence, loss: f64, seed: u64) -> [Option<SocketAddr>;
     net.until(Duration::from_secs(5), Net::see_each_other);
     net.run(Duration::from_millis(rng.random_range(0..20)));
 
-    let paused = (absence == Absence::Paused).then(|| net.agents.remove(&addr(FORMER)).expect("runs"));
+    let paused = (absence == AbsenceKind::Paused).then(|| net.agents.remove(&addr(FORMER)).expect("runs"));
     let socket = Rc::new(RefCell::new(Vec::new()));
     let (waiting, mut losses) = (Rc::clone(&socket), SmallRng::seed_from_u64(rng.random()));
     net.router = Box::new(move |from, out, _| {
@@ -70,7 +70,7 @@ fn holders_after(absence: Absence, loss: f64, seed: u64) -> [Option<SocketAddr>;
 fn successor_keeps_the_name_when_the_former_node_returns() {
     let mut wrong = Vec::new();
     for seed in 0..100 {
-        for (absence, loss) in [(Absence::Paused, 0.0), (Absence::CutOff, 0.1)] {
+        for (absence, loss) in [(AbsenceKind::Paused, 0.0), (AbsenceKind::CutOff, 0.1)] {
             let holders = holders_after(absence, loss, seed);
             if holders != [Some(addr(SUCCESSOR)), None] {
                 wrong.push((seed, absence, loss, holders));

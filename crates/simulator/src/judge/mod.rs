@@ -76,7 +76,7 @@ impl fmt::Display for GivenOut {
 
 /// What an agent returns for one service.
 #[derive(Default)]
-struct ServiceAnswer {
+struct JudgedService {
     /// The service's index when it was read last. It is the same while the answer does not change.
     index: u64,
     given: Vec<GivenOut>,
@@ -96,7 +96,7 @@ struct AgentAnswers {
     /// The nodes that the view may show differently since then.
     changed: BTreeSet<NodeKey>,
     nodes: BTreeMap<NodeKey, NodeKnowledge>,
-    services: BTreeMap<String, ServiceAnswer>,
+    services: BTreeMap<String, JudgedService>,
     /// The last time at which the agent had an excuse for not knowing the instances of each host.
     strangers: BTreeMap<HostId, Instant>,
 }
@@ -236,13 +236,17 @@ impl Judge {
         for owner in hosts {
             // A host whose contacts are down cannot join, and an agent that is down cannot announce a new address. The
             // oracle checks that all agents meet after the faults.
-            let is_stranger = match owner.agent {
+            let is_stranger_to = |agent: &Agent| match owner.agent {
                 Some(other) => {
                     let known_run = || agent.epoch_of(owner.key).map(|(epoch, _)| epoch.generation());
                     self.faults.has_blocked_a_join && known_run() != Some(other.identity().generation)
                 }
                 None => agent.member(owner.key).is_none_or(|member| member.addr != owner.addr),
             };
+            // An agent that has just become ready has its catalog from any one of the others.
+            let mut sources = hosts.iter().filter_map(|host| host.agent);
+            let is_stranger =
+                is_stranger_to(agent) || reader.services.is_empty() && sources.any(is_stranger_to);
             if is_stranger || self.faults.unchecked.contains(&owner.host) {
                 reader.strangers.insert(owner.host, now);
             }
@@ -266,7 +270,7 @@ impl Judge {
         reader.index = view.index();
         for service in self.truth.services().chain(view.services().map(|service| service.name.as_str())) {
             if !reader.services.contains_key(service) {
-                reader.services.insert(service.to_owned(), ServiceAnswer::default());
+                reader.services.insert(service.to_owned(), JudgedService::default());
             }
         }
         let zone = LazyCell::new(|| CallerZone::of(&view));
@@ -328,7 +332,7 @@ impl Judge {
         &self,
         asked: &JudgedHost<'_>,
         service: &str,
-        answer: &ServiceAnswer,
+        answer: &JudgedService,
         is_known: impl Fn(HostId) -> bool,
         now: Instant,
     ) -> Result<BTreeMap<SocketAddr, Instant>, String> {

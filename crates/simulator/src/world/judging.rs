@@ -45,7 +45,8 @@ impl World {
         }
     }
 
-    fn judge(&mut self, all: bool) {
+    /// Reads the answers that may have changed, or `all`.
+    pub(super) fn judge(&mut self, all: bool) {
         let Some(mut judge) = self.judge.take() else { return };
         let now = self.now();
         let asked = self.hosts().map(|host| JudgedHost {
