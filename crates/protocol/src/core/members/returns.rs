@@ -104,6 +104,8 @@ pub(super) enum ReturnStep {
 #[derive(Debug, Default)]
 pub(super) struct Returns {
     absences: BTreeMap<NodeKey, Absence>,
+    /// Members that readers have not seen as absent, and whose tables lack their last return. They are only pulled.
+    outdated: BTreeSet<NodeKey>,
     deadlines: BTreeSet<(Instant, NodeKey)>,
     /// The members that the present input may have changed.
     changed: BTreeSet<NodeKey>,
@@ -142,9 +144,10 @@ impl Returns {
     }
 
     pub(super) fn awaits_table(&self, key: NodeKey) -> bool {
-        self.absences.get(&key).is_some_and(|absence| {
-            matches!(absence.phase, AbsencePhase::AwaitsTable(..) | AbsencePhase::WithholdsPorts)
-        })
+        self.outdated.contains(&key)
+            || self.absences.get(&key).is_some_and(|absence| {
+                matches!(absence.phase, AbsencePhase::AwaitsTable(..) | AbsencePhase::WithholdsPorts)
+            })
     }
 
     pub(super) fn next(&self) -> Option<Instant> {
@@ -181,6 +184,13 @@ impl Returns {
         now: Instant,
     ) -> Option<ReturnStep> {
         let presence = Presence::of(actual);
+        if presence == Presence::Present
+            && !self.absences.contains_key(&actual.key)
+            && lacks_return(actual.key, facts)
+        {
+            return self.outdated.insert(actual.key).then_some(ReturnStep::Pull { from_member: false });
+        }
+        self.outdated.remove(&actual.key);
         let Some(absence) = self.absences.get_mut(&actual.key).filter(|absence| absence.presence < presence)
         else {
             return self.review_absence(actual, facts, now);
@@ -260,7 +270,16 @@ impl Returns {
 
     pub(super) fn forget(&mut self, key: NodeKey) {
         self.absences.remove(&key);
+        self.outdated.remove(&key);
     }
+}
+
+/// Whether the table is older than the member's last return. A first copy can come from a peer that still waits for it.
+fn lacks_return(key: NodeKey, facts: &ReturnFacts<'_>) -> bool {
+    let mark = (facts.current.0, 0);
+    mark.0 != Epoch::first_of(mark.0.generation())
+        && facts.catalog.owner(key).is_some_and(|table| !table.is_as_new_as(mark, Default::default()))
+        && awaited_mark(key, Presence::Gone, facts) == (mark, true)
 }
 
 /// The mark that ends an absence, and whether the member is certain to have written it. The start of a generation counts

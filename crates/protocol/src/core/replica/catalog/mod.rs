@@ -25,7 +25,8 @@
 //! **Readers see good news only when nothing before it is missing**, and the old generation's entries until the new one
 //! is complete ([`withheld`]).
 //!
-//! **An unchanged table is not sent again.** After a restart an owner numbers unchanged entries in the order of their keys, and every reader does the
+//! **An unchanged table is not sent again.** After a restart an owner numbers unchanged
+//! entries in the order of their keys, and every reader does the
 //! same. An unchanged restart therefore costs one head of 30 bytes and no record.
 //!
 //! **Memory decides the layout**, because every agent may hold a million instances. Catalog and view share
