@@ -132,7 +132,10 @@ impl NodeKnowledge {
             self.failed_at = history.now;
             // A verdict is final for its epoch. A suspect whose address another node has taken can still refute.
             let is_replaced = member.open_ports.as_ref().is_some_and(|ports| ports.is_empty());
-            self.failed_in = epoch.map(|known| if is_replaced { known } else { (known.0, Incarnation::MAX) });
+            // The agent may know of a later run already, and wait for its table.
+            let of_shown_run = epoch.filter(|known| known.0.generation() == member.generation);
+            let known = of_shown_run.unwrap_or((Epoch::first_of(member.generation), 0));
+            self.failed_in = Some(if is_replaced { known } else { (known.0, Incarnation::MAX) });
         }
 
         let mut offered = BTreeSet::new();

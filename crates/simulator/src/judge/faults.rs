@@ -52,7 +52,7 @@ pub(crate) struct RecentFaults {
     /// Hosts whose agent is down, and whose ports may have been unreachable or closed when they were checked. That is tried
     /// only once.
     pub(crate) unchecked: BTreeSet<HostId>,
-    /// Hosts that were cut off while they were leaving. To others that is a crash.
+    /// Hosts that were cut off from everybody when their agent last ran, so that nobody knows its last changes.
     pub(crate) unheard: BTreeSet<HostId>,
 }
 

@@ -45,8 +45,7 @@ impl World {
         }
     }
 
-    /// Reads the answers that may have changed, or `all`.
-    pub(super) fn judge(&mut self, all: bool) {
+    fn judge(&mut self, all: bool) {
         let Some(mut judge) = self.judge.take() else { return };
         let now = self.now();
         let asked = self.hosts().map(|host| JudgedHost {
@@ -114,17 +113,19 @@ impl World {
         faults.note(sample, pairs.filter(|pair| is_unheard[pair.1.index()] || are_separated(pair)));
 
         faults.unchecked.retain(|host| self.agent(*host).is_none());
-        faults.unheard.retain(|host| self.has_left(*host));
         for host in self.hosts() {
             let mut others = self.hosts().filter(|other| *other != host).map(|other| (other, host));
-            if self.node(host).stage == ProcessStage::Leaving && others.all(|pair| are_separated(&pair)) {
-                faults.unheard.insert(host);
-            } else if self.agent(host).is_none()
-                && (faults.lost(host) > 0
+            if self.agent(host).is_none() {
+                if faults.lost(host) > 0
                     || applications::is_down(self.node(host))
-                    || others.any(|pair| are_separated(&pair)))
-            {
-                faults.unchecked.insert(host);
+                    || others.any(|pair| are_separated(&pair))
+                {
+                    faults.unchecked.insert(host);
+                }
+            } else if is_outside(host) || others.all(|pair| are_separated(&pair)) {
+                faults.unheard.insert(host);
+            } else {
+                faults.unheard.remove(&host);
             }
         }
     }

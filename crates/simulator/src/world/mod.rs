@@ -632,8 +632,6 @@ impl World {
         if stage == ProcessStage::Running {
             self.oracle.leaving(host, now);
         }
-        // An agent that knows nobody ends at once, before the judge's next regular look.
-        self.judge(true);
         self.engine.call(host, HostProgram::leave);
         self.handle_events();
     }
