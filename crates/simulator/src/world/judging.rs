@@ -124,7 +124,7 @@ impl World {
                 }
             } else if is_outside(host) || others.all(|pair| are_separated(&pair)) {
                 faults.unheard.insert(host);
-            } else {
+            } else if !self.has_left(host) {
                 faults.unheard.remove(&host);
             }
         }
