@@ -8,8 +8,9 @@ use crate::core::config::Config;
 use crate::core::members::swim::Peers;
 use crate::core::replica::catalog::{Catalog, Owner};
 use crate::core::replica::digest::DigestTree;
+use crate::core::replica::session::WANTS_PER_ASK;
 use crate::model::{Generation, Instant, NodeKey, PackedEntry, Version};
-use crate::wire::frame::{Answer, Ask, Body, Held, Item, MemberUpdate, Page, Row, RowMember, Want};
+use crate::wire::frame::{Answer, Ask, Body, Head, Held, Item, MemberUpdate, Page, Row, RowMember, Want};
 use crate::wire::{codec, record};
 
 /// Maximum number of wants that are served in one question.
@@ -98,6 +99,27 @@ impl RepairTables<'_> {
             rows.push(row);
         }
         Answer::Rows { rows, more: false }
+    }
+
+    /// The heads with which the sender of `ask` may carry its tables over into their owners' new generations. A pull can
+    /// overtake the rumour of such a head, and after its first page the whole table has to follow.
+    pub(crate) fn heads_to_adopt(&self, ask: &Ask) -> Vec<Head> {
+        let Ask::Records(wants) = ask else { return Vec::new() };
+        let may_adopt = |want: &&Want| {
+            self.catalog.owner(want.owner).is_some_and(|table| {
+                let is_unchanged = table.newest().0 == table.live_count() as u64 && !table.is_behind();
+                want.have > Version(0)
+                    && want.generation < table.generation()
+                    && is_unchanged
+                    && table.is_reliable()
+            })
+        };
+        wants
+            .iter()
+            .take(WANTS_PER_ASK)
+            .filter(may_adopt)
+            .filter_map(|want| self.catalog.head(want.owner))
+            .collect()
     }
 
     fn records(&self, wants: &[Want], mut room: usize) -> Answer {

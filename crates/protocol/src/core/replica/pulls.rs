@@ -195,6 +195,10 @@ impl Replica {
         if !self.answers.has_room(cx.now) {
             return cx.out.count_drop("ask_over_rate");
         }
+        let heads = self.tables(members).heads_to_adopt(question.ask);
+        if !heads.is_empty() {
+            self.answers.spend(cx.out.datagrams.send(from, &[Frame::Heads(heads)]));
+        }
         let room = cx.out.datagrams.plain_bytes_to(from) - HEADER_BYTES - FRAME_OVERHEAD_BYTES;
         let frames = self.answer_frames(question, room, members, cx.now);
         self.answers.spend(cx.out.datagrams.send(from, &frames));

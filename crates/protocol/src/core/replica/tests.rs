@@ -71,3 +71,23 @@ fn gap_in_a_table_is_pulled_from_the_sender() {
     assert_eq!(node.replica.catalog().bytes(key(2), &entry("lost")), Some(&b"x"[..]));
     assert!(node.replica.has_all_tables(node.members.peers()));
 }
+
+#[test]
+fn pull_that_overtakes_the_head_of_an_unchanged_restart_needs_no_page() {
+    use crate::wire::frame::{Ask, Want};
+    let mut owner = LooseParts::new(2).knowing(&[1]);
+    let mut node = LooseParts::new(1).knowing(&[2]);
+    let record = write(&mut owner, "a");
+    receive(&mut node, 2, &record);
+    owner.replica.catalog.adopt_own(key(2), Generation(GENERATION.0 + 1));
+    let want = Want { owner: key(2), generation: GENERATION, have: record.head.version, cursor: None };
+    let question = RepairQuestion { id: 1, ask: &Ask::Records(vec![want]), held: None };
+    owner.replica.answer(addr(1), question, &owner.members, &mut owner.cx);
+    let before_page = owner.sent().into_iter().take_while(|(_, frame)| !matches!(frame, Frame::Answer(..)));
+    for (_, frame) in before_page {
+        if let Frame::Heads(heads) = frame {
+            node.replica.handle_heads(addr(2), &heads, &node.members, &mut node.cx);
+        }
+    }
+    assert_eq!(node.replica.catalog().head(key(2)), owner.replica.catalog().head(key(2)));
+}
