@@ -6,8 +6,9 @@
 use crate::core::replica::catalog::Pulled;
 use crate::model::{Generation, NodeKey, Version};
 use crate::wire::frame::{Body, Item, Page, Want};
+use crate::wire::value::VALUE_KIND;
 use bytes::Bytes;
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 /// The pull of one owner's table.
 #[derive(Debug, Default)]
@@ -17,8 +18,8 @@ pub(super) struct Pull {
     standing: Vec<Version>,
     /// The version up to which the table was reported as complete.
     reported: Version,
-    /// The writes whose large bodies are still being fetched.
-    fetching: BTreeSet<(Generation, Version)>,
+    /// The writes whose large bodies are still being fetched, each with the kind of its entry.
+    fetching: BTreeMap<(Generation, Version), u8>,
     /// Where the next page begins, unless it is the first.
     cursor: Option<(Generation, Version)>,
     /// The lowest `complete_to` of the pages so far. The peer's table may have changed between two pages, and
@@ -36,7 +37,7 @@ impl Pull {
 
     /// Whether this pull waits for the body that is fetched.
     pub(super) fn awaits_body(&self, fetch: &Fetch) -> bool {
-        self.fetching.contains(&(fetch.generation, fetch.version()))
+        self.fetching.contains_key(&(fetch.generation, fetch.version()))
     }
 
     /// Adds a page. Returns its large bodies, which have to be fetched. A body over `max` bytes is refused with
@@ -65,7 +66,8 @@ impl Pull {
             Body::Large(_) | Body::Bytes(_) | Body::Deleted => None,
         });
         let large: Vec<Fetch> = large.collect();
-        self.fetching.extend(large.iter().map(|fetch| (fetch.generation, fetch.version())));
+        self.fetching
+            .extend(large.iter().map(|fetch| ((fetch.generation, fetch.version()), fetch.item.kind)));
         self.cursor = page.next.map(|next| (page.generation, next));
         large
     }
@@ -105,11 +107,17 @@ impl Pull {
         self.fetching.is_empty() && self.ended
     }
 
-    /// The complete table.
-    pub(super) fn into_pulled(mut self, owner: NodeKey, generation: Generation) -> Pulled {
-        self.standing.sort_unstable();
+    /// Whether everything has arrived that the health of an instance can depend on.
+    pub(super) fn lacks_only_values(&self) -> bool {
+        self.ended && self.fetching.values().all(|kind| *kind == VALUE_KIND)
+    }
+
+    /// What all pages have listed.
+    pub(super) fn to_pulled(&self, owner: NodeKey, generation: Generation) -> Pulled {
+        let mut standing = self.standing.clone();
+        standing.sort_unstable();
         let complete_to = self.complete_to.unwrap_or_default();
-        Pulled { owner, generation, complete_to, from: self.from, standing: self.standing, whole: true }
+        Pulled { owner, generation, complete_to, from: self.from, standing, whole: true }
     }
 }
 
@@ -190,7 +198,10 @@ mod tests {
         }
 
         fn write(&mut self) {
-            let key = EntryKey::Unknown(99, format!("key{}", self.rng.random_range(0..6)).into());
+            let key = EntryKey::Unknown(
+                [99, VALUE_KIND][self.rng.random_range(0..2)],
+                format!("key{}", self.rng.random_range(0..6)).into(),
+            );
             let body = Bytes::from(vec![self.rng.random(); [40, 250, 400][self.rng.random_range(0..3)]]);
             self.own.write_own(OWNER, self.generation, key, self.rng.random_bool(0.9).then_some(body));
         }
@@ -234,6 +245,7 @@ mod tests {
                     RepairProgress::Item(owner, generation, item) => {
                         self.reader.apply_item(owner, generation, &item)
                     }
+                    RepairProgress::LacksValues(pulled) => Ok(self.reader.settle_without_values(&pulled)),
                     RepairProgress::Complete(pulled) => Ok(self.reader.complete(&pulled)),
                 }
                 .expect("accepted");

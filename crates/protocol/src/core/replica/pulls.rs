@@ -331,7 +331,7 @@ impl Replica {
         let owner = match &progress {
             RepairProgress::Page(page) => page.owner,
             RepairProgress::Item(owner, ..) => *owner,
-            RepairProgress::Complete(pulled) => pulled.owner,
+            RepairProgress::LacksValues(pulled) | RepairProgress::Complete(pulled) => pulled.owner,
         };
         if owner == cx.own.key() {
             return;
@@ -348,6 +348,7 @@ impl Replica {
                 self.catalog.apply_item(owner, generation, &item)
             }
             RepairProgress::Item(..) => return,
+            RepairProgress::LacksValues(pulled) => Ok(self.catalog.settle_without_values(&pulled)),
             RepairProgress::Complete(pulled) => Ok(self.catalog.complete(&pulled)),
         };
         let Some(outcome) = self.take_outcome(owner, outcome, members, cx) else { return };

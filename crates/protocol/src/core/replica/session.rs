@@ -65,6 +65,8 @@ pub(crate) enum RepairProgress {
     Page(Page),
     /// Merge this entry, which was fetched in chunks.
     Item(NodeKey, Generation, Item),
+    /// All of an owner's table has been merged, except for the bodies of large values.
+    LacksValues(Pulled),
     /// All pages of an owner's table have been merged, or all up to a version.
     Complete(Pulled),
 }
@@ -463,10 +465,11 @@ impl RepairSession {
     }
 
     fn finish(&mut self, owner: NodeKey, generation: Generation, progress: &mut Vec<RepairProgress>) {
-        if let Entry::Occupied(pull) = self.pulling.entry(owner)
-            && pull.get().is_complete()
-        {
-            progress.push(RepairProgress::Complete(pull.remove().into_pulled(owner, generation)));
+        let Entry::Occupied(pull) = self.pulling.entry(owner) else { return };
+        if pull.get().is_complete() {
+            progress.push(RepairProgress::Complete(pull.remove().to_pulled(owner, generation)));
+        } else if pull.get().lacks_only_values() {
+            progress.push(RepairProgress::LacksValues(pull.get().to_pulled(owner, generation)));
         }
     }
 

@@ -481,13 +481,22 @@ impl Catalog {
                 return MergeOutcome { behind: o.is_behind(), ..MergeOutcome::default() };
             }
             let digest = o.digest();
-            let mut changed = o.keep_only(owner, pulled.from, pulled.complete_to, &pulled.standing);
+            let mut changed = o.keep_only(pulled, |_| false);
             let news = o.digest() != digest;
             changed.extend(o.complete_as_peer(pulled.complete_to));
             changed.extend(o.settle());
             MergeOutcome { news, behind: o.is_behind(), changed, refused: None }
         })
         .unwrap_or_default()
+    }
+
+    /// Shows the instances of a pull that only waits for the bodies of values, which can take many round trips.
+    pub(crate) fn settle_without_values(&mut self, pulled: &Pulled) -> MergeOutcome {
+        let settle = |table: &mut Owner| {
+            let changed = table.settle_without_values(pulled);
+            MergeOutcome { behind: true, changed, ..MergeOutcome::default() }
+        };
+        self.with_owner(pulled.owner, settle).unwrap_or_default()
     }
 
     /// Forgets an owner and blocks old data about it from coming back. Returns the keys of its entries.

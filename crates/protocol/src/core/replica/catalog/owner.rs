@@ -5,9 +5,9 @@
 //! and a write that arrives late cannot undo a deletion. This is the causal context of a delta-state CRDT
 //! (Almeida, Shoker, Baquero 2016) for a single writer.
 
-use super::MergeRefusal;
 use super::table::EntryTable;
 use super::withheld::{StampedEntry, WithheldWrites, is_good_news};
+use super::{MergeRefusal, Pulled};
 use crate::model::{EntryKey, Generation, NodeKey, PackedEntry, Version};
 use crate::wire::frame::{Epoch, Held};
 use crate::wire::record;
@@ -319,7 +319,10 @@ impl Owner {
         body: u64,
     ) -> MergeOutcome {
         let (kind, id) = (entry.kind(), entry.id());
-        if version <= self.complete_to || self.table.get(kind, id).is_some_and(|(v, _)| v >= version) {
+        // Only a value can be missing from the settled part of the table.
+        let is_known =
+            version <= self.complete_to || (kind != VALUE_KIND && version <= self.withheld.settled_to());
+        if is_known || self.table.get(kind, id).is_some_and(|(v, _)| v >= version) {
             return MergeOutcome { behind: self.is_behind(), ..MergeOutcome::default() };
         }
         let changed = self.show_or_withhold(&entry).into_iter().collect();
@@ -415,7 +418,7 @@ impl Owner {
                 self.refused = None;
                 self.complete(version)
             }
-            Some((version, _)) => self.withheld.follow_arrivals(version, &self.table),
+            Some((version, _)) => self.withheld.follow_arrivals(version, self.complete_to, &self.table),
             None => Vec::new(),
         }
     }
@@ -425,15 +428,30 @@ impl Owner {
     pub(super) fn complete(&mut self, version: Version) -> Vec<EntryKey> {
         self.complete_partly(version);
         self.claim.take_if(|(claimed, _)| *claimed <= self.complete_to);
-        self.withheld.settle(version, &self.table)
+        self.withheld.settle(version, self.complete_to, &self.table)
     }
 
-    /// Marks all writes up to `version` as accounted for, as they are at a peer. A peer of an earlier release may still be
-    /// pulling this generation itself. So while the owner is known to have written more, the entries of the previous
-    /// generation stay.
-    pub(super) fn complete_as_peer(&mut self, version: Version) -> Vec<EntryKey> {
+    /// Settles the table where a pull ends, although the bodies of some values are missing. Readers keep the earlier ones.
+    pub(super) fn settle_without_values(&mut self, pulled: &Pulled) -> Vec<EntryKey> {
+        if pulled.generation != self.generation || self.may_be_half_pulled_at(pulled.complete_to) {
+            return Vec::new();
+        }
+        let mut changed = self.keep_only(pulled, |entry| entry.kind() == VALUE_KIND);
+        changed.extend(self.withheld.settle(pulled.complete_to, self.complete_to, &self.table));
+        changed
+    }
+
+    /// Whether a peer that is complete up to `version` may still be pulling this generation itself. Earlier releases serve
+    /// such a table.
+    fn may_be_half_pulled_at(&self, version: Version) -> bool {
         let shows_previous = !self.withheld.has_settled() && self.withheld.replaced().next().is_some();
-        if shows_previous && self.newest() > version {
+        shows_previous && self.newest() > version
+    }
+
+    /// Marks all writes up to `version` as accounted for, as they are at a peer. While the owner is known to have written
+    /// more, the entries of the previous generation stay.
+    pub(super) fn complete_as_peer(&mut self, version: Version) -> Vec<EntryKey> {
+        if self.may_be_half_pulled_at(version) {
             self.complete_partly(version);
             return Vec::new();
         }
@@ -482,25 +500,25 @@ impl Owner {
         mine.filter(|(_, e)| !e.is_deleted()).all(|(version, _)| standing.binary_search(&version).is_ok())
     }
 
-    /// Drops the live writes in `(from, to]` that are not in `standing` (sorted). Returns the entries that readers see
-    /// differently.
+    /// Drops the live writes that a pull accounts for and does not list, unless they are `spared`. Returns the entries that
+    /// readers see differently.
     pub(super) fn keep_only(
         &mut self,
-        owner: NodeKey,
-        from: Version,
-        to: Version,
-        standing: &[Version],
+        pulled: &Pulled,
+        spared: impl Fn(&PackedEntry) -> bool,
     ) -> Vec<EntryKey> {
         let gone: Vec<PackedEntry> = self
-            .after(from)
-            .take_while(|(version, _)| *version <= to)
-            .filter(|(version, e)| !e.is_deleted() && standing.binary_search(version).is_err())
+            .after(pulled.from)
+            .take_while(|(version, _)| *version <= pulled.complete_to)
+            .filter(|(version, e)| {
+                !e.is_deleted() && !spared(e) && pulled.standing.binary_search(version).is_err()
+            })
             .map(|(_, e)| e.clone())
             .collect();
         let mut changed = Vec::new();
         for entry in &gone {
             changed.extend(self.show_or_withhold(&PackedEntry::deleted(entry.kind(), entry.id())));
-            if let Some(version) = self.drop_entry(owner, entry.kind(), entry.id()) {
+            if let Some(version) = self.drop_entry(pulled.owner, entry.kind(), entry.id()) {
                 self.forgotten_to = self.forgotten_to.max(version);
             }
         }

@@ -113,6 +113,10 @@ fn pull_rounds(from: &Catalog, to: &mut Catalog, room: usize, rounds: usize) -> 
                     RepairProgress::Item(owner, generation, item) => {
                         to.apply_item(owner, generation, &item).map(drop)
                     }
+                    RepairProgress::LacksValues(pulled) => {
+                        to.settle_without_values(&pulled);
+                        Ok(())
+                    }
                     RepairProgress::Complete(pulled) => {
                         to.complete(&pulled);
                         Ok(())

@@ -6,8 +6,9 @@
 //! readers see the entry that it replaces.
 //!
 //! A table is *settled* at a version if the owner's table really stood at that version, and nothing before it is missing.
-//! That holds for a head whose writes have all arrived, and at the end of a pull. It does not hold between two pages, or
-//! within the first writes of a generation, because these have all instances before all checks.
+//! That holds for a head whose writes have all arrived, and at the end of a pull, even while it still fetches large values.
+//! It does not hold between two pages, or within the first writes of a generation, because these have all instances
+//! before all checks.
 //!
 //! A pull skips writes that were replaced. If the replacement comes after a gap, the instance's state at the settled version
 //! is unknown, so its good news waits for that gap too. Other instances do not wait.
@@ -18,6 +19,7 @@ use super::table::EntryTable;
 use crate::model::{EntryKey, Generation, PackedEntry, Version};
 use crate::wire::record::{self, CHECK_KIND, SERVICE_KIND};
 use crate::wire::return_mark::RETURN_MARK_KIND;
+use crate::wire::value::VALUE_KIND;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// An entry with the generation and version of its write.
@@ -127,7 +129,12 @@ impl WithheldWrites {
 
     /// Settles the table if all writes up to a head have arrived. `newest` is the newest head that is known. Returns the
     /// keys that readers see differently.
-    pub(super) fn follow_arrivals(&mut self, newest: Version, table: &EntryTable) -> Vec<EntryKey> {
+    pub(super) fn follow_arrivals(
+        &mut self,
+        newest: Version,
+        complete_to: Version,
+        table: &EntryTable,
+    ) -> Vec<EntryKey> {
         for (version, _) in table.after(self.arrived_to) {
             if version.0 - 1 != self.arrived_to.0 {
                 break;
@@ -137,13 +144,18 @@ impl WithheldWrites {
         let awaited = *self.awaited_head.get_or_insert(newest);
         let reached = [newest, awaited].into_iter().find(|head| *head <= self.arrived_to);
         match reached {
-            Some(head) if self.awaited_pages.is_none() => self.settle(head, table),
+            Some(head) if self.awaited_pages.is_none() => self.settle(head, complete_to, table),
             _ => Vec::new(),
         }
     }
 
-    /// The table is settled at `version`. Returns the keys that readers see differently.
-    pub(super) fn settle(&mut self, version: Version, table: &EntryTable) -> Vec<EntryKey> {
+    /// The table is settled at `version`, and has all values up to `complete_to`. Returns the keys that readers see differently.
+    pub(super) fn settle(
+        &mut self,
+        version: Version,
+        complete_to: Version,
+        table: &EntryTable,
+    ) -> Vec<EntryKey> {
         if version == Version(0) || self.awaited_pages.is_some_and(|awaited| version < awaited) {
             return Vec::new();
         }
@@ -165,6 +177,7 @@ impl WithheldWrites {
                 Some((version, _)) if version > withheld.settled_to => false,
                 // The new generation does not have this instance.
                 None if kind == SERVICE_KIND => true,
+                None if kind == VALUE_KIND => complete_to >= withheld.settled_to,
                 _ if unsettled.is_empty() => true,
                 _ => withheld
                     .concern(key, table)

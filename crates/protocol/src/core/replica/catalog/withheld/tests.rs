@@ -31,6 +31,10 @@ fn check(n: usize) -> (EntryKey, Entry) {
     (EntryKey::Check(check), Entry::Check(record))
 }
 
+fn value_key() -> EntryKey {
+    EntryKey::from_parts(crate::wire::value::VALUE_KIND, "key")
+}
+
 /// What an owner sends that writes these entries.
 fn written(entries: impl IntoIterator<Item = (EntryKey, Entry)>) -> (Catalog, Vec<Record>) {
     let mut own = Catalog::new(Config::default());
@@ -51,13 +55,24 @@ fn pull(reader: &mut Catalog, peer: &Catalog, room: usize, pages: usize) {
     let known = reader.owner(OWNER).map(|known| (known.generation(), known.complete_to()));
     let (generation, have) = known.unwrap_or_default();
     let (mut want, mut pull) = (Want { owner: OWNER, generation, have, cursor: None }, Pull::default());
+    let mut large = Vec::new();
     for number in 0..pages {
         let page = page(table, &want, None, room);
-        assert!(pull.add_page(&page, usize::MAX).is_empty(), "no body is large");
+        large.extend(pull.add_page(&page, usize::MAX));
         reader.apply_page(&page).expect("accepted");
         let pulled = match page.next {
             Some(next) => pull.completed_before(next, OWNER, page.generation),
-            None => Some(std::mem::take(&mut pull).into_pulled(OWNER, page.generation)),
+            None if large.is_empty() => Some(pull.to_pulled(OWNER, page.generation)),
+            None => {
+                let pulled = pull.to_pulled(OWNER, page.generation);
+                reader.settle_without_values(&pulled);
+                // The body takes as long as a page.
+                (number + 1 < pages).then(|| {
+                    let value = peer.record(OWNER, &value_key()).expect("only the value is large");
+                    reader.apply_item(OWNER, page.generation, &value.item).expect("accepted");
+                    pulled
+                })
+            }
         };
         pulled.iter().for_each(|pulled| drop(reader.complete(pulled)));
         for n in (0..6).filter(|n| is_shown(reader, *n)) {
@@ -177,10 +192,29 @@ fn gap_delays_neither_bad_news_nor_other_entries() {
     let mut reader = Catalog::new(Config::default());
     records[..2].iter().for_each(|record| drop(reader.apply_record(record)));
     let failure = Bytes::from(record::encode(&check(1).1));
-    let value = EntryKey::from_parts(crate::wire::value::VALUE_KIND, "key");
-    for (key, body) in [(service(0).0, None), (check(1).0, Some(failure)), (value, Some(Bytes::new()))] {
+    for (key, body) in [(service(0).0, None), (check(1).0, Some(failure)), (value_key(), Some(Bytes::new()))]
+    {
         let record = own.write_own(OWNER, Generation(1), key.clone(), body);
         assert_eq!(reader.apply_record(&record).expect("accepted").changed, [key]);
+    }
+}
+
+#[test]
+fn large_value_delays_no_instance_and_is_replaced_without_a_gap() {
+    for generation in [Generation(1), Generation(2)] {
+        let (mut own, _) = written([check(0), service(0)]);
+        let mut reader = Catalog::new(Config::default());
+        own.write_own(OWNER, Generation(1), value_key(), Some(Bytes::from_static(b"old")));
+        pull(&mut reader, &own, 300, usize::MAX);
+        for (key, entry) in [check(1), service(1)] {
+            own.write_own(OWNER, generation, key, Some(record::encode(&entry).into()));
+        }
+        own.write_own(OWNER, generation, value_key(), Some(vec![0; 8_000].into()));
+        pull(&mut reader, &own, 300, 2);
+        assert!(is_shown(&reader, 1));
+        assert_eq!(reader.bytes(OWNER, &value_key()), Some(&b"old"[..]));
+        pull(&mut reader, &own, 300, usize::MAX);
+        assert_eq!(reader.head(OWNER), own.head(OWNER));
     }
 }
 
@@ -256,6 +290,9 @@ fn reader_never_shows_an_instance_healthier_than_its_owner_had_it() {
                 0 => {
                     generation.0 += 1;
                     own.adopt_own(OWNER, generation);
+                }
+                1..4 if seed % 2 == 1 => {
+                    drop(own.write_own(OWNER, generation, value_key(), Some(vec![0; 999].into())))
                 }
                 1..15 => {
                     for (key, entry) in random_change(&own, step, &mut rng) {
