@@ -51,10 +51,10 @@ fn runs_are_deterministic() {
 /// - 6581: an agent to which nobody answered listed only standbys (`view::preference`).
 /// - 6967: a stalled agent reported ports that it had reached before their host lost power (`core::members::port_checks`).
 /// - 9767: the first copy of a table was older than its owner's return, and nothing pulled the rest (`core::members::returns`).
-const FALLEN: [u64; 35] = [
-    66, 74, 153, 353, 562, 572, 579, 758, 807, 869, 1_306, 1_452, 1_928, 2_343, 2_665, 2_719, 2_744, 2_909,
-    3_084, 3_193, 3_618, 3_661, 3_792, 3_943, 4_151, 4_391, 5_096, 6_519, 6_581, 6_967, 7_243, 8_848, 8_934,
-    9_003, 9_767,
+const FALLEN: [u64; 38] = [
+    66, 74, 153, 353, 562, 572, 579, 758, 807, 869, 1_306, 1_452, 1_928, 2_343, 2_623, 2_665, 2_677, 2_719,
+    2_744, 2_909, 3_084, 3_193, 3_618, 3_661, 3_792, 3_943, 4_151, 4_391, 5_096, 6_493, 6_519, 6_581, 6_967,
+    7_243, 8_848, 8_934, 9_003, 9_767,
 ];
 
 #[test]

@@ -277,9 +277,11 @@ impl Returns {
 /// Whether the table is older than the member's last return. A first copy can come from a peer that still waits for it.
 fn lacks_return(key: NodeKey, facts: &ReturnFacts<'_>) -> bool {
     let mark = (facts.current.0, 0);
-    mark.0 != Epoch::first_of(mark.0.generation())
-        && facts.catalog.owner(key).is_some_and(|table| !table.is_as_new_as(mark, Default::default()))
-        && awaited_mark(key, Presence::Gone, facts) == (mark, true)
+    let Some(table) = facts.catalog.owner(key) else { return false };
+    if mark.0 == Epoch::first_of(mark.0.generation()) {
+        return table.generation() < mark.0.generation();
+    }
+    !table.is_as_new_as(mark, Default::default()) && awaited_mark(key, Presence::Gone, facts) == (mark, true)
 }
 
 /// The mark that ends an absence, and whether the member is certain to have written it. The start of a generation counts

@@ -334,10 +334,13 @@ impl PortChecks {
     pub(crate) fn handle_report(&mut self, by: NodeKey, entry: &EntryKey, cx: &PortCheckContext<'_>) {
         let Some(subject) = subject_of(entry) else { return };
         let body = cx.catalog.packed(by, entry).and_then(|(_, _, entry)| record::body(entry));
-        if let (None, Some(epoch)) = (&body, cx.absent_in(subject)) {
+        let report = body.and_then(|body| PortReport::decode(&body).ok());
+        if let Some(epoch) = cx.absent_in(subject)
+            && report.as_ref().is_none_or(|report| report.epoch != epoch)
+        {
             self.results.keep_deleted(subject, by, epoch, cx.now);
         }
-        self.results.put_report(subject, by, body.and_then(|body| PortReport::decode(&body).ok()));
+        self.results.put_report(subject, by, report);
         if let Some((open, (accused, addr))) = self.results.watched(subject).zip(self.accused(subject, cx)) {
             let target = PortTarget { addr, ports: open.keys().copied().collect() };
             self.output.extend(

@@ -85,6 +85,7 @@ struct Subject {
     lapses_at: Option<Instant>,
     /// What the reports say together, for the epoch and incarnation in which the node failed.
     open: Option<Arc<OpenPorts>>,
+    failed_in: Option<Accused>,
     /// When this agent repeats the check.
     repeat_at: Option<Instant>,
     /// When the reports stop to count.
@@ -94,6 +95,21 @@ struct Subject {
 impl Subject {
     fn evidence(&self) -> impl Iterator<Item = &PortReport> + Clone {
         self.reports.values().chain(&self.deleted)
+    }
+
+    fn keep_deleted(&mut self, report: PortReport, now: Instant) {
+        self.deleted.insert(0, report);
+        self.deleted.truncate(REPORTS_MAX);
+        self.lapses_at = Some(now + DELETED_COUNTS_FOR);
+    }
+
+    /// The news of a later failure voids all reports like a deletion, and may be faster than the reports about it.
+    fn follow_failure(&mut self, failed_in: Option<Accused>, now: Instant) {
+        let has_changed = std::mem::replace(&mut self.failed_in, failed_in) != failed_in;
+        if let (true, Some((epoch, incarnation)), Some(open)) = (has_changed, failed_in, &self.open) {
+            let open = open.keys().copied().collect();
+            self.keep_deleted(PortReport { epoch, incarnation, round: 1, open, closed: Vec::new() }, now);
+        }
     }
 }
 
@@ -393,9 +409,7 @@ impl PortResults {
     pub(super) fn keep_deleted(&mut self, node: NodeKey, by: NodeKey, epoch: Epoch, now: Instant) {
         let Some(subject) = self.subjects.get_mut(&node) else { return };
         if let Some(report) = subject.reports.get(&by).filter(|report| report.epoch == epoch) {
-            subject.deleted.insert(0, report.clone());
-            subject.deleted.truncate(REPORTS_MAX);
-            subject.lapses_at = Some(now + DELETED_COUNTS_FOR);
+            subject.keep_deleted(report.clone(), now);
         }
     }
 
@@ -433,6 +447,7 @@ impl PortResults {
     ) -> bool {
         let Some(subject) = self.subjects.get_mut(&node) else { return false };
         let failed = failed.filter(|(_, until)| *until > now);
+        subject.follow_failure(failed.map(|(accused, _)| accused), now);
         let open = failed.map(|(accused, _)| open_ports(subject.evidence(), accused));
         let open = open.filter(|open| !open.is_empty());
         let rank = rank.filter(|rank| open.is_some() && *rank < RANKS_MAX);

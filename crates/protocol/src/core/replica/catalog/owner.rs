@@ -160,7 +160,11 @@ impl Owner {
         let reached = mark.max(Some((Epoch::first_of(self.generation), 0)));
         let is_settled =
             self.withheld.has_settled() && (self.generation, self.withheld.settled_to()) >= version;
-        (is_settled && reached >= Some(wanted)) || self.refused == Some(MergeRefusal::Full)
+        // The write that replaced such an instance first may be older than the mark.
+        let shows_replaced =
+            || self.withheld.replaced().any(|(.., entry)| entry.kind() == record::SERVICE_KIND);
+        (is_settled && !shows_replaced() && reached >= Some(wanted))
+            || self.refused == Some(MergeRefusal::Full)
     }
 
     /// The generation in which the owner left, if its latest node record says that it did.
