@@ -270,6 +270,8 @@ impl Lifecycle {
                 cx.out.rumours.member(lower.members.own_update(), None, cx.now);
                 lower.own_table().announce(cx);
             }
+            // The first member that it hears of may be gone too, so a farewell waits for the whole list.
+            JoinStep::Leave if self.postponed.is_none() && !self.join.is_joined() => {}
             JoinStep::Leave => {
                 let ending = self.postponed.take().map_or(Ending::Leave, |(ending, _)| ending);
                 self.end_now(ending, lower, cx);
