@@ -81,6 +81,16 @@ pub use swarm::swarm;
 pub use world::surveys;
 pub use world::{Action, HostileKind, Sample, Spread, World};
 
+/// The network and the rules of the judge, for Shoal's own tests of whole agents.
+#[doc(hidden)]
+pub mod parts {
+    pub use crate::judge::{NetworkSample, NodeKnowledge, RecentFaults, TrueHistory, judge_preference};
+    pub use crate::network::{Passage, SimNetwork};
+    pub use crate::truth::{
+        DefinedInstance, DoubtReason, GoneReason, InstanceState, ServedAddress, TrueInstances,
+    };
+}
+
 use serde::{Deserialize, Serialize};
 use shoal_protocol::{core, model};
 use shoal_view::{links, mirror, view};

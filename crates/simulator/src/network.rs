@@ -224,15 +224,17 @@ fn at<T: Copy + Default>(table: &[T], host: HostId) -> T {
 
 /// What happens to one datagram.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Passage {
+#[doc(hidden)]
+pub struct Passage {
     /// Travel time of the first copy; `None` if the datagram is lost.
-    pub(crate) first: Option<Duration>,
+    pub first: Option<Duration>,
     /// Travel time of the second copy, if the datagram is duplicated.
-    pub(crate) second: Option<Duration>,
+    pub second: Option<Duration>,
 }
 
 /// The network of one world.
-pub(crate) struct SimNetwork {
+#[doc(hidden)]
+pub struct SimNetwork {
     conditions: Conditions,
     /// When each host's outgoing line becomes free.
     lines: Vec<Instant>,
@@ -248,7 +250,7 @@ pub(crate) struct SimNetwork {
 }
 
 impl SimNetwork {
-    pub(crate) fn new(seed: u64, conditions: Conditions) -> Self {
+    pub fn new(seed: u64, conditions: Conditions) -> Self {
         Self {
             conditions,
             lines: Vec::new(),
@@ -262,7 +264,7 @@ impl SimNetwork {
         }
     }
 
-    pub(crate) const fn conditions(&self) -> &Conditions {
+    pub const fn conditions(&self) -> &Conditions {
         &self.conditions
     }
 
@@ -287,14 +289,14 @@ impl SimNetwork {
         routes.rfind(|(receivers, _)| at(receivers, to)).map_or(self.conditions.latency, |route| route.1)
     }
 
-    pub(crate) fn impair(&mut self, links: &Links, impairment: Impairment) -> ImpairmentId {
+    pub fn impair(&mut self, links: &Links, impairment: Impairment) -> ImpairmentId {
         self.issued += 1;
         let id = ImpairmentId(self.issued);
         self.active.push(Active { id, links: Compiled::new(links), impairment });
         id
     }
 
-    pub(crate) fn lift(&mut self, id: ImpairmentId) {
+    pub fn lift(&mut self, id: ImpairmentId) {
         self.active.retain(|a| a.id != id);
     }
 
@@ -303,12 +305,12 @@ impl SimNetwork {
     }
 
     /// Is no link impaired?
-    pub(crate) fn is_whole(&self) -> bool {
+    pub fn is_whole(&self) -> bool {
         self.active.is_empty()
     }
 
     /// Are all datagrams from `from` to `to` lost?
-    pub(crate) fn is_cut(&self, from: HostId, to: HostId) -> bool {
+    pub fn is_cut(&self, from: HostId, to: HostId) -> bool {
         self.active.iter().any(|a| a.impairment.loss >= 1.0 && a.links.covers(from, to))
     }
 
@@ -330,7 +332,7 @@ impl SimNetwork {
     }
 
     /// The share of datagrams that pass a link, and their additional delay.
-    pub(crate) fn link(&self, from: HostId, to: HostId) -> (f64, Duration) {
+    pub fn link(&self, from: HostId, to: HostId) -> (f64, Duration) {
         let covering = self.active.iter().filter(|a| a.links.covers(from, to));
         covering.fold((1.0 - self.conditions.loss, Duration::ZERO), |(pass, extra), a| {
             (pass * (1.0 - a.impairment.loss), extra + a.impairment.delay)
@@ -339,7 +341,7 @@ impl SimNetwork {
 
     /// The time until a host that runs accepts or refuses a connection. `None` if that takes longer than
     /// `within`. Draws from `rng`, so that connections do not change what happens to datagrams.
-    pub(crate) fn connect(
+    pub fn connect(
         &self,
         from: HostId,
         to: HostId,
@@ -364,7 +366,7 @@ impl SimNetwork {
 
     /// Decides what happens to a datagram of `bytes` bytes. Each call draws the same number of values from
     /// each stream, whatever the outcome, so that one lost datagram does not change later ones.
-    pub(crate) fn send(&mut self, from: HostId, to: HostId, bytes: usize) -> Passage {
+    pub fn send(&mut self, from: HostId, to: HostId, bytes: usize) -> Passage {
         let (pass, extra) = self.link(from, to);
         let (c, latency) = (&self.conditions, self.latency(from, to));
         let lost = self.loss.random::<f64>() >= pass || bytes > c.mtu;

@@ -23,15 +23,17 @@ const TRUSTED_AFTER: Duration = Duration::from_secs(1);
 
 /// What callers ask for, and where they are sent.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct ServedAddress {
-    pub(crate) cluster: String,
-    pub(crate) service: String,
-    pub(crate) addr: SocketAddr,
+#[doc(hidden)]
+pub struct ServedAddress {
+    pub cluster: String,
+    pub service: String,
+    pub addr: SocketAddr,
 }
 
 /// Why callers must not be sent to an instance.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum GoneReason {
+#[doc(hidden)]
+pub enum GoneReason {
     /// It was drained or deregistered, its node has left, or its owner knows that a check is critical.
     Withdrawn,
     /// Its address belongs to another node, or its host to another name or cluster.
@@ -56,7 +58,8 @@ impl GoneReason {
 
 /// Why agents may hide a serving instance while others pass.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum DoubtReason {
+#[doc(hidden)]
+pub enum DoubtReason {
     /// A check keeps changing. Only its owner knows the real status.
     Flaps,
     /// Its agent is down, and nobody else can check it.
@@ -65,7 +68,8 @@ pub(crate) enum DoubtReason {
 
 /// How an instance stands at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum InstanceState {
+#[doc(hidden)]
+pub enum InstanceState {
     /// Its program answers, and all its checks pass.
     Serves {
         doubt: Option<DoubtReason>,
@@ -88,16 +92,17 @@ impl fmt::Display for InstanceState {
 
 /// An instance that is defined on a host.
 #[derive(Debug, Clone)]
-pub(crate) struct DefinedInstance {
-    pub(crate) place: ServedAddress,
-    pub(crate) host: HostId,
-    pub(crate) node: NodeKey,
-    pub(crate) id: String,
+#[doc(hidden)]
+pub struct DefinedInstance {
+    pub place: ServedAddress,
+    pub host: HostId,
+    pub node: NodeKey,
+    pub id: String,
     /// Its port accepts connections.
-    pub(crate) listens: bool,
-    pub(crate) standing: InstanceState,
+    pub listens: bool,
+    pub standing: InstanceState,
     /// It has checks besides those of maintenance.
-    pub(crate) is_checked: bool,
+    pub is_checked: bool,
 }
 
 /// An instance that is or was defined on a host.
@@ -149,7 +154,8 @@ impl Fact {
 
 /// Everything that is true, with the past that matters.
 #[derive(Debug, Default)]
-pub(crate) struct TrueInstances {
+#[doc(hidden)]
+pub struct TrueInstances {
     /// By the host that defined it.
     facts: BTreeMap<ServedAddress, BTreeMap<HostId, Fact>>,
     /// How often the instances of each service have changed.
@@ -160,7 +166,7 @@ impl TrueInstances {
     /// Takes over how all defined instances stand. `undefined` tells that of one which is not defined any more,
     /// given how it stood. Returns
     /// a line for each change.
-    pub(crate) fn update(
+    pub fn update(
         &mut self,
         current: Vec<DefinedInstance>,
         undefined: impl Fn(&ServedAddress, HostId, InstanceState) -> InstanceState,
@@ -241,7 +247,7 @@ impl TrueInstances {
 
     /// Whether an agent may return this address now, if news of a host takes `delay` longer than usual. The error says
     /// how it stands.
-    pub(crate) fn may_give_out(
+    pub fn may_give_out(
         &self,
         place: &ServedAddress,
         delay: impl Fn(HostId) -> Duration,
@@ -285,7 +291,7 @@ impl TrueInstances {
     }
 
     /// The addresses of a service that agents must return by now, each with its host and why agents may doubt it.
-    pub(crate) fn serving<'a>(
+    pub fn serving<'a>(
         &'a self,
         cluster: &'a str,
         service: &'a str,

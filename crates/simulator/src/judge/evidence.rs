@@ -51,13 +51,14 @@ struct NodeHistory {
 
 /// What has been true of all nodes.
 #[derive(Debug, Default)]
-pub(super) struct TrueHistory {
+#[doc(hidden)]
+pub struct TrueHistory {
     now: Moment,
     nodes: BTreeMap<NodeKey, NodeHistory>,
 }
 
 impl TrueHistory {
-    pub(super) fn record(
+    pub fn record(
         &mut self,
         instances: &[DefinedInstance],
         epochs: impl Iterator<Item = (NodeKey, (Epoch, Incarnation))>,
@@ -97,7 +98,8 @@ struct InstanceKnowledge {
 
 /// What an agent has shown of one node.
 #[derive(Debug, Default)]
-pub(super) struct NodeKnowledge {
+#[doc(hidden)]
+pub struct NodeKnowledge {
     instances: BTreeMap<InstanceAtPort, InstanceKnowledge>,
     /// The agent shows the node as failed. Only something after this epoch and incarnation is newer.
     failed_in: Option<(Epoch, Incarnation)>,
@@ -107,12 +109,12 @@ pub(super) struct NodeKnowledge {
 
 impl NodeKnowledge {
     /// Whether the agent has ever shown the node.
-    pub(super) const fn was_shown(&self) -> bool {
+    pub const fn was_shown(&self) -> bool {
         self.was_shown
     }
 
     /// Compares what `view` shows of a node with what it has shown before. `epoch` is the node's, as the agent knows it.
-    pub(super) fn follow(
+    pub fn follow(
         &mut self,
         view: &View,
         name: &NodeName,

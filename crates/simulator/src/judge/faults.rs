@@ -29,19 +29,21 @@ impl Separation {
 
 /// The state of the network at one moment.
 #[derive(Debug)]
-pub(crate) struct NetworkSample {
-    pub(crate) at: Instant,
+#[doc(hidden)]
+pub struct NetworkSample {
+    pub at: Instant,
     /// For each host, how many datagrams from or to it have been lost so far.
-    pub(crate) lost: Vec<u64>,
+    pub lost: Vec<u64>,
     /// How much longer than on a LAN a datagram can take.
-    pub(crate) lag: Duration,
+    pub lag: Duration,
     /// An agent cannot reach a host through which it joins.
-    pub(crate) blocks_a_join: bool,
+    pub blocks_a_join: bool,
 }
 
 /// The faults that still matter.
 #[derive(Debug, Default)]
-pub(crate) struct RecentFaults {
+#[doc(hidden)]
+pub struct RecentFaults {
     /// By the host that asks and the host that it is about.
     separations: BTreeMap<(HostId, HostId), Separation>,
     samples: VecDeque<NetworkSample>,
@@ -51,14 +53,14 @@ pub(crate) struct RecentFaults {
     pub(super) has_blocked_a_join: bool,
     /// Hosts whose agent is down, and whose ports may have been unreachable or closed when they were checked. That is tried
     /// only once.
-    pub(crate) unchecked: BTreeSet<HostId>,
+    pub unchecked: BTreeSet<HostId>,
     /// Hosts that were cut off from everybody when their agent last ran, so that nobody knows its last changes.
-    pub(crate) unheard: BTreeSet<HostId>,
+    pub unheard: BTreeSet<HostId>,
 }
 
 impl RecentFaults {
     /// Notes the state of the network, and the pairs of hosts that cannot talk to each other.
-    pub(crate) fn note(&mut self, sample: NetworkSample, pairs: impl Iterator<Item = (HostId, HostId)>) {
+    pub fn note(&mut self, sample: NetworkSample, pairs: impl Iterator<Item = (HostId, HostId)>) {
         let now = sample.at;
         self.separations.retain(|_, separation| separation.matters_at(now));
         for pair in pairs {
@@ -71,7 +73,7 @@ impl RecentFaults {
     }
 
     /// `host` gets its first copy of the owner's table, possibly from a peer that was separated from the owner.
-    pub(super) fn note_first_copy(&mut self, host: HostId, owner: HostId, now: Instant) {
+    pub fn note_first_copy(&mut self, host: HostId, owner: HostId, now: Instant) {
         if self.separations.keys().any(|(peer, of)| *peer != host && *of == owner) {
             let separation =
                 self.separations.entry((host, owner)).or_insert(Separation { from: now, until: now });
@@ -80,18 +82,18 @@ impl RecentFaults {
     }
 
     /// Whether `host` may know nothing new about `owner`.
-    pub(super) fn separate(&self, host: HostId, owner: HostId) -> bool {
+    pub fn separate(&self, host: HostId, owner: HostId) -> bool {
         self.separations.contains_key(&(host, owner))
     }
 
     /// How many datagrams from or to the host were lost recently.
-    pub(crate) fn lost(&self, host: HostId) -> u64 {
+    pub fn lost(&self, host: HostId) -> u64 {
         let count = |sample: Option<&NetworkSample>| sample?.lost.get(host.index()).copied();
         count(self.samples.back()).unwrap_or(0) - count(self.samples.front()).unwrap_or(0)
     }
 
     /// How much later than usual `host` may learn something about `owner`.
-    pub(super) fn delay(&self, host: HostId, owner: HostId) -> Duration {
+    pub fn delay(&self, host: HostId, owner: HostId) -> Duration {
         let lost = u32::try_from(self.lost(host) + self.lost(owner)).unwrap_or(u32::MAX);
         (PER_LOST_DATAGRAM * lost + self.lag * HOPS_MAX).min(RECOVERY_MAX)
     }

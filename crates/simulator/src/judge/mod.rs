@@ -16,7 +16,8 @@ mod evidence;
 mod faults;
 mod preference;
 
-pub(crate) use faults::{NetworkSample, RecentFaults};
+pub use evidence::{NodeKnowledge, TrueHistory};
+pub use faults::{NetworkSample, RecentFaults};
 
 use super::HostId;
 use super::calls::given_out;
@@ -25,7 +26,6 @@ use super::window::AgentView;
 use crate::core::{Agent, Event};
 use crate::model::{CheckStatus, Entry, Instant, Member, NodeKey, NodeName, ServiceLocality};
 use crate::view::View;
-use evidence::{NodeKnowledge, TrueHistory};
 use preference::{CallerZone, follows_preference};
 use std::cell::LazyCell;
 use std::collections::{BTreeMap, BTreeSet};
@@ -380,6 +380,11 @@ impl Judge {
         write!(text, "true:\n{}", self.truth).expect("a string takes everything");
         text
     }
+}
+
+/// Fails if the view prefers other instances of a service than the rule says.
+pub fn judge_preference(view: &View, service: &str) -> Result<(), String> {
+    follows_preference(&given_out(view, service), CallerZone::of(view).as_ref())
 }
 
 /// Fails if the view has a usable instance of `owner`, although the agent knows that one of its checks is critical.
