@@ -150,6 +150,10 @@ pub struct Links {
     outgoing: Vec<Outgoing>,
     tick_at: Instant,
     started: Instant,
+    /// When each cluster was last silent.
+    silent_at: BTreeMap<String, Instant>,
+    /// The index of this cluster's first view.
+    first_index: Option<u64>,
     /// Whether this host has seen other live members since it has settled, or has waited long enough for them.
     has_waited: bool,
 }
@@ -198,6 +202,8 @@ impl Links {
             outgoing: Vec::new(),
             tick_at: now,
             started: now,
+            silent_at: BTreeMap::new(),
+            first_index: None,
             has_waited: false,
         }
     }
@@ -321,6 +327,12 @@ impl Links {
 
     // ---- reading
 
+    /// Lets the indexes of other clusters count from that of this cluster's first view, and not by the wall clock.
+    #[doc(hidden)]
+    pub const fn set_first_index(&mut self, index: u64) {
+        self.first_index = Some(index);
+    }
+
     /// Whether `cluster` is known here.
     pub fn knows(&self, cluster: &str) -> bool {
         self.clusters.iter().any(|known| known.name == cluster)
@@ -342,7 +354,9 @@ impl Links {
         let cluster: Arc<str> = Arc::from(cluster);
         if !self.remotes.contains_key(&cluster) {
             // A view that is built again continues with higher indexes, so that waiting callers notice.
-            let mut remote = Remote::new(&cluster, self.preference, unix_ms.max(1) * 1_000, now);
+            let micros = now.since(self.started).as_micros() as u64;
+            let index = self.first_index.map_or(unix_ms.max(1) * 1_000, |first| first + micros);
+            let mut remote = Remote::new(&cluster, self.preference, index, now);
             // The first answer already says how old it is, and shows nothing as passing that no longer counts.
             if let Some(known) = self.clusters.iter().find(|known| *known.name == *cluster) {
                 remote.set_stale(known.is_stale);
@@ -381,8 +395,13 @@ impl Links {
         if self.remotes.get(cluster).is_some_and(|remote| !remote.is_empty()) {
             CatalogState::Complete
         } else if !self.clusters.iter().any(is_unheard) {
-            // A restarted speaker hears the other cluster a moment before it has its services.
-            if is_booting { CatalogState::Pulling } else { CatalogState::Complete }
+            // A speaker hears the other cluster a moment before it has its services.
+            let heard_since = self.silent_at.get(cluster).copied().unwrap_or(self.started);
+            if now.since(heard_since) < CatalogState::BOOT_TIME {
+                CatalogState::Pulling
+            } else {
+                CatalogState::Complete
+            }
         } else if runs_for < CatalogState::LOOKUP_WAIT_MAX {
             // A gateway host first has to take up its role, and the other side to notice that it has restarted.
             CatalogState::Searching
@@ -407,6 +426,9 @@ impl Links {
             self.follow_members(agent, now);
             self.keep_reads(agent, now);
             self.update_clusters(agent, unix_ms, now);
+            self.silent_at.retain(|_, at| now.since(*at) < CatalogState::BOOT_TIME);
+            let unheard = self.clusters.iter().filter(|cluster| cluster.silent_since_unix_ms.is_some());
+            self.silent_at.extend(unheard.map(|cluster| (cluster.name.clone(), now)));
         }
         if is_tick {
             self.handle_orphans(agent, unix_ms, now);
