@@ -104,6 +104,15 @@ impl Client {
         Ok(Self { transport: Arc::new(AgentConnection::new(Address::parse(address)?, trust)), cluster: None })
     }
 
+    /// Connects through `dialer`, to an agent in a simulation.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn with_dialer(self, dialer: fn() -> std::io::Result<tokio::io::DuplexStream>) -> Self {
+        let mut transport = self.transport.with_purpose(None);
+        transport.dialer = Some(dialer);
+        Self { transport: Arc::new(transport), ..self }
+    }
+
     /// Adds the token that an agent with `http_token_file` requires over TCP.
     pub fn with_token(self, token: &str) -> Result<Self, Error> {
         let (address, trust) = (self.transport.address().clone(), self.transport.trust());

@@ -14,7 +14,7 @@ use std::io;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::io::{AsyncRead, AsyncWrite, DuplexStream};
 use tokio::net::{TcpStream, UnixStream};
 
 /// Maximum size of an answer in bytes.
@@ -50,6 +50,8 @@ impl ClientRequest {
 pub(super) struct AgentConnection {
     address: Address,
     trust: Trust,
+    /// Replaces the socket in simulations.
+    pub(super) dialer: Option<fn() -> io::Result<DuplexStream>>,
     /// Value of the `Authorization` header, if any.
     authorization: Option<header::HeaderValue>,
     /// Tells the agent how to record the lookups; see `Client::with_purpose`.
@@ -68,6 +70,7 @@ impl AgentConnection {
         Self {
             address,
             trust,
+            dialer: None,
             authorization: None,
             purpose: None,
             kept: Mutex::new(None),
@@ -95,6 +98,7 @@ impl AgentConnection {
         Self {
             authorization: self.authorization.clone(),
             purpose,
+            dialer: self.dialer,
             incomplete: Arc::clone(&self.incomplete),
             ..Self::new(self.address.clone(), self.trust)
         }
@@ -218,15 +222,16 @@ impl AgentConnection {
 
     async fn connect(&self, call: &ClientRequest) -> Result<RequestSender, Error> {
         let no_agent = |source| Error::NoAgent { path: self.address.to_string(), source };
-        let sender = match &self.address {
-            Address::Unix(path) => {
+        let sender = match (self.dialer, &self.address) {
+            (Some(dial), _) => open(call, dial().map_err(no_agent)?).await,
+            (None, Address::Unix(path)) => {
                 self.trust.check_directory(path)?;
                 let stream = UnixStream::connect(path).await.map_err(no_agent)?;
                 // The kernel reports which user runs the listening process.
                 self.trust.check_peer(path, stream.peer_cred().map_err(no_agent)?.uid())?;
                 open(call, stream).await
             }
-            Address::Tcp { host, port } => {
+            (None, Address::Tcp { host, port }) => {
                 let stream = TcpStream::connect((host.as_str(), *port)).await.map_err(no_agent)?;
                 // Requests are single small writes, which Nagle's algorithm would only delay.
                 stream.set_nodelay(true).map_err(no_agent)?;
