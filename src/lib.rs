@@ -114,6 +114,8 @@ pub mod dns;
 #[cfg(feature = "agent")]
 mod doctor;
 #[cfg(feature = "node")]
+mod edge;
+#[cfg(feature = "node")]
 mod follow;
 #[doc(hidden)]
 #[cfg(feature = "agent")]
@@ -134,6 +136,9 @@ pub mod request;
 mod screen;
 #[cfg(feature = "node")]
 pub mod testing;
+#[cfg(test)]
+#[path = "tests/virtual_time/mod.rs"]
+mod virtual_time;
 
 /// The version of this build: that of the package, and the commit or another name of the build after a `+`, such as
 /// `0.2.0+20261224.1015.3f2a1bc`. Agents, commands and nodes report it.

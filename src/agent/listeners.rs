@@ -13,7 +13,8 @@ use std::os::unix::net::UnixListener;
 /// The open sockets.
 #[derive(Debug)]
 pub(super) struct Listeners {
-    pub(super) api: UnixListener,
+    /// `None` on a simulated host.
+    pub(super) api: Option<UnixListener>,
     /// The file of the API's socket, if this agent has created it.
     pub(super) socket_file: Option<SocketFile>,
     pub(super) http: Option<TcpListener>,
@@ -30,6 +31,11 @@ impl Listeners {
         config: &AgentConfig,
         addresses: &AgentAddresses,
     ) -> Result<Self, StartError> {
+        #[cfg(test)]
+        if let Some(process) = crate::edge::simulated() {
+            let dns = addresses.dns.map(|addr| dns::DnsSockets::Simulated(process.bind(addr)));
+            return Ok(Self { api: None, socket_file: None, http: None, https: None, xds: None, dns });
+        }
         let (path, mode, group) = (config.socket(), config.socket_mode(), config.socket_group());
         let permit = || unix_socket::permit(path, mode, group);
         let passed = passed.select(path, addresses, permit)?;
@@ -59,6 +65,6 @@ impl Listeners {
         let https = listener(passed.https, Serves::Https, addresses.https, http::bind_https)?;
         let xds = listener(passed.xds, Serves::Xds, addresses.xds, http::bind_xds)?;
         let dns = passed.dns.map(Ok).or_else(|| addresses.dns.map(bind_dns)).transpose()?;
-        Ok(Self { api, socket_file, http, https, xds, dns })
+        Ok(Self { api: Some(api), socket_file, http, https, xds, dns })
     }
 }

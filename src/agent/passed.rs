@@ -160,7 +160,7 @@ impl PassedSockets {
             && let Some(udp) = self.find(Serves::Dns, Type::DGRAM, |addr| is_at(addr, wanted))
         {
             match self.find(Serves::Dns, Type::STREAM, |addr| addr.as_socket() == udp.addr.as_socket()) {
-                Some(tcp) => selected.dns = Some(DnsSockets::new(udp.socket.into(), tcp.socket.into())),
+                Some(tcp) => selected.dns = Some(DnsSockets::Bound(udp.socket.into(), tcp.socket.into())),
                 None => self.0.push(udp),
             }
         }

@@ -11,6 +11,7 @@ use super::templates::Templates;
 use super::unix_socket::SocketFile;
 use crate::api::access::Access;
 use crate::core::callers::CallerExchange;
+use crate::edge::task;
 use crate::history::History;
 use crate::model::Instant;
 use crate::node::host::Purpose;
@@ -93,7 +94,7 @@ impl NodeProgram for AgentProgram {
 
     fn reload(&mut self, reply: Reply<()>) {
         let reloader = self.reloader.clone();
-        self.runtime.spawn(async move {
+        self.runtime.spawn(task::inherit(async move {
             let result = reloader.run().await;
             match &result {
                 Ok(()) => tracing::info!("the configuration was read again"),
@@ -101,7 +102,7 @@ impl NodeProgram for AgentProgram {
             }
             // Ignore a caller that no longer waits.
             drop(reply.send(result));
-        });
+        }));
     }
 
     fn ending(&mut self) {
@@ -137,7 +138,7 @@ impl Reloader {
     /// The definitions are made durable first, then the other settings are applied.
     async fn run(self) -> Result<(), RequestError> {
         let config = self.live().config.clone();
-        let read = tokio::task::spawn_blocking(move || config.reread()).await;
+        let read = task::spawn_blocking(move || config.reread()).await;
         let read = read.map_err(|died| RequestError::Reload(died.to_string()))?;
         let new = Arc::new(read.map_err(|fault| RequestError::Reload(fault.to_string()))?);
         let (current, config) = (self.live().config.definitions().clone(), Arc::clone(&new));

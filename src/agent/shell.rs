@@ -22,6 +22,7 @@ use super::templates::{TemplateStats, Templates};
 use crate::api::{Api, MoreMetrics};
 use crate::clusters::ClusterReader;
 use crate::dns::Metrics as DnsMetrics;
+use crate::edge::task;
 use crate::history::History;
 use crate::model::NodeName;
 use crate::node::host::{Purpose, WatchedAddress};
@@ -189,7 +190,7 @@ impl Shell {
         );
         let view = ready.view.clone();
         let node = ready.start(program, watched, wiring.interference)?;
-        wiring.runtime.spawn(super::systemd::report_catalog_state(view.clone()));
+        wiring.runtime.spawn(task::inherit(super::systemd::report_catalog_state(view.clone())));
         Ok(Running { node, view, socket, http: http_addr, https: https_addr, xds: xds_addr, dns: dns_addr })
     }
 }

@@ -3,6 +3,7 @@
 //! The watchdog notification is sent from the driver loop. If the loop hangs, no notification is sent, even
 //! if other threads still answer. Without systemd these functions do nothing.
 
+use crate::edge::task;
 use crate::model::{CatalogState, Instant};
 use crate::view::ViewReader;
 use sd_notify::NotifyState;
@@ -29,7 +30,7 @@ pub(super) async fn report_catalog_state(view: ViewReader) {
             tracing::info!(state = state.as_str(), "the agent has stopped waiting for the catalog");
         }
         let line = format!("The agent {}", state.describe());
-        drop(tokio::task::spawn_blocking(move || notify(&[NotifyState::Status(&line)])).await);
+        drop(task::spawn_blocking(move || notify(&[NotifyState::Status(&line)])).await);
         next = view.state_after(state).await;
     }
 }

@@ -6,6 +6,7 @@
 //! others, and is started again. Errors are logged and counted, and the last good file stays.
 
 use crate::client::{Client, Error};
+use crate::edge::task::{self, TaskThread};
 use crate::follow::render::{self, RenderPlan, RenderReporter};
 use crate::view::Exposition;
 use nix::sys::signal::Signal;
@@ -152,13 +153,10 @@ fn start(
     socket: PathBuf,
     stats: Arc<TemplateStats>,
 ) -> std::io::Result<mpsc::UnboundedSender<TemplateCommand>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     // The channel needs no limit: it holds one order per reload, and reloads run one at a time.
     let (orders, inbox) = mpsc::unbounded_channel();
-    std::thread::Builder::new().name("shoal-templates".to_owned()).spawn(move || {
-        runtime.block_on(Supervisor { socket, stats, kept: Vec::new(), running: JoinSet::new() }.run(inbox));
-        runtime.shutdown_background();
-    })?;
+    let supervisor = Supervisor { socket, stats, kept: Vec::new(), running: JoinSet::new() };
+    TaskThread::with_sockets("shoal-templates")?.start(supervisor.run(inbox), drop)?;
     Ok(orders)
 }
 
@@ -211,7 +209,7 @@ impl Supervisor {
                     None => std::future::pending().await,
                 }
             };
-            tokio::select! {
+            task::select! {
                 order = orders.recv() => match order {
                     Some(TemplateCommand::Keep(plans)) => self.keep(plans).await,
                     Some(TemplateCommand::End(done)) => {
@@ -276,7 +274,12 @@ impl Supervisor {
             }
             let (signals, inbox) = mpsc::unbounded_channel();
             let reporter = Reporter { out: kept.out(), failing: Arc::clone(&kept.failing) };
-            let task = self.running.spawn(run_entry(self.socket.clone(), kept.plan.clone(), inbox, reporter));
+            let task = self.running.spawn(task::inherit(run_entry(
+                self.socket.clone(),
+                kept.plan.clone(),
+                inbox,
+                reporter,
+            )));
             (kept.signals, kept.running, kept.began, kept.again_at) = (signals, Some(task.id()), now, None);
         }
     }
@@ -308,7 +311,13 @@ async fn run_entry(
     signals: mpsc::UnboundedReceiver<Signal>,
     mut reporter: Reporter,
 ) -> Result<render::RenderEnd, Error> {
-    render::keep(plan, Client::connect(&socket)?, signals, &mut reporter).await
+    let client = Client::connect(&socket)?;
+    #[cfg(test)]
+    let client = match crate::edge::simulated() {
+        Some(_) => client.with_dialer(crate::virtual_time::dial_own_agent),
+        None => client,
+    };
+    render::keep(plan, client, signals, &mut reporter).await
 }
 
 /// Logs and counts the results of an entry.

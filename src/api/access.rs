@@ -16,6 +16,7 @@ use super::App;
 use super::forward::{ConsulServers, is_forwarded};
 use super::reply::Failure;
 use super::route::ApiEndpoint;
+use crate::edge::task;
 use crate::outbound::OwnCertificate;
 use crate::view::Exposition;
 use arc_swap::{ArcSwap, ArcSwapOption};
@@ -439,7 +440,7 @@ impl Access {
         let certificates = self.certificates.load_full();
         let read = move || certificates.iter().filter_map(OwnCertificate::defect).collect();
         // That fails only while the runtime shuts down.
-        tokio::task::spawn_blocking(read).await.unwrap_or_default()
+        task::spawn_blocking(read).await.unwrap_or_default()
     }
 
     pub(super) fn consul_servers(&self) -> Option<Arc<ConsulServers>> {

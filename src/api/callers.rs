@@ -5,6 +5,7 @@ use super::reply::{Failure, HandlerResult, to_json, with_json};
 use super::route::Call;
 use crate::callers::report::{FinishedSurvey, SurveyScope};
 use crate::callers::{CallerSelection, REMEMBERED_FOR, ServiceHash, is_defined};
+use crate::edge::task;
 use crate::history::when;
 use std::time::Duration;
 
@@ -59,8 +60,7 @@ pub(super) async fn list(call: &Call, listing: CallerListing) -> HandlerResult {
             CallerListing::Graph => to_json(&survey.graph(), pretty),
         }
     };
-    let body =
-        tokio::task::spawn_blocking(render).await.map_err(|error| Failure::internal(error.to_string()))??;
+    let body = task::spawn_blocking(render).await.map_err(|error| Failure::internal(error.to_string()))??;
     Ok(with_json(body.into()))
 }
 

@@ -3,6 +3,7 @@
 use super::access::Caller;
 use super::reply::{Failure, HandlerResult, to_json, with_json};
 use super::route::Call;
+use crate::edge::task;
 use crate::history::when::{self, WHEN_WANT, When};
 use crate::history::{
     ChangeAuthor, ChangeTarget, EventFilter, EventName, History, HistoryEntry, NotCovered, PastInstances,
@@ -65,7 +66,7 @@ impl Call {
         let read = async {
             let turn = queries.acquire_owned().await;
             history.settled().await;
-            tokio::task::spawn_blocking(move || (query(&history), turn).0).await
+            task::spawn_blocking(move || (query(&history), turn).0).await
         };
         let body =
             self.app.within_timeout(read).await?.map_err(|error| Failure::internal(error.to_string()))??;

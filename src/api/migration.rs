@@ -10,7 +10,6 @@ use crate::model::{KeyId, MIGRATION_CUT_OFF_MS, MemberStatus, MigrationNotice, N
 use crate::request::KeyStatus;
 use crate::view::View;
 use serde_json::{Value, json as object};
-use std::time::{SystemTime, UNIX_EPOCH};
 
 /// What members look like once they have changed.
 struct MigrationGoal {
@@ -54,12 +53,8 @@ impl MigrationGoal {
 
 pub(super) fn report(call: &Call) -> HandlerResult {
     let (view, status) = (call.app.view.load(), call.app.key_status());
-    #[expect(
-        clippy::disallowed_methods,
-        reason = "the deadline follows the wall clock, also after that has stepped"
-    )]
-    let since_epoch = SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default();
-    let unix_ms = u64::try_from(since_epoch.as_millis()).unwrap_or(u64::MAX);
+    // The deadline follows the wall clock, also after that has stepped.
+    let unix_ms = u64::try_from(crate::edge::unix_time().as_millis()).unwrap_or(u64::MAX);
     let migration =
         MigrationGoal::find(&view, &status, unix_ms).map(|goal| progress(&view, &goal, &status, unix_ms));
     json(&object!({ "migration": migration, "warnings": status.warnings }), call.pretty())

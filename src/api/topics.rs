@@ -10,6 +10,7 @@
 
 use super::event;
 use super::local_reads::record_hash;
+use crate::edge::task;
 use crate::model::{InstanceId, ServiceRecord};
 use crate::view::{Touched, View, ViewReader, ViewWaiter};
 use imbl::OrdMap;
@@ -368,7 +369,7 @@ impl Topics {
             (topic, Arc::clone(&waiters.notify))
         };
         if !self.shared.started.swap(true, Ordering::AcqRel) {
-            tokio::spawn(wake(Arc::clone(&self.shared), views.waiter(), self.coalesce));
+            tokio::spawn(task::inherit(wake(Arc::clone(&self.shared), views.waiter(), self.coalesce)));
         }
         TopicSubscription { shared: Arc::clone(&self.shared), topic, notify }
     }
@@ -392,7 +393,7 @@ async fn wake(shared: Arc<TopicsState>, mut views: ViewWaiter, coalesce: Duratio
                 None => std::future::pending().await,
             }
         };
-        tokio::select! {
+        task::select! {
             changed = views.changed() => if changed.is_err() {
                 break;
             },

@@ -29,6 +29,7 @@ use super::shoal::member;
 use super::snapshot::SnapshotBody;
 use super::topics::{IndexScope, TopicSubscription};
 use crate::callers::WatchRecord;
+use crate::edge::task;
 use crate::history::{HistoryEvent, Routing, RoutingRow};
 use crate::model::ServiceLocality;
 use crate::view::{
@@ -220,7 +221,7 @@ impl Watcher {
                         return None;
                     }
                     drop(view);
-                    tokio::select! { () = woken => {}, () = reranked => {} }
+                    task::select! { () = woken => {}, () = reranked => {} }
                     continue;
                 }
                 view

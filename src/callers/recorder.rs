@@ -4,6 +4,7 @@ use super::coverage::MemberLeave;
 use super::identities::{CallerIdentities, CallerSource, SavedProvider};
 use super::{is_defined, lock};
 use crate::core::callers::{ANY_CLUSTER, CallerKey, CallerTable, LookupInterface, ServiceLookup};
+use crate::edge::task;
 use crate::model::Instant;
 use crate::node::clock::Clock;
 use crate::view::{View, ViewReader};
@@ -130,7 +131,7 @@ impl CallerRecorder {
     /// Users may come from a directory server, so their names are added later.
     fn find_user(&self, uid: u32) {
         let recorder = self.clone();
-        tokio::task::spawn_blocking(move || {
+        task::spawn_blocking(move || {
             if let Ok(Some(user)) = User::from_uid(Uid::from_raw(uid)) {
                 recorder.table().set_user(uid, &user.name);
             }

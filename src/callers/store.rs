@@ -9,12 +9,12 @@ use super::identities::SavedProvider;
 use super::lock;
 use super::recorder::{CallerRecorder, RestoredCallers};
 use crate::core::callers::{CallerSnapshot, CallerTable, REMEMBERED_FOR};
+use crate::edge::disk::{DiskFile, OpenMode, disk};
+use crate::edge::task;
 use crate::model::Instant;
-use crate::node::{clock, files};
+use crate::node::clock;
 use serde::{Deserialize, Serialize};
-use std::fs::{self, File, OpenOptions};
 use std::io::{self, BufReader, BufWriter, ErrorKind, Read as _, Write as _};
-use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, UNIX_EPOCH};
@@ -77,8 +77,8 @@ impl CallerFile {
     /// Deletes what an earlier run has recorded.
     pub(crate) fn remove(&self) {
         for path in [FILE, NEW_FILE, STALE_FILE].map(|name| self.directory.join(name)) {
-            if path.exists()
-                && let Err(error) = fs::remove_file(&path)
+            if disk().exists(&path)
+                && let Err(error) = disk().remove(&path)
             {
                 tracing::warn!(path = %path.display(), %error, "cannot delete the recorded callers");
             }
@@ -95,7 +95,8 @@ impl CallerFile {
                 Err(error) => {
                     tracing::warn!(path = %path.display(), %error, "cannot read the recorded callers; recording begins anew");
                     // If this fails, so will the next write.
-                    fs::rename(&path, self.directory.join(format!("{FILE}.damaged-{}", unix_ms / 1_000)))
+                    disk()
+                        .rename(&path, &self.directory.join(format!("{FILE}.damaged-{}", unix_ms / 1_000)))
                         .ok();
                     break;
                 }
@@ -123,48 +124,41 @@ impl CallerFile {
             created_unix_us: None,
             content,
         };
-        let replaced = write(&new, saved).and_then(|bytes| fs::rename(&new, &path).map(|()| bytes));
+        let replaced = write(&new, saved).and_then(|bytes| disk().rename(&new, &path).map(|()| bytes));
         // Both are attempts to leave things tidy, and the result of the write is what counts.
         if replaced.is_ok() {
-            fs::remove_file(stale).ok();
-            File::open(&self.directory)?.sync_all()?;
+            disk().remove(&stale).ok();
+            disk().sync_dir(&self.directory)?;
         } else {
-            fs::remove_file(new).ok();
-            fs::rename(path, stale).ok();
+            disk().remove(&new).ok();
+            disk().rename(&path, &stale).ok();
         }
         replaced
     }
 }
 
-fn created_unix_us(file: &File) -> Option<u64> {
-    u64::try_from(file.metadata().ok()?.created().ok()?.duration_since(UNIX_EPOCH).ok()?.as_micros()).ok()
+fn created_unix_us(file: &dyn DiskFile) -> Option<u64> {
+    u64::try_from(file.created()?.duration_since(UNIX_EPOCH).ok()?.as_micros()).ok()
 }
 
 /// Also returns whether the file is a copy of the one that was written.
 fn read(path: &Path) -> io::Result<(SavedCallers, bool)> {
-    let file = files::open_own(path)?;
-    let saved: SavedCallers = serde_json::from_reader(BufReader::new((&file).take(FILE_BYTES_MAX)))?;
+    let mut file = disk().open_regular(path)?;
+    let saved: SavedCallers = serde_json::from_reader(BufReader::new((&mut file).take(FILE_BYTES_MAX)))?;
     if saved.version != VERSION {
         return Err(io::Error::other(format!("its version is {}, expected {VERSION}", saved.version)));
     }
-    let is_copy = saved.created_unix_us.zip(created_unix_us(&file)).is_some_and(|(then, now)| then != now);
+    let is_copy = saved.created_unix_us.zip(created_unix_us(&*file)).is_some_and(|(then, now)| then != now);
     Ok((saved, is_copy))
 }
 
 fn write(path: &Path, saved: SavedCallers) -> io::Result<u64> {
-    let mut options = OpenOptions::new();
-    let file = options
-        .write(true)
-        .create(true)
-        .truncate(true)
-        .mode(0o600)
-        .custom_flags(files::NO_WAITING)
-        .open(path)?;
-    let mut buffered = BufWriter::new(&file);
-    serde_json::to_writer(&mut buffered, &SavedCallers { created_unix_us: created_unix_us(&file), ..saved })?;
-    buffered.flush()?;
-    file.sync_all()?;
-    Ok(file.metadata()?.len())
+    let mut file = BufWriter::new(disk().open(path, OpenMode::Truncate)?);
+    let created_unix_us = created_unix_us(&**file.get_ref());
+    serde_json::to_writer(&mut file, &SavedCallers { created_unix_us, ..saved })?;
+    file.flush()?;
+    file.get_ref().sync()?;
+    file.get_ref().size()
 }
 
 #[derive(Debug)]
@@ -179,7 +173,7 @@ impl TableWriter {
     /// Returns the size of the file, or `None` if it could not be written.
     async fn save(self: &Arc<Self>, is_final: bool) -> Option<u64> {
         let writer = Arc::clone(self);
-        tokio::task::spawn_blocking(move || writer.save_now(is_final)).await.ok()?
+        task::spawn_blocking(move || writer.save_now(is_final)).await.ok()?
     }
 
     fn save_now(&self, is_final: bool) -> Option<u64> {
@@ -240,7 +234,7 @@ pub(crate) struct CallerStore {
 impl CallerStore {
     pub(crate) fn start(recorder: CallerRecorder, file: CallerFile, runtime: &Handle) -> Self {
         let writer = Arc::new(TableWriter { recorder, file, is_failing: Mutex::new(false) });
-        let task = AbortOnDropHandle::new(runtime.spawn(Arc::clone(&writer).keep_saved()));
+        let task = AbortOnDropHandle::new(runtime.spawn(task::inherit(Arc::clone(&writer).keep_saved())));
         Self { writer, task }
     }
 

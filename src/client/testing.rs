@@ -138,7 +138,8 @@ impl TestAgent {
         let listener = UnixListener::bind(self.socket()).expect("a free path");
         listener.set_nonblocking(true).expect("is set");
         let recorder = Recorder { api: Api::new(self.world().context), record: Arc::clone(&self.record) };
-        let server = ApiServer::start(self.runtime().handle(), recorder, listener, None).expect("starts");
+        let server =
+            ApiServer::start(self.runtime().handle(), recorder, Some(listener), None).expect("starts");
         *self.server.lock().expect("not poisoned") = Some(server);
     }
 

@@ -3,6 +3,7 @@
 //! Each command runs as `/bin/sh -c` in its own process group, so that a signal reaches every process it
 //! started. The callers decide when to run a command and what a failure means.
 
+use crate::edge::task;
 use nix::sys::signal::{Signal, killpg};
 use nix::unistd::Pid;
 use std::ffi::OsStr;
@@ -181,7 +182,7 @@ impl Attention {
     pub(crate) async fn or_stopped<T>(&mut self, future: impl Future<Output = T>) -> Option<T> {
         let mut future = pin!(future);
         loop {
-            tokio::select! {
+            task::select! {
                 value = &mut future => return Some(value),
                 Some(signal) = self.signals.recv() => match signal {
                     Signal::SIGHUP => self.again = true,
@@ -194,11 +195,15 @@ impl Attention {
     /// Runs `command` for at most `within`. The first signal is passed on to it, and a second one kills it.
     /// In any case this returns only after the command has ended.
     pub(crate) async fn run(&mut self, command: ShellCommand, within: Duration) -> io::Result<RunEnd> {
+        #[cfg(test)]
+        if let Some(process) = crate::edge::simulated() {
+            return Ok(self.or_stopped(process.reload_proxy()).await.map_or(RunEnd::Stopped, RunEnd::Ended));
+        }
         let mut run = command.start(Vec::new())?;
         let mut late = pin!(tokio::time::sleep(within.min(RUN_MAX)));
         let (mut stopped, mut is_late) = (false, false);
         loop {
-            tokio::select! {
+            task::select! {
                 status = run.ended() => {
                     let status = status?;
                     run.take_rest().await;

@@ -3,9 +3,10 @@
 use super::authors::ChangeAuthor;
 use super::event::{GapReason, HistoryEvent};
 use crate::view::{Observation, View};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
-use tokio::sync::oneshot;
+use tokio::sync::{Notify, oneshot};
+use tokio::time::timeout;
 
 /// Observations that wait for the recorder. Further ones become a gap.
 pub(super) const WAITING_MAX: usize = 131_072;
@@ -55,8 +56,8 @@ impl FeedBatch {
 pub(super) struct HistoryInbox {
     batch: Mutex<FeedBatch>,
     /// Signalled for the first item of a batch. Further ones cost the loop no system call.
-    work: Condvar,
-    urgency: Condvar,
+    work: Notify,
+    urgency: Notify,
 }
 
 impl HistoryInbox {
@@ -115,23 +116,26 @@ impl HistoryInbox {
     }
 
     /// Waits until there is work, and then for `pause` to collect a batch. In this order, recording a change does not compete
-    /// with spreading it. `timeout` limits both waits together, and a caller that waits for the recorder ends them.
+    /// with spreading it. `limit` ends both waits, and so does a caller that waits for the recorder.
+    pub(super) async fn wait(&self, pause: Duration, limit: Option<Duration>) {
+        let work = self.until(&self.work, FeedBatch::has_work);
+        match limit {
+            Some(limit) => drop(timeout(limit.saturating_sub(pause), work).await),
+            None => work.await,
+        }
+        drop(timeout(pause, self.until(&self.urgency, |batch| batch.is_urgent() || batch.needs_room)).await);
+    }
+
+    async fn until(&self, signal: &Notify, holds: fn(&FeedBatch) -> bool) {
+        while !holds(&self.lock()) {
+            signal.notified().await;
+        }
+    }
+
     /// With `wants_views`, the next batch has the view of each publication, not only the last one.
-    pub(super) fn take(&self, pause: Duration, timeout: Option<Duration>, wants_views: bool) -> FeedBatch {
-        let is_idle = |batch: &mut FeedBatch| !batch.has_work();
-        let batch = match timeout {
-            Some(time) => {
-                let waited = self.work.wait_timeout_while(self.lock(), time.saturating_sub(pause), is_idle);
-                waited.unwrap_or_else(PoisonError::into_inner).0
-            }
-            None => self.work.wait_while(self.lock(), is_idle).unwrap_or_else(PoisonError::into_inner),
-        };
-        let paused =
-            self.urgency.wait_timeout_while(batch, pause, |batch| !batch.is_urgent() && !batch.needs_room);
-        let mut batch = paused.unwrap_or_else(PoisonError::into_inner).0;
+    pub(super) fn take(&self, wants_views: bool) -> FeedBatch {
         let next = FeedBatch { views: if wants_views { 0 } else { VIEWS_MAX }, ..FeedBatch::default() };
-        let mut taken = std::mem::replace(&mut *batch, next);
-        drop(batch);
+        let mut taken = std::mem::replace(&mut *self.lock(), next);
         if let Some((from, until)) = taken.dropped.take() {
             let gap = HistoryEvent::gap(GapReason::Overloaded, from, Some(until));
             taken.items.push(FeedItem::Noted(Box::new(gap), None));

@@ -39,6 +39,7 @@ pub(crate) use fold::fold_events;
 pub(crate) use query::{EventFilter, NotCovered};
 pub(crate) use state::{InstanceState, PastInstances, Routing, RoutingRow, explain_exclusion};
 
+use crate::edge::task::TaskThread;
 use crate::node::ViewObserver;
 use crate::view::{Exposition, ViewReader};
 use authors::PendingChanges;
@@ -76,8 +77,10 @@ impl History {
         let (first, now_ms) = (view.load(), crate::node::clock::unix_millis());
         let feed = HistoryFeed::new(Arc::clone(&self.inbox), Arc::clone(&self.pending), view);
         let (inbox, segments) = (Arc::clone(&self.inbox), Arc::clone(&self.segments));
-        let record = move || recorder::run(&inbox, SegmentStore::open(segments, bytes_max), first, now_ms);
-        std::thread::Builder::new().name("shoal-history".to_owned()).spawn(record)?;
+        let record = async move {
+            recorder::run(&inbox, SegmentStore::open(segments, bytes_max), first, now_ms).await
+        };
+        TaskThread::new("shoal-history")?.start(record, drop)?;
         Ok(Box::new(feed))
     }
 

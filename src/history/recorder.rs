@@ -12,6 +12,7 @@ use super::narrator::{BatchContext, Narrator, ViewPair};
 use super::resume::PreviousRun;
 use super::state::InstanceState;
 use super::store::SegmentStore;
+use crate::edge::task;
 use crate::model::Instant;
 use crate::node::clock::Clock;
 use crate::view::{EventName, Folded, RoutedInstance, View, pair_instances};
@@ -51,6 +52,28 @@ impl PassBudget {
         self.refilled_at = self.passed_at + PASS_BURST * PASS_SHARE + PASS_PAUSE_MAX;
     }
 
+    /// Writes a batch, with as many passes as there is time for. One that `is_awaited` always ends with a pass.
+    fn record(&mut self, batch: FeedBatch, is_awaited: bool, recorder: &mut HistoryRecorder) {
+        if !recorder.needs_pass() {
+            self.passed_at = self.clock.now();
+        }
+        if batch.items.len() >= FLOOD_MIN {
+            self.give_way();
+        }
+        if batch.needs_room {
+            recorder.writer.store().save();
+        }
+        recorder.record(batch, |recorder| {
+            if self.wait().is_zero() {
+                self.pass(recorder);
+            }
+        });
+        if recorder.needs_pass() && (self.wait().is_zero() || is_awaited) {
+            self.pass(recorder);
+        }
+        recorder.flush();
+    }
+
     fn pass(&mut self, recorder: &mut HistoryRecorder) {
         let began = self.clock.now();
         recorder.pass();
@@ -61,9 +84,9 @@ impl PassBudget {
 }
 
 /// Records until the inbox is closed. `first` is the view at `started_ms`.
-pub(super) fn run(inbox: &HistoryInbox, store: SegmentStore, first: Arc<View>, started_ms: u64) {
+pub(super) async fn run(inbox: &HistoryInbox, store: SegmentStore, first: Arc<View>, started_ms: u64) {
     let clock = Clock::start();
-    let mut recorder = HistoryRecorder::start(store, first, started_ms);
+    let mut recorder = task::block(|| HistoryRecorder::start(store, first, started_ms)).await;
     let (mut budget, mut sync_at) =
         (PassBudget { clock, refilled_at: Instant::START, passed_at: Instant::START }, None::<Instant>);
     loop {
@@ -72,30 +95,19 @@ pub(super) fn run(inbox: &HistoryInbox, store: SegmentStore, first: Arc<View>, s
         }
         let until_sync = sync_at.map(|at| at.since(clock.now()));
         let timeout = until_sync.into_iter().chain(recorder.needs_pass().then(|| budget.wait())).min();
-        let mut batch = inbox.take(BATCH_PAUSE, timeout, budget.wait().is_zero());
+        let wants_views = budget.wait().is_zero();
+        inbox.wait(BATCH_PAUSE, timeout).await;
+        let mut batch = inbox.take(wants_views);
         let (flushes, is_closed) = (std::mem::take(&mut batch.flushes), batch.is_closed);
-        if !recorder.needs_pass() {
-            budget.passed_at = clock.now();
-        }
-        if batch.items.len() >= FLOOD_MIN {
-            budget.give_way();
-        }
-        if batch.needs_room {
-            recorder.writer.store().save();
-        }
-        recorder.record(batch, |recorder| {
-            if budget.wait().is_zero() {
-                budget.pass(recorder);
-            }
-        });
-        if recorder.needs_pass() && (budget.wait().is_zero() || !flushes.is_empty() || is_closed) {
-            budget.pass(&mut recorder);
-        }
-        recorder.flush();
+        task::block(|| budget.record(batch, !flushes.is_empty() || is_closed, &mut recorder)).await;
         drop(flushes);
         if sync_at.take_if(|at| *at <= clock.now()).is_some() || is_closed {
-            recorder.writer.store().save();
-            recorder.writer.store().sync();
+            let store = recorder.writer.store();
+            task::block(|| {
+                store.save();
+                store.sync();
+            })
+            .await;
         }
         if is_closed {
             return;
@@ -163,9 +175,10 @@ impl HistoryRecorder {
                     }
                     if let Some(event) = self.narrator.narrate(&observation, author.as_ref(), &context, views)
                     {
-                        self.previous.iter_mut().for_each(|previous| previous.note_told(&event));
                         let is_late = event.is_late || event.at_ms <= self.started_ms;
-                        self.writer.event(&HistoryEvent { at_ms: self.now_ms, is_late, ..event });
+                        let event = HistoryEvent { at_ms: self.now_ms, is_late, ..event };
+                        self.previous.iter_mut().for_each(|previous| previous.note_told(&event));
+                        self.writer.event(&event);
                     }
                 }
                 FeedItem::Noted(event, author) => {
@@ -212,7 +225,10 @@ impl HistoryRecorder {
         }
         self.writer.event(&event);
         match (event.name, event.until_ms) {
-            (EventName::AgentStopped, _) => self.writer.end(),
+            (EventName::AgentStopped, _) => {
+                self.writer.end();
+                self.writer.store().close();
+            }
             (EventName::ClockStepped, Some(now_ms)) => {
                 (self.now_ms, self.started_ms) = (now_ms, 0);
                 self.writer.roll(now_ms);

@@ -25,6 +25,8 @@ pub(super) struct PreviousRun {
     knows_all: bool,
     /// Instances that have had an event in this run, and whether one was about the registration itself.
     told: BTreeMap<InstanceKey, bool>,
+    /// The services with an event that happened while the agent was down.
+    late: BTreeSet<Folded>,
 }
 
 impl PreviousRun {
@@ -62,6 +64,9 @@ impl PreviousRun {
 
     pub(super) fn note_told(&mut self, event: &HistoryEvent) {
         if !event.id.is_empty() && self.told.len() < STATES_MAX {
+            if event.is_late {
+                self.late.insert(fold(&event.service));
+            }
             let is_registration = event.check.is_empty() && event.name != EventName::InstanceHealth;
             *self.told.entry(instance_key(&event.service, &event.node, &event.id)).or_default() |=
                 is_registration;
@@ -113,12 +118,11 @@ impl PreviousRun {
             let (status, detail) = (String::new(), String::new());
             events.push(HistoryEvent { status, detail, is_late: true, ..old.event(name, at_ms) });
         }
-        let late: BTreeSet<Folded> =
-            events.iter().filter(|it| it.is_late).map(|it| fold(&it.service)).collect();
+        self.late.extend(events.iter().filter(|event| event.is_late).map(|event| fold(&event.service)));
         events.extend(
             of_services
                 .into_iter()
-                .map(|it| HistoryEvent { is_late: late.contains(&fold(&it.service)), ..it }),
+                .map(|it| HistoryEvent { is_late: self.late.contains(&fold(&it.service)), ..it }),
         );
         events
     }

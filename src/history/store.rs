@@ -6,12 +6,10 @@
 //! Registrations matter more than the history. It never writes into a reserve of free space, and it deletes its oldest
 //! segments to restore that reserve.
 
-use crate::node::files::{self, NO_WAITING};
+use crate::edge::disk::{OpenMode, disk};
 use crate::node::persist::DataDir;
 use std::collections::VecDeque;
-use std::fs::{self, DirBuilder, File, OpenOptions};
 use std::io::{self, Read as _};
-use std::os::unix::fs::{DirBuilderExt as _, FileExt as _, OpenOptionsExt as _};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
@@ -79,7 +77,8 @@ impl SegmentList {
         bytes.clear();
         if let Some(path) = self.path(segment.number).filter(|_| segment.saved > 0) {
             bytes.reserve_exact(usize::try_from(segment.saved + segment.unsaved_bytes).unwrap_or(0));
-            let read = files::open_own(&path).and_then(|file| file.take(segment.saved).read_to_end(bytes));
+            let read =
+                disk().open_regular(&path).and_then(|file| file.take(segment.saved).read_to_end(bytes));
             if !read.is_ok_and(|length| length as u64 == segment.saved) {
                 bytes.push(0);
             }
@@ -97,25 +96,27 @@ pub(super) struct SegmentStore {
     is_broken: bool,
     /// The segments that were written since the last sync begin with this one.
     unsynced_from: Option<u64>,
+    /// The directory has a name that is not synced.
+    has_new_file: bool,
     is_failing: bool,
 }
 
 impl SegmentStore {
     /// Finds the segments of earlier runs.
     pub(super) fn open(list: Arc<SegmentList>, bytes_max: u64) -> Self {
-        let entries = list.data_dir.iter().filter_map(|dir| fs::read_dir(dir.join(DIRECTORY)).ok()).flatten();
-        let mut found: Vec<Segment> = entries
-            .filter_map(|entry| {
-                let entry = entry.ok()?;
-                let number = entry.file_name().to_str()?.parse::<u32>().ok()?.into();
-                (list.path(number)? == entry.path())
-                    .then_some(Segment::new(number, entry.metadata().ok()?.len()))
+        let paths = list.data_dir.iter().filter_map(|dir| disk().list(&dir.join(DIRECTORY)).ok()).flatten();
+        let mut found: Vec<Segment> = paths
+            .filter_map(|path| {
+                let number = path.file_name()?.to_str()?.parse::<u32>().ok()?.into();
+                (list.path(number)? == path).then_some(Segment::new(number, disk().size(&path).ok()?))
             })
             .collect();
         found.sort_unstable_by_key(|segment| segment.number);
+        // The last run may have exited before it had synced.
+        let unsynced_from = found.iter().rev().take(2).map(|segment| segment.number).min();
         *list.lock() = found.into();
         let bytes_max = if list.data_dir.is_some() { bytes_max } else { bytes_max / MEMORY_SHARE };
-        Self { list, bytes_max, is_broken: false, unsynced_from: None, is_failing: false }
+        Self { list, bytes_max, is_broken: false, unsynced_from, has_new_file: false, is_failing: false }
     }
 
     pub(super) fn list(&self) -> &SegmentList {
@@ -185,7 +186,7 @@ impl SegmentStore {
             (segments.len() > 1).then(|| segments.pop_front())??
         };
         if let Some(path) = self.list.path(oldest.number)
-            && let Err(error) = fs::remove_file(&path)
+            && let Err(error) = disk().remove(&path)
         {
             tracing::debug!(file = %path.display(), %error, "cannot remove a segment of the history");
         }
@@ -215,10 +216,8 @@ impl SegmentStore {
         // The next state file is written alongside the old one, and its journal grows as large again.
         let reserve = RESERVE_BYTES + 2 * DataDir::registration_bytes(data_dir);
         loop {
-            let space = rustix::fs::statvfs(data_dir)?;
-            let (free, (saved, unsaved)) = (space.f_bavail.saturating_mul(space.f_frsize), self.list.sizes());
-            // Some file systems have no size.
-            if free >= reserve + unsaved || space.f_blocks == 0 {
+            let (free, (saved, unsaved)) = (disk().free_bytes(data_dir)?, self.list.sizes());
+            if free >= reserve + unsaved {
                 return Ok(());
             }
             if saved <= KEPT_BYTES || self.drop_oldest().is_none() {
@@ -232,21 +231,30 @@ impl SegmentStore {
     fn write(&mut self, segment: &Segment) -> io::Result<()> {
         let Some(path) = self.list.path(segment.number) else { return Ok(()) };
         // The file is not kept open, so that its removal is noticed and the file system can be unmounted.
-        let file = open_for_writing(&path).or_else(|_| {
-            path.parent().map_or(Ok(()), |dir| DirBuilder::new().recursive(true).mode(0o700).create(dir))?;
-            open_for_writing(&path)
+        let mut file = disk().open(&path, OpenMode::Update).or_else(|_| {
+            path.parent().map_or(Ok(()), |dir| disk().create_dir(dir))?;
+            disk().open(&path, OpenMode::Update)
         })?;
-        let about = file.metadata()?;
-        files::require_regular_file(&about)?;
-        let start = about.len().min(segment.saved);
+        let start = file.size()?.min(segment.saved);
+        self.has_new_file |= start == 0;
         self.is_broken |= start < segment.saved;
         // After an error, the next attempt overwrites the part that was written.
-        file.write_all_at(&segment.unsaved.concat(), start)?;
+        file.write_from(start, &segment.unsaved.concat())?;
         self.unsynced_from.get_or_insert(segment.number);
         if let Some(stored) = self.list.lock().iter_mut().rfind(|it| it.number == segment.number) {
             *stored = Segment::new(segment.number, start + segment.unsaved_bytes);
         }
         Ok(())
+    }
+
+    /// The agent stops. If its last records cannot be saved, an empty segment follows, which takes no space. Queries then show
+    /// that records are missing, where they would otherwise infer a crash.
+    pub(super) fn close(&mut self) {
+        self.save();
+        if self.is_failing {
+            let next = self.list.lock().back().map_or(1, |last| last.number + 1);
+            self.write(&Segment::new(next, 0)).ok();
+        }
     }
 
     /// Makes the files survive a power failure.
@@ -255,19 +263,12 @@ impl SegmentStore {
         let written: Vec<u64> =
             self.list.lock().iter().map(|it| it.number).filter(|number| *number >= from).collect();
         for path in written.into_iter().filter_map(|number| self.list.path(number)) {
-            if let Err(error) = files::open_own(&path).and_then(|file| file.sync_data()) {
+            if let Err(error) = disk().open_regular(&path).and_then(|file| file.sync_content()) {
                 tracing::debug!(file = %path.display(), %error, "cannot sync a segment of the history");
             }
         }
+        if let (Some(data_dir), true) = (&self.list.data_dir, self.has_new_file) {
+            self.has_new_file = disk().sync_dir(&data_dir.join(DIRECTORY)).is_err();
+        }
     }
-}
-
-fn open_for_writing(path: &Path) -> io::Result<File> {
-    OpenOptions::new()
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(0o600)
-        .custom_flags(NO_WAITING)
-        .open(path)
 }

@@ -101,7 +101,7 @@ impl Bench {
     fn deliver(&mut self, items: Vec<FeedItem>) {
         let Some(recorder) = &mut self.recorder else { return };
         self.inbox.push(items, self.view.load());
-        recorder.record(self.inbox.take(Duration::ZERO, None, true), HistoryRecorder::pass);
+        recorder.record(self.inbox.take(true), HistoryRecorder::pass);
         recorder.flush();
     }
 

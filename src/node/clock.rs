@@ -1,10 +1,11 @@
-//! The clocks of the agent. No other part of it reads a clock.
+//! The clocks of the agent.
 //!
 //! The protocol uses the monotonic clock, in nanoseconds since the start. The wall clock is only used for
 //! generations and for times in files.
 
+use crate::edge;
 use crate::model::Instant;
-use std::time::{Duration, SystemTime, UNIX_EPOCH};
+use std::time::Duration;
 
 /// The monotonic clock of an agent.
 #[derive(Debug, Clone, Copy)]
@@ -21,13 +22,12 @@ pub(crate) struct ClockReading {
 
 impl Clock {
     /// Starts the clock.
-    #[expect(clippy::disallowed_methods, reason = "this is where the agent's time comes from")]
     pub(crate) fn start() -> Self {
-        Self { origin: std::time::Instant::now() }
+        Self { origin: edge::monotonic_time() }
     }
 
     pub(crate) fn now(&self) -> Instant {
-        Instant::START + self.origin.elapsed()
+        Instant::START + edge::monotonic_time().duration_since(self.origin)
     }
 
     pub(crate) fn moment(&self) -> ClockReading {
@@ -65,19 +65,14 @@ impl ClockReading {
     }
 }
 
-#[expect(clippy::disallowed_methods, reason = "this is where the agent's wall clock comes from")]
-fn since_epoch() -> Duration {
-    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
-}
-
 /// Milliseconds since 1970, or 0 if the clock is set to an earlier time.
 pub(crate) fn unix_millis() -> u64 {
-    u64::try_from(since_epoch().as_millis()).unwrap_or(u64::MAX)
+    u64::try_from(edge::unix_time().as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Microseconds since 1970, or 0 if the clock is set to an earlier time.
 pub(crate) fn unix_micros() -> u64 {
-    u64::try_from(since_epoch().as_micros()).unwrap_or(u64::MAX)
+    u64::try_from(edge::unix_time().as_micros()).unwrap_or(u64::MAX)
 }
 
 #[cfg(test)]

@@ -38,6 +38,9 @@ const HANGS_AFTER: Duration = Duration::from_secs(2);
 /// After this time no change waits for it. A busy disk can take seconds.
 const WRITE_MAX: Duration = Duration::from_secs(10);
 
+/// How far the saved limit is ahead of the indexes. They count from the clock's microseconds, so a start usually passes it.
+pub(super) const INDEXES_AHEAD: u64 = 100_000;
+
 /// The result of all changes of a write, tried on a copy of the agent's state.
 #[derive(Debug)]
 pub(super) struct Tried {
@@ -78,6 +81,8 @@ pub(super) struct CommitQueue {
     book: BTreeSet<SocketAddr>,
     book_in_flight: BTreeSet<SocketAddr>,
     former_names: Vec<FormerName>,
+    /// The first index of the next run, unless its clock gives a higher one.
+    index_limit: u64,
 }
 
 /// The result of a write.
@@ -110,6 +115,7 @@ impl CommitQueue {
             book: book.iter().copied().collect(),
             book_in_flight: BTreeSet::new(),
             former_names,
+            index_limit: 0,
         }
     }
 
@@ -162,6 +168,15 @@ impl CommitQueue {
             0 => now,
             _ => now + LAZY,
         });
+    }
+
+    /// Saves a higher limit before `index` can reach the present one. The start has saved the limit for the first index.
+    pub(super) fn follow_index(&mut self, index: u64, now: Instant) {
+        if index.saturating_add(INDEXES_AHEAD / 2) > self.index_limit
+            && std::mem::replace(&mut self.index_limit, index.saturating_add(INDEXES_AHEAD)) > 0
+        {
+            self.write_by(now);
+        }
     }
 
     /// Replaces the list of this host's former names.
@@ -282,6 +297,8 @@ impl CommitQueue {
             passed_deadline: agent.inspect().passed_deadline(),
             members,
             former_names: self.former_names.clone(),
+            withdrawals: self.in_flight.iter().filter_map(PendingCommand::withdrawal).collect(),
+            index_limit: self.index_limit,
             is_last: false,
         });
         self.promised.append(&mut self.promises);
@@ -323,8 +340,9 @@ impl CommitQueue {
         }
     }
 
-    /// Rejects all waiting changes, and writes the agent's final state.
-    pub(super) async fn close(mut self, agent: &Agent, clock: &Clock) -> Vec<DeferredReply> {
+    /// Rejects all waiting changes, and writes the agent's final state. The agent is not `Sync`, so a shared reference
+    /// would keep the loop from moving to its thread.
+    pub(super) async fn close(mut self, agent: &mut Agent, clock: &Clock) -> Vec<DeferredReply> {
         let mut refused = Vec::new();
         let Some(writer) = &mut self.writer else { return refused };
         if let Some(began) = writer.began() {
@@ -339,7 +357,7 @@ impl CommitQueue {
         }
         writer.begin(WriteRequest {
             content: Content {
-                author: agent.into(),
+                author: (&*agent).into(),
                 local: agent.local().clone(),
                 address_book: agent.address_book(),
             },
@@ -348,6 +366,8 @@ impl CommitQueue {
             passed_deadline: agent.inspect().passed_deadline(),
             members: agent.inspect().members_to_remember(),
             former_names: self.former_names.clone(),
+            withdrawals: Vec::new(),
+            index_limit: self.index_limit,
             is_last: true,
         });
         finish_at_shutdown(writer, WRITE_MAX).await;
@@ -410,6 +430,7 @@ mod tests {
             DataDir::open(dir.path()).expect("opens"),
             Default::default(),
             Vec::new(),
+            Default::default(),
             Default::default(),
         )
         .expect("starts");

@@ -9,6 +9,7 @@
 //! same then, and it must not leave. So the farewell waits a moment for signs of that.
 
 use crate::core::{Agent, Config, Event, Identity, Keyring, Outgoing};
+use crate::edge;
 use crate::model::{Instant, KeyMaterial, LocalState};
 use crate::wire::{ClusterHash, datagram};
 use std::collections::BTreeSet;
@@ -42,11 +43,11 @@ impl Farewell {
         keyring: Option<Keyring>,
         now: Instant,
     ) -> Self {
-        let (hash, seed) = (ClusterHash::of(&identity.cluster), rand::random());
+        let (hash, seed) = (ClusterHash::of(&identity.cluster), edge::random());
         let local = LocalState::default();
         let mut agent = match keyring {
             Some(ring) => {
-                Agent::sealed(identity, config, local, Vec::new(), (ring, rand::random()), seed, now)
+                Agent::sealed(identity, config, local, Vec::new(), (ring, edge::random()), seed, now)
             }
             None => Agent::new(identity, config, local, Vec::new(), seed, now),
         };

@@ -4,8 +4,8 @@
 //! configuration file, the agent would hang without a message. The functions of this module return an error
 //! instead.
 
+use crate::edge::disk::NO_WAITING;
 use crate::model::read_text;
-use nix::fcntl::OFlag;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Read};
@@ -16,29 +16,6 @@ use std::time::Duration;
 
 /// How long reading waits for the writer of a named pipe.
 const PIPE_PATIENCE: Duration = Duration::from_secs(5);
-
-/// Flags that keep opening a file from blocking.
-pub(crate) const NO_WAITING: i32 = OFlag::O_NONBLOCK.bits();
-
-/// Opens one of the agent's own files.
-pub(crate) fn open_own(path: &Path) -> io::Result<File> {
-    let file = OpenOptions::new().read(true).custom_flags(NO_WAITING).open(path)?;
-    require_regular_file(&file.metadata()?)?;
-    Ok(file)
-}
-
-/// Returns an error unless it is a regular file.
-pub(crate) fn require_regular_file(about: &Metadata) -> io::Result<()> {
-    let kind = about.file_type();
-    let what = match () {
-        () if kind.is_file() => return Ok(()),
-        () if kind.is_dir() => "a directory",
-        () if kind.is_fifo() => "a named pipe",
-        () if kind.is_socket() => "a socket",
-        () => "a device",
-    };
-    Err(io::Error::other(format!("it is {what}, expected a regular file")))
-}
 
 /// Reads a text file of at most `bytes_max` bytes that the user has named. It may be a pipe, as in
 /// `--key-file <(decrypt keys)`.
@@ -134,12 +111,19 @@ mod tests {
         let error = read_within(&path, 100, SOON).expect_err("nobody writes").to_string();
         assert!(error.contains("named pipe without a writer"), "{error}");
         assert!(
-            open_own(&path)
+            crate::edge::disk::disk()
+                .open_regular(&path)
                 .expect_err("no file")
                 .to_string()
                 .contains("a named pipe, expected a regular file")
         );
-        assert!(open_own(dir.path()).expect_err("no file").to_string().contains("a directory"));
+        assert!(
+            crate::edge::disk::disk()
+                .open_regular(dir.path())
+                .expect_err("no file")
+                .to_string()
+                .contains("a directory")
+        );
     }
 
     #[test]

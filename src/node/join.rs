@@ -401,9 +401,9 @@ impl ResolveJob {
 
 /// Resolves a name with the system's resolver.
 pub(super) async fn lookup(name: &JoinAddress) -> ResolvedName {
-    let lookup = tokio::net::lookup_host((name.host(), name.port()));
+    let lookup = crate::edge::resolve(name.host(), name.port());
     match tokio::time::timeout(RESOLVE_TIMEOUT, lookup).await {
-        Ok(Ok(addrs)) => Ok(addrs.collect()),
+        Ok(Ok(addrs)) => Ok(addrs),
         Ok(Err(error)) => Err(error.to_string()),
         Err(_) => Err(format!("the resolver did not answer within {RESOLVE_TIMEOUT:?}")),
     }

@@ -8,8 +8,11 @@ use super::address::{self, JoinAddress};
 use super::join::lookup;
 use super::subprocess::{Subprocess, Subprocesses};
 use super::udp::without_zone;
+use crate::edge;
 use crate::follow::exit::describe_exit;
 use crate::model::{show_duration, without_keys, without_passwords};
+use rand::SeedableRng as _;
+use rand::rngs::SmallRng;
 use rand::seq::SliceRandom as _;
 use std::io;
 use std::net::SocketAddr;
@@ -83,6 +86,10 @@ impl JoinProgram {
         limit: Duration,
         runs: &Subprocesses,
     ) -> Result<(), String> {
+        #[cfg(test)]
+        if let Some(process) = edge::simulated() {
+            return process.run_join_program(&self.args, outputs[0]).await;
+        }
         let (mut process, [mut out, mut err]) = self.start(runs).map_err(|error| match error.kind() {
             io::ErrorKind::NotFound if !self.name.contains('/') => {
                 format!("it is not in the agent's PATH ({})", std::env::var("PATH").unwrap_or_default())
@@ -126,7 +133,6 @@ async fn read_all(pipe: &mut pipe::Receiver, output: &mut Vec<u8>) -> Result<(),
 }
 
 /// Returns the addresses in `output`, and a word that is none.
-#[expect(clippy::disallowed_methods, reason = "no simulation replays real programs or real name lookups")]
 async fn read_addresses(output: &str, port: u16) -> (Vec<SocketAddr>, Option<String>) {
     let (mut addrs, mut names, mut invalid) = (Vec::new(), Vec::new(), None);
     let words = output.split(|c: char| c.is_whitespace() || c == ',' || c == '\u{feff}');
@@ -142,7 +148,7 @@ async fn read_addresses(output: &str, port: u16) -> (Vec<SocketAddr>, Option<Str
         }
     }
     if invalid.is_none() {
-        names.shuffle(&mut rand::rng());
+        names.shuffle(&mut SmallRng::seed_from_u64(edge::random()));
         let each = names.iter().take(NAMES_MAX).map(|(_, name)| lookup(name));
         for ((word, _), found) in names.iter().zip(futures_util::future::join_all(each).await) {
             match found {

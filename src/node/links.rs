@@ -7,6 +7,7 @@ use super::address::JoinAddress;
 use super::clock;
 use super::join::lookup;
 use crate::core::{Agent, Identity};
+use crate::edge;
 use crate::links::Links;
 use crate::model::{CatalogState, ClusterPart, Instant};
 use crate::request::{Reply, RequestError};
@@ -52,6 +53,8 @@ pub(super) struct NodeLinks {
     pause: Duration,
     waiting: Vec<WaitingReader>,
     view: ViewReader,
+    /// The highest index of another cluster that a reader was given.
+    read_index: u64,
 }
 
 impl NodeLinks {
@@ -61,12 +64,13 @@ impl NodeLinks {
         let specs = setup.links.into_iter().map(|(spec, _)| spec);
         let identity = Identity { addr, ..identity.clone() };
         Self {
-            links: Links::new(identity, setup.speaks, specs, rand::random(), now),
+            links: Links::new(identity, setup.speaks, specs, edge::random(), now),
             names,
             resolve_at: now,
             pause: RESOLVE_FIRST,
             waiting: Vec::new(),
             view,
+            read_index: 0,
         }
     }
 
@@ -74,6 +78,11 @@ impl NodeLinks {
         let resolve = self.links.missing().next().map(|_| self.resolve_at);
         let reader = self.waiting.iter().map(|waiting| waiting.until);
         reader.chain(resolve).chain(self.links.poll_timeout()).min()
+    }
+
+    /// The highest index that readers have seen, of this cluster or of another.
+    pub(super) fn highest_index(&self) -> u64 {
+        self.read_index.max(self.view.load().index())
     }
 
     /// The names to resolve now: those of clusters that do not answer.
@@ -110,7 +119,16 @@ impl NodeLinks {
         let mut answered = Vec::new();
         for waiting in std::mem::take(&mut self.waiting) {
             let read = self.links.read(&waiting.cluster, waiting.part.clone(), unix_ms, now);
-            let state = self.links.catalog_state(&waiting.cluster, now);
+            let is_ready = agent.inspect().catalog_state().is_ready();
+            let exports_nothing =
+                || self.view.load().cluster(&waiting.cluster).is_some_and(|cluster| cluster.services == 0);
+            let state = match self.links.catalog_state(&waiting.cluster, now) {
+                // Nothing has arrived in time, which does not mean that there is nothing.
+                CatalogState::Pulling if waiting.until <= now && !(is_ready && exports_nothing()) => {
+                    CatalogState::Unreached
+                }
+                state => state,
+            };
             match read {
                 None => {
                     let error = RequestError::UnknownCluster(waiting.cluster);
@@ -121,7 +139,7 @@ impl NodeLinks {
                         self.waiting.push(WaitingReader { until: now + READ_WITHIN, ..waiting });
                         continue;
                     }
-                    let error = RequestError::Busy(if agent.inspect().catalog_state().is_ready() {
+                    let error = RequestError::Busy(if is_ready {
                         "the linked cluster does not respond, and this agent has no earlier state of it"
                     } else {
                         "the agent is still catching up with its own cluster, through which it reads the linked one"
@@ -129,6 +147,7 @@ impl NodeLinks {
                     answered.push((waiting.reply, Err(error)));
                 }
                 Some((reader, is_whole)) if is_whole || waiting.until <= now => {
+                    self.read_index = self.read_index.max(reader.load().index());
                     answered.push((waiting.reply, Ok(reader)));
                 }
                 Some(_) => self.waiting.push(waiting),

@@ -1,5 +1,6 @@
 //! A change of this host's registrations on its way through the loop, with the caller who waits for it.
 
+use super::persist::SavedWithdrawal;
 use crate::core::Agent;
 use crate::core::local::holders;
 use crate::model::{HolderCommand, Instant, LocalCommand, LocalState, RegistrarKind};
@@ -73,6 +74,17 @@ impl PendingCommand {
             Self::Local(command, _) => DiskNeed::of(command),
             Self::NewState(..) => DiskNeed::IfPossible,
             Self::Holder(_, need) => *need,
+        }
+    }
+
+    /// What the next run has to repeat if this change is applied without being written.
+    pub(super) fn withdrawal(&self) -> Option<SavedWithdrawal> {
+        match self {
+            Self::Local(command, _) => SavedWithdrawal::of(command),
+            Self::Holder(HolderRequest { command: HolderCommand::Release(number), .. }, _) => {
+                Some(SavedWithdrawal::HolderExit(*number))
+            }
+            Self::NewState(..) | Self::Holder(..) => None,
         }
     }
 

@@ -1,8 +1,8 @@
 //! Connects to the ports of a node whose agent does not answer. See `core::members::port_checks` for when and why.
 
 use crate::core::PortCheck;
+use crate::edge::{self, task};
 use crate::model::{NodeKey, Port};
-use crate::os::connect::connect;
 use std::net::SocketAddr;
 use std::time::Duration;
 use tokio::sync::mpsc;
@@ -43,10 +43,10 @@ pub(super) async fn run<T: From<PortsFound>>(
         while running.len() < AT_ONCE_MAX
             && let Some(port) = waiting.next()
         {
-            running.spawn(accepts(SocketAddr::new(addr, port), is_reachable.clone()));
+            running.spawn(task::inherit(accepts(SocketAddr::new(addr, port), is_reachable.clone())));
         }
         let at = report_at.unwrap_or_else(Instant::now);
-        tokio::select! {
+        task::select! {
             tried = running.join_next() => match tried {
                 Some(Ok(Some(port))) => {
                     open.push(port);
@@ -73,10 +73,9 @@ async fn accepts(addr: SocketAddr, is_reachable: impl Fn() -> bool + Send) -> Op
         while !is_reachable() {
             tokio::time::sleep(RETRANSMIT_AFTER).await;
         }
-        connect(addr).await
+        edge::knock(addr).await
     };
-    let connection = timeout(CONNECT_MAX, attempts).await.ok()?.ok()?;
-    drop(connection);
+    timeout(CONNECT_MAX, attempts).await.ok()?.ok()?;
     Some(addr.port())
 }
 

@@ -17,6 +17,15 @@ use std::os::fd::AsFd;
 use tokio::io::Interest;
 use tokio::net::UdpSocket;
 
+#[cfg(test)]
+mod testing;
+
+/// In tests the loop's socket may be that of a simulated host.
+#[cfg(not(test))]
+pub(super) use GossipSocket as GatewaySocket;
+#[cfg(test)]
+pub(super) use testing::GatewaySocket;
+
 /// Requested size of each socket buffer in bytes; the kernel may grant less. The buffer holds bursts of a
 /// large cluster, and the error queue shares it.
 pub(super) const BUFFER_BYTES: usize = 4 << 20;
@@ -34,7 +43,7 @@ pub(super) struct SocketStats {
 
 /// Binds the gossip address. An IPv6 socket only receives IPv6, so that each peer has a single address. With
 /// `dual` it receives datagrams of IPv4 peers instead, and those of IPv6 peers are dropped.
-pub(super) fn bind(addr: SocketAddr, dual: bool) -> Result<std::net::UdpSocket, StartError> {
+fn bind(addr: SocketAddr, dual: bool) -> Result<std::net::UdpSocket, StartError> {
     open(addr, dual).map_err(|error| {
         let taken = error.kind() == io::ErrorKind::AddrInUse;
         if taken { StartError::InUse(addr) } else { StartError::Gossip { addr, error } }
@@ -114,8 +123,12 @@ pub(super) struct GossipSocket {
 }
 
 impl GossipSocket {
-    /// Takes over a bound socket. Must be called inside a tokio runtime.
-    pub(super) fn new(socket: std::net::UdpSocket) -> io::Result<Self> {
+    /// Binds a socket as [`bind`] does. Must be called inside a tokio runtime.
+    pub(super) fn open(addr: SocketAddr, dual: bool) -> Result<Self, StartError> {
+        Ok(Self::new(bind(addr, dual)?)?)
+    }
+
+    fn new(socket: std::net::UdpSocket) -> io::Result<Self> {
         let socket = UdpSocket::from_std(socket)?;
         Ok(Self {
             edge: AddressMapping::of(&socket)?,
@@ -127,8 +140,12 @@ impl GossipSocket {
         })
     }
 
-    /// Continues with another socket.
-    pub(super) fn replace(&mut self, socket: std::net::UdpSocket) -> io::Result<()> {
+    /// Continues at another address.
+    pub(super) fn rebind(&mut self, addr: SocketAddr) -> Result<(), StartError> {
+        Ok(self.replace(bind(addr, false)?)?)
+    }
+
+    fn replace(&mut self, socket: std::net::UdpSocket) -> io::Result<()> {
         *self = Self { stats: self.stats, ..Self::new(socket)? };
         Ok(())
     }

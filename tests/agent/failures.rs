@@ -113,21 +113,3 @@ fn services_of_a_crashed_agent_stay_in_use_while_their_port_is_open() {
         assert_eq!(member(&members, 1)["in_use"], serde_json::json!({"open": output}));
     }
 }
-
-#[test]
-fn instances_that_nobody_can_check_are_a_last_resort() {
-    let (_places, mut agents) = cluster();
-    register(&agents[1], "web-1", 0, "");
-    register(&agents[2], "web-2", 0, "");
-    agents[0].get_until(HEALTHY, |found| ids(found) == ["web-1", "web-2"]);
-    agents.remove(1).kill();
-    agents[0].get_until("/v1/health/state/critical", |found| found[0]["Node"] == "n1");
-    assert_eq!(ids(&agents[0].get(HEALTHY).json()), ["web-2"]);
-    agents.remove(1).kill();
-    // The first failure withdrew half of the instances.
-    let found = agents[0]
-        .get_until(HEALTHY, |found| ids(found) == ["web-2"] && found[0]["Checks"][0]["Status"] == "warning");
-    assert_eq!(found[0]["Checks"][0]["CheckID"], "serfHealth");
-    let metrics = agents[0].get("/metrics").body;
-    assert!(metrics.contains("\nshoal_catalog_instances_last_resort 1\n"), "{metrics}");
-}

@@ -304,32 +304,6 @@ fn exit_of_a_process_and_a_reload_are_named_as_the_cause() {
 }
 
 #[test]
-fn ttl_that_ended_while_the_agent_was_down_is_logged_once_and_listed_as_late() {
-    let place = Place::new();
-    let mut agent = place.start("n0", &[]);
-    let check = json!({"TTL": "2s", "Status": "passing"});
-    put(&agent, "/v1/agent/service/register", &json!({"Name": "web", "Check": check}));
-    let expired_at = unix_ms() + 2_100;
-    let restart = |agent: &mut Agent| {
-        put(agent, "/v1/shoal/stop", &Value::Null);
-        agent.exit_code(PATIENCE);
-        poll(PATIENCE, || (unix_ms() > expired_at).then_some(())).expect("time passes");
-        place.start("n0", &[])
-    };
-    let mut agent = restart(&mut agent);
-    let expiries = |events: &Value| told(events, &["check-critical"], "detail");
-    agent.get_until(HISTORY, |events| expiries(events) == ["check-critical TTL expired"]);
-    assert!(agent.log().contains("a check is critical"), "{}", agent.log());
-    let events = agent.get(HISTORY).json();
-    let mut since_start = list(&events).iter().rev().take_while(|it| it["event"] != "agent-started");
-    assert!(since_start.all(|it| it["late"] == true), "{events}");
-
-    let agent = restart(&mut agent);
-    register(&agent, "other", 0);
-    assert_eq!(expiries(&agent.get(HISTORY).json()).len(), 1);
-}
-
-#[test]
 fn log_of_a_run_ends_with_the_true_status_of_a_check_that_was_over_its_limit() {
     let place = Place::new();
     let mut agent = place.start("n0", &[]);

@@ -102,21 +102,6 @@ fn render_waits_for_a_link_that_a_joining_agent_does_not_know_yet() {
 }
 
 #[test]
-fn failover_returns_an_error_until_a_cluster_that_was_never_heard_is_skipped() {
-    let place = Place::new();
-    let file = place.path("link.toml");
-    let query = "[[query]]\nname = 'db'\nservice = 'db'\nfailover = { nearest_n = 1 }";
-    fs::write(&file, format!("allow_plaintext = true\n[[link]]\ncluster = 'eu'\n{query}"))
-        .expect("is written");
-    let agent = place.start("near", &["--config", &file.display().to_string()]);
-    let targets = ["/v1/health/service/db?dc=any", "/v1/query/db/execute"];
-    assert_eq!(targets.map(|target| agent.get(target).status), [503; 2]);
-    assert_eq!(agent.put("/v1/agent/service/register", r#"{"Name": "web"}"#).status, 200);
-    assert_eq!(agent.get("/v1/health/service/web?dc=any").json()[0]["Service"]["ID"], "web");
-    agent.get_until(targets[0], |found| found.as_array().is_some_and(Vec::is_empty));
-}
-
-#[test]
 fn prepared_query_selects_from_the_cluster_that_the_request_names() {
     let (us, eu) = (Place::new(), Place::new());
     let start = |place: &Place, own: &str, link: String| {

@@ -303,20 +303,6 @@ fn maintenance_without_an_instance_is_listed_survives_a_crash_and_can_be_ended()
 }
 
 #[test]
-fn frozen_agent_does_not_blame_its_holders() {
-    let place = Place::new();
-    let agent = place.start("one", &[]);
-    let claim = r#"{"Service": {"Name": "web", "Port": 80, "Check": {"TTL": "2s"}}}"#;
-    assert_eq!(agent.put("/v1/shoal/holders/1", claim).status, 200);
-    agent.signal(Signal::SIGSTOP);
-    std::thread::sleep(Duration::from_secs(4));
-    agent.signal(Signal::SIGCONT);
-    support::poll(PATIENCE, || agent.log().contains("did not run").then_some(())).expect("it notices");
-    assert_eq!(ports(&agent), [80]);
-    agent.get_until(PASSING, |found| *found == json!([]));
-}
-
-#[test]
 fn invalid_claims_are_refused_with_a_reason_and_never_with_404() {
     let place = Place::new();
     let agent = place.start("one", &[]);

@@ -13,17 +13,21 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("definition", &["model"]),
     ("consul_config", &["model", "definition", "node", "os", "outbound"]),
     ("os", &[]),
+    ("edge", &["os"]),
     ("outbound", &["os"]),
     ("request", &["model", "view"]),
     ("clusters", &["model", "view", "request"]),
     ("links", &["model", "wire", "core", "view"]),
-    ("api", &["model", "view", "definition", "request", "clusters", "outbound", "history", "callers"]),
-    ("callers", &["model", "core", "view", "request", "node", "os", "console"]),
-    ("history", &["model", "view", "request", "client", "node", "os"]),
+    (
+        "api",
+        &["edge", "model", "view", "definition", "request", "clusters", "outbound", "history", "callers"],
+    ),
+    ("callers", &["edge", "model", "core", "view", "request", "node", "os", "console"]),
+    ("history", &["edge", "model", "view", "request", "client", "node", "os"]),
     ("mirror", &["model", "wire", "core", "view"]),
     ("sim", &[]),
     ("client", &["model"]),
-    ("follow", &["model", "client", "os"]),
+    ("follow", &["edge", "model", "client", "os"]),
     ("screen", &["model"]),
     ("console", &["model", "client"]),
     ("registrar", &["model", "definition", "client", "console", "os", "outbound"]),
@@ -50,6 +54,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "node",
         &[
+            "edge",
             "outbound",
             "model",
             "wire",
@@ -68,6 +73,7 @@ const LAYERS: &[(&str, &[&str])] = &[
     (
         "agent",
         &[
+            "edge",
             "model",
             "core",
             "view",

@@ -24,6 +24,7 @@ pub(crate) const FILES: &[&str] = &[
     "former-names",
     "cluster",
     "members",
+    "reserve",
     "holders",
     "lease",
     "passed-deadline",

@@ -20,6 +20,7 @@ use crate::callers::{
 };
 use crate::clusters::ClusterReader;
 use crate::dns::{AskedService, Metrics, Options, Outcome, Reply, Responder};
+use crate::edge::task;
 use crate::view::{View, ViewReader};
 use reverse::Names;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -48,24 +49,28 @@ const GRACE: Duration = Duration::from_millis(100);
 
 /// The UDP and TCP sockets of one address.
 #[derive(Debug)]
-pub(super) struct DnsSockets {
-    udp: std::net::UdpSocket,
-    tcp: std::net::TcpListener,
+pub(super) enum DnsSockets {
+    Bound(std::net::UdpSocket, std::net::TcpListener),
+    #[cfg(test)]
+    Simulated(crate::virtual_time::SimulatedSocket),
 }
 
 impl DnsSockets {
-    /// Sockets that are bound to one address already.
-    pub(super) const fn new(udp: std::net::UdpSocket, tcp: std::net::TcpListener) -> Self {
-        Self { udp, tcp }
-    }
-
-    pub(super) fn descriptors(&self) -> [BorrowedFd<'_>; 2] {
-        [self.udp.as_fd(), self.tcp.as_fd()]
+    pub(super) fn descriptors(&self) -> Vec<BorrowedFd<'_>> {
+        match self {
+            Self::Bound(udp, tcp) => vec![udp.as_fd(), tcp.as_fd()],
+            #[cfg(test)]
+            Self::Simulated(_) => Vec::new(),
+        }
     }
 
     /// The address with its actual port.
     pub(super) fn addr(&self) -> io::Result<SocketAddr> {
-        self.udp.local_addr()
+        match self {
+            Self::Bound(udp, _) => udp.local_addr(),
+            #[cfg(test)]
+            Self::Simulated(socket) => Ok(socket.addr()),
+        }
     }
 }
 
@@ -98,7 +103,7 @@ fn open(addr: SocketAddr) -> io::Result<DnsSockets> {
     let udp: std::net::UdpSocket = udp.into();
     let tcp = std::net::TcpListener::bind(udp.local_addr()?)?;
     tcp.set_nonblocking(true)?;
-    Ok(DnsSockets { udp, tcp })
+    Ok(DnsSockets::Bound(udp, tcp))
 }
 
 /// The state that all tasks share.
@@ -184,13 +189,22 @@ impl DnsServer {
             stop: CancellationToken::new(),
         });
         let server = Self { stop: shared.stop.clone(), tasks: shared.tasks.clone() };
-        let udp = Arc::new(tokio::net::UdpSocket::from_std(bound.udp)?);
-        for _ in 0..UDP_TASKS {
-            server.tasks.spawn_on(udp::serve(Arc::clone(&shared), Arc::clone(&udp)), runtime);
+        match bound {
+            DnsSockets::Bound(udp, tcp) => {
+                server.serve_udp(&shared, tokio::net::UdpSocket::from_std(udp)?);
+                server.tasks.spawn(tcp::serve(shared, tokio::net::TcpListener::from_std(tcp)?));
+            }
+            #[cfg(test)]
+            DnsSockets::Simulated(socket) => server.serve_udp(&shared, socket),
         }
-        let tcp = tokio::net::TcpListener::from_std(bound.tcp)?;
-        server.tasks.spawn_on(tcp::serve(shared, tcp), runtime);
         Ok(server)
+    }
+
+    fn serve_udp(&self, shared: &Arc<DnsServerState>, socket: impl udp::QuerySocket) {
+        let socket = Arc::new(socket);
+        for _ in 0..UDP_TASKS {
+            self.tasks.spawn(task::inherit(udp::serve(Arc::clone(shared), Arc::clone(&socket))));
+        }
     }
 
     /// Stops accepting queries, and gives running ones a moment.

@@ -5,6 +5,7 @@
 //! time, and not again before [`REST`] times its build time has passed.
 
 use crate::dns::Reverse;
+use crate::edge::task;
 use crate::node::clock;
 use crate::view::View;
 use std::sync::Arc;
@@ -34,7 +35,7 @@ impl Names {
         {
             return Arc::clone(&made.names);
         }
-        let job = tokio::task::spawn_blocking(move || Reverse::new(&view));
+        let job = task::spawn_blocking(move || Reverse::new(&view));
         let names = Arc::new(job.await.unwrap_or_default());
         let end = clock::unix_millis();
         let next_at = end + end.saturating_sub(start) * REST;

@@ -4,6 +4,7 @@
 use super::{DnsServerState, forward, system};
 use crate::clusters::ANY;
 use crate::dns::{Asked, AskedService, Options, Outcome, Reply, Responder, ServiceTtl, Transport, fits};
+use crate::edge;
 use crate::node::clock;
 use crate::view::{ClusterFailover, LookupRequest, View};
 use std::net::IpAddr;
@@ -127,7 +128,7 @@ impl SlowQuery {
 
     async fn steps(&self) -> Option<Vec<u8>> {
         let (shared, transport) = (&self.shared, self.transport);
-        let seed = rand::random();
+        let seed = edge::random();
         let (mut reverse, mut resolved): (_, Option<Vec<u8>>) = (None, None);
         let mut elsewhere: Option<RemoteLookup> = None;
         let mut asked_services: Vec<AskedService> = Vec::new();

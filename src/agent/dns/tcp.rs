@@ -3,6 +3,7 @@
 
 use super::{DnsServerState, slow};
 use crate::dns::{Asked, Dropped, Reply, Transport};
+use crate::edge;
 use crate::node::clock;
 use std::io;
 use std::sync::Arc;
@@ -113,7 +114,7 @@ async fn read(
                 reverse: None,
                 resolved: None,
                 unix_seconds: (clock::unix_millis() / 1_000) as u32,
-                seed: rand::random(),
+                seed: edge::random(),
             };
             let mut responder = shared.responder();
             let reply = responder.answer_to(Some(from), &asked, &mut out);

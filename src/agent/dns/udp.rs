@@ -5,6 +5,7 @@
 
 use super::{DnsServerState, awaits_catalog, slow};
 use crate::dns::{Asked, Dropped, Reply, Responder, Transport};
+use crate::edge::{self, task};
 use crate::node::clock;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
@@ -19,15 +20,54 @@ const BATCH_MAX: usize = 64;
 /// Maximum size of a query in bytes. Real queries are shorter.
 const QUERY_BYTES_MAX: usize = 4_096;
 
+/// The socket at which queries arrive.
+pub(super) trait QuerySocket: Send + Sync + 'static {
+    fn has_query(&self) -> impl Future<Output = io::Result<()>> + Send;
+    fn take_query(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)>;
+    fn respond(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()>;
+}
+
+impl QuerySocket for UdpSocket {
+    async fn has_query(&self) -> io::Result<()> {
+        self.readable().await
+    }
+
+    fn take_query(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        self.try_recv_from(buffer)
+    }
+
+    fn respond(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
+        // Call the kernel directly: if the buffer is full, the answer is lost, as in any network.
+        SockRef::from(self).send_to(bytes, &to.into()).map(drop)
+    }
+}
+
+#[cfg(test)]
+impl QuerySocket for crate::virtual_time::SimulatedSocket {
+    async fn has_query(&self) -> io::Result<()> {
+        self.ready().await;
+        Ok(())
+    }
+
+    fn take_query(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
+        self.receive(buffer).ok_or(io::ErrorKind::WouldBlock.into())
+    }
+
+    fn respond(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
+        self.send(to, bytes);
+        Ok(())
+    }
+}
+
 /// Answers queries until the agent ends.
-pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
+pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<impl QuerySocket>) {
     let mut responder = Responder::new(Arc::clone(&shared.options), &shared.datacenter);
-    let mut rng = SmallRng::seed_from_u64(rand::random());
+    let mut rng = SmallRng::seed_from_u64(edge::random());
     let (mut buffer, mut out) = (vec![0; QUERY_BYTES_MAX], Vec::with_capacity(QUERY_BYTES_MAX));
     loop {
-        let ready = tokio::select! {
+        let ready = task::select! {
             () = shared.stop.cancelled() => return,
-            ready = socket.readable() => ready,
+            ready = socket.has_query() => ready,
         };
         if let Err(error) = ready {
             // This only happens when the runtime is shutting down.
@@ -37,7 +77,7 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
         let view = shared.view.load();
         let unix_seconds = (clock::unix_millis() / 1_000) as u32;
         for _ in 0..BATCH_MAX {
-            let (length, from) = match socket.try_recv_from(&mut buffer) {
+            let (length, from) = match socket.take_query(&mut buffer) {
                 Ok(received) => received,
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
                 Err(error) => {
@@ -78,7 +118,7 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<UdpSocket>) {
 /// Answers a query in a separate task.
 fn later(
     shared: &Arc<DnsServerState>,
-    socket: &Arc<UdpSocket>,
+    socket: &Arc<impl QuerySocket>,
     message: &[u8],
     from: SocketAddr,
     is_held: bool,
@@ -91,17 +131,16 @@ fn later(
     };
     let (shared, socket) = (Arc::clone(shared), Arc::clone(socket));
     let tasks = shared.tasks.clone();
-    tasks.spawn(async move {
+    tasks.spawn(task::inherit(async move {
         if let Some(out) = job.answer().await {
             send(&shared, &socket, from, &out);
         }
-    });
+    }));
 }
 
 /// Sends an answer. If that fails, the answer is lost.
-fn send(shared: &DnsServerState, socket: &UdpSocket, to: SocketAddr, bytes: &[u8]) {
-    // Call the kernel directly: if the buffer is full, the answer is lost, as in any network.
-    if let Err(error) = SockRef::from(socket).send_to(bytes, &to.into()) {
+fn send(shared: &DnsServerState, socket: &Arc<impl QuerySocket>, to: SocketAddr, bytes: &[u8]) {
+    if let Err(error) = socket.respond(to, bytes) {
         shared.metrics.dropped(Dropped::Unsent);
         tracing::debug!(%to, %error, "cannot send an answer");
     }

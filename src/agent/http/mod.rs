@@ -15,6 +15,7 @@ pub(super) use tls::{CertificateFiles, TlsTerminator};
 use super::connections::{ConnectionSlots, allowed};
 use super::error::StartError;
 use crate::api::access::Caller;
+use crate::edge::task;
 use axum::body::{Body, HttpBody as _};
 use futures_util::{StreamExt, stream};
 use http::{Request, Response, StatusCode};
@@ -122,7 +123,7 @@ impl ApiServer {
     pub(crate) fn start(
         runtime: &Handle,
         api: impl HttpHandler,
-        unix: UnixListener,
+        unix: Option<UnixListener>,
         tcp: Option<std::net::TcpListener>,
     ) -> std::io::Result<Self> {
         Self::with_places(runtime, api, unix, tcp, ConnectionSlots::new(allowed()))
@@ -132,16 +133,22 @@ impl ApiServer {
     fn with_places(
         runtime: &Handle,
         api: impl HttpHandler,
-        unix: UnixListener,
+        unix: Option<UnixListener>,
         tcp: Option<std::net::TcpListener>,
         places: ConnectionSlots,
     ) -> std::io::Result<Self> {
         let _inside = runtime.enter();
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
-        let unix = tokio::net::UnixListener::from_std(unix)?;
         let serving = ListenerState { api, places, stop: stop.clone(), tasks: tasks.clone() };
-        tasks.spawn_on(serving.clone().unix(unix), runtime);
+        if let Some(unix) = unix {
+            tasks.spawn_on(serving.clone().unix(tokio::net::UnixListener::from_std(unix)?), runtime);
+        }
+        #[cfg(test)]
+        if let Some(process) = crate::edge::simulated() {
+            let serving = serving.clone();
+            process.listen(move |stream, caller| serving.take(stream, caller, Offer::Everything));
+        }
         let runtime = runtime.clone();
         let listen = Box::new(move |tcp: std::net::TcpListener, offer, tls, until: CancellationToken| {
             let _inside = runtime.enter();
@@ -224,10 +231,10 @@ impl<A: HttpHandler> ListenerState<A> {
     {
         let Some(place) = self.places.take() else { return };
         let served = connection(stream, caller, offer, self.api.clone(), self.stop.clone());
-        drop(self.tasks.spawn(async move {
+        drop(self.tasks.spawn(task::inherit(async move {
             served.await;
             drop(place);
-        }));
+        })));
     }
 
     /// Like [`Self::take`], after a handshake.
@@ -376,7 +383,7 @@ async fn connection<S>(
         };
         // Drop the read buffer: even an empty remainder keeps the whole allocation.
         drop((parts.service, parts.read_buf, timer));
-        tokio::select! {
+        task::select! {
             response = answer.as_mut() => {
                 let Ok(response) = response;
                 socket.stand_in();
@@ -471,7 +478,7 @@ mod tests {
         listener.set_nonblocking(true).expect("is set");
         let router = TowerToHyperService::new(router);
         let server =
-            ApiServer::with_places(runtime.handle(), router, listener, None, places).expect("starts");
+            ApiServer::with_places(runtime.handle(), router, Some(listener), None, places).expect("starts");
         Served { server, runtime, path, _dir: dir }
     }
 

@@ -22,12 +22,16 @@ mod source;
 mod table;
 mod target;
 mod template;
+#[cfg(test)]
+mod testing;
 mod worker;
 
 use super::command_run::{Attention, CommandCapture, RunEnd, ShellCommand};
 use super::debounce::Debounce;
 use super::exit::describe_exit;
 use crate::client::{Client, Error, LookupPurpose, Status, Watch, WatchEvent};
+use crate::edge::disk::disk;
+use crate::edge::task;
 use crate::model::CatalogState;
 use message::{RenderJob, WorkerOutcome as Rendered};
 use nix::sys::signal::Signal;
@@ -53,9 +57,9 @@ pub(crate) const CATCH_UP_PAUSE: Duration = Duration::from_millis(100);
 const FAILOVER_POLL: Duration = Duration::from_secs(1);
 /// Pause before asking again an agent that did not answer.
 const RETRY_PAUSE: Duration = Duration::from_secs(1);
-/// Pause before a failed `--exec` command runs again; doubled each time.
-const EXEC_PAUSE_MIN: Duration = Duration::from_secs(1);
-const EXEC_PAUSE_MAX: Duration = Duration::from_secs(60);
+/// Pause before a failed template or `--exec` command is repeated; doubled each time.
+const BACKOFF_MIN: Duration = Duration::from_secs(1);
+const BACKOFF_MAX: Duration = Duration::from_secs(60);
 /// Default of `Plan::debounce`: render when nothing changed for this long.
 pub(crate) const DEBOUNCE: Duration = Duration::from_millis(200);
 /// Default of `Plan::max_wait`: the longest wait for a quiet period.
@@ -207,7 +211,7 @@ pub(crate) async fn keep<R: RenderReporter>(
     debounce.touch();
     loop {
         let mut is_retry = false;
-        tokio::select! {
+        task::select! {
             event = events.next() => {
                 let Some(event) = event else { return Ok(RenderEnd::Over) };
                 let event = event?;
@@ -225,11 +229,12 @@ pub(crate) async fn keep<R: RenderReporter>(
             }
             () = debounce.ready() => {}
             () = until(retry) => is_retry = !debounce.is_pending(),
+            () = until(work.render_retry.at) => work.render_retry.at = None,
             () = until(poll_at) => {
                 poll_at = None;
                 work.table.forget_named_clusters();
             }
-            () = until(work.exec_at) => {
+            () = until(work.exec_retry.at) => {
                 match work.exec(report).await {
                     Some(good) => report.round_ended(good && work.is_rendered),
                     None => return Ok(RenderEnd::Stopped),
@@ -317,9 +322,23 @@ struct Work {
     is_rendered: bool,
     /// Whether an earlier process replaced a file and ended before the `--exec` command had succeeded.
     is_exec_pending: bool,
-    /// When the failed `--exec` command runs again, and the pause after the next failure.
-    exec_at: Option<Instant>,
-    exec_pause: Duration,
+    exec_retry: RetrySchedule,
+    /// For a pass in which a template failed. The cause, such as a full disk, can end without any change in the catalog.
+    render_retry: RetrySchedule,
+}
+
+/// When a step that has failed is repeated.
+#[derive(Default)]
+struct RetrySchedule {
+    at: Option<Instant>,
+    pause: Duration,
+}
+
+impl RetrySchedule {
+    fn note_failure(&mut self) {
+        self.pause = (self.pause * 2).clamp(BACKOFF_MIN, BACKOFF_MAX);
+        self.at = Some(Instant::now() + self.pause);
+    }
 }
 
 impl Work {
@@ -333,8 +352,8 @@ impl Work {
             is_fresh: true,
             provisional: BTreeSet::new(),
             is_rendered: false,
-            exec_at: None,
-            exec_pause: EXEC_PAUSE_MIN,
+            exec_retry: RetrySchedule::default(),
+            render_retry: RetrySchedule::default(),
         }
     }
 
@@ -397,9 +416,14 @@ impl Work {
         let whole = !failed && ended.is_none();
         self.table.keep_used(if whole { BTreeSet::new() } else { before });
         self.is_rendered = whole;
+        if failed {
+            self.render_retry.note_failure();
+        } else {
+            self.render_retry = RetrySchedule::default();
+        }
         // Even if other templates have to wait: the replaced files must take effect.
         if std::mem::take(&mut self.is_exec_pending) || replaced {
-            self.exec_pause = EXEC_PAUSE_MIN;
+            self.exec_retry = RetrySchedule::default();
             match self.exec(report).await {
                 Some(good) => failed |= !good,
                 None => ended = Some(RenderPass::Stopped),
@@ -407,7 +431,7 @@ impl Work {
         }
         if ended.is_none() {
             // The command may have failed in an earlier pass and not have run since.
-            report.round_ended(!failed && self.exec_at.is_none());
+            report.round_ended(!failed && self.exec_retry.at.is_none());
         }
         Ok(ended.unwrap_or(if failed { RenderPass::Failed } else { RenderPass::Done }))
     }
@@ -424,13 +448,16 @@ impl Work {
         let mut replaced = false;
         for at in 0..self.plan.files.len() {
             let file = &self.plan.files[at];
-            let is_new = (file.is_printed() || !file.out.exists()) && self.provisional.insert(at);
+            let is_new = (file.is_printed() || !disk().exists(&file.out)) && self.provisional.insert(at);
             if !is_new && (is_unchanged || !self.provisional.contains(&at)) {
                 continue;
             }
             match self.render_one(at, report).await? {
                 TemplateOutcome::Replaced => replaced = true,
-                TemplateOutcome::Failed(problem) => report.failed(&problem),
+                TemplateOutcome::Failed(problem) => {
+                    report.failed(&problem);
+                    self.render_retry.note_failure();
+                }
                 TemplateOutcome::Stopped => return Ok(false),
                 TemplateOutcome::Unanswered(_) if is_new => drop(self.provisional.remove(&at)),
                 TemplateOutcome::Unchanged | TemplateOutcome::Unanswered(_) => {}
@@ -443,13 +470,12 @@ impl Work {
     /// Runs the `--exec` command, if there is one, and schedules a retry if it fails. Returns `None` if a
     /// signal ended it.
     async fn exec<R: RenderReporter>(&mut self, report: &mut R) -> Option<bool> {
-        self.exec_at = None;
+        self.exec_retry.at = None;
         let Some(line) = &self.plan.exec else { return Some(true) };
         match self.run::<R>("exec", ShellCommand::new(line)).await {
             TemplateOutcome::Failed(problem) => {
                 report.failed(&problem);
-                self.exec_at = Some(Instant::now() + self.exec_pause);
-                self.exec_pause = (self.exec_pause * 2).min(EXEC_PAUSE_MAX);
+                self.exec_retry.note_failure();
                 Some(false)
             }
             TemplateOutcome::Stopped => None,
@@ -484,7 +510,7 @@ impl Work {
         }
         let failed =
             |e: io::Error| TemplateOutcome::Failed(format!("{}: cannot be written: {e}", out.display()));
-        let prepared = match target::prepare(&out, text.as_bytes()) {
+        let prepared = match task::block(|| target::prepare(&out, text.as_bytes())).await {
             Ok(Some(prepared)) => prepared,
             Ok(None) => return Ok(TemplateOutcome::Unchanged),
             Err(error) => return Ok(failed(error)),
@@ -506,7 +532,7 @@ impl Work {
             }
         }
         let marked = if self.plan.exec.is_some() { pending::mark(&out) } else { Ok(()) };
-        if let Err(error) = marked.and_then(|()| prepared.replace()) {
+        if let Err(error) = task::block(|| marked.and_then(|()| prepared.replace())).await {
             return Ok(failed(error));
         }
         report.wrote(&out)?;

@@ -3,16 +3,14 @@
 //! The next process finds the file unchanged, so nothing else would make it run the command. The mark is an
 //! empty file beside the output file.
 
-use super::target::place_of;
-use std::ffi::OsStr;
-use std::fs::{self, OpenOptions};
+use super::target::{beside, place_of};
+use crate::edge::disk::{OpenMode, disk};
 use std::io;
 use std::path::{Path, PathBuf};
 
 /// Marks the file at `out`, which is about to be replaced.
 pub(super) fn mark(out: &Path) -> io::Result<()> {
-    // `create_new` does not follow a link that somebody else put there.
-    match OpenOptions::new().write(true).create_new(true).open(mark_of(out)?) {
+    match disk().open(&mark_of(out)?, OpenMode::CreateShared) {
         Err(error) if error.kind() != io::ErrorKind::AlreadyExists => Err(error),
         _ => Ok(()),
     }
@@ -20,27 +18,25 @@ pub(super) fn mark(out: &Path) -> io::Result<()> {
 
 /// Whether the file at `out` was replaced without a successful command after it.
 pub(super) fn is_marked(out: &Path) -> bool {
-    mark_of(out).is_ok_and(|mark| fs::symlink_metadata(mark).is_ok())
+    mark_of(out).is_ok_and(|mark| disk().exists(&mark) || mark.is_symlink())
 }
 
 /// Removes the mark of the file at `out`, if there is one.
 pub(super) fn unmark(out: &Path) -> io::Result<()> {
-    match fs::remove_file(mark_of(out)?) {
+    match disk().remove(&mark_of(out)?) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => Err(error),
         _ => Ok(()),
     }
 }
 
 fn mark_of(out: &Path) -> io::Result<PathBuf> {
-    let place = place_of(out)?;
-    // The name begins with a dot for the same reason as that of the new file.
-    let name = place.file_name().unwrap_or(OsStr::new("out")).to_string_lossy();
-    Ok(place.with_file_name(format!(".{name}.exec")))
+    Ok(beside(&place_of(out)?, "exec"))
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs;
     use std::os::unix::fs::symlink;
 
     #[test]

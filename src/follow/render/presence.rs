@@ -4,6 +4,7 @@
 
 use super::table::ANY_CLUSTER;
 use crate::client::{Client, Error, LookupPurpose};
+use crate::edge::task;
 use std::time::Duration;
 use tokio::time::{Instant, sleep_until};
 use tokio_util::task::AbortOnDropHandle;
@@ -26,7 +27,8 @@ impl TemplatePresence {
         }
         let client = client.with_purpose(LookupPurpose::Template);
         let client = if fails_over { client.in_cluster(ANY_CLUSTER) } else { client };
-        let request = (!services.is_empty()).then(|| tokio::spawn(keep_current(client, services.clone())));
+        let request = (!services.is_empty())
+            .then(|| tokio::spawn(task::inherit(keep_current(client, services.clone()))));
         *self = Self { services, _request: request.map(AbortOnDropHandle::new) };
     }
 }

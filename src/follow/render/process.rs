@@ -8,7 +8,7 @@ use std::io;
 use std::process::{ExitCode, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
-use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 use tokio::net::UnixStream;
 use tokio::process::{Child, Command};
 use tokio::time::timeout;
@@ -36,10 +36,14 @@ pub(crate) fn run_worker() -> Option<ExitCode> {
     None
 }
 
+trait WorkerStream: AsyncRead + AsyncWrite + Unpin + Send {}
+
+impl<S: AsyncRead + AsyncWrite + Unpin + Send> WorkerStream for S {}
+
 /// A worker and its template.
 pub(super) struct Worker {
     name: String,
-    stream: UnixStream,
+    stream: Box<dyn WorkerStream>,
     /// Killed when this is dropped. `None` if the worker is a thread.
     child: Option<Child>,
 }
@@ -47,9 +51,17 @@ pub(super) struct Worker {
 impl Worker {
     /// Starts a worker.
     pub(super) async fn start(job: &RenderJob) -> io::Result<Self> {
+        #[cfg(test)]
+        if crate::edge::simulated().is_some() {
+            return Ok(Self {
+                name: job.name.clone(),
+                stream: Box::new(super::testing::start_worker(job)),
+                child: None,
+            });
+        }
         let (ours, theirs) = std::os::unix::net::UnixStream::pair()?;
         ours.set_nonblocking(true)?;
-        let stream = UnixStream::from_std(ours)?;
+        let stream = Box::new(UnixStream::from_std(ours)?);
         let child = if CAN_START_WORKERS.load(Ordering::Relaxed) {
             let mut command = Command::new(os::own_program()?);
             command.arg(ARGUMENT).process_group(0).kill_on_drop(true);

@@ -3,19 +3,16 @@
 //! A file that is a mount of its own, as in containers, cannot be replaced by a rename. It is overwritten in
 //! place.
 
+use crate::edge;
+use crate::edge::disk::{OpenMode, disk};
 use std::ffi::OsStr;
-use std::fs::{self, File, Metadata, OpenOptions, Permissions};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, fchown};
+use std::fs;
+use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
-use tempfile::NamedTempFile;
 
-/// Mode of a new file, before the umask applies.
-const NEW_MODE: u32 = 0o666;
-
-/// The new content of a file, in a temporary file beside it.
+/// The new content of a file, in a temporary file beside it. Dropping it removes that file.
 pub(super) struct StagedFile {
-    file: NamedTempFile,
+    path: PathBuf,
     place: PathBuf,
 }
 
@@ -23,34 +20,25 @@ pub(super) struct StagedFile {
 /// that has the same content already.
 pub(super) fn prepare(out: &Path, content: &[u8]) -> io::Result<Option<StagedFile>> {
     let place = place_of(out)?;
-    let before = match fs::metadata(&place) {
-        Ok(before) if !before.is_file() => return Err(io::Error::other("it is not a regular file")),
-        Ok(before) => Some(before),
+    if place.metadata().is_ok_and(|about| !about.is_file()) {
+        return Err(io::Error::other("it is not a regular file"));
+    }
+    let size = match disk().size(&place) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => None,
-        Err(error) => return Err(error),
+        size => Some(size?),
     };
-    if before.as_ref().is_some_and(|before| before.len() == content.len() as u64)
-        && fs::read(&place)? == content
-    {
+    if size == Some(content.len() as u64) && read(&place)? == content {
         return Ok(None);
     }
-    let directory = match place.parent() {
-        Some(parent) if !parent.as_os_str().is_empty() => parent,
-        _ => Path::new("."),
-    };
-    let name = place.file_name().unwrap_or(OsStr::new("out")).to_string_lossy();
-    // The name begins with a dot, because tools that read every file of a directory skip such names.
-    let mut file = tempfile::Builder::new()
-        .prefix(&format!(".{name}."))
-        .suffix(".new")
-        .permissions(Permissions::from_mode(NEW_MODE))
-        .tempfile_in(directory)?;
-    if let Some(before) = &before {
-        keep_owner_and_mode(file.as_file(), before)?;
+    let path = std::path::absolute(beside(&place, &format!("{:08x}.new", edge::random::<u32>())))?;
+    let mut file = disk().open(&path, OpenMode::CreateShared)?;
+    let staged = StagedFile { path, place };
+    if size.is_some() {
+        file.copy_access(&staged.place)?;
     }
     file.write_all(content)?;
-    file.as_file().sync_all()?;
-    Ok(Some(StagedFile { file, place }))
+    file.sync()?;
+    Ok(Some(staged))
 }
 
 /// The file that `out` stands for. A symbolic link stays one, and its target gets the new content.
@@ -61,49 +49,56 @@ pub(super) fn place_of(out: &Path) -> io::Result<PathBuf> {
     }
 }
 
-fn keep_owner_and_mode(file: &File, before: &Metadata) -> io::Result<()> {
-    let now = file.metadata()?;
-    if (now.uid(), now.gid()) != (before.uid(), before.gid()) {
-        fchown(file, Some(before.uid()), Some(before.gid())).map_err(|e| {
-            let (uid, gid) = (before.uid(), before.gid());
-            io::Error::new(e.kind(), format!("its owner {uid}:{gid} cannot be kept: {e}"))
-        })?;
-    }
-    // Set the mode after the owner, because changing the owner clears bits of the mode.
-    file.set_permissions(Permissions::from_mode(before.mode() & 0o7777))
+/// A file that belongs to the one at `place`. Its name begins with a dot, because tools that read every file of a directory
+/// skip such names.
+pub(super) fn beside(place: &Path, suffix: &str) -> PathBuf {
+    let name = place.file_name().unwrap_or(OsStr::new("out")).to_string_lossy();
+    place.with_file_name(format!(".{name}.{suffix}"))
+}
+
+fn read(path: &Path) -> io::Result<Vec<u8>> {
+    let mut bytes = Vec::new();
+    disk().open(path, OpenMode::Read)?.read_to_end(&mut bytes)?;
+    Ok(bytes)
 }
 
 impl StagedFile {
     /// Path of the new content.
     pub(super) fn path(&self) -> &Path {
-        self.file.path()
+        &self.path
     }
 
     /// Moves it into place.
     pub(super) fn replace(self) -> io::Result<()> {
-        let Self { file, place } = self;
-        match file.persist(&place) {
-            Ok(_) => Ok(()),
-            Err(error) if error.error.kind() == io::ErrorKind::ResourceBusy => {
-                write_over(&place, &error.file)
+        match disk().rename(&self.path, &self.place) {
+            Err(error) if error.kind() == io::ErrorKind::ResourceBusy => {
+                write_over(&self.place, &read(&self.path)?)
             }
-            Err(error) => Err(error.error),
+            renamed => renamed,
         }
     }
 }
 
-/// Overwrites the file at `place` with the content of `new`.
-fn write_over(place: &Path, new: &NamedTempFile) -> io::Result<()> {
-    let mut file = OpenOptions::new().write(true).open(place)?;
-    let length = io::copy(&mut new.reopen()?, &mut file)?;
+impl Drop for StagedFile {
+    fn drop(&mut self) {
+        // It is gone if it was moved into place.
+        disk().remove(&self.path).ok();
+    }
+}
+
+fn write_over(place: &Path, content: &[u8]) -> io::Result<()> {
+    let mut file = disk().open(place, OpenMode::Write)?;
+    file.write_all(content)?;
     // Truncate last, so that the file is never empty.
-    file.set_len(length)?;
-    file.sync_all()
+    file.resize(content.len() as u64)?;
+    file.sync()
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::fs::Permissions;
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
 
     fn write(out: &Path, content: &str) -> bool {
         let prepared = prepare(out, content.as_bytes()).expect("can be prepared");
@@ -138,7 +133,7 @@ mod tests {
         fs::write(&place, "longer than the new one").expect("is written");
         let inode = fs::metadata(&place).expect("is there").ino();
         let prepared = prepare(&place, b"new").expect("can be prepared").expect("differs");
-        write_over(&place, &prepared.file).expect("is written");
+        write_over(&place, &read(prepared.path()).expect("is there")).expect("is written");
         assert_eq!(fs::read_to_string(&place).expect("is there"), "new");
         assert_eq!(fs::metadata(&place).expect("is there").ino(), inode);
     }

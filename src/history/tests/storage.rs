@@ -120,7 +120,7 @@ fn burst_beyond_the_inbox_becomes_a_gap() {
         bench.view.load(),
     );
 
-    let items = inbox.take(Duration::ZERO, None, false).items;
+    let items = inbox.take(false).items;
     assert_eq!(items.iter().filter(|it| matches!(it, FeedItem::Observed(..))).count(), WAITING_MAX);
     assert!(matches!(items.last(), Some(FeedItem::Noted(gap, _)) if gap.reason == "overloaded"));
 }

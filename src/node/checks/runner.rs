@@ -7,6 +7,7 @@
 //! than `runs_max` checks, no run is ever queued.
 
 use super::{Context, Finding, run_and_leave};
+use crate::edge::task;
 use crate::model::{ActiveCheck, CheckId};
 use futures_util::FutureExt;
 use std::collections::BTreeMap;
@@ -76,7 +77,7 @@ impl Runner {
         };
         // The handle of a task keeps its memory, also after its end. A box is freed when the run ends, and the largest
         // run takes more than ten kilobytes.
-        let task = self.runtime.spawn(Box::pin(run));
+        let task = self.runtime.spawn(task::inherit(Box::pin(run)));
         self.runs.insert(id, task.abort_handle());
     }
 

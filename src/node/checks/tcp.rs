@@ -13,6 +13,11 @@ pub(super) async fn run(
 ) -> Finding {
     let connected = tokio::time::timeout(check.timeout, async {
         let endpoint = CheckAddress::parse(address)?;
+        #[cfg(test)]
+        if let Some(process) = crate::edge::simulated() {
+            let addr = endpoint.addresses(context).await?[0];
+            return process.knock(addr).await.map_err(|error| CheckFault::at("dial tcp", &error));
+        }
         match with_tls {
             None => endpoint.connect(context).await.map(drop),
             #[cfg(feature = "agent")]

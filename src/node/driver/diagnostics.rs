@@ -3,6 +3,7 @@
 use super::requesters::Requesters;
 use crate::core::Agent;
 use crate::core::diagnostics::{Link, SUBJECTS_MAX, Trip};
+use crate::edge::{self, task};
 use crate::model::{
     EntryKey, Examination, Instant, LinkFacts, MemberStatus, NetworkFacts, NodeKey, NodeName, PathSample,
     RecordFacts, StrangerFacts, TripFacts,
@@ -111,12 +112,12 @@ impl DiagnosticQueue {
         self.is_running = false;
         if let Some(caller) = self.waiting.pop_front() {
             let shared = self.network_facts();
-            self.runtime.spawn(async move {
+            self.runtime.spawn(task::inherit(async move {
                 let found = host_diagnostics::with_system(query, found).await;
                 shared.store(Arc::new(network));
                 // Ignore a caller that no longer waits.
                 drop(caller.reply.send(Ok(Box::new(found))));
-            });
+            }));
         }
         self.start_next(agent, requesters, now);
     }
@@ -165,7 +166,7 @@ fn sample(agent: &Agent, now: Instant) -> Vec<NodeKey> {
     let room = (SUBJECTS_MAX - first).min(alive.len());
     // A partial Fisher-Yates shuffle, which stops after the needed number of members.
     for at in 0..room {
-        let pick = at + (rand::random::<u64>() % (alive.len() - at) as u64) as usize;
+        let pick = at + (edge::random::<u64>() % (alive.len() - at) as u64) as usize;
         alive.swap(at, pick);
     }
     troubled.into_iter().take(first).chain(alive.into_iter().take(room)).collect()

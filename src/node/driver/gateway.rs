@@ -12,7 +12,7 @@ use crate::node::host::OwnAliases;
 use crate::node::interference::Interference;
 use crate::node::links::NodeLinks;
 use crate::node::send_refusals::SendRefusals;
-use crate::node::udp::{self, GossipSocket, SocketStats};
+use crate::node::udp::{GatewaySocket, SocketStats};
 use crate::node::{StartError, host_diagnostics};
 use crate::os::DeliveryFailure;
 use crate::request::Reply;
@@ -30,7 +30,7 @@ pub(super) struct ReceivedDatagram {
 
 /// Everything that the node sends and receives over the gossip socket.
 pub(super) struct Gateway {
-    socket: GossipSocket,
+    socket: GatewaySocket,
     buffer: Vec<u8>,
     refusals: SendRefusals,
     interference: Option<Arc<dyn Interference>>,
@@ -40,7 +40,7 @@ pub(super) struct Gateway {
 }
 
 impl Gateway {
-    pub(super) fn new(socket: GossipSocket, links: NodeLinks, farewell: Option<Farewell>) -> Self {
+    pub(super) fn new(socket: GatewaySocket, links: NodeLinks, farewell: Option<Farewell>) -> Self {
         Self {
             socket,
             buffer: vec![0; DATAGRAM_BYTES_MAX],
@@ -132,10 +132,10 @@ impl Gateway {
 
     /// Continues at another address.
     pub(super) fn rebind(&mut self, addr: SocketAddr) -> Result<(), StartError> {
-        Ok(self.socket.replace(udp::bind(addr, false)?)?)
+        self.socket.rebind(addr)
     }
 
-    /// See [`GossipSocket::follow_family`].
+    /// See [`GatewaySocket::follow_family`].
     pub(super) fn follow_family(&mut self, advertised: SocketAddr) -> Result<(), StartError> {
         self.socket.follow_family(advertised)
     }
@@ -154,7 +154,7 @@ impl Gateway {
         OwnAliases::read(advertised, self.addr().unwrap_or(advertised))
     }
 
-    /// See [`GossipSocket::inode`].
+    /// See [`GatewaySocket::inode`].
     pub(super) fn inode(&self) -> Option<u64> {
         self.socket.inode()
     }
@@ -205,6 +205,11 @@ impl Gateway {
     /// Returns the linked clusters if they have changed since the last call.
     pub(super) fn take_clusters(&mut self) -> Option<Vec<LinkedCluster>> {
         self.links.links.take_clusters()
+    }
+
+    /// See [`NodeLinks::highest_index`].
+    pub(super) fn highest_index(&self) -> u64 {
+        self.links.highest_index()
     }
 
     pub(super) fn link_counts(&self) -> Vec<LinkCounts> {

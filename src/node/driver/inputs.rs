@@ -163,7 +163,10 @@ impl Driver {
                     self.storage.save_former_names(names, now);
                 }
             }
-            LoopInput::ViewPublished => self.gateway.run_links(agent, requesters, now),
+            LoopInput::ViewPublished => {
+                self.gateway.run_links(agent, requesters, now);
+                self.storage.save_index(self.gateway.highest_index(), now);
+            }
         }
     }
 
@@ -241,6 +244,10 @@ impl Driver {
             Event::MemberRemoved(key) => reporter.member_removed(key, agent),
             Event::EntryChanged(owner, key) => reporter.entry_changed(owner, &key, agent),
             Event::LocalChanged => {
+                #[cfg(test)]
+                if let Some(process) = crate::edge::simulated() {
+                    process.show_judge(agent);
+                }
                 reporter.local_changed(agent);
                 self.storage.save_soon(now);
                 self.checks.registrars.expect_reports(agent.local(), now);

@@ -3,6 +3,7 @@
 
 use super::steps::{LoopStep, Steps};
 use crate::core::{Agent, PortCheck};
+use crate::edge::task;
 use crate::model::UserEvent;
 use crate::node::address::JoinAddress;
 use crate::node::join::{ResolveJob, Resolved};
@@ -80,7 +81,7 @@ impl BackgroundJobs {
         is_reachable: impl Fn() -> bool + Clone + Send + 'static,
     ) {
         tracing::debug!(node = ?check.node, addr = %check.addr, ports = ?check.ports, "checking ports");
-        tokio::spawn(port_checks::run(check, is_reachable, self.sender.clone()));
+        tokio::spawn(task::inherit(port_checks::run(check, is_reachable, self.sender.clone())));
     }
 
     /// Returns a received user event if it can be published at once. Otherwise a job evaluates its filters, and
@@ -121,7 +122,7 @@ impl BackgroundJobs {
         let Some(events) = self.unfiltered.next() else { return };
         let (node, local) = (agent.identity().name.clone(), agent.local().clone());
         self.spawn(async move {
-            let evaluated = tokio::task::spawn_blocking(move || evaluate(events, &node, &local)).await;
+            let evaluated = task::spawn_blocking(move || evaluate(events, &node, &local)).await;
             JobResult::Evaluated(evaluated.unwrap_or_default())
         });
     }
@@ -133,11 +134,11 @@ impl BackgroundJobs {
     /// Runs a job on another runtime than the loop's.
     pub(super) fn spawn_on(&self, runtime: &Handle, job: impl Future<Output = JobResult> + Send + 'static) {
         let sender = self.sender.clone();
-        runtime.spawn(async move {
+        runtime.spawn(task::inherit(async move {
             let result = job.await;
             // Sending fails only when the loop has ended. The result is not needed then.
             let _ = sender.send(result).await;
-        });
+        }));
     }
 }
 

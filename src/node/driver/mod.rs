@@ -219,10 +219,12 @@ impl Driver {
 
     /// Moves to new addresses where the host has lost those in use.
     fn follow_host(&mut self, program: &mut impl NodeProgram, now: Instant) {
+        // Also while the node is ending, because only this call moves the timer on.
+        let replacements = self.discovery.replacement_addresses(&self.agent, now);
         if self.termination.is_ending() {
             return;
         }
-        for (purpose, addr) in self.discovery.replacement_addresses(&self.agent, now) {
+        for (purpose, addr) in replacements {
             let result = match purpose {
                 Purpose::Bind => self.gateway.rebind(addr).map_err(|error| error.to_string()),
                 Purpose::Advertise => self.gateway.follow_family(addr).map_err(|error| error.to_string()),
@@ -266,6 +268,10 @@ impl Driver {
             self.storage.save_now(now);
         }
         self.reporter.publish(now);
+        #[cfg(test)]
+        if let Some(process) = crate::edge::simulated() {
+            process.show_judge(&self.agent);
+        }
         self.requesters.send_responses();
     }
 
@@ -280,7 +286,7 @@ impl Driver {
         let grace = if is_restart { self.agent.config().restart_grace } else { Duration::ZERO };
         self.checks.registrars.close(grace).await;
         let writes = self.storage.write_stats();
-        self.storage.close(&self.agent, &self.clock, &mut self.requesters).await;
+        self.storage.close(&mut self.agent, &self.clock, &mut self.requesters).await;
         self.termination.close(&mut self.requesters);
         self.reporter.publish_last(&self.agent, self.gateway.stats(), writes, self.clock.now());
         self.discovery.close(&mut self.requesters);

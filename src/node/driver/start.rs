@@ -24,6 +24,8 @@ use super::termination::{ShutdownHandle, ShutdownSignal, Termination};
 use super::{CheckRules, Driver, Ended, Steps};
 use crate::core::start::{AgentParts, SavedMembership, StartDecision, WantedMembership};
 use crate::core::{Agent, Config, Identity, SearchInput};
+use crate::edge;
+use crate::edge::task::TaskThread;
 use crate::model::{
     CatalogState, CheckId, CheckStatus, Generation, KeyMaterial, LocalState, NodeId, NodeName,
     RememberedMember,
@@ -31,7 +33,7 @@ use crate::model::{
 use crate::node::StartError;
 use crate::node::address::JoinAddress;
 use crate::node::clock::{self, Clock};
-use crate::node::commit_queue::CommitQueue;
+use crate::node::commit_queue::{CommitQueue, INDEXES_AHEAD};
 use crate::node::farewell::Farewell;
 use crate::node::former::{self, FormerName};
 use crate::node::host::{GossipAddresses, WatchedAddress};
@@ -43,19 +45,19 @@ use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
 use crate::node::observer::ViewObserver;
 use crate::node::persist::{
-    DataDir, HoldersFile, Saved, SavedHoldings, StateAuthor, StateLease, StateWriter,
+    DataDir, HoldersFile, ReserveFile, Saved, SavedHoldings, StateAuthor, StateLease, StateWriter,
 };
 use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
 use crate::node::transition::TransitionPlan;
-use crate::node::udp::{self, GossipSocket, without_zone};
+use crate::node::udp::{GatewaySocket, without_zone};
 use crate::request::{HolderRequest, RegistrarReport, Request, SharedKeyStatus, SharedNetworkFacts};
 use crate::view::{PreferenceSettings, ViewBuilder, ViewReader};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use tokio::runtime::{Handle, Runtime};
+use tokio::runtime::Handle;
 use tokio::sync::{mpsc, watch};
 
 /// Everything that a node is made from.
@@ -94,7 +96,8 @@ pub(crate) struct BoundNode {
     former: Vec<FormerName>,
     on_disk: SavedMembership,
     decision: StartDecision,
-    socket: std::net::UdpSocket,
+    socket: GatewaySocket,
+    protocol: TaskThread,
     addr: SocketAddr,
 }
 
@@ -126,11 +129,27 @@ impl BoundNode {
         if decision.keyring.is_none() && !bind.ip().is_loopback() && !setup.allow_plaintext {
             return Err(StartError::Plaintext(bind));
         }
-        let open = || udp::bind(bind, setup.addresses.is_dual());
+        let protocol = TaskThread::with_sockets("shoal-protocol")?;
+        let open = || {
+            let _inside = protocol.enter();
+            GatewaySocket::open(bind, setup.addresses.is_dual())
+        };
         let socket = take_when_released(open, |error| matches!(error, StartError::InUse(_)))?;
-        let addr = socket.local_addr()?;
+        let addr = socket.addr().unwrap_or(bind);
         let former = data_dir.as_ref().map(DataDir::load_former_names).transpose()?.unwrap_or_default();
-        Ok(Self { setup, clock, data_dir, saved, holdings, former, on_disk, decision, socket, addr })
+        Ok(Self {
+            setup,
+            clock,
+            data_dir,
+            saved,
+            holdings,
+            former,
+            on_disk,
+            decision,
+            socket,
+            protocol,
+            addr,
+        })
     }
 
     /// Builds the loop from the saved state. `runtime` runs health checks.
@@ -139,7 +158,12 @@ impl BoundNode {
             self;
         let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
         let running_ttls = saved.as_ref().map(Saved::running_ttls).unwrap_or_default();
+        let load_reserve = |dir| ReserveFile::load(dir, saved.as_ref().map(|saved| saved.generation));
+        let mut reserve = data_dir.as_ref().map(load_reserve).unwrap_or_default();
+        // The view's index keeps rising across restarts: by the clock's microseconds, or by the saved limit if that is higher.
+        let index_seed = clock::unix_micros().max(reserve.index_limit());
         let mut run = InitialState::new(setup.node.clone(), saved, self.holdings, former.clone(), clock);
+        reserve.restore(&mut run.local, clock.now());
         // Before the state is saved and the lease renewed, so that a second crash cannot bring old states back.
         let lease = setup.data_dir.as_deref().map(StateLease::new);
         let (registrars, registrar_reports) =
@@ -174,17 +198,19 @@ impl BoundNode {
             // Write former names first: the state file is the only place that holds the latest one.
             let names = || if run.former == former { Ok(()) } else { dir.save_former_names(&run.former) };
             let (state, holdings) = (run.saved(clock), (run.local.holdings(), run.generation));
-            match names()
+            let written = names()
                 .and_then(|()| run.holders.around(dir, holdings, || dir.save(&state)))
-                .and_then(|()| dir.save_membership(&mut kept, &membership))
-            {
+                .and_then(|()| dir.save_membership(&mut kept, &membership));
+            match reserve.follow(dir, written, Vec::new(), (run.generation, index_seed + INDEXES_AHEAD)) {
                 Ok(()) => {}
-                // A returning node starts anyway. Its generation also follows the clock, and its
-                // registrations are needed now.
-                Err(error) if run.is_return => tracing::error!(
-                    %error,
-                    "cannot write the state file; continuing with the saved state and refusing changes"
-                ),
+                // A returning node starts anyway, because its registrations are needed now.
+                Err(error) if run.is_return => {
+                    tracing::error!(
+                        %error,
+                        "cannot write the state file; continuing with the saved state and refusing changes"
+                    );
+                    run.leave_generation_to_next_run();
+                }
                 Err(error) => return Err(error.into()),
             }
         }
@@ -196,8 +222,7 @@ impl BoundNode {
             generation: run.generation,
             tags: setup.tags,
         };
-        // Microseconds, so that the view's index keeps rising across restarts.
-        let index_seed = clock::unix_micros();
+        let started_unix_ms = clock::unix_millis();
         let (mut builder, view) = ViewBuilder::new(identity.cluster.clone(), identity.name.key(), index_seed);
         builder.set_preference(setup.preference);
         let (local, book) = (run.local, run.address_book);
@@ -206,7 +231,7 @@ impl BoundNode {
         let core = setup.core.with_agent_version(&run.version).with_relay(run.is_relay);
         let core = core.with_join_program(!setup.join_programs.is_empty());
         let parts =
-            AgentParts { identity: id, config: core, local, address_book: book, secret: rand::random() };
+            AgentParts { identity: id, config: core, local, address_book: book, secret: edge::random() };
         let unreached = if setup.transition.is_some() { on_disk.clone() } else { Vec::new() };
         let key_watch = KeyWatch::new(decision.notes.clone(), unreached);
         let key_status = key_watch.status();
@@ -219,7 +244,7 @@ impl BoundNode {
         let diagnostics = DiagnosticQueue::new(moved_from, plan, runtime.clone());
         let publisher = Publisher::new(builder, setup.withdraw_max);
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
-        reporter.set_clock(index_seed / 1_000);
+        reporter.set_clock(started_unix_ms);
         // Links appear in the view in the loop's first turn, and a reader can be faster than that.
         let state = if setup.links.links.is_empty() {
             agent.inspect().catalog_state()
@@ -228,16 +253,13 @@ impl BoundNode {
         };
         reporter.set_catalog_state(state, &agent);
         let (requesters, requests, holder_requests) = Requesters::new();
-        let start_writer = |dir| StateWriter::start(dir, kept, run.former.clone(), run.holders);
+        let start_writer = |dir| StateWriter::start(dir, kept, run.former.clone(), run.holders, reserve);
         let writer = data_dir.map(start_writer).transpose()?;
         let mut links = NodeLinks::new(setup.links, &identity, view.clone(), now);
+        links.links.set_first_index(index_seed);
         links.links.set_preference(setup.preference);
-        let protocol = LoopRuntime::new()?;
-        let socket = {
-            let _inside = protocol.get().enter();
-            GossipSocket::new(socket)?
-        };
-        let commits = CommitQueue::new(writer, &on_disk, run.former.clone());
+        let mut commits = CommitQueue::new(writer, &on_disk, run.former.clone());
+        commits.follow_index(index_seed, now);
         let joiner = Joiner::new(identity.addr, setup.join, now);
         let programs = JoinPrograms::new(setup.join_programs, runtime.clone());
         let driver = Driver {
@@ -261,33 +283,12 @@ impl BoundNode {
             holder_requests,
             registrar_reports,
             key_status,
-            started_unix_ms: index_seed / 1_000,
+            started_unix_ms,
             addr,
             running_ttls,
             driver,
-            protocol,
+            protocol: self.protocol,
         })
-    }
-}
-
-/// The runtime of the loop. Dropping it does not block: a name server may not answer, and a start may fail in async code.
-struct LoopRuntime(Option<Runtime>);
-
-impl LoopRuntime {
-    fn new() -> std::io::Result<Self> {
-        Ok(Self(Some(tokio::runtime::Builder::new_current_thread().enable_all().build()?)))
-    }
-
-    fn get(&self) -> &Runtime {
-        self.0.as_ref().expect("only the drop takes the runtime")
-    }
-}
-
-impl Drop for LoopRuntime {
-    fn drop(&mut self) {
-        if let Some(runtime) = self.0.take() {
-            runtime.shutdown_background();
-        }
     }
 }
 
@@ -307,7 +308,7 @@ pub(crate) struct ReadyNode {
     /// The checks that may have expired while the node was down.
     running_ttls: Vec<(CheckId, CheckStatus)>,
     driver: Driver,
-    protocol: LoopRuntime,
+    protocol: TaskThread,
 }
 
 impl ReadyNode {
@@ -376,11 +377,7 @@ impl ReadyNode {
             shutdown: driver.termination.handle(),
             ended,
         };
-        std::thread::Builder::new().name("shoal-protocol".to_owned()).spawn(move || {
-            let ended = protocol.get().block_on(driver.run(program));
-            drop(protocol);
-            let _ = end.send(Some(ended));
-        })?;
+        protocol.start(driver.run(program), move |ended| drop(end.send(Some(ended))))?;
         Ok(running)
     }
 }
@@ -488,7 +485,7 @@ impl InitialState {
                 node,
                 is_return: true,
                 generation,
-                node_id: if renamed { NodeId::from_random(rand::random()) } else { saved.node_id },
+                node_id: if renamed { NodeId::from_random(edge::random()) } else { saved.node_id },
                 version: if renamed { crate::VERSION } else { saved.agent_version() }.to_owned(),
                 is_relay: renamed || saved.is_relay(),
                 local,
@@ -500,7 +497,7 @@ impl InitialState {
                 node,
                 is_return: false,
                 generation,
-                node_id: NodeId::from_random(rand::random()),
+                node_id: NodeId::from_random(edge::random()),
                 version: crate::VERSION.to_owned(),
                 is_relay: true,
                 local,
@@ -511,6 +508,14 @@ impl InitialState {
         }
     }
 
+    /// The generation could not be saved. If it does not follow the clock, the next run will choose it too, and members would
+    /// mix the tables of both. With a random one they can tell them apart, and the next run moves past it.
+    fn leave_generation_to_next_run(&mut self) {
+        if self.generation.0 > clock::unix_millis() {
+            self.generation.0 += 1 + u64::from(edge::random::<u16>());
+        }
+    }
+
     fn saved(&self, clock: Clock) -> Saved {
         let author = StateAuthor {
             node: self.node.clone(),
@@ -518,7 +523,7 @@ impl InitialState {
             generation: self.generation,
             version: self.version.clone(),
             is_relay: self.is_relay,
-            boot_id: crate::os::boot_id(),
+            boot_id: edge::boot_id(),
         };
         Saved::new(author, &self.local, self.address_book.clone(), clock.moment())
     }

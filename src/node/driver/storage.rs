@@ -164,6 +164,11 @@ impl StateKeeper {
         self.commits.book_changed(peers, now);
     }
 
+    /// Callers may have seen this index.
+    pub(super) fn save_index(&mut self, index: u64, now: Instant) {
+        self.commits.follow_index(index, now);
+    }
+
     pub(super) fn save_former_names(&mut self, names: Vec<FormerName>, now: Instant) {
         self.commits.set_former_names(names, now);
     }
@@ -218,7 +223,7 @@ impl StateKeeper {
     }
 
     /// Refuses all waiting changes, and writes the agent's final state.
-    pub(super) async fn close(self, agent: &Agent, clock: &Clock, requesters: &mut Requesters) {
+    pub(super) async fn close(self, agent: &mut Agent, clock: &Clock, requesters: &mut Requesters) {
         self.commits.close(agent, clock).await.into_iter().for_each(|refusal| requesters.defer(refusal));
     }
 
@@ -283,7 +288,13 @@ mod tests {
     fn on_disk() -> (tempfile::TempDir, StateKeeper) {
         let dir = tempfile::tempdir().expect("a directory");
         let opened = DataDir::open(dir.path()).expect("opens");
-        let writer = StateWriter::start(opened, Default::default(), Vec::new(), Default::default());
+        let writer = StateWriter::start(
+            opened,
+            Default::default(),
+            Vec::new(),
+            Default::default(),
+            Default::default(),
+        );
         let commits = CommitQueue::new(Some(writer.expect("starts")), &[], Vec::new());
         (dir, StateKeeper::new(commits, None, Vec::new()))
     }

@@ -117,6 +117,10 @@ impl HostNetwork {
 
     /// Reads the state of the system. Data that cannot be read is missing.
     pub(crate) fn read() -> Self {
+        #[cfg(test)]
+        if let Some(process) = crate::edge::simulated() {
+            return Self::with([("eth0".to_owned(), process.ip())].into_iter(), "eth0");
+        }
         let found: Vec<InterfaceAddress> = getifaddrs().map(|all| all.collect()).unwrap_or_else(|error| {
             tracing::warn!(%error, "cannot read the addresses of this host");
             Vec::new()
@@ -254,6 +258,10 @@ fn with_zone(ip: IpAddr, port: u16, zone: u32) -> SocketAddr {
 /// Whether the host has this address now, checked by binding a socket. This takes three system calls, however
 /// many interfaces there are.
 pub(crate) fn has_address(mut addr: SocketAddr) -> bool {
+    #[cfg(test)]
+    if let Some(process) = crate::edge::simulated() {
+        return addr.ip() == process.ip();
+    }
     addr.set_port(0);
     !UdpSocket::bind(addr).is_err_and(|error| error.kind() == io::ErrorKind::AddrNotAvailable)
 }

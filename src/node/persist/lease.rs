@@ -3,7 +3,8 @@
 //! It contains the kernel's boot id, and its modification time is the end of the lease. It is never synced: a crash of the
 //! process leaves it in the page cache, and after a crash of the host the boot id differs.
 
-use crate::node::{clock, files};
+use crate::edge::disk::{DiskFile as _, NO_WAITING};
+use crate::node::clock;
 use crate::os;
 use std::fs::File;
 use std::io::{self, Read as _};
@@ -28,7 +29,7 @@ impl StateLease {
     /// False without the file: earlier versions write none, and an upgrade must not withdraw anything.
     pub(in crate::node) fn is_over(&self) -> bool {
         let holds = || {
-            let file = files::open_own(&self.path)?;
+            let file = File::options().read(true).custom_flags(NO_WAITING).open(&self.path)?;
             let until = file.metadata()?.modified()?;
             io::Result::Ok(self.is_of_this_boot(&file) && until > UNIX_EPOCH + unix_time())
         };
@@ -39,9 +40,9 @@ impl StateLease {
     pub(in crate::node) fn renew(&self, lasts: Duration) {
         let renew = || {
             let mut options = File::options();
-            options.read(true).write(true).create(true).mode(0o600).custom_flags(files::NO_WAITING);
+            options.read(true).write(true).create(true).mode(0o600).custom_flags(NO_WAITING);
             let file = options.open(&self.path)?;
-            files::require_regular_file(&file.metadata()?)?;
+            file.size()?;
             if !self.is_of_this_boot(&file) {
                 file.set_len(0)?;
                 file.write_all_at(self.boot_id.as_bytes(), 0)?;

@@ -2,7 +2,8 @@
 //!
 //! It contains a lock, the state file with its journal, the holders of instances, the keyring, this host's former names,
 //! the name of its cluster, the last deadline of a migration, and files that were set aside. The journal holds the changes
-//! since the state file was written ([`journal`]). Each other file is replaced as a whole: the new content is written to a
+//! since the state file was written ([`journal`]), and the [`reserve`] what must be saved on a full disk.
+//! Each other file is replaced as a whole: the new content is written to a
 //! second file, synced and renamed. After a crash at any byte either the old or the new content is there. A file that
 //! cannot be read is renamed and never deleted.
 
@@ -11,6 +12,7 @@ mod holders;
 mod journal;
 mod lease;
 mod membership;
+mod reserve;
 mod saved;
 mod store;
 #[cfg(test)]
@@ -19,23 +21,23 @@ mod writer;
 
 pub(crate) use holders::HoldersFile;
 pub(in crate::node) use lease::StateLease;
+pub(crate) use reserve::{ReserveFile, SavedWithdrawal};
 pub(crate) use saved::SavedHoldings;
 pub(crate) use saved::{Content, Saved, StateAuthor};
 pub(crate) use writer::{StateWriter, WriteRequest};
 
 use super::clock;
-use super::files::{self, NO_WAITING};
 use super::former::FormerName;
 use crate::core::Keyring;
+use crate::edge::disk::{DiskFile, OpenMode, disk};
 use crate::node::inherited::take_when_released;
 use crate::os;
 use format::Damage;
 use serde::Serialize;
 use serde::de::DeserializeOwned;
-use std::fs::{DirBuilder, File, OpenOptions, TryLockError};
+use std::fs::TryLockError;
 use std::io::{self, Read, Write};
 use std::ops::Range;
-use std::os::unix::fs::{DirBuilderExt, FileExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Mutex, PoisonError};
@@ -54,6 +56,8 @@ const HOLDERS: &str = "holders";
 const DEADLINE: &str = "passed-deadline";
 /// Earlier releases ignore a file with this name.
 const MEMBERS: &str = "members";
+/// Earlier releases ignore a file with this name.
+const RESERVE: &str = "reserve";
 const LOCK: &str = "lock";
 
 /// Why a data directory cannot be used.
@@ -90,39 +94,27 @@ fn io_error(what: &'static str, path: &Path) -> impl FnOnce(io::Error) -> DataDi
 /// file system may first write everything that is waiting: 20 MB delay it by 25 ms, pieces by 8 ms.
 const PIECE_BYTES: usize = 1 << 20;
 
-fn open_lock(path: &Path) -> io::Result<File> {
-    let mut options = OpenOptions::new();
-    options
-        .read(true)
-        .write(true)
-        .create(true)
-        .truncate(false)
-        .mode(0o600)
-        .custom_flags(NO_WAITING)
-        .open(path)
-}
-
 /// Locks the data directory at `dir` for this process. Returns `None` if the lock is free but the file system
 /// is read-only: an open file would prevent the file system from being unmounted and repaired.
-fn lock(dir: &Path) -> Result<Option<File>, DataDirError> {
+fn lock(dir: &Path) -> Result<Option<Box<dyn DiskFile>>, DataDirError> {
     let path = dir.join(LOCK);
-    let (mut lock, failed) = match open_lock(&path) {
+    let (mut lock, failed) = match disk().open(&path, OpenMode::Update) {
         Ok(lock) => (lock, None),
         // The file system became read-only or is full. The saved state can still be read, and taking a lock
         // does not write.
         Err(error) => {
-            let lock = files::open_own(&path).or_else(|_| File::open(dir));
-            match lock.ok().filter(|_| dir.join(STATE).exists()) {
+            let lock = disk().open_regular(&path).or_else(|_| disk().open(dir, OpenMode::Read));
+            match lock.ok().filter(|_| disk().exists(&dir.join(STATE))) {
                 Some(lock) => (lock, Some(error.kind())),
                 None => return Err(io_error("open", &path)(error)),
             }
         }
     };
-    match take_when_released(|| lock.try_lock(), |error| matches!(error, TryLockError::WouldBlock)) {
+    match take_when_released(|| lock.lock_now(), |error| matches!(error, TryLockError::WouldBlock)) {
         Ok(()) => {}
         Err(TryLockError::WouldBlock) => {
             let mut pid = String::new();
-            let known = (&lock).take(20).read_to_string(&mut pid).is_ok();
+            let known = lock.take(20).read_to_string(&mut pid).is_ok();
             let number = known.then(|| pid.trim().parse::<u32>().ok()).flatten();
             let holder = number.map_or_else(String::new, |pid| format!(" (process {pid})"));
             return Err(DataDirError::InUse { dir: dir.to_owned(), holder });
@@ -132,7 +124,7 @@ fn lock(dir: &Path) -> Result<Option<File>, DataDirError> {
     // The process ID is only informative, for users and for the error above. Only the lock counts.
     let pid = format!("{}\n", std::process::id());
     if failed.is_none()
-        && let Err(error) = lock.set_len(0).and_then(|()| lock.write_all(pid.as_bytes()))
+        && let Err(error) = lock.resize(0).and_then(|()| lock.write_all(pid.as_bytes()))
     {
         tracing::warn!(file = %path.display(), %error, "cannot write the process ID to the lock file");
     }
@@ -144,7 +136,7 @@ fn lock(dir: &Path) -> Result<Option<File>, DataDirError> {
 pub(crate) struct DataDir {
     path: PathBuf,
     /// `None` while the file system is read-only; the next write takes the lock.
-    lock: Mutex<Option<File>>,
+    lock: Mutex<Option<Box<dyn DiskFile>>>,
     /// Reserves a directory on a read-only file system.
     _reserved: Option<os::Reservation>,
     /// Whether the journal is damaged. It is set aside when a new state file holds what could be read.
@@ -154,9 +146,12 @@ pub(crate) struct DataDir {
 impl DataDir {
     /// Creates the directory with mode 0700 if it does not exist, and locks it.
     pub(crate) fn open(path: &Path) -> Result<Self, DataDirError> {
-        DirBuilder::new().recursive(true).mode(0o700).create(path).map_err(io_error("create", path))?;
+        disk().create_dir(path).map_err(io_error("create", path))?;
         let lock = lock(path)?;
-        let reserved = if lock.is_none() {
+        let is_read_only = lock.is_none();
+        #[cfg(test)]
+        let is_read_only = is_read_only && crate::edge::simulated().is_none();
+        let reserved = if is_read_only {
             let reserved = os::reserve(path).map_err(io_error("reserve", path))?;
             let in_use = || DataDirError::InUse { dir: path.to_owned(), holder: String::new() };
             Some(reserved.ok_or_else(in_use)?)
@@ -173,16 +168,12 @@ impl DataDir {
 
     /// Whether the directory contains a keyring. Does not need the lock.
     pub(crate) fn has_keyring(path: &Path) -> bool {
-        path.join(KEYRING).exists()
+        disk().exists(&path.join(KEYRING))
     }
 
     /// The size of the files that grow with the registrations. Does not need the lock.
     pub(crate) fn registration_bytes(path: &Path) -> u64 {
-        [STATE, JOURNAL, HOLDERS]
-            .iter()
-            .filter_map(|name| path.join(name).metadata().ok())
-            .map(|it| it.len())
-            .sum()
+        [STATE, JOURNAL, HOLDERS].iter().filter_map(|name| disk().size(&path.join(name)).ok()).sum()
     }
 
     /// Reads the saved state without the lock, so another agent may be using the directory. Returns an error
@@ -208,7 +199,7 @@ impl DataDir {
         let lost = "the state file is damaged; it was set aside and this agent starts without registrations";
         let Some((saved, checksum)) = self.read(STATE, lost)? else {
             // Its changes are of no use without the state that they extend.
-            if self.path.join(JOURNAL).exists() {
+            if disk().exists(&self.path.join(JOURNAL)) {
                 self.set_aside(JOURNAL)?;
             }
             return Ok(None);
@@ -259,11 +250,11 @@ impl DataDir {
         let seconds = clock::unix_millis() / 1_000;
         let mut aside = self.path.join(format!("{name}.damaged-{seconds}"));
         let mut again = 1;
-        while aside.exists() {
+        while disk().exists(&aside) {
             aside = self.path.join(format!("{name}.damaged-{seconds}-{again}"));
             again += 1;
         }
-        std::fs::rename(&path, &aside).map_err(io_error("set aside", &path))?;
+        disk().rename(&path, &aside).map_err(io_error("set aside", &path))?;
         Ok(aside)
     }
 
@@ -312,31 +303,24 @@ impl DataDir {
         }
         drop(held);
         let new = self.path.join(new_name(name));
-        let mut file = OpenOptions::new()
-            .write(true)
-            .create(true)
-            .truncate(true)
-            .mode(0o600)
-            .custom_flags(NO_WAITING)
-            .open(&new)
-            .map_err(io_error("create", &new))?;
+        let mut file = disk().open(&new, OpenMode::Truncate).map_err(io_error("create", &new))?;
         let written = bytes.chunks(PIECE_BYTES).try_for_each(|piece| {
             file.write_all(piece)?;
-            if piece.len() == PIECE_BYTES { file.sync_data() } else { Ok(()) }
+            if piece.len() == PIECE_BYTES { file.sync_content() } else { Ok(()) }
         });
-        if let Err(error) = written.and_then(|()| file.sync_all()) {
+        if let Err(error) = written.and_then(|()| file.sync()) {
             // An incomplete file is useless, and it may be what fills the disk.
-            let _ = file.set_len(0);
+            let _ = file.resize(0);
             return Err(io_error("write", &new)(error));
         }
         // If the name is a link to a device, the data was written but not stored.
-        file.metadata().and_then(|about| files::require_regular_file(&about)).map_err(io_error("write", &new))
+        file.size().map(drop).map_err(io_error("write", &new))
     }
 
     /// Replaces a file by its next content.
     fn put_in_place(&self, name: &str) -> Result<(), DataDirError> {
         let path = self.path.join(name);
-        std::fs::rename(self.path.join(new_name(name)), &path).map_err(io_error("replace", &path))?;
+        disk().rename(&self.path.join(new_name(name)), &path).map_err(io_error("replace", &path))?;
         self.sync()
     }
 
@@ -344,19 +328,18 @@ impl DataDir {
     fn append(&self, name: &str, length: u64, bytes: &[u8]) -> Result<(), DataDirError> {
         let path = self.path.join(name);
         // Opened each time, so that changes are refused if somebody has removed the directory.
-        let file = OpenOptions::new().append(true).custom_flags(NO_WAITING).open(&path);
-        let mut file = file.map_err(io_error("open", &path))?;
-        let about = file.metadata().map_err(io_error("read", &path))?;
-        if about.is_file() && about.len() != length {
-            let error = format!("it has {} bytes, expected {length}", about.len());
+        let mut file = disk().open(&path, OpenMode::Write).map_err(io_error("open", &path))?;
+        let size = file.size().map_err(io_error("append to", &path))?;
+        if size != length {
+            let error = format!("it has {size} bytes, expected {length}");
             return Err(io_error("append to", &path)(io::Error::other(error)));
         }
-        let written = file.write_all(bytes).and_then(|()| file.sync_data());
+        let written = file.write_from(length, bytes).and_then(|()| file.sync_content());
         if written.is_err() {
             // Nobody is told that these changes are durable, so they should not return after a restart.
-            let _ = file.set_len(length).and_then(|()| file.sync_data());
+            let _ = file.resize(length).and_then(|()| file.sync_content());
         }
-        written.and_then(|()| files::require_regular_file(&about)).map_err(io_error("append to", &path))
+        written.map_err(io_error("append to", &path))
     }
 
     /// Reads a part of a file.
@@ -365,7 +348,9 @@ impl DataDir {
         let read = || {
             let mut bytes = vec![0; usize::try_from(range.end - range.start).map_err(io::Error::other)?];
             if !bytes.is_empty() {
-                files::open_own(&path)?.read_exact_at(&mut bytes, range.start)?;
+                let mut file = disk().open_regular(&path)?;
+                file.seek(io::SeekFrom::Start(range.start))?;
+                file.read_exact(&mut bytes)?;
             }
             Ok(bytes)
         };
@@ -375,7 +360,7 @@ impl DataDir {
     /// Removes a file that may not exist.
     fn remove(&self, name: &str) -> Result<(), DataDirError> {
         let path = self.path.join(name);
-        match std::fs::remove_file(&path) {
+        match disk().remove(&path) {
             Ok(()) => self.sync(),
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
             Err(error) => Err(io_error("remove", &path)(error)),
@@ -384,7 +369,7 @@ impl DataDir {
 
     /// Makes the names in the directory durable. Without this, a power failure can undo a rename.
     fn sync(&self) -> Result<(), DataDirError> {
-        File::open(&self.path).and_then(|dir| dir.sync_all()).map_err(io_error("sync", &self.path))
+        disk().sync_dir(&self.path).map_err(io_error("sync", &self.path))
     }
 }
 
@@ -395,12 +380,12 @@ fn new_name(name: &str) -> String {
 
 /// Reads one of the files. Returns `None` if it does not exist. A file that is too large is not read.
 fn read_file(path: &Path) -> io::Result<Option<Result<Vec<u8>, Damage>>> {
-    let file = match files::open_own(path) {
+    let file = match disk().open(path, OpenMode::Read) {
         Ok(file) => file,
         Err(error) if error.kind() == io::ErrorKind::NotFound => return Ok(None),
         Err(error) => return Err(error),
     };
-    let size = file.metadata()?.len();
+    let size = file.size()?;
     if size > format::FILE_BYTES_MAX {
         return Ok(Some(Err(Damage::TooLarge(size))));
     }

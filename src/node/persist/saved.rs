@@ -11,13 +11,13 @@ pub(crate) use holders::SavedHoldings;
 use super::format;
 use crate::core::config::FIRST_VERSION;
 use crate::core::{Agent, local};
+use crate::edge;
 use crate::model::{
     CheckDefinition, CheckId, CheckKind, CheckStatus, EntryKey, Extensions, Generation, Holdings, InstanceId,
     LocalCheck, LocalState, NameError, NodeId, NodeName, OUTPUT_BYTES_MAX, ServiceName, ServiceRecord,
     TaggedAddress, Weights,
 };
 use crate::node::clock::ClockReading;
-use crate::os;
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -46,7 +46,7 @@ impl From<&Agent> for StateAuthor {
             generation: identity.generation,
             version: agent.config().agent_version().to_owned(),
             is_relay: agent.config().is_relay(),
-            boot_id: os::boot_id(),
+            boot_id: edge::boot_id(),
         }
     }
 }
@@ -151,7 +151,7 @@ impl Saved {
     /// Whether the host has booted since this state was written. Earlier releases save no boot ID, and an upgrade must not
     /// withdraw anything. The ID is part of the state, so that no crash can separate it from the results.
     pub(crate) fn predates_boot(&self) -> bool {
-        self.boot_id().zip(os::boot_id()).is_some_and(|(saved, present)| saved != present)
+        self.boot_id().zip(edge::boot_id()).is_some_and(|(saved, present)| saved != present)
     }
 
     fn boot_id(&self) -> Option<&str> {

@@ -114,6 +114,10 @@ impl StateStore {
     fn merge(&mut self, content: Content, moment: ClockReading) {
         let files = Arc::clone(&self.files);
         let merge = move || files.merge(&content, moment);
+        #[cfg(test)]
+        if crate::edge::simulated().is_some() {
+            return merge();
+        }
         match std::thread::Builder::new().name("shoal-merge".to_owned()).spawn(merge) {
             Ok(thread) => self.merging = Some(thread),
             Err(error) => self.files.give_up(&error),

@@ -98,6 +98,8 @@ pub(super) fn request(content: Content) -> WriteRequest {
         passed_deadline: 0,
         members: Vec::new(),
         former_names: Vec::new(),
+        withdrawals: Vec::new(),
+        index_limit: 0,
         is_last: false,
     }
 }
@@ -522,7 +524,7 @@ fn oversized_state_file_is_set_aside() {
     let data = DataDir::open(dir.path()).expect("opens");
     let state = dir.path().join(STATE);
     // A sparse file, which takes no space on the disk.
-    let file = File::create(&state).expect("is made");
+    let file = std::fs::File::create(&state).expect("is made");
     file.set_len(format::FILE_BYTES_MAX + 1).expect("grows");
     assert_eq!(data.load().expect("starts"), None);
     assert!(!state.exists());

@@ -4,9 +4,10 @@
 //! collects the changes that arrive meanwhile and includes them in the next write.
 
 use super::store::StateStore;
-use super::{Content, DataDir, HoldersFile};
+use super::{Content, DataDir, DataDirError, HoldersFile, ReserveFile, SavedWithdrawal};
 use crate::core::Keyring;
 use crate::core::start::SavedMembership;
+use crate::edge::task::{self, TaskThread};
 use crate::model::{Instant, RememberedMember};
 use crate::node::clock::ClockReading;
 use crate::node::former::FormerName;
@@ -23,6 +24,9 @@ pub(crate) struct WriteRequest {
     pub(crate) passed_deadline: u64,
     pub(crate) members: Vec<RememberedMember>,
     pub(crate) former_names: Vec<FormerName>,
+    /// The withdrawals that are new in this state.
+    pub(crate) withdrawals: Vec<SavedWithdrawal>,
+    pub(crate) index_limit: u64,
     /// Whether the agent ends after this write. Then everything is in the state file, which all releases read.
     pub(crate) is_last: bool,
 }
@@ -30,10 +34,46 @@ pub(crate) struct WriteRequest {
 /// The result of a write, and the keyring that is on disk afterwards.
 type WriteOutcome = (Result<(), String>, Option<Keyring>);
 
+/// The files of the data directory, with what they hold.
+struct SavedFiles {
+    store: StateStore,
+    kept: SavedMembership,
+    former_names: Vec<FormerName>,
+    holders: HoldersFile,
+    reserve: ReserveFile,
+}
+
+impl SavedFiles {
+    fn write(&mut self, mut request: WriteRequest) -> Result<(), DataDirError> {
+        let withdrawals = std::mem::take(&mut request.withdrawals);
+        let run = (request.content.author.generation, request.index_limit);
+        let written = self.write_state(request);
+        self.reserve.follow(&self.store.dir(), written, withdrawals, run)
+    }
+
+    fn write_state(&mut self, request: WriteRequest) -> Result<(), DataDirError> {
+        let dir = self.store.dir();
+        let membership = SavedMembership {
+            keyring: request.keyring.clone(),
+            cluster: self.kept.cluster.clone(),
+            passed_deadline: request.passed_deadline,
+            members: Some(request.members.clone()),
+        };
+        dir.save_membership(&mut self.kept, &membership)?;
+        if self.former_names != request.former_names {
+            dir.save_former_names(&request.former_names)?;
+            self.former_names.clone_from(&request.former_names);
+        }
+        let (holdings, generation) =
+            (request.content.local.holdings().clone(), request.content.author.generation);
+        self.holders.around(&dir, (&holdings, generation), || self.store.write(request))
+    }
+}
+
 /// Sends states to the writer's thread and receives the results.
 #[derive(Debug)]
 pub(crate) struct StateWriter {
-    requests: Option<std::sync::mpsc::SyncSender<WriteRequest>>,
+    requests: Option<mpsc::Sender<WriteRequest>>,
     results: mpsc::Receiver<WriteOutcome>,
     /// The keyring on disk, as of the last write.
     keyring: Option<Keyring>,
@@ -48,40 +88,25 @@ impl StateWriter {
     /// Starts the thread. `kept` and `former_names` must already be on disk.
     pub(crate) fn start(
         dir: DataDir,
-        mut kept: SavedMembership,
-        mut former_names: Vec<FormerName>,
-        mut holders: HoldersFile,
+        kept: SavedMembership,
+        former_names: Vec<FormerName>,
+        holders: HoldersFile,
+        reserve: ReserveFile,
     ) -> std::io::Result<Self> {
-        let path = dir.path.clone();
-        let (keyring, cluster) = (kept.keyring.clone(), kept.cluster.clone());
-        let (requests, inbox) = std::sync::mpsc::sync_channel::<WriteRequest>(1);
+        let (path, keyring) = (dir.path.clone(), kept.keyring.clone());
+        let mut files = SavedFiles { store: StateStore::new(dir), kept, former_names, holders, reserve };
+        let (requests, mut inbox) = mpsc::channel(1);
         let (outbox, results) = mpsc::channel(1);
-        let thread = std::thread::Builder::new().name("shoal-state".to_owned()).spawn(move || {
-            let mut store = StateStore::new(dir);
-            while let Ok(request) = inbox.recv() {
-                let (keyring, passed_deadline) = (request.keyring.clone(), request.passed_deadline);
-                let members = Some(request.members.clone());
-                let membership =
-                    SavedMembership { keyring, cluster: cluster.clone(), passed_deadline, members };
-                let saved = store.dir().save_membership(&mut kept, &membership);
-                let saved = saved.and_then(|()| {
-                    if former_names != request.former_names {
-                        store.dir().save_former_names(&request.former_names)?;
-                        former_names.clone_from(&request.former_names);
-                    }
-                    Ok(())
-                });
-                let (holdings, generation) =
-                    (request.content.local.holdings().clone(), request.content.author.generation);
-                let result = saved.and_then(|()| {
-                    holders.around(&store.dir(), (&holdings, generation), || store.write(request))
-                });
-                if outbox.blocking_send((result.map_err(|e| e.to_string()), kept.keyring.clone())).is_err() {
+        let serve = async move {
+            while let Some(request) = inbox.recv().await {
+                let result = task::block(|| files.write(request)).await.map_err(|error| error.to_string());
+                if outbox.send((result, files.kept.keyring.clone())).await.is_err() {
                     return;
                 }
             }
-        })?;
-        Ok(Self { requests: Some(requests), results, keyring, thread: Some(thread), began: None, path })
+        };
+        let thread = TaskThread::new("shoal-state")?.start(serve, drop)?;
+        Ok(Self { requests: Some(requests), results, keyring, thread, began: None, path })
     }
 
     /// The keyring on disk, which the next start will read.

@@ -1,0 +1,75 @@
+//! The edges of an agent: clocks, randomness, threads, name resolution and the disk.
+//!
+//! Each function here calls the system. In the unit tests it first asks whether its caller runs on a simulated host
+//! (`src/tests/virtual_time`), so that whole agents run on one thread, in virtual time and from one seed. Other builds
+//! contain none of that. Sockets and child processes have the same test where they are opened.
+
+pub(crate) mod disk;
+pub(crate) mod task;
+
+#[cfg(test)]
+pub(crate) use crate::virtual_time::simulated;
+
+use rand::distr::{Distribution, StandardUniform};
+use std::io;
+use std::net::SocketAddr;
+use std::time::{Duration, Instant, SystemTime, UNIX_EPOCH};
+
+/// Reads the monotonic clock.
+#[expect(clippy::disallowed_methods, reason = "this is where the agent's time comes from")]
+pub(crate) fn monotonic_time() -> Instant {
+    #[cfg(test)]
+    if simulated().is_some() {
+        return tokio::time::Instant::now().into_std();
+    }
+    Instant::now()
+}
+
+/// The time since 1970, or zero if the clock is set to an earlier time.
+#[expect(clippy::disallowed_methods, reason = "this is where the agent's wall clock comes from")]
+pub(crate) fn unix_time() -> Duration {
+    #[cfg(test)]
+    if let Some(process) = simulated() {
+        return process.unix_time();
+    }
+    SystemTime::now().duration_since(UNIX_EPOCH).unwrap_or_default()
+}
+
+/// Changes with each boot of the host. Only Linux has one.
+pub(crate) fn boot_id() -> Option<&'static str> {
+    #[cfg(test)]
+    if let Some(process) = simulated() {
+        return Some(process.boot_id());
+    }
+    crate::os::boot_id()
+}
+
+/// A random value that is good enough for a secret.
+pub(crate) fn random<T>() -> T
+where
+    StandardUniform: Distribution<T>,
+{
+    #[cfg(test)]
+    if let Some(process) = simulated() {
+        return process.random();
+    }
+    rand::random()
+}
+
+/// Resolves a name or an IP address with the system's resolver.
+pub(crate) async fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
+    #[cfg(test)]
+    if let Some(process) = simulated() {
+        return process.resolve(host, port).await;
+    }
+    Ok(tokio::net::lookup_host((host, port)).await?.collect())
+}
+
+/// Opens a TCP connection and closes it again.
+pub(crate) async fn knock(addr: SocketAddr) -> io::Result<()> {
+    #[cfg(test)]
+    if let Some(process) = simulated() {
+        return process.knock(addr).await;
+    }
+    crate::os::connect::connect(addr).await.map(drop)
+}

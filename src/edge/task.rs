@@ -1,0 +1,109 @@
+//! Tasks and threads. On a simulated host all of them are tasks of one runtime.
+
+#[cfg(test)]
+use super::simulated;
+use std::io;
+use tokio::runtime::{Builder, EnterGuard, Runtime};
+use tokio::task::JoinHandle;
+
+#[cfg(not(test))]
+pub(crate) use tokio::select;
+
+/// Tokio's `select!` chooses among ready branches with a generator that no seed reaches, so tests take the first.
+#[cfg(test)]
+macro_rules! select {
+    ($($branches:tt)*) => { tokio::select! { biased; $($branches)* } };
+}
+#[cfg(test)]
+pub(crate) use select;
+
+/// Wraps the future of a new task, so that it runs on the same simulated host as its parent, and dies with it.
+pub(crate) fn inherit<F: Future>(future: F) -> impl Future<Output = F::Output> {
+    #[cfg(test)]
+    let future = match simulated() {
+        Some(process) => futures_util::future::Either::Left(process.adopt(future)),
+        None => futures_util::future::Either::Right(future),
+    };
+    future
+}
+
+/// Runs `work`, which may wait for the disk, on the calling [`TaskThread`].
+pub(crate) async fn block<T>(work: impl FnOnce() -> T) -> T {
+    #[cfg(test)]
+    if let Some(process) = simulated() {
+        return process.block(work).await;
+    }
+    work()
+}
+
+/// Runs `work` on one of the runtime's threads for blocking calls.
+pub(crate) fn spawn_blocking<T: Send + 'static>(work: impl FnOnce() -> T + Send + 'static) -> JoinHandle<T> {
+    #[cfg(test)]
+    if simulated().is_some() {
+        return tokio::spawn(inherit(block(work)));
+    }
+    tokio::task::spawn_blocking(work)
+}
+
+/// A thread with a runtime of its own, before its start.
+#[derive(Debug)]
+pub(crate) struct TaskThread {
+    name: &'static str,
+    /// `None` on a simulated host.
+    runtime: Option<Runtime>,
+}
+
+impl TaskThread {
+    /// A thread with timers.
+    pub(crate) fn new(name: &'static str) -> io::Result<Self> {
+        Self::build(name, Builder::new_current_thread().enable_time())
+    }
+
+    /// A thread with timers and sockets.
+    pub(crate) fn with_sockets(name: &'static str) -> io::Result<Self> {
+        Self::build(name, Builder::new_current_thread().enable_all())
+    }
+
+    fn build(name: &'static str, runtime: &mut Builder) -> io::Result<Self> {
+        #[cfg(test)]
+        if simulated().is_some() {
+            return Ok(Self { name, runtime: None });
+        }
+        Ok(Self { name, runtime: Some(runtime.build()?) })
+    }
+
+    /// Sockets that are opened while the result exists belong to this thread.
+    pub(crate) fn enter(&self) -> Option<EnterGuard<'_>> {
+        self.runtime.as_ref().map(Runtime::enter)
+    }
+
+    /// Runs `work`, drops the tasks that it has spawned, and passes its result to `then`. A simulated host has no thread
+    /// to join.
+    pub(crate) fn start<T>(
+        self,
+        work: impl Future<Output = T> + Send + 'static,
+        then: impl FnOnce(T) + Send + 'static,
+    ) -> io::Result<Option<std::thread::JoinHandle<()>>> {
+        let work = Box::pin(work);
+        #[cfg(test)]
+        if simulated().is_some() {
+            tokio::spawn(inherit(async move { then(work.await) }));
+            return Ok(None);
+        }
+        let thread = std::thread::Builder::new().name(self.name.to_owned()).spawn(move || {
+            let result = self.runtime.as_ref().expect("only the drop takes the runtime").block_on(work);
+            drop(self);
+            then(result);
+        })?;
+        Ok(Some(thread))
+    }
+}
+
+impl Drop for TaskThread {
+    /// Does not block: a name server may not respond, and a start may fail in async code.
+    fn drop(&mut self) {
+        if let Some(runtime) = self.runtime.take() {
+            runtime.shutdown_background();
+        }
+    }
+}

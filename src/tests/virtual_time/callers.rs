@@ -1,0 +1,245 @@
+//! The callers on a host. They keep a blocking query open for each service, and look services up over HTTP and DNS.
+
+use super::day::Day;
+use super::machine::{ip_of, machine};
+use super::plan::{JoinStyle, Workload};
+use super::process::SimulatedProcess;
+use super::requests::{Addresses, ApiResponse, LookupResult, dig, get};
+use super::timeline::{fail, now, tell};
+use crate::sim::HostId;
+use std::collections::BTreeMap;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// A blocking query returns this soon after its answer has changed. Changes that follow each other are coalesced.
+const WAKE_MAX: Duration = Duration::from_millis(500);
+/// Failover skips a cluster that the agent has known as silent for this long, by the wall clock.
+const SKIPPED_AFTER: Duration = Duration::from_secs(10);
+
+/// The last response to a blocking query.
+struct StandingAnswer {
+    process: SimulatedProcess,
+    addresses: Addresses,
+    received_at: Duration,
+    changed_at: Duration,
+}
+
+#[derive(Default)]
+pub(super) struct CallerMemory {
+    standing: BTreeMap<(HostId, Workload), StandingAnswer>,
+    /// The highest index for each path, with the process that sent it and whether that could write at its start.
+    indexes: BTreeMap<(HostId, String), (u64, SimulatedProcess, bool)>,
+}
+
+impl CallerMemory {
+    /// A caller uses an answer until the next one arrives.
+    pub(super) fn judge_standing_answers(&self, day: &Day) {
+        for ((host, workload), answer) in &self.standing {
+            if is_serving(day, answer.process) {
+                day.judge.borrow_mut().judge_answer(*host, *workload, &answer.addresses, "a blocking query");
+            }
+        }
+    }
+
+    fn judge_index(&mut self, day: &Day, process: SimulatedProcess, path: &str, response: &ApiResponse) {
+        let (host, Some(index)) = (day.host(process.host), response.index()) else { return };
+        let could_write = host.writable_from.get() <= host.started_at.get();
+        let known = self.indexes.insert((host.id, path.to_owned()), (index, process, could_write));
+        if let Some((highest, sender, could_write)) = known
+            && index < highest
+            && (sender == process || could_write)
+        {
+            fail(host.id, "index", format!("{path} has the index {index} after {highest}"));
+        }
+    }
+}
+
+fn is_serving(day: &Day, process: SimulatedProcess) -> bool {
+    process.state(|state| state.is_frozen) == Some(false)
+        && !day.host(process.host).is_ending.get()
+        && !day.judge.borrow().is_retired()
+}
+
+fn has_heard_peer(day: &Day, process: SimulatedProcess) -> bool {
+    process.state(|state| day.plan.east().any(|other| other != process.host && state.heard.contains(&other)))
+        == Some(true)
+}
+
+pub(super) fn health_path(workload: Workload) -> String {
+    format!("/v1/health/service/{}?passing", workload.name())
+}
+
+/// Starts the callers of an agent that has just started. Each asks at once.
+pub(super) fn start(day: &Rc<Day>, process: SimulatedProcess) {
+    if day.plan.west() == Some(process.host) {
+        return;
+    }
+    for workload in Workload::ALL {
+        day.spawn(async move |day| follow(day, process, workload).await);
+    }
+    repeat(day, process, async move |day| look_up(day, process).await);
+    repeat(day, process, async move |day| day.host(process.host).ledger.audit(day.host(process.host)).await);
+    if let Some(west) = day.plan.west() {
+        repeat(day, process, async move |day| look_west(day, process, west).await);
+    }
+}
+
+fn repeat(day: &Rc<Day>, process: SimulatedProcess, step: impl AsyncFn(&Day) + 'static) {
+    day.spawn(async move |day| {
+        while process.is_alive() {
+            step(day).await;
+            sleep(Duration::from_millis(process.random::<u64>() % 3_000)).await;
+        }
+    });
+}
+
+async fn follow(day: &Day, process: SimulatedProcess, workload: Workload) {
+    let (host, path) = (process.host, health_path(workload));
+    let mut index = day.callers.borrow().indexes.get(&(host, path.clone())).map_or(0, |known| known.0);
+    while process.is_alive() {
+        let response = get(host, &format!("{path}&index={index}&wait=60s")).await;
+        let result = response.as_ref().map(ApiResponse::instances);
+        let (Some(response), Some(Ok(addresses)), true) = (response, result, process.is_alive()) else {
+            day.callers
+                .borrow_mut()
+                .standing
+                .retain(|key, answer| *key != (host, workload) || answer.process != process);
+            sleep(Duration::from_secs(1)).await;
+            continue;
+        };
+        index = response.index().expect("has an index");
+        let is_complete = response.header("x-shoal-catalog").is_none();
+        judge_result(day, process, workload, &Ok(addresses.clone()), "a blocking query");
+        let mut callers = day.callers.borrow_mut();
+        callers.judge_index(day, process, &path, &response);
+        let same = callers
+            .standing
+            .remove(&(host, workload))
+            .filter(|last| last.process == process && last.addresses == addresses);
+        if same.is_none() {
+            tell(host, format_args!("  {} is at {addresses:?}", workload.name()));
+        }
+        if is_complete {
+            let changed_at = same.map_or(now(), |last| last.changed_at);
+            callers.standing.insert(
+                (host, workload),
+                StandingAnswer { process, addresses, received_at: now(), changed_at },
+            );
+        }
+    }
+}
+
+async fn look_up(day: &Day, process: SimulatedProcess) {
+    let (host, workload) = (process.host, Workload::ALL[usize::from(process.random::<u8>() % 4)]);
+    if process.random() {
+        if let Some(result) = dig(host, &format!("{}.service.consul", workload.name())).await {
+            judge_result(day, process, workload, &result, "DNS");
+            if let Ok(addresses) = result {
+                note_for_history(day, process, workload, addresses).await;
+            }
+        }
+        return;
+    }
+    let Some(result) = get(host, &health_path(workload)).await.map(|response| response.instances()) else {
+        return;
+    };
+    judge_result(day, process, workload, &result, "HTTP");
+    let asked_at = now();
+    sleep(WAKE_MAX).await;
+    if let (Ok(addresses), Some(last)) = (result, day.callers.borrow().standing.get(&(host, workload)))
+        && last.process == process
+        && is_serving(day, process)
+        && last.received_at < asked_at
+        && last.addresses != addresses
+    {
+        fail(
+            host,
+            "blocking query",
+            format!("it has not returned although {} is at {addresses:?}", workload.name()),
+        );
+    }
+}
+
+/// The history records routing within a second, so only an answer that stays for a while has to be in it.
+async fn note_for_history(day: &Day, process: SimulatedProcess, workload: Workload, addresses: Addresses) {
+    let margin = Duration::from_millis(1_100);
+    let unix_ms = machine(process.host, |machine| machine.unix_ms());
+    sleep(margin).await;
+    let is_steady = |last: &StandingAnswer| {
+        last.process == process
+            && last.changed_at + 2 * margin < now()
+            && (workload == Workload::Db || last.addresses == addresses)
+    };
+    if is_serving(day, process)
+        && day.callers.borrow().standing.get(&(process.host, workload)).is_some_and(is_steady)
+    {
+        day.host(process.host).witness.borrow_mut().note_answer(unix_ms, workload, addresses);
+    }
+}
+
+fn judge_result(
+    day: &Day,
+    process: SimulatedProcess,
+    workload: Workload,
+    result: &LookupResult,
+    through: &str,
+) {
+    let (host, name) = (process.host, workload.name());
+    if !is_serving(day, process) {
+        return;
+    }
+    let addresses = match result {
+        Err(error) if day.is_calm() => {
+            return fail(host, "availability", format!("{name} through {through}: {error}"));
+        }
+        Err(_) => return,
+        Ok(addresses) => addresses,
+    };
+    let has_to_wait = host != HostId(0) || day.plan.join != JoinStyle::FirstName;
+    let may_have_primary = workload != Workload::Db || host == HostId(0);
+    if has_to_wait && !has_heard_peer(day, process) && (addresses.is_empty() || !may_have_primary) {
+        fail(
+            host,
+            "denial",
+            format!("{through} has {addresses:?} for {name}, although the agent has heard from nobody"),
+        );
+    }
+    day.judge.borrow_mut().judge_answer(host, workload, addresses, through);
+}
+
+/// `far` always runs in the linked cluster, and nowhere else.
+async fn look_west(day: &Day, process: SimulatedProcess, west: HostId) {
+    let ways = [
+        "/v1/health/service/far?passing&dc=west",
+        "/v1/health/service/far?passing&dc=any",
+        "/v1/query/far/execute?dc=west",
+        "far.service.west.consul",
+        "far.service.any.consul",
+    ];
+    let (host, way) = (process.host, ways[usize::from(process.random::<u8>()) % ways.len()]);
+    let result = if way.starts_with('/') {
+        let Some(response) = get(host, way).await else { return };
+        if way == ways[0] && is_serving(day, process) {
+            day.callers.borrow_mut().judge_index(day, process, way, &response);
+        }
+        response.instances()
+    } else {
+        let Some(result) = dig(host, way).await else { return };
+        result
+    };
+    // A peer can tell of a silence from before this run.
+    let known_since =
+        if has_heard_peer(day, process) { Duration::ZERO } else { day.host(host).started_at.get() };
+    let may_have_waited =
+        now() >= known_since + SKIPPED_AFTER || machine(host, |machine| machine.clock_offset_ms != 0);
+    let may_skip = way.contains("any") && !day.is_calm() && may_have_waited;
+    match result {
+        _ if !is_serving(day, process) => {}
+        Ok(addresses)
+            if addresses == [(ip_of(west), 80).into()].into() || addresses.is_empty() && may_skip => {}
+        Ok(addresses) => fail(host, "linked denial", format!("{way} has {addresses:?}")),
+        Err(error) if day.is_calm() => fail(host, "linked availability", format!("{way}: {error}")),
+        Err(_) => {}
+    }
+}

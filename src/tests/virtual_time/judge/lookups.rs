@@ -1,0 +1,398 @@
+//! Applies the simulator's judge to real agents: its deadlines to what callers get, and its rules without a deadline to
+//! every view that an agent publishes.
+//!
+//! As in the simulator, an instance serves if its port is open and its own agent has it as passing. Whether that agent is
+//! right is judged by the ledger, after the recovery, and here for ports that it has seen fail.
+
+use crate::core::Agent;
+use crate::model::{CheckKind, CheckStatus, Incarnation, Instant, NodeName};
+use crate::sim::HostId;
+use crate::sim::parts::{
+    DefinedInstance, DoubtReason, GoneReason, InstanceState, NetworkSample, NodeKnowledge, RecentFaults,
+    ServedAddress, TrueHistory, TrueInstances, judge_preference,
+};
+use crate::view::ViewReader;
+use crate::virtual_time::host::DayHost;
+use crate::virtual_time::machine::{host_at, ip_of, machine, site};
+use crate::virtual_time::plan::{DayPlan, OutageKind, Workload};
+use crate::virtual_time::requests::Addresses;
+use crate::virtual_time::timeline::{fail, now};
+use crate::wire::frame::Epoch;
+use std::collections::BTreeMap;
+use std::net::SocketAddr;
+use std::time::Duration;
+
+const CLUSTER: &str = "east";
+/// Hosts count as separated if a smaller share of their datagrams arrives.
+const DELIVERY_MIN: f64 = 0.75;
+/// How long a serving instance may be missing. Its host may be taken for silent, and the answer may be coalesced.
+const MISSING_MAX: Duration = Duration::from_millis(2_500);
+/// An agent that is killed sooner after a change, or after its start, may have told nobody.
+const SENT_AFTER: Duration = Duration::from_millis(100);
+/// Each agent has probed all others after this time.
+const PROBED_AFTER: Duration = Duration::from_secs(5);
+/// A check that has changed this often may be damped.
+const FLAPS_MIN: u32 = 4;
+/// How soon a failed check is on the disk, and how soon the lapse of a holder.
+const CHECK_SAVED_AFTER: Duration = Duration::from_millis(1_100);
+const LAPSE_SAVED_AFTER: Duration = Duration::from_millis(100);
+
+/// An instance as its own agent has it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct OwnInstance {
+    port: u16,
+    is_healthy: bool,
+    is_drained: bool,
+}
+
+/// What the agent on a host last said about that host.
+#[derive(Default, PartialEq, Eq)]
+struct OwnClaims {
+    instances: [Option<OwnInstance>; 4],
+    epoch: Option<(Epoch, Incarnation)>,
+    has_left: bool,
+}
+
+impl OwnClaims {
+    fn of(agent: &Agent) -> Self {
+        let local = agent.local();
+        let instances = Workload::ALL.map(|workload| {
+            let service = local.services.get(workload.name())?;
+            let mut instance = OwnInstance { port: service.port, is_healthy: true, is_drained: false };
+            for check in local.checks.of(Some(&service.id)).chain(local.checks.of(None)) {
+                match check.definition.kind {
+                    CheckKind::Maintenance => instance.is_drained = true,
+                    _ => instance.is_healthy &= check.status == CheckStatus::Passing,
+                }
+            }
+            Some(instance)
+        });
+        Self { instances, epoch: agent.epoch_of(agent.identity().name.key()), has_left: agent.is_leaving() }
+    }
+}
+
+/// What one run of an agent has shown.
+struct JudgedRun {
+    view: ViewReader,
+    started_at: Duration,
+    index: u64,
+    nodes: BTreeMap<HostId, NodeKnowledge>,
+    /// When it last had an excuse for not knowing each host.
+    strangers: BTreeMap<HostId, Duration>,
+    missing_since: [BTreeMap<SocketAddr, Duration>; 4],
+}
+
+struct JudgedNode {
+    name: NodeName,
+    claims: OwnClaims,
+    claimed_at: Duration,
+    flaps: [u32; 4],
+    /// The closed ports that the agent has seen fail, and when that is on its disk.
+    seen_dead: BTreeMap<u16, Duration>,
+    run: Option<JudgedRun>,
+    /// When the last run began and ended.
+    last_run: (Duration, Duration),
+}
+
+pub(in crate::virtual_time) struct LookupJudge {
+    /// Empty once hosts change their cluster.
+    nodes: Vec<JudgedNode>,
+    truth: TrueInstances,
+    history: TrueHistory,
+    faults: RecentFaults,
+    /// How the instances stood when the truth was last updated, and whether their ports were open.
+    standings: Vec<(HostId, Workload, u16, InstanceState, bool)>,
+}
+
+fn instant() -> Instant {
+    Instant::START + now()
+}
+
+fn listens(host: HostId, port: u16) -> bool {
+    machine(host, |machine| machine.listens(port))
+}
+
+fn place(workload: Workload, addr: SocketAddr) -> ServedAddress {
+    ServedAddress { cluster: CLUSTER.to_owned(), service: workload.name().to_owned(), addr }
+}
+
+impl LookupJudge {
+    pub(in crate::virtual_time) fn new(plan: &DayPlan) -> Self {
+        let node = |HostId(number)| JudgedNode {
+            name: NodeName::new(format!("h{number}")).expect("is valid"),
+            claims: OwnClaims::default(),
+            claimed_at: Duration::ZERO,
+            flaps: [0; 4],
+            seen_dead: BTreeMap::new(),
+            run: None,
+            last_run: Default::default(),
+        };
+        let (truth, history, faults) = Default::default();
+        Self { nodes: plan.east().map(node).collect(), truth, history, faults, standings: Vec::new() }
+    }
+
+    pub(in crate::virtual_time) fn retire(&mut self) {
+        self.nodes.clear();
+    }
+
+    pub(in crate::virtual_time) const fn is_retired(&self) -> bool {
+        self.nodes.is_empty()
+    }
+
+    fn hosts(&self) -> impl Iterator<Item = HostId> + Clone + use<> {
+        (0..self.nodes.len()).map(HostId)
+    }
+
+    pub(in crate::virtual_time) fn note_start(&mut self, host: HostId, view: ViewReader) {
+        let Some(node) = self.nodes.get_mut(host.index()) else { return };
+        node.run = Some(JudgedRun {
+            view,
+            started_at: now(),
+            index: 0,
+            nodes: BTreeMap::new(),
+            strangers: BTreeMap::new(),
+            missing_since: Default::default(),
+        });
+        // A holder that has died unnoticed gets a new TTL, and so its deadline begins again.
+        if let Some(held) = &mut node.claims.instances[Workload::Api as usize] {
+            held.is_drained |= !listens(host, held.port);
+        }
+        self.learn(false);
+    }
+
+    pub(in crate::virtual_time) fn note_end(&mut self, host: &DayHost, kind: OutageKind) {
+        let Some(node) = self.nodes.get_mut(host.id.index()) else { return };
+        node.run = None;
+        node.last_run = (host.started_at.get(), now());
+        if matches!(kind, OutageKind::Kill | OutageKind::PowerCut) && now() < node.claimed_at + SENT_AFTER {
+            self.faults.unheard.insert(host.id);
+        }
+        node.seen_dead.retain(|_, saved_at| {
+            *saved_at < now() && host.sound_from.get() + 2 * CHECK_SAVED_AFTER < *saved_at
+        });
+        if kind == OutageKind::PowerCut {
+            for instance in node.claims.instances.iter_mut().flatten() {
+                instance.is_healthy = false;
+                node.seen_dead.insert(instance.port, now());
+            }
+        }
+        self.learn(true);
+    }
+
+    /// An application is about to crash.
+    pub(in crate::virtual_time) fn note_crash(&mut self, host: HostId) {
+        self.nodes[host.index()].seen_dead.retain(|port, _| !listens(host, *port));
+    }
+
+    /// The agent on `host` has published a view.
+    pub(in crate::virtual_time) fn follow_turn(&mut self, host: &DayHost, agent: &Agent) {
+        let Some(node) = self.nodes.get_mut(host.id.index()) else { return };
+        let claims = OwnClaims::of(agent);
+        if claims != node.claims {
+            node.follow_claims(host, claims);
+            self.learn(true);
+        }
+        let mut run = self.nodes[host.id.index()].run.take().expect("the agent has started");
+        let view = run.view.load();
+        if std::mem::replace(&mut run.index, view.index()) != view.index() {
+            for (owner, node) in self.hosts().zip(&self.nodes) {
+                let known = run.nodes.entry(owner).or_default();
+                if !known.was_shown() {
+                    self.faults.note_first_copy(host.id, owner, instant());
+                }
+                if let Err(how) =
+                    known.follow(&view, &node.name, agent.epoch_of(node.name.key()), &self.history)
+                {
+                    fail(host.id, "resurrection", how);
+                }
+            }
+            if let Err(how) = judge_preference(&view, Workload::Db.name()) {
+                fail(host.id, "preference", how);
+            }
+        }
+        self.nodes[host.id.index()].run = Some(run);
+    }
+
+    fn learn(&mut self, has_new_claims: bool) {
+        let mut standings = Vec::new();
+        for (host, node) in self.hosts().zip(&self.nodes) {
+            for workload in Workload::ALL {
+                let Some(own) = node.claims.instances[workload as usize] else { continue };
+                let listens = listens(host, own.port);
+                let standing = if !machine(host, |machine| machine.has_power) {
+                    InstanceState::Gone(GoneReason::Silent)
+                } else if node.claims.has_left || !own.is_healthy || own.is_drained {
+                    InstanceState::Gone(GoneReason::Withdrawn)
+                } else if listens {
+                    InstanceState::Serves {
+                        doubt: (node.flaps[workload as usize] >= FLAPS_MIN).then_some(DoubtReason::Flaps),
+                    }
+                } else {
+                    InstanceState::Gone(GoneReason::Unnoticed)
+                };
+                standings.push((host, workload, own.port, standing, listens));
+            }
+        }
+        if !has_new_claims && standings == self.standings {
+            return;
+        }
+        let defined = standings.iter().map(|&(host, workload, port, standing, listens)| DefinedInstance {
+            place: place(workload, (ip_of(host), port).into()),
+            host,
+            node: self.nodes[host.index()].name.key(),
+            id: workload.name().to_owned(),
+            listens,
+            standing,
+            is_checked: true,
+        });
+        let defined: Vec<_> = defined.collect();
+        self.history.record(
+            &defined,
+            self.nodes.iter().filter_map(|node| Some((node.name.key(), node.claims.epoch?))),
+        );
+        self.truth.update(defined, |_, _, _| InstanceState::Gone(GoneReason::Withdrawn), instant());
+        self.standings = standings;
+    }
+
+    /// Takes note of the ports, and of what the faults prevent between each pair of hosts.
+    pub(in crate::virtual_time) fn look(&mut self, is_calm: bool) {
+        self.learn(false);
+        let hosts = self.hosts();
+        let is_broken = |from: HostId, to| {
+            site(|site| {
+                site.machines[from.index()].is_frozen()
+                    || from != to && site.network.link(from, to).0 < DELIVERY_MIN
+            })
+        };
+        let are_separated = |a, b| is_broken(a, b) || is_broken(b, a);
+        // The last agent cannot tell dead hosts from a fault of its own network.
+        let is_last =
+            self.nodes.iter().filter(|node| node.run.is_some()).count() == 1 && self.nodes.len() > 2;
+        let mut separated = Vec::new();
+        for owner in hosts.clone() {
+            let node = &self.nodes[owner.index()];
+            let (name, generation) =
+                (node.name.clone(), node.claims.epoch.map(|(epoch, _)| epoch.generation()));
+            let (is_running, has_left) = (node.run.is_some(), node.claims.has_left);
+            let has_closed_port = node.claims.instances.iter().flatten().any(|own| !listens(owner, own.port));
+            // An agent checks only the ports of a member that has answered one of its probes.
+            let has_probed =
+                |run: &JudgedRun| run.started_at.max(node.last_run.0) + PROBED_AFTER < node.last_run.1;
+            let mut is_hidden = !self.nodes.iter().filter_map(|other| other.run.as_ref()).any(has_probed);
+            let mut is_heard = false;
+            for host in hosts.clone() {
+                let run = self.nodes[host.index()].run.as_mut();
+                let known = run
+                    .as_ref()
+                    .and_then(|run| Some(run.view.load().member(name.as_str())?.member.generation));
+                let is_apart = are_separated(host, owner);
+                let is_stranger = known != generation && run.is_some() && !is_calm;
+                is_hidden |= is_apart;
+                is_heard |= host != owner && !is_apart && known == generation;
+                if is_apart
+                    || is_stranger
+                    || host != owner && (is_last || self.faults.unheard.contains(&owner))
+                {
+                    separated.push((host, owner));
+                }
+                if let (Some(run), true) = (run, self.faults.unchecked.contains(&owner)) {
+                    run.strangers.insert(owner, now());
+                }
+            }
+            if is_running {
+                self.faults.unchecked.remove(&owner);
+                if !is_heard && !is_calm {
+                    self.faults.unheard.insert(owner);
+                } else if !has_left {
+                    self.faults.unheard.remove(&owner);
+                }
+            } else if is_hidden || has_closed_port || self.faults.lost(owner) > 0 {
+                self.faults.unchecked.insert(owner);
+            }
+        }
+        let lost = hosts.map(|host| machine(host, |machine| machine.lost)).collect();
+        self.faults.note(
+            NetworkSample { at: instant(), lost, lag: Duration::ZERO, blocks_a_join: false },
+            separated.into_iter(),
+        );
+    }
+
+    /// Judges what a caller on `host` has for a service.
+    pub(in crate::virtual_time) fn judge_answer(
+        &mut self,
+        host: HostId,
+        workload: Workload,
+        answer: &Addresses,
+        through: &str,
+    ) {
+        let Self { nodes, truth, faults, .. } = self;
+        let Some(run) = &mut nodes[host.index()].run else { return };
+        let delay = |owner| if faults.separate(host, owner) { now() } else { faults.delay(host, owner) };
+        for addr in answer {
+            if let Err(why) = truth.may_give_out(&place(workload, *addr), delay, instant()) {
+                fail(host, "gone instance", format!("{through} has {} at {addr}, {why}", workload.name()));
+            }
+        }
+        let before = std::mem::take(&mut run.missing_since[workload as usize]);
+        for (addr, owner, doubt) in truth.serving(CLUSTER, workload.name(), instant()) {
+            let is_standby =
+                workload == Workload::Db && answer.iter().any(|other| host_at(other.ip()) <= Some(owner));
+            let is_stranger =
+                run.strangers.get(&owner).is_some_and(|at| now() < *at + Duration::from_secs(1));
+            if answer.contains(&addr)
+                || is_standby
+                || is_stranger
+                || faults.separate(host, owner)
+                || doubt.is_some() && !answer.is_empty()
+            {
+                continue;
+            }
+            let since = before.get(&addr).copied().unwrap_or(now());
+            if now() > since + MISSING_MAX + delay(owner) {
+                fail(
+                    host,
+                    "missing instance",
+                    format!("{through} has lacked {} at {addr} since {since:?}", workload.name()),
+                );
+            }
+            run.missing_since[workload as usize].insert(addr, since);
+        }
+    }
+}
+
+impl JudgedNode {
+    fn follow_claims(&mut self, host: &DayHost, claims: OwnClaims) {
+        for workload in Workload::ALL {
+            let healthy_port = |claims: &OwnClaims| {
+                claims.instances[workload as usize]
+                    .filter(|own| own.is_healthy && !own.is_drained)
+                    .map(|own| own.port)
+            };
+            let (before, after) = (healthy_port(&self.claims), healthy_port(&claims));
+            if before == after {
+                continue;
+            }
+            host.on_change.notify_waiters();
+            self.flaps[workload as usize] += 1;
+            let has_failed = claims.instances[workload as usize].is_none_or(|own| !own.is_healthy);
+            if let Some(port) = before.filter(|port| {
+                has_failed && !listens(host.id, *port) && host.writable_from.get() + CHECK_SAVED_AFTER < now()
+            }) {
+                self.seen_dead.insert(
+                    port,
+                    now() + if workload == Workload::Api { LAPSE_SAVED_AFTER } else { CHECK_SAVED_AFTER },
+                );
+            }
+            if let Some(port) =
+                after.filter(|port| self.seen_dead.remove(port).is_some() && !listens(host.id, *port))
+            {
+                fail(
+                    host.id,
+                    "dead port",
+                    format!("{} passes again, although port {port} has stayed closed", workload.name()),
+                );
+            }
+        }
+        (self.claims, self.claimed_at) = (claims, now());
+    }
+}

@@ -1,0 +1,11 @@
+//! The rules of a day. `docs/internals/virtual-time.md` lists them.
+
+mod history;
+mod ledger;
+mod lookups;
+mod recovery;
+
+pub(super) use history::{HistoryWitness, question_history};
+pub(super) use ledger::{OperatorWrite, WriteLedger};
+pub(super) use lookups::LookupJudge;
+pub(super) use recovery::await_recovery;

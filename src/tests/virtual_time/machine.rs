@@ -1,0 +1,250 @@
+//! The simulated hosts, and the simulator's network between them.
+
+use super::disk::SimulatedDisk;
+use super::process::ProcessState;
+use super::timeline::{self, now};
+use crate::os::DeliveryFailure;
+use crate::sim::parts::SimNetwork;
+use crate::sim::{Conditions, HostId, seed};
+use rand::rngs::SmallRng;
+use std::cell::RefCell;
+use std::collections::{BTreeMap, VecDeque};
+use std::net::{IpAddr, SocketAddr};
+use std::task::{Poll, Waker};
+use std::time::Duration;
+
+/// What correct clocks show when a day begins.
+const FIRST_UNIX_MS: i64 = 1_800_000_000_000;
+/// A socket drops further datagrams.
+const QUEUED_MAX: usize = 512;
+/// How long the search for a host without power takes, until the network reports that it is unreachable.
+const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(3);
+
+thread_local! {
+    static SITE: RefCell<Option<Site>> = const { RefCell::new(None) };
+}
+
+pub(super) struct Site {
+    pub(super) machines: Vec<Machine>,
+    pub(super) network: SimNetwork,
+    /// Numbers tasks and sockets.
+    issued: u64,
+}
+
+pub(super) struct Machine {
+    pub(super) rng: SmallRng,
+    pub(super) has_power: bool,
+    pub(super) boots: usize,
+    pub(super) clock_offset_ms: i64,
+    pub(super) disk: SimulatedDisk,
+    pub(super) agent: Option<ProcessState>,
+    pub(super) sockets: BTreeMap<u16, SocketQueues>,
+    /// Until when nothing listens at a port. A multiple of 1,000 stands for the following ports too.
+    pub(super) closed_until: BTreeMap<u16, Duration>,
+    pub(super) resolver_fails_until: Duration,
+    pub(super) proxy_fails_until: Duration,
+    /// The rendered file as the proxy last read it.
+    pub(super) proxy_config: Option<String>,
+    /// Datagrams from or to this host that got lost, or went to a frozen agent.
+    pub(super) lost: u64,
+}
+
+/// Replaces this thread's hosts.
+pub(super) fn set_site(site: Option<Site>) {
+    SITE.set(site);
+}
+
+pub(super) fn site<T>(edit: impl FnOnce(&mut Site) -> T) -> T {
+    SITE.with_borrow_mut(|site| edit(site.as_mut().expect("a day is running")))
+}
+
+pub(super) fn machine<T>(host: HostId, edit: impl FnOnce(&mut Machine) -> T) -> T {
+    site(|site| edit(&mut site.machines[host.index()]))
+}
+
+pub(super) fn ip_of(host: HostId) -> IpAddr {
+    [10, 0, 0, 100 + host.index() as u8].into()
+}
+
+pub(super) fn host_at(ip: IpAddr) -> Option<HostId> {
+    match ip {
+        IpAddr::V4(ip) if ip.is_private() => Some(HostId(usize::from(ip.octets()[3] - 100))),
+        _ => None,
+    }
+}
+
+impl Site {
+    pub(super) fn new(seed: u64, hosts: usize, conditions: Conditions) -> Self {
+        let machine = |number| Machine {
+            rng: seed::stream(seed, "machine", number),
+            has_power: false,
+            boots: 0,
+            clock_offset_ms: 0,
+            disk: SimulatedDisk::new(seed::stream(seed, "disk", number)),
+            agent: None,
+            sockets: BTreeMap::new(),
+            closed_until: BTreeMap::new(),
+            resolver_fails_until: Duration::ZERO,
+            proxy_fails_until: Duration::ZERO,
+            proxy_config: None,
+            lost: 0,
+        };
+        Self {
+            machines: (0..hosts as u64).map(machine).collect(),
+            network: SimNetwork::new(seed, conditions),
+            issued: 0,
+        }
+    }
+
+    pub(super) const fn next_number(&mut self) -> u64 {
+        self.issued += 1;
+        self.issued
+    }
+
+    fn send(&mut self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
+        let (Some(sender), Some(receiver)) = (host_at(from.ip()), host_at(to.ip())) else { return };
+        if sender == receiver {
+            self.machines[receiver.index()].deliver(from, to, bytes.to_vec());
+            return;
+        }
+        let passage = self.network.send(sender, receiver, bytes.len());
+        if passage.first.is_none() || self.machines[receiver.index()].is_frozen() {
+            self.machines[sender.index()].lost += 1;
+            self.machines[receiver.index()].lost += 1;
+        }
+        let reports = self.network.conditions().unreachable_reports && !self.network.is_cut(receiver, sender);
+        for delay in passage.first.into_iter().chain(passage.second) {
+            let bytes = bytes.to_vec();
+            tokio::spawn(async move {
+                tokio::time::sleep(delay).await;
+                let failure = machine(receiver, |machine| machine.deliver(from, to, bytes));
+                if let (Some(failure), true) = (failure, reports) {
+                    tokio::time::sleep(if failure == DeliveryFailure::PortClosed {
+                        delay
+                    } else {
+                        NEIGHBOUR_TIMEOUT
+                    })
+                    .await;
+                    machine(sender, |machine| machine.report(from, to, failure));
+                }
+            });
+        }
+    }
+}
+
+impl Machine {
+    pub(super) fn unix_ms(&self) -> u64 {
+        (FIRST_UNIX_MS + self.clock_offset_ms + now().as_millis() as i64).cast_unsigned()
+    }
+
+    pub(super) fn listens(&self, port: u16) -> bool {
+        let is_open = |port| self.closed_until.get(&port).is_none_or(|until| *until <= now());
+        self.has_power && is_open(port) && is_open(port - port % 1_000)
+    }
+
+    pub(super) fn is_frozen(&self) -> bool {
+        self.agent.as_ref().is_some_and(|agent| agent.is_frozen)
+    }
+
+    fn deliver(&mut self, from: SocketAddr, to: SocketAddr, bytes: Vec<u8>) -> Option<DeliveryFailure> {
+        let Some(socket) = self.sockets.get_mut(&to.port()) else {
+            return Some(if self.has_power {
+                DeliveryFailure::PortClosed
+            } else {
+                DeliveryFailure::HostUnreachable
+            });
+        };
+        if socket.datagrams.len() < QUEUED_MAX {
+            socket.datagrams.push_back((from, bytes));
+            socket.readers.drain(..).for_each(Waker::wake);
+        }
+        if let Some(agent) = &mut self.agent {
+            agent.heard.extend(host_at(from.ip()));
+        }
+        None
+    }
+
+    fn report(&mut self, from: SocketAddr, to: SocketAddr, failure: DeliveryFailure) {
+        if let Some(socket) = self.sockets.get_mut(&from.port()) {
+            socket.reports.push_back((to, failure));
+            socket.readers.drain(..).for_each(Waker::wake);
+        }
+    }
+}
+
+#[derive(Default)]
+pub(super) struct SocketQueues {
+    number: u64,
+    datagrams: VecDeque<(SocketAddr, Vec<u8>)>,
+    reports: VecDeque<(SocketAddr, DeliveryFailure)>,
+    readers: Vec<Waker>,
+}
+
+/// A UDP socket. It does nothing once the agent on its host has ended.
+#[derive(Debug)]
+pub(crate) struct SimulatedSocket {
+    host: HostId,
+    port: u16,
+    number: u64,
+}
+
+impl SimulatedSocket {
+    /// Port 0 chooses a free one.
+    pub(super) fn bind(host: HostId, port: u16) -> Self {
+        let number = site(Site::next_number);
+        let port = if port == 0 { 30_000 + (number % 30_000) as u16 } else { port };
+        machine(host, |machine| {
+            machine.sockets.insert(port, SocketQueues { number, ..SocketQueues::default() })
+        });
+        Self { host, port, number }
+    }
+
+    fn queues<T>(&self, edit: impl FnOnce(&mut SocketQueues) -> T) -> Option<T> {
+        machine(self.host, |machine| {
+            machine.sockets.get_mut(&self.port).filter(|queues| queues.number == self.number).map(edit)
+        })
+    }
+
+    pub(crate) fn addr(&self) -> SocketAddr {
+        (ip_of(self.host), self.port).into()
+    }
+
+    pub(crate) async fn ready(&self) {
+        std::future::poll_fn(|cx| {
+            let poll = self.queues(|queues| {
+                if !queues.datagrams.is_empty() || !queues.reports.is_empty() {
+                    return Poll::Ready(());
+                }
+                queues.readers.push(cx.waker().clone());
+                Poll::Pending
+            });
+            poll.unwrap_or(Poll::Pending)
+        })
+        .await;
+    }
+
+    pub(crate) fn receive(&self, buffer: &mut [u8]) -> Option<(usize, SocketAddr)> {
+        let (from, bytes) = self.queues(|queues| queues.datagrams.pop_front())??;
+        buffer[..bytes.len()].copy_from_slice(&bytes);
+        Some((bytes.len(), from))
+    }
+
+    pub(crate) fn next_report(&self) -> Option<(SocketAddr, DeliveryFailure)> {
+        self.queues(|queues| queues.reports.pop_front())?
+    }
+
+    pub(crate) fn send(&self, to: SocketAddr, bytes: &[u8]) {
+        if self.queues(|_| ()).is_some() {
+            timeline::trace(bytes);
+            site(|site| site.send(self.addr(), to, bytes));
+        }
+    }
+}
+
+impl Drop for SimulatedSocket {
+    fn drop(&mut self) {
+        if self.queues(|_| ()).is_some() {
+            machine(self.host, |machine| machine.sockets.remove(&self.port));
+        }
+    }
+}

@@ -1,0 +1,175 @@
+//! Days that are written by hand: the shrunk schedules of bugs, and tests that would otherwise wait in real time.
+
+use super::day::{Day, run_with};
+use super::disk::DiskFault::{Full, ReadOnly};
+use super::plan::DayAction::{self, Deploy, Disk, Drain, Freeze, Outage, Partition, Register, StepClock};
+use super::plan::OutageKind::{Kill, Leave, PowerCut, Stop};
+use super::plan::OutageTiming::AtOnce;
+use super::plan::{DayEvent, DayPlan, Workload};
+use super::requests::{dig, get, get_json, insist};
+use super::timeline::{Timeline, now};
+use crate::sim::HostId;
+use serde_json::{Value, json};
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+const FIRST: HostId = HostId(0);
+const REGISTER: &str = "/v1/agent/service/register";
+const PASSING: &str = "/v1/health/service/cart?passing";
+
+const fn seconds(count: u64) -> Duration {
+    Duration::from_secs(count)
+}
+
+fn passes(plan: &DayPlan, epilogue: impl AsyncFnOnce(&Rc<Day>) + Send) -> Timeline {
+    let timeline = run_with(plan, epilogue);
+    assert!(timeline.broken.is_none(), "{}", timeline.text);
+    timeline
+}
+
+/// Has the judge watch these events on the second of two hosts. Each has its start and its duration in seconds.
+fn judge(events: &[(u64, DayAction, u64)]) {
+    let event =
+        |&(at, action, lasts)| DayEvent { at: seconds(at), host: HostId(1), action, lasts: seconds(lasts) };
+    passes(&DayPlan { events: events.iter().map(event).collect(), ..DayPlan::calm(2) }, async |_| ());
+}
+
+/// Runs a script on a cluster that has settled. The script judges lookups itself.
+fn script(plan: &DayPlan, script: impl AsyncFnOnce(&Rc<Day>) + Send) -> Timeline {
+    passes(plan, async |day| {
+        day.judge.borrow_mut().retire();
+        script(day).await;
+    })
+}
+
+/// Begins an event. The result can be awaited for its end.
+fn begin(day: &Rc<Day>, host: usize, action: DayAction, lasts: u64) -> tokio::task::JoinHandle<()> {
+    let event = DayEvent { at: now(), host: HostId(host), action, lasts: seconds(lasts) };
+    day.spawn(async move |day| day.carry_out(event).await)
+}
+
+async fn list(path: &str) -> Vec<Value> {
+    serde_json::from_value(get_json(FIRST, path).await.unwrap()).unwrap()
+}
+
+#[test]
+fn rendered_file_catches_up_after_a_full_disk() {
+    judge(&[(10, Disk(Full(0)), 20), (11, Deploy, 0)]);
+}
+
+#[test]
+fn clean_stop_on_a_full_disk_is_no_crash() {
+    judge(&[(10, Disk(Full(0)), 5), (11, Outage(Stop, AtOnce), 5)]);
+}
+
+#[test]
+fn drain_on_a_full_disk_survives_every_kind_of_restart() {
+    let drains = [None, Some(Workload::Web), Some(Workload::Api)].map(|subject| (11, Drain(subject), 20));
+    let restarts =
+        [(15, Stop), (18, Kill), (21, PowerCut), (33, Kill)].map(|(at, kind)| (at, Outage(kind, AtOnce), 1));
+    judge(&[&[(10, Disk(Full(0)), 15)], &drains[..], &restarts[..]].concat());
+}
+
+#[test]
+fn index_keeps_rising_when_the_clock_goes_back() {
+    judge(&[
+        (5, StepClock { ms: -3_600_000 }, 0),
+        (6, Outage(Kill, AtOnce), 0),
+        (9, Outage(PowerCut, AtOnce), 1),
+    ]);
+}
+
+#[test]
+fn run_that_cannot_save_its_generation_does_not_share_it_with_the_next() {
+    judge(&[
+        (9, StepClock { ms: -3_600_000 }, 0),
+        (10, Disk(ReadOnly), 20),
+        (11, Outage(Kill, AtOnce), 0),
+        (12, Deploy, 0),
+        (24, Outage(Kill, AtOnce), 40),
+        (65, Register, 0),
+    ]);
+}
+
+#[test]
+fn agent_that_leaves_unheard_does_not_spin() {
+    judge(&[(10, Partition(HostId(1)), 10), (11, Outage(Leave, AtOnce), 1)]);
+}
+
+#[test]
+fn frozen_agent_does_not_blame_its_holders() {
+    let timeline = script(&DayPlan::calm(1), async |day| {
+        insist(
+            FIRST,
+            "/v1/shoal/holders/1",
+            &json!({"Service": {"Name": "cart", "Port": 80, "Check": {"TTL": "2s"}}}),
+        )
+        .await;
+        begin(day, 0, Freeze, 4).await.unwrap();
+        sleep(Duration::from_millis(100)).await;
+        assert_eq!(list(PASSING).await[0]["Service"]["Port"], 80);
+        sleep(seconds(2)).await;
+        assert!(list(PASSING).await.is_empty());
+    });
+    assert!(timeline.text.contains("did not run"));
+}
+
+#[test]
+fn ttl_that_ended_while_the_agent_was_down_is_logged_once_and_listed_as_late() {
+    let timeline = script(&DayPlan::calm(1), async |day| {
+        insist(FIRST, REGISTER, &json!({"Name": "cart", "Check": {"TTL": "2s", "Status": "passing"}})).await;
+        for _ in 0..2 {
+            begin(day, 0, Outage(Stop, AtOnce), 3).await.unwrap();
+            sleep(seconds(1)).await;
+            let events = list("/v1/shoal/history?service=cart").await;
+            let expiries = events.iter().filter(|event| event["event"] == "check-critical");
+            assert_eq!(Vec::from_iter(expiries.map(|event| &event["detail"])), ["TTL expired"]);
+            let mut since_start = events.iter().rev().take_while(|event| event["event"] != "agent-started");
+            assert!(since_start.all(|event| event["late"] == true), "{events:?}");
+        }
+    });
+    assert_eq!(timeline.text.matches(r#"a check is critical check="service:cart""#).count(), 1);
+}
+
+#[test]
+fn instances_that_nobody_can_check_are_a_last_resort() {
+    script(&DayPlan::calm(4), async |day| {
+        for host in [1, 2] {
+            insist(HostId(host), REGISTER, &json!({"Name": "cart"})).await;
+        }
+        sleep(seconds(1)).await;
+        assert_eq!(list(PASSING).await.len(), 2);
+        // The first failure withdraws half of the instances, so the second withdraws none.
+        for (host, status) in [(1, "passing"), (2, "warning")] {
+            begin(day, host, Outage(Kill, AtOnce), 60);
+            sleep(seconds(10)).await;
+            let [only] = &list(PASSING).await[..] else { panic!("expected one instance") };
+            let check = &only["Checks"][0];
+            assert_eq!(
+                [&only["Node"]["Node"], &check["CheckID"], &check["Status"]],
+                ["h2", "serfHealth", status]
+            );
+        }
+        let metrics = get(FIRST, "/metrics").await.unwrap().body;
+        assert!(String::from_utf8_lossy(&metrics).contains("\nshoal_catalog_instances_last_resort 1\n"));
+    });
+}
+
+#[test]
+fn failover_returns_an_error_until_a_cluster_that_was_never_heard_is_skipped() {
+    script(&DayPlan { has_link: true, ..DayPlan::calm(1) }, async |day| {
+        let anywhere =
+            async |name| get(FIRST, &format!("/v1/health/service/{name}?passing&dc=any")).await.unwrap();
+        day.host(FIRST)
+            .write("services.toml", "[[query]]\nname = 'q'\nservice = 'far'\nfailover = { nearest_n = 1 }");
+        begin(day, 1, Outage(PowerCut, AtOnce), 60);
+        begin(day, 0, Outage(Stop, AtOnce), 1).await.unwrap();
+        assert_eq!(anywhere("web").await.instances().unwrap().len(), 1);
+        assert_eq!(anywhere("far").await.status, 503);
+        assert_eq!(get(FIRST, "/v1/query/q/execute").await.unwrap().status, 503);
+        assert_eq!(dig(FIRST, "far.service.any.consul").await, Some(Err("SERVFAIL".to_owned())));
+        sleep(seconds(10)).await;
+        assert_eq!(anywhere("far").await.instances(), Ok([].into()));
+    });
+}
