@@ -136,13 +136,14 @@ fn full_disk_refuses_registrations_and_keeps_the_old_state() {
     };
     let journal = full("data/journal.new");
     assert_eq!(agent.put("/v1/agent/service/register", WEB).status, 200);
+    assert_eq!(agent.put("/v1/agent/service/register", &WEB.replace("web", "kept")).status, 200);
     let before = std::fs::read(place.path("data/state")).expect("is there");
     let new = full("data/state.new");
     let refused = agent.put("/v1/agent/service/register", &WEB.replace("web", "late"));
     assert_eq!(refused.status, 500, "{refused:?}");
     assert!(refused.body.contains("No space left on device"), "{refused:?}");
     assert!(refused.body.contains("nothing was changed"), "{refused:?}");
-    assert_eq!(services(&agent), BTreeSet::from(["web".to_owned()]));
+    assert_eq!(services(&agent), BTreeSet::from(["kept".to_owned(), "web".to_owned()]));
     // Heartbeats and queries need no disk.
     assert_eq!(agent.put("/v1/agent/check/fail/service:web", "").status, 200);
     agent.get_until("/v1/health/service/web", |s| s[0]["Checks"][1]["Status"] == "critical");
@@ -153,19 +154,19 @@ fn full_disk_refuses_registrations_and_keeps_the_old_state() {
         withdrawn.contains(" 200 ") && withdrawn.contains("x-shoal-warning: not saved yet"),
         "{withdrawn}"
     );
-    assert_eq!(services(&agent), BTreeSet::new());
+    assert_eq!(services(&agent), BTreeSet::from(["kept".to_owned()]));
     assert_eq!(std::fs::read(place.path("data/state")).expect("is there"), before);
-    // A killed agent comes back with the old state and logs the problem. Once there is room, everything works
-    // again.
+    // A killed agent comes back with the old state and the withdrawal, and logs the problem. Once there is room,
+    // everything works again.
     agent.kill();
     let agent = place.start("one", &[]);
-    assert_eq!(services(&agent), BTreeSet::from(["web".to_owned()]));
+    assert_eq!(services(&agent), BTreeSet::from(["kept".to_owned()]));
     assert!(agent.log().contains("cannot write the state file; continuing with the saved state"));
     agent.kill();
     std::fs::remove_file(&new).expect("removes");
     std::fs::remove_file(&journal).expect("removes");
     let agent = place.start("one", &[]);
-    assert_eq!(services(&agent), BTreeSet::from(["web".to_owned()]));
+    assert_eq!(services(&agent), BTreeSet::from(["kept".to_owned()]));
     assert_eq!(agent.put("/v1/agent/service/register", &WEB.replace("web", "late")).status, 200);
 }
 
