@@ -168,6 +168,22 @@ fn agent_that_reaches_nobody_waits_until_an_operator_ends_it() {
 }
 
 #[test]
+fn ready_contact_that_dies_during_the_pull_is_not_waited_for() {
+    for half_ms in 1..12 {
+        let mut hosts = Hosts::established(3, 1);
+        let (second, third) = (hosts.kill(2), hosts.kill(3));
+        hosts.start(3, third);
+        hosts.run(half_ms * MS / 2);
+        let first = hosts.kill(1);
+        hosts.run(10 * SECOND);
+        hosts.start(2, second);
+        hosts.start(1, first);
+        hosts.run(10 * SECOND);
+        assert!(hosts.are_ready(), "after {half_ms} half milliseconds");
+    }
+}
+
+#[test]
 fn missing_members_count_as_failed_sooner_if_most_have_responded() {
     let config = Config::default();
     for (back, wait) in [(3, config.restart_grace), (2, config.verify_max), (1, config.verify_max)] {

@@ -83,8 +83,9 @@ struct PeerSearch {
     is_stopped: bool,
     /// Whether this agent's own search is over, as of the last input.
     is_over: bool,
-    /// Whether a ready member has admitted this node. Only that catalog will do then, for this agent and for those that ask it.
-    has_found_catalog: bool,
+    /// A ready member that has admitted this node. While it is live and ready, only such a catalog will do, for this agent and
+    /// for those that ask it.
+    ready_contact: Option<NodeKey>,
     /// The best that a member had said before a pull from it succeeded.
     pulled: Option<CatalogReadiness>,
     /// Contacts that last said [`CatalogReadiness::Waiting`].
@@ -116,7 +117,7 @@ impl CatalogBootstrap {
             sources: PeerSources::new(has_names, cx.config.has_join_program(), cx.own.addr(), cx.now),
             is_stopped: false,
             is_over: false,
-            has_found_catalog: false,
+            ready_contact: None,
             pulled: None,
             waiting: BTreeSet::new(),
             tables_since: None,
@@ -155,7 +156,7 @@ impl CatalogBootstrap {
     /// What to tell a node that this agent admits.
     pub(super) fn readiness(&self, now: Instant) -> CatalogReadiness {
         match &self.search {
-            Some(search) if search.is_over && !search.has_found_catalog => CatalogReadiness::Willing,
+            Some(search) if search.is_over && search.ready_contact.is_none() => CatalogReadiness::Willing,
             Some(_) => CatalogReadiness::Waiting,
             None if now < self.presumed_until => CatalogReadiness::Presumed,
             None => CatalogReadiness::Complete,
@@ -215,7 +216,11 @@ impl CatalogBootstrap {
     /// The member `by` has admitted this node.
     pub(super) fn handle_welcome(&mut self, by: NodeKey, readiness: CatalogReadiness) {
         let Some(search) = &mut self.search else { return };
-        search.has_found_catalog |= readiness >= CatalogReadiness::Presumed;
+        if readiness >= CatalogReadiness::Presumed {
+            search.ready_contact = Some(by);
+        } else {
+            search.ready_contact.take_if(|key| *key == by);
+        }
         if readiness != CatalogReadiness::Waiting {
             search.waiting.remove(&by);
         } else if search.waiting.len() < WAITING_MAX {
@@ -321,12 +326,14 @@ impl PeerSearch {
         if running.is_some() {
             return false;
         }
-        self.waiting.retain(|key| peers.get(*key).is_some_and(|peer| peer.state.is_live()));
+        let is_live = |key: &NodeKey| peers.get(*key).is_some_and(|peer| peer.state.is_live());
+        self.waiting.retain(is_live);
+        self.ready_contact = self.ready_contact.filter(is_live);
         let is_first = self.remembered.is_empty() && self.sources.name_nobody();
         let has_nobody_to_ask = self.is_stopped || is_first || peers.live().is_empty();
         let do_contacts_agree = match self.pulled {
             Some(CatalogReadiness::Presumed | CatalogReadiness::Complete) => true,
-            Some(CatalogReadiness::Willing) => self.waiting.is_empty() && !self.has_found_catalog,
+            Some(CatalogReadiness::Willing) => self.waiting.is_empty() && self.ready_contact.is_none(),
             Some(CatalogReadiness::Waiting) | None => false,
         };
         self.is_over && (has_nobody_to_ask || do_contacts_agree)
@@ -344,11 +351,16 @@ impl PeerSearch {
         }
     }
 
-    /// The contacts that were still waiting, and a random member in case that one is complete.
+    /// The contacts that this agent waits for, and a random member in case that one is complete.
     fn poll(&mut self, members: &MemberList, cx: &mut Cx) -> Vec<SocketAddr> {
         self.poll_at = cx.now + self.poll_pause;
         self.poll_pause = (self.poll_pause * 2).min(CatalogState::SEARCH_TIME);
-        let waiting = self.waiting.iter().filter_map(|key| members.peers().get(*key)).map(|peer| peer.addr);
+        let waiting = self
+            .waiting
+            .iter()
+            .chain(&self.ready_contact)
+            .filter_map(|key| members.peers().get(*key))
+            .map(|peer| peer.addr);
         let mut addrs: BTreeSet<SocketAddr> = waiting.collect();
         addrs.extend(members.random_addrs(1, &mut cx.rng));
         addrs.into_iter().collect()
