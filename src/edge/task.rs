@@ -3,6 +3,10 @@
 #[cfg(test)]
 use super::simulated;
 use std::io;
+use std::pin::pin;
+use std::sync::Arc;
+use std::task::{Context, Wake, Waker};
+use std::time::Duration;
 use tokio::runtime::{Builder, EnterGuard, Runtime};
 use tokio::task::JoinHandle;
 
@@ -34,6 +38,31 @@ pub(crate) async fn block<T>(work: impl FnOnce() -> T) -> T {
         return process.block(work).await;
     }
     work()
+}
+
+/// Blocks the calling [`TaskThread`] until `event` is ready or `limit` is over. A timer of Tokio would wake the thread once more
+/// for each level of its wheel that the deadline moves down.
+pub(crate) async fn block_for(limit: Duration, event: impl Future<Output = ()>) {
+    #[cfg(test)]
+    if simulated().is_some() {
+        return drop(tokio::time::timeout(limit, event).await);
+    }
+    let waker = Waker::from(Arc::new(ThreadWaker(std::thread::current())));
+    let deadline = super::monotonic_time() + limit;
+    let mut event = pin!(event);
+    while event.as_mut().poll(&mut Context::from_waker(&waker)).is_pending()
+        && let Some(left) = deadline.checked_duration_since(super::monotonic_time())
+    {
+        std::thread::park_timeout(left);
+    }
+}
+
+struct ThreadWaker(std::thread::Thread);
+
+impl Wake for ThreadWaker {
+    fn wake(self: Arc<Self>) {
+        self.0.unpark();
+    }
 }
 
 /// Runs `work` on one of the runtime's threads for blocking calls.

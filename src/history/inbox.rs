@@ -2,11 +2,11 @@
 
 use super::authors::ChangeAuthor;
 use super::event::{GapReason, HistoryEvent};
+use crate::edge::task::block_for;
 use crate::view::{Observation, View};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, oneshot};
-use tokio::time::timeout;
 
 /// Observations that wait for the recorder. Further ones become a gap.
 pub(super) const WAITING_MAX: usize = 131_072;
@@ -120,10 +120,10 @@ impl HistoryInbox {
     pub(super) async fn wait(&self, pause: Duration, limit: Option<Duration>) {
         let work = self.until(&self.work, FeedBatch::has_work);
         match limit {
-            Some(limit) => drop(timeout(limit.saturating_sub(pause), work).await),
+            Some(limit) => block_for(limit.saturating_sub(pause), work).await,
             None => work.await,
         }
-        drop(timeout(pause, self.until(&self.urgency, |batch| batch.is_urgent() || batch.needs_room)).await);
+        block_for(pause, self.until(&self.urgency, |batch| batch.is_urgent() || batch.needs_room)).await;
     }
 
     async fn until(&self, signal: &Notify, holds: fn(&FeedBatch) -> bool) {
