@@ -200,19 +200,6 @@ fn each_fate_of_a_member_has_its_own_name_and_its_gap() {
 }
 
 #[test]
-fn agent_that_hears_nobody_records_a_gap() {
-    let (_places, agents) = cluster("");
-    let gap = |events: &Value| list(events).iter().find(|it| it["reason"] == "cut-off").cloned();
-    agents[1..].iter().for_each(|agent| agent.signal(Signal::SIGSTOP));
-    let open = gap(&agents[0].get_until(HISTORY, |events| gap(events).is_some())).expect("it was found");
-    assert_eq!(open["until_unix_ms"], Value::Null);
-    agents[1..].iter().for_each(|agent| agent.signal(Signal::SIGCONT));
-    let closed =
-        agents[0].get_until(HISTORY, |events| gap(events).is_some_and(|gap| gap["until_unix_ms"].is_u64()));
-    assert_eq!(gap(&closed).map(|gap| gap["at"].clone()), Some(open["at"].clone()));
-}
-
-#[test]
 fn kill_during_writes_keeps_a_prefix_of_the_events_and_shows_a_gap() {
     let (place, mut rng, mut kept) = (Place::new(), SmallRng::seed_from_u64(3), Vec::new());
     let mut agent = place.start("n0", &[]);

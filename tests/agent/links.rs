@@ -4,33 +4,6 @@ use crate::support::{self, PATIENCE, Place};
 use std::fs;
 
 #[test]
-fn restarted_gateway_returns_an_error_until_it_has_the_linked_services() {
-    let (us, eu) = (Place::new(), Place::new());
-    let flags = |place: &Place, own: &str, link: String| {
-        fs::write(
-            place.path("link.toml"),
-            format!("allow_plaintext = true\n[[link]]\nexport = [\"db\"]\n{link}"),
-        )
-        .expect("is written");
-        ["--cluster", own, "--config", &place.path("link.toml").display().to_string()].map(str::to_owned)
-    };
-    let far_flags = flags(&eu, "eu", "cluster = \"us\"".to_owned());
-    let far = eu.start("far", &far_flags.each_ref().map(String::as_str));
-    assert_eq!(far.put("/v1/agent/service/register", r#"{"Name": "db"}"#).status, 200);
-    let near_flags = flags(&us, "us", format!("cluster = \"eu\"\njoin = [{:?}]", far.gossip()));
-    let mut gossip = "127.0.0.1:0".to_owned();
-    for _ in 0..2 {
-        let near = us.start_at("near", &gossip, &near_flags.each_ref().map(String::as_str));
-        let first = support::poll(PATIENCE, || {
-            Some(near.get("/v1/health/service/db?dc=eu")).filter(|it| it.status == 200)
-        });
-        assert_eq!(first.unwrap_or_else(|| panic!("{}", near.log())).json()[0]["Service"]["ID"], "db");
-        gossip = near.gossip();
-        near.kill();
-    }
-}
-
-#[test]
 fn reload_asks_for_a_restart_while_the_gateway_tag_differs_from_that_at_the_start() {
     let place = Place::new();
     let file = place.path("link.toml");

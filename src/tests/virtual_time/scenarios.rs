@@ -173,3 +173,38 @@ fn failover_returns_an_error_until_a_cluster_that_was_never_heard_is_skipped() {
         assert_eq!(anywhere("far").await.instances(), Ok([].into()));
     });
 }
+
+#[test]
+fn restarted_gateway_returns_an_error_until_it_has_the_linked_services() {
+    script(&DayPlan { has_link: true, ..DayPlan::calm(1) }, async |day| {
+        for silence in [0, 45] {
+            begin(day, 0, Partition(FIRST), silence);
+            begin(day, 0, Outage(Kill, AtOnce), 0).await.unwrap();
+            let deadline = now() + seconds(120);
+            let first = loop {
+                assert!(now() < deadline, "the link does not recover");
+                match get(FIRST, "/v1/health/service/far?dc=west").await.unwrap().instances() {
+                    Ok(instances) => break instances,
+                    Err(_) => sleep(Duration::from_millis(50)).await,
+                }
+            };
+            assert_eq!(first.len(), 1);
+        }
+    });
+}
+
+#[test]
+fn agent_that_hears_nobody_records_a_gap() {
+    script(&DayPlan::calm(3), async |day| {
+        let gap = async || {
+            list("/v1/shoal/history").await.into_iter().rfind(|event| event["reason"] == "cut-off").unwrap()
+        };
+        begin(day, 0, Partition(FIRST), 10);
+        sleep(seconds(8)).await;
+        let open = gap().await;
+        assert_eq!(open["until_unix_ms"], Value::Null);
+        sleep(seconds(30)).await;
+        let closed = gap().await;
+        assert!(closed["until_unix_ms"].is_u64() && closed["at"] == open["at"], "{closed}");
+    });
+}
