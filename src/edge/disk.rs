@@ -13,7 +13,7 @@ use std::time::SystemTime;
 pub(crate) const NO_WAITING: i32 = nix::fcntl::OFlag::O_NONBLOCK.bits();
 
 /// The disk of this host.
-pub(crate) fn disk() -> &'static dyn Disk {
+pub(crate) fn disk() -> &'static dyn HostDisk {
     #[cfg(test)]
     if let Some(process) = super::simulated() {
         return process.disk();
@@ -36,7 +36,7 @@ pub(crate) enum OpenMode {
 }
 
 /// A file system. Nothing is durable before it is synced: neither the content of a file, nor its name.
-pub(crate) trait Disk: Sync {
+pub(crate) trait HostDisk: Sync {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>>;
     fn size(&self, path: &Path) -> io::Result<u64>;
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
@@ -84,7 +84,7 @@ pub(crate) trait DiskFile: Read + Write + Seek + Debug + Send + Sync {
 
 struct SystemDisk;
 
-impl Disk for SystemDisk {
+impl HostDisk for SystemDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
         let mut options = File::options();
         match mode {

@@ -87,7 +87,7 @@ pub mod parts {
     pub use crate::judge::{NetworkSample, NodeKnowledge, RecentFaults, TrueHistory, judge_preference};
     pub use crate::network::{Passage, SimNetwork};
     pub use crate::truth::{
-        DefinedInstance, DoubtReason, GoneReason, InstanceState, ServedAddress, TrueInstances,
+        DefinedInstance, DoubtReason, GoneReason, ServedAddress, TrueInstances, TrueStanding,
     };
 }
 

@@ -69,7 +69,7 @@ pub enum DoubtReason {
 /// How an instance stands at one moment.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[doc(hidden)]
-pub enum InstanceState {
+pub enum TrueStanding {
     /// Its program answers, and all its checks pass.
     Serves {
         doubt: Option<DoubtReason>,
@@ -77,7 +77,7 @@ pub enum InstanceState {
     Gone(GoneReason),
 }
 
-impl fmt::Display for InstanceState {
+impl fmt::Display for TrueStanding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Self::Serves { doubt: None } => "serves",
@@ -100,7 +100,7 @@ pub struct DefinedInstance {
     pub id: String,
     /// Its port accepts connections.
     pub listens: bool,
-    pub standing: InstanceState,
+    pub standing: TrueStanding,
     /// It has checks besides those of maintenance.
     pub is_checked: bool,
 }
@@ -108,7 +108,7 @@ pub struct DefinedInstance {
 /// An instance that is or was defined on a host.
 #[derive(Debug, Clone, Copy)]
 struct Fact {
-    standing: InstanceState,
+    standing: TrueStanding,
     /// It has had checks since it was defined.
     is_checked: bool,
     since: Instant,
@@ -121,28 +121,28 @@ struct Fact {
 }
 
 impl Fact {
-    fn becomes(&mut self, standing: InstanceState, now: Instant) {
-        if let InstanceState::Gone(gone) = standing {
+    fn becomes(&mut self, standing: TrueStanding, now: Instant) {
+        if let TrueStanding::Gone(gone) = standing {
             let until = now + gone.within();
             // The owner learns only now what nobody had noticed, because its agent was down.
             let is_news =
-                gone == GoneReason::Withdrawn && self.standing == InstanceState::Gone(GoneReason::Unnoticed);
+                gone == GoneReason::Withdrawn && self.standing == TrueStanding::Gone(GoneReason::Unnoticed);
             self.tolerated_until = match self.standing {
-                InstanceState::Serves { .. } => until,
+                TrueStanding::Serves { .. } => until,
                 // Its drain has ended before a check noticed that its program is gone.
-                InstanceState::Gone(GoneReason::Withdrawn) if gone == GoneReason::Unnoticed => until,
-                InstanceState::Gone(_) if is_news && self.tolerated_until > Instant::START => until,
-                InstanceState::Gone(_) => self.tolerated_until.min(until),
+                TrueStanding::Gone(GoneReason::Withdrawn) if gone == GoneReason::Unnoticed => until,
+                TrueStanding::Gone(_) if is_news && self.tolerated_until > Instant::START => until,
+                TrueStanding::Gone(_) => self.tolerated_until.min(until),
             };
         }
-        if let InstanceState::Gone(was) = self.standing {
+        if let TrueStanding::Gone(was) = self.standing {
             let host_was_gone = matches!(was, GoneReason::Silent | GoneReason::Replaced);
             self.expected_from =
                 self.expected_from.max(now + if host_was_gone { BACK_AFTER } else { KNOWN_AFTER });
         }
         self.ended_doubt = match self.standing {
-            InstanceState::Serves { doubt } => doubt.map(|reason| (reason, now + TRUSTED_AFTER)),
-            InstanceState::Gone(_) => None,
+            TrueStanding::Serves { doubt } => doubt.map(|reason| (reason, now + TRUSTED_AFTER)),
+            TrueStanding::Gone(_) => None,
         };
         (self.standing, self.since) = (standing, now);
     }
@@ -169,17 +169,17 @@ impl TrueInstances {
     pub fn update(
         &mut self,
         current: Vec<DefinedInstance>,
-        undefined: impl Fn(&ServedAddress, HostId, InstanceState) -> InstanceState,
+        undefined: impl Fn(&ServedAddress, HostId, TrueStanding) -> TrueStanding,
         now: Instant,
     ) -> Vec<String> {
-        let mut seen: BTreeMap<(ServedAddress, HostId), (InstanceState, bool)> = BTreeMap::new();
+        let mut seen: BTreeMap<(ServedAddress, HostId), (TrueStanding, bool)> = BTreeMap::new();
         for it in current {
             // Of several instances at one address, the best one counts.
             let (standing, is_checked) = seen.entry((it.place, it.host)).or_insert((it.standing, true));
             let is_better = match (*standing, it.standing) {
-                (InstanceState::Gone(known), InstanceState::Gone(other)) => other.within() > known.within(),
-                (InstanceState::Gone(_), _) => true,
-                (_, other) => other == InstanceState::Serves { doubt: None },
+                (TrueStanding::Gone(known), TrueStanding::Gone(other)) => other.within() > known.within(),
+                (TrueStanding::Gone(_), _) => true,
+                (_, other) => other == TrueStanding::Serves { doubt: None },
             };
             if is_better {
                 *standing = it.standing;
@@ -187,7 +187,7 @@ impl TrueInstances {
             *is_checked &= it.is_checked;
         }
         let mut changes = Vec::new();
-        let mut note = |place: &ServedAddress, host: HostId, standing: InstanceState| {
+        let mut note = |place: &ServedAddress, host: HostId, standing: TrueStanding| {
             *self.revisions.entry(place.service.clone()).or_default() += 1;
             changes.push(format!("{} at {} ({host:?}) {standing}", place.service, place.addr));
         };
@@ -211,7 +211,7 @@ impl TrueInstances {
                 since: now,
                 tolerated_until: match standing {
                     // Its host has moved, and still offers it.
-                    InstanceState::Gone(gone @ GoneReason::Unnoticed) => now + gone.within(),
+                    TrueStanding::Gone(gone @ GoneReason::Unnoticed) => now + gone.within(),
                     _ => Instant::START,
                 },
                 expected_from: now + KNOWN_AFTER,
@@ -234,7 +234,7 @@ impl TrueInstances {
 
     /// The addresses at which a service is served at this moment, in ascending order.
     pub(crate) fn addresses(&self, cluster: &str, service: &str) -> impl Iterator<Item = SocketAddr> {
-        let serves = |fact: &Fact| matches!(fact.standing, InstanceState::Serves { .. });
+        let serves = |fact: &Fact| matches!(fact.standing, TrueStanding::Serves { .. });
         let places =
             self.facts.iter().filter(move |(place, _)| place.service == service && place.cluster == cluster);
         places.filter(move |(_, hosts)| hosts.values().any(serves)).map(|(place, _)| place.addr)
@@ -255,16 +255,16 @@ impl TrueInstances {
     ) -> Result<(), String> {
         let Some(hosts) = self.facts.get(place) else { return Err("which never existed".to_owned()) };
         let tolerated = |(host, fact): (&HostId, &Fact)| match fact.standing {
-            InstanceState::Serves { .. } => true,
-            InstanceState::Gone(_)
+            TrueStanding::Serves { .. } => true,
+            TrueStanding::Gone(_)
                 if fact.tolerated_until > Instant::START && fact.tolerated_until + delay(*host) >= now =>
             {
                 true
             }
-            InstanceState::Gone(GoneReason::Silent | GoneReason::Unnoticed) => {
+            TrueStanding::Gone(GoneReason::Silent | GoneReason::Unnoticed) => {
                 place.addr.port() == 0 && now <= fact.since + LAST_RESORT && !self.has_other(place, now)
             }
-            InstanceState::Gone(GoneReason::Withdrawn | GoneReason::Replaced) => false,
+            TrueStanding::Gone(GoneReason::Withdrawn | GoneReason::Replaced) => false,
         };
         if hosts.iter().any(tolerated) {
             return Ok(());
@@ -281,7 +281,7 @@ impl TrueInstances {
     /// Whether agents know another instance of the service that passes.
     fn has_other(&self, place: &ServedAddress, now: Instant) -> bool {
         let is_known = |fact: &Fact| {
-            fact.standing == InstanceState::Serves { doubt: None }
+            fact.standing == TrueStanding::Serves { doubt: None }
                 && now > fact.since + GoneReason::Withdrawn.within()
         };
         let others = self.facts.iter().filter(|(other, _)| {
@@ -306,7 +306,7 @@ impl TrueInstances {
                     hosts.iter().any(|(host, fact)| host != own && fact.tolerated_until >= now)
                 };
                 hosts.iter().find_map(|(host, fact)| match fact.standing {
-                    InstanceState::Serves { doubt } if now >= fact.expected_from && !is_contested(host) => {
+                    TrueStanding::Serves { doubt } if now >= fact.expected_from && !is_contested(host) => {
                         Some((place.addr, *host, doubt.or_else(|| fact.lingering_doubt(now))))
                     }
                     _ => None,
@@ -344,7 +344,7 @@ mod tests {
 
     impl Told {
         /// Updates the truth, and tells whether agents may give the instance out 1, 5 and 8 seconds later.
-        fn becomes(&mut self, standing: Option<InstanceState>, ms: u64) -> [bool; 3] {
+        fn becomes(&mut self, standing: Option<TrueStanding>, ms: u64) -> [bool; 3] {
             let defined = |standing| DefinedInstance {
                 place: place(),
                 host: HostId(0),
@@ -355,24 +355,24 @@ mod tests {
                 is_checked: true,
             };
             let current = standing.map(defined);
-            let undefined = |_: &ServedAddress, _, _| InstanceState::Gone(GoneReason::Withdrawn);
+            let undefined = |_: &ServedAddress, _, _| TrueStanding::Gone(GoneReason::Withdrawn);
             self.0.update(current.into_iter().collect(), undefined, at(ms));
             [1_000, 5_000, 8_000]
                 .map(|after| self.0.may_give_out(&place(), |_| Duration::ZERO, at(ms + after)).is_ok())
         }
     }
 
-    const SERVES: Option<InstanceState> = Some(InstanceState::Serves { doubt: None });
+    const SERVES: Option<TrueStanding> = Some(TrueStanding::Serves { doubt: None });
 
     #[test]
     fn each_end_of_an_instance_has_its_own_limit() {
         let mut told = Told(TrueInstances::default());
         assert_eq!(told.becomes(SERVES, 0), [true; 3]);
-        assert_eq!(told.becomes(Some(InstanceState::Gone(GoneReason::Silent)), 0), [true; 3]);
-        assert_eq!(told.becomes(Some(InstanceState::Gone(GoneReason::Replaced)), 0), [true, true, false]);
+        assert_eq!(told.becomes(Some(TrueStanding::Gone(GoneReason::Silent)), 0), [true; 3]);
+        assert_eq!(told.becomes(Some(TrueStanding::Gone(GoneReason::Replaced)), 0), [true, true, false]);
         assert_eq!(told.becomes(None, 0), [true, false, false]);
         assert_eq!(
-            told.becomes(Some(InstanceState::Gone(GoneReason::Silent)), 900),
+            told.becomes(Some(TrueStanding::Gone(GoneReason::Silent)), 900),
             [false; 3],
             "nothing gives more time"
         );
@@ -381,7 +381,7 @@ mod tests {
     #[test]
     fn doubt_lasts_one_second_longer_than_its_reason() {
         let mut told = Told(TrueInstances::default());
-        told.becomes(Some(InstanceState::Serves { doubt: Some(DoubtReason::Unchecked) }), 0);
+        told.becomes(Some(TrueStanding::Serves { doubt: Some(DoubtReason::Unchecked) }), 0);
         told.becomes(SERVES, 5_000);
         let doubts = |ms| told.0.serving("sim", "web", at(ms)).map(|(_, _, doubt)| doubt).collect::<Vec<_>>();
         assert_eq!((doubts(5_999), doubts(6_000)), (vec![Some(DoubtReason::Unchecked)], vec![None]));
@@ -391,7 +391,7 @@ mod tests {
     fn instance_that_never_served_may_never_be_given_out() {
         let mut told = Told(TrueInstances::default());
         assert!(told.0.may_give_out(&place(), |_| Duration::ZERO, at(0)).is_err(), "it does not exist");
-        assert_eq!(told.becomes(Some(InstanceState::Gone(GoneReason::Withdrawn)), 1), [false; 3]);
+        assert_eq!(told.becomes(Some(TrueStanding::Gone(GoneReason::Withdrawn)), 1), [false; 3]);
         assert!(told.0.may_give_out(&place(), |_| Duration::ZERO, at(1)).is_err());
     }
 }

@@ -5,7 +5,7 @@ use super::callers::CallerMemory;
 use super::disk::DiskFault;
 use super::host::{DayHost, key};
 use super::judge::{self, LookupJudge, OperatorWrite};
-use super::machine::{Site, machine, set_site, site};
+use super::machine::{VirtualSite, machine, set_site, site};
 use super::plan::{DayAction, DayEvent, DayPlan, JoinStyle, OutageKind, OutageTiming, Workload};
 use super::process::SimulatedProcess;
 use super::requests::{command, get_json, insist};
@@ -61,7 +61,7 @@ fn run_here(plan: &DayPlan, epilogue: impl AsyncFnOnce(&Rc<Day>)) -> Timeline {
     timeline::record(root.path(), || {
         let conditions =
             Conditions { unreachable_reports: plan.reports_closed_ports, ..Conditions::default() };
-        set_site(Some(Site::new(plan.seed, plan.hosts(), conditions)));
+        set_site(Some(VirtualSite::new(plan.seed, plan.hosts(), conditions)));
         let day = Rc::new(Day {
             plan: plan.clone(),
             hosts: (0..plan.hosts()).map(|number| DayHost::new(HostId(number), root.path(), plan)).collect(),

@@ -9,7 +9,7 @@
 use super::machine::machine;
 use super::process::simulated;
 use super::timeline::{self, now};
-use crate::edge::disk::{Disk, DiskFile, OpenMode};
+use crate::edge::disk::{DiskFile, HostDisk, OpenMode};
 use imbl::OrdMap;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
@@ -227,7 +227,7 @@ fn call<T>(call: impl FnOnce(&mut SimulatedDisk) -> io::Result<T>) -> io::Result
 /// The disk of whichever process calls it.
 pub(super) struct ProcessDisk;
 
-impl Disk for ProcessDisk {
+impl HostDisk for ProcessDisk {
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Box<dyn DiskFile>> {
         let inode = call(|disk| {
             if mode != OpenMode::Read {

@@ -21,17 +21,17 @@ const QUEUED_MAX: usize = 512;
 const NEIGHBOUR_TIMEOUT: Duration = Duration::from_secs(3);
 
 thread_local! {
-    static SITE: RefCell<Option<Site>> = const { RefCell::new(None) };
+    static SITE: RefCell<Option<VirtualSite>> = const { RefCell::new(None) };
 }
 
-pub(super) struct Site {
-    pub(super) machines: Vec<Machine>,
+pub(super) struct VirtualSite {
+    pub(super) machines: Vec<VirtualMachine>,
     pub(super) network: SimNetwork,
     /// Numbers tasks and sockets.
     issued: u64,
 }
 
-pub(super) struct Machine {
+pub(super) struct VirtualMachine {
     pub(super) rng: SmallRng,
     pub(super) has_power: bool,
     pub(super) boots: usize,
@@ -50,15 +50,15 @@ pub(super) struct Machine {
 }
 
 /// Replaces this thread's hosts.
-pub(super) fn set_site(site: Option<Site>) {
+pub(super) fn set_site(site: Option<VirtualSite>) {
     SITE.set(site);
 }
 
-pub(super) fn site<T>(edit: impl FnOnce(&mut Site) -> T) -> T {
+pub(super) fn site<T>(edit: impl FnOnce(&mut VirtualSite) -> T) -> T {
     SITE.with_borrow_mut(|site| edit(site.as_mut().expect("a day is running")))
 }
 
-pub(super) fn machine<T>(host: HostId, edit: impl FnOnce(&mut Machine) -> T) -> T {
+pub(super) fn machine<T>(host: HostId, edit: impl FnOnce(&mut VirtualMachine) -> T) -> T {
     site(|site| edit(&mut site.machines[host.index()]))
 }
 
@@ -73,9 +73,9 @@ pub(super) fn host_at(ip: IpAddr) -> Option<HostId> {
     }
 }
 
-impl Site {
+impl VirtualSite {
     pub(super) fn new(seed: u64, hosts: usize, conditions: Conditions) -> Self {
-        let machine = |number| Machine {
+        let machine = |number| VirtualMachine {
             rng: seed::stream(seed, "machine", number),
             has_power: false,
             boots: 0,
@@ -132,7 +132,7 @@ impl Site {
     }
 }
 
-impl Machine {
+impl VirtualMachine {
     pub(super) fn unix_ms(&self) -> u64 {
         (FIRST_UNIX_MS + self.clock_offset_ms + now().as_millis() as i64).cast_unsigned()
     }
@@ -191,7 +191,7 @@ pub(crate) struct SimulatedSocket {
 impl SimulatedSocket {
     /// Port 0 chooses a free one.
     pub(super) fn bind(host: HostId, port: u16) -> Self {
-        let number = site(Site::next_number);
+        let number = site(VirtualSite::next_number);
         let port = if port == 0 { 30_000 + (number % 30_000) as u16 } else { port };
         machine(host, |machine| {
             machine.sockets.insert(port, SocketQueues { number, ..SocketQueues::default() })

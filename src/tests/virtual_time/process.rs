@@ -1,12 +1,12 @@
 //! One run of an agent on a simulated host: what [`crate::edge`] and the other seams do there.
 
 use super::disk::ProcessDisk;
-use super::machine::{SimulatedSocket, Site, host_at, ip_of, machine, site};
+use super::machine::{SimulatedSocket, VirtualSite, host_at, ip_of, machine, site};
 use super::task::{ProcessTask, shuffle_wakes};
 use super::timeline::{self, now, sleep_until};
 use crate::api::access::Caller;
 use crate::core::Agent;
-use crate::edge::disk::Disk;
+use crate::edge::disk::HostDisk;
 use crate::sim::HostId;
 use rand::RngExt as _;
 use rand::distr::{Distribution, StandardUniform};
@@ -67,7 +67,7 @@ pub(crate) struct SimulatedProcess {
 impl SimulatedProcess {
     /// `on_turn` sees the protocol's state after each turn of the loop, and after each change of a registration.
     pub(super) fn start(host: HostId, proxy_file: PathBuf, on_turn: Rc<dyn Fn(&Agent)>) -> Self {
-        let number = site(Site::next_number);
+        let number = site(VirtualSite::next_number);
         let (tasks, heard) = (BTreeMap::new(), BTreeSet::new());
         let state =
             ProcessState { number, is_frozen: false, tasks, heard, accept: None, on_turn, proxy_file };
@@ -142,7 +142,7 @@ impl SimulatedProcess {
         result
     }
 
-    pub(crate) fn disk(self) -> &'static dyn Disk {
+    pub(crate) fn disk(self) -> &'static dyn HostDisk {
         &ProcessDisk
     }
 

@@ -1,6 +1,6 @@
 //! A task of a simulated process. It stands still while that is frozen, and is dropped when that has ended.
 
-use super::machine::{Site, machine, site};
+use super::machine::{VirtualSite, machine, site};
 use super::process::SimulatedProcess;
 use super::timeline::{fail, now};
 use rand::seq::SliceRandom as _;
@@ -57,7 +57,7 @@ impl<F> ProcessTask<F> {
     pub(super) fn new(process: SimulatedProcess, future: F) -> Self {
         Self {
             process,
-            number: site(Site::next_number),
+            number: site(VirtualSite::next_number),
             future: Some(Box::pin(future)),
             waker: None,
             polls: (now(), 0),

@@ -6,7 +6,7 @@
 //! again, the owner must have offered it at that moment or later. This needs no deadline, so no fault excuses anything.
 
 use crate::model::{Health, Incarnation, NodeKey, NodeName, Port};
-use crate::truth::{DefinedInstance, GoneReason, InstanceState};
+use crate::truth::{DefinedInstance, GoneReason, TrueStanding};
 use crate::view::{Check, View};
 use shoal_protocol::wire::frame::Epoch;
 use std::collections::{BTreeMap, BTreeSet};
@@ -73,7 +73,7 @@ impl TrueHistory {
                 node.instances.entry((instance.id.clone(), instance.place.addr.port())).or_default();
             if matches!(
                 instance.standing,
-                InstanceState::Serves { .. } | InstanceState::Gone(GoneReason::Unnoticed)
+                TrueStanding::Serves { .. } | TrueStanding::Gone(GoneReason::Unnoticed)
             ) {
                 history.offered.add(self.now);
             }

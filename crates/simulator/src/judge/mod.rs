@@ -21,7 +21,7 @@ pub use faults::{NetworkSample, RecentFaults};
 
 use super::HostId;
 use super::calls::given_out;
-use super::truth::{DefinedInstance, DoubtReason, InstanceState, ServedAddress, TrueInstances};
+use super::truth::{DefinedInstance, DoubtReason, ServedAddress, TrueInstances, TrueStanding};
 use super::window::AgentView;
 use crate::core::{Agent, Event};
 use crate::model::{CheckStatus, Entry, Instant, Member, NodeKey, NodeName, ServiceLocality};
@@ -144,7 +144,7 @@ impl Judge {
     pub(crate) fn learn<'a>(
         &mut self,
         current: Vec<DefinedInstance>,
-        undefined: impl Fn(&ServedAddress, HostId, InstanceState) -> InstanceState,
+        undefined: impl Fn(&ServedAddress, HostId, TrueStanding) -> TrueStanding,
         agents: impl Iterator<Item = &'a Agent>,
         now: Instant,
     ) {

@@ -5,7 +5,7 @@ use crate::HostId;
 use crate::calls::Agents as _;
 use crate::judge::{JudgedHost, LOOK_EVERY, NetworkSample, RecentFaults};
 use crate::node::{Contact, ProcessStage};
-use crate::truth::{DefinedInstance, DoubtReason, GoneReason, InstanceState, ServedAddress};
+use crate::truth::{DefinedInstance, DoubtReason, GoneReason, ServedAddress, TrueStanding};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -137,20 +137,20 @@ impl World {
 
     /// How an instance stands that a host no longer defines at this place. A host can lose its disk or its address while
     /// its agent is down, and then nobody announces that.
-    fn undefined(&self, place: &ServedAddress, host: HostId, before: InstanceState) -> InstanceState {
+    fn undefined(&self, place: &ServedAddress, host: HostId, before: TrueStanding) -> TrueStanding {
         let node = self.node(host);
         let was_announced =
-            matches!(before, InstanceState::Gone(GoneReason::Withdrawn | GoneReason::Replaced));
+            matches!(before, TrueStanding::Gone(GoneReason::Withdrawn | GoneReason::Replaced));
         let has_moved = self.addr(host).ip() != place.addr.ip();
         // An agent at a new address first asks the old one whether its name is free.
         if node.changes_cluster || has_moved && self.agent(host).is_some() {
-            InstanceState::Gone(GoneReason::Replaced)
+            TrueStanding::Gone(GoneReason::Replaced)
         } else if was_announced || self.agent(host).is_some() || self.has_left(host) {
-            InstanceState::Gone(GoneReason::Withdrawn)
+            TrueStanding::Gone(GoneReason::Withdrawn)
         } else if !has_moved && node.programs.listening_since(place.addr.port()).is_some() {
-            InstanceState::Serves { doubt: Some(DoubtReason::Unchecked) }
+            TrueStanding::Serves { doubt: Some(DoubtReason::Unchecked) }
         } else {
-            InstanceState::Gone(GoneReason::Unnoticed)
+            TrueStanding::Gone(GoneReason::Unnoticed)
         }
     }
 
@@ -165,15 +165,15 @@ impl World {
             self.has_left(host).then_some(GoneReason::Withdrawn)
         };
         let standing = |port, is_healthy: bool, flaps| match of_host {
-            Some(gone) => InstanceState::Gone(gone),
-            None if !is_healthy => InstanceState::Gone(GoneReason::Withdrawn),
+            Some(gone) => TrueStanding::Gone(gone),
+            None if !is_healthy => TrueStanding::Gone(GoneReason::Withdrawn),
             None if node.programs.listening_since(port).is_none() => {
-                InstanceState::Gone(GoneReason::Unnoticed)
+                TrueStanding::Gone(GoneReason::Unnoticed)
             }
-            None if flaps => InstanceState::Serves { doubt: Some(DoubtReason::Flaps) },
+            None if flaps => TrueStanding::Serves { doubt: Some(DoubtReason::Flaps) },
             None => {
                 let is_unchecked = port == 0 && self.agent(host).is_none();
-                InstanceState::Serves { doubt: is_unchecked.then_some(DoubtReason::Unchecked) }
+                TrueStanding::Serves { doubt: is_unchecked.then_some(DoubtReason::Unchecked) }
             }
         };
         let instances = node.reference.health(self.now()).chain(applications::health(node));

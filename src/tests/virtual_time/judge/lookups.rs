@@ -8,8 +8,8 @@ use crate::core::Agent;
 use crate::model::{CheckKind, CheckStatus, Incarnation, Instant, NodeName};
 use crate::sim::HostId;
 use crate::sim::parts::{
-    DefinedInstance, DoubtReason, GoneReason, InstanceState, NetworkSample, NodeKnowledge, RecentFaults,
-    ServedAddress, TrueHistory, TrueInstances, judge_preference,
+    DefinedInstance, DoubtReason, GoneReason, NetworkSample, NodeKnowledge, RecentFaults, ServedAddress,
+    TrueHistory, TrueInstances, TrueStanding, judge_preference,
 };
 use crate::view::ViewReader;
 use crate::virtual_time::host::DayHost;
@@ -101,7 +101,7 @@ pub(in crate::virtual_time) struct LookupJudge {
     history: TrueHistory,
     faults: RecentFaults,
     /// How the instances stood when the truth was last updated, and whether their ports were open.
-    standings: Vec<(HostId, Workload, u16, InstanceState, bool)>,
+    standings: Vec<(HostId, Workload, u16, TrueStanding, bool)>,
 }
 
 fn instant() -> Instant {
@@ -220,15 +220,15 @@ impl LookupJudge {
                 let Some(own) = node.claims.instances[workload as usize] else { continue };
                 let listens = listens(host, own.port);
                 let standing = if !machine(host, |machine| machine.has_power) {
-                    InstanceState::Gone(GoneReason::Silent)
+                    TrueStanding::Gone(GoneReason::Silent)
                 } else if node.claims.has_left || !own.is_healthy || own.is_drained {
-                    InstanceState::Gone(GoneReason::Withdrawn)
+                    TrueStanding::Gone(GoneReason::Withdrawn)
                 } else if listens {
-                    InstanceState::Serves {
+                    TrueStanding::Serves {
                         doubt: (node.flaps[workload as usize] >= FLAPS_MIN).then_some(DoubtReason::Flaps),
                     }
                 } else {
-                    InstanceState::Gone(GoneReason::Unnoticed)
+                    TrueStanding::Gone(GoneReason::Unnoticed)
                 };
                 standings.push((host, workload, own.port, standing, listens));
             }
@@ -250,7 +250,7 @@ impl LookupJudge {
             &defined,
             self.nodes.iter().filter_map(|node| Some((node.name.key(), node.claims.epoch?))),
         );
-        self.truth.update(defined, |_, _, _| InstanceState::Gone(GoneReason::Withdrawn), instant());
+        self.truth.update(defined, |_, _, _| TrueStanding::Gone(GoneReason::Withdrawn), instant());
         self.standings = standings;
     }
 
