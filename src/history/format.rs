@@ -134,9 +134,20 @@ impl RawRecord<'_> {
 
     /// `None` if a later version wrote something that this one does not know.
     pub(super) fn decode<T: DeserializeOwned>(&self) -> Option<T> {
-        let config = bincode::config::standard().with_limit::<PAYLOAD_BYTES_MAX>();
-        bincode::serde::borrow_decode_from_slice(self.payload, config).ok().map(|(value, _)| value)
+        decode(self.payload)
     }
+
+    /// Where its payload is in the `segment` that it was read from.
+    pub(super) fn place_in(&self, segment: &[u8]) -> std::ops::Range<usize> {
+        let start = self.payload.as_ptr().addr() - segment.as_ptr().addr();
+        start..start + self.payload.len()
+    }
+}
+
+/// See [`RawRecord::decode`].
+pub(super) fn decode<T: DeserializeOwned>(payload: &[u8]) -> Option<T> {
+    let config = bincode::config::standard().with_limit::<PAYLOAD_BYTES_MAX>();
+    bincode::serde::borrow_decode_from_slice(payload, config).ok().map(|(value, _)| value)
 }
 
 /// The records of a segment, in order. `None` stands for bytes that are no valid block.

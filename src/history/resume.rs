@@ -4,22 +4,57 @@
 //! the last states of its previous run. It claims a difference only if both sides are known.
 
 use super::event::HistoryEvent;
-use super::format::{RecordKind, SegmentHead, records};
+use super::format::{RecordKind, SegmentHead, decode, records};
 use super::narrator::{DEFINITION_FILE, ViewPair};
 use super::state::{InstanceKey, InstanceState, instance_key};
 use super::store::SegmentList;
 use crate::model::MemberStatus;
 use crate::view::{EventName, Folded, View, fold};
+use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
+use xxhash_rust::xxh3::xxh3_128;
 
-/// The comparison needs the old states in memory, so it is skipped for a larger catalog.
-const STATES_MAX: usize = 100_000;
+/// Instances whose events are remembered while the agent catches up.
+const TOLD_MAX: usize = 100_000;
+/// The comparison holds the segment in memory, so it is skipped for a larger one.
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
+
+/// The last state of each instance in a segment. They stay encoded: the allocator would keep the memory of a million small
+/// strings, but returns that of two large blocks.
+#[derive(Default)]
+struct LastStates {
+    segment: Vec<u8>,
+    /// The hash of each key, with the place of its state. Sorted; the place is empty once the state is gone.
+    places: Vec<(u128, Range<usize>)>,
+}
+
+fn hash((service, node, id): &InstanceKey) -> u128 {
+    xxh3_128([service.as_str(), node, id].join("\0").as_bytes())
+}
+
+impl LastStates {
+    /// `places` are in the order of the segment.
+    fn new(segment: Vec<u8>, mut places: Vec<(u128, Range<usize>)>) -> Self {
+        places.sort_unstable_by_key(|(hash, place)| (*hash, Reverse(place.start)));
+        places.dedup_by_key(|(hash, _)| *hash);
+        Self { segment, places }
+    }
+
+    fn remove(&mut self, key: &InstanceKey) -> Option<InstanceState> {
+        let at = self.places.binary_search_by_key(&hash(key), |(hash, _)| *hash).ok()?;
+        decode(&self.segment[std::mem::take(&mut self.places[at].1)])
+    }
+
+    fn iter(&self) -> impl Iterator<Item = InstanceState> {
+        self.places.iter().filter_map(|(_, place)| decode(&self.segment[place.clone()]))
+    }
+}
 
 /// The end of the previous run, and what has been told since.
 #[derive(Default)]
 pub(super) struct PreviousRun {
-    states: BTreeMap<InstanceKey, InstanceState>,
+    states: LastStates,
     /// Whether the states of this host are known, and those of all others.
     knows_own: bool,
     knows_all: bool,
@@ -37,6 +72,7 @@ impl PreviousRun {
             segments.read(newest, &mut bytes);
         }
         let (mut run, mut has_damage) = (Self::default(), false);
+        let mut places = Vec::with_capacity(records(&bytes).count());
         for record in records(&bytes) {
             // A torn end is harmless, but not a hole.
             let Some(record) = record else {
@@ -45,25 +81,26 @@ impl PreviousRun {
             };
             let is_foreign = record.is(RecordKind::Begin)
                 && record.decode::<SegmentHead>().is_none_or(|it| it.cluster != cluster);
-            if has_damage || is_foreign || run.states.len() > STATES_MAX {
+            let place = record.place_in(&bytes);
+            if has_damage || is_foreign {
                 return Self::default();
             } else if record.is(RecordKind::State) {
-                run.states.extend(record.decode::<InstanceState>().map(|state| (state.key(), state)));
+                places.extend(record.decode::<InstanceState>().map(|state| (hash(&state.key()), place)));
             } else if let Some(key) =
                 record.is(RecordKind::Gone).then(|| record.decode::<InstanceKey>()).flatten()
             {
-                run.states.remove(&key);
+                places.push((hash(&key), place.start..place.start));
             } else if record.is(RecordKind::SnapshotEnd) {
                 run.knows_own = record.decode::<Option<String>>() == Some(None);
             } else if record.is(RecordKind::CaughtUp) {
                 run.knows_all = run.knows_own;
             }
         }
-        run
+        Self { states: LastStates::new(bytes, places), ..run }
     }
 
     pub(super) fn note_told(&mut self, event: &HistoryEvent) {
-        if !event.id.is_empty() && self.told.len() < STATES_MAX {
+        if !event.id.is_empty() && self.told.len() < TOLD_MAX {
             if event.is_late {
                 self.late.insert(fold(&event.service));
             }
@@ -108,7 +145,8 @@ impl PreviousRun {
             );
             events.push(HistoryEvent { previous, by: by.to_owned(), is_late, ..state.event(name, at_ms) });
         }
-        for (_, old) in self.states.iter().filter(|(key, _)| self.told.get(*key) != Some(&true)) {
+        let present = events.len();
+        for old in self.states.iter().filter(|old| self.told.get(&old.key()) != Some(&true)) {
             // Without a member, its table may only be missing.
             let name = match view.member(&old.node).map(|it| it.member.status) {
                 Some(MemberStatus::Left) => EventName::InstanceWithdrawn,
@@ -118,6 +156,7 @@ impl PreviousRun {
             let (status, detail) = (String::new(), String::new());
             events.push(HistoryEvent { status, detail, is_late: true, ..old.event(name, at_ms) });
         }
+        events[present..].sort_by(|a, b| (&a.service, &a.node, &a.id).cmp(&(&b.service, &b.node, &b.id)));
         self.late.extend(events.iter().filter(|event| event.is_late).map(|event| fold(&event.service)));
         events.extend(
             of_services
@@ -135,7 +174,7 @@ impl PreviousRun {
         // Whether each service was usable. `None` if that was due to a node whose table may only be missing.
         let mut services: BTreeMap<Folded, Option<bool>> =
             view.services().map(|it| (fold(it.name.as_str()), Some(false))).collect();
-        for old in self.states.values().filter(|it| it.exclusion.is_empty()) {
+        for old in self.states.iter().filter(|it| it.exclusion.is_empty()) {
             let was_usable = services.entry(fold(&old.service)).or_insert(Some(false));
             *was_usable = was_usable.and(view.member(&old.node)).map(|_| true);
         }
