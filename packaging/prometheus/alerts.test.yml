@@ -190,7 +190,7 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "The agent at n2:8500 has not got its cluster's catalog since it started"
-              description: "Lookups of services on other hosts fail there. It reaches no member, or still waits for members."
+              description: "Lookups of services on other hosts fail there, or use a saved catalog that expires. It reaches no member, or still waits for members."
               runbook_url: "docs/alerts.md#shoalneverjoined"
   - name: ShoalMembersDisagree
     interval: 1m

@@ -66,13 +66,13 @@ groups:
           description: "It answers from its last known state. Its host has lost the network, or its gossip port is blocked."
           runbook_url: "docs/alerts.md#shoalcutoff"
       - alert: ShoalNeverJoined
-        expr: sum by (instance, job) (shoal_catalog_state{state=~"searching|pulling|unreached"}) > 0
+        expr: sum by (instance, job) (shoal_catalog_state{state=~"searching|pulling|unreached|restored"}) > 0
         for: 2m
         labels:
           severity: critical
         annotations:
           summary: "The agent at {{ $labels.instance }} has not got its cluster's catalog since it started"
-          description: "Lookups of services on other hosts fail there. It reaches no member, or still waits for members."
+          description: "Lookups of services on other hosts fail there, or use a saved catalog that expires. It reaches no member, or still waits for members."
           runbook_url: "docs/alerts.md#shoalneverjoined"
       - alert: ShoalMembersDisagree
         expr: max by (job) (shoal_members{state="alive"}) - min by (job) (shoal_members{state="alive"}) > 0

@@ -207,6 +207,7 @@ fn setup(config: &AgentConfig, addresses: &AgentAddresses) -> NodeSetup {
         transition: config.transition().cloned(),
         tags: config.tags().clone(),
         data_dir: config.data_dir().map(Path::to_owned),
+        saves_catalog: config.on_call().save_catalog,
         withdraw_max: config.withdraw_max(),
         preference: config.preference(),
         check_rules: config.check_rules(),

@@ -26,6 +26,12 @@ pub(super) async fn report_catalog_state(view: ViewReader) {
             tracing::warn!(
                 "the agent does not have its cluster's catalog yet; until then, lookups of services on other hosts fail"
             );
+        } else if state == CatalogState::Restored {
+            has_warned = true;
+            tracing::warn!(
+                age_ms = view.load().age_ms(),
+                "the agent does not have its cluster's catalog yet, and answers from the saved one"
+            );
         } else if state.is_ready() && std::mem::take(&mut has_warned) {
             tracing::info!(state = state.as_str(), "the agent has stopped waiting for the catalog");
         }

@@ -161,13 +161,13 @@ impl CatalogRead {
     }
 }
 
-/// Milliseconds since the last datagram from a peer; 0 if there is no peer. For a linked cluster, since its last
+/// The age of the view in milliseconds; 0 if there is no peer. For a linked cluster, since its last
 /// datagram.
 pub(super) fn last_contact_ms(view: &View) -> u64 {
     if view.member_count() < 2 && view.own_member().is_some() {
         return 0;
     }
-    view.status().since_heard_ms.unwrap_or(0)
+    view.age_ms().unwrap_or(0)
 }
 
 pub(super) async fn nodes(call: &Call) -> HandlerResult {

@@ -71,7 +71,7 @@ pub(super) fn prometheus(call: &Call) -> HandlerResult {
         }
     }
     for (name, ms) in [
-        ("shoal_view_age_seconds", status.since_heard_ms),
+        ("shoal_view_age_seconds", view.age_ms()),
         ("shoal_difference_age_seconds", status.since_difference_ms),
     ] {
         if let Some(ms) = ms {

@@ -33,7 +33,7 @@ pub(super) fn status(call: &Call) -> HandlerResult {
         "generation": own.map(|own| own.member.generation.0),
         "incarnation": own.map(|own| own.member.incarnation),
         "tags": own.map(|own| &own.record.tags),
-        "ready": status.is_ready(),
+        "ready": view.is_agent_ready(),
         "name_held_by": status.name_held_by,
         "leaving": status.leaving,
         "catching_up": status.catching_up,
@@ -60,7 +60,7 @@ pub(super) fn status(call: &Call) -> HandlerResult {
         "view": {
             "index": view.index(),
             "change": view.log().last(),
-            "age_s": seconds(status.since_heard_ms),
+            "age_s": seconds(view.age_ms()),
         },
         "settings": info.settings,
         "effective": status.effective,

@@ -143,7 +143,10 @@ pub(super) fn mark_incomplete(app: &App, reply: &mut HttpReply) {
 pub(super) async fn stop_waiting(call: &Call) -> HandlerResult {
     if let Some(stop) = call.app.stop_waiting.get() {
         stop().await.map_err(refused)?;
-        drop(tokio::time::timeout(crate::model::CatalogState::LOOKUP_WAIT_MAX, call.app.view.ready()).await);
+        drop(
+            tokio::time::timeout(crate::model::CatalogState::LOOKUP_WAIT_MAX, call.app.view.confirmed())
+                .await,
+        );
     }
     Ok(done())
 }

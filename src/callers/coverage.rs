@@ -143,7 +143,7 @@ pub(super) fn gaps(
     {
         add(CoverageGapReason::Left, node.clone(), Some(*unix_ms));
     }
-    if let Some(own) = view.own_member().filter(|_| unlisted.are_unreached || !view.status().is_ready()) {
+    if let Some(own) = view.own_member().filter(|_| unlisted.are_unreached || !view.is_agent_ready()) {
         add(CoverageGapReason::NotJoined, own.record.name.to_string(), None);
     }
     for cluster in view.clusters().iter().filter(|_| scope.has_registered) {

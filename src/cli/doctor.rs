@@ -94,7 +94,10 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     let (generations, _) = client.get_with_index::<Vec<MemberGeneration>>("/v1/shoal/members").await?;
     let status = client.status().await?.all;
     let facts = Facts {
-        is_unreached: status["catalog_state"] == crate::model::CatalogState::Unreached.as_str(),
+        catalog_state: status["catalog_state"]
+            .as_str()
+            .and_then(crate::model::CatalogState::from_name)
+            .unwrap_or_default(),
         missing_members: serde_json::from_value(status["missing_members"].clone()).unwrap_or_default(),
         network,
         certificate_defects,

@@ -118,7 +118,8 @@ pub struct Join {
 pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let client = args.common.client(output)?;
     if args.stop_waiting {
-        if !client.status().await?.catching_up {
+        let status = client.status().await?;
+        if !status.catching_up && !super::status::is_restored(status.all["catalog_state"].as_str()) {
             output.done("the agent waits for nobody")?;
             return Ok(Exit::Done);
         }

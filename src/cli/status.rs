@@ -103,7 +103,9 @@ impl AgentSummary {
         let age = short_age(Duration::from_millis(unix_ms.saturating_sub(self.started_unix_ms)));
         let state = match &self.name_held_by {
             Some(other) => format!("; the agent at {other} has its name"),
-            None if self.catching_up => format!("; it {}", catching_up(self.catalog_state.as_deref())),
+            None if self.catching_up || is_restored(self.catalog_state.as_deref()) => {
+                format!("; it {}", catching_up(self.catalog_state.as_deref()))
+            }
             None => String::new(),
         };
         let members = match self.members - self.suspect.len() - self.failed.len() {
@@ -131,10 +133,16 @@ impl AgentSummary {
     }
 }
 
+pub(super) fn is_restored(state: Option<&str>) -> bool {
+    state == Some(CatalogState::Restored.as_str())
+}
+
 /// What an agent does that is catching up, to follow "the agent".
 fn catching_up(state: Option<&str>) -> String {
     match state.and_then(CatalogState::from_name) {
-        Some(state @ CatalogState::Unreached) => format!("{}; `shoal doctor` says why", state.describe()),
+        Some(state @ (CatalogState::Unreached | CatalogState::Restored)) => {
+            format!("{}; `shoal doctor` says why", state.describe())
+        }
         Some(state) => state.describe().to_owned(),
         None => "is still catching up with the cluster".to_owned(),
     }
@@ -183,7 +191,11 @@ async fn expect_ready(client: &Client) -> Result<Exit, CliFailure> {
             return no("the agent has not reached any member; `shoal doctor` says why");
         }
     }
-    if status.catching_up { no(&format!("the agent {}", catching_up(state))) } else { Ok(Exit::Done) }
+    if status.catching_up || is_restored(state) {
+        no(&format!("the agent {}", catching_up(state)))
+    } else {
+        Ok(Exit::Done)
+    }
 }
 
 pub(super) async fn status(args: StatusFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {

@@ -49,8 +49,7 @@ pub(crate) struct Facts {
     pub(crate) network: NetworkFacts,
     /// Whether the user has asked about the path to one member.
     pub(crate) is_about_one_node: bool,
-    /// Whether the agent's search has not brought it its cluster's catalog.
-    pub(crate) is_unreached: bool,
+    pub(crate) catalog_state: crate::model::CatalogState,
     /// The last addresses of the remembered members that it still waits for.
     pub(crate) missing_members: Vec<String>,
     /// All members that the agent knows, including itself.

@@ -132,6 +132,10 @@ impl DiskFile for File {
         regular_size(&self.metadata()?)
     }
 
+    fn write_from(&mut self, offset: u64, bytes: &[u8]) -> io::Result<()> {
+        std::os::unix::fs::FileExt::write_all_at(self, bytes, offset)
+    }
+
     fn resize(&self, bytes: u64) -> io::Result<()> {
         self.set_len(bytes)
     }

@@ -25,6 +25,15 @@ pub(crate) fn monotonic_time() -> Instant {
     Instant::now()
 }
 
+/// Reads the monotonic clock as all processes do until the next boot.
+pub(crate) fn uptime() -> Duration {
+    #[cfg(test)]
+    if let Some(process) = simulated() {
+        return process.uptime();
+    }
+    nix::time::ClockId::CLOCK_MONOTONIC.now().expect("every system has this clock").into()
+}
+
 /// The time since 1970, or zero if the clock is set to an earlier time.
 #[expect(clippy::disallowed_methods, reason = "this is where the agent's wall clock comes from")]
 pub(crate) fn unix_time() -> Duration {

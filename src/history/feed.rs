@@ -25,6 +25,8 @@ pub(super) struct HistoryFeed {
     clock: Clock,
     last: ClockReading,
     is_catching_up: bool,
+    /// Whether the first view came from the saved catalog. Catching up then also changes and removes what it had.
+    is_restored: bool,
     /// Since when this agent has heard nobody, if that is a gap.
     cut_off_at: Option<u64>,
     /// Whether there is a member that the agent should hear from.
@@ -39,6 +41,7 @@ impl HistoryFeed {
         Self {
             inbox,
             pending,
+            is_restored: view.load().saved_age_ms().is_some(),
             view,
             clock,
             last: clock.moment(),
@@ -121,7 +124,7 @@ impl ViewObserver for HistoryFeed {
         let was_catching_up = std::mem::replace(&mut self.is_catching_up, view.status().catching_up);
         let has_changed = !observations.is_empty() || was_catching_up != self.is_catching_up;
         if was_catching_up || self.is_catching_up {
-            observations.retain(|it| is_own(it) || !is_catching_up_only(it));
+            observations.retain(|it| is_own(it) || !(self.is_restored || is_catching_up_only(it)));
         }
         let mut items: Vec<FeedItem> =
             self.clock_step().into_iter().chain(self.isolation(&view)).map(noted).collect();

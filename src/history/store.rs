@@ -18,10 +18,10 @@ const DIRECTORY: &str = "history";
 const MEMORY_SHARE: u64 = 8;
 /// A file takes at least this much of the disk. Counting it bounds the number of files after many restarts.
 const FILE_BYTES_MIN: u64 = 4_096;
-/// Free space that is left to registrations, in addition to what a new copy of them needs.
-const RESERVE_BYTES: u64 = 4 << 20;
 /// A history of this size is not what has filled the disk, and it explains the outage that follows. So it is kept.
 const KEPT_BYTES: u64 = 1 << 20;
+/// Bytes that are written after one look at the free space, which costs more than a write. Each sync looks again.
+const ALLOWANCE_MAX: u64 = 64 << 10;
 
 #[derive(Debug, Clone)]
 pub(super) struct Segment {
@@ -99,6 +99,8 @@ pub(super) struct SegmentStore {
     /// The directory has a name that is not synced.
     has_new_file: bool,
     is_failing: bool,
+    /// Bytes that can be written without another look at the free space.
+    allowance: u64,
 }
 
 impl SegmentStore {
@@ -116,7 +118,15 @@ impl SegmentStore {
         let unsynced_from = found.iter().rev().take(2).map(|segment| segment.number).min();
         *list.lock() = found.into();
         let bytes_max = if list.data_dir.is_some() { bytes_max } else { bytes_max / MEMORY_SHARE };
-        Self { list, bytes_max, is_broken: false, unsynced_from, has_new_file: false, is_failing: false }
+        Self {
+            list,
+            bytes_max,
+            is_broken: false,
+            unsynced_from,
+            has_new_file: false,
+            is_failing: false,
+            allowance: 0,
+        }
     }
 
     pub(super) fn list(&self) -> &SegmentList {
@@ -160,7 +170,7 @@ impl SegmentStore {
         if self.is_failing {
             self.limit_memory();
         } else {
-            self.save();
+            self.write_unsaved();
         }
     }
 
@@ -195,6 +205,11 @@ impl SegmentStore {
 
     /// Writes the blocks that are in memory, if the disk has room for them.
     pub(super) fn save(&mut self) {
+        self.allowance = 0;
+        self.write_unsaved();
+    }
+
+    fn write_unsaved(&mut self) {
         let Some(data_dir) = self.list.data_dir.clone() else { return };
         let result = self.make_room(&data_dir).and_then(|()| {
             let unsaved: Vec<Segment> =
@@ -212,12 +227,16 @@ impl SegmentStore {
         }
     }
 
-    fn make_room(&self, data_dir: &Path) -> io::Result<()> {
-        // The next state file is written alongside the old one, and its journal grows as large again.
-        let reserve = RESERVE_BYTES + 2 * DataDir::registration_bytes(data_dir);
+    fn make_room(&mut self, data_dir: &Path) -> io::Result<()> {
+        self.allowance = self.allowance.saturating_sub(self.list.sizes().1);
+        if self.allowance > 0 {
+            return Ok(());
+        }
+        let reserve = DataDir::bytes_for_registrations(data_dir);
         loop {
             let (free, (saved, unsaved)) = (disk().free_bytes(data_dir)?, self.list.sizes());
-            if free >= reserve + unsaved {
+            if let Some(spare) = free.checked_sub(reserve + unsaved) {
+                self.allowance = spare.min(ALLOWANCE_MAX);
                 return Ok(());
             }
             if saved <= KEPT_BYTES || self.drop_oldest().is_none() {
@@ -259,6 +278,7 @@ impl SegmentStore {
 
     /// Makes the files survive a power failure.
     pub(super) fn sync(&mut self) {
+        self.allowance = 0;
         let Some(from) = self.unsynced_from.take() else { return };
         let written: Vec<u64> =
             self.list.lock().iter().map(|it| it.number).filter(|number| *number >= from).collect();

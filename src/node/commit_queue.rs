@@ -291,6 +291,7 @@ impl CommitQueue {
         let (address_book, members) = (agent.address_book(), agent.inspect().members_to_remember());
         self.book_in_flight = address_book.iter().copied().chain(members.iter().map(|it| it.addr)).collect();
         writer.begin(WriteRequest {
+            cluster: agent.identity().cluster.clone(),
             content: Content { author: agent.into(), local: state, address_book },
             moment,
             keyring: agent.keyring().cloned(),
@@ -356,6 +357,7 @@ impl CommitQueue {
             return refused;
         }
         writer.begin(WriteRequest {
+            cluster: agent.identity().cluster.clone(),
             content: Content {
                 author: (&*agent).into(),
                 local: agent.local().clone(),

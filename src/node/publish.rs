@@ -4,6 +4,7 @@
 //! changes creates a single new view.
 
 use super::host::HostNetwork;
+use super::host_diagnostics::millis;
 use super::keys;
 use super::udp::SocketStats;
 use crate::core::{Agent, Ages, Effective, Stats};
@@ -61,19 +62,24 @@ impl Publisher {
     }
 
     /// Returns whether the state has changed.
-    pub(super) fn set_catalog_state(&mut self, state: CatalogState, agent: &Agent) -> bool {
+    pub(super) fn set_catalog_state(&mut self, state: CatalogState, agent: &Agent, now: Instant) -> bool {
         let before = std::mem::replace(&mut self.catalog_state, state);
         if before == state {
             return false;
         }
-        self.mirror.catalog_state(state, agent.inspect().missing_members().collect());
+        self.progress(agent, now);
         tracing::debug!(state = state.as_str(), "the state of the catalog has changed");
         true
     }
 
+    fn progress(&mut self, agent: &Agent, now: Instant) {
+        self.mirror.catalog_state(self.catalog_state, agent.inspect().missing_members().collect());
+        self.mirror.saved_age(agent.inspect().saved_age(now).map(millis));
+    }
+
     /// Updates the agent's own status.
     pub(super) fn status(&mut self, agent: &Agent, now: Instant, counters: NodeCounters) {
-        self.mirror.catalog_state(self.catalog_state, agent.inspect().missing_members().collect());
+        self.progress(agent, now);
         let stats = agent.stats();
         // The node's own coordinate changes with every probe. Copying it once per second is enough.
         self.mirror.member(agent, agent.identity().name.key());

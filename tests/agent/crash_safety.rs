@@ -291,3 +291,37 @@ fn detects_a_cloned_data_directory() {
     let still = poll(Duration::from_secs(5), || (first.get("/v1/agent/self").status == 200).then_some(()));
     assert!(still.is_some());
 }
+
+#[test]
+#[cfg(target_os = "linux")]
+fn killed_agent_answers_from_its_saved_catalog_without_a_peer() {
+    let (first, second) = (Place::new(), Place::new());
+    let owner = first.start("owner", &[]);
+    assert_eq!(owner.put("/v1/agent/service/register", r#"{"Name": "invoices"}"#).status, 200);
+    let reader = second.start("reader", &["--join", &owner.gossip()]);
+    let is_saved = || {
+        let file = std::fs::read(second.path("data/catalog")).ok()?;
+        (file.starts_with(b"SHOAL") && file.windows(8).any(|word| word == b"invoices")).then_some(())
+    };
+    crate::support::poll(crate::support::PATIENCE, is_saved).expect("the instance is saved");
+    reader.kill();
+    let join = owner.gossip();
+    owner.kill();
+
+    let reader = second.start("reader", &["--join", &join]);
+    assert_eq!(reader.get("/v1/health/service/invoices?passing").json()[0]["Node"]["Node"], "owner");
+    assert_eq!(reader.get("/v1/shoal/status").json()["catalog_state"], "restored");
+
+    let run = |args: [&str; 2]| {
+        crate::support::shoal()
+            .args(args)
+            .env("SHOAL_SOCKET", reader.socket())
+            .output()
+            .unwrap()
+            .status
+            .success()
+    };
+    assert!(!run(["status", "--ready"]));
+    assert!(run(["join", "--stop-waiting"]) && run(["status", "--ready"]));
+    assert_eq!(reader.get("/v1/health/service/invoices").body, "[]");
+}

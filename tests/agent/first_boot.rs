@@ -117,7 +117,7 @@ fn rcode(agent: &Agent, name: &str, rtype: Rtype) -> Rcode {
 }
 
 #[test]
-fn killed_agent_that_reaches_nobody_denies_nothing_until_an_operator_ends_the_wait() {
+fn agent_without_a_saved_catalog_that_reaches_nobody_denies_nothing_until_an_operator_ends_the_wait() {
     let places = [Place::new(), Place::new()];
     let other = places[0].start("other", &[]);
     other.put("/v1/agent/service/register", r#"{"Name": "db", "Port": 5432}"#);
@@ -128,6 +128,7 @@ fn killed_agent_that_reaches_nobody_denies_nothing_until_an_operator_ends_the_wa
     assert_eq!(agent.put("/v1/agent/service/register", standby).status, 200);
     other.signal(Signal::SIGSTOP);
     agent.kill();
+    std::fs::write(places[1].path("data/catalog"), "damaged").expect("is written");
 
     let agent = places[1].start("one", &["--dns", "127.0.0.1:0"]);
     assert_eq!(rcode(&agent, "db.service.consul", Rtype::A), Rcode::SERVFAIL);

@@ -217,7 +217,8 @@ fn is_known(name: &str) -> bool {
     let file = name.trim_end_matches(".new").trim_end_matches(".stale");
     // No agent reads what was set aside, or the process ID of another run.
     let is_never_read = name == "lock" || name.contains(".damaged-") || name.contains(".former-");
-    FILES.contains(&file) || is_never_read
+    // A saved catalog counts only until the next boot, so no sample could be used.
+    FILES.contains(&file) || is_never_read || name == "catalog"
 }
 
 /// `SECURITY.md` also lists the files that only rare events create, and `.ci/files-opened` compares it with the system calls.

@@ -16,6 +16,7 @@ mod port_checks;
 mod programs;
 mod records;
 mod restarts;
+mod saved;
 mod starts;
 mod successors;
 mod transitions;

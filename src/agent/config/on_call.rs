@@ -1,10 +1,10 @@
-//! The settings of the history, the record of callers and the metrics for services; see `docs/configuration.md`.
+//! The settings of the history, the record of callers, the saved catalog and the metrics for services; see `docs/configuration.md`.
 
 use super::ConfigFault;
 use super::raw::RawConfig;
 use crate::api::ServiceMetrics;
 
-pub(super) const KEYS: &[&str] = &["history_max_mb", "service_metrics", "record_callers"];
+pub(super) const KEYS: &[&str] = &["history_max_mb", "service_metrics", "record_callers", "save_catalog"];
 
 const HISTORY_MB: u16 = 64;
 /// A query reads the whole history, which takes seconds at this size.
@@ -17,6 +17,7 @@ pub(in crate::agent) struct OnCallConfig {
     history_mb: u16,
     pub(in crate::agent) service_metrics: ServiceMetrics,
     pub(in crate::agent) record_callers: bool,
+    pub(in crate::agent) save_catalog: bool,
 }
 
 impl OnCallConfig {
@@ -31,7 +32,12 @@ impl OnCallConfig {
         let history_mb = u16::try_from(given).ok().filter(|mb| *mb <= HISTORY_MB_MAX).ok_or_else(fault)?;
         let parse = |text: &str| SERVICE_METRICS.iter().find(|(word, _)| *word == text).map(|(_, it)| *it);
         let service_metrics = raw.parsed("service_metrics", "local, all or none", parse)?.unwrap_or_default();
-        Ok(Self { history_mb, service_metrics, record_callers: raw.flag_or("record_callers", true)? })
+        Ok(Self {
+            history_mb,
+            service_metrics,
+            record_callers: raw.flag_or("record_callers", true)?,
+            save_catalog: raw.flag_or("save_catalog", true)?,
+        })
     }
 
     /// `None` if the history is off.
@@ -46,6 +52,7 @@ impl OnCallConfig {
             i64::from(self.history_mb).into(),
             metrics.into(),
             self.record_callers.into(),
+            self.save_catalog.into(),
         ]));
     }
 }

@@ -219,6 +219,8 @@ export class Header {
       told = ["bad", "name", `Another live node, at ${status.name_held_by}, has the name ${status.node}. Other hosts do not see the services of this one.`];
     } else if (status?.catalog_state === "unreached") {
       told = ["bad", "unreached", `${status.node} has not reached its cluster, or still waits for members. This page is incomplete, and lookups of other services fail. Run shoal doctor on this host.`];
+    } else if (status?.catalog_state === "restored") {
+      told = ["warn", "restored", `${status.node} has restarted and answers from its saved catalog, so this page may be out of date. Run shoal doctor on this host.`];
     } else if (status?.catching_up === true) {
       told = ["warn", "behind", `${status.node} has just started. Its table is not complete yet.`];
     } else if (status?.encryption?.advice) {

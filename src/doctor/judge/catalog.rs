@@ -2,11 +2,20 @@
 
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, listed};
+use crate::model::CatalogState;
 
 pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
-    if !facts.is_unreached {
-        return;
-    }
+    let (severity, means) = match facts.catalog_state {
+        CatalogState::Unreached => (
+            Severity::Critical,
+            "lookups fail unless the agent knows an instance of the service, and rendered files stay as they are",
+        ),
+        CatalogState::Restored => (
+            Severity::Warning,
+            "lookups use the catalog from before the restart, which misses changes on those hosts and expires after `verify_max`",
+        ),
+        _ => return,
+    };
     let seen = if !facts.missing_members.is_empty() {
         format!(
             "since its start, the agent waits for the members at {}",
@@ -19,9 +28,9 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             .to_owned()
     };
     report.add(
-        DoctorFinding::new("catalog_incomplete", Severity::Critical, &facts.examination.node)
+        DoctorFinding::new("catalog_incomplete", severity, &facts.examination.node)
             .seen(seen)
-            .means("lookups fail unless the agent knows an instance of the service, and rendered files stay as they are")
+            .means(means)
             .remedy(
                 "act on the other findings first, and start the agents that are down. Only if those hosts are gone for good, \
                  run `shoal join --stop-waiting`, and remove their addresses from `join`",

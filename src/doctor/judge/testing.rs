@@ -66,7 +66,7 @@ pub(super) fn healthy() -> Facts {
         ..Examination::default()
     };
     Facts {
-        is_unreached: false,
+        catalog_state: Default::default(),
         missing_members: Vec::new(),
         examination,
         members: (1..=3).map(|n| member(n, "alive")).collect(),

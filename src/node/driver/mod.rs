@@ -9,6 +9,7 @@
 //! afterwards, so a caller can always see the change that was confirmed to it. The loop never waits for a disk, a name
 //! server or a reader.
 
+mod catalog_saver;
 mod changes;
 mod diagnostics;
 mod discovery;
@@ -173,7 +174,7 @@ impl Driver {
 
     fn fire_agent_timer(&mut self, now: Instant) {
         let Some((at, timer)) = self.agent.poll_timeout().filter(|(at, _)| *at <= now) else { return };
-        let late = now.since(at);
+        let late = if self.agent.inspect().is_loading() { Duration::ZERO } else { now.since(at) };
         self.reporter.count_timer(late);
         let stall = (late >= STALL).then_some(late);
         if stall.is_some() {
@@ -263,11 +264,12 @@ impl Driver {
         }
         // Only now, so that readers who wait for the catalog also find the linked clusters.
         let state = self.agent.inspect().catalog_state();
-        if self.reporter.set_catalog_state(state, &self.agent) && state.is_ready() {
+        if self.reporter.set_catalog_state(state, &self.agent, now) && state.is_ready() {
             self.reporter.expedite_status(now);
             self.storage.save_now(now);
         }
         self.reporter.publish(now);
+        self.reporter.save_catalog(&self.agent, now);
         #[cfg(test)]
         if let Some(process) = crate::edge::simulated() {
             process.show_judge(&self.agent);
@@ -284,6 +286,7 @@ impl Driver {
         }
         let is_restart = ended == Ended::Left && !self.agent.is_leaving();
         let grace = if is_restart { self.agent.config().restart_grace } else { Duration::ZERO };
+        self.reporter.close_catalog(&mut self.agent, self.clock.now()).await;
         self.checks.registrars.close(grace).await;
         let writes = self.storage.write_stats();
         self.storage.close(&mut self.agent, &self.clock, &mut self.requesters).await;

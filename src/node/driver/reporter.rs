@@ -1,8 +1,10 @@
-//! Shows the node's state to others: the view for readers, the node's own status, the log and the history.
+//! Shows the node's state to others: the view for readers, the node's own status, the log, the history, and the
+//! saved catalog for its next run.
 //!
 //! Changes are copied into the next view as they happen, and become visible together with
 //! [`StateReporter::publish`].
 
+use super::catalog_saver::CatalogSaver;
 use super::keys::KeyWatch;
 use super::schedule::StatusSchedule;
 use super::storage::StateKeeper;
@@ -26,12 +28,15 @@ pub(super) struct StateReporter {
     member_log: MemberLog,
     check_log: CheckLog,
     observer: Option<Box<dyn ViewObserver>>,
+    saver: Option<CatalogSaver>,
     key_watch: KeyWatch,
     clock_watch: ClockWatch,
     schedule: StatusSchedule,
     stats: LoopStats,
     /// Members other than this node, in any state, at the last count.
     others: usize,
+    /// Whether there are any, or members of the saved catalog.
+    shows_others: bool,
     needs_recount: bool,
     /// The address of another node with this node's name, as last reported.
     name_holder: Option<SocketAddr>,
@@ -45,18 +50,46 @@ impl StateReporter {
             member_log: MemberLog::new(own),
             check_log: CheckLog::new(),
             observer: None,
+            saver: None,
             key_watch,
             clock_watch: ClockWatch::default(),
             schedule: StatusSchedule::new(now),
             stats: LoopStats::default(),
             others: 0,
+            shows_others: false,
             needs_recount: true,
             name_holder: None,
         }
     }
 
     pub(super) fn next_wake(&self) -> Option<Instant> {
-        self.schedule.next_wake().into_iter().chain(self.check_log.next_wake()).min()
+        let save = self.saver.as_ref().and_then(CatalogSaver::next_wake);
+        [self.schedule.next_wake(), self.check_log.next_wake(), save].into_iter().flatten().min()
+    }
+
+    // ---- the saved catalog
+
+    pub(super) fn set_saver(&mut self, saver: CatalogSaver) {
+        self.saver = Some(saver);
+    }
+
+    /// Call this after the last publication of a turn.
+    pub(super) fn save_catalog(&mut self, agent: &Agent, now: Instant) {
+        if let Some(saver) = &mut self.saver {
+            saver.save(agent, self.publisher.mirror.last_resorts(), self.shows_others, now);
+        }
+    }
+
+    pub(super) async fn close_catalog(&mut self, agent: &mut Agent, now: Instant) {
+        if let Some(saver) = self.saver.take() {
+            saver.close(agent, self.publisher.mirror.last_resorts(), self.shows_others, now).await;
+        }
+    }
+
+    fn note_unsaved(&mut self, key: NodeKey, entry: Option<&EntryKey>, agent: &Agent) {
+        if let Some(saver) = &mut self.saver {
+            saver.note(key, entry, agent);
+        }
     }
 
     // ---- the view
@@ -117,12 +150,14 @@ impl StateReporter {
             self.member_log.changed(agent, &member);
         }
         self.publisher.mirror.member(agent, key);
+        self.note_unsaved(key, None, agent);
         self.needs_recount = true;
     }
 
     pub(super) fn member_removed(&mut self, key: NodeKey, agent: &Agent) {
         self.member_log.removed(agent, key);
         self.publisher.mirror.member_removed(key);
+        self.note_unsaved(key, None, agent);
         self.needs_recount = true;
     }
 
@@ -131,6 +166,7 @@ impl StateReporter {
             self.member_log.named(agent, owner);
         }
         self.publisher.mirror.entry(agent, owner, key);
+        self.note_unsaved(owner, Some(key), agent);
     }
 
     /// Copies this host's registrations, including what other nodes never get, such as the output of checks.
@@ -170,7 +206,8 @@ impl StateReporter {
             }
         }
         self.others = all.saturating_sub(1);
-        self.schedule.set_has_peers(self.others > 0);
+        self.shows_others = self.others > 0 || agent.inspect().restored_members().next().is_some();
+        self.schedule.set_has_peers(self.shows_others);
         Some(live)
     }
 
@@ -196,8 +233,8 @@ impl StateReporter {
     }
 
     /// Shows whether the agent has its cluster's catalog. Returns whether that has changed.
-    pub(super) fn set_catalog_state(&mut self, state: CatalogState, agent: &Agent) -> bool {
-        self.publisher.set_catalog_state(state, agent)
+    pub(super) fn set_catalog_state(&mut self, state: CatalogState, agent: &Agent, now: Instant) -> bool {
+        self.publisher.set_catalog_state(state, agent, now)
     }
 
     /// Sets advice about keys that could not be saved, or removes it.
@@ -248,6 +285,7 @@ impl StateReporter {
     /// The registrations could not be saved.
     pub(super) fn write_failed(&mut self) {
         self.observer.iter_mut().for_each(|observer| observer.write_failed());
+        self.saver.iter_mut().for_each(CatalogSaver::expedite);
     }
 
     /// Notices when the wall clock has been set.

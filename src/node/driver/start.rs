@@ -8,6 +8,7 @@
 //!
 //! A failure in any step leaves nothing behind except directories.
 
+use super::catalog_saver::CatalogSaver;
 use super::diagnostics::DiagnosticQueue;
 use super::discovery::Discovery;
 use super::forcing::ForceLeaves;
@@ -44,6 +45,7 @@ use crate::node::join_program::JoinProgram;
 use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
 use crate::node::observer::ViewObserver;
+use crate::node::persist::catalog::{self, CatalogHeir};
 use crate::node::persist::{
     DataDir, HoldersFile, ReserveFile, Saved, SavedHoldings, StateAuthor, StateLease, StateWriter,
 };
@@ -77,6 +79,8 @@ pub(crate) struct NodeSetup {
     pub(crate) tags: BTreeMap<String, String>,
     /// `None` keeps the state in memory only.
     pub(crate) data_dir: Option<PathBuf>,
+    /// Whether the next run begins with what this one knows about other nodes.
+    pub(crate) saves_catalog: bool,
     /// How many percent of a service's instances the failures of agents may withdraw.
     pub(crate) withdraw_max: u8,
     pub(crate) preference: PreferenceSettings,
@@ -158,7 +162,8 @@ impl BoundNode {
             self;
         let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
         let running_ttls = saved.as_ref().map(Saved::running_ttls).unwrap_or_default();
-        let load_reserve = |dir| ReserveFile::load(dir, saved.as_ref().map(|saved| saved.generation));
+        let last_generation = saved.as_ref().map(|saved| saved.generation);
+        let load_reserve = |dir| ReserveFile::load(dir, last_generation);
         let mut reserve = data_dir.as_ref().map(load_reserve).unwrap_or_default();
         // The view's index keeps rising across restarts: by the clock's microseconds, or by the saved limit if that is higher.
         let index_seed = clock::unix_micros().max(reserve.index_limit());
@@ -222,6 +227,11 @@ impl BoundNode {
             generation: run.generation,
             tags: setup.tags,
         };
+        let catalog_dir = catalog::directory(setup.data_dir.as_deref(), setup.saves_catalog);
+        let heir =
+            CatalogHeir { identity: &identity, config: &setup.core, decision: &decision, last_generation };
+        let loaded = catalog_dir.and_then(|dir| heir.load(dir));
+        let extent = loaded.as_ref().map(|loaded| loaded.extent);
         let started_unix_ms = clock::unix_millis();
         let (mut builder, view) = ViewBuilder::new(identity.cluster.clone(), identity.name.key(), index_seed);
         builder.set_preference(setup.preference);
@@ -237,6 +247,10 @@ impl BoundNode {
         let key_status = key_watch.status();
         let mut agent = decision.build(parts, clock::unix_millis(), now);
         agent.handle_search(SearchInput::Begin { members: &members, has_names: !setup.join.is_empty() }, now);
+        if let Some(loaded) = loaded {
+            agent.handle_search(SearchInput::Restore(&loaded.catalog), now);
+            builder.restore_last_resorts(loaded.last_resorts);
+        }
         let plan = setup.transition.as_ref();
         if let Some(plan) = plan.filter(|_| agent.accepts_former_until().is_some()) {
             tracing::warn!(former = plan.describe(), until = %plan.until, "datagrams of the former kind are accepted");
@@ -251,12 +265,16 @@ impl BoundNode {
         } else {
             CatalogState::Searching
         };
-        reporter.set_catalog_state(state, &agent);
+        reporter.set_catalog_state(state, &agent, now);
+        if let Some(dir) = catalog_dir {
+            reporter.set_saver(CatalogSaver::start(dir.to_owned(), extent, &agent)?);
+        }
         let (requesters, requests, holder_requests) = Requesters::new();
         let start_writer = |dir| StateWriter::start(dir, kept, run.former.clone(), run.holders, reserve);
         let writer = data_dir.map(start_writer).transpose()?;
         let mut links = NodeLinks::new(setup.links, &identity, view.clone(), now);
         links.links.set_first_index(index_seed);
+        links.links.restore(&agent);
         links.links.set_preference(setup.preference);
         let mut commits = CommitQueue::new(writer, &on_disk, run.former.clone());
         commits.follow_index(index_seed, now);

@@ -209,6 +209,7 @@ impl Builder {
             addresses,
             join,
             join_programs: Vec::new(),
+            saves_catalog: false,
             keys: self.keys()?,
             allow_plaintext: self.allow_plaintext,
             transition: None,

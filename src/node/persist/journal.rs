@@ -19,6 +19,7 @@
 use super::format::{self, Damage};
 use super::saved::{Saved, StateDelta};
 use super::{JOURNAL, read_file};
+use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use std::io;
 use std::path::Path;
@@ -131,7 +132,7 @@ fn read_header(file: &[u8]) -> Result<u128, Damage> {
 }
 
 /// Returns the record at this position and where it ends, or `None` at the end of the complete records.
-fn read_record(file: &[u8], at: usize) -> Result<Option<(JournalRecord, usize)>, Damage> {
+pub(super) fn read_record<T: DeserializeOwned>(file: &[u8], at: usize) -> Result<Option<(T, usize)>, Damage> {
     let rest = &file[at..];
     let Some((length, after)) = rest.split_first_chunk::<4>() else { return Ok(None) };
     let Some((complement, _)) = after.split_first_chunk::<4>() else { return Ok(None) };

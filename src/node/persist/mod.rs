@@ -2,11 +2,12 @@
 //!
 //! It contains a lock, the state file with its journal, the holders of instances, the keyring, this host's former names,
 //! the name of its cluster, the last deadline of a migration, and files that were set aside. The journal holds the changes
-//! since the state file was written ([`journal`]), and the [`reserve`] what must be saved on a full disk.
+//! since the state file was written ([`journal`]), and the [`reserve`] what must be saved on a full disk. The [`catalog`] is a cache.
 //! Each other file is replaced as a whole: the new content is written to a
 //! second file, synced and renamed. After a crash at any byte either the old or the new content is there. A file that
 //! cannot be read is renamed and never deleted.
 
+pub(in crate::node) mod catalog;
 mod format;
 mod holders;
 mod journal;
@@ -59,6 +60,8 @@ const MEMBERS: &str = "members";
 /// Earlier releases ignore a file with this name.
 const RESERVE: &str = "reserve";
 const LOCK: &str = "lock";
+/// Free space that is left to registrations, in addition to what a new copy of them needs.
+const SPARE_BYTES: u64 = 4 << 20;
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
@@ -171,9 +174,12 @@ impl DataDir {
         disk().exists(&path.join(KEYRING))
     }
 
-    /// The size of the files that grow with the registrations. Does not need the lock.
-    pub(crate) fn registration_bytes(path: &Path) -> u64 {
-        [STATE, JOURNAL, HOLDERS].iter().filter_map(|name| disk().size(&path.join(name)).ok()).sum()
+    /// The free space that the history and the saved catalog leave to registrations. Does not need the lock.
+    pub(crate) fn bytes_for_registrations(path: &Path) -> u64 {
+        let bytes: u64 =
+            [STATE, JOURNAL, HOLDERS].iter().filter_map(|name| disk().size(&path.join(name)).ok()).sum();
+        // The next state file is written alongside the old one, and its journal grows as large again.
+        SPARE_BYTES + 2 * bytes
     }
 
     /// Reads the saved state without the lock, so another agent may be using the directory. Returns an error

@@ -92,6 +92,7 @@ pub(super) fn saved(content: &Content) -> Saved {
 
 pub(super) fn request(content: Content) -> WriteRequest {
     WriteRequest {
+        cluster: "test".to_owned(),
         content,
         moment: MOMENT,
         keyring: None,

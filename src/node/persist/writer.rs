@@ -21,6 +21,8 @@ pub(crate) struct WriteRequest {
     pub(crate) content: Content,
     pub(crate) moment: ClockReading,
     pub(crate) keyring: Option<Keyring>,
+    /// The start may have failed to save it.
+    pub(crate) cluster: String,
     pub(crate) passed_deadline: u64,
     pub(crate) members: Vec<RememberedMember>,
     pub(crate) former_names: Vec<FormerName>,
@@ -55,7 +57,7 @@ impl SavedFiles {
         let dir = self.store.dir();
         let membership = SavedMembership {
             keyring: request.keyring.clone(),
-            cluster: self.kept.cluster.clone(),
+            cluster: Some(request.cluster.clone()),
             passed_deadline: request.passed_deadline,
             members: Some(request.members.clone()),
         };

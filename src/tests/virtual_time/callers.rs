@@ -135,7 +135,8 @@ async fn look_up(day: &Day, process: SimulatedProcess) {
     if process.random() {
         if let Some(result) = dig(host, &format!("{}.service.consul", workload.name())).await {
             judge_result(day, process, workload, &result, "DNS");
-            if let Ok(addresses) = result {
+            // A query that has waited for a frozen agent gets its response in the same millisecond as a burst of changes.
+            if let (Ok(addresses), true) = (result, now() != day.host(host).writable_from.get()) {
                 note_for_history(day, process, workload, addresses).await;
             }
         }
@@ -196,7 +197,9 @@ fn judge_result(
         Err(_) => return,
         Ok(addresses) => addresses,
     };
-    let has_to_wait = host != HostId(0) || day.plan.join != JoinStyle::FirstName;
+    // The rule for restarts judges answers from the saved catalog.
+    let is_restored = day.host(host).may_remember.get() && day.judge.borrow().has_restored(host);
+    let has_to_wait = !is_restored && (host != HostId(0) || day.plan.join != JoinStyle::FirstName);
     let may_have_primary = workload != Workload::Db || host == HostId(0);
     if has_to_wait && !has_heard_peer(day, process) && (addresses.is_empty() || !may_have_primary) {
         fail(

@@ -198,10 +198,28 @@ impl Day {
                 sleep(lasts).await;
             }
             DayAction::Outage(kind, timing) => host.interrupt(self, kind, timing, lasts).await,
+            DayAction::CutOutage(kind, after) => {
+                self.note_trouble(until + after);
+                machine(id, |machine| machine.gossip_cuts += 1);
+                sleep(after).await;
+                judge::restart_and_compare(self, host, kind, (after, lasts)).await;
+                self.note_trouble(now());
+                machine(id, |machine| machine.gossip_cuts -= 1);
+                tell(id, "* the cut ends");
+            }
+            DayAction::FleetRestart => {
+                let downtime =
+                    |other: HostId| if other == id { lasts } else { lasts / (4 + other.index() as u32) };
+                let restart = |other| {
+                    self.host(other).interrupt(self, OutageKind::Stop, OutageTiming::AtOnce, downtime(other))
+                };
+                join_all(self.plan.east().map(restart)).await;
+            }
             DayAction::Freeze => host.freeze(self, lasts).await,
             DayAction::StepClock { ms } => {
                 host.witness.borrow_mut().note_clock_step(machine(id, |machine| machine.unix_ms()), ms);
                 machine(id, |machine| machine.clock_offset_ms += ms);
+                host.stepped_at.set(now());
             }
             DayAction::Partition(other) => self.impair(vec![id, other], Impairment::CUT, lasts).await,
             DayAction::Loss(share) => self.impair(vec![id], Impairment::loss(share), lasts).await,
@@ -228,6 +246,7 @@ impl Day {
     async fn impair(&self, side: Vec<HostId>, impairment: Impairment, lasts: Duration) {
         self.note_trouble(now() + lasts);
         let host = side[0];
+        site(|site| site.impaired_until = site.impaired_until.max(now() + lasts));
         let id = site(|site| site.network.impair(&Links::Between(vec![side]), impairment));
         sleep(lasts).await;
         site(|site| site.network.lift(id));

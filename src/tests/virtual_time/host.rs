@@ -38,6 +38,11 @@ pub(super) struct DayHost {
     /// Locked during an outage.
     running: Mutex<Option<(SimulatedProcess, Running)>>,
     pub(super) started_at: Cell<Duration>,
+    pub(super) starts: Cell<u32>,
+    /// Whether its agent may have started with a saved catalog.
+    pub(super) may_remember: Cell<bool>,
+    /// When its clock last stepped.
+    pub(super) stepped_at: Cell<Duration>,
     /// Whether its agent is exiting.
     pub(super) is_ending: Cell<bool>,
     /// When its last disk fault or freeze ends. `writable_from` does not count a full disk.
@@ -64,6 +69,9 @@ impl DayHost {
             running: Mutex::default(),
             started_at: Cell::default(),
             is_ending: Cell::default(),
+            starts: Cell::default(),
+            may_remember: Cell::default(),
+            stepped_at: Cell::default(),
             sound_from: Cell::default(),
             writable_from: Cell::default(),
             versions: Default::default(),
@@ -231,6 +239,7 @@ impl DayHost {
     fn end(&self, day: &Day, process: SimulatedProcess, kind: OutageKind) {
         process.kill();
         tell(self.id, "* the agent has ended");
+        self.may_remember.set(kind != OutageKind::PowerCut);
         if kind == OutageKind::PowerCut {
             applications::crash(self, Workload::Api, now());
             machine(self.id, |machine| {
@@ -270,6 +279,7 @@ impl DayHost {
             self.boot(day);
         }
         self.started_at.set(now());
+        self.starts.update(|count| count + 1);
         let (id, observer) = (self.id, Rc::clone(day));
         let on_turn = move |agent: &_| observer.judge.borrow_mut().follow_turn(observer.host(id), agent);
         let process = SimulatedProcess::start(id, self.proxy_file(), Rc::new(on_turn));

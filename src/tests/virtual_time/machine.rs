@@ -27,6 +27,8 @@ thread_local! {
 pub(super) struct VirtualSite {
     pub(super) machines: Vec<VirtualMachine>,
     pub(super) network: SimNetwork,
+    /// When the last partition or loss ends.
+    pub(super) impaired_until: Duration,
     /// Numbers tasks and sockets.
     issued: u64,
 }
@@ -41,6 +43,8 @@ pub(super) struct VirtualMachine {
     pub(super) sockets: BTreeMap<u16, SocketQueues>,
     /// Until when nothing listens at a port. A multiple of 1,000 stands for the following ports too.
     pub(super) closed_until: BTreeMap<u16, Duration>,
+    /// Firewall rules that drop its datagrams, and let connections pass.
+    pub(super) gossip_cuts: u32,
     pub(super) resolver_fails_until: Duration,
     pub(super) proxy_fails_until: Duration,
     /// The rendered file as the proxy last read it.
@@ -79,6 +83,7 @@ impl VirtualSite {
             rng: seed::stream(seed, "machine", number),
             has_power: false,
             boots: 0,
+            gossip_cuts: 0,
             clock_offset_ms: 0,
             disk: SimulatedDisk::new(seed::stream(seed, "disk", number)),
             agent: None,
@@ -93,6 +98,7 @@ impl VirtualSite {
             machines: (0..hosts as u64).map(machine).collect(),
             network: SimNetwork::new(seed, conditions),
             issued: 0,
+            impaired_until: Duration::ZERO,
         }
     }
 
@@ -105,6 +111,9 @@ impl VirtualSite {
         let (Some(sender), Some(receiver)) = (host_at(from.ip()), host_at(to.ip())) else { return };
         if sender == receiver {
             self.machines[receiver.index()].deliver(from, to, bytes.to_vec());
+            return;
+        }
+        if [sender, receiver].iter().any(|host| self.machines[host.index()].gossip_cuts > 0) {
             return;
         }
         let passage = self.network.send(sender, receiver, bytes.len());
@@ -138,7 +147,11 @@ impl VirtualMachine {
     }
 
     pub(super) fn listens(&self, port: u16) -> bool {
-        let is_open = |port| self.closed_until.get(&port).is_none_or(|until| *until <= now());
+        self.has_listened(port, now())
+    }
+
+    pub(super) fn has_listened(&self, port: u16, since: Duration) -> bool {
+        let is_open = |port| self.closed_until.get(&port).is_none_or(|until| *until <= since);
         self.has_power && is_open(port) && is_open(port - port % 1_000)
     }
 

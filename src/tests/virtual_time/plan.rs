@@ -67,6 +67,10 @@ pub(super) enum DayAction {
     Join(HostId),
     Crash(Workload),
     Outage(OutageKind, OutageTiming),
+    /// Cuts the host's gossip, and this much later ends its agent. The cut lasts until after the next start.
+    CutOutage(OutageKind, Duration),
+    /// All agents announce a restart. This host's takes longest.
+    FleetRestart,
     Freeze,
     StepClock {
         ms: i64,
@@ -156,7 +160,10 @@ impl DayPlan {
             let host =
                 HostId(if rng.random_ratio(3, 5) { victim } else { rng.random_range(0..plan.hosts()) });
             let action = random_action(pick(rng, &kinds), size, rng);
-            let lasts = if matches!(action, DayAction::Outage(..)) {
+            let lasts = if matches!(
+                action,
+                DayAction::Outage(..) | DayAction::CutOutage(..) | DayAction::FleetRestart
+            ) {
                 between(rng, 20, 45_000)
             } else {
                 between(rng, 1_000, 50_000)
@@ -208,7 +215,7 @@ impl DayPlan {
     }
 }
 
-const ACTION_KINDS: u32 = 24;
+const ACTION_KINDS: u32 = 26;
 
 fn random_action(kind: u32, size: usize, rng: &mut SmallRng) -> DayAction {
     let other = HostId(rng.random_range(0..size));
@@ -244,6 +251,14 @@ fn random_action(kind: u32, size: usize, rng: &mut SmallRng) -> DayAction {
         20 => DayAction::Disk(DiskFault::Slow(between(rng, 50, 20_000))),
         21 => DayAction::Disk(DiskFault::ReadOnly),
         22 => DayAction::Disk(DiskFault::FailingSyncs),
+        23 => {
+            use OutageKind::{Kill, Leave, PowerCut, Stop};
+            DayAction::CutOutage(
+                pick(rng, &[Stop, Stop, Kill, Kill, Leave, PowerCut]),
+                between(rng, 100, 50_000),
+            )
+        }
+        24 => DayAction::FleetRestart,
         _ => pick(rng, &[DayAction::BreakResolver, DayAction::BreakProxy]),
     }
 }

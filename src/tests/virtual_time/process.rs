@@ -150,6 +150,11 @@ impl SimulatedProcess {
         Duration::from_millis(machine(self.host, |machine| machine.unix_ms()))
     }
 
+    /// It goes on through a reboot, so only the boot ID tells of one.
+    pub(crate) fn uptime(self) -> Duration {
+        now()
+    }
+
     pub(crate) fn boot_id(self) -> &'static str {
         static IDS: LazyLock<Vec<String>> =
             LazyLock::new(|| (0..100).map(|boot| format!("boot-{boot}")).collect());

@@ -1,11 +1,13 @@
 //! Days that are written by hand: the shrunk schedules of bugs, and tests that would otherwise wait in real time.
 
+mod restarts;
+
 use super::day::{Day, run_with};
 use super::disk::DiskFault::{Full, ReadOnly};
 use super::plan::DayAction::{self, Deploy, Disk, Drain, Freeze, Outage, Partition, Register, StepClock};
 use super::plan::OutageKind::{Kill, Leave, PowerCut, Stop};
 use super::plan::OutageTiming::AtOnce;
-use super::plan::{DayEvent, DayPlan, Workload};
+use super::plan::{DayEvent, DayPlan, JoinStyle, Workload};
 use super::requests::{dig, get, get_json, insist};
 use super::timeline::{Timeline, now};
 use crate::sim::HostId;
@@ -199,12 +201,33 @@ fn agent_that_hears_nobody_records_a_gap() {
         let gap = async || {
             list("/v1/shoal/history").await.into_iter().rfind(|event| event["reason"] == "cut-off").unwrap()
         };
-        begin(day, 0, Partition(FIRST), 10);
-        sleep(seconds(8)).await;
+        begin(day, 0, Partition(FIRST), 20);
+        sleep(seconds(18)).await;
         let open = gap().await;
         assert_eq!(open["until_unix_ms"], Value::Null);
         sleep(seconds(30)).await;
         let closed = gap().await;
         assert!(closed["until_unix_ms"].is_u64() && closed["at"] == open["at"], "{closed}");
     });
+}
+
+#[test]
+fn join_program_that_failed_is_run_again_although_a_peer_has_joined() {
+    script(&DayPlan { join: JoinStyle::Program, ..DayPlan::calm(2) }, async |day| {
+        begin(day, 1, Outage(Leave, AtOnce), 3);
+        sleep(seconds(1)).await;
+        begin(day, 0, DayAction::BreakResolver, 2);
+        begin(day, 0, Outage(Leave, AtOnce), 1).await.unwrap();
+        sleep(seconds(17)).await;
+        assert_eq!(get_json(FIRST, "/v1/shoal/status").await.unwrap()["catalog_state"], "complete");
+    });
+}
+
+#[test]
+fn movers_leave_their_cluster_even_if_one_first_started_on_a_nearly_full_disk() {
+    let full = DayEvent { at: seconds(1), host: HostId(3), action: Disk(Full(8 << 10)), lasts: seconds(10) };
+    let boots = [0, 0, 0, 2].map(seconds).into();
+    let plan =
+        DayPlan { boots, events: vec![full], split: Some(Duration::from_millis(20)), ..DayPlan::calm(4) };
+    assert_eq!(super::day::run(&plan).broken, None);
 }

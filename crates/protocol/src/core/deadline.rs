@@ -54,6 +54,7 @@ timers! {
     Pull "pull",
     Reap "reap",
     RestartOfAMember "restart of a member",
+    RestoredMember "restored member",
     ReturnMark "return mark",
     SecondLook "second look",
     SilenceNotice "silence notice",

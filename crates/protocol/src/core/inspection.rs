@@ -7,7 +7,8 @@ use super::keys::Keys;
 use super::lifecycle::CatalogBootstrap;
 use super::members::MemberList;
 use super::replica::Replica;
-use crate::model::{CatalogState, Instant, KeyId, NodeKey, RememberedMember};
+use super::transport::proof::Proofs;
+use crate::model::{CatalogState, Instant, KeyId, Member, NodeKey, RememberedMember};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -19,6 +20,7 @@ pub struct Inspection<'a> {
     pub(super) members: &'a MemberList,
     pub(super) replica: &'a Replica,
     pub(super) bootstrap: &'a CatalogBootstrap,
+    pub(super) proofs: &'a Proofs,
     pub(super) link_tests: &'a LinkTests,
 }
 
@@ -30,7 +32,27 @@ impl<'a> Inspection<'a> {
 
     /// Whether the agent has its cluster's catalog. No event reports a change, so read it after each input.
     pub const fn catalog_state(self) -> CatalogState {
-        self.bootstrap.state()
+        self.members.restored().shown_state(self.bootstrap.state())
+    }
+
+    /// A member as readers see it. It may be known only from the saved catalog.
+    pub fn shown_member(self, key: NodeKey) -> Option<Member> {
+        self.members.shown(key, self.cx)
+    }
+
+    /// The members that readers see as they were saved.
+    pub fn restored_members(self) -> impl Iterator<Item = NodeKey> + 'a {
+        self.members.restored().iter().map(|member| member.key)
+    }
+
+    /// The age of the saved catalog, until the agent has the cluster's.
+    pub fn saved_age(self, now: Instant) -> Option<Duration> {
+        self.members.restored().age(self.last_heard().is_some(), now)
+    }
+
+    /// Whether the next timeout is late only because the saved catalog had to be loaded.
+    pub fn is_loading(self) -> bool {
+        self.members.restored().is_loading()
     }
 
     /// The last addresses of the remembered members that the agent still waits for.
@@ -50,7 +72,7 @@ impl<'a> Inspection<'a> {
 
     /// For how long a member had been failed or left when the agent first learned of it.
     pub fn earlier_absence(self, key: NodeKey) -> Duration {
-        self.members.peers().get(key).map_or(Duration::ZERO, |peer| peer.earlier())
+        self.members.earlier_absence(key, self.cx)
     }
 
     /// Identifies the memory of an owner's table. Agents of a settled cluster share tables until they change.

@@ -47,6 +47,8 @@ mod outbox;
 pub mod referral;
 mod registry;
 mod replica;
+#[doc(hidden)]
+pub mod saved;
 mod signal;
 #[doc(hidden)]
 pub mod start;

@@ -20,6 +20,8 @@ pub(crate) enum Signal {
     // ---- for the member list
     /// The record of a node says that it left in this generation.
     OwnerLeft(NodeKey, Generation),
+    /// A member that has failed by the saved catalog is live, and its table is here.
+    RestoredReturned(NodeKey),
     /// A member has changed its report about the ports of another one.
     PortReportChanged { by: NodeKey, entry: EntryKey },
 
@@ -28,6 +30,10 @@ pub(crate) enum Signal {
     MemberChanged(NodeKey),
     /// A member was forgotten. One that had failed may come back at `addr`, which the lifecycle remembers.
     MemberRemoved { key: NodeKey, addr: Option<SocketAddr> },
+    /// A member that only the saved catalog had was forgotten.
+    RestoredForgotten(NodeKey),
+    /// Readers use the saved table of this member, and the peer at `ask` may have a later one.
+    RestoredUnconfirmed { owner: NodeKey, ask: SocketAddr },
     /// A member is back, and readers wait for its table. With `from`, no rumour will bring it.
     TableAwaited { owner: NodeKey, from: Option<SocketAddr> },
     /// A probe of this member took this long.

@@ -17,6 +17,8 @@ pub enum CatalogState {
     Pulling,
     /// The agent has reached nobody, or still waits for members. Services may exist that it does not know.
     Unreached,
+    /// As for [`Self::Unreached`], but the agent answers from the catalog that it had before its restart.
+    Restored,
     /// The agent has the catalog.
     #[default]
     Complete,
@@ -26,8 +28,8 @@ pub enum CatalogState {
 
 impl CatalogState {
     /// All states.
-    pub const ALL: [Self; 5] =
-        [Self::Searching, Self::Pulling, Self::Unreached, Self::Complete, Self::FirstHost];
+    pub const ALL: [Self; 6] =
+        [Self::Searching, Self::Pulling, Self::Unreached, Self::Restored, Self::Complete, Self::FirstHost];
 
     /// How long an agent is [`Self::Searching`], unless a join program needs longer.
     pub const SEARCH_TIME: Duration = Duration::from_secs(1);
@@ -38,6 +40,11 @@ impl CatalogState {
 
     /// Whether a service that the agent does not know does not exist.
     pub const fn is_ready(self) -> bool {
+        self.is_confirmed() || matches!(self, Self::Restored)
+    }
+
+    /// Whether this run has got its catalog from the cluster, so that it may speak for it.
+    pub const fn is_confirmed(self) -> bool {
         matches!(self, Self::Complete | Self::FirstHost)
     }
 
@@ -52,6 +59,7 @@ impl CatalogState {
             Self::Searching => "searching",
             Self::Pulling => "pulling",
             Self::Unreached => "unreached",
+            Self::Restored => "restored",
             Self::Complete => "complete",
             Self::FirstHost => "first_host",
         }
@@ -68,6 +76,9 @@ impl CatalogState {
             Self::Searching => "is still catching up: it is looking for its cluster",
             Self::Pulling => "is still catching up: it is receiving the catalog",
             Self::Unreached => "is still catching up: it has not reached its cluster, or waits for members",
+            Self::Restored => {
+                "answers from its saved catalog: it has not reached its cluster, or waits for members"
+            }
             Self::Complete => "has the catalog of its cluster",
             Self::FirstHost => "is the first host of its cluster",
         }

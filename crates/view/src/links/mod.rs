@@ -141,7 +141,7 @@ pub struct Links {
     remotes: BTreeMap<Arc<str>, Remote>,
     silences: BTreeMap<Arc<str>, SilenceClock>,
     testimonies: Testimonies,
-    /// The clusters that live members can speak with.
+    /// The clusters that live members can speak with, and those that the saved catalog names.
     announced: BTreeSet<String>,
     clusters: Vec<LinkedCluster>,
     preference: PreferenceSettings,
@@ -257,7 +257,11 @@ impl Links {
 
     /// Whether there is anything to do at all.
     fn is_active(&self) -> bool {
-        !(self.links.is_empty() && self.reads.is_empty() && self.board.is_empty() && self.silences.is_empty())
+        !(self.links.is_empty()
+            && self.reads.is_empty()
+            && self.board.is_empty()
+            && self.silences.is_empty()
+            && self.announced.is_empty())
     }
 
     // ---- inputs
@@ -272,6 +276,17 @@ impl Links {
     /// Sets for which answers about linked clusters the preference rule holds. Call this before the first read.
     pub const fn set_preference(&mut self, settings: PreferenceSettings) {
         self.preference = settings;
+    }
+
+    /// Takes the names of the linked clusters from the agent's saved catalog, so that lookups there fail instead of being
+    /// denied. Their services wait for a peer, because they may have become stale.
+    #[doc(hidden)]
+    pub fn restore(&mut self, agent: &Agent) {
+        for entry in agent.inspect().restored_members().flat_map(|owner| agent.entry_keys(owner)) {
+            if let Some(LinkedKey::State(cluster)) = LinkedKey::of(&entry) {
+                self.announced.insert(cluster.to_string());
+            }
+        }
     }
 
     /// Leaves all links, because the agent ends. The next speakers take over.
@@ -491,7 +506,7 @@ impl Links {
         self.has_waited |= runs_for >= if agent.live_count() > 1 { SETTLED_AFTER } else { ALONE_MAX };
         let host = self.host(agent);
         // The other side takes what a speaker lacks for gone, but keeps the last state while the link is silent.
-        let is_settled = agent.inspect().catalog_state().is_ready()
+        let is_settled = agent.inspect().catalog_state().is_confirmed()
             && runs_for >= if host.is_up_to_date { ANNOUNCED_AFTER } else { SETTLED_AFTER };
         let able: Vec<(NodeKey, Speaker)> = self
             .board
@@ -502,7 +517,10 @@ impl Links {
                 Some((owner, decode::<Speaker>(body).ok()?))
             })
             .collect();
-        self.announced = able.iter().flat_map(|(_, speaker)| &speaker.clusters).cloned().collect();
+        if agent.inspect().saved_age(now).is_none() {
+            self.announced.clear();
+        }
+        self.announced.extend(able.iter().flat_map(|(_, speaker)| &speaker.clusters).cloned());
         for (cluster, link) in &mut self.links {
             let able: BTreeMap<NodeKey, SocketAddr> = able
                 .iter()

@@ -10,7 +10,9 @@ use crate::model::{
     CheckId, CheckStatus, EntryKey, InstanceId, Instant, LocalCheck, LocalChecks, NodeKey, PackedCheck,
     UserEvent, shorten_output, without_passwords,
 };
-use crate::view::{AgentStatus, LinkedCluster, Observation, ObservationScope, Value, ViewBuilder};
+use crate::view::{
+    AgentStatus, LastResorts, LinkedCluster, Observation, ObservationScope, Value, ViewBuilder,
+};
 use crate::wire::{large, query, record, value};
 use imbl::ordmap::DiffItem;
 use std::collections::BTreeSet;
@@ -51,6 +53,9 @@ impl Mirror {
         for member in agent.members() {
             self.builder.set_member(member);
         }
+        for key in agent.inspect().restored_members() {
+            self.member(agent, key);
+        }
         for owner in agent.owners() {
             for key in agent.entry_keys(owner) {
                 self.entry(agent, owner, &key);
@@ -61,7 +66,7 @@ impl Mirror {
 
     /// Copies a new or changed member.
     pub fn member(&mut self, agent: &Agent, key: NodeKey) {
-        if let Some(member) = agent.member(key) {
+        if let Some(member) = agent.inspect().shown_member(key) {
             self.builder.set_member_since(member, agent.inspect().earlier_absence(key));
             self.dirty = true;
         }
@@ -187,6 +192,18 @@ impl Mirror {
     pub fn catalog_state(&mut self, state: crate::model::CatalogState, missing: Vec<std::net::SocketAddr>) {
         self.builder.set_catalog_state(state, missing);
         self.dirty = true;
+    }
+
+    /// See [`ViewBuilder::set_saved_age`].
+    #[doc(hidden)]
+    pub const fn saved_age(&mut self, age_ms: Option<u64>) {
+        self.builder.set_saved_age(age_ms);
+    }
+
+    /// See [`ViewBuilder::last_resorts`].
+    #[doc(hidden)]
+    pub const fn last_resorts(&self) -> &LastResorts {
+        self.builder.last_resorts()
     }
 
     /// Sets the addresses of this host.

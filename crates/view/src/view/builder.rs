@@ -33,8 +33,8 @@ use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::watch;
 use values::OwnerValues;
-pub use withdrawal_limit::WITHDRAW_MAX;
 use withdrawal_limit::WithdrawalLimit;
+pub use withdrawal_limit::{LastResorts, WITHDRAW_MAX};
 
 /// Builds views on behalf of the agent's loop. Readers see changes only after [`ViewBuilder::publish`].
 #[derive(Debug)]
@@ -277,6 +277,12 @@ impl ViewBuilder {
         }
         (self.next.progress.state, self.next.progress.missing) = (state, missing.into());
         self.dirty = true;
+    }
+
+    /// Sets the age of the saved catalog, or `None` once the agent has its cluster's.
+    #[doc(hidden)]
+    pub const fn set_saved_age(&mut self, age_ms: Option<u64>) {
+        self.next.progress.saved_age_ms = age_ms;
     }
 
     /// Sets the prepared query that `owner` has defined under this lower-case name, or removes it with `None`.

@@ -67,7 +67,7 @@ impl Metric {
 pub const METRICS: &[Metric] = &[
     // This agent.
     gauge("shoal_agent_info", "1", "Cluster, node name and version of this agent, as labels. The value is always 1.").by(&["cluster", "node", "version"]),
-    gauge("shoal_catalog_state", "1", "1 for the state of this agent's catalog, 0 for the others. Lookups can fail unless it is `complete` or `first_host`.").by(&["state"]),
+    gauge("shoal_catalog_state", "1", "1 for the state of this agent's catalog, 0 for the others. Lookups can fail unless it is `restored`, `complete` or `first_host`.").by(&["state"]),
     // Membership.
     gauge("shoal_members", "members", "Members by state, as this agent sees them.").by(&["state"]),
     gauge("shoal_members_held", "members", "Members that are flapping (repeatedly failing and recovering). Lookups prefer other members."),

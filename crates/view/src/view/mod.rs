@@ -49,7 +49,7 @@ mod touched;
 mod values;
 mod zones;
 
-pub use builder::{ViewBuilder, WITHDRAW_MAX};
+pub use builder::{LastResorts, ViewBuilder, WITHDRAW_MAX};
 #[doc(hidden)]
 pub use events::{EventName, Observation, ObservationScope};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};

@@ -46,6 +46,12 @@ impl ViewReader {
         self.until(CatalogState::is_ready).await;
     }
 
+    /// Like [`Self::ready`], but a saved catalog does not count.
+    #[doc(hidden)]
+    pub async fn confirmed(&self) {
+        self.until(CatalogState::is_confirmed).await;
+    }
+
     /// Waits for as long as a lookup does: while the catalog is expected in a moment, but not without limit.
     #[doc(hidden)]
     pub async fn settled(&self) {

@@ -9,6 +9,7 @@
 //! | [`ReadKind::Listing`]  | waits, then fails  | fails                                        | returns              |
 //! | [`ReadKind::Overview`] | waits, then returns what is known | returns what is known         | returns              |
 //!
+//! An agent that answers from its saved catalog counts as complete here.
 //! [`ViewReader::settled`](super::ViewReader::settled) is the wait, and [`View::can_answer`] decides afterwards.
 
 use super::{FoundInstance, LookupRequest, View};
@@ -45,6 +46,7 @@ pub(super) struct CatalogProgress {
     pub(super) missing: Arc<[SocketAddr]>,
     /// The index of the last view before the agent began to wait for a catalog.
     pub(super) since_index: u64,
+    pub(super) saved_age_ms: Option<u64>,
 }
 
 impl View {
@@ -52,6 +54,24 @@ impl View {
     #[doc(hidden)]
     pub fn catalog_state(&self) -> CatalogState {
         self.progress.state
+    }
+
+    /// The age of the saved catalog in milliseconds, while the view is made from it.
+    #[doc(hidden)]
+    pub const fn saved_age_ms(&self) -> Option<u64> {
+        self.progress.saved_age_ms
+    }
+
+    /// That age, or else the time since the last datagram from a peer.
+    #[doc(hidden)]
+    pub fn age_ms(&self) -> Option<u64> {
+        self.saved_age_ms().or(self.status().since_heard_ms)
+    }
+
+    /// Whether the agent takes part in its cluster, and has the catalog from there.
+    #[doc(hidden)]
+    pub fn is_agent_ready(&self) -> bool {
+        self.status().is_ready() && self.progress.state.is_confirmed()
     }
 
     /// The last addresses of the remembered members that the agent still waits for.

@@ -76,6 +76,8 @@ struct JudgedRun {
     view: ViewReader,
     started_at: Duration,
     index: u64,
+    /// The hosts that it shows from its saved catalog.
+    restored: Vec<HostId>,
     nodes: BTreeMap<HostId, NodeKnowledge>,
     /// When it last had an excuse for not knowing each host.
     strangers: BTreeMap<HostId, Duration>,
@@ -139,6 +141,10 @@ impl LookupJudge {
         self.nodes.is_empty()
     }
 
+    pub(in crate::virtual_time) fn has_restored(&self, host: HostId) -> bool {
+        self.nodes[host.index()].run.as_ref().is_some_and(|run| !run.restored.is_empty())
+    }
+
     fn hosts(&self) -> impl Iterator<Item = HostId> + Clone + use<> {
         (0..self.nodes.len()).map(HostId)
     }
@@ -149,6 +155,7 @@ impl LookupJudge {
             view,
             started_at: now(),
             index: 0,
+            restored: Vec::new(),
             nodes: BTreeMap::new(),
             strangers: BTreeMap::new(),
             missing_since: Default::default(),
@@ -194,6 +201,12 @@ impl LookupJudge {
         }
         let mut run = self.nodes[host.id.index()].run.take().expect("the agent has started");
         let view = run.view.load();
+        let is_restored = |owner: &HostId| {
+            agent.inspect().restored_members().any(|key| key == self.nodes[owner.index()].name.key())
+        };
+        for owner in std::mem::replace(&mut run.restored, self.hosts().filter(is_restored).collect()) {
+            self.faults.note_first_copy(host.id, owner, instant());
+        }
         if std::mem::replace(&mut run.index, view.index()) != view.index() {
             for (owner, node) in self.hosts().zip(&self.nodes) {
                 let known = run.nodes.entry(owner).or_default();
@@ -261,13 +274,19 @@ impl LookupJudge {
         let is_broken = |from: HostId, to| {
             site(|site| {
                 site.machines[from.index()].is_frozen()
-                    || from != to && site.network.link(from, to).0 < DELIVERY_MIN
+                    || from != to
+                        && (site.network.link(from, to).0 < DELIVERY_MIN
+                            || site.machines[from.index()].gossip_cuts > 0)
             })
         };
         let are_separated = |a, b| is_broken(a, b) || is_broken(b, a);
         // The last agent cannot tell dead hosts from a fault of its own network.
-        let is_last =
-            self.nodes.iter().filter(|node| node.run.is_some()).count() == 1 && self.nodes.len() > 2;
+        let is_last = hosts
+            .clone()
+            .filter(|host| self.nodes[host.index()].run.is_some() && !is_broken(*host, *host))
+            .count()
+            == 1
+            && self.nodes.len() > 2;
         let mut separated = Vec::new();
         for owner in hosts.clone() {
             let node = &self.nodes[owner.index()];
@@ -284,6 +303,7 @@ impl LookupJudge {
                 let run = self.nodes[host.index()].run.as_mut();
                 let known = run
                     .as_ref()
+                    .filter(|run| !run.restored.contains(&owner))
                     .and_then(|run| Some(run.view.load().member(name.as_str())?.member.generation));
                 let is_apart = are_separated(host, owner);
                 let is_stranger = known != generation && run.is_some() && !is_calm;

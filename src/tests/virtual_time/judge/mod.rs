@@ -4,8 +4,10 @@ mod history;
 mod ledger;
 mod lookups;
 mod recovery;
+mod restart;
 
 pub(super) use history::{HistoryWitness, question_history};
 pub(super) use ledger::{OperatorWrite, WriteLedger};
 pub(super) use lookups::LookupJudge;
 pub(super) use recovery::await_recovery;
+pub(super) use restart::restart_and_compare;

@@ -89,6 +89,9 @@ impl Agent {
                 lifecycle.handle_leave_ack(by, generation, members.peers(), cx)
             }
 
+            Frame::Restarting(notice) if !cx.own.is_displaced() => {
+                self.with_members(|it, evidence, cx| it.handle_restarting(from, notice, evidence, cx))
+            }
             // An agent that ends merges nothing, admits no nodes and sends no requests.
             _ if !cx.own.serves_host() => {}
             Frame::Join(request) => {
@@ -135,9 +138,6 @@ impl Agent {
             Frame::Silent(notice) => members.handle_silence(notice, cx),
             Frame::Absent(list) => members.handle_absent(from, &list, cx),
             Frame::Nack(nack) => members.handle_nack(&nack),
-            Frame::Restarting(notice) => {
-                self.with_members(|it, evidence, cx| it.handle_restarting(from, notice, evidence, cx))
-            }
             Frame::UserEvent(event, age) => user_events.handle_event(from, event, age, members.peers(), cx),
             other => {
                 debug_assert!(false, "a {} frame has a handler, or the transport sorts it", other.kind())
@@ -154,7 +154,7 @@ impl Agent {
             if !self.lifecycle.takes_row(row, &mut self.cx) {
                 self.members.handle_row(content.peer, row, absent_s, self.replica.catalog(), &self.cx);
                 self.drain();
-                self.replica.handle_row(content.peer, row, &mut self.cx);
+                self.replica.handle_row(content.peer, row, &self.members, &mut self.cx);
             }
             self.drain();
         }
@@ -202,7 +202,7 @@ impl Agent {
         }
         if let Some((deadline, why)) = self.poll_timeout() {
             let late = now.since(deadline);
-            if late >= STALL_MIN.max(self.cx.config.probe_timeout) {
+            if late >= STALL_MIN.max(self.cx.config.probe_timeout) && !self.members.restored().is_loading() {
                 tracing::warn!(
                     target: "shoal::core::agent",
                     late_ms = late.as_millis() as u64, why, "this agent did not run for a while"
@@ -306,6 +306,9 @@ impl Agent {
         match signal {
             Signal::SendSwim(swim) => transport.send_swim(swim, replica.root(), keys, members, cx),
             Signal::OwnerLeft(key, generation) => members.mark_left(key, generation, cx.now),
+            Signal::RestoredReturned(key) => {
+                self.with_members(|it, evidence, cx| it.handle_restored_return(key, evidence, cx))
+            }
             Signal::PortReportChanged { by, entry } => {
                 self.with_members(|it, evidence, cx| it.handle_port_report(by, &entry, evidence, cx))
             }
@@ -319,6 +322,8 @@ impl Agent {
                 cx.out.emit(Event::MemberRemoved(key));
                 addr.into_iter().for_each(|addr| lifecycle.remember(addr));
             }
+            Signal::RestoredForgotten(key) => replica.forget_restored(key, cx),
+            Signal::RestoredUnconfirmed { owner, ask } => replica.pull_withdrawals(owner, ask),
             Signal::RoundTrip(key, rtt) => cx.out.tree.note_round_trip(key, rtt, replica.relays()),
             Signal::PortsChecked { subject, report } => {
                 replica.own_table(members).tell_port_report(subject, report, cx)

@@ -578,7 +578,15 @@ impl Agent {
     #[doc(hidden)]
     pub fn inspect(&self) -> Inspection<'_> {
         let Self { cx, keys, members, replica, lifecycle, link_tests, .. } = self;
-        Inspection { cx, keys, members, replica, bootstrap: lifecycle.bootstrap(), link_tests }
+        Inspection {
+            cx,
+            keys,
+            members,
+            replica,
+            bootstrap: lifecycle.bootstrap(),
+            link_tests,
+            proofs: self.transport.proofs(),
+        }
     }
 
     /// Counters since the start, and a few current values.

@@ -151,6 +151,7 @@ impl Agent {
             old.entry_keys(owner).for_each(|key| out.emit(Event::EntryChanged(owner, key)));
         }
         old.members().filter(|it| it.key != own).for_each(|it| out.emit(Event::MemberRemoved(it.key)));
+        old.inspect().restored_members().for_each(|key| out.emit(Event::MemberRemoved(key)));
         out.emit(Event::MemberChanged(own));
         let former = old.replica.catalog();
         self.input(now, |it| it.with_registry(|registry, table, cx| registry.carry_over(former, table, cx)));

@@ -80,6 +80,10 @@ impl Lifecycle {
             SearchInput::Begin { members, has_names } => {
                 self.bootstrap = CatalogBootstrap::begin(members, has_names, cx)
             }
+            SearchInput::Restore(saved) => {
+                lower.replica.restore(saved);
+                lower.members.restore(saved, cx);
+            }
             SearchInput::Resolved { addrs, failures } => {
                 self.bootstrap.handle_source(PeerSource::Names, addrs, failures, peers, cx.now);
             }
@@ -88,7 +92,10 @@ impl Lifecycle {
                 self.handle_program_end(addrs, lower, cx);
             }
             SearchInput::RerunPrograms => self.program.iter_mut().for_each(|program| program.rerun()),
-            SearchInput::StopWaiting => self.bootstrap.stop_waiting(),
+            SearchInput::StopWaiting => {
+                self.bootstrap.stop_waiting();
+                lower.members.forget_restored(cx);
+            }
         }
     }
 
@@ -169,6 +176,10 @@ impl Lifecycle {
         for member in self.bootstrap.update(lower.members, lower.replica, cx) {
             self.send_request(member, lower, cx);
         }
+        if let Some(program) = &mut self.program {
+            program.set_awaited(!self.bootstrap.state().is_ready());
+        }
+        lower.members.follow_search(self.bootstrap.state(), !self.bootstrap.is_presumed(cx.now), cx);
     }
 
     pub(crate) fn handle_pull(&mut self, peer: SocketAddr, readiness: CatalogReadiness) {
@@ -293,7 +304,7 @@ impl Lifecycle {
         let Some(asked) = self.asked_address(sender, lower, cx) else { return };
         let readiness = readiness.unwrap_or(CatalogReadiness::Complete);
         if let JoinReply::Welcome { from } = reply {
-            self.bootstrap.handle_welcome(from, readiness);
+            self.bootstrap.handle_welcome(from, readiness, cx.now);
             lower.transport.note_admission(asked, sender.token);
         }
         if !self.join.is_joined() && self.printed.contains(asked) {
@@ -397,7 +408,7 @@ impl Lifecycle {
             self.hand_on(sender, lower, cx);
         } else if lower.transport.admits_join(sender, request.addr, lower.members.peers(), cx) {
             let reply = judge(request, lower, cx);
-            sender.answer_as(self.bootstrap.readiness(cx.now), Frame::JoinReply(reply), cx);
+            sender.answer_as(self.bootstrap.readiness(lower.members, cx.now), Frame::JoinReply(reply), cx);
             if matches!(reply, JoinReply::Welcome { .. }) {
                 self.crowding.note_admission(cx.now);
                 cx.sender = Some(key);

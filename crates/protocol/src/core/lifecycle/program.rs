@@ -1,7 +1,8 @@
 //! The join program (`join = "exec=…"`): when it runs, and which of the addresses that it printed get a join request.
 //!
 //! The program usually asks a cloud API, whose rate limit all hosts share. It runs at the start, and with growing pauses
-//! while the agent is alone. Otherwise the hosts take turns, one each minute: the node records say who has a program, and
+//! while the agent is alone, or while it fails and the agent lacks the catalog.
+//! Otherwise the hosts take turns, one each minute: the node records say who has a program, and
 //! the wall clock says whose turn it is. That takes no messages, and each side of a partition has turns of its own.
 //! Clocks need not agree. With any clocks each of `n` hosts runs once in `n` minutes, only not evenly spaced.
 //!
@@ -52,6 +53,8 @@ pub(super) struct ProgramSchedule {
     pause: Duration,
     /// Since when another member is live.
     in_company_since: Option<Instant>,
+    /// Whether the agent still searches for its catalog. A failed run counts as a missing host there.
+    is_awaited: bool,
     /// The wall clock in milliseconds since 1970, and when it was read.
     wall: (u64, Instant),
     /// When the next slot begins.
@@ -69,6 +72,7 @@ impl ProgramSchedule {
             retry_at: now,
             pause: PAUSE_FIRST,
             in_company_since: None,
+            is_awaited: false,
             wall: (unix_ms, now),
             slot_at: now,
             rng: SmallRng::seed_from_u64(seed),
@@ -95,6 +99,15 @@ impl ProgramSchedule {
         begins
     }
 
+    pub(super) const fn set_awaited(&mut self, is_awaited: bool) {
+        self.is_awaited = is_awaited;
+    }
+
+    /// Whether the program runs after each pause, and not in turns.
+    fn is_needed(&self) -> bool {
+        self.in_company_since.is_none() || (self.is_awaited && self.status == JoinProgramStatus::Fails)
+    }
+
     /// Asks for a run out of turn.
     pub(super) fn rerun(&mut self) {
         if self.stage == RunStage::Idle {
@@ -106,7 +119,7 @@ impl ProgramSchedule {
     pub(super) fn handle_end(&mut self, status: JoinProgramStatus, now: Instant) -> bool {
         self.stage = RunStage::Idle;
         self.retry_at = now + self.pause.mul_f64(self.rng.random_range(0.8..1.2));
-        if self.in_company_since.is_none() {
+        if self.is_needed() {
             self.pause = (self.pause * 2).min(PAUSE_MAX);
         }
         std::mem::replace(&mut self.status, status) != status
@@ -128,20 +141,20 @@ impl ProgramSchedule {
     }
 
     pub(super) fn next_deadline(&self) -> Instant {
-        let retries = self.stage == RunStage::Idle && self.in_company_since.is_none();
+        let retries = self.stage == RunStage::Idle && self.is_needed();
         if retries { self.retry_at.min(self.slot_at) } else { self.slot_at }
     }
 
     pub(super) fn handle_timeout(&mut self, own: NodeKey, peers: &Peers, catalog: &Catalog, now: Instant) {
         let slot = (self.slot_at <= now).then(|| self.enter_slot(now));
-        let is_due = match (self.in_company_since, slot) {
-            (None, _) => self.retry_at <= now,
-            (Some(_), Some(slot)) if now.since(self.began) >= SLOT => {
+        let is_due = match slot {
+            _ if self.is_needed() => self.retry_at <= now,
+            Some(slot) if now.since(self.began) >= SLOT => {
                 let status = |key| Some((key, catalog.node_record(key)?.join_program()?));
                 let others = peers.successors(own).filter_map(status);
                 has_turn(slot, (own, self.status), others)
             }
-            (Some(_), _) => false,
+            _ => false,
         };
         if is_due && self.stage == RunStage::Idle {
             self.stage = RunStage::Due;

@@ -3,16 +3,18 @@
 
 use super::avoidance::ReportFacts;
 use super::pending_leaves::PendingLeaveStep;
+use super::restored::{self, RestoredMembers};
 use super::{Evidence, MemberList, Peers};
 use crate::core::context::Cx;
 use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::event::Event;
 use crate::core::replica::catalog::Catalog;
-use crate::model::{EntryKey, Generation, Instant, MemberStatus, NodeKey, NodeName, Port};
+use crate::core::saved::RestoredCatalog;
+use crate::model::{CatalogState, EntryKey, Generation, Instant, MemberStatus, NodeKey, NodeName, Port};
 use crate::wire::Frame;
 use crate::wire::frame::{
-    Charge, CoordinateMessage, Epoch, MemberUpdate, Nack, Restarting, Row, SilenceNotice, SwimFrame,
-    SwimMessage,
+    Charge, CoordinateMessage, Epoch, Liveness, MemberUpdate, Nack, Restarting, Row, SilenceNotice,
+    SwimFrame, SwimMessage,
 };
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -176,10 +178,16 @@ impl MemberList {
         cx: &mut Cx,
     ) {
         // An announcement keeps instances in use. It does not bring back failed ones, whose entries may be outdated.
-        if self.returns.is_gone(notice.key) && evidence.catalog.owner(notice.key).is_some() {
+        if self.returns.is_gone(notice.key)
+            && evidence.catalog.owner(notice.key).is_some_and(|table| !table.is_unconfirmed())
+        {
             return;
         }
         let output = self.restarts.handle_notice(from, &notice, self.swim.peers(), cx.now);
+        if !cx.own.serves_host() {
+            // An agent that ends cannot pass the announcement on, but saves it for its next run.
+            return cx.out.emit(Event::MemberChanged(notice.key));
+        }
         if output.confirm {
             cx.out.send(from, &[Frame::LeaveAck(cx.own.key(), notice.epoch.generation())]);
         }
@@ -216,6 +224,9 @@ impl MemberList {
         cx: &mut Cx,
     ) {
         let OpenPortsFound { node, number, open, is_last } = found;
+        if number == restored::CHECK_NUMBER {
+            return self.restored.handle_found(node, open, is_last, cx);
+        }
         if self.check_ports(evidence, cx, |checks, cx| checks.handle_found(node, number, open, is_last, cx))
             && !open.is_empty()
         {
@@ -236,6 +247,7 @@ impl MemberList {
 
     pub(crate) fn mark_left(&mut self, key: NodeKey, generation: Generation, now: Instant) {
         self.swim.mark_left(key, generation, now);
+        self.restored.mark_left(key, generation);
     }
 
     // ---- commands of the host
@@ -247,8 +259,18 @@ impl MemberList {
         cx: &Cx,
     ) -> Result<(), ForceLeaveError> {
         let key = name.key();
-        let Some(member) = self.get(key, cx) else { return Err(ForceLeaveError::Unknown(name.clone())) };
-        if key == cx.own.key() || member.status.is_live() {
+        let Some(member) = self.shown(key, cx) else { return Err(ForceLeaveError::Unknown(name.clone())) };
+        if let Some(saved) = self.restored.get(key, cx.now) {
+            // It has not responded to this run, and the operator's word is news.
+            let update = MemberUpdate {
+                key,
+                epoch: saved.epoch,
+                incarnation: saved.incarnation,
+                state: Liveness::Left,
+                addr: saved.addr,
+            };
+            self.swim.handle_update(&update, true, None, cx.now);
+        } else if key == cx.own.key() || member.status.is_live() {
             return Err(ForceLeaveError::NotFailed(name.clone(), member.status));
         }
         self.swim.mark_left(key, member.generation, cx.now);
@@ -282,6 +304,22 @@ impl MemberList {
     }
 
     // ---- commands of the lifecycle
+
+    pub(crate) fn restore(&mut self, saved: &RestoredCatalog, cx: &mut Cx) {
+        self.restored = RestoredMembers::new(saved, cx);
+        // Alias checks may follow them.
+        self.restored.iter().for_each(|member| cx.out.emit(Event::MemberChanged(member.key)));
+    }
+
+    /// Forgets the members that only the saved catalog has.
+    pub(crate) fn forget_restored(&mut self, cx: &mut Cx) {
+        self.restored.prune(true, self.swim.peers(), cx);
+    }
+
+    /// See [`RestoredMembers::follow_search`].
+    pub(crate) fn follow_search(&mut self, search: CatalogState, is_vouched_for: bool, cx: &mut Cx) {
+        self.restored.follow_search(search, is_vouched_for, self.swim.peers(), cx);
+    }
 
     /// Adds a node that asks to join. Returns whether it was accepted.
     pub(crate) fn welcome(&mut self, update: &MemberUpdate, now: Instant) -> bool {
@@ -325,7 +363,9 @@ impl MemberList {
 
     pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
         let held = [self.damping.next(), self.returns.next()].into_iter().flatten().min();
-        let held = held.filter(|_| cx.own.serves_host()).map(|at| (at, AgentTimer::HeldMember));
+        let restored = self.restored.next().map(|at| (at, AgentTimer::RestoredMember));
+        let held = earliest(&[held.map(|at| (at, AgentTimer::HeldMember)), restored])
+            .filter(|_| cx.own.serves_host());
         if !cx.own.is_running() {
             return held;
         }
@@ -356,6 +396,9 @@ impl MemberList {
             }
             self.check_ports(evidence, cx, |checks, cx| checks.handle_timeout(cx));
             self.run_avoidance(cx);
+        }
+        if cx.own.serves_host() {
+            self.restored.handle_timeout(self.swim.peers(), evidence.catalog, cx);
         }
         while cx.own.serves_host()
             && let Some(key) = self.damping.release(now)

@@ -3,6 +3,7 @@
 //! [`swim`] decides the state of a member. The other modules refine it for readers, each with evidence of its own:
 //! announced [`restarts`], [`silence`] notices, a [`headcount`] after many failures, and [`port_checks`].
 //! [`avoidance`] decides which reports make callers avoid a host, and [`returns`] when they use it again.
+//! After a restart, [`restored`] has the members that only the last run knew.
 //! [`MemberList`] connects them: this file has what it answers, `inputs` what it is given, and `outputs` what follows from that.
 
 mod avoidance;
@@ -13,6 +14,7 @@ mod outputs;
 mod pending_leaves;
 pub(crate) mod port_checks;
 pub(crate) mod restarts;
+mod restored;
 mod returns;
 mod silence;
 pub(crate) mod swim;
@@ -29,6 +31,7 @@ use crate::core::damping::Damping;
 use crate::core::lifecycle::Phase;
 use crate::core::outbox::rumours::Need;
 use crate::core::replica::catalog::Catalog;
+use crate::core::saved::{SavedMember, signed_ms};
 use crate::core::stats::Stats;
 use crate::core::transport::proof::Proofs;
 use crate::model::{Coordinate, Incarnation, Instant, Member, MemberStatus, NodeKey, Silence};
@@ -42,6 +45,7 @@ use port_checks::PortChecks;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use restarts::Restarts;
+use restored::RestoredMembers;
 use returns::Returns;
 use silence::SilenceNotices;
 use std::net::SocketAddr;
@@ -54,6 +58,7 @@ pub(crate) struct MemberList {
     swim: Swim,
     damping: Damping,
     returns: Returns,
+    restored: RestoredMembers,
     coordinates: Coordinates,
     restarts: Restarts,
     port_checks: PortChecks,
@@ -78,6 +83,7 @@ impl MemberList {
             swim: Swim::new(cx.own.key(), epoch, cx.own.addr(), cx.config.clone(), seed, cx.now),
             damping: Damping::default(),
             returns: Returns::default(),
+            restored: RestoredMembers::default(),
             // These draw from copies, so that the agent's other random choices do not depend on them.
             coordinates: Coordinates::new(cx.rng.clone().random()),
             headcount: Headcount::new(cx.rng.clone()),
@@ -162,9 +168,48 @@ impl MemberList {
         self.actual(key, cx).map(|actual| self.returns.shown(actual))
     }
 
+    /// Like [`Self::get`], but the member may come from the saved catalog.
+    pub(crate) fn shown(&self, key: NodeKey, cx: &Cx) -> Option<Member> {
+        self.restored.get(key, cx.now).map(|saved| saved.to_member()).or_else(|| self.get(key, cx))
+    }
+
+    pub(crate) const fn restored(&self) -> &RestoredMembers {
+        &self.restored
+    }
+
+    /// For how long a member had been failed or left when this run learned of it.
+    pub(crate) fn earlier_absence(&self, key: NodeKey, cx: &Cx) -> Duration {
+        match self.restored.get(key, cx.now) {
+            Some(saved) => saved.absent_for(),
+            None => self.peers().get(key).map_or(Duration::ZERO, Peer::earlier),
+        }
+    }
+
+    /// What the next run is to show of another member.
+    pub(crate) fn to_save(
+        &self,
+        key: NodeKey,
+        proofs: &Proofs,
+        cx: &Cx,
+        now: Instant,
+    ) -> Option<SavedMember> {
+        if let Some(restored) = self.restored.get(key, now) {
+            return Some(restored);
+        }
+        let (peer, member) = (self.peers().get(key)?, self.get(key, cx)?);
+        let is_proven = self.port_checks.is_proven(key, self.peers(), proofs, now);
+        let mut saved = SavedMember::new(&member, peer.epoch, is_proven);
+        if saved.status.is_gone() {
+            saved.fails_in_ms = Some(-signed_ms(peer.in_state_for(now)));
+        } else if member.restarting {
+            saved.fails_in_ms = self.restarts.notice(key, now).map(|notice| notice.grace_ms.into());
+        }
+        Some(saved)
+    }
+
     /// Whether readers see the member as absent only because its table may be outdated.
     pub(crate) fn awaits_table(&self, key: NodeKey) -> bool {
-        self.returns.awaits_table(key)
+        self.returns.awaits_table(key) || self.restored.is_disputed(key)
     }
 
     /// Another member, without regard to its table.

@@ -10,11 +10,13 @@ use super::{Evidence, MemberList};
 use crate::core::context::Cx;
 use crate::core::event::Event;
 use crate::core::replica::catalog::Catalog;
+use crate::core::saved::SavedStatus;
 use crate::core::signal::{OutgoingSwim, Signal};
 use crate::model::{NodeKey, NodeRecord};
 use crate::wire::Frame;
 use crate::wire::frame::{
-    Accusation, Charge, CoordinateMessage, Liveness, MemberUpdate, SilenceNotice, SwimFrame, SwimMessage,
+    Accusation, Charge, CoordinateMessage, Liveness, MemberUpdate, Restarting, SilenceNotice, SwimFrame,
+    SwimMessage,
 };
 use std::net::SocketAddr;
 
@@ -83,6 +85,7 @@ impl MemberList {
                 self.coordinates.forget(key);
                 self.damping.forget(key);
                 self.returns.forget(key);
+                self.restored.remove(key);
                 self.port_checks.forget(key);
                 self.restarts.remove(key);
                 self.avoidance.forget(key);
@@ -332,9 +335,33 @@ impl MemberList {
         {
             cx.out.rumours.restart(notice, None, cx.now);
         }
+        self.take_over_restored(key, evidence, cx);
         self.check_ports(evidence, cx, |checks, cx| checks.handle_member(key, cx));
         self.review_reports(key, cx);
         cx.out.signal(Signal::MemberChanged(key));
+    }
+
+    /// A member that has failed by the saved catalog has proved to be live.
+    pub(crate) fn handle_restored_return(&mut self, key: NodeKey, evidence: Evidence<'_>, cx: &mut Cx) {
+        self.restored.end_dispute(key);
+        self.take_over_restored(key, evidence, cx);
+        cx.out.emit(Event::MemberChanged(key));
+    }
+
+    /// If readers have seen the member from the saved catalog so far, the other parts continue from there.
+    fn take_over_restored(&mut self, key: NodeKey, evidence: Evidence<'_>, cx: &mut Cx) {
+        let Some(peer) = self.swim.peers().get(key).cloned() else { return };
+        let Some((saved, ports)) = self.restored.hand_over(key, &peer, cx) else { return };
+        self.returns.remember(&saved.to_member(), cx.now);
+        if saved.status == SavedStatus::Restarting {
+            let grace_ms = saved.fails_in_ms.and_then(|ms| u32::try_from(ms).ok()).unwrap_or(0);
+            let notice = Restarting { key, epoch: saved.epoch, grace_ms };
+            self.restarts.handle_notice(saved.addr, &notice, self.swim.peers(), cx.now);
+        }
+        if (peer.epoch, peer.state) == (saved.epoch, Liveness::Down) && peer.earlier().is_zero() {
+            self.swim.backdate(key, u32::try_from(saved.absent_for().as_secs()).unwrap_or(u32::MAX), cx.now);
+        }
+        self.check_ports(evidence, cx, |checks, cx| checks.take_over(&saved, ports, cx));
     }
 
     /// The change of a member may be the failure that a caller waits for.

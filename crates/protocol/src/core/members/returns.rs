@@ -248,7 +248,7 @@ impl Returns {
     }
 
     /// Readers see the member like this.
-    fn remember(&mut self, member: &Member, now: Instant) {
+    pub(super) fn remember(&mut self, member: &Member, now: Instant) {
         let presence = Presence::of(member);
         if presence == Presence::Present {
             return self.forget(member.key);

@@ -168,7 +168,7 @@ impl LocalRegistry {
     /// Updates the alias checks whose target nodes have changed.
     pub(crate) fn follow_others(&mut self, table: &mut OwnTable<'_>, cx: &mut Cx) {
         while let Some(node) = self.registrations.aliases.take_changed() {
-            let status = table.members().get(node, cx).map(|member| member.status);
+            let status = table.members().shown(node, cx).map(|member| member.status);
             let verdict = |alias: &_| remote_aliases::verdict(alias, node, status, table.catalog());
             if let Some(after) = self.registrations.followed_there(node, cx.now, verdict) {
                 self.set(after, table, cx);

@@ -126,9 +126,15 @@ impl RepairTables<'_> {
         let mut pages = Vec::new();
         for (number, want) in wants.iter().take(WANTS_MAX).enumerate() {
             let Some(left) = room.checked_sub(PAGE_BYTES) else { break };
+            // An agent that has the table of a node that the cluster does not know has saved it too, and takes only withdrawals.
+            let compares_saved = want.generation > Generation(0) && self.peers.get(want.owner).is_none();
             // A table with refused entries has gaps, so it is not served. The asking member would take the
             // missing entries for deleted.
-            let page = match self.catalog.owner(want.owner).filter(|owner| owner.is_reliable()) {
+            let page = match self
+                .catalog
+                .owner(want.owner)
+                .filter(|owner| owner.is_reliable() || (compares_saved && owner.is_intact()))
+            {
                 Some(owner) => page(owner, want, self.held.get(number), left),
                 None => Page {
                     owner: want.owner,

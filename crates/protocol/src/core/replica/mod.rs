@@ -20,8 +20,8 @@
 //!
 //! A joining node has nothing to compare and asks for ranges of rows instead. It sends its own records itself
 //! if they fit into one datagram, because each agent that receives only a head has to pull them before it can
-//! pass them on. A list of 100 owners or more is shared with three other members, since each answers at its
-//! own capped rate. If one of them falls silent, another takes over. When many nodes join at once, each
+//! pass them on. A long list is shared with three other members by the size of its tables, since each answers
+//! at its own capped rate. If one of them falls silent, another takes over. When many nodes join at once, each
 //! compares again until nothing differs.
 
 mod answer;
@@ -51,6 +51,7 @@ use crate::core::members::{MemberList, Peers};
 use crate::core::outbox::packing::{PackedReaders, Packing};
 use crate::core::outbox::rumours::Age;
 use crate::core::outbox::tree::Relays;
+use crate::core::saved::RestoredCatalog;
 use crate::core::signal::Signal;
 use crate::core::stats::Stats;
 use crate::model::{EntryKey, Generation, Instant, NodeKey};
@@ -63,6 +64,7 @@ use digest::{DigestTree, row_digest};
 use influx::Influx;
 use repair::Repair;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 
 /// The entries of all nodes, their digests, and the repairs that are under way.
@@ -310,6 +312,21 @@ impl Replica {
         self.touch(key, members);
         self.relays.update(key, None);
         self.packed_readers.forget(key);
+    }
+
+    // ---- saved tables
+
+    /// Shows these tables to readers. No digest covers them.
+    pub(crate) fn restore(&mut self, saved: &RestoredCatalog) {
+        for (key, (_, table)) in &saved.tables {
+            self.catalog.restore(*key, Arc::clone(table));
+        }
+    }
+
+    /// Drops the saved table of a node that the cluster has not mentioned.
+    pub(crate) fn forget_restored(&mut self, key: NodeKey, cx: &mut Cx) {
+        report_entries(key, self.catalog.discard_unconfirmed(key), cx);
+        cx.out.emit(Event::MemberRemoved(key));
     }
 
     // ---- after a merge

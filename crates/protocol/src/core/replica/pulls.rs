@@ -58,7 +58,8 @@ impl Replica {
 
     /// Whether the table of each live member is whole.
     pub(crate) fn has_all_tables(&self, peers: &Peers) -> bool {
-        let is_whole = |owner: &Owner| owner.live_count() > 0 && !owner.is_behind();
+        let is_whole =
+            |owner: &Owner| owner.live_count() > 0 && !owner.is_behind() && !owner.is_unconfirmed();
         peers.live().iter().all(|key| self.catalog.owner(*key).is_some_and(is_whole))
     }
 
@@ -73,7 +74,9 @@ impl Replica {
         readiness: Option<CatalogReadiness>,
         cx: &Cx,
     ) -> bool {
-        let has_begun = self.repair.begin(peer, is_first, self.tree.has_only(cx.own.key()), readiness);
+        // Digests omit the members that have left, for which a search may be waiting.
+        let lists_all = self.tree.has_only(cx.own.key()) || (is_first && readiness.is_some());
+        let has_begun = self.repair.begin(peer, is_first, lists_all, readiness);
         if has_begun && is_first {
             self.repair.look_again(cx.now);
         }
@@ -88,6 +91,15 @@ impl Replica {
     /// Pulls the table of a member that is back: at once `from` that address, or from any member if no rumour brings it.
     pub(crate) fn pull_returned(&mut self, owner: NodeKey, from: Option<SocketAddr>, now: Instant) {
         self.repair.note_behind(owner, from, from.is_some(), now);
+    }
+
+    /// Asks `peer` once what follows the saved table of `owner`.
+    pub(crate) fn pull_withdrawals(&mut self, owner: NodeKey, peer: SocketAddr) {
+        if let Some(known) = self.catalog.owner(owner)
+            && !self.repair.is_pulling(owner)
+        {
+            self.repair.pull_once(peer, later_entries(owner, known));
+        }
     }
 
     pub(crate) fn handle_root(&mut self, from: SocketAddr, theirs: Digest, cx: &Cx) {
@@ -122,10 +134,7 @@ impl Replica {
             let is_awaited = members.awaits_table(owner);
             let known =
                 catalog.owner(owner).filter(|known| owner != own && (known.is_behind() || is_awaited))?;
-            let (generation, have) = (known.generation(), known.complete_to());
-            let want = Want { owner, generation, have, cursor: None };
-            let upto = known.newest().max(Version(have.0.saturating_add(1)));
-            Some(MissingEntries { want, upto: (generation, upto) })
+            Some(later_entries(owner, known))
         };
         let mut other = || random_peer(peers, &mut cx.rng);
         self.repair.share(&mut other);
@@ -295,7 +304,7 @@ impl Replica {
     }
 
     /// Pulls the entries of a node that the peer's row about it shows to be missing.
-    pub(crate) fn handle_row(&mut self, peer: SocketAddr, row: &Row, cx: &mut Cx) {
+    pub(crate) fn handle_row(&mut self, peer: SocketAddr, row: &Row, members: &MemberList, cx: &mut Cx) {
         let (owner, Some(table)) = (row.key, &row.table) else { return };
         if owner == cx.own.key() {
             let head = Head {
@@ -306,8 +315,15 @@ impl Replica {
             };
             return cx.out.signal(Signal::OwnTableSeen(head));
         }
+        if !self.catalog.wants(owner, table) {
+            if let Some(outcome) = self.catalog.confirm(owner) {
+                self.take_outcome(owner, Ok(outcome), members, cx);
+                self.report_left(owner, cx);
+            }
+            return;
+        }
         // If two peers are asked for everything, each table is pulled from only one of them.
-        if !self.catalog.wants(owner, table) || self.repair.is_pulling(owner) {
+        if self.repair.is_pulling(owner) {
             return;
         }
         let known = self.catalog.owner(owner);
@@ -336,6 +352,8 @@ impl Replica {
         if owner == cx.own.key() {
             return;
         }
+        let is_only_saved = members.peers().get(owner).is_none()
+            && self.catalog.owner(owner).is_some_and(Owner::is_unconfirmed);
         let has_ended = matches!(&progress, RepairProgress::Complete(pulled) if pulled.whole);
         let outcome = match progress {
             RepairProgress::Page(mut page) => {
@@ -348,6 +366,10 @@ impl Replica {
                 self.catalog.apply_item(owner, generation, &item)
             }
             RepairProgress::Item(..) => return,
+            RepairProgress::LacksValues(_) if is_only_saved => return,
+            RepairProgress::Complete(pulled) if is_only_saved && pulled.whole => {
+                Ok(self.catalog.take_withdrawals(&pulled))
+            }
             RepairProgress::LacksValues(pulled) => Ok(self.catalog.settle_without_values(&pulled)),
             RepairProgress::Complete(pulled) => Ok(self.catalog.complete(&pulled)),
         };
@@ -358,13 +380,24 @@ impl Replica {
                 session.useful = true;
             }
         }
+        if has_ended && members.restored().is_disputed(owner) && members.peers().live_at(peer) == Some(owner)
+        {
+            cx.out.signal(Signal::RestoredReturned(owner));
+        }
         // A peer that had nothing new may be waiting for the same table, so the pull of a returned member is repeated.
         let is_fruitless = outcome.changed.is_empty() && members.awaits_table(owner);
-        if has_ended && !is_fruitless {
+        if has_ended && !is_fruitless && !is_only_saved {
             self.note_progress(owner, None, &outcome, false, cx);
         }
         self.report_left(owner, cx);
     }
+}
+
+/// Whatever a peer has beyond the `known` table.
+fn later_entries(owner: NodeKey, known: &Owner) -> MissingEntries {
+    let (generation, have) = known.position();
+    let upto = known.newest().max(Version(have.0.saturating_add(1)));
+    MissingEntries { want: Want { owner, generation, have, cursor: None }, upto: (generation, upto) }
 }
 
 /// What rows cannot hold about the members in an answer: announced restarts, and the seconds since each failure or leave.

@@ -320,10 +320,20 @@ impl Repair {
         }
     }
 
+    /// Asks `peer` for a table, if there is room for a session.
+    pub(crate) fn pull_once(&mut self, peer: SocketAddr, wanted: MissingEntries) {
+        if self.sessions.iter().all(|session| session.peer != peer) {
+            self.start(|id| RepairSession::targeted(peer, id));
+        }
+        if let Some(session) = self.sessions.iter_mut().find(|session| session.peer == peer) {
+            session.want(wanted);
+        }
+    }
+
     /// Distributes a list that is too long for one peer. `other` returns a random live member.
     pub(crate) fn share(&mut self, mut other: impl FnMut() -> Option<SocketAddr>) {
         // If two contacts answer at the same time, each session has a part of the list.
-        let waiting = self.sessions.iter().filter(|x| x.full).map(RepairSession::waiting).sum();
+        let waiting = || self.sessions.iter().filter(|x| x.full).map(RepairSession::waiting).sum();
         let Some(at) = self.sessions.iter().position(|x| x.may_share(waiting)) else { return };
         let mut helpers: Vec<SocketAddr> = Vec::new();
         for _ in 0..2 * HELPERS {
@@ -532,7 +542,7 @@ mod tests {
             x
         });
         (0..10_000).for_each(|owner| repair.sessions[0].want(wanted(owner)));
-        assert!(began && repair.sessions[0].may_share(repair.sessions[0].waiting()));
+        assert!(began && repair.sessions[0].may_share(|| repair.sessions[0].waiting()));
         let mut others = 1;
         repair.share(|| {
             others += 1;

@@ -10,6 +10,7 @@ use crate::core::replica::window::{QuestionWindow, WINDOW};
 use crate::model::{Generation, Instant, NodeKey, Version};
 use crate::wire::frame::{Ask, Digest, Item, Page, Want};
 use crate::wire::readiness::CatalogReadiness;
+use std::cmp::Reverse;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
@@ -21,8 +22,11 @@ pub(crate) const WANTS_PER_ASK: usize = 6;
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// The same for a session that helps another one. Another member then takes over its list.
 const HELPER_SILENCE_MAX: Duration = Duration::from_secs(1);
-/// A list of this many owners is shared out among several peers, each of which sends at its own pace.
-const SHARED_MIN: usize = 100;
+/// A list of this [size](MissingEntries::size) is shared out among several peers, each of which sends at its own pace.
+const SHARED_MIN: u64 = 100 * TABLE_SIZE_MIN;
+/// A table counts as at least this many entries, and at most as that many.
+const TABLE_SIZE_MIN: u64 = 20;
+const TABLE_SIZE_MAX: u64 = 100_000;
 /// While a list may still grow, at most this many questions ask for records. The rest stays on the list, so that
 /// it can be shared out.
 const RECORDS_BEFORE_SHARING: usize = 2;
@@ -52,6 +56,12 @@ pub(crate) struct MissingEntries {
 }
 
 impl MissingEntries {
+    /// Estimates how much there is to send, in entries. Rows have no sizes, but each missing version is one entry at most.
+    fn size(&self) -> u64 {
+        let have = if self.want.generation == self.upto.0 { self.want.have } else { Version(0) };
+        self.upto.1.0.saturating_sub(have.0).clamp(TABLE_SIZE_MIN, TABLE_SIZE_MAX)
+    }
+
     /// From the first page: what earlier pages listed is lost with the session that asked for them.
     const fn anew(self) -> Self {
         Self { want: Want { cursor: None, ..self.want }, ..self }
@@ -164,10 +174,10 @@ impl RepairSession {
         }
     }
 
-    /// Whether the list is complete, long, and not shared out yet.
-    pub(crate) fn may_share(&self, waiting: usize) -> bool {
-        let long = waiting >= SHARED_MIN && self.wants.len() >= SHARED_MIN / 2;
-        self.full && !self.shared && !self.is_comparing() && long
+    /// Whether the list is complete, long, and not shared out yet. `waiting` returns the size of the lists of all sessions.
+    pub(crate) fn may_share(&self, waiting: impl Fn() -> u64) -> bool {
+        let is_whole = self.full && !self.shared && self.wants.len() > 1 && !self.is_comparing();
+        is_whole && self.waiting() >= SHARED_MIN / 2 && waiting() >= SHARED_MIN
     }
 
     /// Whether the list may still grow, because rows of the peer are missing.
@@ -183,23 +193,27 @@ impl RepairSession {
         open >= RECORDS_BEFORE_SHARING && self.full && !self.shared && self.is_comparing()
     }
 
-    /// Number of owners on the list that the session has not asked for yet.
-    pub(crate) fn waiting(&self) -> usize {
-        self.wants.len()
+    /// The size of the tables on the list that the session has not asked for yet.
+    pub(crate) fn waiting(&self) -> u64 {
+        self.wants.iter().map(MissingEntries::size).sum()
     }
 
-    /// Splits the list into `among` parts, keeps one and returns the others. Owners whose first pages have
+    /// Splits the list into `among` parts of similar size, keeps one and returns the others. Owners whose first pages have
     /// arrived stay here, because no other session knows what those pages listed.
     pub(crate) fn share_out(&mut self, among: usize) -> Vec<Vec<MissingEntries>> {
         self.shared = true;
         let mut lists = vec![Vec::new(); among.saturating_sub(1)];
-        for (n, wanted) in std::mem::take(&mut self.wants).into_iter().enumerate() {
-            match lists.get_mut((n % among.max(1)).wrapping_sub(1)) {
-                Some(list) if wanted.want.cursor.is_none() => {
-                    self.pulling.remove(&wanted.want.owner);
-                    list.push(wanted);
-                }
-                Some(_) | None => self.wants.push_back(wanted),
+        let mut sizes = vec![0; lists.len() + 1];
+        self.wants.make_contiguous().sort_by_key(|wanted| Reverse(wanted.size()));
+        for wanted in std::mem::take(&mut self.wants) {
+            let smallest = (0..sizes.len()).min_by_key(|part| sizes[*part]).unwrap_or(0);
+            let part = if wanted.want.cursor.is_some() { 0 } else { smallest };
+            sizes[part] += wanted.size();
+            if part == 0 {
+                self.wants.push_back(wanted);
+            } else {
+                self.pulling.remove(&wanted.want.owner);
+                lists[part - 1].push(wanted);
             }
         }
         lists
@@ -608,10 +622,21 @@ mod tests {
             x.on_rows(id, None, false);
             x.questions(Instant::START, |_| false);
         }
-        assert_eq!(x.waiting(), 150 - RECORDS_BEFORE_SHARING * WANTS_PER_ASK);
-        assert!(!x.may_share(x.waiting()));
+        assert_eq!(x.wants.len(), 150 - RECORDS_BEFORE_SHARING * WANTS_PER_ASK);
+        assert!(!x.may_share(|| x.waiting()));
         x.on_rows(last, None, false);
-        assert!(x.may_share(x.waiting()));
+        assert!(x.may_share(|| x.waiting()));
+    }
+
+    #[test]
+    fn few_large_tables_are_shared_out_by_their_size() {
+        let mut x = RepairSession::targeted(SocketAddr::from(([10, 0, 0, 1], 1)), 1);
+        x.full = true;
+        for (owner, entries) in (0..).zip([1_000, 3_000, 1_000, 1_000]) {
+            x.want(MissingEntries { upto: (Generation::MAX, Version(entries)), ..want(owner, None) });
+        }
+        assert!(x.may_share(|| x.waiting()));
+        assert_eq!((x.share_out(2)[0].len(), x.waiting()), (3, 3_000));
     }
 
     /// Only the session that asked for the first pages knows what they listed. Another session that continues

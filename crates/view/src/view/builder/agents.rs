@@ -1,7 +1,7 @@
 //! Shows what follows for instances when the agent of their node fails, restarts or returns.
 
 use super::ViewBuilder;
-use super::withdrawal_limit::WithdrawalLimit;
+use super::withdrawal_limit::{LastResorts, WithdrawalLimit};
 use crate::model::{CheckStatus, Member, MemberStatus, OnAgentFailure, OpenPorts, PortToCheck, Silence};
 use crate::view::log::ChangeKind;
 use crate::view::lookup::evidence::AgentlessEvidence;
@@ -73,6 +73,18 @@ impl ViewBuilder {
                 self.refresh_substitutes(&name);
             }
         }
+    }
+
+    /// The instances that are kept as a last resort, on the clock of [`Self::expire_held`].
+    #[doc(hidden)]
+    pub const fn last_resorts(&self) -> &LastResorts {
+        &self.limit.held
+    }
+
+    /// Keeps the last resorts of an earlier run. Call this before their nodes are shown.
+    #[doc(hidden)]
+    pub fn restore_last_resorts(&mut self, held: LastResorts) {
+        self.limit.held = held;
     }
 
     /// The agent of a shown node changed its state.

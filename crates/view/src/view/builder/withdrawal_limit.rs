@@ -10,6 +10,12 @@
 
 use crate::view::table::Folded;
 use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// The held instances by node and ID, each with the time in milliseconds at which it is withdrawn. A clone shares its memory
+/// until they change.
+#[doc(hidden)]
+pub type LastResorts = Arc<BTreeMap<(Folded, Box<str>), u64>>;
 
 /// The time in which withdrawals are counted, and for which an instance is held, in milliseconds.
 const WINDOW_MS: u64 = 5 * 60 * 1_000;
@@ -30,13 +36,12 @@ pub(super) struct WithdrawalLimit {
     now_ms: u64,
     /// By service, oldest first.
     withdrawn: BTreeMap<Folded, VecDeque<Withdrawal>>,
-    /// By node and id, with the time at which it is withdrawn.
-    held: BTreeMap<(Folded, Box<str>), u64>,
+    pub(super) held: LastResorts,
 }
 
 impl Default for WithdrawalLimit {
     fn default() -> Self {
-        Self { percent: WITHDRAW_MAX, now_ms: 0, withdrawn: BTreeMap::new(), held: BTreeMap::new() }
+        Self { percent: WITHDRAW_MAX, now_ms: 0, withdrawn: BTreeMap::new(), held: LastResorts::default() }
     }
 }
 
@@ -59,7 +64,7 @@ impl WithdrawalLimit {
         if withdrawn.is_empty() {
             self.withdrawn.remove(service);
         }
-        self.held.insert((Folded::clone(node), id.into()), self.now_ms + WINDOW_MS);
+        Arc::make_mut(&mut self.held).insert((Folded::clone(node), id.into()), self.now_ms + WINDOW_MS);
     }
 
     pub(super) fn is_held(&self, node: &Folded, id: &str) -> bool {
@@ -72,8 +77,8 @@ impl WithdrawalLimit {
             self.withdrawn.values_mut().for_each(|all| all.retain(|it| it.node != *node));
             self.withdrawn.retain(|_, all| !all.is_empty());
         }
-        if !self.held.is_empty() {
-            self.held.retain(|(held, _), _| held != node);
+        if self.held.keys().any(|(held, _)| held == node) {
+            Arc::make_mut(&mut self.held).retain(|(held, _), _| held != node);
         }
     }
 
@@ -87,7 +92,10 @@ impl WithdrawalLimit {
         });
         self.withdrawn.retain(|_, all| !all.is_empty());
         let mut nodes: Vec<Folded> = Vec::new();
-        self.held.retain(|(node, _), until| {
+        if self.held.values().all(|until| *until > now_ms) {
+            return nodes;
+        }
+        Arc::make_mut(&mut self.held).retain(|(node, _), until| {
             let is_over = *until <= now_ms;
             if is_over && nodes.last() != Some(node) {
                 nodes.push(Folded::clone(node));

@@ -17,6 +17,7 @@ pub(super) use sources::PeerSource;
 use crate::core::context::Cx;
 use crate::core::members::{MemberList, Peers};
 use crate::core::replica::Replica;
+use crate::core::saved::{RestoredCatalog, SavedMember};
 use crate::model::{CatalogState, Instant, NodeKey, RememberedMember};
 use crate::wire::readiness::CatalogReadiness;
 use sources::PeerSources;
@@ -42,6 +43,9 @@ pub enum SearchInput<'a> {
         /// Whether [`Self::Resolved`] will follow.
         has_names: bool,
     },
+    /// Shows what the last run has saved until the cluster tells better. It follows [`Self::Begin`] at once, and no event
+    /// reports its entries.
+    Restore(&'a RestoredCatalog),
     /// The join names have been resolved.
     Resolved {
         /// The addresses of all of them.
@@ -83,9 +87,9 @@ struct PeerSearch {
     is_stopped: bool,
     /// Whether this agent's own search is over, as of the last input.
     is_over: bool,
-    /// A ready member that has admitted this node. While it is live and ready, only such a catalog will do, for this agent and
-    /// for those that ask it.
-    ready_contact: Option<NodeKey>,
+    /// The last ready member that has admitted this node, and when. While it keeps saying so, only such a catalog will do, for
+    /// this agent and for those that ask it.
+    ready_contact: Option<(NodeKey, Instant)>,
     /// The best that a member had said before a pull from it succeeded.
     pulled: Option<CatalogReadiness>,
     /// Contacts that last said [`CatalogReadiness::Waiting`].
@@ -144,23 +148,36 @@ impl CatalogBootstrap {
         if let Some(search) = &self.search {
             return search.remembered.clone();
         }
-        let has_open_ports = |key| {
-            let ports = members.get(key, cx).and_then(|member| member.open_ports);
-            ports.is_some_and(|ports| !ports.is_empty())
+        let is_in_use = |key| {
+            members.get(key, cx).is_some_and(|member| {
+                member.restarting || member.open_ports.is_some_and(|ports| !ports.is_empty())
+            })
         };
-        let serving =
-            members.peers().iter().filter(|(key, peer)| peer.state.is_live() || has_open_ports(*key));
-        serving.map(|(key, peer)| RememberedMember { key: Some(key), addr: peer.addr }).collect()
+        let serving = members.peers().iter().filter(|(key, peer)| peer.state.is_live() || is_in_use(*key));
+        let restored = members
+            .restored()
+            .iter()
+            .filter(|member| member.serves())
+            .map(|member| (member.key, member.addr));
+        let all = serving.map(|(key, peer)| (key, peer.addr)).chain(restored);
+        all.map(|(key, addr)| RememberedMember { key: Some(key), addr }).collect()
     }
 
     /// What to tell a node that this agent admits.
-    pub(super) fn readiness(&self, now: Instant) -> CatalogReadiness {
+    pub(super) fn readiness(&self, members: &MemberList, now: Instant) -> CatalogReadiness {
         match &self.search {
             Some(search) if search.is_over && search.ready_contact.is_none() => CatalogReadiness::Willing,
             Some(_) => CatalogReadiness::Waiting,
-            None if now < self.presumed_until => CatalogReadiness::Presumed,
+            None if self.is_presumed(now) => CatalogReadiness::Presumed,
+            // Its readers use members that it does not pass on, so the node must not forget them on its word.
+            None if members.restored().iter().any(SavedMember::serves) => CatalogReadiness::Presumed,
             None => CatalogReadiness::Complete,
         }
+    }
+
+    /// Whether the agent has recently become ready without the word of a complete member.
+    pub(super) fn is_presumed(&self, now: Instant) -> bool {
+        now < self.presumed_until
     }
 
     /// `readiness`, unless this agent is ready and has no use for it.
@@ -214,12 +231,12 @@ impl CatalogBootstrap {
     }
 
     /// The member `by` has admitted this node.
-    pub(super) fn handle_welcome(&mut self, by: NodeKey, readiness: CatalogReadiness) {
+    pub(super) fn handle_welcome(&mut self, by: NodeKey, readiness: CatalogReadiness, now: Instant) {
         let Some(search) = &mut self.search else { return };
         if readiness >= CatalogReadiness::Presumed {
-            search.ready_contact = Some(by);
+            search.ready_contact = Some((by, now));
         } else {
-            search.ready_contact.take_if(|key| *key == by);
+            search.ready_contact.take_if(|(key, _)| *key == by);
         }
         if readiness != CatalogReadiness::Waiting {
             search.waiting.remove(&by);
@@ -249,7 +266,7 @@ impl CatalogBootstrap {
         }
         search.is_over = is_over;
 
-        if search.has_heard_enough(peers, running) {
+        if search.has_heard_enough(peers, running, now) {
             // A live member without a table is about to be marked failed, or has one that this agent refuses.
             let tables_by = *search.tables_since.get_or_insert(now) + CatalogState::BOOT_TIME;
             if replica.is_fetching() || (now < tables_by && !replica.has_all_tables(peers)) {
@@ -318,7 +335,7 @@ impl PeerSearch {
     }
 
     /// Whether the live members are all that there are to find. `running` is the best pull under way.
-    fn has_heard_enough(&mut self, peers: &Peers, running: Option<CatalogReadiness>) -> bool {
+    fn has_heard_enough(&mut self, peers: &Peers, running: Option<CatalogReadiness>, now: Instant) -> bool {
         if self.pulled == Some(CatalogReadiness::Complete) {
             return true;
         }
@@ -326,9 +343,8 @@ impl PeerSearch {
         if running.is_some() {
             return false;
         }
-        let is_live = |key: &NodeKey| peers.get(*key).is_some_and(|peer| peer.state.is_live());
-        self.waiting.retain(is_live);
-        self.ready_contact = self.ready_contact.filter(is_live);
+        self.waiting.retain(|key| peers.get(*key).is_some_and(|peer| peer.state.is_live()));
+        self.ready_contact.take_if(|(_, at)| now.since(*at) >= CatalogState::BOOT_TIME);
         let is_first = self.remembered.is_empty() && self.sources.name_nobody();
         let has_nobody_to_ask = self.is_stopped || is_first || peers.live().is_empty();
         let do_contacts_agree = match self.pulled {
@@ -358,7 +374,7 @@ impl PeerSearch {
         let waiting = self
             .waiting
             .iter()
-            .chain(&self.ready_contact)
+            .chain(self.ready_contact.as_ref().map(|(key, _)| key))
             .filter_map(|key| members.peers().get(*key))
             .map(|peer| peer.addr);
         let mut addrs: BTreeSet<SocketAddr> = waiting.collect();

@@ -29,12 +29,14 @@ mod restart_watch;
 mod results;
 
 pub use results::PortCheck;
+pub(super) use results::REPEAT_AFTER;
 
 use crate::core::config::Config;
 use crate::core::deadline::earliest;
 use crate::core::members::restarts::Restarts;
-use crate::core::members::swim::{Peer, Swim};
+use crate::core::members::swim::{Peer, Peers, Swim};
 use crate::core::replica::catalog::{Catalog, Owner};
+use crate::core::saved::SavedMember;
 use crate::core::transport::proof::Proofs;
 use crate::model::{EntryKey, Instant, NodeKey, OnAgentFailure, OpenPorts, Port, PortToCheck};
 use crate::wire::frame::{Accusation, Epoch, Liveness};
@@ -43,7 +45,7 @@ use crate::wire::record;
 use bytes::Bytes;
 use restart_watch::RestartWatch;
 use results::{Accused, PORTS_MAX, PortCheckTimer, PortResults, PortTarget};
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 
@@ -94,11 +96,19 @@ pub(crate) enum PortCheckOutput {
     Ping(NodeKey),
 }
 
+/// What this agent has last found on a member of the saved catalog.
+pub(crate) struct CheckedPorts {
+    pub(super) open: Vec<Port>,
+    pub(super) closed: Vec<Port>,
+}
+
 /// The port checks of one agent. Drain [`Self::poll`] after each input.
 #[derive(Debug, Default)]
 pub(crate) struct PortChecks {
     results: PortResults,
     restart_watch: RestartWatch,
+    /// The addresses at which members have answered an earlier run.
+    proven_before: BTreeMap<NodeKey, SocketAddr>,
     output: VecDeque<PortCheckOutput>,
 }
 
@@ -142,6 +152,47 @@ impl PortChecks {
     /// The member was reaped.
     pub(crate) fn forget(&mut self, key: NodeKey) {
         self.results.forget_deleted(key);
+        self.proven_before.remove(&key);
+    }
+
+    /// Continues with a member of the saved catalog. The last run's report is gone with its generation. What this agent knows
+    /// counts like any deleted report, until a new check replaces it.
+    pub(crate) fn take_over(&mut self, saved: &SavedMember, ports: CheckedPorts, cx: &PortCheckContext<'_>) {
+        let (key, CheckedPorts { open, closed }) = (saved.key, ports);
+        if saved.is_proven {
+            self.proven_before.insert(key, saved.addr);
+        }
+        let accused = self.accused(key, cx);
+        if saved.serves() && accused.is_some() {
+            self.results.stand_in(key, 0.0, false, cx.now);
+        }
+        let Some(peer) = cx.swim.peers().get(key).filter(|peer| peer.epoch == saved.epoch) else { return };
+        let all: BTreeSet<Port> = open.iter().chain(&closed).copied().collect();
+        if all.is_empty() {
+            return;
+        }
+        let mut report =
+            PortReport { epoch: peer.epoch, incarnation: peer.incarnation, round: 1, open, closed };
+        if let (Some((accused, addr)), false) = (accused, report.closed.is_empty()) {
+            // A closed port must outrank the reports that are about to arrive. But this agent may have been cut off, so it
+            // repeats that round.
+            report.round = results::unreached_round(peer.in_state_for(cx.now));
+            let target = PortTarget { addr, ports: all.into_iter().collect() };
+            let check = self.results.start(key, accused, report.round, target, cx.now);
+            self.output.push_back(PortCheckOutput::Connect(check));
+        }
+        self.results.keep_saved(key, report, cx.now);
+    }
+
+    /// A member proves its address to this agent when it answers a probe or a join request there, or returns a cookie to
+    /// join. The cookie expires, but not between two checks.
+    pub(crate) fn is_proven(&self, key: NodeKey, peers: &Peers, proofs: &Proofs, now: Instant) -> bool {
+        let Some(peer) = peers.get(key) else { return false };
+        peers.has_answered(key)
+            || proofs.is_proven(peer.addr, now)
+            || proofs.was_admitted_by(peer.addr)
+            || self.results.has_checked(key, peer.addr.ip())
+            || self.proven_before.get(&key) == Some(&peer.addr)
     }
 
     /// No process listens at `addr`.
@@ -185,7 +236,7 @@ impl PortChecks {
         let peer =
             cx.swim.peers().get(key).filter(|peer| peer.state == Liveness::Alive && !cx.is_restarting(key));
         let Some((accused, addr)) = peer.and_then(|peer| self.checkable(key, peer, cx)) else { return };
-        let ports = Self::ports_to_check(key, addr, cx);
+        let ports = Self::ports_to_check(key, addr, cx.catalog);
         if !ports.is_empty() && cx.swim.loss_factor() <= 1.0 {
             self.output.extend(
                 self.results
@@ -200,7 +251,7 @@ impl PortChecks {
     pub(crate) fn try_host(&mut self, key: NodeKey, cx: &PortCheckContext<'_>) -> Option<bool> {
         let peer =
             cx.swim.peers().get(key).filter(|_| cx.config.on_agent_failure() == OnAgentFailure::Verify)?;
-        let mut ports = Self::ports_to_check(key, peer.addr.ip(), cx);
+        let mut ports = Self::ports_to_check(key, peer.addr.ip(), cx.catalog);
         ports.truncate(HOST_PORTS_MAX);
         if ports.is_empty() || cx.swim.is_replaced(key) {
             return None;
@@ -251,7 +302,7 @@ impl PortChecks {
         if self.was_reached_early(key, cx.config, cx.now) && self.results.adopt_early(key, accused, cx.now) {
             return;
         }
-        let ports = Self::ports_to_check(key, addr, cx);
+        let ports = Self::ports_to_check(key, addr, cx.catalog);
         if !ports.is_empty() {
             let check = self.results.begin(key, accused, PortTarget { addr, ports }, cx.now);
             self.output.push_back(PortCheckOutput::Connect(check));
@@ -273,24 +324,18 @@ impl PortChecks {
     }
 
     fn checkable(&self, key: NodeKey, peer: &Peer, cx: &PortCheckContext<'_>) -> Option<(Accused, IpAddr)> {
-        // A member proves its address to this agent when it answers a probe or a join request there, or returns a cookie to
-        // join. The cookie expires, but not between two checks.
-        let is_proven = cx.swim.peers().has_answered(key)
-            || cx.proofs.is_proven(peer.addr, cx.now)
-            || cx.proofs.was_admitted_by(peer.addr)
-            || self.results.has_checked(key, peer.addr.ip());
         let may_check = cx.is_running
             && cx.config.checks_ports()
             && cx.config.on_agent_failure() == OnAgentFailure::Verify
-            && is_proven
+            && self.is_proven(key, cx.swim.peers(), cx.proofs, cx.now)
             && !cx.swim.is_replaced(key);
         may_check.then_some(((peer.epoch, peer.incarnation), peer.addr.ip()))
     }
 
-    fn ports_to_check(key: NodeKey, addr: IpAddr, cx: &PortCheckContext<'_>) -> Vec<Port> {
-        let node =
-            cx.catalog.packed(key, &EntryKey::Node).and_then(|(_, _, entry)| record::unpack_node(entry));
-        let (Some(owner), Some(node)) = (cx.catalog.owner(key), node) else { return Vec::new() };
+    pub(super) fn ports_to_check(key: NodeKey, addr: IpAddr, catalog: &Catalog) -> Vec<Port> {
+        let (Some(owner), Some(node)) = (catalog.owner(key), catalog.node_record(key)) else {
+            return Vec::new();
+        };
         if node.on_agent_failure() == OnAgentFailure::Critical {
             return Vec::new();
         }
@@ -368,12 +413,17 @@ impl PortChecks {
         let failed = peers
             .get(key)
             .filter(|peer| peer.state == Liveness::Down && !cx.swim.is_replaced(key))
-            .map(|peer| ((peer.epoch, peer.incarnation), peer.since + cx.config.verify_max));
+            .map(|peer| {
+                (
+                    (peer.epoch, peer.incarnation),
+                    peer.since + cx.config.verify_max.saturating_sub(peer.earlier()),
+                )
+            });
         let rank = self.accused(key, cx).map(|_| self.rank_to_repeat(key, cx));
         if self.results.evaluate(key, failed, rank, cx.now) {
             self.output.push_back(PortCheckOutput::Changed(key));
         }
-        if peers.live().len() >= ACCUSERS_TO_REPORT {
+        if !peers.live().is_empty() {
             self.results.confirm_sole_report(key, cx.own, cx.now);
         }
     }

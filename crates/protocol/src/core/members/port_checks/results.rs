@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 /// Time between two rounds.
-const REPEAT_AFTER: Duration = Duration::from_secs(60);
+pub(in crate::core::members) const REPEAT_AFTER: Duration = Duration::from_secs(60);
 /// How much later the member of the next rank repeats the check. It is longer than a check takes.
 const RANK_DELAY: Duration = Duration::from_secs(5);
 /// Ranks that repeat a check.
@@ -250,7 +250,7 @@ impl PortResults {
         Some(check)
     }
 
-    fn start(
+    pub(super) fn start(
         &mut self,
         node: NodeKey,
         accused: Accused,
@@ -413,6 +413,11 @@ impl PortResults {
         }
     }
 
+    /// Counts what an earlier run has found like a deleted report.
+    pub(super) fn keep_saved(&mut self, node: NodeKey, report: PortReport, now: Instant) {
+        self.subjects.entry(node).or_default().keep_deleted(report, now);
+    }
+
     /// The node is no longer absent, or no longer a member.
     pub(super) fn forget_deleted(&mut self, node: NodeKey) {
         let Some(subject) = self.subjects.get_mut(&node) else { return };
@@ -507,6 +512,11 @@ impl PortResults {
             is_due(subject.repeat_at).then_some(PortCheckTimer::Repeat(*node))
         })
     }
+}
+
+/// A round that the checks of a node cannot have reached this long after its failure. The second can come at once.
+pub(super) fn unreached_round(failed_for: Duration) -> u16 {
+    u16::try_from(3 + failed_for.as_secs() / REPEAT_AFTER.as_secs()).unwrap_or(u16::MAX)
 }
 
 /// The ports that are open according to the latest round for each. In a round that several members made, one

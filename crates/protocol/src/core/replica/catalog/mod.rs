@@ -235,9 +235,9 @@ impl Catalog {
     }
 
     /// The state of `owner`'s table, for a row. Also `None` if entries of the table were refused: other
-    /// agents would consider them deleted.
+    /// agents would consider them deleted. A saved table has none until it is confirmed.
     pub(crate) fn table(&self, owner: NodeKey) -> Option<RowTable> {
-        self.owners.get(&owner).filter(|o| o.refused().is_none()).map(|o| RowTable {
+        self.owners.get(&owner).filter(|o| o.is_listed()).map(|o| RowTable {
             generation: o.generation(),
             complete_to: o.complete_to(),
             newest: o.newest(),
@@ -247,7 +247,7 @@ impl Catalog {
 
     /// The state of `owner`'s table, for a rumour. `None` in the same cases as [`Self::table`].
     pub(crate) fn head(&self, owner: NodeKey) -> Option<Head> {
-        self.owners.get(&owner).filter(|o| o.refused().is_none()).map(|o| Head {
+        self.owners.get(&owner).filter(|o| o.is_listed()).map(|o| Head {
             owner,
             generation: o.generation(),
             version: o.complete_to(),
@@ -344,6 +344,47 @@ impl Catalog {
         );
         self.owners = owners;
         self.totals = totals;
+    }
+
+    // ---- saved tables
+
+    pub(crate) fn restore(&mut self, key: NodeKey, table: Arc<Owner>) {
+        if !self.owners.contains_key(&key) {
+            self.totals.add(&table);
+            self.owners.insert(key, table);
+        }
+    }
+
+    /// A peer's copy has nothing that is missing here. `None` unless that confirms a saved table.
+    pub(crate) fn confirm(&mut self, key: NodeKey) -> Option<MergeOutcome> {
+        self.owner(key).filter(|table| table.is_unconfirmed())?;
+        Some(
+            MergeOutcome::default()
+                .with_changed(self.with_owner(key, |table| table.complete(table.complete_to()))?),
+        )
+    }
+
+    /// Finishes the pull of a table that the peer may only have saved too. It stays unsettled, so its good news does not show.
+    pub(crate) fn take_withdrawals(&mut self, pulled: &Pulled) -> MergeOutcome {
+        let changed = self.with_owner(pulled.owner, |table| {
+            if table.generation() != pulled.generation {
+                return Vec::new();
+            }
+            let changed = table.keep_only(pulled, |_| false);
+            table.complete_partly(pulled.complete_to);
+            changed
+        });
+        MergeOutcome::default().with_changed(changed.unwrap_or_default())
+    }
+
+    /// Drops a table that no peer has confirmed, as if it had never been here. Returns the keys of its entries.
+    pub(crate) fn discard_unconfirmed(&mut self, key: NodeKey) -> Vec<EntryKey> {
+        if !self.owner(key).is_some_and(Owner::is_unconfirmed) {
+            return Vec::new();
+        }
+        let keys = self.forget(key);
+        self.dropped.remove(&key);
+        keys
     }
 
     // ---- data from other nodes

@@ -5,6 +5,8 @@
 //! and a write that arrives late cannot undo a deletion. This is the causal context of a delta-state CRDT
 //! (Almeida, Shoker, Baquero 2016) for a single writer.
 
+mod saved;
+
 use super::table::EntryTable;
 use super::withheld::{StampedEntry, WithheldWrites, is_good_news};
 use super::{MergeRefusal, Pulled};
@@ -86,6 +88,7 @@ pub(crate) struct Owner {
     /// Entries were dropped because the owner was marked as left, although its own record does not say so. Such a
     /// table is not passed on: an agent that pulled it would delete the entries as well.
     is_trimmed: bool,
+    is_unconfirmed: bool,
 }
 
 impl Owner {
@@ -163,7 +166,7 @@ impl Owner {
         // The write that replaced such an instance first may be older than the mark.
         let shows_replaced =
             || self.withheld.replaced().any(|(.., entry)| entry.kind() == record::SERVICE_KIND);
-        (is_settled && !shows_replaced() && reached >= Some(wanted))
+        (is_settled && !self.is_unconfirmed && !shows_replaced() && reached >= Some(wanted))
             || self.refused == Some(MergeRefusal::Full)
     }
 
@@ -180,9 +183,19 @@ impl Owner {
 
     /// All entries that [`Self::entry`] returns.
     pub(crate) fn entries(&self) -> impl Iterator<Item = &PackedEntry> {
-        let is_shown =
-            |entry: &&PackedEntry| !self.withholds() || self.withheld.instead_of(&entry.key()).is_none();
-        self.table.live().filter(is_shown).chain(self.withheld.replaced().map(|(.., entry)| entry))
+        self.stamped_entries().map(|(.., entry)| entry)
+    }
+
+    /// The same, each with the generation and the version of its write.
+    pub(crate) fn stamped_entries(&self) -> impl Iterator<Item = (Generation, Version, &PackedEntry)> {
+        let is_shown = |(_, entry): &(Version, &PackedEntry)| {
+            !entry.is_deleted() && (!self.withholds() || self.withheld.instead_of(&entry.key()).is_none())
+        };
+        let written =
+            self.table.by_key().filter(is_shown).map(|(version, entry)| (self.generation, version, entry));
+        written.chain(
+            self.withheld.replaced().map(|(generation, version, entry)| (*generation, *version, entry)),
+        )
     }
 
     /// The keys of all entries that [`Self::entry`] returns.
@@ -198,7 +211,17 @@ impl Owner {
 
     /// Whether the table may be passed on: everything up to `complete_to` is here, with the checks of its instances.
     pub(crate) fn is_reliable(&self) -> bool {
+        !self.is_unconfirmed && self.is_intact()
+    }
+
+    /// The same, but the table may come from an earlier run.
+    pub(crate) fn is_intact(&self) -> bool {
         self.refused.is_none() && !self.is_trimmed && !self.withheld.is_half_pulled()
+    }
+
+    /// Whether other agents may learn that this one has the table.
+    pub(super) const fn is_listed(&self) -> bool {
+        self.refused.is_none() && !self.is_unconfirmed
     }
 
     /// Whether a write of the owner is known to be missing.
@@ -265,7 +288,12 @@ impl Owner {
     /// Starts a new generation. Readers see the old entries until it has settled, unless generations that never did have
     /// left more than `entries_max` of them. Returns the entries that readers see differently from now on.
     pub(super) fn begin(&mut self, generation: Generation, entries_max: usize) -> Vec<EntryKey> {
-        let mut new = Self { generation, left_in: self.left_in, ..Self::default() };
+        let mut new = Self {
+            generation,
+            left_in: self.left_in,
+            is_unconfirmed: self.is_unconfirmed,
+            ..Self::default()
+        };
         let mut keys: Vec<EntryKey> = self.keys().collect();
         if keys.len() <= entries_max {
             for key in keys.drain(..) {
@@ -295,6 +323,7 @@ impl Owner {
         let differing =
             self.table.live().filter(|entry| [VALUE_KIND, RETURN_MARK_KIND].contains(&entry.kind()));
         changed.extend(differing.map(PackedEntry::key));
+        changed.extend(self.confirm());
         let mut new = Self { generation, ..Self::default() };
         for (version, entry) in self.renumbered() {
             new.store(owner, version, entry.clone(), kept_hash(entry));
@@ -432,7 +461,9 @@ impl Owner {
     pub(super) fn complete(&mut self, version: Version) -> Vec<EntryKey> {
         self.complete_partly(version);
         self.claim.take_if(|(claimed, _)| *claimed <= self.complete_to);
-        self.withheld.settle(version, self.complete_to, &self.table)
+        let mut changed = self.withheld.settle(version, self.complete_to, &self.table);
+        changed.extend(self.confirm());
+        changed
     }
 
     /// Settles the table where a pull ends, although the bodies of some values are missing. Readers keep the earlier ones.

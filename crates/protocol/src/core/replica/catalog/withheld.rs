@@ -87,6 +87,10 @@ impl WithheldWrites {
         self.settled_to
     }
 
+    pub(super) const fn awaited_pages(&self) -> Option<Version> {
+        self.awaited_pages
+    }
+
     pub(super) fn has_settled(&self) -> bool {
         self.settled_to > Version(0)
     }

@@ -1,0 +1,123 @@
+//! Judges that a restart is invisible: with its gossip cut, an agent answers as it did before, minus what has expired.
+
+use crate::sim::HostId;
+use crate::virtual_time::callers::health_path;
+use crate::virtual_time::day::Day;
+use crate::virtual_time::host::DayHost;
+use crate::virtual_time::machine::{host_at, machine, site};
+use crate::virtual_time::plan::{OutageKind, OutageTiming, Workload};
+use crate::virtual_time::process::SimulatedProcess;
+use crate::virtual_time::requests::{Addresses, dig, get, get_json};
+use crate::virtual_time::timeline::{fail, now};
+use serde_json::Value;
+use std::net::SocketAddr;
+use std::rc::Rc;
+use std::time::Duration;
+use tokio::time::sleep;
+
+/// A kill may lose the changes of this time.
+const SAVED_AFTER: Duration = Duration::from_millis(50);
+/// An agent notices within this time that its disk works again or that its clock has stepped.
+const STAMPED_AFTER: Duration = Duration::from_secs(6);
+
+/// The instances of other hosts in an agent's answers.
+#[derive(Default)]
+struct RemoteInstances {
+    /// Those without a critical check.
+    usable: Addresses,
+    /// Those that `?passing` returns, and DNS too unless it prefers another priority.
+    returned: Addresses,
+    age: Duration,
+}
+
+/// `None` unless all answers are complete.
+async fn ask(host: HostId) -> Option<RemoteInstances> {
+    let mut found = RemoteInstances::default();
+    for workload in Workload::ALL {
+        let all = get(host, &format!("/v1/health/service/{}", workload.name())).await?;
+        if all.status != 200 || all.header("x-shoal-catalog").is_some() {
+            return None;
+        }
+        found.age = Duration::from_millis(all.header("x-consul-lastcontact")?.parse().ok()?);
+        for row in all.json().as_array()? {
+            if row["Checks"].as_array()?.iter().all(|check| check["Status"] != "critical") {
+                let ip = row["Node"]["Address"].as_str()?.parse().ok()?;
+                found.usable.insert(SocketAddr::new(ip, row["Service"]["Port"].as_u64()? as u16));
+            }
+        }
+        let passing = get(host, &health_path(workload)).await?.instances().ok()?;
+        let resolved = dig(host, &format!("{}.service.consul", workload.name())).await?.ok()?;
+        found
+            .returned
+            .extend(passing.iter().filter(|addr| workload == Workload::Db || resolved.contains(addr)));
+    }
+    for addresses in [&mut found.usable, &mut found.returned] {
+        addresses.retain(|addr| host_at(addr.ip()) != Some(host));
+    }
+    Some(found)
+}
+
+/// Ends an agent whose gossip has been cut for a while, starts it after `downtime`, and compares its answers.
+pub(in crate::virtual_time) async fn restart_and_compare(
+    day: &Rc<Day>,
+    host: &DayHost,
+    kind: OutageKind,
+    (cut_for, downtime): (Duration, Duration),
+) {
+    let (id, process) = (host.id, SimulatedProcess::on(host.id));
+    let Some(earlier) = ask(id).await else { return };
+    sleep(SAVED_AFTER).await;
+    let (Some(before), Some(members)) = (ask(id).await, get_json(id, "/v1/shoal/members").await) else {
+        return;
+    };
+    let (stopped_at, starts) = (now(), host.starts.get());
+    if SimulatedProcess::on(id) != process {
+        return;
+    }
+    host.interrupt(day, kind, OutageTiming::AtOnce, downtime).await;
+    let after = ask(id).await;
+    // Another outage has interfered.
+    if host.starts.get() != starts + 1 || host.is_ending.get() || members[1].is_null() {
+        return;
+    }
+    // What an agent could not write, it could not remove either.
+    let could_write = host.writable_from.get() + STAMPED_AFTER < stopped_at;
+    let could_save = host.sound_from.get().max(host.stepped_at.get()) + STAMPED_AFTER < stopped_at;
+    let must_forget = kind == OutageKind::PowerCut || (kind == OutageKind::Leave && could_write);
+    let after = match after {
+        Some(after) if must_forget && !after.usable.is_empty() => {
+            return fail(id, "restart", format!("after {kind:?} the agent still has {:?}", after.usable));
+        }
+        None if could_save && !must_forget => return fail(id, "restart", "lookups fail"),
+        Some(after) if could_write && !must_forget => after,
+        _ => return,
+    };
+    if let Some(addr) = after.usable.difference(&(&earlier.usable | &before.usable)).next() {
+        fail(id, "restart", format!("{addr} has come back"));
+    }
+    if !could_save {
+        return;
+    }
+    if after.age < cut_for + downtime || after.age > before.age + (now() - stopped_at) + STAMPED_AFTER {
+        fail(
+            id,
+            "restart",
+            format!("the age is {:?}, and was {:?} at {stopped_at:?}", after.age, before.age),
+        );
+    }
+    for addr in &(&earlier.usable & &before.usable) {
+        let owner = host_at(addr.ip()).expect("is a host");
+        let is_named = |member: &&Value| member["name"] == format!("h{}", owner.index());
+        let Some(member) = members.as_array().into_iter().flatten().find(is_named) else { continue };
+        // Only a member that has answered a probe is certain to have its ports checked.
+        let is_verifiable = !member["rtt_ms"].is_null()
+            && machine(owner, |machine| machine.has_listened(addr.port(), stopped_at))
+            && site(|site| site.impaired_until) < stopped_at;
+        let is_undoubted = ["silent", "flapping"].iter().all(|doubt| member[doubt] == false);
+        let was_returned = is_undoubted && earlier.returned.contains(addr) && before.returned.contains(addr);
+        if is_verifiable && (!after.usable.contains(addr) || (was_returned && !after.returned.contains(addr)))
+        {
+            fail(id, "restart", format!("{addr} is missing, although its port is open"));
+        }
+    }
+}

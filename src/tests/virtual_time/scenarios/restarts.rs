@@ -1,0 +1,246 @@
+//! Restarts with the saved catalog.
+
+use super::*;
+use crate::edge::disk::{DiskFile, OpenMode, disk};
+use crate::virtual_time::disk::DiskFault::Slow;
+use crate::virtual_time::host::key;
+use crate::virtual_time::machine::{ip_of, machine};
+use crate::virtual_time::process::SimulatedProcess;
+
+const SECOND: HostId = HostId(1);
+
+fn set_cut(host: HostId, is_cut: bool) {
+    machine(host, |machine| machine.gossip_cuts = is_cut.into());
+}
+
+async fn restart(day: &Rc<Day>, host: usize, downtime: u64) {
+    begin(day, host, Outage(Kill, AtOnce), downtime).await.unwrap();
+}
+
+/// The status once lookups no longer wait.
+async fn status(host: HostId) -> Value {
+    get(host, PASSING).await;
+    get_json(host, "/v1/shoal/status").await.unwrap()
+}
+
+async fn uses_primary(host: usize) -> bool {
+    dig(HostId(host), "db.service.consul").await.unwrap().unwrap().first().unwrap().ip() == ip_of(FIRST)
+}
+
+async fn members(host: HostId) -> Vec<String> {
+    let members = get_json(host, "/v1/shoal/members").await.unwrap();
+    let describe = |member: &Value| format!("{} {}", member["name"], member["status"]).replace('"', "");
+    members.as_array().unwrap().iter().map(describe).collect()
+}
+
+fn with_file<T>(day: &Day, host: HostId, edit: impl FnOnce(&mut dyn DiskFile) -> T) -> Option<T> {
+    let path = day.host(host).dir.join("var/data/catalog");
+    SimulatedProcess::on(host)?.enter(|| Some(edit(&mut *disk().open(&path, OpenMode::Write).ok()?)))
+}
+
+#[test]
+fn instances_expire_on_time_however_often_the_agent_restarts() {
+    script(&DayPlan::calm(2), async |day| {
+        set_cut(SECOND, true);
+        let cut_at = now();
+        for downtime in [1, 200, 0, 400] {
+            restart(day, 1, downtime).await;
+            assert!(uses_primary(1).await);
+            let status = status(SECOND).await;
+            assert_eq!((&status["catalog_state"], &status["ready"]), (&json!("restored"), &json!(false)));
+            let error = status["view"]["age_s"].as_f64().unwrap() - (now() - cut_at).as_secs_f64();
+            assert!((0.0..5.0).contains(&error), "{error}");
+        }
+        sleep(seconds(30)).await;
+        assert!(!uses_primary(1).await);
+        restart(day, 1, 0).await;
+        assert!(!uses_primary(1).await);
+        restart(day, 1, 601).await;
+        assert_eq!(status(SECOND).await["catalog_state"], "unreached");
+    });
+}
+
+#[test]
+fn open_ports_of_a_crashed_agent_survive_a_rolling_restart_and_one_of_all_agents() {
+    script(&DayPlan::calm(4), async |day| {
+        let watch = async |time: u64| {
+            for _ in 0..2 * time {
+                for host in 1..4 {
+                    assert!(uses_primary(host).await, "h{host}");
+                }
+                sleep(Duration::from_millis(500)).await;
+            }
+        };
+        sleep(seconds(5)).await;
+        begin(day, 0, Outage(Kill, AtOnce), 900);
+        watch(8).await;
+        for host in 1..4 {
+            restart(day, host, 0).await;
+            watch(3).await;
+        }
+        begin(day, 1, DayAction::FleetRestart, 3).await.unwrap();
+        watch(65).await;
+        restart(day, 2, 0).await;
+        watch(3).await;
+
+        insist(SECOND, "/v1/agent/force-leave/h0", &Value::Null).await;
+        sleep(seconds(1)).await;
+        assert!(!uses_primary(3).await);
+    });
+}
+
+#[test]
+fn forgotten_member_and_deregistered_instance_come_back_nowhere() {
+    script(&DayPlan::calm(3), async |day| {
+        insist(FIRST, REGISTER, &json!({"Name": "cart"})).await;
+        sleep(seconds(1)).await;
+        let outage = begin(day, 1, Outage(Kill, AtOnce), 90);
+        begin(day, 2, Outage(Kill, AtOnce), 900);
+        sleep(seconds(40)).await;
+        insist(FIRST, "/v1/agent/service/deregister/cart", &Value::Null).await;
+        // After this, the first host does not even remember whom it has forgotten.
+        begin(day, 0, Outage(PowerCut, AtOnce), 0).await.unwrap();
+        insist(FIRST, "/v1/shoal/stop-waiting", &Value::Null).await;
+        outage.await.unwrap();
+        for _ in 0..10 {
+            for host in [SECOND, FIRST] {
+                assert_eq!(get_json(host, PASSING).await, Some(json!([])));
+                assert!(members(host).await.iter().all(|member| !member.starts_with("h2")));
+            }
+            sleep(seconds(1)).await;
+        }
+    });
+}
+
+#[test]
+fn last_resorts_stay_and_withdrawn_instances_stay_away() {
+    script(&DayPlan::calm(4), async |day| {
+        for host in [1, 2] {
+            insist(HostId(host), REGISTER, &json!({"Name": "cart"})).await;
+        }
+        for host in [1, 2] {
+            sleep(seconds(10)).await;
+            begin(day, host, Outage(Kill, AtOnce), 900);
+        }
+        sleep(seconds(10)).await;
+        for (downtime, wanted) in [(1, &["h2"][..]), (1, &["h2"]), (300, &[])] {
+            restart(day, 0, downtime).await;
+            assert_eq!(Vec::from_iter(list(PASSING).await.iter().map(|row| &row["Node"]["Node"])), wanted);
+        }
+    });
+}
+
+#[test]
+fn file_that_cannot_be_trusted_is_ignored_with_one_line() {
+    for case in 0..6 {
+        let timeline = script(&DayPlan::calm(2), async |day| {
+            set_cut(SECOND, true);
+            match case {
+                0 => with_file(day, SECOND, |file| file.write_from(200, b"damage").unwrap()).unwrap(),
+                1 => with_file(day, SECOND, |file| file.resize(file.size().unwrap() - 1).unwrap()).unwrap(),
+                2 => machine(SECOND, |machine| machine.boots += 1),
+                3 => day.host(SECOND).configure("north", "'h0'", None),
+                4 => day.host(SECOND).write("gossip.key", &key(77).to_base64()),
+                _ => day.host(SECOND).write("services.toml", "node = 'clone'"),
+            }
+            machine(SECOND, |machine| machine.disk.finish_calls());
+            restart(day, 1, 0).await;
+            let status = status(SECOND).await;
+            assert_eq!(
+                (&status["catalog_state"], &status["catalog"]["nodes"]),
+                (&json!("unreached"), &json!(1))
+            );
+        });
+        assert_eq!(timeline.text.matches("ignoring the saved catalog").count(), 1, "case {case}");
+    }
+}
+
+#[test]
+fn setting_turns_it_off_and_removes_the_file() {
+    script(&DayPlan::calm(2), async |day| {
+        assert!(with_file(day, SECOND, |_| ()).is_some());
+        day.host(SECOND).write("services.toml", "save_catalog = false");
+        restart(day, 1, 0).await;
+        sleep(seconds(5)).await;
+        assert!(with_file(day, SECOND, |_| ()).is_none());
+    });
+}
+
+/// Changes `cart` on the first host `count` times. Its port is the number of the last change.
+async fn churn(count: u16) {
+    for port in 1..=count {
+        let tags = Vec::from_iter((0..30).map(|tag| format!("{:0200}", port + tag)));
+        insist(FIRST, REGISTER, &json!({"Name": "cart", "Port": port, "Tags": tags})).await;
+        sleep(Duration::from_millis(200)).await;
+    }
+}
+
+async fn saved_port(day: &Rc<Day>) -> Value {
+    sleep(seconds(8)).await;
+    set_cut(SECOND, true);
+    restart(day, 1, 0).await;
+    get_json(SECOND, PASSING).await.unwrap()[0]["Service"]["Port"].take()
+}
+
+#[test]
+fn file_stays_small_and_right_under_churn() {
+    script(&DayPlan::calm(2), async |day| {
+        churn(250).await;
+        assert!(with_file(day, SECOND, |file| file.size().unwrap()).unwrap() < 1 << 20);
+        assert_eq!(saved_port(day).await, 250);
+    });
+}
+
+#[test]
+fn file_is_written_again_after_a_fault_of_the_disk() {
+    for fault in [Full(3 << 20), ReadOnly, Slow(seconds(25))] {
+        script(&DayPlan::calm(2), async |day| {
+            let repair = begin(day, 1, Disk(fault), 25);
+            churn(100).await;
+            if let Full(_) = fault {
+                assert!(with_file(day, SECOND, |_| ()).is_none(), "it has made room");
+            }
+            repair.await.unwrap();
+            assert_eq!(saved_port(day).await, 100);
+        });
+    }
+}
+
+#[test]
+fn agents_that_have_saved_different_tables_share_only_the_withdrawals() {
+    for withdrawal in ["/v1/agent/service/maintenance/db?enable=true", "/v1/agent/service/deregister/db", ""]
+    {
+        script(&DayPlan::calm(3), async |day| {
+            let outage = begin(day, 1, Outage(Kill, AtOnce), 8);
+            insist(FIRST, REGISTER, &json!({"Name": "cart"})).await;
+            if !withdrawal.is_empty() {
+                insist(FIRST, withdrawal, &Value::Null).await;
+            }
+            sleep(seconds(1)).await;
+            begin(day, 0, Outage(if withdrawal.is_empty() { Leave } else { Kill }, AtOnce), 900);
+            sleep(seconds(5)).await;
+            restart(day, 2, 0).await;
+            outage.await.unwrap();
+            for _ in 0..2 {
+                assert!(!uses_primary(1).await, "{withdrawal}");
+                assert_eq!(get_json(SECOND, PASSING).await, Some(json!([])));
+                restart(day, 1, 0).await;
+            }
+        });
+    }
+}
+
+#[test]
+fn stale_peer_does_not_bring_back_a_host_that_has_failed_since_the_restart() {
+    passes(&DayPlan::calm(3), async |day| {
+        sleep(seconds(5)).await;
+        begin(day, 2, Freeze, 45);
+        begin(day, 0, Outage(PowerCut, AtOnce), 900);
+        restart(day, 1, 1).await;
+        sleep(seconds(40)).await;
+        for _ in 0..100 {
+            assert!(!uses_primary(1).await);
+            sleep(Duration::from_millis(250)).await;
+        }
+    });
+}
