@@ -66,6 +66,6 @@ impl Swim {
     ) {
         let accuser = self.id.key;
         self.confirm(Accusation { subject, epoch, incarnation, accuser, refused }, now);
-        self.charge_health(subject, cost);
+        self.charge_health(subject, cost, now);
     }
 }

@@ -314,7 +314,7 @@ impl Swim {
     /// Adds an accuser to an existing suspicion, and spreads the accusation if it is new.
     pub(super) fn confirm(&mut self, a: Accusation, now: Instant) {
         if self.suspicions.confirm(&a, now) {
-            self.restore_health(a.subject, a.accuser);
+            self.restore_health(a.subject, a.accuser, now);
             self.output.push_back(super::SwimOutput::Accused(a));
             if self.suspicions.get(a.subject).is_some_and(|s| s.is_accused_by(self.id.key)) {
                 let refused = a.refused && a.accuser == self.id.key;
@@ -404,7 +404,7 @@ impl Swim {
         }
         // The only other member is gone, so the answers that it did not send say nothing about this agent.
         if live == 2 && self.peers.live().is_empty() {
-            self.refund(self.config.health_max());
+            self.refund(self.config.health_max(), now);
         }
     }
 

@@ -7,7 +7,7 @@
 //! Follows Dadgar, Phillips, Currey: "Lifeguard" (DSN-W 2018), the "LHA Probe".
 
 use crate::core::members::swim::Swim;
-use crate::model::NodeKey;
+use crate::model::{Instant, NodeKey};
 use std::time::Duration;
 
 /// A saturating count of signs that this node is slow. 0 is healthy.
@@ -62,35 +62,45 @@ impl LocalHealth {
 impl Swim {
     /// Notes what a failed probe of the subject added to the health score, or refunds it if others have
     /// accused the subject.
-    pub(in crate::core::members::swim) fn charge_health(&mut self, subject: NodeKey, cost: u32) {
+    pub(in crate::core::members::swim) fn charge_health(
+        &mut self,
+        subject: NodeKey,
+        cost: u32,
+        now: Instant,
+    ) {
         let Some(s) = self.suspicions.get_mut(subject) else { return };
         if s.is_accused_by_others(self.id.key) && self.config.refunds_health() {
-            self.refund(cost);
+            self.refund(cost, now);
         } else {
             s.cost += cost;
         }
     }
 
     /// Refunds the cost of a failed probe, if it was another member that accused the subject just now.
-    pub(in crate::core::members::swim) fn restore_health(&mut self, subject: NodeKey, accuser: NodeKey) {
+    pub(in crate::core::members::swim) fn restore_health(
+        &mut self,
+        subject: NodeKey,
+        accuser: NodeKey,
+        now: Instant,
+    ) {
         if accuser != self.id.key
             && self.config.refunds_health()
             && let Some(s) = self.suspicions.get_mut(subject)
         {
             let cost = std::mem::take(&mut s.cost);
-            self.refund(cost);
+            self.refund(cost, now);
         }
     }
 
     /// Lowers the health score by the cost of failed probes that were not this node's fault. The next probe
     /// then starts sooner.
-    pub(in crate::core::members::swim) fn refund(&mut self, cost: u32) {
+    pub(in crate::core::members::swim) fn refund(&mut self, cost: u32, now: Instant) {
         let before = self.runtime.health.score();
         self.runtime.health.better(cost);
         let share = f64::from(self.runtime.health.score() + 1) / f64::from(before + 1);
         if share < 1.0 {
-            self.runtime.timers.hasten_probe(self.runtime.now, share);
-            self.probing.ring.hasten(self.runtime.now, share);
+            self.runtime.timers.hasten_probe(now, share);
+            self.probing.ring.hasten(now, share);
         }
     }
 }
