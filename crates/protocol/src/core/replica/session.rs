@@ -22,8 +22,11 @@ pub(crate) const WANTS_PER_ASK: usize = 6;
 const SILENCE_MAX: Duration = Duration::from_secs(4);
 /// The same for a session that helps another one. Another member then takes over its list.
 const HELPER_SILENCE_MAX: Duration = Duration::from_secs(1);
-/// A list of this [size](MissingEntries::size) is shared out among several peers, each of which sends at its own pace.
-const SHARED_MIN: u64 = 100 * TABLE_SIZE_MIN;
+/// A list of this [size](RepairSession::waiting) is shared out among several peers, each of which sends at its own pace. One
+/// peer sends a shorter list sooner than a dead helper is given up.
+const SHARED_MIN: u64 = 10_000;
+/// A list of this many tables has that size, however small they are.
+const SHARED_TABLES_MIN: u64 = 100;
 /// A table counts as at least this many entries, and at most as that many.
 const TABLE_SIZE_MIN: u64 = 20;
 const TABLE_SIZE_MAX: u64 = 100_000;
@@ -195,7 +198,8 @@ impl RepairSession {
 
     /// The size of the tables on the list that the session has not asked for yet.
     pub(crate) fn waiting(&self) -> u64 {
-        self.wants.iter().map(MissingEntries::size).sum()
+        let entries: u64 = self.wants.iter().map(MissingEntries::size).sum();
+        entries.max(self.wants.len() as u64 * (SHARED_MIN / SHARED_TABLES_MIN))
     }
 
     /// Splits the list into `among` parts of similar size, keeps one and returns the others. Owners whose first pages have
