@@ -11,7 +11,7 @@
 //!
 //! Lookups first wait a moment, because a peer's catalog is better and normally takes milliseconds.
 
-use super::port_checks::{CheckedPorts, PortCheck, PortChecks, REPEAT_AFTER};
+use super::port_checks::{PortCheck, PortChecks, REPEAT_AFTER};
 use super::swim::{Peer, Peers};
 use crate::core::context::Cx;
 use crate::core::deadline::earliest;
@@ -71,8 +71,6 @@ struct RestoredMember {
     check: Option<(OpenPorts, bool)>,
     /// The result of the last check.
     open: Option<OpenPorts>,
-    /// The ports that have not accepted a connection in a check since its time is over.
-    closed: Vec<Port>,
     review_at: Option<Instant>,
     dispute: VerdictDispute,
 }
@@ -108,7 +106,7 @@ impl RestoredMember {
                 Vec::new()
             }
             SavedStatus::Restarting if !is_overdue => Vec::new(),
-            SavedStatus::Failed | SavedStatus::Left => {
+            SavedStatus::Held | SavedStatus::Failed | SavedStatus::Left => {
                 self.open.iter().flat_map(OpenPorts::keys).copied().collect()
             }
             _ => PortChecks::ports_to_check(self.saved.key, self.saved.addr.ip(), catalog),
@@ -155,7 +153,6 @@ impl RestoredMembers {
                 open: member.open_ports.clone(),
                 review_at: None,
                 dispute: VerdictDispute::None,
-                closed: Vec::new(),
             };
             if member.addr == cx.own.addr() {
                 restored.fail(Some(OpenPorts::new()));
@@ -218,13 +215,13 @@ impl RestoredMembers {
 
     // ---- inputs
 
-    /// SWIM has news about a member. Unless that is older than what was saved, returns the saved member.
+    /// SWIM has news about a member. Unless that is older than what was saved, returns the saved member and its open ports.
     pub(super) fn hand_over(
         &mut self,
         key: NodeKey,
         peer: &Peer,
         cx: &mut Cx,
-    ) -> Option<(SavedMember, CheckedPorts)> {
+    ) -> Option<(SavedMember, Vec<Port>)> {
         let saved = self.get(key, cx.now);
         if peer.state == Liveness::Alive && saved.as_ref().is_none_or(|saved| saved.addr != peer.addr) {
             for replaced in self.members.values_mut().filter(|other| other.saved.addr == peer.addr) {
@@ -254,12 +251,9 @@ impl RestoredMembers {
         self.members.entry(key).and_modify(|member| member.dispute = VerdictDispute::Overturned);
     }
 
-    pub(super) fn remove(&mut self, key: NodeKey) -> Option<CheckedPorts> {
+    pub(super) fn remove(&mut self, key: NodeKey) -> Option<Vec<Port>> {
         self.schedule(key, None);
-        let RestoredMember { open, mut closed, .. } = self.members.remove(&key)?;
-        let open = open.unwrap_or_default();
-        closed.retain(|port| !open.contains_key(port));
-        Some(CheckedPorts { open: open.into_keys().collect(), closed })
+        Some(self.members.remove(&key)?.open.unwrap_or_default().into_keys().collect())
     }
 
     /// With `is_vouched_for`, the agent has pulled from a complete member, so the cluster has forgotten whom that did not name.
@@ -304,7 +298,6 @@ impl RestoredMembers {
         let Some(member) = self.members.get_mut(&key) else { return };
         let Some((mut open, is_overdue)) = member.check.take() else { return };
         open.extend(ports.iter().map(|port| (*port, 1)));
-        member.closed.retain(|port| !open.contains_key(port));
         member.note_reached(!open.is_empty());
         cx.out.emit(Event::MemberChanged(key));
         if !is_last {
@@ -418,9 +411,6 @@ impl RestoredMembers {
         let ports = member.ports_to_check(is_overdue, catalog, cx);
         if ports.is_empty() {
             return Some(member.conclude(is_overdue, cx));
-        }
-        if is_overdue {
-            member.closed.extend(&ports);
         }
         member.check = Some((OpenPorts::new(), is_overdue));
         let addr = member.saved.addr.ip();

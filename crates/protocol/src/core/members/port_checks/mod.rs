@@ -96,12 +96,6 @@ pub(crate) enum PortCheckOutput {
     Ping(NodeKey),
 }
 
-/// What this agent has last found on a member of the saved catalog.
-pub(crate) struct CheckedPorts {
-    pub(super) open: Vec<Port>,
-    pub(super) closed: Vec<Port>,
-}
-
 /// The port checks of one agent. Drain [`Self::poll`] after each input.
 #[derive(Debug, Default)]
 pub(crate) struct PortChecks {
@@ -157,8 +151,8 @@ impl PortChecks {
 
     /// Continues with a member of the saved catalog. The last run's report is gone with its generation. What this agent knows
     /// counts like any deleted report, until a new check replaces it.
-    pub(crate) fn take_over(&mut self, saved: &SavedMember, ports: CheckedPorts, cx: &PortCheckContext<'_>) {
-        let (key, CheckedPorts { open, closed }) = (saved.key, ports);
+    pub(crate) fn take_over(&mut self, saved: &SavedMember, mut open: Vec<Port>, cx: &PortCheckContext<'_>) {
+        let key = saved.key;
         if saved.is_proven {
             self.proven_before.insert(key, saved.addr);
         }
@@ -166,9 +160,18 @@ impl PortChecks {
         if saved.serves() && accused.is_some() {
             self.results.stand_in(key, 0.0, false, cx.now);
         }
-        let Some(peer) = cx.swim.peers().get(key).filter(|peer| peer.epoch == saved.epoch) else { return };
+        let Some(peer) = cx.swim.peers().get(key) else { return };
+        // What this agent has stopped returning comes back only by a new check.
+        let mut closed = Vec::new();
+        if accused.is_some() && saved.status.is_gone() && saved.absent_for() < cx.config.verify_max {
+            closed = Self::ports_to_check(key, peer.addr.ip(), cx.catalog);
+            closed.retain(|port| !open.contains(port));
+        }
         let all: BTreeSet<Port> = open.iter().chain(&closed).copied().collect();
-        if all.is_empty() {
+        if peer.epoch != saved.epoch {
+            open.clear();
+        }
+        if open.is_empty() && closed.is_empty() {
             return;
         }
         let mut report =
