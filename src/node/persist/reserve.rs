@@ -116,8 +116,11 @@ impl ReserveFile {
 
     /// Repeats the withdrawals on the restored state.
     pub(crate) fn restore(&self, state: &mut LocalState, now: Instant) {
-        for withdrawal in &self.note.withdrawals {
-            withdrawal.clone().apply(state, now);
+        // Exits come last: a holder that the state lacks may have kept the instance there for a later drain.
+        let mut withdrawals = self.note.withdrawals.clone();
+        withdrawals.sort_by_key(|withdrawal| matches!(withdrawal, SavedWithdrawal::HolderExit(_)));
+        for withdrawal in withdrawals {
+            withdrawal.apply(state, now);
         }
     }
 
