@@ -37,13 +37,9 @@ fn require_owner(call: &Call) -> Result<(), Failure> {
     Ok(())
 }
 
-fn own_keys(view: &View) -> Vec<KeyId> {
-    view.own_member().and_then(|own| own.record.keys()).unwrap_or_default()
-}
-
 /// The part of the status about encryption.
 pub(super) fn summary(view: &View) -> Value {
-    let keys = own_keys(view);
+    let keys = view.own_keys();
     object!({
         "sealed": !keys.is_empty(),
         "primary": keys.first().map(ToString::to_string),
@@ -57,7 +53,7 @@ pub(super) fn summary(view: &View) -> Value {
 pub(super) fn list(call: &Call) -> HandlerResult {
     require_socket(call)?;
     let view = call.app.view.load();
-    let own = own_keys(&view);
+    let own = view.own_keys();
     let live: Vec<(&str, Vec<KeyId>)> = view
         .members()
         .filter(|m| m.member.status.is_live())
@@ -110,7 +106,7 @@ pub(super) async fn install(mut call: Call) -> HandlerResult {
 }
 
 fn member_that_migrated_to(view: &View, key: KeyId) -> Option<String> {
-    let (own, mut live) = (own_keys(view), view.members().filter(|it| it.member.status.is_live()));
+    let (own, mut live) = (view.own_keys(), view.members().filter(|it| it.member.status.is_live()));
     live.find(|it| MigrationNotice::is_replacement(&it.record, &own, key))
         .map(|it| it.record.name.to_string())
 }

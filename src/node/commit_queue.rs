@@ -123,11 +123,17 @@ impl CommitQueue {
     /// neither on disk nor in the key file. `file` contains the keys of the key file. A key that arrived during a
     /// successful write is in the next one.
     pub(super) fn keys_at_risk(&self, ring: Option<&Keyring>, file: &[KeyMaterial]) -> Vec<KeyId> {
-        let writer = self.writer.as_ref().filter(|_| self.failing);
-        let (Some(writer), Some(ring)) = (writer, ring) else { return Vec::new() };
-        let kept = writer.keyring().map(Keyring::accepted).unwrap_or_default();
-        let is_safe = |id: &KeyId| kept.contains_key(id) || file.iter().any(|key| key.id() == *id);
-        ring.ids().into_iter().filter(|id| !is_safe(id)).collect()
+        let (Some(durable), Some(ring), true) = (self.durable_keys(file), ring, self.failing) else {
+            return Vec::new();
+        };
+        ring.ids().into_iter().filter(|id| !durable.contains(id)).collect()
+    }
+
+    /// The keys that are on disk or in the key file. `None` without a data directory.
+    pub(super) fn durable_keys(&self, file: &[KeyMaterial]) -> Option<Vec<KeyId>> {
+        let mut ids = self.writer.as_ref()?.keyring().map(Keyring::ids).unwrap_or_default();
+        ids.extend(file.iter().map(KeyMaterial::id));
+        Some(ids)
     }
 
     /// Whether another change can be accepted.

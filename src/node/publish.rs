@@ -112,9 +112,10 @@ impl Publisher {
         }
     }
 
-    /// Sets advice about keys that could not be saved, or removes it.
-    pub(super) fn set_key_trouble(&mut self, advice: Option<String>) {
-        self.key_trouble = advice;
+    /// Sets the keys that could not be saved.
+    pub(super) fn set_unsaved_keys(&mut self, ids: &[crate::model::KeyId]) {
+        self.key_trouble = (!ids.is_empty()).then(|| keys::unsaved(ids));
+        self.mirror.unsaved_keys(ids);
     }
 }
 

@@ -118,8 +118,9 @@ impl Driver {
                     self.reporter.write_failed();
                 }
                 self.storage.written(result, requesters, now);
+                self.storage.report_durable_keys(agent, now);
                 if self.storage.update_keys_at_risk(agent) {
-                    self.reporter.set_key_trouble(self.storage.key_trouble());
+                    self.reporter.set_unsaved_keys(self.storage.keys_at_risk());
                 }
             }
             LoopInput::Moved(addr) => {

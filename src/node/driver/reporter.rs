@@ -237,9 +237,8 @@ impl StateReporter {
         self.publisher.set_catalog_state(state, agent, now)
     }
 
-    /// Sets advice about keys that could not be saved, or removes it.
-    pub(super) fn set_key_trouble(&mut self, advice: Option<String>) {
-        self.publisher.set_key_trouble(advice);
+    pub(super) fn set_unsaved_keys(&mut self, ids: &[crate::model::KeyId]) {
+        self.publisher.set_unsaved_keys(ids);
         self.schedule.mark_stale();
     }
 

@@ -280,12 +280,14 @@ impl BoundNode {
         commits.follow_index(index_seed, now);
         let joiner = Joiner::new(identity.addr, setup.join, now);
         let programs = JoinPrograms::new(setup.join_programs, runtime.clone());
+        let storage = StateKeeper::new(commits, setup.data_dir, setup.keys);
+        storage.report_durable_keys(&mut agent, now);
         let driver = Driver {
             agent,
             clock,
             gateway: Gateway::new(socket, links, farewell),
             reporter,
-            storage: StateKeeper::new(commits, setup.data_dir, setup.keys),
+            storage,
             discovery: Discovery::new(joiner, programs, setup.addresses.advertise.is_some()),
             requesters,
             jobs: BackgroundJobs::new(),

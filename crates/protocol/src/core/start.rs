@@ -229,6 +229,12 @@ impl StartDecision {
         &self.awaited
     }
 
+    /// The former name, if that differs, and the former keyring of a migration that is still open.
+    #[doc(hidden)]
+    pub fn former(&self) -> Option<(Option<&str>, Option<&Keyring>)> {
+        self.open.as_ref().map(|(former, ring)| (former.cluster.as_deref(), ring.as_ref()))
+    }
+
     /// What to save as [`SavedMembership::passed_deadline`].
     pub const fn passed_deadline(&self) -> u64 {
         self.passed_deadline
@@ -249,8 +255,10 @@ impl StartDecision {
             let cluster = former.cluster.unwrap_or(own);
             agent.accept_former(FormerEnvelope { cluster, keyring, until }, rng.random(), now);
         }
-        agent.set_migration(self.notice, self.passed_deadline, now);
-        agent.await_keys(&self.awaited, rng.random(), now);
+        agent.change_keys(now, |keys, cx| {
+            keys.set_migration(self.notice, self.passed_deadline, cx);
+            keys.await_keys(&self.awaited, rng.random(), cx);
+        });
         agent.set_wall_clock(unix_ms, now);
         agent
     }

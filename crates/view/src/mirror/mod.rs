@@ -206,6 +206,13 @@ impl Mirror {
         self.builder.last_resorts()
     }
 
+    /// Sets the keys that the agent has failed to save.
+    #[doc(hidden)]
+    pub fn unsaved_keys(&mut self, keys: &[crate::model::KeyId]) {
+        self.builder.set_unsaved_keys(keys);
+        self.dirty = true;
+    }
+
     /// Sets the addresses of this host.
     #[doc(hidden)]
     pub fn host_addresses(&mut self, addresses: BTreeSet<IpAddr>) {

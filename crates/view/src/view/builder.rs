@@ -279,6 +279,13 @@ impl ViewBuilder {
         self.dirty = true;
     }
 
+    /// Sets the keys that the agent has failed to save.
+    #[doc(hidden)]
+    pub fn set_unsaved_keys(&mut self, keys: &[crate::model::KeyId]) {
+        self.next.unsaved_keys = keys.into();
+        self.dirty = true;
+    }
+
     /// Sets the age of the saved catalog, or `None` once the agent has its cluster's.
     #[doc(hidden)]
     pub const fn set_saved_age(&mut self, age_ms: Option<u64>) {

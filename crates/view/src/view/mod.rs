@@ -74,7 +74,7 @@ pub use values::Value;
 
 pub use crate::model::{Health, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 
-use crate::model::{CheckStatus, LocalState, MemberStatus, NodeKey, Rtt, UserEvent};
+use crate::model::{CheckStatus, KeyId, LocalState, MemberStatus, NodeKey, Rtt, UserEvent};
 use gone::Gone;
 use imbl::OrdMap;
 use std::borrow::Cow;
@@ -229,6 +229,7 @@ pub struct View {
     values: ValueSet,
     values_revision: u64,
     status: Arc<AgentStatus>,
+    unsaved_keys: Arc<[KeyId]>,
     progress: startup::CatalogProgress,
     clusters: Arc<[LinkedCluster]>,
     /// Prepared queries by their lower-case names.
@@ -275,6 +276,7 @@ impl View {
             values: ValueSet::new(),
             values_revision: 0,
             status: Arc::new(AgentStatus::default()),
+            unsaved_keys: Arc::default(),
             progress: startup::CatalogProgress::default(),
             clusters: Arc::from([]),
             queries: OrdMap::new(),
@@ -483,6 +485,14 @@ impl View {
     /// User events addressed to this node, oldest first.
     pub fn user_events(&self) -> impl DoubleEndedIterator<Item = &Arc<UserEvent>> {
         self.user_events.iter()
+    }
+
+    /// The keys that this agent accepts, the primary one first. Its record omits those that it has not saved.
+    #[doc(hidden)]
+    pub fn own_keys(&self) -> Vec<KeyId> {
+        let mut keys = self.own_member().and_then(|own| own.record.keys()).unwrap_or_default();
+        keys.extend(self.unsaved_keys.iter().filter(|id| !keys.contains(id)).collect::<Vec<_>>());
+        keys
     }
 
     /// The status of the agent itself.

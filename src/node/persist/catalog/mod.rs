@@ -17,7 +17,7 @@ pub(in crate::node) use writer::{CatalogWrite, CatalogWriter};
 use super::journal::read_record;
 use crate::core::saved::{RestoredCatalog, SavedRecord};
 use crate::core::start::StartDecision;
-use crate::core::{Agent, Config, Identity};
+use crate::core::{Agent, Config, Identity, Keyring};
 use crate::edge;
 use crate::edge::disk::{OpenMode, disk};
 use crate::model::{Generation, Instant, KeyId};
@@ -69,7 +69,7 @@ impl CatalogStamp {
         let unheard_for = now.since(inspection.last_heard().unwrap_or(Instant::START));
         Self {
             extent: CatalogExtent::default(),
-            node: node_hash(agent.identity()),
+            node: node_hash(&agent.identity().cluster, agent.identity()),
             boot: boot_hash(),
             key: agent.keyring().map(|ring| ring.primary().id().0),
             generation: agent.identity().generation,
@@ -80,8 +80,8 @@ impl CatalogStamp {
     }
 }
 
-fn node_hash(identity: &Identity) -> u64 {
-    xxh3_64(format!("{} {} {}", identity.cluster, identity.name, identity.id).as_bytes())
+fn node_hash(cluster: &str, identity: &Identity) -> u64 {
+    xxh3_64(format!("{cluster} {} {}", identity.name, identity.id).as_bytes())
 }
 
 fn boot_hash() -> u64 {
@@ -173,11 +173,16 @@ impl CatalogHeir<'_> {
 
     /// The time since the stamp, if this run continues the one that wrote it.
     fn downtime(&self, stamp: &CatalogStamp) -> Result<Duration, CatalogRefusal> {
-        let has_key = match (stamp.key.map(KeyId), &self.decision.keyring) {
-            (Some(key), Some(ring)) => ring.ids().contains(&key),
-            (key, ring) => key.is_none() && ring.is_none(),
+        let has_written = |(cluster, ring): (Option<&str>, Option<&Keyring>)| {
+            let has_key = match (stamp.key.map(KeyId), ring) {
+                (Some(key), Some(ring)) => ring.ids().contains(&key),
+                (key, ring) => key.is_none() && ring.is_none(),
+            };
+            has_key && stamp.node == node_hash(cluster.unwrap_or(&self.identity.cluster), self.identity)
         };
-        if stamp.node != node_hash(self.identity) || !has_key || !self.decision.awaited().is_empty() {
+        let is_own = has_written((None, self.decision.keyring.as_ref()))
+            || self.decision.former().is_some_and(has_written);
+        if !is_own || !self.decision.awaited().is_empty() {
             return Err(CatalogRefusal::Foreign);
         }
         let (Some(monotonic), true) = (edge::uptime().checked_sub(stamp.uptime), stamp.boot == boot_hash())

@@ -67,7 +67,9 @@ impl OwnClaims {
             }
             Some(instance)
         });
-        Self { instances, epoch: agent.epoch_of(agent.identity().name.key()), has_left: agent.is_leaving() }
+        let own = agent.identity().name.key();
+        let has_left = agent.member(own).is_some_and(|member| !member.status.is_live());
+        Self { instances, epoch: agent.epoch_of(own), has_left }
     }
 }
 
@@ -196,7 +198,12 @@ impl LookupJudge {
         let Some(node) = self.nodes.get_mut(host.id.index()) else { return };
         let claims = OwnClaims::of(agent);
         if claims != node.claims {
-            node.follow_claims(host, claims);
+            // One turn can begin an epoch, and only then change an instance.
+            if node.run.as_ref().is_some_and(|run| run.index > 0) && claims.epoch != node.claims.epoch {
+                node.claims.epoch = claims.epoch;
+                self.learn(true);
+            }
+            self.nodes[host.id.index()].follow_claims(host, claims);
             self.learn(true);
         }
         let mut run = self.nodes[host.id.index()].run.take().expect("the agent has started");
@@ -280,13 +287,12 @@ impl LookupJudge {
             })
         };
         let are_separated = |a, b| is_broken(a, b) || is_broken(b, a);
-        // The last agent cannot tell dead hosts from a fault of its own network.
-        let is_last = hosts
-            .clone()
-            .filter(|host| self.nodes[host.index()].run.is_some() && !is_broken(*host, *host))
-            .count()
-            == 1
-            && self.nodes.len() > 2;
+        // An agent that hears nobody cannot tell dead hosts from a fault of its own network.
+        let hears = |host, other: HostId| {
+            host != other && self.nodes[other.index()].run.is_some() && !are_separated(host, other)
+        };
+        let is_lone = |host: &HostId| self.nodes.len() > 2 && !hosts.clone().any(|other| hears(*host, other));
+        let lone: Vec<HostId> = hosts.clone().filter(is_lone).collect();
         let mut separated = Vec::new();
         for owner in hosts.clone() {
             let node = &self.nodes[owner.index()];
@@ -311,7 +317,7 @@ impl LookupJudge {
                 is_heard |= host != owner && !is_apart && known == generation;
                 if is_apart
                     || is_stranger
-                    || host != owner && (is_last || self.faults.unheard.contains(&owner))
+                    || host != owner && (lone.contains(&host) || self.faults.unheard.contains(&owner))
                 {
                     separated.push((host, owner));
                 }

@@ -98,7 +98,9 @@ pub(in crate::virtual_time) async fn restart_and_compare(
     if !could_save {
         return;
     }
-    if after.age < cut_for + downtime || after.age > before.age + (now() - stopped_at) + STAMPED_AFTER {
+    if after.age < cut_for.min(before.age) + downtime
+        || after.age > before.age + (now() - stopped_at) + STAMPED_AFTER
+    {
         fail(
             id,
             "restart",

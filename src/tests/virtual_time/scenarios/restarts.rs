@@ -6,6 +6,7 @@ use crate::virtual_time::disk::DiskFault::Slow;
 use crate::virtual_time::host::key;
 use crate::virtual_time::machine::{ip_of, machine};
 use crate::virtual_time::process::SimulatedProcess;
+use crate::virtual_time::requests::command;
 
 const SECOND: HostId = HostId(1);
 
@@ -242,5 +243,45 @@ fn stale_peer_does_not_bring_back_a_host_that_has_failed_since_the_restart() {
             assert!(!uses_primary(1).await);
             sleep(Duration::from_millis(250)).await;
         }
+    });
+}
+
+#[test]
+fn renamed_cluster_keeps_its_catalog() {
+    script(&DayPlan::calm(2), async |day| {
+        set_cut(SECOND, true);
+        day.host(SECOND).configure("north", "'h0'", None);
+        day.host(SECOND)
+            .write("services.toml", "former_cluster = 'east'\nformer_until = 2027-01-15T12:00:00Z");
+        restart(day, 1, 0).await;
+        assert!(uses_primary(1).await);
+    });
+}
+
+/// Installs a new key on `host`, and returns the status of the request to use it.
+async fn try_new_key(host: HostId) -> u16 {
+    let new = key(77);
+    command(host, "PUT", "/v1/shoal/keyring/install", &json!({"Key": new.to_base64()})).await;
+    sleep(seconds(2)).await;
+    command(host, "PUT", &format!("/v1/shoal/keyring/use/{}", new.id()), &Value::Null).await.unwrap().status
+}
+
+#[test]
+fn key_is_not_used_while_a_restored_member_lacks_it() {
+    script(&DayPlan::calm(2), async |day| {
+        set_cut(SECOND, true);
+        restart(day, 1, 0).await;
+        assert_eq!(try_new_key(SECOND).await, 409);
+    });
+}
+
+#[test]
+fn key_is_not_used_until_every_member_has_saved_it() {
+    script(&DayPlan::calm(2), async |day| {
+        let fault = begin(day, 1, Disk(Slow(seconds(4))), 4);
+        assert_eq!(try_new_key(FIRST).await, 409);
+        fault.await.unwrap();
+        sleep(seconds(5)).await;
+        assert_eq!(try_new_key(FIRST).await, 200);
     });
 }

@@ -5,8 +5,10 @@ use super::Agent;
 use crate::core::Event;
 use crate::core::callers::CallerExchange;
 use crate::core::config::Effective;
+use crate::core::context::Cx;
 use crate::core::inspection::Inspection;
 use crate::core::keys::KeyEvidence;
+use crate::core::keys::Keys;
 use crate::core::lifecycle::{self, Identity, Lifecycle, Phase, SearchInput};
 use crate::core::members::{ForceLeaveError, OpenPortsFound};
 use crate::core::registry::{self, RunResult};
@@ -17,8 +19,8 @@ use crate::core::{FormerEnvelope, Keyring, MissingKey, UnknownSender};
 use crate::model::{
     CheckId, CheckRecord, CheckStatus, Coordinate, Entry, EntryKey, Generation, HolderCommand, HolderError,
     Incarnation, InstanceId, Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, LocalCommand,
-    LocalError, LocalState, Member, MigrationNotice, NodeKey, NodeName, PackedEntry, Port, PreparedQuery,
-    Rtt, UserEvent, UserEventContent, UserEventError, ValueKey, Version,
+    LocalError, LocalState, Member, NodeKey, NodeName, PackedEntry, Port, PreparedQuery, Rtt, UserEvent,
+    UserEventContent, UserEventError, ValueKey, Version,
 };
 use crate::wire::frame::Epoch;
 use crate::wire::value;
@@ -287,19 +289,14 @@ impl Agent {
         self.keys.transition().map(|transition| transition.until())
     }
 
-    /// Publishes the migration for which this agent is configured.
-    pub(in crate::core) fn set_migration(
-        &mut self,
-        notice: Option<MigrationNotice>,
-        passed: u64,
-        now: Instant,
-    ) {
-        self.input(now, |it| it.keys.set_migration(notice, passed, &mut it.cx));
+    /// Says which keys the next start will have. Other members are then told only of these, and of the primary key.
+    #[doc(hidden)]
+    pub fn set_durable_keys(&mut self, ids: Vec<KeyId>, now: Instant) {
+        self.change_keys(now, |keys, cx| keys.set_durable(ids, cx));
     }
 
-    /// Begins to wait for a member that uses these keys, or stops if there are none.
-    pub(in crate::core) fn await_keys(&mut self, keys: &[KeyMaterial], nonces: [u8; 32], now: Instant) {
-        self.keys.await_keys(keys, nonces, self.cx.at(now));
+    pub(in crate::core) fn change_keys(&mut self, now: Instant, change: impl FnOnce(&mut Keys, &mut Cx)) {
+        self.input(now, |it| change(&mut it.keys, &mut it.cx));
     }
 
     // ---- diagnostics

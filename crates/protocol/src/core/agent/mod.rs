@@ -159,7 +159,9 @@ impl Agent {
             let (cluster, until) = (transition.name().to_owned(), transition.until());
             self.accept_former(FormerEnvelope { cluster, keyring: Some(ring), until }, rng.random(), now);
         }
-        self.set_migration(old.keys.migration().cloned(), old.keys.passed_deadline(), now);
+        self.change_keys(now, |keys, cx| {
+            keys.set_migration(old.keys.migration().cloned(), old.keys.passed_deadline(), cx)
+        });
         self.set_generation_max(former.generation_max);
         if old.members.shows_returns_at_once() {
             self.members.show_returns_at_once();

@@ -20,15 +20,14 @@ use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::event::Event;
 use crate::core::members::MemberList;
 use crate::core::signal::Signal;
-use crate::model::{
-    Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, Member, MigrationNotice, NodeRecord,
-};
+use crate::model::{Instant, KeyId, KeyMaterial, KeyringCommand, KeyringError, MigrationNotice, NodeRecord};
 use crate::wire::Frame;
 use crate::wire::frame::Digest;
 use crate::wire::keyring::SharedKeyring;
 use keyring::Keyring;
 use scout::KeyScout;
 use sealing::{MissingKey, Sealing};
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
 use std::time::Duration;
 use transition::Transition;
@@ -52,6 +51,8 @@ pub(crate) struct Keys {
     passed_deadline: u64,
     /// `Some` while the key file is unrelated to the keyring.
     scout: Option<Box<KeyScout>>,
+    /// The keys that the next start will have. `None` if the node saves nothing.
+    durable: Option<Vec<KeyId>>,
     round: usize,
     round_due: Option<Instant>,
     /// When a keyring was last sent because of a differing digest.
@@ -66,6 +67,7 @@ impl Keys {
             migration: None,
             passed_deadline: 0,
             scout: None,
+            durable: None,
             round: 0,
             round_due: None,
             sent_at: None,
@@ -93,9 +95,18 @@ impl Keys {
         self.keyring().map(|ring| Frame::KeyringDigest(Digest(ring.digest())))
     }
 
+    /// Others switch to a key once all records list it, so a record omits a spare key that a restart would lose.
+    fn announced_ids(&self) -> Vec<KeyId> {
+        let mut ids = self.ids();
+        if let (Some(durable), Some(&primary)) = (&self.durable, ids.first()) {
+            ids.retain(|id| *id == primary || durable.contains(id));
+        }
+        ids
+    }
+
     /// Adds the key ids and the migration to this node's record.
     pub(crate) fn describe(&self, node: &mut NodeRecord) {
-        node.set_keys(&self.ids());
+        node.set_keys(&self.announced_ids());
         self.migration.iter().for_each(|notice| notice.add_to(node));
     }
 
@@ -107,6 +118,14 @@ impl Keys {
     }
 
     // ---- commands
+
+    pub(crate) fn set_durable(&mut self, ids: Vec<KeyId>, cx: &mut Cx) {
+        let before = self.announced_ids();
+        self.durable = Some(ids);
+        if self.announced_ids() != before {
+            cx.out.signal(Signal::KeysChanged);
+        }
+    }
 
     /// Refuses a change that would cut off live members, unless it is forced.
     pub(crate) fn change(
@@ -233,12 +252,12 @@ impl Keys {
 
     /// Switches to this keyring if it differs from the current one, has it saved, and announces it.
     fn adopt(&mut self, ring: Keyring, members: &MemberList, cx: &mut Cx) {
+        let before = self.announced_ids();
         let Some(sealing) = self.sealing.as_mut().filter(|it| *it.ring() != ring) else { return };
-        let has_other_ids = sealing.ring().ids() != ring.ids();
         self.scout.take_if(|scout| ring.accepts_any(scout.keys()));
         sealing.set_ring(ring, cx.now);
         cx.out.emit(Event::KeyringChanged);
-        if has_other_ids {
+        if self.announced_ids() != before {
             cx.out.signal(Signal::KeysChanged);
         }
         self.round = 0;
@@ -271,9 +290,11 @@ fn members_where(wrong: impl Fn(&[KeyId]) -> bool, cluster: KeyEvidence<'_>, cx:
     let mut names = Vec::new();
     let mut count = 0;
     // Unlike SWIM's peers, these include members that have announced a restart. They return with their old keys.
-    for Member { key, .. } in
-        cluster.members.iter(cx).filter(|it| it.status.is_live() && it.key != cx.own.key())
-    {
+    let live =
+        cluster.members.iter(cx).filter(|member| member.status.is_live() && member.key != cx.own.key());
+    let restored = cluster.members.restored().iter().filter(|member| !member.status.is_gone());
+    let keys: BTreeSet<_> = live.map(|member| member.key).chain(restored.map(|member| member.key)).collect();
+    for key in keys {
         let node = cluster.catalog.node_record(key);
         let keys = node.as_ref().and_then(NodeRecord::keys).unwrap_or_default();
         if wrong(&keys) {
