@@ -336,6 +336,7 @@ const CORE_PARTS: &[(&str, &str)] = &[
     ("Replica", "core/replica/"),
     ("LocalRegistry", "core/registry/"),
     ("Lifecycle", "core/lifecycle/"),
+    ("Dissemination", "core/dissemination/"),
     ("LinkTests", "core/diagnostics/"),
     ("CallerSurveys", "core/callers/"),
     ("SeenEvents", "core/user_events.rs"),

@@ -1,12 +1,13 @@
 //! What every part of the agent gets with an input.
 
 use super::config::Config;
+use super::dissemination::Dissemination;
 use super::lifecycle::OwnNode;
 use super::outbox::Outbox;
 use crate::model::{Instant, NodeKey};
 use rand::rngs::SmallRng;
 
-/// The circumstances of an input, and the outbox for its effects.
+/// The circumstances of an input, and where its effects go.
 pub(crate) struct Cx {
     /// The time of the input.
     pub(crate) now: Instant,
@@ -16,6 +17,7 @@ pub(crate) struct Cx {
     pub(crate) config: Config,
     pub(crate) rng: SmallRng,
     pub(crate) out: Outbox,
+    pub(crate) dissemination: Dissemination,
 }
 
 impl Cx {

@@ -35,6 +35,7 @@ mod context;
 mod damping;
 mod deadline;
 pub mod diagnostics;
+mod dissemination;
 pub mod event;
 #[doc(hidden)]
 pub mod inspection;

@@ -2,6 +2,7 @@
 
 use super::Config;
 use super::context::Cx;
+use super::dissemination::Dissemination;
 use super::event::Event;
 use super::keys::{KeyEvidence, Keys};
 use super::lifecycle::{Identity, OwnNode};
@@ -62,7 +63,8 @@ impl LooseParts {
             tags: Default::default(),
         };
         let (config, now) = (Config::default(), Instant::START);
-        let out = Outbox::new(&identity, &config, 1, now);
+        let out = Outbox::new(&identity, &config);
+        let dissemination = Dissemination::new(&identity, &config, 1, now);
         let cx = Cx {
             now,
             sender: None,
@@ -70,6 +72,7 @@ impl LooseParts {
             config,
             rng: SmallRng::seed_from_u64(1),
             out,
+            dissemination,
         };
         Self {
             keys: Keys::new(None),
@@ -88,6 +91,7 @@ impl LooseParts {
         self.carry_out();
         self.signals();
         self.cx.out.clear();
+        self.cx.dissemination.clear();
         self
     }
 

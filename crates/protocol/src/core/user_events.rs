@@ -6,9 +6,9 @@
 //! concern this node.
 
 use crate::core::context::Cx;
+use crate::core::dissemination::{Age, NewRumour};
 use crate::core::event::Event;
 use crate::core::members::Peers;
-use crate::core::outbox::rumours::Age;
 use crate::model::{
     Instant, USER_EVENTS_PER_MINUTE_MAX, UserEvent, UserEventContent, UserEventError, UserEventId,
 };
@@ -120,7 +120,7 @@ impl SeenEvents {
         let filters = [&content.node_filter, &content.service_filter, &content.tag_filter];
         let id = self.add_own(filters.iter().all(|it| it.is_empty()), cx.now);
         let event = Arc::new(UserEvent { id, from: cx.own.identity().name.clone(), content });
-        cx.out.rumours.user_event(Arc::clone(&event), Age::none(cx.now), None, cx.now);
+        cx.dissemination.spread(NewRumour::UserEvent(Arc::clone(&event), Age::none(cx.now)), None, cx.now);
         cx.out.emit(Event::UserEventHeard(Arc::clone(&event)));
         Ok(event)
     }
@@ -143,7 +143,11 @@ impl SeenEvents {
         match self.admit(event.id, age, cx.now) {
             Ok(()) => {
                 let event = Arc::new(event);
-                cx.out.rumours.user_event(Arc::clone(&event), Age::new(age, cx.now), sender, cx.now);
+                cx.dissemination.spread(
+                    NewRumour::UserEvent(Arc::clone(&event), Age::new(age, cx.now)),
+                    sender,
+                    cx.now,
+                );
                 cx.out.emit(Event::UserEventHeard(event));
             }
             Err(EventRefusal::Known) => {}

@@ -5,7 +5,7 @@
 
 use super::Agent;
 use crate::core::Outgoing;
-use crate::core::deadline::{AgentTimer, earliest};
+use crate::core::deadline::earliest;
 use crate::core::event::Event;
 use crate::core::lifecycle::{Lifecycle, Phase};
 use crate::core::members::MemberList;
@@ -181,8 +181,7 @@ impl Agent {
     pub fn poll_timeout(&self) -> Option<(Instant, &'static str)> {
         let cx = &self.cx;
         let next = earliest(&[
-            cx.out.rumours.next_deadline().map(|at| (at, AgentTimer::Gossip)),
-            cx.out.tree.next_deadline().map(|at| (at, AgentTimer::Branch)),
+            cx.dissemination.poll_timeout(),
             self.transport.poll_timeout(cx),
             self.members.poll_timeout(cx),
             self.lifecycle.poll_timeout(cx),
@@ -324,7 +323,7 @@ impl Agent {
             }
             Signal::RestoredForgotten(key) => replica.forget_restored(key, cx),
             Signal::RestoredUnconfirmed { owner, ask } => replica.pull_withdrawals(owner, ask),
-            Signal::RoundTrip(key, rtt) => cx.out.tree.note_round_trip(key, rtt, replica.relays()),
+            Signal::RoundTrip(key, rtt) => cx.dissemination.note_round_trip(key, rtt, replica.relays()),
             Signal::PortsChecked { subject, report } => {
                 replica.own_table(members).tell_port_report(subject, report, cx)
             }

@@ -206,7 +206,7 @@ impl Agent {
 
     /// The number of rumours that wait to be sent.
     pub fn rumours_waiting(&self) -> usize {
-        self.cx.out.rumours.waiting()
+        self.cx.dissemination.waiting()
     }
 
     /// Adopts the shared knowledge as if this agent had learned it long ago: it announces nothing, spreads
@@ -220,6 +220,7 @@ impl Agent {
         self.lifecycle.set_settled();
         self.registry.note_all_changed();
         cx.out.clear();
+        cx.dissemination.clear();
     }
 
     // ---- user events
@@ -588,7 +589,8 @@ impl Agent {
 
     /// Counters since the start, and a few current values.
     pub fn stats(&self) -> Stats {
-        let mut stats = self.cx.out.stats();
+        let mut stats = self.cx.out.stats.clone();
+        self.cx.dissemination.add_stats(&mut stats);
         self.members.add_stats(&mut stats);
         self.replica.add_stats(&mut stats);
         self.registry.add_stats(&mut stats);

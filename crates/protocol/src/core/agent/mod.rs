@@ -10,6 +10,7 @@ use super::callers::CallerSurveys;
 use super::config::Config;
 use super::context::Cx;
 use super::diagnostics::LinkTests;
+use super::dissemination::Dissemination;
 use super::event::Event;
 use super::keys::keyring::Keyring;
 use super::keys::sealing::Sealing;
@@ -109,8 +110,9 @@ impl Agent {
             Sealing::new(ring, &identity.cluster, strong.random())
         });
         let (probes, rumours, repair, join) = (rng.random(), rng.random(), rng.random(), rng.random());
-        let out = Outbox::new(&identity, &config, rumours, now);
-        let cx = Cx { now, sender: None, own: OwnNode::new(identity), config, rng, out };
+        let out = Outbox::new(&identity, &config);
+        let dissemination = Dissemination::new(&identity, &config, rumours, now);
+        let cx = Cx { now, sender: None, own: OwnNode::new(identity), config, rng, out, dissemination };
         let mut agent = Self {
             keys: Keys::new(sealing),
             transport: PeerTransport::new(&secret),

@@ -5,6 +5,7 @@ use super::bootstrap::PeerSource;
 use super::join_schedule::{ADDRESSES_MAX, ELSEWHERE_MAX, JoinStep};
 use super::{CatalogBootstrap, Ending, Lifecycle, LowerParts, SearchInput, end_silently, healing};
 use crate::core::context::Cx;
+use crate::core::dissemination::NewRumour;
 use crate::core::event::Event;
 use crate::core::keys::Keys;
 use crate::core::members::{MemberList, Peers};
@@ -278,7 +279,7 @@ impl Lifecycle {
                 }
             }
             JoinStep::Announce => {
-                cx.out.rumours.member(lower.members.own_update(), None, cx.now);
+                cx.dissemination.spread(NewRumour::Member(lower.members.own_update()), None, cx.now);
                 lower.own_table().announce(cx);
             }
             // The first member that it hears of may be gone too, so a farewell waits for the whole list.

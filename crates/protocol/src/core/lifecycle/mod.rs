@@ -337,9 +337,8 @@ impl Lifecycle {
 
 /// Whether something would be lost if the agent ended now. The records of a node that leaves no longer count.
 fn has_unsent_news(cx: &Cx) -> bool {
-    let rumours = &cx.out.rumours;
-    let has_records = || rumours.has_unsent_records() || cx.out.tree.awaits_first_acks();
-    rumours.has_unsent_events() || (cx.own.phase() == Phase::Restarting && has_records())
+    cx.dissemination.has_unsent_events()
+        || (cx.own.phase() == Phase::Restarting && cx.dissemination.has_unsent_records())
 }
 
 /// Ends without a message to other members.

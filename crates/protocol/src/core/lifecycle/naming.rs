@@ -265,9 +265,8 @@ impl Lifecycle {
         self.naming.holder =
             Some(NameHolder { addr, epoch, seen_at: now, gone: None, due: now, compared: None });
         members.withdraw(now);
-        cx.out.rumours.forget_all();
-        cx.out.tree.clear();
-        cx.out.rumours.mute(Some(cx.own.key()));
+        cx.dissemination.clear();
+        cx.dissemination.mute(Some(cx.own.key()));
         cx.out.emit(Event::MemberChanged(cx.own.key()));
     }
 
@@ -329,7 +328,7 @@ impl Lifecycle {
         // The next claim describes the situation at that time.
         self.naming.contest = None;
         self.resume_joining(cx.now);
-        cx.out.rumours.mute(None);
+        cx.dissemination.mute(None);
         let epoch = begin_generation_after(epoch.max(holder.epoch), lower, cx);
         lower.members.resume(epoch, cx);
         cx.out.emit(Event::MemberChanged(cx.own.key()));

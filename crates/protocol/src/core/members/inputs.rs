@@ -7,6 +7,7 @@ use super::restored::{self, RestoredMembers};
 use super::{Evidence, MemberList, Peers};
 use crate::core::context::Cx;
 use crate::core::deadline::{AgentTimer, earliest};
+use crate::core::dissemination::NewRumour;
 use crate::core::event::Event;
 use crate::core::replica::catalog::Catalog;
 use crate::core::saved::RestoredCatalog;
@@ -192,7 +193,7 @@ impl MemberList {
             cx.out.send(from, &[Frame::LeaveAck(cx.own.key(), notice.epoch.generation())]);
         }
         if output.spread {
-            cx.out.rumours.restart(notice, cx.sender, cx.now);
+            cx.dissemination.spread(NewRumour::Restart(notice), cx.sender, cx.now);
             self.check_ports(evidence, cx, |checks, cx| checks.handle_restart(notice.key, cx));
             self.show_change(notice.key, cx);
         }

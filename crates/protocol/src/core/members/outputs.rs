@@ -8,6 +8,7 @@ use super::returns::{ReturnFacts, ReturnStep};
 use super::swim::SwimOutput;
 use super::{Evidence, MemberList};
 use crate::core::context::Cx;
+use crate::core::dissemination::NewRumour;
 use crate::core::event::Event;
 use crate::core::replica::catalog::Catalog;
 use crate::core::saved::SavedStatus;
@@ -53,9 +54,9 @@ impl MemberList {
             SwimOutput::SendAgain(addr, frame) => self.send_swim(addr, frame, true, cx),
             SwimOutput::Tell(addr, update) => cx.out.send(addr, &[Frame::Members(vec![update])]),
             SwimOutput::Notice(addr, key, epoch) => cx.out.send(addr, &[Frame::DownNotice(key, epoch)]),
-            SwimOutput::News(update) => cx.out.rumours.member(update, cx.sender, cx.now),
+            SwimOutput::News(update) => cx.dissemination.spread(NewRumour::Member(update), cx.sender, cx.now),
             SwimOutput::Accused(accusation) => self.spread_accusation(accusation, evidence, cx),
-            SwimOutput::Absolved(subject, accusers) => cx.out.rumours.absolve(subject, &accusers),
+            SwimOutput::Absolved(subject, accusers) => cx.dissemination.absolve(subject, &accusers),
             SwimOutput::TellAccusation(addr, own) => {
                 cx.out.send(addr, &[Frame::Accusations(Charge::group(&[own]))])
             }
@@ -215,7 +216,7 @@ impl MemberList {
     // ---- members that do not answer
 
     fn spread_accusation(&mut self, accusation: Accusation, evidence: Evidence<'_>, cx: &mut Cx) {
-        cx.out.rumours.accusation(accusation, cx.sender, cx.now);
+        cx.dissemination.spread(NewRumour::Accusation(accusation), cx.sender, cx.now);
         self.check_ports(evidence, cx, |checks, cx| checks.handle_accusation(&accusation, cx));
         if accusation.accuser == cx.own.key() {
             self.avoidance.handle_unanswered(accusation.subject, cx.now);
@@ -245,7 +246,7 @@ impl MemberList {
     ) -> bool {
         let is_new = self.notices.handle_notice(notice, self.swim.peers(), cx.config.probe_interval, cx.now);
         if is_new {
-            cx.out.rumours.silence(notice, from, cx.now);
+            cx.dissemination.spread(NewRumour::Silence(notice), from, cx.now);
             self.show_change(notice.key, cx);
         }
         is_new
@@ -327,13 +328,13 @@ impl MemberList {
             }
         }
         if self.notices.handle_member(key, self.swim.peers()) {
-            cx.out.rumours.end_silence(key);
+            cx.dissemination.end_silence(key);
         }
         self.headcount.handle_member(key, self.swim.peers());
         if let Some(notice) = self.restarts.handle_member(key, self.swim.peers(), cx.now)
             && cx.config.spreads_restarts()
         {
-            cx.out.rumours.restart(notice, None, cx.now);
+            cx.dissemination.spread(NewRumour::Restart(notice), None, cx.now);
         }
         self.take_over_restored(key, evidence, cx);
         self.check_ports(evidence, cx, |checks, cx| checks.handle_member(key, cx));

@@ -3,30 +3,22 @@
 pub(crate) mod datagrams;
 pub(crate) mod packing;
 mod path_size;
-mod queue;
-pub(crate) mod rumours;
-pub(crate) mod tree;
 
 use crate::core::event::Event;
 use crate::core::signal::Signal;
 use crate::core::stats::Stats;
 use crate::core::{Config, Identity};
 use crate::model::EntryKey;
-use crate::model::Instant;
 use crate::wire::ClusterHash;
 use crate::wire::Frame;
 use crate::wire::port_report::PORT_REPORT_KIND;
 use datagrams::Datagrams;
-use rumours::Rumours;
 use std::collections::VecDeque;
 use std::net::SocketAddr;
-use tree::Tree;
 
-/// Datagrams and events for the caller, rumours for other members, and signals for other parts.
+/// Datagrams and events for the caller, and signals for other parts.
 pub(crate) struct Outbox {
     pub(crate) datagrams: Datagrams,
-    pub(crate) rumours: Rumours,
-    pub(crate) tree: Tree,
     /// The counters that no part keeps itself.
     pub(crate) stats: Stats,
     events: VecDeque<Event>,
@@ -34,27 +26,12 @@ pub(crate) struct Outbox {
 }
 
 impl Outbox {
-    /// `seed` is that of the rumours' targets.
-    pub(crate) fn new(identity: &Identity, config: &Config, seed: u64, now: Instant) -> Self {
-        let cluster = ClusterHash::of(&identity.cluster);
+    pub(crate) fn new(identity: &Identity, config: &Config) -> Self {
         Self {
-            datagrams: Datagrams::new(cluster, config.clone()),
-            rumours: Rumours::new(identity.name.key(), config.clone(), cluster, seed, now),
-            tree: Tree::new(!seed, now),
+            datagrams: Datagrams::new(ClusterHash::of(&identity.cluster), config.clone()),
             stats: Stats::default(),
             events: VecDeque::new(),
             signals: VecDeque::new(),
-        }
-    }
-
-    /// The counters, with those of the rumours.
-    pub(crate) fn stats(&self) -> Stats {
-        Stats {
-            rumours_queued: self.rumours.queued(),
-            rumours_sent: self.rumours.sent() + self.tree.records_sent(),
-            rumours_shed: self.rumours.shed(),
-            rumours_waiting: self.rumours.waiting(),
-            ..self.stats.clone()
         }
     }
 
@@ -94,10 +71,8 @@ impl Outbox {
         self.events.pop_front()
     }
 
-    /// Drops the rumours, datagrams and events that wait.
+    /// Drops the datagrams and events that wait.
     pub(crate) fn clear(&mut self) {
-        self.rumours.forget_all();
-        self.tree.clear();
         self.datagrams.clear();
         self.events.clear();
     }

@@ -192,7 +192,7 @@ impl LocalRegistry {
         }
         self.end_needless_holds(table, cx);
         while let Some(id) = self.registrations.outdated_outputs.take_due(now) {
-            if cx.out.rumours.waiting() < RUMOURS_MAX {
+            if cx.dissemination.waiting() < RUMOURS_MAX {
                 self.publish_output(&id, table, cx);
             } else {
                 self.registrations.outdated_outputs.note(&id, true, now);

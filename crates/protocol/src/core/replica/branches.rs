@@ -1,10 +1,9 @@
-//! Connects the replica with the [`Tree`]: merges the records of branches, and tells the tree which members relay.
+//! Connects the replica with [`Dissemination`]: merges the records of branches, and says which members relay.
 
 use super::{RecordPath, Replica, with_ages};
 use crate::core::context::Cx;
+use crate::core::dissemination::{Age, Dissemination, SpreadCx};
 use crate::core::members::MemberList;
-use crate::core::outbox::rumours::Age;
-use crate::core::outbox::tree::{Tree, TreeCx};
 use crate::core::transport::SortedFrames;
 use crate::model::NodeKey;
 use crate::wire::tree::TreeFrame;
@@ -28,14 +27,18 @@ impl Replica {
                         self.merge_record(&record, RecordPath { from, sender: None, age }, members, cx);
                     records.push((record, Age::new(age, cx.now)));
                 }
-                let (tree, mut tree_cx) = self.lend_tree(members, cx);
-                if !records.is_empty() && tree.handle_branch(from, &branch, records, has_news, &mut tree_cx) {
+                let (dissemination, mut spread_cx) = self.lend_dissemination(members, cx);
+                if !records.is_empty()
+                    && dissemination.handle_branch(from, &branch, records, has_news, &mut spread_cx)
+                {
                     cx.out.datagrams.send_tree_frame(from, &TreeFrame::BranchAck(branch.receipt));
                 }
             }
             Some(TreeFrame::BranchAck(receipt)) => {
                 let member = members.peers().live_at(from);
-                if let Some((to, receipt)) = cx.out.tree.handle_ack(receipt, member, &self.relays, cx.now) {
+                if let Some((to, receipt)) =
+                    cx.dissemination.handle_ack(receipt, member, &self.relays, cx.now)
+                {
                     cx.out.datagrams.send_tree_frame(to, &TreeFrame::BranchAck(receipt));
                 }
             }
@@ -45,8 +48,8 @@ impl Replica {
 
     /// Repeats the branches whose acknowledgements are overdue.
     pub(crate) fn retry_branches(&self, members: &MemberList, cx: &mut Cx) {
-        let (tree, mut tree_cx) = self.lend_tree(members, cx);
-        tree.handle_timeout(&mut tree_cx);
+        let (dissemination, mut spread_cx) = self.lend_dissemination(members, cx);
+        dissemination.handle_timeout(&mut spread_cx);
     }
 
     /// Call this when the record of a node has changed, or whether it is live.
@@ -56,12 +59,12 @@ impl Replica {
         self.relays.update(key, is_live.then(|| self.catalog.node_record(key)).flatten().as_ref());
     }
 
-    pub(super) fn lend_tree<'a>(
+    pub(super) fn lend_dissemination<'a>(
         &'a self,
         members: &'a MemberList,
         cx: &'a mut Cx,
-    ) -> (&'a mut Tree, TreeCx<'a>) {
-        let tree_cx = TreeCx {
+    ) -> (&'a mut Dissemination, SpreadCx<'a>) {
+        let spread_cx = SpreadCx {
             now: cx.now,
             own: cx.own.key(),
             config: &cx.config,
@@ -69,8 +72,7 @@ impl Replica {
             relays: &self.relays,
             is_catching_up: self.repair.is_looking(),
             datagrams: &mut cx.out.datagrams,
-            rumours: &mut cx.out.rumours,
         };
-        (&mut cx.out.tree, tree_cx)
+        (&mut cx.dissemination, spread_cx)
     }
 }

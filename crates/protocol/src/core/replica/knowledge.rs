@@ -6,8 +6,8 @@
 
 use super::catalog::{Catalog, Owner, Totals};
 use super::digest::DigestTree;
+use crate::core::dissemination::Relays;
 use crate::core::members::Peers;
-use crate::core::outbox::tree::Relays;
 use crate::model::{Instant, NodeKey, NodeRecord};
 use crate::wire::frame::MemberUpdate;
 use imbl::OrdMap;

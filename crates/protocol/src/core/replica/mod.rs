@@ -1,7 +1,7 @@
 //! The replica: this agent's copy of the [`catalog`], and how it is kept equal to the copies of others.
 //!
 //! Follows Demers et al. 1987: rumour mongering, backed by anti-entropy. [`Replica`] merges the records that arrive as
-//! rumours and passes the news on ([`crate::core::outbox::rumours`]). `pulls` finds and repairs what rumours missed
+//! rumours and passes the news on ([`crate::core::dissemination`]). `pulls` finds and repairs what rumours missed
 //! ([`repair`], [`session`], [`answer`]). [`OwnTable`] writes this node's entries.
 //!
 //! # Repair
@@ -46,11 +46,10 @@ pub use pool::TablePool;
 pub(crate) use pulls::RepairQuestion;
 
 use crate::core::context::Cx;
+use crate::core::dissemination::{Age, NewRumour, Relays};
 use crate::core::event::Event;
 use crate::core::members::{MemberList, Peers};
 use crate::core::outbox::packing::{PackedReaders, Packing};
-use crate::core::outbox::rumours::Age;
-use crate::core::outbox::tree::Relays;
 use crate::core::saved::RestoredCatalog;
 use crate::core::signal::Signal;
 use crate::core::stats::Stats;
@@ -142,7 +141,11 @@ impl Replica {
         self.marked = (own.epoch, own.incarnation);
         let body = return_mark::encode(self.marked).into();
         let record = self.own_table(members).write(return_mark::key(), Some(body), cx);
-        cx.out.rumours.record(record, return_mark::key(), Age::new(None, cx.now), None, cx.now);
+        cx.dissemination.spread(
+            NewRumour::Record(record, return_mark::key(), Age::new(None, cx.now)),
+            None,
+            cx.now,
+        );
     }
 
     /// Sends the rumours that are due. The news that this node is back waits for its mark, so that both travel together.
@@ -156,14 +159,8 @@ impl Replica {
             self.mark_due.get_or_insert(cx.now);
             return;
         }
-        let (tree, mut tree_cx) = self.lend_tree(members, cx);
-        tree.send_own(members.need(), &mut tree_cx);
-        let (peers, out) = (members.peers(), &mut cx.out);
-        let max_to = |addr| out.datagrams.plain_bytes_to(addr);
-        let reads_packed = |key| self.reads_packed(key, peers);
-        for datagram in out.rumours.flush(peers, members.need(), cx.now, &max_to, &reads_packed) {
-            out.datagrams.push(datagram);
-        }
+        let (dissemination, mut spread_cx) = self.lend_dissemination(members, cx);
+        dissemination.flush(members.need(), |key| self.reads_packed(key, members.peers()), &mut spread_cx);
     }
 
     fn reads_packed(&self, member: NodeKey, peers: &Peers) -> bool {
@@ -214,12 +211,12 @@ impl Replica {
         if self.merge_record(&record, path, members, cx) {
             let Ok(key) = record.item.key() else { return };
             if self.influx.has_brought(members.peers().get(record.head.owner), cx.now) {
-                cx.out.rumours.bulk_record(record, key, age, cx.now);
+                cx.dissemination.spread(NewRumour::BulkRecord(record, key, age), None, cx.now);
             } else {
-                cx.out.rumours.record(record, key, age, path.sender, cx.now);
+                cx.dissemination.spread(NewRumour::Record(record, key, age), path.sender, cx.now);
             }
-        } else if cx.out.tree.take_ungossiped(&record) {
-            cx.out.rumours.late_record(record, age, cx.now);
+        } else {
+            cx.dissemination.spread(NewRumour::KnownRecord(record, age), None, cx.now);
         }
     }
 
@@ -275,7 +272,7 @@ impl Replica {
         if outcome.news && outcome.behind {
             self.repair.announce_later(head.owner);
         } else if outcome.news {
-            cx.out.rumours.head(*head, cx.sender, cx.now);
+            cx.dissemination.spread(NewRumour::Head(*head), cx.sender, cx.now);
         }
     }
 
@@ -367,7 +364,7 @@ impl Replica {
         } else if self.repair.caught_up(owner)
             && let Some(head) = self.catalog.head(owner)
         {
-            cx.out.rumours.head(head, None, cx.now);
+            cx.dissemination.spread(NewRumour::Head(head), None, cx.now);
         }
     }
 

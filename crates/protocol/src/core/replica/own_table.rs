@@ -3,9 +3,9 @@
 use super::catalog::Catalog;
 use super::{Replica, report_entries};
 use crate::core::context::Cx;
+use crate::core::dissemination::{Age, NewRumour};
 use crate::core::event::Event;
 use crate::core::members::MemberList;
-use crate::core::outbox::rumours::Age;
 use crate::model::{EntryKey, NodeKey};
 use crate::wire::frame::Record;
 use crate::wire::port_report::report_key;
@@ -55,7 +55,7 @@ impl<'a> OwnTable<'a> {
     /// Writes or deletes an entry, and spreads that.
     pub(crate) fn tell(&mut self, key: EntryKey, body: Option<Bytes>, cx: &mut Cx) {
         let record = self.write(key.clone(), body, cx);
-        cx.out.rumours.own_record(record, key, cx.now);
+        cx.dissemination.spread(NewRumour::OwnRecord(record, key), None, cx.now);
     }
 
     /// Spreads this agent's report about the ports of a member, if it has changed.
@@ -66,7 +66,7 @@ impl<'a> OwnTable<'a> {
             // Gossip carries it together with the news about that member. Along a tree, the deletion of a report would
             // overtake the news that the member is back.
             let record = self.write(entry.clone(), report, cx);
-            cx.out.rumours.record(record, entry, Age::none(cx.now), None, cx.now);
+            cx.dissemination.spread(NewRumour::Record(record, entry, Age::none(cx.now)), None, cx.now);
         }
     }
 
@@ -95,7 +95,7 @@ impl<'a> OwnTable<'a> {
         for key in keys {
             if let Some(record) = self.catalog().record(own, &key) {
                 // The entry may have been written long before any member could receive it.
-                cx.out.rumours.record(record, key, Age::new(None, cx.now), None, cx.now);
+                cx.dissemination.spread(NewRumour::Record(record, key, Age::new(None, cx.now)), None, cx.now);
             }
         }
     }
@@ -104,7 +104,7 @@ impl<'a> OwnTable<'a> {
     pub(crate) fn announce_head(&mut self, cx: &mut Cx) {
         self.replica.touch(cx.own.key(), self.members);
         if let Some(head) = self.catalog().head(cx.own.key()) {
-            cx.out.rumours.head(head, None, cx.now);
+            cx.dissemination.spread(NewRumour::Head(head), None, cx.now);
         }
     }
 }

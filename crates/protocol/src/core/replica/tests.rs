@@ -20,11 +20,11 @@ fn receive(node: &mut LooseParts, from: u8, record: &Record) {
 fn record_is_reported_and_passed_on_once() {
     let record = write(&mut LooseParts::new(2), "a");
     let mut node = LooseParts::new(1).knowing(&[2, 3]);
-    let (root, queued) = (node.replica.root(), node.cx.out.rumours.queued());
+    let (root, queued) = (node.replica.root(), node.cx.dissemination.waiting());
     receive(&mut node, 2, &record);
     receive(&mut node, 3, &record);
     assert_eq!(node.events(), [Event::EntryChanged(key(2), entry("a"))]);
-    assert_eq!(node.cx.out.rumours.queued(), queued + 1);
+    assert_eq!(node.cx.dissemination.waiting(), queued + 1);
     assert_ne!(node.replica.root(), root);
 }
 

@@ -190,7 +190,7 @@ impl PeerTransport {
         if let Some(location) = location {
             datagram.push(&Frame::Coordinate(location));
         }
-        cx.out.rumours.fill(&mut datagram, frame.to, members.need(), cx.now);
+        cx.dissemination.fill(&mut datagram, frame.to, members.need(), cx.now);
         datagrams.push(Outgoing { to, bytes: datagram.finish() });
     }
 

@@ -27,11 +27,11 @@ mod timeouts;
 
 pub(crate) use relays::Relays;
 
-use super::datagrams::Datagrams;
 use super::rumours::{Age, Need, Rumours};
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::{Config, DATAGRAM_BYTES_MIN};
 use crate::core::members::Peers;
+use crate::core::outbox::datagrams::Datagrams;
 use crate::model::{Instant, NodeKey, Version};
 use crate::wire::datagram::HEADER_BYTES;
 use crate::wire::frame::Record;

@@ -26,7 +26,7 @@
 //!   Then each round goes to one member, first copies go first, no record is sent more than twice, and repair
 //!   delivers the rest.
 //! - *Bursts*: records of one owner resemble each other. Compressed, several times more of them fit into a datagram
-//!   ([`super::packing`], [`crate::wire::packed`]). The limit on bytes decides how long a burst takes.
+//!   ([`crate::core::outbox::packing`], [`crate::wire::packed`]). The limit on bytes decides how long a burst takes.
 //! - *Many members at once* get rounds of their own ([`bulk`]).
 //! - *Large records* are announced by their head, and members pull them in chunks.
 //! - *Fired events* ([`crate::core::user_events`]) travel last in each datagram and are never repaired.
@@ -46,9 +46,9 @@ use crate::core::Outgoing;
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::Config;
 use crate::core::deadline::earliest;
+use crate::core::dissemination::queue::RumourQueue;
 use crate::core::members::swim::Peers;
 use crate::core::outbox::packing::Packing;
-use crate::core::outbox::queue::RumourQueue;
 use crate::model::{EntryKey, Instant, NodeKey, UserEvent};
 use crate::wire::frame::{
     Accusation, Body, Charge, FRAME_OVERHEAD_BYTES, Head, Liveness, MemberUpdate, Record, Restarting,

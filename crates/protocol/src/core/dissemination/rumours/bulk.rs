@@ -8,8 +8,8 @@
 
 use super::payload::{Payload, RumourTopic};
 use super::{LIST_BYTES, frames_of, pack, take};
+use crate::core::dissemination::queue::RumourQueue;
 use crate::core::outbox::packing::Packing;
-use crate::core::outbox::queue::RumourQueue;
 use crate::model::Instant;
 use crate::wire::{ClusterHash, DatagramBuilder};
 use std::time::Duration;
