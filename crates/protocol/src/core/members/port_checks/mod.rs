@@ -151,7 +151,7 @@ impl PortChecks {
 
     /// Continues with a member of the saved catalog. The last run's report is gone with its generation. What this agent knows
     /// counts like any deleted report, until a new check replaces it.
-    pub(crate) fn take_over(&mut self, saved: &SavedMember, mut open: Vec<Port>, cx: &PortCheckContext<'_>) {
+    pub(crate) fn take_over(&mut self, saved: &SavedMember, open: Vec<Port>, cx: &PortCheckContext<'_>) {
         let key = saved.key;
         if saved.is_proven {
             self.proven_before.insert(key, saved.addr);
@@ -160,7 +160,7 @@ impl PortChecks {
         if saved.serves() && accused.is_some() {
             self.results.stand_in(key, 0.0, false, cx.now);
         }
-        let Some(peer) = cx.swim.peers().get(key) else { return };
+        let Some(peer) = cx.swim.peers().get(key).filter(|peer| peer.addr == saved.addr) else { return };
         // What this agent has stopped returning comes back only by a new check.
         let mut closed = Vec::new();
         if accused.is_some() && saved.status.is_gone() && saved.absent_for() < cx.config.verify_max {
@@ -168,10 +168,7 @@ impl PortChecks {
             closed.retain(|port| !open.contains(port));
         }
         let all: BTreeSet<Port> = open.iter().chain(&closed).copied().collect();
-        if peer.epoch != saved.epoch {
-            open.clear();
-        }
-        if open.is_empty() && closed.is_empty() {
+        if all.is_empty() {
             return;
         }
         let mut report =
