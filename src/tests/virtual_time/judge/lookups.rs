@@ -292,7 +292,10 @@ impl LookupJudge {
             host != other && self.nodes[other.index()].run.is_some() && !are_separated(host, other)
         };
         let is_lone = |host: &HostId| self.nodes.len() > 2 && !hosts.clone().any(|other| hears(*host, other));
-        let lone: Vec<HostId> = hosts.clone().filter(is_lone).collect();
+        // Those that join it learn only what it knows.
+        let is_last =
+            hosts.clone().filter(|host| self.nodes[host.index()].run.is_some()).all(|host| is_lone(&host));
+        let lone: Vec<HostId> = hosts.clone().filter(|host| is_last || is_lone(host)).collect();
         let mut separated = Vec::new();
         for owner in hosts.clone() {
             let node = &self.nodes[owner.index()];
