@@ -636,11 +636,11 @@ mod tests {
     fn few_large_tables_are_shared_out_by_their_size() {
         let mut x = RepairSession::targeted(SocketAddr::from(([10, 0, 0, 1], 1)), 1);
         x.full = true;
-        for (owner, entries) in (0..).zip([1_000, 3_000, 1_000, 1_000]) {
+        for (owner, entries) in (0..).zip([2_000, 6_000, 2_000, 2_000]) {
             x.want(MissingEntries { upto: (Generation::MAX, Version(entries)), ..want(owner, None) });
         }
         assert!(x.may_share(|| x.waiting()));
-        assert_eq!((x.share_out(2)[0].len(), x.waiting()), (3, 3_000));
+        assert_eq!((x.share_out(2)[0].len(), x.waiting()), (3, 6_000));
     }
 
     /// Only the session that asked for the first pages knows what they listed. Another session that continues
