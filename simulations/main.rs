@@ -29,6 +29,7 @@ mod scale;
 mod sealed;
 mod silence;
 mod swarm;
+mod tails;
 mod textbook;
 mod trees;
 

@@ -154,7 +154,7 @@ fn distant_zones_cause_no_repetitions() {
 }
 
 #[test]
-fn slow_network_without_zones_causes_few_repetitions() {
+fn slow_network_without_zones_gets_each_change_twice() {
     each_seed(2, |seed| {
         let conditions = Conditions { latency: Latency::WAN, ..Conditions::with_loss(0.01) };
         let (mut world, hosts) = calm("slow_network", seed, 100, 1, conditions);
@@ -162,7 +162,7 @@ fn slow_network_without_zones_causes_few_repetitions() {
         let [datagrams, _] = cost_of_a_change(&mut world, &hosts, traffic).map(|it| it / 100.0);
         let (most, _) = spread(&mut world, &hosts);
         println!("{datagrams:.2} datagrams for a change and agent");
-        assert!(datagrams <= 3.0 && most <= secs(1), "{datagrams}, {most:?}");
+        assert!(datagrams <= 4.0 && most <= ms(300), "{datagrams}, {most:?}");
     });
 }
 

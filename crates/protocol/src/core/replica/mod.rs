@@ -269,7 +269,8 @@ impl Replica {
         let outcome = self.catalog.apply_head(head);
         let Some(outcome) = self.take_outcome(head.owner, outcome, members, cx) else { return };
         self.note_progress(head.owner, Some(from), &outcome, true, cx);
-        if outcome.news && outcome.behind {
+        // A later record may have overtaken the head, but only a head says who has the entries in between.
+        if outcome.behind {
             self.repair.announce_later(head.owner);
         } else if outcome.news {
             cx.dissemination.spread(NewRumour::Head(*head), cx.sender, cx.now);

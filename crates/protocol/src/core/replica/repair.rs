@@ -255,7 +255,8 @@ impl Repair {
         let since = now;
         let entry =
             self.behind.entry(owner).or_insert(Behind { due, since, teller, tries: 0, announce: false });
-        if teller.is_none() {
+        // A pull that is due stays with the member that has offered the entries.
+        if teller.is_none() || (!at_once && entry.due <= now) {
             return;
         }
         // While further records arrive, the missing ones may be on their way. Asking now would transfer many

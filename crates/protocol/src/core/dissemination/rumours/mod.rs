@@ -379,10 +379,10 @@ impl Rumours {
             return None;
         }
         let (mut topics, queue) = (std::mem::take(&mut self.own_records), &self.queues[CATALOG]);
-        if topics.len() >= OWN_RECORDS_MAX {
+        // A tree would show the gap of a large record to members long before anybody near them has it.
+        if topics.len() >= OWN_RECORDS_MAX || queue.value(&RumourTopic::Head(self.own)).is_some() {
             return None;
         }
-        // Of a large record only the head is waiting.
         topics.retain(|topic| queue.bytes_of(topic).is_some_and(|bytes| bytes <= room));
         let mut rest = topics.as_slice();
         Some(std::iter::from_fn(|| (!rest.is_empty()).then(|| take(queue, &mut rest, room))).collect())

@@ -30,6 +30,14 @@ const ATTEMPTS_FOR_SEVERAL: usize = 4;
 /// Gossip also takes over if one of this many parts, and at least this many, fail twice. That happens from about 20 % loss.
 const FAILING_PARTS: usize = 3;
 
+/// With a timeout of this length, a retry would come later than the rounds of gossip. So copies follow the first attempt.
+const DISTANT_TIMEOUT_MIN: Duration = Duration::from_millis(20);
+/// Time between copies. A zone has normally spread the first one by then, so that the next causes no further branches.
+const COPY_GAP: Duration = Duration::from_millis(5);
+/// Copies for another zone. The last ones go through helpers in a third zone, if there is one.
+const ZONE_COPIES: usize = 3;
+const HELPED_COPIES: usize = 2;
+
 /// Why this agent has to deliver to a range.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TreeRole {
@@ -46,6 +54,9 @@ struct OpenPart {
     range: TreeRange,
     number: u32,
     attempts: usize,
+    /// The copies that have followed the first attempt, and those that are still to follow.
+    copies: usize,
+    copies_left: usize,
     due: Instant,
 }
 
@@ -74,8 +85,16 @@ impl Broadcast {
     ) -> Self {
         let mut encoded = Vec::new();
         Frame::Records(records.iter().map(|(record, _)| record.clone()).collect()).encode_into(&mut encoded);
-        let open: Vec<OpenPart> =
-            parts.map(|(range, number)| OpenPart { range, number, attempts: 0, due: now }).collect();
+        let open: Vec<OpenPart> = parts
+            .map(|(range, number)| OpenPart {
+                range,
+                number,
+                attempts: 0,
+                copies: 0,
+                copies_left: 0,
+                due: now,
+            })
+            .collect();
         Self { id, role, records, encoded, parts: open.len(), open, failed_twice: 0, has_failed: false }
     }
 
@@ -98,12 +117,12 @@ impl Broadcast {
         at.map(|at| self.open.remove(at)).is_some()
     }
 
-    /// Makes the attempts that are due. `admit` is called for each with its receiver, and returns how long to wait for it, or
-    /// `None` if nothing more may be sent.
+    /// Makes the attempts that are due. `admit` is called for each with its receiver and the part's members. It returns
+    /// how long to wait, or `None` if nothing more may be sent.
     pub(super) fn send_due(
         &mut self,
         cx: &mut TreeCx<'_>,
-        mut admit: impl FnMut(TreePosition) -> Option<Duration>,
+        mut admit: impl FnMut(TreePosition, &[TreePosition]) -> Option<Duration>,
     ) {
         let (mut open, now) = (std::mem::take(&mut self.open), cx.now);
         let is_helper = matches!(self.role, TreeRole::Helper(..));
@@ -117,18 +136,39 @@ impl Broadcast {
             let members = cx.relays.within(part.range);
             let Some(to) = self.receiver(part, members, cx) else { return false };
             self.note_attempt(part.attempts, members, cx.peers);
-            let timeout = (!self.has_failed).then(|| admit(to)).flatten();
+            let timeout = (!self.has_failed).then(|| admit(to, members)).flatten();
             let Some(timeout) = timeout.filter(|_| self.send(part, members.len(), to, cx)) else {
                 self.has_failed = true;
                 return true;
             };
-            let Some(wait) = WAITS.get(part.attempts) else { return false };
-            part.due =
-                now + (timeout * if is_helper { HELPER_WAIT } else { *wait }).min(WAIT_MAX).max(timeout);
-            part.attempts += 1;
+            if part.copies_left > 0 {
+                part.copies += 1;
+                part.copies_left -= 1;
+            } else {
+                part.attempts += 1;
+                if part.attempts == 1 && timeout >= DISTANT_TIMEOUT_MIN {
+                    part.copies_left = self.copies_for(members, cx);
+                }
+            }
+            let Some(wait) = WAITS.get(part.attempts - 1) else { return false };
+            let wait = (timeout * if is_helper { HELPER_WAIT } else { *wait }).min(WAIT_MAX).max(timeout);
+            part.due = now + if part.copies_left > 0 { COPY_GAP } else { wait };
             true
         });
         self.open = open;
+    }
+
+    /// The number of copies for a distant part.
+    fn copies_for(&self, members: &[TreePosition], cx: &TreeCx<'_>) -> usize {
+        match (self.role, members) {
+            (TreeRole::Helper(..), _) => 0,
+            (_, [first, ..]) if cx.relays.position_of(cx.own).is_some_and(|own| own.zone != first.zone) => {
+                ZONE_COPIES
+            }
+            // A zone that is spread out has a second delegate for this range.
+            (TreeRole::Delegate, [_]) => 0,
+            _ => 1,
+        }
     }
 
     /// Decides from the failures so far whether to give the tree up. Members that are suspect say nothing about the network.
@@ -143,7 +183,9 @@ impl Broadcast {
             self.has_failed |=
                 is_cut_off || self.failed_twice >= FAILING_PARTS.max(self.parts.div_ceil(FAILING_PARTS));
         }
-        self.has_failed |= attempts >= ATTEMPTS_FOR_SEVERAL && alive > 1;
+        // Helpers find a way around one broken link, but around many only by chance.
+        self.has_failed |=
+            attempts >= ATTEMPTS_FOR_SEVERAL && (alive > 1 || (alive == 1 && self.failed_twice > 1));
     }
 
     /// The member that gets the next attempt, or `None` if the part has no members any more.
@@ -154,6 +196,16 @@ impl Broadcast {
         let zone = members.first()?.zone;
         let draw =
             xxhash_rust::xxh3::xxh3_64_with_seed(&part.range.first.key.0.to_le_bytes(), self.id) as usize;
+        let turn = part.attempts + part.copies;
+        if part.copies + HELPED_COPIES >= ZONE_COPIES && part.copies_left > 0 {
+            let own_zone = cx.relays.position_of(cx.own).map(|own| own.zone);
+            let third = rotated(cx.relays.all(), draw).filter(|member| {
+                Some(member.zone) != own_zone && !contains(part.range, *member) && is_alive(*member, cx.peers)
+            });
+            if let Some(helper) = third.cycle().nth(turn) {
+                return Some(helper);
+            }
+        }
         let helper = |is_near: bool| {
             let is_helper = |it: &TreePosition| {
                 (it.zone == zone) == is_near
@@ -171,8 +223,8 @@ impl Broadcast {
         // Helpers choose different members.
         let draw = if matches!(self.role, TreeRole::Helper(..)) { draw ^ cx.own.0 as usize } else { draw };
         let others = || rotated(members, draw).filter(|it| it.key != cx.own);
-        let alive = || others().filter(|it| is_alive(*it, cx.peers)).cycle().nth(part.attempts);
-        helper.flatten().or_else(alive).or_else(|| others().cycle().nth(part.attempts))
+        let alive = || others().filter(|it| is_alive(*it, cx.peers)).cycle().nth(turn);
+        helper.flatten().or_else(alive).or_else(|| others().cycle().nth(turn))
     }
 
     /// Returns whether the datagram could be made. Another sender may have filled its own more than this agent may.

@@ -6,14 +6,15 @@
 //! whose member lists differ still deliver to everybody once.
 //!
 //! Each branch is acknowledged. Without an acknowledgement the range goes to another of its members, and then through helpers
-//! outside it ([`broadcast`]), after a timeout that follows the round trips to that zone ([`timeouts`]). What is still lost is
-//! repaired by anti-entropy.
+//! outside it ([`broadcast`]), after a timeout that follows the round trips to that zone ([`timeouts`]). A distant range gets a few
+//! copies without that wait. What is still lost is repaired by anti-entropy.
 //!
 //! # When gossip takes over
 //!
 //! Gossip ([`super::rumours`]) sends 12 to 20 copies, but needs no answers and packs many changes into one datagram. So an
 //! owner gossips if a live member does not relay, if it may not know all members yet, if its probes show loss, if it has many changes at once, or if it is over its
-//! limits. Any agent on the way gives the tree up if it is over its limits or if too many branches fail.
+//! limits. Any agent on the way gives the tree up if it is over its limits or if too many branches fail. The next
+//! trees would meet the same fault, so for a while that agent also gossips their records at once.
 //!
 //! Gossip ends at agents that know its content, and would then miss the gaps that a tree has left. So an agent remembers which
 //! records it has received along a tree, and gossips such a record when gossip brings it again.
@@ -43,7 +44,7 @@ use split::{EVERYBODY, contains, split};
 use std::collections::VecDeque;
 use std::net::SocketAddr;
 use std::time::Duration;
-use timeouts::AckTimeouts;
+use timeouts::{AckTimeouts, TIMEOUT_MIN};
 
 /// Rate limit for the branches that an agent sends. On average it sends one for each change in the cluster, and one
 /// acknowledgement. Above this rate, gossip needs fewer datagrams.
@@ -57,6 +58,8 @@ const DATAGRAMS_MAX: usize = 4;
 const FRAMES_BYTES: usize = 64;
 /// Maximum number of broadcasts that wait for acknowledgements. Further ones are gossiped.
 const OPEN_MAX: usize = 256;
+/// For how long an agent gossips the records of all trees after its branches have failed.
+const HEDGE_FOR: Duration = Duration::from_secs(2);
 /// Ranges and records that are remembered. They are needed for as long as a broadcast takes.
 const RANGES_MAX: usize = 128;
 const RECORDS_MAX: usize = 256;
@@ -81,8 +84,9 @@ pub(crate) struct Tree {
     due: Option<Instant>,
     /// The last ranges that this agent has taken over, each with its broadcast.
     ranges: VecDeque<(u64, TreeRange)>,
-    /// The last records that arrived along a tree and were not gossiped.
+    /// The last records that went along a tree and were not gossiped.
     ungossiped: VecDeque<(NodeKey, Version)>,
+    hedges_until: Instant,
     timeouts: AckTimeouts,
     branches: Bucket,
     known_records: Bucket,
@@ -99,6 +103,7 @@ impl Tree {
             due: None,
             ranges: VecDeque::new(),
             ungossiped: VecDeque::new(),
+            hedges_until: now,
             timeouts: AckTimeouts::default(),
             branches: Bucket::new(BRANCHES, now),
             known_records: Bucket::new(KNOWN_RECORDS, now),
@@ -134,13 +139,16 @@ impl Tree {
         let Some(datagrams) = cx.rumours.offer_own(room, cx.now) else { return };
         let do_all_relay = !cx.is_catching_up && cx.relays.len() == cx.peers.live().len() + 1;
         let own = cx.relays.position_of(cx.own).filter(|_| do_all_relay && need.factor <= 1.0);
-        let Some(own) = own.filter(|_| datagrams.len() <= DATAGRAMS_MAX) else { return };
+        let Some(own) = own.filter(|_| datagrams.len() <= DATAGRAMS_MAX) else {
+            return;
+        };
         let parts = split(EVERYBODY, cx.relays.all(), own);
         if !self.has_capacity(parts.len() * datagrams.len(), cx) {
             return;
         }
         for topics in datagrams {
             let (id, records) = (self.rng.random(), cx.rumours.take_own(&topics, cx.now));
+            self.note_new(&records, cx);
             self.begin(id, TreeRole::Owner, records, &parts, cx);
         }
     }
@@ -158,9 +166,7 @@ impl Tree {
         cx: &mut TreeCx<'_>,
     ) -> bool {
         if has_news {
-            for (record, _) in &records {
-                remember(&mut self.ungossiped, (record.head.owner, record.item.version), RECORDS_MAX);
-            }
+            self.note_new(&records, cx);
         }
         let members = cx.relays.within(branch.range);
         if members.len() < branch.members as usize || (cx.is_catching_up && branch.members > 1) {
@@ -168,7 +174,16 @@ impl Tree {
         }
         let own = cx.relays.position_of(cx.own).filter(|own| contains(branch.range, *own));
         let parts = own.map_or_else(|| vec![branch.range], |own| split(branch.range, members, own));
-        if parts.is_empty() || self.ranges.contains(&(branch.broadcast, branch.range)) {
+        // Whoever has sent a part of this range here has taken all of it over.
+        let is_within =
+            |part: TreeRange| contains(branch.range, part.first) && contains(branch.range, part.last);
+        if self.ranges.iter().any(|(id, part)| *id == branch.broadcast && is_within(*part)) {
+            return true;
+        }
+        if parts.is_empty() {
+            if has_news {
+                remember(&mut self.ranges, (branch.broadcast, branch.range), RANGES_MAX);
+            }
             return true;
         }
         let is_recent = has_news
@@ -215,7 +230,7 @@ impl Tree {
 
     pub(crate) fn note_round_trip(&mut self, member: NodeKey, took: Duration, relays: &Relays) {
         if let Some(position) = relays.position_of(member) {
-            self.timeouts.add(position.zone, took);
+            self.timeouts.add(position, took);
         }
     }
 
@@ -250,6 +265,15 @@ impl Tree {
             && !cx.rumours.has_backlog(cx.now)
     }
 
+    fn note_new(&mut self, records: &[(Record, Age)], cx: &mut TreeCx<'_>) {
+        for (record, _) in records {
+            remember(&mut self.ungossiped, (record.head.owner, record.item.version), RECORDS_MAX);
+        }
+        if cx.now < self.hedges_until {
+            self.gossip(records.to_vec(), cx);
+        }
+    }
+
     fn has_ungossiped(&self, records: &[(Record, Age)]) -> bool {
         records.iter().any(|(record, _)| self.ungossiped.contains(&(record.head.owner, record.item.version)))
     }
@@ -274,16 +298,22 @@ impl Tree {
     /// Sends the branches that are due, and keeps the broadcast if it is not over.
     fn advance(&mut self, mut broadcast: Broadcast, cx: &mut TreeCx<'_>) {
         let (now, peers, records) = (cx.now, cx.peers, broadcast.records.len() as u64);
-        let unmeasured = cx.config.probe_timeout / 10;
-        broadcast.send_due(cx, |to| {
+        let (own_zone, far) =
+            (cx.relays.position_of(cx.own).map(|own| own.zone), cx.config.probe_timeout / 4);
+        broadcast.send_due(cx, |to, members| {
             self.branches.take(BRANCHES, now).then(|| {
                 self.records_sent += records;
-                // Without zones, some members may be much farther away than most.
-                let own_measure = peers.rtt(to.key).unwrap_or_default() * 2;
-                self.timeouts.get(to.zone).unwrap_or(unmeasured).max(own_measure)
+                let unmeasured = if Some(to.zone) == own_zone { TIMEOUT_MIN } else { far };
+                let timeout = self.timeouts.get(to.zone).unwrap_or(unmeasured);
+                // A member may be much slower than its zone. Only that member itself may wait for it.
+                match members {
+                    [only] if *only == to => timeout.max(peers.rtt(to.key).unwrap_or_default() * 2),
+                    _ => timeout,
+                }
             })
         });
         if broadcast.has_failed {
+            self.hedges_until = now + HEDGE_FOR;
             self.gossip(broadcast.records, cx);
         } else if !broadcast.is_over() {
             self.open.push(broadcast);
@@ -292,7 +322,7 @@ impl Tree {
 
     fn gossip(&mut self, records: Vec<(Record, Age)>, cx: &mut TreeCx<'_>) {
         for (record, age) in records {
-            if record.head.owner == cx.own || self.take_ungossiped(&record) {
+            if self.take_ungossiped(&record) || record.head.owner == cx.own {
                 cx.rumours.late_record(record, age, cx.now);
             }
         }
