@@ -81,11 +81,11 @@ impl ClusterReader {
         }
         let (mut failovers, mut unread) = (0, None);
         let others = fallbacks(&own, &request.failover, unix_ms);
-        if !others.is_empty() && !own.lookup(request).has_usable {
+        if !others.is_empty() && !own.has_usable(request) {
             for cluster in others {
                 failovers += 1;
                 match self.read_for(&cluster, request).await.map(|reader| reader.load()) {
-                    Ok(view) if view.lookup(request).has_usable => {
+                    Ok(view) if view.has_usable(request) => {
                         return Ok(Chosen { cluster: Some(cluster), view, failovers });
                     }
                     Ok(_) | Err(RequestError::UnknownCluster(_)) => {}

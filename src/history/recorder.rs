@@ -1,7 +1,7 @@
 //! The thread that writes the history.
 //!
-//! Events are written as they arrive, in batches. States follow in *passes*, which repeat the lookups of the services that
-//! have changed. A pass costs time for every instance of those services, so passes have a budget. Within it each
+//! Events are written as they arrive, in batches. States follow in *passes*, which update the lookups of the services that
+//! have changed. One change can reroute every instance of a service, so passes have a budget. Within it each
 //! published view gets its own pass. Beyond it one pass covers many views, and routing is recorded within a second.
 
 mod writer;
@@ -15,7 +15,7 @@ use super::store::SegmentStore;
 use crate::edge::task;
 use crate::model::Instant;
 use crate::node::clock::Clock;
-use crate::view::{EventName, Folded, RoutedInstance, View, pair_instances};
+use crate::view::{EventName, Folded, RoutedInstance, RoutingChange, RoutingTracker, View, pair_instances};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
@@ -119,6 +119,7 @@ pub(super) async fn run(inbox: &HistoryInbox, store: SegmentStore, first: Arc<Vi
 pub(super) struct HistoryRecorder {
     writer: SegmentWriter,
     narrator: Narrator,
+    routing: RoutingTracker,
     /// The view after the last batch.
     view: Arc<View>,
     /// The view after the last pass.
@@ -141,6 +142,7 @@ impl HistoryRecorder {
         let mut recorder = Self {
             writer,
             narrator: Narrator::default(),
+            routing: RoutingTracker::default(),
             view,
             passed,
             changed_at,
@@ -250,9 +252,10 @@ impl HistoryRecorder {
         services.extend(changed_at.keys().cloned());
         for service in services {
             let at_ms = changed_at.get(&service).copied().unwrap_or(self.now_ms);
-            let (before, after) = (earlier.routing(&service), view.routing(&service));
+            let RoutingChange { before, after, returns_omitted, .. } =
+                self.routing.compare(&service, &earlier, &view);
             let mut events = Vec::new();
-            let mut has_stayed = false;
+            let mut has_stayed = returns_omitted;
             for pair in pair_instances(&before, &after) {
                 has_stayed |=
                     pair.0.zip(pair.1).is_some_and(|(old, new)| old.is_returned() && new.is_returned());
@@ -263,7 +266,20 @@ impl HistoryRecorder {
                 has_stayed && it.name == EventName::InstanceIncluded && it.reason == "standby"
             };
             events.iter_mut().filter(has_joined).for_each(|event| event.reason.clear());
-            events.extend(availability(&before, &after, at_ms));
+            let [was_usable, is_usable] =
+                [&before, &after].map(|routed| routed.iter().any(RoutedInstance::is_returned));
+            if !returns_omitted && was_usable != is_usable {
+                let name = earlier
+                    .service(&service)
+                    .or(view.service(&service))
+                    .map_or("", |known| known.name.as_str());
+                events.extend(HistoryEvent::of_availability(
+                    name,
+                    was_usable,
+                    &view.routing(&service),
+                    at_ms,
+                ));
+            }
             // An agent that is catching up knows only some of the instances.
             events.iter().filter(|_| self.previous.is_none()).for_each(|event| self.writer.event(event));
         }
@@ -311,9 +327,4 @@ impl HistoryRecorder {
     pub(super) fn flush(&mut self) {
         self.writer.flush();
     }
-}
-
-fn availability(before: &[RoutedInstance], after: &[RoutedInstance], at_ms: u64) -> Option<HistoryEvent> {
-    let service = before.first().or_else(|| after.first())?.instance.record.name();
-    HistoryEvent::of_availability(service, before.iter().any(RoutedInstance::is_returned), after, at_ms)
 }

@@ -91,7 +91,8 @@ impl NodeRecord {
     }
 
     /// Whether the node relays records along trees.
-    pub(crate) fn is_relay(&self) -> bool {
+    #[doc(hidden)]
+    pub fn is_relay(&self) -> bool {
         self.extensions.contains_key(&RELAY_FIELD)
     }
 

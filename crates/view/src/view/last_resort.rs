@@ -9,17 +9,17 @@
 //! cluster their worst status; it stops that when nothing else passes (`core::damping`).
 
 use super::View;
-use super::lookup::FoundInstance;
+use super::lookup::LookupContender;
 use super::table::{Check, Instance, Node, Substitute};
 use crate::model::Health;
 
 /// Whether a request needs the held ones among the instances that could serve it. It does if none of the others passes,
 /// unless a standby has taken over: a doubtful primary must not get its traffic back because the standby has a warning.
-pub(super) fn needs_last_resort<'a>(competing: impl Iterator<Item = &'a FoundInstance<'a>>) -> bool {
-    let (held, others): (Vec<_>, Vec<_>) = competing.partition(|it| it.node.is_held(it.instance));
-    let priority = |all: &[&FoundInstance<'_>]| all.iter().map(|it| it.instance.record.priority()).min();
+pub(super) fn needs_last_resort<'a>(competing: impl Iterator<Item = &'a LookupContender>) -> bool {
+    let (held, others): (Vec<_>, Vec<_>) = competing.partition(|it| it.is_held);
+    let priority = |all: &[&LookupContender]| all.iter().map(|it| it.traits.priority).min();
     !held.is_empty()
-        && others.iter().all(|it| it.health != Health::Passing)
+        && others.iter().all(|it| it.traits.health != Health::Passing)
         && priority(&others) <= priority(&held)
 }
 

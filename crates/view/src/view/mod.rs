@@ -57,14 +57,14 @@ pub use linked::LinkedCluster;
 pub use log::{CHANGES_MAX, Change, ChangeKind, ChangeLog};
 #[doc(hidden)]
 pub use lookup::{
-    AddressFamily, ClusterFailover, FoundInstance, InstanceAddress, InstanceFilter, LookupRequest,
-    LookupResult,
+    AddressFamily, ClusterFailover, FoundInstance, InstanceAddress, InstanceFilter, KeptLookup,
+    LookupRequest, LookupResult,
 };
 pub use metrics::Exposition;
 pub use preference::{Candidate, InstanceRank, PreferenceScope, PreferenceSettings, ZoneCallers};
 pub use reader::{Closed, FIRST_ANSWERS_WITHIN, ViewReader, ViewWaiter};
 #[doc(hidden)]
-pub use routing::{RoutedInstance, pair_instances};
+pub use routing::{RoutedInstance, RoutingChange, RoutingTracker, pair_instances};
 pub use sorted::{Order, Sorted, Values};
 #[doc(hidden)]
 pub use startup::ReadKind;
@@ -210,9 +210,6 @@ pub struct View {
     checks_index: u64,
     queries_index: u64,
     outputs_revision: u64,
-    /// The revision when the output of a check of a node last changed. All services of the node contain it, which can be
-    /// thousands, so it counts for every service.
-    node_outputs_revision: u64,
     preference: PreferenceSettings,
     /// The addresses of this host. Callers from them are local.
     host_addresses: Arc<BTreeSet<IpAddr>>,
@@ -263,7 +260,6 @@ impl View {
             checks_index: seed,
             queries_index: seed,
             outputs_revision: 0,
-            node_outputs_revision: 0,
             preference: PreferenceSettings::default(),
             host_addresses: Arc::default(),
             zones: None,
@@ -317,6 +313,13 @@ impl View {
     /// coordinates.
     pub fn rtt_between(&self, a: &MemberView, b: &MemberView) -> Option<Rtt> {
         Rtt::between(self.own, &a.member, &b.member)
+    }
+
+    /// The names of the live members that are too old to relay along trees. While there are any, all changes are gossiped.
+    #[doc(hidden)]
+    pub fn gossip_only_members(&self) -> impl Iterator<Item = &str> {
+        let old = self.members().filter(|known| known.member.status.is_live() && !known.record.is_relay());
+        old.map(|known| known.record.name.as_str())
     }
 
     /// Number of members in each state.
@@ -378,6 +381,12 @@ impl View {
         self.services.get(&*folded(name))
     }
 
+    /// Number of instances of a service.
+    #[doc(hidden)]
+    pub fn size_of(&self, service: &str) -> usize {
+        self.service(service).map_or(0, |service| service.instances.len())
+    }
+
     /// The instances of a service with their nodes, in the order of node name and id.
     pub fn instances_of(&self, name: &str) -> impl Iterator<Item = (&Arc<Node>, &Arc<Instance>)> {
         self.service(name).into_iter().flat_map(|service| {
@@ -432,10 +441,9 @@ impl View {
         self.outputs_revision
     }
 
-    /// The same for the checks in answers about one service. It also rises with outputs of other nodes' own checks.
+    /// The same for the checks in answers about one service.
     pub fn outputs_revision_of(&self, service: &str) -> u64 {
-        let of_instances = self.service(service).map_or(0, |service| service.outputs_revision);
-        of_instances.max(self.node_outputs_revision)
+        self.service(service).map_or(0, |service| service.outputs_revision)
     }
 
     /// Index of one service name. It covers the instances, their checks and their nodes. An absent name has

@@ -105,42 +105,44 @@ impl PreferenceKey {
     }
 }
 
-/// An instance that competes with others, and the result of the ranking.
-pub(super) struct RankedCandidate<'a> {
-    node: &'a Node,
-    instance: &'a Instance,
-    health: Health,
+/// All that the rank of an instance depends on.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct RankTraits {
+    pub(super) health: Health,
+    pub(super) priority: u16,
+    weight: u16,
     /// What the instance can serve when it passes.
-    capacity: u64,
+    capacity: u16,
     is_silent: bool,
+    is_flapping: bool,
+    /// Empty unless zones count.
+    locality: ServiceLocality,
+}
+
+/// Instances with the same traits, and the result of the ranking.
+pub(super) struct RankedCandidate<'a> {
+    traits: &'a RankTraits,
+    count: u64,
     key: PreferenceKey,
     pub(super) rank: InstanceRank,
-    /// Its share of the traffic within its group.
+    /// Each one's share of the traffic within its group.
     pub(super) weight: u16,
 }
 
 impl<'a> RankedCandidate<'a> {
-    pub(super) fn new((node, instance, health): Candidate<'a>, weights: Weights) -> Self {
-        Self {
-            node,
-            instance,
-            health,
-            capacity: weights.passing.max(1).into(),
-            is_silent: node.is_silent_for(instance),
-            key: PreferenceKey { is_unhealthy: !health.is_usable(), ..PreferenceKey::default() },
-            rank: InstanceRank::default(),
-            weight: if health == Health::Warning { weights.warning } else { weights.passing },
-        }
+    pub(super) fn new(traits: &'a RankTraits, count: u64) -> Self {
+        let key = PreferenceKey { is_unhealthy: !traits.health.is_usable(), ..PreferenceKey::default() };
+        Self { traits, count, key, rank: InstanceRank::default(), weight: traits.weight }
     }
 
     fn note_priority_and_doubt(&mut self, scope: PreferenceScope) {
         if scope >= PreferenceScope::Priority {
-            self.key.priority = self.instance.record.priority();
-            if self.node.flapping {
+            self.key.priority = self.traits.priority;
+            if self.traits.is_flapping {
                 self.key.doubt = HostDoubt::Flapping;
             }
         }
-        if self.is_silent {
+        if self.traits.is_silent {
             self.key.doubt = HostDoubt::Silent;
         }
     }
@@ -191,12 +193,40 @@ impl View {
     /// The rank of each candidate, all of which belong to one service. Those that are not usable come last.
     pub fn rank(&self, candidates: &[Candidate<'_>], scope: PreferenceScope) -> Vec<InstanceRank> {
         let applies = candidates.iter().all(|(_, it, _)| self.applies_preference(it.record.name()));
-        let ranked = candidates.iter().map(|it| RankedCandidate::new(*it, it.1.record.read().weights));
-        let mut ranked: Vec<_> = ranked.collect();
+        let traits_of = |candidate: &Candidate<'_>| {
+            self.rank_traits(*candidate, candidate.1.record.read().weights, Some(scope))
+        };
+        let traits: Vec<_> = candidates.iter().map(traits_of).collect();
+        let mut ranked: Vec<_> = traits.iter().map(|traits| RankedCandidate::new(traits, 1)).collect();
         if applies {
             self.rank_candidates(&mut ranked, Some(scope), false);
         }
         ranked.into_iter().map(|it| it.rank).collect()
+    }
+
+    pub(super) fn counts_zones(&self, scope: Option<PreferenceScope>) -> bool {
+        self.zones.is_some() && scope == Some(PreferenceScope::Zone)
+    }
+
+    pub(super) fn rank_traits(
+        &self,
+        (node, instance, health): Candidate<'_>,
+        weights: Weights,
+        scope: Option<PreferenceScope>,
+    ) -> RankTraits {
+        RankTraits {
+            health,
+            priority: instance.record.priority(),
+            weight: if health == Health::Warning { weights.warning } else { weights.passing },
+            capacity: weights.passing.max(1),
+            is_silent: node.is_silent_for(instance),
+            is_flapping: node.flapping,
+            locality: if self.counts_zones(scope) {
+                ServiceLocality::of_instance(&instance.record, &node.record)
+            } else {
+                ServiceLocality::default()
+            },
+        }
     }
 
     /// Whether the rule is on, for this agent and for the service. One instance turns it off for the whole service,
@@ -222,7 +252,8 @@ impl View {
                 if scope == PreferenceScope::Silence && tolerated != HostDoubt::Silent {
                     self.keep_needed_primaries(tier);
                 }
-                let mixes_silent = tolerated == HostDoubt::Silent && tier.iter().any(|it| !it.is_silent);
+                let mixes_silent =
+                    tolerated == HostDoubt::Silent && tier.iter().any(|it| !it.traits.is_silent);
                 if let Some(census) = &self.zones
                     && scope == PreferenceScope::Zone
                     && !mixes_silent
@@ -246,10 +277,10 @@ impl View {
     /// A caller that gets all priorities chooses among them itself. Standbys must not displace silent primaries, so it gets
     /// the primaries that the whole rule would keep.
     fn keep_needed_primaries(&self, all: &mut [&mut RankedCandidate<'_>]) {
-        if all.iter().all(|candidate| !candidate.is_silent) {
+        if all.iter().all(|candidate| !candidate.traits.is_silent) {
             return;
         }
-        let priority = |candidate: &&mut RankedCandidate<'_>| candidate.instance.record.priority();
+        let priority = |candidate: &&mut RankedCandidate<'_>| candidate.traits.priority;
         all.sort_by_key(priority);
         if let Some(primaries) = all.chunk_by_mut(|a, b| priority(a) == priority(b)).next()
             && self.tolerate_doubts(primaries) == HostDoubt::Silent
@@ -262,7 +293,10 @@ impl View {
     /// that is ignored.
     fn tolerate_doubts(&self, tier: &mut [&mut RankedCandidate<'_>]) -> HostDoubt {
         let weight_up_to = |doubt| -> u64 {
-            tier.iter().filter(|it| it.key.doubt <= doubt).map(|it| u64::from(it.weight.max(1))).sum()
+            tier.iter()
+                .filter(|it| it.key.doubt <= doubt)
+                .map(|it| u64::from(it.weight.max(1)) * it.count)
+                .sum()
         };
         // No instance at all is never enough, even if no member answers.
         let needed = (weight_up_to(HostDoubt::Silent) * self.answering_share as u64).max(1);
@@ -279,16 +313,14 @@ impl View {
 /// none passes, so callers prefer another zone to an own one that has nothing but warnings. Likewise, instances with a weight
 /// of 0 count only if all have it.
 fn choose_zones(census: &ZoneCensus, tier: &mut [&mut RankedCandidate<'_>], tolerated: HostDoubt) {
-    let zone_of = |it: &&mut RankedCandidate<'_>| {
-        census.zone_of(ServiceLocality::of_instance(&it.instance.record, &it.node.record))
-    };
+    let zone_of = |it: &&mut RankedCandidate<'_>| census.zone_of(it.traits.locality.clone());
     let zones: Vec<ServiceLocality> = tier.iter().map(zone_of).collect();
     let trusted = || tier.iter().zip(&zones).filter(|(it, _)| it.key.doubt == tolerated);
-    let fitness = |candidate: &RankedCandidate<'_>| (candidate.weight == 0, candidate.health);
+    let fitness = |candidate: &RankedCandidate<'_>| (candidate.weight == 0, candidate.traits.health);
     let best = trusted().map(|(it, _)| fitness(it)).min();
     let mut capacities = BTreeMap::new();
     for (it, zone) in trusted().filter(|(it, _)| Some(fitness(it)) == best) {
-        *capacities.entry(zone).or_default() += it.capacity;
+        *capacities.entry(zone).or_default() += u64::from(it.traits.capacity) * it.count;
     }
     let chosen = census.choose(&capacities);
     for (it, zone) in tier.iter_mut().zip(&zones) {
@@ -304,14 +336,14 @@ fn choose_zones(census: &ZoneCensus, tier: &mut [&mut RankedCandidate<'_>], tole
 /// Decides how the instances of one group share its traffic. Neither weights nor warnings may send all of it to silent
 /// hosts, or to nobody.
 fn share_traffic(group: &mut [&mut RankedCandidate<'_>], prefers_passing: bool) {
-    let any_responds = group.iter().any(|it| !it.is_silent);
-    let is_reliable = |it: &RankedCandidate<'_>| !it.is_silent || !any_responds;
+    let any_responds = group.iter().any(|it| !it.traits.is_silent);
+    let is_reliable = |it: &RankedCandidate<'_>| !it.traits.is_silent || !any_responds;
     let has_weight = group.iter().any(|it| is_reliable(it) && it.weight > 0);
-    let has_passing = group.iter().any(|it| is_reliable(it) && it.health == Health::Passing);
+    let has_passing = group.iter().any(|it| is_reliable(it) && it.traits.health == Health::Passing);
     for it in group {
         if !has_weight && is_reliable(it) {
             it.weight = 1;
         }
-        it.key.yields_to_passing = prefers_passing && has_passing && it.health != Health::Passing;
+        it.key.yields_to_passing = prefers_passing && has_passing && it.traits.health != Health::Passing;
     }
 }

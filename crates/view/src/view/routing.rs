@@ -3,10 +3,10 @@
 //! This is the [lookup](super::lookup) of `shoal resolve` and of DNS, with the instances that it drops.
 
 use super::table::{Check, Folded, Instance, Node};
-use super::{LookupRequest, Touched, View};
+use super::{FoundInstance, KeptLookup, LookupRequest, Touched, View};
 use crate::model::Health;
 use std::cmp::Ordering;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 /// An instance with its place in lookups.
@@ -26,6 +26,16 @@ pub struct RoutedInstance {
 }
 
 impl RoutedInstance {
+    fn of(found: &FoundInstance<'_>) -> Self {
+        Self {
+            node: Arc::clone(found.node),
+            instance: Arc::clone(found.instance),
+            health: found.health,
+            exclusion: found.rank.map_or(Some(found.health.as_str()), |rank| rank.reason),
+            weight: found.weight,
+        }
+    }
+
     /// Whether lookups return it.
     pub const fn is_returned(&self) -> bool {
         self.exclusion.is_none()
@@ -59,14 +69,7 @@ impl View {
     /// Like [`Self::routing`], for a lookup with conditions.
     #[doc(hidden)]
     pub fn routing_for(&self, request: &LookupRequest) -> Vec<RoutedInstance> {
-        let routed = self.lookup(request).instances.into_iter().map(|it| RoutedInstance {
-            node: Arc::clone(it.node),
-            instance: Arc::clone(it.instance),
-            health: it.health,
-            exclusion: it.rank.map_or(Some(it.health.as_str()), |rank| rank.reason),
-            weight: it.weight,
-        });
-        let mut routed: Vec<RoutedInstance> = routed.collect();
+        let mut routed: Vec<_> = self.lookup(request).instances.iter().map(RoutedInstance::of).collect();
         // The lookup has moved those on flapping nodes to the end.
         if routed.last().is_some_and(|it| it.node.flapping) {
             routed.sort_by(|a, b| a.place().cmp(&b.place()));
@@ -87,6 +90,49 @@ impl View {
             let names = self.services.keys().chain(earlier.services.keys());
             names.filter(|name| self.ranks_index(name) != earlier.ranks_index(name)).cloned().collect()
         })
+    }
+}
+
+/// A smaller service is looked up twice for each change, which needs no memory.
+const TRACKED_MIN: usize = 100;
+
+/// Compares the routing of services in successive views, at a cost that follows the change.
+#[derive(Debug, Default)]
+pub struct RoutingTracker(BTreeMap<Folded, KeptLookup<()>>);
+
+/// [`View::routing`] in two views. Instances that are the same in both may be omitted.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RoutingChange {
+    /// In the earlier view.
+    pub before: Vec<RoutedInstance>,
+    /// In the later view.
+    pub after: Vec<RoutedInstance>,
+    /// Whether lookups return one of the omitted instances.
+    pub returns_omitted: bool,
+}
+
+impl RoutingTracker {
+    /// Call this for each service that has changed, so that those that are gone are forgotten.
+    pub fn compare(&mut self, service: &Folded, earlier: &View, later: &View) -> RoutingChange {
+        let kept = self.0.remove(service).unwrap_or_default();
+        let [old_request, request] =
+            [earlier, later].map(|view| LookupRequest::new(service, Some(view.scope_for(None))));
+        if later.size_of(service) >= TRACKED_MIN
+            && let Some(old) = kept.update(earlier, &old_request, usize::MAX, |_, _| ())
+            && let Some(new) = old.update(later, &request, usize::MAX, |_, _| ())
+        {
+            let (before, returns_omitted) = old.apart_from(&new, earlier, &old_request);
+            let (after, _) = new.apart_from(&old, later, &request);
+            let [before, after] = [before, after].map(|found| found.iter().map(RoutedInstance::of).collect());
+            self.0.insert(Folded::clone(service), new);
+            return RoutingChange { before, after, returns_omitted };
+        }
+        RoutingChange {
+            before: earlier.routing_for(&old_request),
+            after: later.routing_for(&request),
+            returns_omitted: false,
+        }
     }
 }
 

@@ -100,6 +100,34 @@ impl<T: Clone, O: Order<T>> Sorted<T, O> {
         }
     }
 
+    /// The elements in order, in runs. A run keeps its address in all copies of the set in which it has not changed.
+    pub(super) fn leaves(&self) -> Vec<&Arc<[T]>> {
+        let (mut leaves, mut rest) = (Vec::new(), vec![&self.root]);
+        while let Some(tree) = rest.pop() {
+            match tree {
+                SortedTree::Leaf(elements) => leaves.push(elements),
+                SortedTree::Branch(children) => rest.extend(children.iter().rev()),
+            }
+        }
+        leaves
+    }
+
+    /// Makes the [leaves](Self::leaves) of a range count as changed. `place` compares an element with that range.
+    pub(super) fn renew(&mut self, place: impl Fn(&T) -> Ordering) {
+        let mut rest = vec![&mut self.root];
+        while let Some(tree) = rest.pop() {
+            match tree {
+                SortedTree::Leaf(elements) => _ = Arc::make_mut(elements),
+                SortedTree::Branch(children) => {
+                    let start =
+                        children.partition_point(|child| place(child.first()).is_lt()).saturating_sub(1);
+                    let end = children.partition_point(|child| place(child.first()).is_le());
+                    rest.extend(&mut Arc::make_mut(children)[start..end]);
+                }
+            }
+        }
+    }
+
     /// Number of elements.
     pub fn len(&self) -> usize {
         self.len

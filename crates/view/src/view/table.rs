@@ -161,7 +161,7 @@ pub struct Service {
     pub index: u64,
     /// Number of changes logged under this name; see [`super::Change::service_sequence`].
     pub sequence: u64,
-    /// [`super::View::outputs_revision`] when the output of a check of an instance last changed.
+    /// [`super::View::outputs_revision`] when the output of a check of an instance or its node last changed.
     pub(super) outputs_revision: u64,
     /// Index at which the node of an instance last fell silent or answered again.
     pub(super) silence_index: u64,

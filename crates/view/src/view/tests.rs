@@ -1,5 +1,7 @@
 //! Tests of visibility and change indexes, and a comparison with a simple reference model.
 
+mod kept;
+
 use super::*;
 use crate::model::{
     CheckId, CheckRecord, CheckStatus, Generation, InstanceId, Member, NodeId, NodeName, NodeRecord,

@@ -3,7 +3,7 @@
 use super::ViewBuilder;
 use crate::model::Silence;
 use crate::view::preference::SHARE_STEPS;
-use crate::view::table::{Folded, MemberView, fold};
+use crate::view::table::{Folded, MemberView};
 use crate::view::touched::Touched;
 use crate::view::zones::ZoneCensus;
 use std::sync::Arc;
@@ -60,10 +60,7 @@ impl ViewBuilder {
 
     /// A node fell silent or answers again. This changes only the ranks of its instances.
     pub(super) fn touch_ranks_of(&mut self, name: &Folded) {
-        let Some(node) = self.next.nodes.get(name).cloned() else { return };
         let stamp = self.stamp();
-        for instance in node.instances.values() {
-            self.edit_service(&fold(instance.record.name()), |service| service.silence_index = stamp);
-        }
+        self.edit_services_of(name, |service| service.silence_index = stamp);
     }
 }

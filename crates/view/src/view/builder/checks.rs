@@ -81,7 +81,8 @@ impl ViewBuilder {
             if quiet {
                 self.edit_node(name, edit);
                 self.next.outputs_revision += 1;
-                self.next.node_outputs_revision = self.next.outputs_revision;
+                let revision = self.next.outputs_revision;
+                self.edit_services_of(name, |service| service.outputs_revision = revision);
             } else {
                 self.edit_node_checks(name, edit, kind);
             }

@@ -7,7 +7,7 @@ use crate::view::events::EventName;
 use crate::view::gone::RemovalMark;
 use crate::view::keyed::IdSet;
 use crate::view::log::ChangeKind;
-use crate::view::table::{Folded, Instance, MemberView, Node, fold};
+use crate::view::table::{Folded, Instance, MemberView, Node, Service, fold};
 use crate::view::touched::Touched;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -165,11 +165,18 @@ impl ViewBuilder {
     /// Raises the index of all services on a node. Answers about a service contain the nodes of its
     /// instances, so a change of a node changes them.
     pub(super) fn touch_services_of(&mut self, name: &Folded, stamp: u64) {
+        self.edit_services_of(name, |service| service.index = stamp);
+    }
+
+    /// Call this for each change of a node that lookups can see, so that [kept ones](crate::view::KeptLookup) notice it.
+    pub(super) fn edit_services_of(&mut self, name: &Folded, edit: impl Fn(&mut Service)) {
         let Some(node) = self.next.nodes.get(&**name) else { return };
         let services: BTreeSet<Folded> = node.instances.values().map(|i| fold(i.record.name())).collect();
         for service_name in services {
             if let Some(service) = self.next.services.get_mut(&*service_name) {
-                Arc::make_mut(service).index = stamp;
+                let service = Arc::make_mut(service);
+                service.instances.renew(|instance| (*instance.node).cmp(name));
+                edit(service);
                 self.touched.insert(Touched::Service(service_name));
             }
         }

@@ -14,14 +14,16 @@
 
 mod address;
 pub(super) mod evidence;
+mod kept;
 mod request;
 
 pub use address::{AddressFamily, InstanceAddress};
+pub use kept::KeptLookup;
 pub use request::{ClusterFailover, InstanceFilter, LookupRequest};
 
 use super::View;
 use super::last_resort::needs_last_resort;
-use super::preference::{InstanceRank, PreferenceScope, RankedCandidate};
+use super::preference::{InstanceRank, PreferenceScope, RankTraits, RankedCandidate};
 use super::table::{Instance, Node};
 use crate::model::{Health, Port, Rtt, ServiceText};
 use std::sync::Arc;
@@ -47,6 +49,17 @@ pub struct FoundInstance<'a> {
     pub weight: u16,
 }
 
+/// An instance that could serve a request, reduced to what decides between it and others.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) struct LookupContender {
+    pub(super) traits: RankTraits,
+    pub(super) is_held: bool,
+    is_in_family: bool,
+}
+
+/// The rank and the weight of a contender, if it gets any.
+type ContenderPlace = Option<(InstanceRank, u16)>;
+
 /// What a request gets.
 #[derive(Debug)]
 #[non_exhaustive]
@@ -69,6 +82,12 @@ impl<'a> LookupResult<'a> {
 }
 
 impl FoundInstance<'_> {
+    const fn place(&mut self, place: ContenderPlace) {
+        if let Some((rank, weight)) = place {
+            (self.rank, self.weight) = (Some(rank), weight);
+        }
+    }
+
     /// Whether it belongs to the best group.
     pub fn is_preferred(&self) -> bool {
         self.rank.is_some_and(|rank| rank.group == 0)
@@ -90,16 +109,36 @@ impl View {
         if self.instances_of(service).any(|(node, it)| node.is_held(it)) {
             // A filter can read the checks, which differ for a last resort. So it has to run again.
             let with_held = matching(true);
-            uses_last_resorts = needs_last_resort(with_held.iter().filter(|it| request.competes(it)));
+            uses_last_resorts = needs_last_resort(self.contenders(request, &with_held).iter());
             if uses_last_resorts {
                 instances = with_held;
             }
         }
         self.sort_by_distance(&request.near, &mut instances, |it| it.node);
         instances.sort_by_key(|it| it.node.flapping);
-        let has_usable = instances.iter().any(|it| request.competes(it));
-        self.rank_found(request, service, &mut instances);
-        LookupResult { service, instances, uses_last_resorts, has_usable }
+        let contenders = self.contenders(request, &instances);
+        let places =
+            self.rank_contenders(request, service, contenders.iter().map(|contender| (contender, 1)));
+        for (found, place) in instances.iter_mut().filter(|found| request.competes(found)).zip(places) {
+            found.place(place);
+        }
+        LookupResult { service, instances, uses_last_resorts, has_usable: !contenders.is_empty() }
+    }
+
+    /// [`LookupResult::has_usable`] alone, which normally needs only one instance.
+    #[doc(hidden)]
+    pub fn has_usable(&self, request: &LookupRequest) -> bool {
+        let (label, service) = self.reading_of(request);
+        let mut found = self
+            .instances_of(service)
+            .filter_map(|(node, instance)| self.matched(request, label, node, instance, true));
+        found.any(|found| request.competes(&found))
+    }
+
+    /// The number of instances that a lookup may have to read.
+    #[doc(hidden)]
+    pub fn lookup_size(&self, request: &LookupRequest) -> usize {
+        request.services().map(|service| self.size_of(service)).sum()
     }
 
     /// An index that rises whenever the result of the request may have changed, except for the order by distance.
@@ -155,26 +194,43 @@ impl View {
         Some(FoundInstance { node, instance, record, health, is_usable, rank: None, weight })
     }
 
-    fn rank_found(&self, request: &LookupRequest, service: &str, found: &mut [FoundInstance<'_>]) {
+    fn contender(&self, request: &LookupRequest, found: &FoundInstance<'_>) -> Option<LookupContender> {
+        request.competes(found).then(|| LookupContender {
+            traits: self.rank_traits(
+                (found.node, found.instance, found.health),
+                found.record.weights,
+                request.scope,
+            ),
+            is_held: found.node.is_held(found.instance),
+            is_in_family: request.family.includes(found),
+        })
+    }
+
+    fn contenders(&self, request: &LookupRequest, found: &[FoundInstance<'_>]) -> Vec<LookupContender> {
+        found.iter().filter_map(|found| self.contender(request, found)).collect()
+    }
+
+    /// Each of `all` comes with the number of instances that it stands for.
+    fn rank_contenders<'a>(
+        &self,
+        request: &LookupRequest,
+        service: &str,
+        all: impl Iterator<Item = (&'a LookupContender, u64)> + Clone,
+    ) -> Vec<ContenderPlace> {
         let scope = request.scope.filter(|_| self.applies_preference(service));
-        let priority = |it: &FoundInstance<'_>| match scope {
-            Some(PreferenceScope::Priority | PreferenceScope::Zone) => it.instance.record.priority(),
+        let priority = |(contender, _): (&LookupContender, u64)| match scope {
+            Some(PreferenceScope::Priority | PreferenceScope::Zone) => contender.traits.priority,
             Some(PreferenceScope::Silence) | None => 0,
         };
-        let mut competing: Vec<_> = found.iter_mut().filter(|it| request.competes(it)).collect();
-        let best = competing.iter().map(|it| priority(it)).min();
-        competing.retain(|it| request.family.includes(it));
-        if competing.iter().map(|it| priority(it)).min() != best {
-            return;
+        let in_family = all.clone().filter(|(contender, _)| contender.is_in_family);
+        if in_family.clone().map(priority).min() != all.clone().map(priority).min() {
+            return vec![None; all.count()];
         }
-        let mut candidates: Vec<_> = competing
-            .iter()
-            .map(|it| RankedCandidate::new((it.node, it.instance, it.health), it.record.weights))
-            .collect();
+        let mut candidates: Vec<_> =
+            in_family.map(|(contender, count)| RankedCandidate::new(&contender.traits, count)).collect();
         self.rank_candidates(&mut candidates, scope, request.prefers_passing);
-        for (found, ranked) in competing.into_iter().zip(candidates) {
-            (found.rank, found.weight) = (Some(ranked.rank), ranked.weight);
-        }
+        let mut places = candidates.iter().map(|ranked| (ranked.rank, ranked.weight));
+        all.map(|(contender, _)| if contender.is_in_family { places.next() } else { None }).collect()
     }
 
     /// Sorts by the measured or estimated round-trip time from the node `near`; `_agent` is this node. Items without a
