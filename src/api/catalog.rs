@@ -2,6 +2,7 @@
 
 use super::filter::{self, Filter};
 use super::lookups;
+use super::pieces::{JsonPiece, SharedBody};
 use super::query::{ReadOptions, WaitLimits};
 use super::recording::NothingFound;
 use super::rendered::{CachedResponse, key_for};
@@ -9,11 +10,16 @@ use super::reply::{Failure, Freshness, HandlerResult, HttpReply, done, json, to_
 use super::route::Call;
 use super::shapes::{NodeJson, NodeService, ServiceNode};
 use super::topics::{IndexScope, Revision};
-use crate::view::{self, ReadKind, View};
+use crate::view::{self, FoundInstance, KeptLookup, LookupRequest, ReadKind, View};
 use http::{HeaderMap, StatusCode};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+
+/// Number of instances in an answer that are kept as a last resort.
+const LAST_RESORT_HEADER: &str = "x-shoal-last-resort";
+/// A change of a smaller service leaves no piece of its list as it was.
+const KEPT_INSTANCES_MIN: usize = 25;
 
 /// The view to answer from, and the options of the caller.
 pub(super) struct CatalogRead {
@@ -21,7 +27,9 @@ pub(super) struct CatalogRead {
     pub(super) options: ReadOptions,
     revision: Revision,
     is_ranked: bool,
-    pretty: bool,
+    /// About how many entries of the catalog the answer is made from.
+    size: usize,
+    pub(super) pretty: bool,
 }
 
 impl Call {
@@ -52,7 +60,17 @@ impl Call {
             view = self.app.view.load();
         }
         let revision = question.revision(&view);
+        let size = match question {
+            IndexScope::Service(name) | IndexScope::Ranks(name) => view.size_of(name),
+            IndexScope::Node(name) | IndexScope::NodeOrId(name) => {
+                find_node(&view, name).map_or(0, |node| node.instances.len())
+            }
+            IndexScope::Nodes => view.node_count(),
+            IndexScope::Services => view.service_count(),
+            _ => view.instance_count() + view.node_count(),
+        };
         Ok(CatalogRead {
+            size,
             view,
             options,
             revision,
@@ -78,54 +96,81 @@ impl CatalogRead {
     /// Answers requests that a change has woken. Those with the same question share the answer, and only one
     /// of them calls `value`. Other requests rarely come together, and get an answer of their own.
     pub(super) async fn share<T: Serialize>(&self, call: &Call, value: impl FnOnce() -> T) -> HandlerResult {
-        if self.is_woken() {
-            self.share_rendered(call, None, true, || (value(), HeaderMap::new(), false)).await
-        } else {
-            self.answer(&value())
+        // Distances change without a new index.
+        if !self.is_woken() || !self.options.near.is_empty() {
+            return Box::pin(call.app.lanes.run(self.size, || self.answer(&value()))).await;
         }
+        let render = || {
+            let body = SharedBody::whole(to_json(&value(), self.pretty)?);
+            Ok(CachedResponse::new(None, self.revision, HeaderMap::new(), body))
+        };
+        // Boxed, so that a request takes no memory for it while it waits for a change.
+        let answer = Box::pin(self.share_rendered(call, call.app.lanes.run(self.size, render))).await?;
+        Ok(self.reply(&answer))
     }
 
     /// Answers with the instances of the service in the path. All requests with the same question share the
-    /// answer until the service changes. `value` also returns additional headers, and whether there is no instance for the caller.
-    pub(super) async fn share_service<T: Serialize>(
+    /// answer until the service changes. For `format` see [`KeptLookup::update`].
+    pub(super) async fn share_service(
         &self,
         call: &Call,
-        value: impl FnOnce() -> (T, HeaderMap, bool),
+        request: &LookupRequest,
+        format: impl Fn(&[FoundInstance<'_>], bool) -> JsonPiece,
     ) -> HandlerResult {
-        // A request with `cached` has to be parsed each time, because its headers can be invalid. One for any cluster
-        // can get another cluster the next time.
-        let service = (!self.options.cached && !call.is_anywhere).then_some(call.id.as_str());
-        // Random names would fill the cache with empty lists, which cost little to render.
-        self.share_rendered(call, service, self.view.service(&call.id).is_some(), value).await
+        let update = |budget| {
+            let latest = call.app.rendered.latest(&key_for(&call.question, call.caller, &self.view));
+            let earlier = latest.as_ref().and_then(|latest| Some(&latest.kept.as_ref()?.0));
+            let kept =
+                earlier.unwrap_or(&KeptLookup::default()).update(&self.view, request, budget, &format)?;
+            Some(Ok(self.list(call, kept)))
+        };
+        // Random names would fill the cache with empty lists.
+        if self.size == 0 {
+            return Ok(self.reply(&self.list(call, KeptLookup::default())));
+        }
+        let answer = Box::pin(self.share_rendered(call, call.app.lanes.update(self.size, update))).await?;
+        if request.near.is_empty() {
+            return Ok(self.reply(&answer));
+        }
+        let sort = || answer.sorted(&self.view, &request.near, self.pretty);
+        let sorted = call.app.lanes.run(self.size.min(self.view.node_count()), sort).await;
+        Ok(self.reply(sorted.as_ref().unwrap_or(&answer)))
     }
 
-    async fn share_rendered<T: Serialize>(
+    fn list(&self, call: &Call, kept: KeptLookup<JsonPiece>) -> CachedResponse {
+        let is_sorted = !self.options.near.is_empty();
+        // A request with `cached` has to be parsed each time, because its headers can be invalid. One for any cluster
+        // can get another cluster the next time.
+        let service = (!self.options.cached && !call.is_anywhere && !is_sorted).then_some(call.id.as_str());
+        let mut headers = HeaderMap::new();
+        let held: usize = kept.pieces().map(|piece| piece.held).sum();
+        if held > 0 {
+            headers.insert(LAST_RESORT_HEADER, held.into());
+        }
+        let mut answer =
+            CachedResponse::new(service, self.revision, headers, SharedBody::list(&kept, self.pretty));
+        answer.is_ranked = self.is_ranked;
+        answer.is_empty = !kept.pieces().any(|piece| piece.is_used);
+        answer.kept = (self.size >= KEPT_INSTANCES_MIN || is_sorted).then_some((kept, self.size));
+        answer
+    }
+
+    async fn share_rendered(
         &self,
         call: &Call,
-        service: Option<&str>,
-        is_shared: bool,
-        value: impl FnOnce() -> (T, HeaderMap, bool),
-    ) -> HandlerResult {
-        let render = || {
-            let (value, headers, is_empty) = value();
-            let mut answer =
-                CachedResponse::new(service, self.revision, headers, to_json(&value, self.pretty)?);
-            (answer.is_ranked, answer.is_empty) = (self.is_ranked, is_empty);
-            Ok(answer)
-        };
-        // Distances change without a new index.
-        let answer = if is_shared && self.options.near.is_empty() {
-            let key = key_for(&call.question, call.caller, &self.view);
-            call.app.rendered.share(&key, self.revision, self.is_woken(), render).await?
-        } else {
-            Arc::new(render()?)
-        };
+        render: impl Future<Output = Result<CachedResponse, Failure>>,
+    ) -> Result<Arc<CachedResponse>, Failure> {
+        let key = key_for(&call.question, call.caller, &self.view);
+        call.app.rendered.share(&key, self.revision, self.is_woken(), render).await
+    }
+
+    fn reply(&self, answer: &CachedResponse) -> HttpReply {
         let mut reply = answer.reply(&self.view);
         NothingFound::mark(&mut reply, answer.is_empty);
         if self.options.cached {
             self.freshness().apply(&mut reply);
         }
-        Ok(reply)
+        reply
     }
 
     /// Whether the caller has an older answer. It has usually waited for this one.
@@ -222,13 +267,14 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
     let request = lookups::of_catalog(name, &options)?;
     let read = call.read_with(options, IndexScope::Service(name)).await?;
     call.expect_answer(&read.view, || ReadKind::returning(&read.view.lookup(&request).instances))?;
-    let shapes = || {
-        let found = read.view.lookup(&request).instances.into_iter();
-        let is_empty = found.len() == 0;
-        let shapes = found.map(|it| ServiceNode::new(it.node, it.instance, read.view.datacenter()));
-        (shapes.collect::<Vec<_>>(), HeaderMap::new(), is_empty)
+    let format = |found: &[FoundInstance<'_>], _| {
+        JsonPiece::new(
+            found.iter(),
+            |found| ServiceNode::new(found.node, found.instance, read.view.datacenter()),
+            read.pretty,
+        )
     };
-    read.share_service(call, shapes).await
+    read.share_service(call, &request, format).await
 }
 
 /// Finds a node by name, or by the first characters of its identifier.

@@ -214,6 +214,7 @@ impl App {
             started: self.started,
             waiters: Arc::clone(&self.waiters),
             rendered: super::rendered::Rendered::default(),
+            lanes: Arc::clone(&self.lanes),
             holder_requests: Default::default(),
             key_status: Default::default(),
             network_facts: Default::default(),

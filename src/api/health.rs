@@ -3,17 +3,15 @@
 use super::catalog::CatalogRead;
 use super::filter::{self, Filter};
 use super::lookups::{self, HealthListing};
+use super::pieces::JsonPiece;
 use super::recording::NothingFound;
 use super::reply::{HandlerResult, with_warning};
 use super::route::Call;
 use super::shapes::{HealthCheck, ServiceEntry};
 use super::topics::IndexScope;
 use crate::model::CheckStatus;
-use crate::view::{self, LookupResult, ReadKind};
-use http::{HeaderMap, Uri};
-
-/// Number of instances in an answer that are kept as a last resort.
-const LAST_RESORT_HEADER: &str = "x-shoal-last-resort";
+use crate::view::{self, FoundInstance, ReadKind};
+use http::Uri;
 
 /// What a request below `/preferred` stands for. That base path is for clients such as Traefik, which cannot be told to send a
 /// parameter.
@@ -34,38 +32,39 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
     let read = call.read_with(options, listing.index_scope(name)).await?;
     let view = &*read.view;
     request.scope = listing.scope(view, call.caller.ip());
-    let listed = || {
-        let mut result = view.lookup(&request);
-        result.instances.retain(|it| match listing {
-            HealthListing::All | HealthListing::Ranked => it.is_usable || !request.only_passing,
-            HealthListing::Passing | HealthListing::Preferred => it.is_preferred(),
-        });
-        result
+    let is_listed = |found: &&FoundInstance<'_>| match listing {
+        HealthListing::All | HealthListing::Ranked => found.is_usable || !request.only_passing,
+        HealthListing::Passing | HealthListing::Preferred => found.is_preferred(),
     };
     // Clients drop the instances without a rank.
-    let is_used = |it: &&view::FoundInstance<'_>| listing != HealthListing::Ranked || it.rank.is_some();
-    call.expect_answer(view, || ReadKind::returning(listed().instances.iter().filter(is_used)))?;
-    let shapes = || {
-        let LookupResult { instances, uses_last_resorts, .. } = listed();
-        let held = instances.iter().filter(|it| uses_last_resorts && it.node.is_held(it.instance)).count();
-        let mut headers = HeaderMap::new();
-        if held > 0 {
-            headers.insert(LAST_RESORT_HEADER, held.into());
+    let is_used = |found: &&FoundInstance<'_>| {
+        is_listed(found) && (listing != HealthListing::Ranked || found.rank.is_some())
+    };
+    call.expect_answer(view, || ReadKind::returning(view.lookup(&request).instances.iter().filter(is_used)))?;
+    let format = |found: &[FoundInstance<'_>], uses_last_resorts: bool| {
+        let mut piece = JsonPiece::new(
+            found.iter().filter(is_listed),
+            |found| {
+                let entry =
+                    ServiceEntry::new(found.node, found.instance, uses_last_resorts, view.datacenter());
+                match found.rank {
+                    Some(rank) if listing == HealthListing::Ranked => entry.ranked(rank, found.weight),
+                    _ => entry,
+                }
+            },
+            read.pretty,
+        );
+        piece.is_used = found.iter().any(|found| is_used(&found));
+        if uses_last_resorts {
+            piece.held =
+                found.iter().filter(is_listed).filter(|found| found.node.is_held(found.instance)).count();
         }
-        let is_empty = !instances.iter().any(|it| is_used(&it));
-        let shapes = instances.into_iter().map(|it| {
-            let entry = ServiceEntry::new(it.node, it.instance, uses_last_resorts, view.datacenter());
-            match it.rank {
-                Some(rank) if listing == HealthListing::Ranked => entry.ranked(rank, it.weight),
-                _ => entry,
-            }
-        });
-        (shapes.collect::<Vec<_>>(), headers, is_empty)
+        piece
     };
     let prefer = call.query.get("prefer");
     let is_ignored = !["", "passing"].contains(&prefer);
     let warning = is_ignored.then(|| format!("prefer={prefer:.40} is ignored: expected passing"));
-    Ok(with_warning(read.share_service(call, shapes).await?, warning))
+    Ok(with_warning(read.share_service(call, &request, format).await?, warning))
 }
 
 pub(super) async fn checks(call: &Call) -> HandlerResult {

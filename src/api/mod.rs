@@ -37,6 +37,7 @@ mod migration;
 mod monitor;
 mod openapi;
 mod origin;
+mod pieces;
 mod queries;
 mod query;
 mod rank_watch;
@@ -65,6 +66,7 @@ mod xds;
 pub use crate::request;
 pub(crate) use forward::{ConsulServers, is_forwarded};
 pub use monitor::{LogFeed, LogStyle};
+pub(crate) use pieces::SharedBuffers;
 pub(crate) use service_metrics::ServiceMetrics;
 #[cfg(test)]
 pub(crate) use xds::tests::first_priority;
@@ -205,6 +207,7 @@ struct App {
     topics: topics::Topics,
     /// Cache of rendered answers.
     rendered: rendered::Rendered,
+    lanes: Arc<crate::edge::lanes::WorkLanes>,
     /// The holders of earlier releases.
     holders: holders::Holders,
     /// The loop's queue for holders. Without one, the API behaves like that of an earlier release.
@@ -230,6 +233,15 @@ struct App {
 impl App {
     fn reader(&self) -> ClusterReader {
         ClusterReader::new(self.view.clone(), self.requests.clone())
+    }
+
+    /// Runs `work`, which reads the instances of a service or of all, without delaying other requests.
+    async fn read_instances<T>(&self, service: Option<&str>, work: impl FnOnce() -> T) -> T {
+        let instances = match service {
+            None | Some("") => self.view.load().instance_count(),
+            Some(service) => self.view.load().size_of(service),
+        };
+        self.lanes.run(instances, work).await
     }
 
     fn key_status(&self) -> Arc<KeyStatus> {
@@ -277,6 +289,7 @@ impl Api {
             started: tokio::time::Instant::now(),
             waiters,
             rendered: rendered::Rendered::default(),
+            lanes: Arc::default(),
             holders: holders::Holders::default(),
             holder_requests: OnceLock::new(),
             key_status: OnceLock::new(),

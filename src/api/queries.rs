@@ -128,8 +128,19 @@ async fn execute(call: &Call, query: &PreparedQuery) -> HandlerResult {
     if !near.is_empty() {
         near.clone_into(&mut request.near);
     }
-    let Chosen { view, failovers, .. } = choose(call, &request).await?;
-    let result = view.lookup(&request);
+    let chosen = choose(call, &request).await?;
+    call.app.lanes.run(chosen.view.lookup_size(&request), || list(call, query, &request, chosen, limit)).await
+}
+
+fn list(
+    call: &Call,
+    query: &PreparedQuery,
+    request: &LookupRequest,
+    chosen: Chosen,
+    limit: usize,
+) -> HandlerResult {
+    let Chosen { view, failovers, .. } = chosen;
+    let result = view.lookup(request);
     let last_resort = result.uses_last_resorts;
     let mut found: Vec<_> = result.preferred().collect();
     if request.near.is_empty() {

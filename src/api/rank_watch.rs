@@ -25,11 +25,12 @@ impl RankWatch {
         Self { caller, index: view.ranks_index(service), digest: digest(view, service, caller) }
     }
 
+    pub(super) fn is_outdated(&self, view: &View, service: &str) -> bool {
+        view.ranks_index(service) != self.index
+    }
+
     /// Returns whether the ranks in this view differ from those in the last one.
     pub(super) fn update(&mut self, view: &View, service: &str) -> bool {
-        if view.ranks_index(service) == self.index {
-            return false;
-        }
         std::mem::replace(self, Self::new(view, service, self.caller)).digest != self.digest
     }
 }

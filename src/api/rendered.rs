@@ -2,25 +2,26 @@
 //!
 //! The key of an answer is the text of the request's path and query, without the parameters that only say how
 //! long to wait. The answer is valid while the index of what was asked for is the same, because this index
-//! rises with every visible change, and while no check in it has a new output. Answers that depend on anything
-//! else, such as distances, are not shared.
+//! rises with every visible change, and while no check in it has a new output. Distances change without
+//! an index, so each request sorts a list of instances itself.
 //!
 //! - When a change wakes many requests with the same question, one of them renders the answer. The others wait
 //!   for it.
 //! - Afterwards the answer stays in a cache, for requests that come later. The cache is limited in number and
 //!   bytes. When it is full, it drops the older half.
+//! - An outdated list of instances is the start for the next one, which shares its unchanged [pieces](super::pieces).
 //! - If the instances of a service are in the cache under the exact text of a request, the request is answered
 //!   before it is parsed.
 
 use super::App;
 use super::access::Caller;
 use super::catalog::last_contact_ms;
+use super::pieces::{JsonPiece, SharedBody};
 use super::reply::{Failure, Freshness, HttpReply, with_json};
 use super::route::position;
 use super::topics::{IndexScope, Revision};
-use crate::view::{PreferenceScope, View};
+use crate::view::{KeptLookup, PreferenceScope, View};
 use axum::body::Body;
-use bytes::Bytes;
 use http::header::{HeaderMap, HeaderValue};
 use http::{Method, Request};
 use std::borrow::Cow;
@@ -30,8 +31,10 @@ use tokio::sync::OnceCell;
 
 /// Maximum number of answers in one of the two halves.
 const ANSWERS_MAX: usize = 1_024;
-/// Maximum number of bytes in a half. Longer answers are not cached.
+/// Maximum number of bytes in a half, besides twice its longest list of instances. Other answers that are longer are not cached.
 const BYTES_MAX: usize = 8 << 20;
+/// What a kept lookup needs for each instance of its service, even if that is not listed.
+const KEPT_BYTES: usize = 16;
 /// Longer questions are not cached.
 const QUESTION_BYTES_MAX: usize = 1_024;
 
@@ -51,19 +54,24 @@ pub(super) struct CachedResponse {
     pub(super) is_empty: bool,
     revision: Revision,
     headers: HeaderMap,
-    body: Bytes,
+    body: SharedBody,
+    /// What the body was made of, if that is worth keeping, and the instances of its service.
+    pub(super) kept: Option<(KeptLookup<JsonPiece>, usize)>,
 }
 
 impl CachedResponse {
     /// `headers` are added to those that all reads have.
-    pub(super) fn new(service: Option<&str>, revision: Revision, headers: HeaderMap, body: Vec<u8>) -> Self {
+    pub(super) fn new(
+        service: Option<&str>,
+        revision: Revision,
+        headers: HeaderMap,
+        body: SharedBody,
+    ) -> Self {
         let mut reply = with_json(Body::empty());
         Freshness { index: revision.index, last_contact_ms: 0, cached: false }.apply(&mut reply);
         let mut all = std::mem::take(reply.headers_mut());
         all.insert("x-consul-default-acl-policy", HeaderValue::from_static("allow"));
         all.extend(headers);
-        // Without its spare capacity, the body takes as much memory as is counted.
-        let body = Bytes::from(body.into_boxed_slice());
         Self {
             service: service.map(Box::from),
             is_ranked: false,
@@ -71,12 +79,23 @@ impl CachedResponse {
             revision,
             headers: all,
             body,
+            kept: None,
         }
+    }
+
+    fn bytes(&self) -> usize {
+        self.body.len() + self.kept.as_ref().map_or(0, |(_, instances)| instances * KEPT_BYTES)
+    }
+
+    /// The same list, with the instances nearest to `near` first. It must have kept its lookup.
+    pub(super) fn sorted(&self, view: &View, near: &str, pretty: bool) -> Option<Self> {
+        let body = self.body.sorted(&self.kept.as_ref()?.0, view, near, pretty);
+        Some(Self { service: None, headers: self.headers.clone(), body, kept: None, ..*self })
     }
 
     /// The answer to one more request. The body is not copied.
     pub(super) fn reply(&self, view: &View) -> HttpReply {
-        let mut reply = HttpReply::new(Body::from(self.body.clone()));
+        let mut reply = self.body.response();
         *reply.headers_mut() = self.headers.clone();
         let contact = last_contact_ms(view);
         if contact > 0 {
@@ -94,6 +113,8 @@ struct ResponseGenerations {
     newer: BTreeMap<Box<str>, Arc<CachedResponse>>,
     older: BTreeMap<Box<str>, Arc<CachedResponse>>,
     newer_bytes: usize,
+    /// The longest list of instances that `newer` has had.
+    longest_list: usize,
     /// Answers that are being rendered, while requests wait for them.
     next: BTreeMap<ResponseKey, Arc<OnceCell<Arc<CachedResponse>>>>,
 }
@@ -104,17 +125,19 @@ impl ResponseGenerations {
     }
 
     fn keep(&mut self, question: &str, answer: &Arc<CachedResponse>) {
-        let bytes = answer.body.len();
-        if bytes > BYTES_MAX || question.len() > QUESTION_BYTES_MAX {
+        let bytes = answer.bytes();
+        if (bytes > BYTES_MAX && answer.kept.is_none()) || question.len() > QUESTION_BYTES_MAX {
             return;
         }
         if let Some(before) = self.newer.remove(question) {
-            self.newer_bytes -= before.body.len();
+            self.newer_bytes -= before.bytes();
         }
         self.older.remove(question);
-        if self.newer.len() >= ANSWERS_MAX || self.newer_bytes + bytes > BYTES_MAX {
+        let list = if answer.kept.is_some() { bytes } else { 0 };
+        self.longest_list = self.longest_list.max(list);
+        if self.newer.len() >= ANSWERS_MAX || self.newer_bytes + bytes > BYTES_MAX + 2 * self.longest_list {
             self.older = std::mem::take(&mut self.newer);
-            self.newer_bytes = 0;
+            (self.newer_bytes, self.longest_list) = (0, list);
         }
         self.newer_bytes += bytes;
         self.newer.insert(question.into(), Arc::clone(answer));
@@ -148,7 +171,12 @@ impl Rendered {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// The answer to `question` in this state. Calls `render` if no other request has done so.
+    /// The last answer to `question`, which may be outdated.
+    pub(super) fn latest(&self, question: &str) -> Option<Arc<CachedResponse>> {
+        self.lock().find(&without_waiting(question)).cloned()
+    }
+
+    /// The answer to `question` in this state. Awaits `render` if no other request has done so.
     ///
     /// `woken` says that a change has just woken this request, and probably others with the same question.
     pub(super) async fn share(
@@ -156,7 +184,7 @@ impl Rendered {
         question: &str,
         revision: Revision,
         woken: bool,
-        render: impl FnOnce() -> Result<CachedResponse, Failure>,
+        render: impl Future<Output = Result<CachedResponse, Failure>>,
     ) -> Result<Arc<CachedResponse>, Failure> {
         let question = without_waiting(question);
         let part = {
@@ -174,7 +202,7 @@ impl Rendered {
                 // too long for the cache.
                 tokio::task::yield_now().await;
             }
-            let answer = Arc::new(render()?);
+            let answer = Arc::new(render.await?);
             self.lock().keep(&question, &answer);
             Ok(answer)
         };
@@ -253,7 +281,7 @@ mod tests {
     const REVISION: Revision = Revision { index: 7, outputs: 1 };
 
     fn answer(bytes: usize) -> CachedResponse {
-        CachedResponse::new(Some("web"), REVISION, HeaderMap::new(), vec![b' '; bytes])
+        CachedResponse::new(Some("web"), REVISION, HeaderMap::new(), SharedBody::whole(vec![b' '; bytes]))
     }
 
     fn keep(rendered: &Rendered, question: &str, bytes: usize) {
@@ -267,7 +295,7 @@ mod tests {
         bytes: usize,
         count: &AtomicUsize,
     ) -> Arc<CachedResponse> {
-        let render = || {
+        let render = async {
             count.fetch_add(1, Ordering::SeqCst);
             Ok(answer(bytes))
         };

@@ -15,6 +15,7 @@ use super::{
     history, keyring, local_reads, local_writes, metrics, migration, monitor, openapi, origin, queries,
     registrars, routing, shoal, startup, ui, unsupported, watch,
 };
+use crate::view::View;
 use axum::body::Body;
 use http::header::{
     ACCEPT, ALLOW, CACHE_CONTROL, CONTENT_LENGTH, HeaderName, HeaderValue, IF_NONE_MATCH, USER_AGENT,
@@ -248,6 +249,12 @@ pub(super) struct Call {
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 
 impl Call {
+    /// Runs a handler that reads `size` entries, without delaying other requests.
+    async fn list(&self, size: fn(&View) -> usize, handler: fn(&Self) -> HandlerResult) -> HandlerResult {
+        let size = size(&self.app.view.load());
+        self.app.lanes.run(size, || handler(self)).await
+    }
+
     /// Whether the caller asked for indented JSON.
     pub(super) fn pretty(&self) -> bool {
         self.query.has("pretty")
@@ -461,6 +468,7 @@ fn wrong_method(method: &Method, methods: &[Method]) -> HttpReply {
 
 async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
     use crate::model::CheckStatus::{Critical, Passing, Warning};
+    let local = |view: &View| view.local().services.len();
     match endpoint {
         ApiEndpoint::Greeting => Ok(text(StatusCode::OK, "Shoal Agent")),
         ApiEndpoint::RegisterService => local_writes::register_service(call).await,
@@ -473,13 +481,13 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::WarnCheck => local_writes::heartbeat(call, Warning).await,
         ApiEndpoint::FailCheck => local_writes::heartbeat(call, Critical).await,
         ApiEndpoint::UpdateCheck => local_writes::update_check(call).await,
-        ApiEndpoint::LocalServices => local_reads::services(&call),
+        ApiEndpoint::LocalServices => call.list(local, local_reads::services).await,
         ApiEndpoint::LocalService => local_reads::service(&call).await,
-        ApiEndpoint::LocalChecks => local_reads::checks(&call),
+        ApiEndpoint::LocalChecks => call.list(local, local_reads::checks).await,
         ApiEndpoint::LocalHealthById => local_reads::health_by_id(&call),
-        ApiEndpoint::LocalHealthByName => local_reads::health_by_name(&call),
+        ApiEndpoint::LocalHealthByName => call.list(local, local_reads::health_by_name).await,
         ApiEndpoint::Own => agent::own(&call),
-        ApiEndpoint::Members => agent::members(&call),
+        ApiEndpoint::Members => call.list(View::member_count, agent::members).await,
         ApiEndpoint::Version => agent::version(&call),
         ApiEndpoint::Join => agent::join(call).await,
         ApiEndpoint::Leave => agent::leave(call).await,
@@ -500,22 +508,24 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::Leader => agent::leader(&call),
         ApiEndpoint::Peers => agent::peers(&call),
         ApiEndpoint::ShoalStatus => shoal::status(&call),
-        ApiEndpoint::ShoalMembers => shoal::members(&call),
-        ApiEndpoint::ShoalTroubles => shoal::troubles(&call),
-        ApiEndpoint::ShoalWatch => watch::stream(call),
+        ApiEndpoint::ShoalMembers => call.list(View::member_count, shoal::members).await,
+        ApiEndpoint::ShoalTroubles => call.list(View::check_count, shoal::troubles).await,
+        ApiEndpoint::ShoalWatch => Box::pin(watch::stream(call)).await,
         ApiEndpoint::ShoalCallers(listing) => Box::pin(callers::list(&call, listing)).await,
         ApiEndpoint::TemplateServices => Box::pin(recording::keep_template_current(call)).await,
         ApiEndpoint::ShoalChanges => watch::newest_changes(&call),
         ApiEndpoint::ShoalHistory => history::events(&call).await,
         ApiEndpoint::ShoalPastInstances => history::instances(&call).await,
-        ApiEndpoint::ShoalRouting => routing::list(&call),
-        ApiEndpoint::ShoalRtt => coordinate::rtt(&call),
+        ApiEndpoint::ShoalRouting => {
+            call.app.read_instances(Some(call.query.get("service")), || routing::list(&call)).await
+        }
+        ApiEndpoint::ShoalRtt => call.list(View::member_count, coordinate::rtt).await,
         ApiEndpoint::ShoalLinks => clusters::links(&call).await,
         ApiEndpoint::ShoalDoctor => diagnostics::collect(call).await,
         ApiEndpoint::Registrar if call.id == "consul" => super::consul_agent::report(call).await,
         ApiEndpoint::Registrar => registrars::report(&call),
         ApiEndpoint::ShoalMigration => migration::report(&call),
-        ApiEndpoint::ShoalHolders => claims::list(&call),
+        ApiEndpoint::ShoalHolders => call.list(local, claims::list).await,
         ApiEndpoint::Holder if call.method == Method::DELETE => claims::release(call).await,
         ApiEndpoint::Holder => claims::claim(call).await,
         ApiEndpoint::Keyring => keyring::list(&call),
@@ -523,7 +533,7 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::UseKey => keyring::use_key(call).await,
         ApiEndpoint::RemoveKey => keyring::remove(call).await,
         ApiEndpoint::OpenApi => Ok(openapi::document()),
-        ApiEndpoint::Metrics => metrics::prometheus(&call),
+        ApiEndpoint::Metrics => call.list(View::instance_count, metrics::prometheus).await,
         ApiEndpoint::Dashboard => ui::file(&call),
         ApiEndpoint::RedirectToDashboard => Ok(ui::redirect()),
         ApiEndpoint::AgentMetrics => metrics::agent(&call),

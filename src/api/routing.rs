@@ -72,15 +72,23 @@ impl RoutingCache {
     }
 }
 
-/// The instances that lookups treat differently although their health is the same, which no change reports.
-pub(super) fn rerouted(before: &View, after: &View, service: Option<&Folded>) -> Vec<RoutingRow> {
-    let services = match service {
+fn changed_services(before: &View, after: &View, service: Option<&Folded>) -> BTreeSet<Folded> {
+    match service {
         Some(name) if before.ranks_index(name) == after.ranks_index(name) => BTreeSet::new(),
         Some(name) => BTreeSet::from([Folded::clone(name)]),
         None => after.rerouted_since(before),
-    };
+    }
+}
+
+/// The number of instances that [`rerouted`] reads.
+pub(super) fn rerouted_size(before: &View, after: &View, service: Option<&Folded>) -> usize {
+    changed_services(before, after, service).iter().map(|name| after.size_of(name)).sum()
+}
+
+/// The instances that lookups treat differently although their health is the same, which no change reports.
+pub(super) fn rerouted(before: &View, after: &View, service: Option<&Folded>) -> Vec<RoutingRow> {
     let mut rows = Vec::new();
-    for name in services {
+    for name in changed_services(before, after, service) {
         let [old, new] = [before, after].map(|view| view.routing(&name));
         let pairs = pair_instances(&old, &new).filter_map(|(old, new)| old.zip(new));
         let health = |it: &RoutedInstance| it.node.instance_health(&it.instance);

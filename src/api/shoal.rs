@@ -39,6 +39,7 @@ pub(super) fn status(call: &Call) -> HandlerResult {
         "catching_up": status.catching_up,
         "catalog_state": view.catalog_state().as_str(),
         "missing_members": view.missing_members(),
+        "gossip_only_members": Vec::from_iter(view.gossip_only_members()),
         "uptime_s": call.app.started.elapsed().as_secs_f64(),
         "encryption": super::keyring::summary(&view),
         "started_unix_ms": info.started_unix_ms,

@@ -10,6 +10,7 @@ mod coordinates;
 mod dialect;
 mod errors;
 mod events;
+mod large;
 mod openapi;
 mod preference;
 mod shapes;

@@ -75,7 +75,7 @@ struct Watcher {
     _permit: OwnedSemaphorePermit,
 }
 
-pub(super) fn stream(call: Call) -> HandlerResult {
+pub(super) async fn stream(call: Call) -> HandlerResult {
     let permit = call.app.waiter_permit()?;
     let service = Some(call.query.get("service")).filter(|name| !name.is_empty()).map(fold);
     let instances = match call.query.get("snapshot") {
@@ -93,7 +93,7 @@ pub(super) fn stream(call: Call) -> HandlerResult {
         _ => ReadKind::Listing,
     };
     if call.expect_answer(&view, kind).is_ok() {
-        return Ok(open(&call, service, instances, permit));
+        return Ok(open(&call, service, instances, permit).await);
     }
     // An error would end clients that have just started, so the stream opens now, and begins when the catalog is there.
     let comments = stream::unfold(call.app.view.clone(), |view| async move {
@@ -103,7 +103,7 @@ pub(super) fn stream(call: Call) -> HandlerResult {
     let (head, comments) = Sse::new(comments).into_response().into_parts();
     let events = stream::once(async move {
         let has_ended = call.app.view.has_ended_early();
-        if has_ended { Body::empty() } else { open(&call, service, instances, permit).into_body() }
+        if has_ended { Body::empty() } else { open(&call, service, instances, permit).await.into_body() }
     });
     let body = comments.into_data_stream().chain(events.flat_map(Body::into_data_stream));
     let mut reply = HttpReply::from_parts(head, Body::from_stream(body));
@@ -112,13 +112,24 @@ pub(super) fn stream(call: Call) -> HandlerResult {
 }
 
 /// Begins the stream with a snapshot, which has `instances` or only members, or with the changes that the client has missed.
-fn open(call: &Call, service: Option<Folded>, instances: bool, permit: OwnedSemaphorePermit) -> HttpReply {
+async fn open(
+    call: &Call,
+    service: Option<Folded>,
+    instances: bool,
+    permit: OwnedSemaphorePermit,
+) -> HttpReply {
     let topic = service.as_deref().map_or(IndexScope::Changes, IndexScope::ChangesOf);
     let seat = call.app.topics.register(topic, &call.app.view);
     let ranked = service.as_deref().filter(|_| call.query.has("ranks"));
     let ranked = ranked.map(|name| (name, call.app.topics.register(IndexScope::Ranks(name), &call.app.view)));
     let view = call.app.view.load();
-    let ranks = ranked.map(|(name, seat)| (RankWatch::new(&view, name, call.caller.ip()), seat));
+    let ranks = match ranked {
+        Some((name, seat)) => Some((
+            call.app.read_instances(Some(name), || RankWatch::new(&view, name, call.caller.ip())).await,
+            seat,
+        )),
+        None => None,
+    };
     let resume = call
         .headers
         .get("last-event-id")
@@ -203,13 +214,23 @@ impl Watcher {
                 if let Some((record, name)) = self.record.as_ref().zip(service) {
                     record.set_returned(view.service(name).is_some());
                 }
-                let has_new_ranks = ranks.zip(service).is_some_and(|(ranks, name)| ranks.update(&view, name));
+                let has_new_ranks = match ranks.zip(service) {
+                    Some((ranks, name)) if ranks.is_outdated(&view, name) => {
+                        self.app.read_instances(service, || ranks.update(&view, name)).await
+                    }
+                    _ => false,
+                };
                 if newest(&view, service) == self.last {
                     self.ready.extend(has_new_ranks.then(|| ranks_event(self.last, service)));
                     if let Some(before) =
                         self.routed.as_mut().map(|known| std::mem::replace(known, Arc::clone(&view)))
                     {
-                        let rows = routing::rerouted(&before, &view, self.service.as_ref());
+                        let size = routing::rerouted_size(&before, &view, self.service.as_ref());
+                        let rows = self
+                            .app
+                            .lanes
+                            .run(size, || routing::rerouted(&before, &view, self.service.as_ref()))
+                            .await;
                         self.ready
                             .extend(rows.chunks(BATCH_MAX).map(|rows| routing_event(&view, self.last, rows)));
                     }
@@ -226,7 +247,11 @@ impl Watcher {
                 }
                 view
             };
-            self.gather(&view);
+            let size = self
+                .routed
+                .as_ref()
+                .map_or(0, |before| routing::rerouted_size(before, &view, self.service.as_ref()));
+            Arc::clone(&self.app.lanes).run(size, || self.gather(&view)).await;
         }
     }
 

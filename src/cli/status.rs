@@ -21,8 +21,9 @@ const NAMED_MAX: usize = 5;
 #[command(
     after_help = "`shoal info` prints every detail, and `shoal doctor` looks for the causes of problems.\n\
     JSON fields: node, cluster, address, version, started_unix_ms, catching_up, catalog_state, name_held_by,\n\
-    key (null without encryption), members, suspect, failed, services, instances, unavailable (services without a usable\n\
-    instance), local_instances, local_unhealthy, maintenance (the reason, or null).\n\
+    key (null without encryption), members, suspect, failed, gossip_only (members too old for the tree), services,\n\
+    instances, unavailable (services without a usable instance), local_instances, local_unhealthy,\n\
+    maintenance (the reason, or null).\n\
     Exit status 0 whenever the agent responds, unless you pass --ready."
 )]
 pub struct StatusFlags {
@@ -50,6 +51,7 @@ struct AgentSummary {
     members: usize,
     suspect: Vec<String>,
     failed: Vec<String>,
+    gossip_only: Vec<String>,
     services: usize,
     instances: usize,
     unavailable: Vec<String>,
@@ -78,6 +80,8 @@ impl AgentSummary {
             members: members.iter().filter(|it| it.status != MemberStatus::Left).count(),
             suspect: with(MemberStatus::Suspect),
             failed: with(MemberStatus::Failed),
+            gossip_only: serde_json::from_value(status.all["gossip_only_members"].clone())
+                .unwrap_or_default(),
             maintenance: checks.find(|check| check.service_id.is_empty()).map(|check| check.notes),
             ..Self::default()
         };
@@ -126,7 +130,10 @@ impl AgentSummary {
                 "gossip",
                 self.key.as_ref().map_or("not encrypted".to_owned(), |id| format!("encrypted with key {id}")),
             ),
-            ("members", members),
+            (
+                "members",
+                members + &named("too old for the tree, so all changes are gossiped", &self.gossip_only),
+            ),
             ("services", services + &named("without a usable instance", &self.unavailable)),
             ("this host", instances(self.local_instances) + &local),
         ]

@@ -5,6 +5,8 @@
 //! contain none of that. Sockets and child processes have the same test where they are opened.
 
 pub(crate) mod disk;
+#[cfg(feature = "agent")]
+pub(crate) mod lanes;
 pub(crate) mod task;
 
 #[cfg(test)]

@@ -6,6 +6,7 @@
 //! afterwards are abandoned. The routes are defined in [`crate::api`].
 
 mod authority;
+mod backlog;
 mod http2;
 mod parking;
 mod tls;
@@ -17,6 +18,7 @@ use super::error::StartError;
 use crate::api::access::Caller;
 use crate::edge::task;
 use axum::body::{Body, HttpBody as _};
+use backlog::{BacklogShare, ResponseBacklog};
 use futures_util::{StreamExt, stream};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
@@ -140,7 +142,8 @@ impl ApiServer {
         let _inside = runtime.enter();
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
-        let serving = ListenerState { api, places, stop: stop.clone(), tasks: tasks.clone() };
+        let serving =
+            ListenerState { api, places, backlog: Arc::default(), stop: stop.clone(), tasks: tasks.clone() };
         if let Some(unix) = unix {
             tasks.spawn_on(serving.clone().unix(tokio::net::UnixListener::from_std(unix)?), runtime);
         }
@@ -218,6 +221,7 @@ impl Drop for ApiServer {
 #[derive(Clone)]
 struct ListenerState<A> {
     api: A,
+    backlog: Arc<ResponseBacklog>,
     places: ConnectionSlots,
     stop: CancellationToken,
     tasks: TaskTracker,
@@ -230,7 +234,8 @@ impl<A: HttpHandler> ListenerState<A> {
         S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
     {
         let Some(place) = self.places.take() else { return };
-        let served = connection(stream, caller, offer, self.api.clone(), self.stop.clone());
+        let served =
+            connection(stream, caller, offer, self.api.clone(), Arc::clone(&self.backlog), self.stop.clone());
         drop(self.tasks.spawn(task::inherit(async move {
             served.await;
             drop(place);
@@ -240,10 +245,10 @@ impl<A: HttpHandler> ListenerState<A> {
     /// Like [`Self::take`], after a handshake.
     fn take_tls(&self, stream: tokio::net::TcpStream, caller: Caller, tls: Arc<TlsTerminator>) {
         let Some(place) = self.places.take() else { return };
-        let (api, stop) = (self.api.clone(), self.stop.clone());
+        let (api, backlog, stop) = (self.api.clone(), Arc::clone(&self.backlog), self.stop.clone());
         drop(self.tasks.spawn(async move {
             if let Some(stream) = tls.accept(stream, caller).await {
-                connection(stream, caller, Offer::Everything, api, stop).await;
+                connection(stream, caller, Offer::Everything, api, backlog, stop).await;
             }
             drop(place);
         }));
@@ -310,12 +315,14 @@ async fn connection<S>(
     caller: Caller,
     offer: Offer,
     api: impl HttpHandler,
+    backlog: Arc<ResponseBacklog>,
     stop: CancellationToken,
 ) where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
     let mut socket = BufferedSocket::new(stream);
-    let full = socket.full();
+    let full = &socket.full();
+    let share = &BacklogShare::new(&backlog);
     let stop = Arc::new(stop);
     let mut answered = None;
     let has_asked = AtomicBool::new(false);
@@ -334,12 +341,13 @@ async fn connection<S>(
                 waited.is_none().then(|| cut_when_stopped(api.call(request), status, Arc::clone(&stop)));
             let flight = flight.clone();
             async move {
-                match (waited, answer) {
+                let response = match (waited, answer) {
                     (Some(response), _) => Ok(response),
                     (None, Some(answer)) if parkable => flight.answer(answer).await,
                     (None, Some(answer)) => answer.await,
                     (None, None) => Ok(Response::new(Body::empty())),
-                }
+                };
+                response.inspect(|response| share.begin(response, full.load(Ordering::Relaxed)))
             }
         });
         let mut connection = http1::Builder::new().serve_connection(TokioIo::new(socket), service);
@@ -363,12 +371,19 @@ async fn connection<S>(
                     Ok(()) => After::Ended,
                 });
             }
+            if !share.may_stay(full.load(Ordering::Relaxed), cx.waker()) {
+                tracing::warn!(
+                    ?caller,
+                    "closed the connection of a slow reader, because unread responses take too much memory"
+                );
+                return Poll::Ready(After::Ended);
+            }
             if !stopped && stopping.as_mut().poll(cx).is_ready() {
                 stopped = true;
                 Pin::new(&mut connection).graceful_shutdown();
                 cx.waker().wake_by_ref();
             }
-            if stopped { Poll::Pending } else { flight.poll_overdue(&mut timer, &full, cx).map(After::Waits) }
+            if stopped { Poll::Pending } else { flight.poll_overdue(&mut timer, full, cx).map(After::Waits) }
         })
         .await;
         if matches!(after, After::Ended) {
@@ -493,6 +508,21 @@ mod tests {
         let mut text = String::new();
         stream.read_to_string(&mut text).expect("reads to the end");
         text
+    }
+
+    #[test]
+    fn closes_the_oldest_connections_when_too_much_is_unread() {
+        const BYTES: usize = 20 << 20;
+        let served = serve(Router::new().route("/large", get(async || vec![b'x'; BYTES])));
+        let stall = |_| {
+            let mut stream = ask(&served.path, "/large");
+            stream.read_exact(&mut [0]).expect("the response begins");
+            stream
+        };
+        let mut readers: Vec<_> = (0..6).map(stall).collect();
+        readers.reverse();
+        let are_whole: Vec<_> = readers.into_iter().map(|stream| answer(stream).len() > BYTES).collect();
+        assert!(are_whole[..4] == [true; 4] && !are_whole[5], "{are_whole:?}");
     }
 
     #[test]

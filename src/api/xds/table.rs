@@ -173,8 +173,9 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
         let is_last = seats.iter().any(TopicSubscription::is_closed);
         let view = app.view.load();
         let further: Vec<_> = next.iter().map(|next| next.cluster.view.load()).collect();
+        let size = further.iter().chain([&view]).map(|view| view.lookup_size(&request)).sum();
         let Assignment { resource, unusable, has_endpoints } =
-            Assignment::new(&name, &view, further.iter().map(|it| &**it));
+            app.lanes.run(size, || Assignment::new(&name, &view, further.iter().map(|it| &**it))).await;
         let state = view.catalog_state();
         let resource = view.can_answer_lookup(&request).then_some(resource);
         drop((view, further));
