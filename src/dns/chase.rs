@@ -1,15 +1,15 @@
 //! Resolves the host names that some instances have as their address.
 
-use super::endpoints::{ServiceRecords, WantedRecords, request_for};
+use super::endpoints::WantedRecords;
 use super::lookup::{self, Lookup};
 use super::name::QueryName;
 use super::query::rtype;
 use super::responder::DnsContext;
+use super::service::{RECORD_BYTES_MIN, records_to_choose};
 use domain::base::Message;
 use domain::base::iana::Rtype;
 use domain::rdata::{A, Aaaa, Cname};
 use rand::rngs::SmallRng;
-use rand::seq::SliceRandom;
 use std::net::IpAddr;
 
 /// Maximum number of aliases that are followed in the agent's own zone.
@@ -49,37 +49,27 @@ pub(super) fn chase(
     let mut records = Vec::new();
     let mut host: Box<[u8]> = Box::from(host);
     for level in 0..LEVELS_MAX {
-        let Some(mut found) = in_zone(context, &host, wanted) else {
+        let Some(name) = lookup::parse_host(&host, context.options, context.datacenter) else {
             return if level == 0 { HostDefinition::OutsideZone } else { HostDefinition::InZone(records) };
         };
-        found.ips.shuffle(rng);
-        let record =
-            |ip: &IpAddr| Chased { owner: host.clone(), ttl: found.ttl, target: ChaseTarget::Ip(*ip) };
-        records.extend(found.ips.iter().map(record));
-        if !found.ips.is_empty() {
+        let address = |ip, ttl| Chased { owner: host.clone(), ttl, target: ChaseTarget::Ip(ip) };
+        let Lookup::Service { service, tag } = &name else {
+            let ip = address_of(context, &name).filter(|ip| wanted.accepts(*ip));
+            records.extend(ip.map(|ip| address(ip, context.options.node_ttl)));
             break;
-        }
-        let Some(next) = found.hosts.first() else { break };
-        let target = ChaseTarget::Cname(next.clone());
-        records.push(Chased { owner: host, ttl: found.ttl, target });
-        host = next.clone();
+        };
+        context.note_service(service.clone(), tag, "");
+        let Some(found) = context.records_of(service, tag, wanted) else { break };
+        let addresses =
+            found.choose_ips(records_to_choose(context, RECORD_BYTES_MIN), rng, |ip| address(ip, found.ttl));
+        let (true, Some(next)) = (addresses.is_empty(), found.hosts.first()) else {
+            records.extend(addresses);
+            break;
+        };
+        records.push(Chased { owner: host, ttl: found.ttl, target: ChaseTarget::Cname(Box::from(&**next)) });
+        host = Box::from(&**next);
     }
     HostDefinition::InZone(records)
-}
-
-/// Returns the records of a name in the agent's own zone, or `None` if the name is outside of it.
-fn in_zone(context: &DnsContext<'_>, host: &[u8], wanted: WantedRecords) -> Option<ServiceRecords> {
-    let options = context.options;
-    let name = lookup::parse_host(host, options, context.datacenter)?;
-    let mut found = ServiceRecords::default();
-    found.ttl = options.node_ttl;
-    if let Lookup::Service { service, tag } = &name {
-        context.note_service(service.clone(), tag, "");
-        let request = request_for(service, tag, context.scope, options);
-        return Some(ServiceRecords::new(context.view, request, wanted, options).unwrap_or(found));
-    }
-    found.ips.extend(address_of(context, &name).filter(|ip| wanted.accepts(*ip)));
-    Some(found)
 }
 
 /// The address of a name in the agent's own zone that stands for one host.

@@ -1,29 +1,24 @@
-//! Caches the addresses and SRV records of services.
+//! Prepares the addresses and SRV records of a service.
 //!
-//! For each service this module formats the best group of a [lookup](View::lookup), and removes
-//! duplicates. The result is cached as long as the service's change index stays the same; only the
-//! order of the records is random for every response. The cache is limited to [`CACHED_MAX`] services and
-//! [`CACHED_ENDPOINTS_MAX`] endpoints. At the limit it is cleared.
+//! This module formats the best group of a [kept lookup](KeptLookup), and removes duplicates. After a change it formats only the
+//! instances near that change. The order of the records is random for every response.
 
 use super::lookup::{DatacenterLabel, Lookup, parse_host};
 use super::name::{self, NAME_BYTES_MAX};
 use super::options::{Options, Zone};
 use super::packet::NameRef;
 use super::query::rtype;
-use crate::model::ServiceText;
+use super::slots::SlotTable;
+use crate::model::{NodeKey, ServiceText};
 use crate::view::{
-    AddressFamily, FoundInstance, InstanceAddress, LookupRequest, Node, PreferenceScope, View,
+    AddressFamily, FoundInstance, InstanceAddress, KeptLookup, LookupRequest, Node, PreferenceScope, View,
 };
 use rand::RngExt;
 use rand::rngs::SmallRng;
-use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError};
+use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
 
-/// Maximum number of cached services. Each combination of service, tag and kind of query counts.
-const CACHED_MAX: usize = 1_024;
-/// Maximum number of cached endpoints of all services.
-const CACHED_ENDPOINTS_MAX: usize = 100_000;
 /// The longest datacenter name that is used in responses, in bytes of wire format without the root label.
 pub(super) const DATACENTER_BYTES_MAX: usize = 64;
 /// The remaining length for the part of a name that identifies a node, in bytes.
@@ -95,6 +90,11 @@ pub(super) enum Name {
 }
 
 impl Name {
+    pub(super) fn digest(&self) -> u64 {
+        let (Self::InDatacenter(bytes) | Self::Whole(bytes)) = self;
+        xxh3_64(bytes)
+    }
+
     pub(super) fn at(&self, slot: usize) -> NameRef<'_> {
         match self {
             Self::InDatacenter(labels) => NameRef::InDatacenter { labels, slot },
@@ -103,161 +103,184 @@ impl Name {
     }
 }
 
-/// The data of an SRV record.
+/// The data of an SRV record. Those of one node with the same name and port are equal.
 #[derive(Debug)]
 pub(super) struct SrvTarget {
     pub(super) weight: u16,
     pub(super) port: u16,
-    /// The index of its target in [`ServiceRecords::names`].
-    pub(super) name: usize,
+    pub(super) name: Name,
     /// The address of the target, unless the instance has a host name as its address.
     pub(super) ip: Option<IpAddr>,
-    /// The index of its node in [`ServiceRecords::nodes`].
-    pub(super) node: Option<usize>,
+    /// `None` unless its node has tags to send.
+    pub(super) texts: Option<Arc<PreparedNode>>,
+    node: NodeKey,
+    digest: u64,
+}
+
+impl PartialEq for SrvTarget {
+    fn eq(&self, other: &Self) -> bool {
+        (self.node, self.port, &self.name) == (other.node, other.port, &other.name)
+    }
 }
 
 /// The TXT records of a node.
 #[derive(Debug)]
 pub(super) struct PreparedNode {
-    /// The index of the node's name in [`ServiceRecords::names`].
-    pub(super) name: usize,
+    pub(super) name: Name,
     pub(super) texts: Vec<Box<[u8]>>,
+}
+
+/// The records of a few instances, with duplicates.
+#[derive(Debug, Default)]
+struct RecordPiece {
+    is_flapping: bool,
+    has_healthy: bool,
+    has_primary: bool,
+    ips: Vec<IpAddr>,
+    hosts: Vec<Arc<[u8]>>,
+    targets: Vec<SrvTarget>,
+}
+
+impl RecordPiece {
+    fn new(all: &[FoundInstance<'_>], wanted: WantedRecords, view: &View, options: &Options) -> Self {
+        let mut piece = Self {
+            is_flapping: all.iter().any(|found| found.node.flapping),
+            has_healthy: all.iter().any(|found| found.is_usable),
+            has_primary: all.iter().any(|found| found.is_usable && found.instance.record.priority() == 0),
+            ..Self::default()
+        };
+        for found in all.iter().filter(|found| found.is_preferred()) {
+            match RecordTarget::of(found, wanted, view, options) {
+                Some(target) if wanted == WantedRecords::Srv => piece.add_target(found, target, options),
+                Some(RecordTarget::Node(ip) | RecordTarget::Ip(ip)) => piece.ips.push(ip),
+                Some(RecordTarget::Host(host)) => piece.hosts.push(host.into()),
+                None => {}
+            }
+        }
+        piece
+    }
+
+    fn add_target(&mut self, found: &FoundInstance<'_>, target: RecordTarget, options: &Options) {
+        let (node, port) = (found.node, found.record.port);
+        let (name, ip) = match target {
+            RecordTarget::Node(ip) => (node_name(node), Some(ip)),
+            RecordTarget::Ip(ip) => (Name::InDatacenter(addr_labels(ip)), Some(ip)),
+            RecordTarget::Host(host) => (Name::Whole(host), None),
+        };
+        let texts = match self.targets.last() {
+            _ if !options.node_meta_txt || node.record.tags.is_empty() => None,
+            Some(last) if last.node == node.key => last.texts.clone(),
+            _ => node_labels(node.record.name.as_str()).map(|labels| {
+                Arc::new(PreparedNode { name: Name::InDatacenter(labels), texts: node_texts(node) })
+            }),
+        };
+        let digest = xxh3_64_with_seed(&port.to_le_bytes(), name.digest() ^ node.key.0);
+        self.targets.push(SrvTarget { weight: found.weight, port, name, ip, texts, node: node.key, digest });
+    }
 }
 
 /// The prepared response data of a service.
 #[derive(Debug, Default)]
 pub(super) struct ServiceRecords {
-    view_index: u64,
-    lookup_index: u64,
     /// Whether there is a healthy instance, even if none of its addresses is in the response.
     pub(super) has_healthy: bool,
     /// Whether one of them is no standby.
     pub(super) has_primary: bool,
     pub(super) ttl: u32,
-    /// Distinct addresses.
-    pub(super) ips: Vec<IpAddr>,
     /// Distinct host names, of instances that have a host name as their address.
-    pub(super) hosts: Vec<Box<[u8]>>,
-    pub(super) endpoints: Vec<SrvTarget>,
-    pub(super) names: Vec<Name>,
-    pub(super) nodes: Vec<PreparedNode>,
-    /// Indexes into `ips` or `endpoints`, in the order of the last response.
-    order: Vec<u32>,
+    pub(super) hosts: Vec<Arc<[u8]>>,
+    kept: KeptLookup<Arc<RecordPiece>>,
+    pieces: Vec<Arc<RecordPiece>>,
+    /// The distinct addresses or SRV records, in the order of the last response: each as a piece and a place in it.
+    order: Mutex<Vec<(u32, u32)>>,
     /// The number of them that are not on flapping nodes. They come first in every response.
     not_flapping: usize,
 }
 
 impl ServiceRecords {
-    /// Prepares the data from the view. Returns `None` if there is no such service.
-    pub(super) fn new(
+    /// The data for the same request in `view`. For `budget` and `None` see [`KeptLookup::update`].
+    pub(super) fn update(
+        &self,
         view: &View,
         mut request: LookupRequest,
         wanted: WantedRecords,
         options: &Options,
+        budget: usize,
     ) -> Option<Self> {
-        request.services().find_map(|service| view.service(service))?;
         request.family = wanted.family();
-        let result = view.lookup(&request);
-        let mut new = Self {
-            view_index: view.index(),
-            lookup_index: view.lookup_index(&request),
-            has_healthy: result.has_usable,
-            has_primary: result.instances.iter().any(|it| it.is_usable && it.instance.record.priority() == 0),
-            ttl: options.service_ttl.of(&result.service.to_lowercase()),
-            ..Self::default()
+        let kept = self.kept.update(view, &request, budget, |found, _| {
+            Arc::new(RecordPiece::new(found, wanted, view, options))
+        })?;
+        let pieces: Vec<_> = kept.pieces().cloned().collect();
+        let order = match wanted {
+            WantedRecords::Srv => distinct(&pieces, |piece| &piece.targets, |target| target.digest),
+            _ => distinct(
+                &pieces,
+                |piece| &piece.ips,
+                |ip| match ip {
+                    IpAddr::V4(ip) => xxh3_64(&ip.octets()),
+                    IpAddr::V6(ip) => xxh3_64(&ip.octets()),
+                },
+            ),
         };
-        let mut seen = UniqueValues::default();
-        for found in result.preferred() {
-            match RecordTarget::of(&found, wanted, view, options) {
-                Some(target) if wanted == WantedRecords::Srv => {
-                    new.add_endpoint(&mut seen, &found, target, options)
-                }
-                Some(RecordTarget::Node(ip) | RecordTarget::Ip(ip)) => new.add_ip(&mut seen, ip),
-                Some(RecordTarget::Host(host)) => {
-                    new.hosts.extend(seen.hosts.insert(host.clone()).then_some(host))
-                }
-                None => {}
-            }
-            if !found.node.flapping {
-                new.not_flapping = new.ips.len().max(new.endpoints.len());
-            }
-        }
-        let count = new.ips.len().max(new.endpoints.len());
-        new.order = (0..u32::try_from(count).unwrap_or(u32::MAX)).collect();
-        Some(new)
-    }
-
-    fn add_ip(&mut self, seen: &mut UniqueValues, ip: IpAddr) {
-        if seen.ips.insert(ip) {
-            self.ips.push(ip);
-        }
-    }
-
-    fn add_endpoint(
-        &mut self,
-        seen: &mut UniqueValues,
-        found: &FoundInstance<'_>,
-        target: RecordTarget,
-        options: &Options,
-    ) {
-        let (name, ip) = match target {
-            RecordTarget::Node(ip) => (node_name(found.node), Some(ip)),
-            RecordTarget::Ip(ip) => (Name::InDatacenter(addr_labels(ip)), Some(ip)),
-            RecordTarget::Host(host) => (Name::Whole(host), None),
-        };
-        let (name, port) = (self.add_name(seen, name), found.record.port);
-        if !seen.endpoints.insert((Arc::clone(&found.instance.node), name, port)) {
-            return;
-        }
-        let node = options.node_meta_txt.then(|| self.add_node(seen, found.node)).flatten();
-        self.endpoints.push(SrvTarget { weight: found.weight, port, name, ip, node });
-    }
-
-    fn add_name(&mut self, seen: &mut UniqueValues, name: Name) -> usize {
-        *seen.names.entry(name).or_insert_with_key(|name| {
-            self.names.push(name.clone());
-            self.names.len() - 1
+        let hosts = distinct(&pieces, |piece| &piece.hosts, |host| xxh3_64(host)).into_iter();
+        Some(Self {
+            has_healthy: pieces.iter().any(|piece| piece.has_healthy),
+            has_primary: pieces.iter().any(|piece| piece.has_primary),
+            ttl: options.service_ttl.of(&view
+                .services_meant(&request)
+                .next()
+                .unwrap_or_default()
+                .to_lowercase()),
+            hosts: hosts.map(|(piece, at)| Arc::clone(&pieces[piece as usize].hosts[at as usize])).collect(),
+            not_flapping: order.partition_point(|(piece, _)| !pieces[*piece as usize].is_flapping),
+            order: Mutex::new(order),
+            kept,
+            pieces,
         })
     }
 
-    /// Returns the index of a node that has tags.
-    fn add_node(&mut self, seen: &mut UniqueValues, node: &Arc<Node>) -> Option<usize> {
-        if node.record.tags.is_empty() {
-            return None;
-        }
-        let name = self.add_name(seen, Name::InDatacenter(node_labels(node.record.name.as_str())?));
-        let at = *seen.nodes.entry(name).or_insert_with(|| {
-            self.nodes.push(PreparedNode { name, texts: node_texts(node) });
-            self.nodes.len() - 1
-        });
-        Some(at)
+    /// Maps at most `count` random addresses, in random order. The data must not be for SRV records.
+    pub(super) fn choose_ips<T>(
+        &self,
+        count: usize,
+        rng: &mut SmallRng,
+        mut map: impl FnMut(IpAddr) -> T,
+    ) -> Vec<T> {
+        self.choose(count, rng, |piece, at| map(self.pieces[piece].ips[at]))
     }
 
-    /// Moves `count` randomly chosen indexes to the front, in random order.
-    pub(super) fn shuffle(&mut self, count: usize, rng: &mut SmallRng) {
-        let all = self.order.len();
-        // A partial Fisher-Yates shuffle. It starts from the order of the last response.
-        for i in 0..count.min(all) {
-            let end = if i < self.not_flapping { self.not_flapping } else { all };
-            let j = rng.random_range(i..end);
-            self.order.swap(i, j);
-        }
+    /// The same for SRV records.
+    pub(super) fn choose_targets(&self, count: usize, rng: &mut SmallRng) -> Vec<&SrvTarget> {
+        self.choose(count, rng, |piece, at| &self.pieces[piece].targets[at])
     }
 
-    /// Returns the first `count` indexes in the order of the last shuffle.
-    pub(super) fn chosen(&self, count: usize) -> impl Iterator<Item = usize> {
-        self.order.iter().take(count).map(|place| *place as usize)
+    /// A partial Fisher-Yates shuffle. It starts from the order of the last response.
+    fn choose<T>(&self, count: usize, rng: &mut SmallRng, mut get: impl FnMut(usize, usize) -> T) -> Vec<T> {
+        let mut order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let all = order.len();
+        let draw = |at| {
+            let end = if at < self.not_flapping { self.not_flapping } else { all };
+            order.swap(at, rng.random_range(at..end));
+            get(order[at].0 as usize, order[at].1 as usize)
+        };
+        (0..count.min(all)).map(draw).collect()
     }
 }
 
-/// The values that were already added, to remove duplicates.
-#[derive(Default)]
-struct UniqueValues {
-    ips: BTreeSet<IpAddr>,
-    hosts: BTreeSet<Box<[u8]>>,
-    endpoints: BTreeSet<(Arc<Arc<str>>, usize, u16)>,
-    names: BTreeMap<Name, usize>,
-    nodes: BTreeMap<usize, usize>,
+/// Where each value first occurs.
+fn distinct<T: PartialEq>(
+    pieces: &[Arc<RecordPiece>],
+    values: impl Fn(&RecordPiece) -> &[T],
+    digest: impl Fn(&T) -> u64,
+) -> Vec<(u32, u32)> {
+    let count = pieces.iter().map(|piece| values(piece).len()).sum();
+    let (mut seen, mut places) = (SlotTable::new(count), Vec::with_capacity(count));
+    for (number, piece) in (0..).zip(pieces) {
+        let new = (0..).zip(values(piece)).filter(|(_, value)| seen.insert(*value, digest(value)).1);
+        places.extend(new.map(|(at, _)| (number, at)));
+    }
+    places
 }
 
 /// Where the records of an instance lead.
@@ -350,57 +373,6 @@ fn text(key: &str, value: &str) -> Box<[u8]> {
     data.into_boxed_slice()
 }
 
-/// The cached data of services.
-#[derive(Debug, Default)]
-pub(super) struct DnsCache {
-    known: BTreeMap<(WantedRecords, PreferenceScope, String), ServiceRecords>,
-    endpoints: usize,
-    /// The data of the prepared query that was answered last.
-    pub(super) uncached: Option<ServiceRecords>,
-}
-
-impl DnsCache {
-    /// Returns the current data of a service, or `None` if there is no such service.
-    pub(super) fn get(
-        &mut self,
-        view: &View,
-        service: &str,
-        tag: &str,
-        (wanted, scope): (WantedRecords, PreferenceScope),
-        options: &Options,
-    ) -> Option<&mut ServiceRecords> {
-        // Neither part can contain a control character.
-        let key = (wanted, scope, format!("{service}\n{tag}"));
-        let request = || request_for(service, tag, scope, options);
-        let fresh = self.known.get_mut(&key).is_some_and(|known| {
-            if known.view_index != view.index() {
-                if view.lookup_index(&request()) != known.lookup_index {
-                    return false;
-                }
-                known.view_index = view.index();
-            }
-            true
-        });
-        if !fresh {
-            self.remove(&key);
-            let prepared = ServiceRecords::new(view, request(), wanted, options)?;
-            if self.known.len() >= CACHED_MAX || self.endpoints >= CACHED_ENDPOINTS_MAX {
-                self.known.clear();
-                self.endpoints = 0;
-            }
-            self.endpoints += prepared.order.len();
-            self.known.insert(key.clone(), prepared);
-        }
-        self.known.get_mut(&key)
-    }
-
-    fn remove(&mut self, key: &(WantedRecords, PreferenceScope, String)) {
-        if let Some(known) = self.known.remove(key) {
-            self.endpoints -= known.order.len();
-        }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
@@ -428,59 +400,39 @@ mod tests {
         }
     }
 
+    fn ten_records(not_flapping: usize) -> ServiceRecords {
+        ServiceRecords {
+            order: Mutex::new((0..10).map(|at| (0, at)).collect()),
+            not_flapping,
+            ..ServiceRecords::default()
+        }
+    }
+
+    fn choose(records: &ServiceRecords, count: usize, seed: u64) -> Vec<usize> {
+        records.choose(count, &mut SmallRng::seed_from_u64(seed), |_, at| at)
+    }
+
     #[test]
     fn shuffle_is_uniform() {
-        let mut prepared =
-            ServiceRecords { order: (0..10).collect(), not_flapping: 10, ..ServiceRecords::default() };
+        let prepared = ten_records(10);
         let mut firsts = [0_u32; 10];
         for seed in 0..10_000 {
-            let mut rng = SmallRng::seed_from_u64(seed);
-            prepared.shuffle(3, &mut rng);
-            let order: Vec<usize> = prepared.chosen(3).collect();
+            let order = choose(&prepared, 3, seed);
             assert_eq!(order.len(), 3);
             firsts[order[0]] += 1;
         }
         assert!(firsts.iter().all(|n| (850..1_150).contains(n)), "{firsts:?}");
-        let mut all = prepared.order.clone();
+        let mut all = choose(&prepared, 11, 0);
         all.sort_unstable();
         assert_eq!(all, (0..10).collect::<Vec<_>>());
     }
 
     #[test]
     fn endpoints_on_flapping_nodes_come_last() {
-        let mut prepared =
-            ServiceRecords { order: (0..10).collect(), not_flapping: 7, ..ServiceRecords::default() };
+        let prepared = ten_records(7);
         for seed in 0..100 {
-            prepared.shuffle(9, &mut SmallRng::seed_from_u64(seed));
-            assert!(prepared.chosen(7).all(|place| place < 7), "{:?}", prepared.order);
+            let order = choose(&prepared, 9, seed);
+            assert!(order[..7].iter().all(|place| *place < 7), "{order:?}");
         }
-    }
-
-    #[test]
-    fn limits_cached_services() {
-        use crate::dns::tests::world::{World, service};
-        let mut world = World::empty(Options::default());
-        world.node("n1", "127.0.0.1", crate::model::MemberStatus::Alive, &[]);
-        for n in 0..CACHED_MAX + 100 {
-            world.service("n1", service(&format!("s{n}"), &format!("s{n}"), "10.0.0.1", 1));
-        }
-        let (view, mut cache) = (world.view.load(), DnsCache::default());
-        for n in 0..CACHED_MAX + 100 {
-            let name = format!("s{n}");
-            assert!(
-                cache
-                    .get(&view, &name, "", (WantedRecords::Ipv4, PreferenceScope::Zone), &Options::default())
-                    .is_some(),
-                "{name}"
-            );
-            assert!(cache.known.len() <= CACHED_MAX);
-        }
-        assert_eq!(cache.endpoints, cache.known.values().map(|known| known.order.len()).sum::<usize>());
-        assert!(
-            cache
-                .get(&view, "absent", "", (WantedRecords::Ipv4, PreferenceScope::Zone), &Options::default())
-                .is_none()
-        );
-        assert_eq!(cache.known.len(), 100, "absent services are not cached");
     }
 }

@@ -12,6 +12,7 @@
 //!                                          view
 //! ```
 
+mod cache;
 mod chase;
 mod endpoints;
 pub(crate) mod fuzzing;
@@ -25,10 +26,12 @@ mod query;
 mod responder;
 mod reverse;
 mod service;
+mod slots;
 #[cfg(test)]
 mod tests;
 mod zone;
 
+pub(crate) use cache::{DnsCache, OverBudget};
 pub use host::{answer_with, asked_host};
 pub use metrics::{Dropped, Metrics, Outcome};
 pub use options::{Options, ServiceTtl, Soa, Zone};

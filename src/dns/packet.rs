@@ -16,8 +16,8 @@ const CLASS_IN: u16 = 1;
 const HEADER_BYTES: usize = 12;
 /// The last offset to which a compression pointer can refer.
 const POINTER_MAX: usize = 0x3fff;
-/// The minimum size of a record: 2 bytes of name, 10 of header and 4 of data.
-const RECORD_BYTES_MIN: usize = 16;
+/// In the third byte of the header.
+const TC_BIT: u8 = 0x02;
 const OPTION_SUBNET: u16 = 8;
 
 /// A name in a response.
@@ -139,15 +139,6 @@ pub(super) struct NameSlot {
     texts_written: bool,
 }
 
-#[derive(Clone, Copy)]
-struct SectionCounts {
-    answers: usize,
-    authority: bool,
-    glue: bool,
-    extra: bool,
-    truncated: bool,
-}
-
 /// Writes as much of `plan` as the limits permit. Returns whether answers were omitted. `slots` is reusable
 /// working memory.
 pub(super) fn write(
@@ -158,56 +149,11 @@ pub(super) fn write(
     plan: &ResponsePlan<'_>,
     limits: ResponseLimits,
 ) -> bool {
-    let mut writer = PacketWriter { out, slots, query, frame, plan, zone_at: 0, datacenter_at: 0 };
-    let total = plan.answers.len();
-    let counted = total.min(limits.answers);
-    let mut parts = SectionCounts {
-        answers: counted,
-        authority: true,
-        glue: true,
-        extra: counted == total,
-        truncated: false,
-    };
-    // Skip records that certainly do not fit.
-    parts.answers = counted.min(1 + limits.bytes / RECORD_BYTES_MIN);
-    if counted == total && parts.answers == total && writer.write_message(parts) <= limits.bytes {
-        return false;
-    }
-    // First omit additional data that was not requested, then the last answers.
-    parts.extra = false;
-    parts.authority = total == 0;
-    parts.truncated = limits.set_tc && parts.answers < total;
-    let length = writer.write_message(parts);
-    if length <= limits.bytes {
-        return parts.answers < total;
-    }
-    parts.truncated = limits.set_tc;
-    let (mut fits, mut too_long) = (0, parts.answers + 1);
-    let mut next = parts.answers.min(limits.bytes * parts.answers / length.max(1)).max(1);
-    while too_long - fits > 1 {
-        parts.answers = next;
-        if writer.write_message(parts) <= limits.bytes {
-            fits = next
-        } else {
-            too_long = next
-        }
-        next = fits + (too_long - fits).div_ceil(2);
-        next = next.clamp(fits + 1, (too_long - 1).max(fits + 1));
-    }
-    parts.answers = fits;
-    if fits == 0 && total > 0 {
-        // Not even one answer with its address fits. An empty response would mean that there are no records,
-        // so it must have the TC bit.
-        parts.glue = false;
-        parts.answers = 1;
-        if writer.write_message(parts) <= limits.bytes {
-            return total > 1;
-        }
-        parts.answers = 0;
-        parts.truncated = true;
-    }
-    writer.write_message(parts);
-    fits < total
+    out.clear();
+    slots.clear();
+    slots.resize(plan.slots, NameSlot::default());
+    let zone_at = frame.zone_in_name.map_or(0, |at| HEADER_BYTES + at);
+    PacketWriter { out, slots, query, frame, plan, zone_at, datacenter_at: 0 }.write_message(limits)
 }
 
 struct PacketWriter<'w, 'a> {
@@ -221,41 +167,27 @@ struct PacketWriter<'w, 'a> {
 }
 
 impl<'a> PacketWriter<'_, 'a> {
-    /// Writes the complete message again and returns its length.
-    fn write_message(&mut self, parts: SectionCounts) -> usize {
+    /// Writes each record once, and takes back what does not fit: first data that was not requested, then the last answers.
+    fn write_message(&mut self, limits: ResponseLimits) -> bool {
         let (query, plan) = (self.query, self.plan);
+        self.opt();
+        let room = limits.bytes - self.out.len();
         self.out.clear();
-        self.slots.clear();
-        self.slots.resize(plan.slots, NameSlot::default());
-        self.zone_at = self.frame.zone_in_name.map_or(0, |at| HEADER_BYTES + at);
-        self.datacenter_at = 0;
-        self.header(parts.truncated);
+        self.header();
         self.out.extend_from_slice(query.name.wire());
         self.put_u16(query.rtype);
         self.put_u16(query.class);
-        let answers = &plan.answers[..parts.answers];
-        let authority = if parts.authority { &plan.authority[..] } else { &[] };
-        let mut counts = [1, answers.len(), authority.len(), 0];
-        for record in answers.iter().chain(authority) {
-            self.record(record);
-        }
-        if parts.glue {
-            for record in answers.iter().chain(authority) {
-                counts[3] += self.glue(record);
-            }
-            for record in &plan.additional {
-                self.record(record);
-            }
-            counts[3] += plan.additional.len();
-        }
-        if parts.extra {
-            for record in answers {
-                counts[3] += self.texts(record);
-            }
-            for record in &plan.extra {
-                self.record(record);
-            }
-            counts[3] += plan.extra.len();
+
+        let (total, mut glue) = (plan.answers.len(), Vec::new());
+        let (answers, glued) = self.answers(&plan.answers[..total.min(limits.answers)], room, &mut glue);
+        let (answers_end, mut counts) = (self.out.len(), [1, answers, 0, glued]);
+        let further = if answers == total { self.further_sections(&glue, room) } else { None };
+        if let Some(additional) = further {
+            counts[2] = plan.authority.len();
+            counts[3] += additional;
+        } else {
+            self.out.truncate(answers_end);
+            self.out.extend_from_slice(&glue);
         }
         counts[3] += self.opt();
         for (i, count) in counts.into_iter().enumerate() {
@@ -263,15 +195,62 @@ impl<'a> PacketWriter<'_, 'a> {
             let count = u16::try_from(count).unwrap_or(u16::MAX);
             self.out[4 + 2 * i..6 + 2 * i].copy_from_slice(&count.to_be_bytes());
         }
-        self.out.len()
+        // An empty response would mean that there are no records, so it must have the TC bit.
+        let lacks_glue = glued == 0 && plan.answers.first().is_some_and(|first| first.glue.is_some());
+        if (answers < total || lacks_glue) && (limits.set_tc || answers == 0) {
+            self.out[2] |= TC_BIT;
+        }
+        answers < total
     }
 
-    fn header(&mut self, truncated: bool) {
+    /// Writes the answers that fit into `room` with their addresses, which go to `glue`. The first may lack its address. Returns the
+    /// numbers of both.
+    fn answers(&mut self, answers: &[DnsRecord<'a>], room: usize, glue: &mut Vec<u8>) -> (usize, usize) {
+        let mut glued = 0;
+        for (written, record) in answers.iter().enumerate() {
+            let start = self.out.len();
+            self.record(record);
+            let end = self.out.len();
+            // An address record can be moved: it only repeats a name, so no pointer leads into it.
+            let added = self.glue(record);
+            if self.out.len() + glue.len() > room {
+                let stays = written == 0 && end <= room;
+                self.out.truncate(if stays { end } else { start });
+                return (written + usize::from(stays), glued);
+            }
+            if added > 0 {
+                glue.reserve((answers.len() - written) * (self.out.len() - end));
+                glue.extend_from_slice(&self.out[end..]);
+                self.out.truncate(end);
+                glued += added;
+            }
+        }
+        (answers.len(), glued)
+    }
+
+    /// Writes all that follows the answers. Returns the number of additional records besides `glue`, or `None` if they do not fit. A
+    /// negative response always keeps its authority section.
+    fn further_sections(&mut self, glue: &[u8], room: usize) -> Option<usize> {
+        let plan = self.plan;
+        plan.authority.iter().for_each(|record| self.record(record));
+        self.out.extend_from_slice(glue);
+        let glued: usize = plan.authority.iter().map(|record| self.glue(record)).sum();
+        plan.additional.iter().for_each(|record| self.record(record));
+        let (needed, needed_end) = (glued + plan.additional.len(), self.out.len());
+        let texts: usize = plan.answers.iter().map(|record| self.texts(record)).sum();
+        plan.extra.iter().for_each(|record| self.record(record));
+        if self.out.len() <= room {
+            return Some(needed + texts + plan.extra.len());
+        }
+        self.out.truncate(needed_end);
+        plan.answers.is_empty().then_some(needed)
+    }
+
+    fn header(&mut self) {
         let (query, plan) = (self.query, self.plan);
         let bit = |on: bool, n: u16| u16::from(on) << n;
         let flags = 1 << 15
             | bit(plan.authoritative, 10)
-            | bit(truncated, 9)
             | bit(query.recursion_desired, 8)
             | bit(self.frame.recursion_available, 7)
             | bit(query.checking_disabled, 4)

@@ -3,7 +3,8 @@
 //! This module determines the limits of the response and the kind of name. [`super::service`] answers queries
 //! for services, and [`super::zone`] all others.
 
-use super::endpoints::{DATACENTER_BYTES_MAX, DnsCache, request_for};
+use super::cache::{DnsCache, OverBudget};
+use super::endpoints::{DATACENTER_BYTES_MAX, ServiceRecords, WantedRecords, request_for};
 use super::lookup::{self, DatacenterLabel, Lookup};
 use super::metrics::{Dropped, Outcome};
 use super::options::{Options, Zone};
@@ -17,7 +18,7 @@ use domain::base::Message;
 use domain::base::iana;
 use rand::SeedableRng;
 use rand::rngs::SmallRng;
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::net::IpAddr;
 use std::sync::Arc;
 
@@ -106,8 +107,8 @@ pub struct Responder {
     datacenter: DatacenterLabel,
     /// The name of the datacenter in queries, if it is another one.
     asked_as: Option<DatacenterLabel>,
-    /// What to answer, if the name in the query is that of a prepared query.
-    prepared: Option<LookupRequest>,
+    /// What to answer, if the name in the query is that of a prepared query, and its key in the cache.
+    prepared: Option<(LookupRequest, String)>,
     cache: DnsCache,
     slots: Vec<NameSlot>,
     asked_services: Vec<AskedService>,
@@ -131,14 +132,55 @@ pub(super) struct DnsContext<'a> {
     pub(super) query: &'a DnsQuery,
     pub(super) zone: &'a Zone,
     pub(super) datacenter: &'a DatacenterLabel,
-    pub(super) prepared: Option<&'a LookupRequest>,
+    prepared: Option<&'a (LookupRequest, String)>,
     pub(super) resolved: Option<&'a [u8]>,
     pub(super) unix_seconds: u32,
     pub(super) limits: ResponseLimits,
     asked_services: &'a RefCell<Vec<AskedService>>,
+    cache: &'a DnsCache,
+    /// The instances that a lookup may read, or the failure of one that needed more.
+    budget: &'a Cell<Result<usize, OverBudget>>,
 }
 
 impl DnsContext<'_> {
+    /// The records of a service, or `None` if there is no such service.
+    pub(super) fn records_of(
+        &self,
+        service: &str,
+        tag: &str,
+        wanted: WantedRecords,
+    ) -> Option<Arc<ServiceRecords>> {
+        // No name of a cluster or a service contains a control character.
+        let key = [self.view.datacenter(), service, tag].join("\n");
+        self.records(key, wanted, || request_for(service, tag, self.scope, self.options))
+    }
+
+    /// The same for the responder's prepared query.
+    pub(super) fn prepared_records(&self, wanted: WantedRecords) -> Option<Arc<ServiceRecords>> {
+        let (request, key) = self.prepared?;
+        self.records([self.view.datacenter(), key].join("\t"), wanted, || {
+            let mut request = request.clone();
+            request.scope = Some(self.scope);
+            request
+        })
+    }
+
+    fn records(
+        &self,
+        key: String,
+        wanted: WantedRecords,
+        request: impl Fn() -> LookupRequest,
+    ) -> Option<Arc<ServiceRecords>> {
+        let found = self.cache.get(
+            self.view,
+            (wanted, self.scope, key),
+            request,
+            self.options,
+            self.budget.get().ok()?,
+        );
+        found.inspect_err(|over| self.budget.set(Err(*over))).ok()?
+    }
+
     /// Notes that the query looks up the services that these labels may stand for.
     pub(super) fn note_service(&self, service: String, tag: &str, cluster: &str) {
         let mut asked = self.asked_services.borrow_mut();
@@ -202,12 +244,17 @@ impl Responder {
     #[must_use]
     pub fn for_query(self, service: &str) -> Self {
         let request = request_for(service, "", PreferenceScope::Zone, &self.options);
-        self.for_request(request)
+        self.for_request(request, service.to_owned())
     }
 
-    /// The same responder for the name of a prepared query that stands for `request`.
-    pub(crate) fn for_request(self, request: LookupRequest) -> Self {
-        Self { prepared: Some(request), ..self }
+    /// The same responder for the name of a prepared query that stands for `request`. Different queries need different keys.
+    pub(crate) fn for_request(self, request: LookupRequest, key: String) -> Self {
+        Self { prepared: Some((request, key)), ..self }
+    }
+
+    /// The same responder with the cache of others that have the same options.
+    pub(crate) fn sharing(self, cache: &DnsCache) -> Self {
+        Self { cache: cache.clone(), ..self }
     }
 
     /// The request in a message, if it asks for a service.
@@ -228,11 +275,23 @@ impl Responder {
 
     /// Like [`Self::answer`], for a client at this address. It decides whether zones count.
     pub fn answer_to(&mut self, from: Option<IpAddr>, asked: &Asked<'_>, out: &mut Vec<u8>) -> Reply {
+        self.answer_within(usize::MAX, from, asked, out).expect("no service exceeds that budget")
+    }
+
+    /// Like [`Self::answer_to`], unless that means reading more than `budget` instances. `out` is not a response then.
+    pub(crate) fn answer_within(
+        &mut self,
+        budget: usize,
+        from: Option<IpAddr>,
+        asked: &Asked<'_>,
+        out: &mut Vec<u8>,
+    ) -> Result<Reply, OverBudget> {
+        let budget = Cell::new(Ok(budget));
         self.asked_services.clear();
         let asked_services = RefCell::new(std::mem::take(&mut self.asked_services));
-        let reply = self.respond(from, asked, &asked_services, out);
+        let reply = self.respond(from, asked, &asked_services, &budget, out);
         self.asked_services = asked_services.into_inner();
-        reply
+        budget.get().and(Ok(reply))
     }
 
     /// The services that the last query has looked up: those that aliases lead to, and then the one in its name.
@@ -245,6 +304,7 @@ impl Responder {
         from: Option<IpAddr>,
         asked: &Asked<'_>,
         asked_services: &RefCell<Vec<AskedService>>,
+        budget: &Cell<Result<usize, OverBudget>>,
         out: &mut Vec<u8>,
     ) -> Reply {
         out.clear();
@@ -276,6 +336,8 @@ impl Responder {
             unix_seconds: asked.unix_seconds,
             limits,
             asked_services,
+            cache: &self.cache,
+            budget,
         };
         let mut frame = frame_of(&options);
         let mut text = zone::Workspace::default();
@@ -285,7 +347,7 @@ impl Responder {
                 frame.zone = zone.wire();
                 frame.zone_in_name = Some(query.name.start(count));
                 let mut rng = SmallRng::seed_from_u64(asked.seed);
-                in_own_zone(&context, count, &mut self.cache, &mut text, &mut rng)
+                in_own_zone(&context, count, &mut text, &mut rng)
             }
             None => match lookup::parse_reverse(&query.name) {
                 Some(name) => zone::reverse_lookup(&context, name, asked.reverse, &mut text),
@@ -346,7 +408,6 @@ fn frame_of(options: &Options) -> ResponseBase<'_> {
 fn in_own_zone<'a>(
     context: &'a DnsContext<'a>,
     count: usize,
-    cache: &'a mut DnsCache,
     text: &'a mut zone::Workspace,
     rng: &mut SmallRng,
 ) -> Resolution<'a> {
@@ -370,7 +431,7 @@ fn in_own_zone<'a>(
     match asked {
         Lookup::Invalid => in_linked_cluster(context, count, srv),
         Lookup::Query(name) => match (context.prepared, context.view.query(&name)) {
-            (Some(request), _) => super::service::answer_prepared(context, request, cache, text, rng),
+            (Some(_), _) => super::service::answer_prepared(context, text, rng),
             (None, Some(query)) => {
                 context.note_query(name, Some(query));
                 Resolution::Reply(Reply::Query(Arc::clone(query)))
@@ -385,13 +446,13 @@ fn in_own_zone<'a>(
         Lookup::Addr(ip) => Resolution::Plan(zone::address(context, ip)),
         Lookup::Node(name) => Resolution::Plan(zone::node(context, &name, text)),
         Lookup::Service { service, tag } => {
-            let resolution = super::service::answer(context, &service, &tag, cache, text, rng);
+            let resolution = super::service::answer(context, &service, &tag, text, rng);
             context.note_service(service, &tag, "");
             resolution
         }
         Lookup::ServiceBySrv { service, tag } => {
             // The name exists if it has SRV records.
-            let plan = super::service::exists(context, &service, &tag, cache);
+            let plan = super::service::exists(context, &service, &tag);
             Resolution::Plan(zone::negative(context, if plan { Rcode::NoError } else { Rcode::NxDomain }))
         }
     }

@@ -17,6 +17,7 @@ const SERVERS_MAX: usize = 3;
 pub(super) struct Workspace {
     pub(super) names: Vec<Name>,
     pub(super) texts: Vec<Box<[u8]>>,
+    pub(super) records: Option<std::sync::Arc<super::endpoints::ServiceRecords>>,
     pub(super) chased: Vec<super::chase::Chased>,
 }
 

@@ -3,6 +3,8 @@
 //! Agents run on Linux. `other` is for people who develop on another system, such as macOS: it uses the nearest thing
 //! that POSIX has, or says that something is unknown.
 
+#[cfg(feature = "agent")]
+pub(crate) mod batch;
 pub(crate) mod connect;
 
 #[cfg(target_os = "linux")]

@@ -19,7 +19,8 @@ use crate::callers::{
     CallerRecorder, CallerSource, LookupInterface, ObservedLookup, is_defined, query_row_name,
 };
 use crate::clusters::ClusterReader;
-use crate::dns::{AskedService, Metrics, Options, Outcome, Reply, Responder};
+use crate::dns::{Asked, AskedService, DnsCache, Metrics, Options, Outcome, OverBudget, Reply, Responder};
+use crate::edge::lanes::{IN_PLACE_MAX, WorkLanes};
 use crate::edge::task;
 use crate::view::{View, ViewReader};
 use reverse::Names;
@@ -27,7 +28,7 @@ use socket2::{Domain, Protocol, Socket, Type};
 use std::io;
 use std::net::{IpAddr, SocketAddr};
 use std::os::fd::{AsFd, BorrowedFd};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -36,10 +37,8 @@ use tokio_util::task::TaskTracker;
 
 /// Maximum number of queries that cannot be answered from memory, for all clients together.
 const SLOW_MAX: usize = 512;
-/// Maximum number of further queries that wait for the catalog. Those that arrive during a restart come all at once.
+/// Maximum number of further queries that wait for the catalog, or for the records of a large service. They come all at once.
 const HELD_MAX: usize = 4_096;
-/// Number of tasks that receive datagrams. It equals the number of threads of the API's runtime.
-const UDP_TASKS: usize = 2;
 /// Requested size of each UDP socket buffer in bytes.
 const BUFFER_BYTES: usize = 4 << 20;
 /// Number of attempts to find a port that is free for both UDP and TCP, if the system chooses the port.
@@ -115,8 +114,8 @@ struct DnsServerState {
     metrics: Arc<Metrics>,
     recorder: Option<CallerRecorder>,
     names: Names,
-    /// Answers queries over TCP and slow queries. The lock is held for microseconds.
-    responder: Mutex<Responder>,
+    cache: DnsCache,
+    lanes: WorkLanes,
     slow: Arc<Semaphore>,
     held: Arc<Semaphore>,
     tasks: TaskTracker,
@@ -124,6 +123,41 @@ struct DnsServerState {
 }
 
 impl DnsServerState {
+    fn answer_now(
+        &self,
+        responder: &mut Responder,
+        from: IpAddr,
+        asked: &Asked<'_>,
+        out: &mut Vec<u8>,
+    ) -> QuickOutcome {
+        // A delay for everybody is better than a failure.
+        let budget = if self.held.available_permits() > 0 { IN_PLACE_MAX } else { usize::MAX };
+        match responder.answer_within(budget, Some(from), asked, out) {
+            Err(OverBudget(_)) => QuickOutcome::Slow { is_held: true },
+            Ok(Reply::Answer { outcome: Outcome::ServFail, .. })
+                if asked.view.catalog_state().holds_lookups() =>
+            {
+                QuickOutcome::Slow { is_held: true }
+            }
+            Ok(Reply::Answer { rtype, outcome, cut }) => {
+                self.metrics.answered(rtype, outcome, cut);
+                self.record(asked.view, from, responder.asked_services(), outcome);
+                QuickOutcome::Answered
+            }
+            Ok(Reply::Drop(why)) => {
+                self.metrics.dropped(why);
+                QuickOutcome::Dropped
+            }
+            Ok(
+                Reply::Forward { .. }
+                | Reply::Resolve(_)
+                | Reply::Reverse
+                | Reply::Cluster { .. }
+                | Reply::Query(_),
+            ) => QuickOutcome::Slow { is_held: false },
+        }
+    }
+
     /// Records the lookups of a query that has got its response. A name that exists counts as returned, because resolvers
     /// ask for both address families.
     fn record(&self, view: &View, from: IpAddr, asked: &[AskedService], outcome: Outcome) {
@@ -142,15 +176,20 @@ impl DnsServerState {
         }
     }
 
-    fn responder(&self) -> MutexGuard<'_, Responder> {
-        // Its caches are checked before use, so a panic while the lock was held does no harm.
-        self.responder.lock().unwrap_or_else(PoisonError::into_inner)
+    fn responder(&self) -> Responder {
+        Responder::new(Arc::clone(&self.options), &self.datacenter).sharing(&self.cache)
     }
 }
 
-/// Whether `reply` is a failure only because the catalog is on its way, so that the query should wait for it.
-fn awaits_catalog(reply: &Reply, view: &View) -> bool {
-    matches!(reply, Reply::Answer { outcome: Outcome::ServFail, .. }) && view.catalog_state().holds_lookups()
+/// What has become of a query without waiting.
+enum QuickOutcome {
+    /// The response is written, and counted.
+    Answered,
+    Dropped,
+    /// It needs a [`slow::SlowQuery`].
+    Slow {
+        is_held: bool,
+    },
 }
 
 /// The running DNS server.
@@ -177,7 +216,8 @@ impl DnsServer {
         let shared = Arc::new(DnsServerState {
             clusters,
             view,
-            responder: Mutex::new(Responder::new(Arc::clone(&options), &datacenter)),
+            cache: DnsCache::default(),
+            lanes: WorkLanes::default(),
             options,
             datacenter,
             metrics,
@@ -201,10 +241,7 @@ impl DnsServer {
     }
 
     fn serve_udp(&self, shared: &Arc<DnsServerState>, socket: impl udp::QuerySocket) {
-        let socket = Arc::new(socket);
-        for _ in 0..UDP_TASKS {
-            self.tasks.spawn(task::inherit(udp::serve(Arc::clone(shared), Arc::clone(&socket))));
-        }
+        self.tasks.spawn(task::inherit(udp::serve(Arc::clone(shared), Arc::new(socket))));
     }
 
     /// Stops accepting queries, and gives running ones a moment.

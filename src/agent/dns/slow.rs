@@ -1,10 +1,13 @@
-//! Answers queries that need more than the data in memory: those for recursors, those that wait for the catalog, and
-//! reverse lookups with an outdated index.
+//! Answers queries that need more than the data in memory: those for recursors, those that wait for the catalog or for the
+//! records of a large service, and reverse lookups with an outdated index.
 
 use super::{DnsServerState, forward, system};
 use crate::clusters::ANY;
-use crate::dns::{Asked, AskedService, Options, Outcome, Reply, Responder, ServiceTtl, Transport, fits};
+use crate::dns::{
+    Asked, AskedService, Options, Outcome, OverBudget, Reply, Responder, ServiceTtl, Transport, fits,
+};
 use crate::edge;
+use crate::edge::lanes::IN_PLACE_MAX;
 use crate::node::clock;
 use crate::view::{ClusterFailover, LookupRequest, View};
 use std::net::IpAddr;
@@ -120,7 +123,10 @@ impl SlowQuery {
                 // The name of a query ends with that of this cluster, or with none.
                 let responder =
                     Responder::new(options, chosen.view.datacenter()).asked_as(&shared.datacenter);
-                Some(RemoteLookup { view: chosen.view, responder: responder.for_request(request) })
+                Some(RemoteLookup {
+                    view: chosen.view,
+                    responder: responder.for_request(request, format!("{query:?}")),
+                })
             }
             _ => None,
         }
@@ -130,35 +136,32 @@ impl SlowQuery {
         let (shared, transport) = (&self.shared, self.transport);
         let seed = edge::random();
         let (mut reverse, mut resolved): (_, Option<Vec<u8>>) = (None, None);
-        let mut elsewhere: Option<RemoteLookup> = None;
+        let mut elsewhere: Option<Arc<View>> = None;
+        let mut responder = shared.responder();
         let mut asked_services: Vec<AskedService> = Vec::new();
         for _ in 0..STEPS_MAX {
             let mut out = Vec::new();
-            let view = elsewhere.as_ref().map_or_else(|| shared.view.load(), |it| Arc::clone(&it.view));
-            let reply = {
+            let current_view = || elsewhere.clone().unwrap_or_else(|| shared.view.load());
+            let mut attempt = |budget| {
                 let asked = Asked {
                     message: &self.message,
                     transport,
-                    view: &view,
+                    view: &current_view(),
                     reverse: reverse.as_deref(),
                     resolved: resolved.as_deref(),
                     unix_seconds: (clock::unix_millis() / 1_000) as u32,
                     seed,
                 };
-                match &mut elsewhere {
-                    Some(it) => {
-                        let reply = it.responder.answer_to(Some(self.from), &asked, &mut out);
-                        refine(&mut asked_services, it.responder.asked_services());
-                        reply
-                    }
-                    None => {
-                        let mut responder = shared.responder();
-                        let reply = responder.answer_to(Some(self.from), &asked, &mut out);
-                        asked_services = responder.asked_services().to_vec();
-                        reply
-                    }
-                }
+                responder.answer_within(budget, Some(self.from), &asked, &mut out)
             };
+            let reply = match attempt(IN_PLACE_MAX) {
+                Ok(reply) => reply,
+                Err(OverBudget(size)) => shared.lanes.update(size, |budget| attempt(budget).ok()).await,
+            };
+            match elsewhere {
+                Some(_) => refine(&mut asked_services, responder.asked_services()),
+                None => asked_services = responder.asked_services().to_vec(),
+            }
             match reply {
                 Reply::Answer { rtype, outcome, cut } => {
                     shared.metrics.answered(rtype, outcome, cut);
@@ -171,10 +174,13 @@ impl SlowQuery {
                 }
                 Reply::Cluster { .. } | Reply::Query(_) if elsewhere.is_some() => break,
                 Reply::Cluster { .. } | Reply::Query(_) => match self.elsewhere(&reply).await {
-                    Some(found) => elsewhere = Some(found),
+                    Some(RemoteLookup { view, responder: other }) => {
+                        elsewhere = Some(view);
+                        responder = other.sharing(&shared.cache);
+                    }
                     None => break,
                 },
-                Reply::Reverse => reverse = Some(shared.names.of(view).await),
+                Reply::Reverse => reverse = Some(shared.names.of(current_view()).await),
                 Reply::Resolve(question) => {
                     // If the lookup fails, the answer contains only the alias.
                     let answer = if shared.options.recursors.is_empty() {
@@ -197,7 +203,7 @@ impl SlowQuery {
             }
         }
         let mut out = Vec::new();
-        let rtype = shared.responder().fail(&self.message, transport, &mut out);
+        let rtype = responder.fail(&self.message, transport, &mut out);
         shared.metrics.answered(rtype, Outcome::ServFail, false);
         shared.record(&shared.view.load(), self.from, &asked_services, Outcome::ServFail);
         Some(out).filter(|out| !out.is_empty())

@@ -1,8 +1,8 @@
 //! DNS over TCP (RFC 7766). A connection can have several pending queries, which are answered as soon as each
 //! answer is ready.
 
-use super::{DnsServerState, slow};
-use crate::dns::{Asked, Dropped, Reply, Transport};
+use super::{DnsServerState, QuickOutcome, slow};
+use crate::dns::{Asked, Dropped, Transport};
 use crate::edge;
 use crate::node::clock;
 use std::io;
@@ -15,9 +15,10 @@ use tokio::sync::{Semaphore, mpsc};
 
 /// Maximum number of connections. Further ones are closed at once.
 pub(super) const CONNECTIONS_MAX: usize = 256;
-/// Maximum number of pending queries, and of answers that wait to be sent, per connection. At this limit
-/// nothing more is read from the connection.
+/// Maximum number of pending queries per connection. At this limit nothing more is read from the connection.
 pub(super) const IN_FLIGHT_MAX: usize = 32;
+/// The same for answers that are ready. Each can have 64 KiB, so the kernel's buffer is the better place for them.
+const UNSENT_BYTES_MAX: usize = 16 << 10;
 /// A connection without queries is closed after this time.
 const IDLE_MAX: Duration = Duration::from_secs(30);
 /// Time limit for receiving the rest of a query and for sending an answer.
@@ -94,6 +95,8 @@ async fn read(
     answers: mpsc::Sender<Vec<u8>>,
 ) -> io::Result<()> {
     let waiting = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
+    let mut responder = shared.responder();
+    let mut unsent = 0;
     let mut message = Vec::new();
     loop {
         let length = match tokio::time::timeout(IDLE_MAX, reader.read_u16()).await {
@@ -105,7 +108,7 @@ async fn read(
         message.resize(length, 0);
         within(reader.read_exact(&mut message)).await?;
         let mut out = Vec::new();
-        let (reply, is_held) = {
+        let outcome = {
             let view = shared.view.load();
             let asked = Asked {
                 message: &message,
@@ -116,46 +119,45 @@ async fn read(
                 unix_seconds: (clock::unix_millis() / 1_000) as u32,
                 seed: edge::random(),
             };
-            let mut responder = shared.responder();
-            let reply = responder.answer_to(Some(from), &asked, &mut out);
-            let is_held = super::awaits_catalog(&reply, &view);
-            if let Reply::Answer { outcome, .. } = reply
-                && !is_held
-            {
-                shared.record(&view, from, responder.asked_services(), outcome);
-            }
-            (reply, is_held)
+            shared.answer_now(&mut responder, from, &asked, &mut out)
         };
-        match reply {
-            Reply::Answer { rtype, outcome, cut } if !is_held => shared.metrics.answered(rtype, outcome, cut),
-            Reply::Drop(why) => {
-                // The client does not speak DNS.
-                shared.metrics.dropped(why);
-                return Ok(());
-            }
-            Reply::Answer { .. }
-            | Reply::Forward { .. }
-            | Reply::Resolve(_)
-            | Reply::Reverse
-            | Reply::Cluster { .. }
-            | Reply::Query(_) => {
+        match outcome {
+            QuickOutcome::Answered => {}
+            // The client does not speak DNS.
+            QuickOutcome::Dropped => return Ok(()),
+            QuickOutcome::Slow { is_held } => {
                 let Ok(place) = Arc::clone(&waiting).acquire_owned().await else { return Ok(()) };
-                if let Some(job) = slow::SlowQuery::new(shared, from, &message, Transport::Tcp, is_held) {
-                    let answers = answers.clone();
-                    shared.tasks.spawn(async move {
-                        let _place = place;
-                        if let Some(out) = job.answer().await {
-                            // Ignore a connection that is closed.
-                            let _ = answers.send(out).await;
+                match slow::SlowQuery::new(shared, from, &message, Transport::Tcp, is_held) {
+                    // Further queries would wait for the same records, and their answers would all be ready at once.
+                    Some(job) if is_held && !shared.view.load().catalog_state().holds_lookups() => {
+                        match job.answer().await {
+                            Some(answer) => out = answer,
+                            None => return Ok(()),
                         }
-                    });
-                    continue;
+                    }
+                    Some(job) => {
+                        let answers = answers.clone();
+                        shared.tasks.spawn(async move {
+                            let _place = place;
+                            if let Some(out) = job.answer().await {
+                                // Ignore a connection that is closed.
+                                let _ = answers.send(out).await;
+                            }
+                        });
+                        continue;
+                    }
+                    None => slow::refuse(shared, &message, Transport::Tcp, &mut out),
                 }
-                slow::refuse(shared, &message, Transport::Tcp, &mut out);
             }
         }
+        unsent += out.len();
         if answers.send(out).await.is_err() {
             return Ok(());
+        }
+        if unsent >= UNSENT_BYTES_MAX {
+            // The channel is empty once the writer has got rid of all earlier answers.
+            drop(answers.reserve_many(IN_FLIGHT_MAX).await);
+            unsent = 0;
         }
     }
 }
@@ -166,7 +168,9 @@ async fn write(mut writer: OwnedWriteHalf, mut answers: mpsc::Receiver<Vec<u8>>)
     while let Some(answer) = answers.recv().await {
         framed.clear();
         frame(&mut framed, &answer);
-        while let Ok(more) = answers.try_recv() {
+        while framed.len() < UNSENT_BYTES_MAX
+            && let Ok(more) = answers.try_recv()
+        {
             frame(&mut framed, &more);
         }
         within(writer.write_all(&framed)).await?;

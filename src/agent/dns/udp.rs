@@ -1,30 +1,32 @@
 //! DNS over UDP.
 //!
-//! Each task has its own buffer and its own responder with caches. Queries that can be answered from memory
-//! are answered in place, in batches that share one view. Other queries are answered in separate tasks.
+//! One task receives, answers and sends in batches, each with one view. A second task would be woken for the same datagrams.
+//! Queries that have to wait get tasks of their own.
 
-use super::{DnsServerState, awaits_catalog, slow};
-use crate::dns::{Asked, Dropped, Reply, Responder, Transport};
+use super::{DnsServerState, QuickOutcome, slow};
+use crate::dns::{Asked, Dropped, Transport};
 use crate::edge::{self, task};
 use crate::node::clock;
+use crate::os::batch;
 use rand::rngs::SmallRng;
 use rand::{RngExt, SeedableRng};
-use socket2::SockRef;
 use std::io;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::net::UdpSocket;
 
 /// Maximum number of datagrams that are answered before other tasks run.
-const BATCH_MAX: usize = 64;
+const BATCH_MAX: usize = 32;
 /// Maximum size of a query in bytes. Real queries are shorter.
 const QUERY_BYTES_MAX: usize = 4_096;
 
 /// The socket at which queries arrive.
 pub(super) trait QuerySocket: Send + Sync + 'static {
     fn has_query(&self) -> impl Future<Output = io::Result<()>> + Send;
-    fn take_query(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)>;
-    fn respond(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()>;
+    /// See [`batch::receive`]. Queries that came before an error count.
+    fn take_queries(&self, buffer: &mut [u8], queries: &mut Vec<(usize, SocketAddr)>) -> io::Result<()>;
+    /// See [`batch::send`].
+    fn respond(&self, responses: &[(Vec<u8>, SocketAddr)]) -> io::Result<usize>;
 }
 
 impl QuerySocket for UdpSocket {
@@ -32,13 +34,12 @@ impl QuerySocket for UdpSocket {
         self.readable().await
     }
 
-    fn take_query(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-        self.try_recv_from(buffer)
+    fn take_queries(&self, buffer: &mut [u8], queries: &mut Vec<(usize, SocketAddr)>) -> io::Result<()> {
+        batch::receive(self, buffer, QUERY_BYTES_MAX, queries)
     }
 
-    fn respond(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
-        // Call the kernel directly: if the buffer is full, the answer is lost, as in any network.
-        SockRef::from(self).send_to(bytes, &to.into()).map(drop)
+    fn respond(&self, responses: &[(Vec<u8>, SocketAddr)]) -> io::Result<usize> {
+        batch::send(self, responses)
     }
 }
 
@@ -49,24 +50,27 @@ impl QuerySocket for crate::virtual_time::SimulatedSocket {
         Ok(())
     }
 
-    fn take_query(&self, buffer: &mut [u8]) -> io::Result<(usize, SocketAddr)> {
-        self.receive(buffer).ok_or(io::ErrorKind::WouldBlock.into())
+    fn take_queries(&self, buffer: &mut [u8], queries: &mut Vec<(usize, SocketAddr)>) -> io::Result<()> {
+        queries.extend(buffer.chunks_mut(QUERY_BYTES_MAX).map_while(|part| self.receive(part)));
+        Ok(())
     }
 
-    fn respond(&self, to: SocketAddr, bytes: &[u8]) -> io::Result<()> {
-        self.send(to, bytes);
-        Ok(())
+    fn respond(&self, responses: &[(Vec<u8>, SocketAddr)]) -> io::Result<usize> {
+        responses.iter().for_each(|(bytes, to)| self.send(*to, bytes));
+        Ok(responses.len())
     }
 }
 
 /// Answers queries until the agent ends.
 pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<impl QuerySocket>) {
-    let mut responder = Responder::new(Arc::clone(&shared.options), &shared.datacenter);
+    let mut responder = shared.responder();
     let mut rng = SmallRng::seed_from_u64(edge::random());
-    let (mut buffer, mut out) = (vec![0; QUERY_BYTES_MAX], Vec::with_capacity(QUERY_BYTES_MAX));
+    let (mut buffer, mut queries) = (vec![0; BATCH_MAX * QUERY_BYTES_MAX], Vec::new());
+    let mut responses = vec![(Vec::new(), SocketAddr::from(([0; 4], 0))); BATCH_MAX];
+    let mut stopped = std::pin::pin!(shared.stop.cancelled());
     loop {
         let ready = task::select! {
-            () = shared.stop.cancelled() => return,
+            () = &mut stopped => return,
             ready = socket.has_query() => ready,
         };
         if let Err(error) = ready {
@@ -74,19 +78,18 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<impl QuerySoc
             tracing::debug!(%error, "the runtime of the DNS socket is shutting down");
             return;
         }
+        queries.clear();
+        if let Err(error) = socket.take_queries(&mut buffer, &mut queries)
+            && error.kind() != io::ErrorKind::WouldBlock
+        {
+            tracing::trace!(%error, "cannot receive a query");
+        }
         let view = shared.view.load();
         let unix_seconds = (clock::unix_millis() / 1_000) as u32;
-        for _ in 0..BATCH_MAX {
-            let (length, from) = match socket.take_query(&mut buffer) {
-                Ok(received) => received,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                Err(error) => {
-                    tracing::trace!(%error, "cannot receive a query");
-                    continue;
-                }
-            };
+        let mut answered = 0;
+        for (&(length, from), part) in queries.iter().zip(buffer.chunks(QUERY_BYTES_MAX)) {
             let asked = Asked {
-                message: &buffer[..length],
+                message: &part[..length],
                 transport: Transport::Udp,
                 view: &view,
                 reverse: None,
@@ -94,24 +97,20 @@ pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<impl QuerySoc
                 unix_seconds,
                 seed: rng.random(),
             };
-            match responder.answer_to(Some(from.ip()), &asked, &mut out) {
-                reply if awaits_catalog(&reply, &view) => later(&shared, &socket, asked.message, from, true),
-                Reply::Answer { rtype, outcome, cut } => {
-                    send(&shared, &socket, from, &out);
-                    shared.metrics.answered(rtype, outcome, cut);
-                    shared.record(&view, from.ip(), responder.asked_services(), outcome);
-                }
-                Reply::Drop(why) => shared.metrics.dropped(why),
-                Reply::Forward { .. }
-                | Reply::Resolve(_)
-                | Reply::Reverse
-                | Reply::Cluster { .. }
-                | Reply::Query(_) => {
-                    later(&shared, &socket, asked.message, from, false);
-                }
+            let (out, to) = &mut responses[answered];
+            *to = from;
+            match shared.answer_now(&mut responder, from.ip(), &asked, out) {
+                QuickOutcome::Answered => answered += 1,
+                QuickOutcome::Dropped => {}
+                QuickOutcome::Slow { is_held } => later(&shared, &socket, asked.message, from, is_held),
             }
         }
-        tokio::task::yield_now().await;
+        send(&shared, &socket, &responses[..answered]);
+        if queries.len() == BATCH_MAX {
+            tokio::task::yield_now().await;
+        } else {
+            tokio::task::coop::consume_budget().await;
+        }
     }
 }
 
@@ -126,22 +125,26 @@ fn later(
     let Some(job) = slow::SlowQuery::new(shared, from.ip(), message, Transport::Udp, is_held) else {
         let mut out = Vec::new();
         slow::refuse(shared, message, Transport::Udp, &mut out);
-        send(shared, socket, from, &out);
+        send(shared, socket, &[(out, from)]);
         return;
     };
     let (shared, socket) = (Arc::clone(shared), Arc::clone(socket));
     let tasks = shared.tasks.clone();
     tasks.spawn(task::inherit(async move {
         if let Some(out) = job.answer().await {
-            send(&shared, &socket, from, &out);
+            send(&shared, &socket, &[(out, from)]);
         }
     }));
 }
 
-/// Sends an answer. If that fails, the answer is lost.
-fn send(shared: &DnsServerState, socket: &Arc<impl QuerySocket>, to: SocketAddr, bytes: &[u8]) {
-    if let Err(error) = socket.respond(to, bytes) {
-        shared.metrics.dropped(Dropped::Unsent);
-        tracing::debug!(%to, %error, "cannot send an answer");
+/// A response that cannot be sent is lost, as in any network.
+fn send(shared: &DnsServerState, socket: &Arc<impl QuerySocket>, mut responses: &[(Vec<u8>, SocketAddr)]) {
+    while let Some((_, to)) = responses.first() {
+        let done = socket.respond(responses).unwrap_or_else(|error| {
+            shared.metrics.dropped(Dropped::Unsent);
+            tracing::debug!(%to, %error, "cannot send an answer");
+            1
+        });
+        responses = &responses[done.max(1)..];
     }
 }
