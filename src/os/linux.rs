@@ -12,7 +12,7 @@ use nix::sys::socket::{
 use nix::unistd::Pid;
 use std::collections::BTreeSet;
 use std::fs;
-use std::io::{self, IoSliceMut};
+use std::io::{self, BufRead, BufReader, IoSliceMut};
 use std::net::{IpAddr, Ipv6Addr, SocketAddr};
 use std::os::fd::{AsFd, AsRawFd};
 use std::os::linux::net::SocketAddrExt;
@@ -152,20 +152,28 @@ pub(crate) fn listens_anywhere(root: Pid) -> bool {
 }
 
 fn has_listener(root: Pid, port: Option<u16>) -> bool {
-    let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].into_iter().filter_map(read);
-    let links: Vec<String> = tables.flat_map(|table| parse_listeners(&table, port)).collect();
-    super::family_of(root).iter().any(|process| has_open(Path::new(&format!("/proc/{process}")), &links))
+    let tables = ["/proc/self/net/tcp", "/proc/self/net/tcp6"].into_iter().flat_map(fs::File::open);
+    let links: Vec<String> = tables.flat_map(|table| read_listeners(BufReader::new(table), port)).collect();
+    let owns_one = |process: &Pid| has_open(Path::new(&format!("/proc/{process}")), &links);
+    !links.is_empty() && super::family_of(root).iter().any(owns_one)
 }
 
 /// The listening sockets at a port or at all (proc_net_tcp), as they appear among the open files of a process.
-fn parse_listeners(table: &str, port: Option<u16>) -> Vec<String> {
+///
+/// The kernel lists them before the connections, which can take seconds to read on a busy host.
+fn read_listeners(table: impl BufRead, port: Option<u16>) -> Vec<String> {
     let end = port.map(|port| format!(":{port:04X}")).unwrap_or_default();
-    let parse = |line: &str| {
-        let columns: Vec<&str> = line.split_whitespace().collect();
-        let (own, state, inode) = (columns.get(1)?, columns.get(3)?, columns.get(9)?);
-        (own.ends_with(&end) && *state == "0A").then(|| format!("socket:[{inode}]"))
-    };
-    table.lines().skip(1).filter_map(parse).collect()
+    let mut links = Vec::new();
+    for line in table.lines().skip(1).map_while(Result::ok) {
+        match line.split_whitespace().collect::<Vec<_>>()[..] {
+            [_, _, peer, ..] if !peer.ends_with(":0000") => break,
+            [_, own, _, "0A", _, _, _, _, _, inode, ..] if own.ends_with(&end) => {
+                links.push(format!("socket:[{inode}]"))
+            }
+            _ => {}
+        }
+    }
+    links
 }
 
 /// Describes the process that uses a UDP port.
@@ -367,6 +375,19 @@ pub(crate) fn trusted_certificates() -> (Vec<rustls::pki_types::CertificateDer<'
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn search_for_listeners_does_not_read_the_connections() {
+        let row =
+            |own, peer, state, inode| format!("0: 0100007F:{own} {peer} {state} 0:0 00:0 0 0 0 {inode} 1\n");
+        let listeners = row("0016", "00000000:0000", "0A", 7) + &row("0050", "00000000:0000", "0A", 8);
+        let connection = row("0050", "0100007F:9C4C", "01", 9);
+        let table = format!("header\n{listeners}{}", connection.repeat(100));
+        let mut unread = table.as_bytes();
+        assert_eq!(read_listeners(&mut unread, Some(80)), ["socket:[8]"]);
+        assert_eq!(unread.len(), 99 * connection.len());
+        assert_eq!(read_listeners(table.as_bytes(), None), ["socket:[7]", "socket:[8]"]);
+    }
     use std::sync::atomic::{AtomicBool, Ordering};
 
     #[test]
