@@ -61,13 +61,15 @@ impl TailCase {
         let random = &mut SmallRng::seed_from_u64(seed);
         Self {
             hosts: random.random_range(6..100),
-            distance: *[0, 0, 10, 40].choose(random).unwrap(),
+            distance: *[0, 0, 10, 40].choose(random).expect("there are choices"),
             has_zones: random.random_bool(0.7),
-            loss: *[0.0, 0.01, 0.05].choose(random).unwrap(),
-            fault: *[TailFault::None, Pauses, SlowHosts, DeadHosts, BrokenLink].choose(random).unwrap(),
+            loss: *[0.0, 0.01, 0.05].choose(random).expect("there are choices"),
+            fault: *[TailFault::None, Pauses, SlowHosts, DeadHosts, BrokenLink]
+                .choose(random)
+                .expect("there are choices"),
             load: *[TailLoad::Single, TailLoad::Single, TailLoad::Burst, TailLoad::LargeRecord]
                 .choose(random)
-                .unwrap(),
+                .expect("there are choices"),
         }
     }
 
@@ -138,7 +140,7 @@ impl TailCase {
             world.run_for(ms(3));
             world.command(owners[0], &register(&format!("small{number}"))).expect("it runs");
         }
-        let entry = EntryKey::Service(InstanceId::new(id).unwrap());
+        let entry = EntryKey::Service(InstanceId::new(id).expect("a valid ID"));
         while let Some((host, owner)) = waiting.pop() {
             while world.agent(host).expect("it runs").entry(owner, &entry).is_none() {
                 assert!(world.now().since(began) < secs(60), "{self:?}\nreplay: {}", world.replay());

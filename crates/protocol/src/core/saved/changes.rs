@@ -31,7 +31,7 @@ struct SavedNode {
     numbered_in: Option<Generation>,
 }
 
-/// See the [module documentation](self).
+/// The members and entries that have changed since the catalog was last saved.
 #[derive(Debug, Default)]
 pub struct UnsavedChanges {
     saved: BTreeMap<NodeKey, SavedNode>,
