@@ -26,6 +26,7 @@ AGENTS = 5
 MANY = 300
 # Agents compare what they know, and repair it, more often than this.
 QUIET_S = 3.0
+WITHOUT_TREES = ("0.1.", "0.2.0")
 
 
 class Services:
@@ -142,6 +143,17 @@ class Cluster:
 
         poll(f"all agents show {text.strip()}", agree)
 
+    def check_gossip_only(self, agent: Agent) -> None:
+        """Checks that an agent of the new version names the members that switch the tree off."""
+
+        def names_them() -> bool:
+            members = agent.get("/v1/shoal/members")
+            old = {member["name"] for member in members if member["version"].startswith(WITHOUT_TREES)}
+            named = set(agent.get("/v1/shoal/status")["gossip_only_members"])
+            return named == old and f"shoal_members_gossip_only {len(old)}\n" in agent.get_text("/metrics")
+
+        poll("the status and the gauge show the members without trees", names_them)
+
     def settle(self) -> None:
         """Waits until all agents show everything that was done."""
         settle(list(self._watchers.values()), self._expected, self._faults)
@@ -239,6 +251,8 @@ def upgrade(new: Path, old: Path, work: Path) -> str:
                 cluster.remove_many()
             for number, agent in enumerate(cluster.agents, 1):
                 cluster.replace(agent, program)
+                if program == new:
+                    cluster.check_gossip_only(agent)
                 print(f"{direction}: {number} of {AGENTS} agents", flush=True)
                 if number == AGENTS // 2:
                     cluster.change_key()
