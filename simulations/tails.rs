@@ -13,8 +13,6 @@ use shoal::sim::scenario::cluster;
 use shoal::sim::{Conditions, GroupLatency, HostId, Impairment, Latency, Links, World};
 use std::time::Duration;
 
-const CHANGES: usize = 20;
-
 #[derive(Debug, Clone, Copy, PartialEq)]
 enum TailFault {
     None,
@@ -38,6 +36,9 @@ enum TailLoad {
 #[derive(Debug, Clone, Copy)]
 struct TailCase {
     hosts: usize,
+    changes: usize,
+    /// How many of the slowest changes do not count.
+    outliers: usize,
     /// The latency between the three sites, in milliseconds.
     distance: u64,
     has_zones: bool,
@@ -49,6 +50,8 @@ struct TailCase {
 impl TailCase {
     const CALM: Self = Self {
         hosts: 99,
+        changes: 20,
+        outliers: 2,
         distance: 0,
         has_zones: true,
         loss: 0.0,
@@ -70,6 +73,7 @@ impl TailCase {
             load: *[TailLoad::Single, TailLoad::Single, TailLoad::Burst, TailLoad::LargeRecord]
                 .choose(random)
                 .expect("there are choices"),
+            ..Self::CALM
         }
     }
 
@@ -97,13 +101,13 @@ impl TailCase {
         (world, hosts)
     }
 
-    /// The time in which nine of ten changes reach the last healthy host, and the datagrams for each agent and change.
+    /// The time in which the changes reach the last healthy host, and the datagrams for each agent and change.
     fn measure(self, seed: u64, uses_tree: bool) -> (Duration, f64) {
         let (mut world, mut healthy) = self.build(seed, uses_tree);
         let sent = |world: &World| world.hosts().map(|host| world.traffic(host).datagrams_sent).sum::<u64>();
         let (before, faulty) = (sent(&world), healthy.split_off(self.hosts - self.hosts.div_ceil(10)));
         let mut times = Vec::new();
-        for number in 0..CHANGES {
+        for number in 0..self.changes {
             for &host in &faulty {
                 match self.fault {
                     TailFault::Pauses if number % 7 == 0 => world.pause(host),
@@ -117,7 +121,10 @@ impl TailCase {
             world.run_for(ms(if self.load == TailLoad::Burst { 200 } else { 30 }));
         }
         times.sort_unstable();
-        (times[CHANGES * 9 / 10 - 1], (sent(&world) - before) as f64 / (CHANGES * self.hosts) as f64)
+        (
+            times[self.changes - 1 - self.outliers],
+            (sent(&world) - before) as f64 / (self.changes * self.hosts) as f64,
+        )
     }
 
     /// Returns when the last of `hosts` had the change.
@@ -170,6 +177,17 @@ fn lossy_wan_needs_neither_retries_nor_many_datagrams() {
         println!("{tail:?}, {datagrams:.2} datagrams with the probes");
         assert!(tail < ms(100) && datagrams <= 4.0, "{tail:?}, {datagrams}");
     });
+}
+
+#[test]
+fn bad_luck_on_a_lossy_wan_rarely_costs_a_detour_or_much_gossip() {
+    let case = TailCase { distance: 40, loss: 0.05, changes: 100, outliers: 0, ..TailCase::CALM };
+    let (mut tails, datagrams): (Vec<_>, Vec<_>) = (1..=9).map(|seed| case.measure(seed, true)).unzip();
+    println!("{tails:?}, {datagrams:.2?} datagrams with the probes");
+    tails.sort_unstable();
+    // Gossip needs three hops between the sites.
+    assert!(tails[tails.len() / 2] < ms(120), "{tails:?}");
+    assert!(datagrams.iter().sum::<f64>() / datagrams.len() as f64 <= 4.0, "{datagrams:?}");
 }
 
 #[test]

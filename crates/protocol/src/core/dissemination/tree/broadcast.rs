@@ -106,6 +106,11 @@ impl Broadcast {
         self.open.is_empty() || self.has_failed
     }
 
+    /// Whether several parts have failed twice, or the only one. A single part among many may just be unlucky.
+    pub(super) fn has_met_a_fault(&self) -> bool {
+        self.failed_twice >= self.parts.min(2)
+    }
+
     /// Whether a part is still in its quick attempts.
     pub(super) fn awaits_first_acks(&self) -> bool {
         self.open.iter().any(|part| part.attempts <= QUICK_ATTEMPTS)
@@ -196,9 +201,9 @@ impl Broadcast {
         let zone = members.first()?.zone;
         let draw =
             xxhash_rust::xxh3::xxh3_64_with_seed(&part.range.first.key.0.to_le_bytes(), self.id) as usize;
+        let own_zone = cx.relays.position_of(cx.own).map(|own| own.zone);
         let turn = part.attempts + part.copies;
         if part.copies + HELPED_COPIES >= ZONE_COPIES && part.copies_left > 0 {
-            let own_zone = cx.relays.position_of(cx.own).map(|own| own.zone);
             let third = rotated(cx.relays.all(), draw).filter(|member| {
                 Some(member.zone) != own_zone && !contains(part.range, *member) && is_alive(*member, cx.peers)
             });
@@ -216,8 +221,9 @@ impl Broadcast {
             let among = cx.relays.within(if is_near { zone_range(zone) } else { EVERYBODY });
             rotated(among, draw).filter(is_helper).cycle().nth(part.attempts)
         };
-        // Firewalls treat the hosts of a zone alike, so helpers in the part's zone and outside it take turns.
-        let is_near = part.attempts.is_multiple_of(2);
+        // Firewalls treat the hosts of a zone alike, so helpers in the part's zone and outside it take turns. But when
+        // several members of this zone fail, that is more likely bad luck, for which a detour is too slow.
+        let is_near = part.attempts.is_multiple_of(2) || (own_zone == Some(zone) && members.len() > 1);
         let helper =
             (!DIRECT_ATTEMPTS.contains(&part.attempts)).then(|| helper(is_near).or_else(|| helper(!is_near)));
         // Helpers choose different members.

@@ -303,8 +303,10 @@ impl Tree {
         broadcast.send_due(cx, |to, members| {
             self.branches.take(BRANCHES, now).then(|| {
                 self.records_sent += records;
-                let unmeasured = if Some(to.zone) == own_zone { TIMEOUT_MIN } else { far };
-                let timeout = self.timeouts.get(to.zone).unwrap_or(unmeasured);
+                // The next attempt within this zone does not wait for a helper in another.
+                let home = own_zone.filter(|zone| to.zone == *zone || members[0].zone == *zone);
+                let unmeasured = if home.is_some() { TIMEOUT_MIN } else { far };
+                let timeout = self.timeouts.get(home.unwrap_or(to.zone)).unwrap_or(unmeasured);
                 // A member may be much slower than its zone. Only that member itself may wait for it.
                 match members {
                     [only] if *only == to => timeout.max(peers.rtt(to.key).unwrap_or_default() * 2),
@@ -313,7 +315,9 @@ impl Tree {
             })
         });
         if broadcast.has_failed {
-            self.hedges_until = now + HEDGE_FOR;
+            if broadcast.has_met_a_fault() {
+                self.hedges_until = now + HEDGE_FOR;
+            }
             self.gossip(broadcast.records, cx);
         } else if !broadcast.is_over() {
             self.open.push(broadcast);
