@@ -16,7 +16,7 @@ struct SavedFile {
 
 fn entries(agent: &Agent) -> BTreeMap<(NodeKey, EntryKey), PackedEntry> {
     let keys = (2..=3).map(key).flat_map(|owner| agent.entry_keys(owner).map(move |entry| (owner, entry)));
-    keys.map(|key| (key.clone(), agent.packed_entry(key.0, &key.1).unwrap().2.clone())).collect()
+    keys.map(|key| (key.clone(), agent.packed_entry(key.0, &key.1).expect("is listed").2.clone())).collect()
 }
 
 /// The next run of an agent, with the same registrations.
@@ -52,7 +52,9 @@ impl SavedFile {
 
     fn restart(&mut self, net: &mut Net) {
         let mut saved = RestoredCatalog::default();
-        self.records.iter().for_each(|record| saved.replay(codec::decode(record).unwrap(), Duration::ZERO));
+        self.records
+            .iter()
+            .for_each(|record| saved.replay(codec::decode(record).expect("decodes"), Duration::ZERO));
         saved.finish(Duration::ZERO);
         let mut agent = successor(net, 1);
         let root = agent.root_digest();
