@@ -11,10 +11,12 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Maximum number of entries. Each combination of service, tag and kind of query counts.
 const CACHED_MAX: usize = 1_024;
-/// Maximum number of instances in the services of all entries, besides [`CATALOG_COPIES`] times the catalog.
-const INSTANCES_MAX: usize = 100_000;
+/// Maximum number of records in all entries, besides [`CATALOG_COPIES`] times the catalog.
+const RECORDS_MAX: usize = 100_000;
+/// An entry also counts a record for this many instances of its service, whether they match or not.
+const INSTANCES_PER_RECORD: usize = 20;
 /// Callers ask for A, AAAA and SRV records, and even the largest service must fit.
-const CATALOG_COPIES: usize = 3;
+const CATALOG_COPIES: usize = 4;
 
 /// The text stands for the cluster and the request.
 pub(super) type RecordsKey = (WantedRecords, PreferenceScope, String);
@@ -27,14 +29,14 @@ pub(crate) struct OverBudget(pub(crate) usize);
 struct CachedRecords {
     view_index: u64,
     lookup_index: u64,
-    instances: usize,
+    size: usize,
     records: Arc<ServiceRecords>,
 }
 
 #[derive(Debug, Default)]
 struct CachedServices {
     known: BTreeMap<RecordsKey, CachedRecords>,
-    instances: usize,
+    size: usize,
 }
 
 /// See the [module documentation](self). Clones share their entries.
@@ -76,19 +78,15 @@ impl DnsCache {
         let mut cache = self.lock();
         cache.remove(&key);
         if cache.known.len() >= CACHED_MAX
-            || cache.instances >= INSTANCES_MAX + CATALOG_COPIES * view.instance_count()
+            || cache.size >= RECORDS_MAX + CATALOG_COPIES * view.instance_count()
         {
             *cache = CachedServices::default();
         }
-        cache.instances += instances;
+        let size = records.count() + instances / INSTANCES_PER_RECORD;
+        cache.size += size;
         cache.known.insert(
             key,
-            CachedRecords {
-                view_index: view.index(),
-                lookup_index,
-                instances,
-                records: Arc::clone(&records),
-            },
+            CachedRecords { view_index: view.index(), lookup_index, size, records: Arc::clone(&records) },
         );
         Ok(Some(records))
     }
@@ -96,14 +94,14 @@ impl DnsCache {
 
 impl CachedServices {
     fn remove(&mut self, key: &RecordsKey) {
-        self.instances -= self.known.remove(key).map_or(0, |known| known.instances);
+        self.size -= self.known.remove(key).map_or(0, |known| known.size);
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::dns::tests::world::{World, service};
+    use crate::dns::tests::world::{World, service, tagged};
 
     fn world() -> World {
         let mut world = World::empty(Options::default());
@@ -116,7 +114,7 @@ mod tests {
         let found = cache.get(
             &world.view.load(),
             key,
-            || LookupRequest::new(name, None),
+            || LookupRequest::dotted(name, PreferenceScope::Zone),
             &Options::default(),
             budget,
         )?;
@@ -134,7 +132,21 @@ mod tests {
         }
         assert_eq!(exists(&cache, &world, "absent", 1), Ok(false));
         let cache = cache.lock();
-        assert_eq!((cache.known.len(), cache.instances), (100, 100), "absent services are not cached");
+        assert_eq!((cache.known.len(), cache.size), (100, 100), "absent services are not cached");
+    }
+
+    #[test]
+    fn many_tags_of_a_large_service_stay_cached() {
+        let (mut world, cache) = (world(), DnsCache::default());
+        let tags: Vec<String> = (0..200).map(|shard| format!("s{shard}")).collect();
+        for (port, tag) in (0..1_000).zip(tags.iter().cycle()) {
+            world.service("n1", tagged(service(&format!("w{port}"), "web", "10.0.0.1", port), &[tag]));
+        }
+        for budget in [1_000, 0] {
+            for tag in &tags {
+                assert_eq!(exists(&cache, &world, &format!("{tag}.web"), budget), Ok(true));
+            }
+        }
     }
 
     #[test]

@@ -198,6 +198,11 @@ pub(super) struct ServiceRecords {
 }
 
 impl ServiceRecords {
+    /// The number of records in memory, including duplicates.
+    pub(super) fn count(&self) -> usize {
+        self.pieces.iter().map(|piece| piece.ips.len() + piece.hosts.len() + piece.targets.len()).sum()
+    }
+
     /// The data for the same request in `view`. For `budget` and `None` see [`KeptLookup::update`].
     pub(super) fn update(
         &self,

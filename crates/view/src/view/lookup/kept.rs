@@ -10,7 +10,7 @@ use crate::view::View;
 use crate::view::last_resort::needs_last_resort;
 use crate::view::table::Instance;
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
+use std::sync::{Arc, Weak};
 
 type InstanceLeaf = Arc<[Arc<Instance>]>;
 /// Sorted, and each with its number of instances.
@@ -27,7 +27,8 @@ pub struct KeptLookup<T> {
 /// The contenders in one leaf.
 #[derive(Debug)]
 struct LeafCensus {
-    leaf: InstanceLeaf,
+    /// Weak, so that an outdated lookup does not keep the instances alive.
+    leaf: Weak<[Arc<Instance>]>,
     plain: ContenderCounts,
     /// Those that there are if last resorts count, if the leaf has any.
     with_held: Option<ContenderCounts>,
@@ -88,7 +89,7 @@ impl<'a> LeafReader<'a> {
             self.view.nodes.get(&**instance.node).is_some_and(|node| node.is_held(instance))
         };
         let with_held = leaf.iter().any(is_held).then(|| self.count(&self.matching(leaf, true)));
-        (LeafCensus { leaf: Arc::clone(leaf), plain: self.count(&found), with_held }, found)
+        (LeafCensus { leaf: Arc::downgrade(leaf), plain: self.count(&found), with_held }, found)
     }
 
     fn place<T>(&self, found: &mut [FoundInstance<'_>], chunk: &LookupChunk<T>) {
@@ -128,10 +129,7 @@ impl<T> KeptLookup<T> {
         let reader = LeafReader { view, request, label };
         let reading = (label.to_owned(), view.counts_zones(request.scope));
         let earlier = if reading == self.reading { self.chunks.as_slice() } else { &[] };
-        let leaves = pair_leaves(
-            view.service(service).map(|service| service.instances.leaves()).unwrap_or_default(),
-            earlier,
-        );
+        let leaves = pair_leaves(leaves_of(view, service), earlier);
         if leaves.iter().filter(|(_, old)| old.is_none()).map(|(leaf, _)| leaf.len()).sum::<usize>() > budget
         {
             return None;
@@ -197,12 +195,12 @@ impl<T> KeptLookup<T> {
         let reader = LeafReader { view, request, label: &self.reading.0 };
         let shared: BTreeSet<_> = other.chunks.iter().map(Arc::as_ptr).collect();
         let (mut apart, mut has_preferred) = (Vec::new(), false);
-        for chunk in &self.chunks {
+        for (chunk, leaf) in self.chunks.iter().zip(leaves_of(view, view.reading_of(request).1)) {
             if shared.contains(&Arc::as_ptr(chunk)) {
                 has_preferred =
                     has_preferred || chunk.places.iter().flatten().any(|(rank, _)| rank.group == 0);
             } else {
-                let mut found = reader.matching(&chunk.census.leaf, chunk.uses_last_resorts);
+                let mut found = reader.matching(leaf, chunk.uses_last_resorts);
                 reader.place(&mut found, chunk);
                 apart.append(&mut found);
             }
@@ -211,13 +209,18 @@ impl<T> KeptLookup<T> {
     }
 }
 
-/// Finds the chunk of each leaf that has not changed. A chunk keeps its leaf alive, so no other one can have that address.
+fn leaves_of<'a>(view: &'a View, service: &str) -> Vec<&'a InstanceLeaf> {
+    view.service(service).map(|service| service.instances.leaves()).unwrap_or_default()
+}
+
+/// Finds the chunk of each leaf that has not changed. A chunk reserves its leaf's address, and `Arc::make_mut` then moves the leaf.
 fn pair_leaves<'l, 'c, T>(
     leaves: Vec<&'l InstanceLeaf>,
     chunks: &'c [Arc<LookupChunk<T>>],
 ) -> Vec<(&'l InstanceLeaf, Option<&'c Arc<LookupChunk<T>>>)> {
-    let known: BTreeMap<_, _> = chunks.iter().map(|chunk| (chunk.census.leaf.as_ptr(), chunk)).collect();
-    leaves.into_iter().map(|leaf| (leaf, known.get(&leaf.as_ptr()).copied())).collect()
+    let known: BTreeMap<_, _> =
+        chunks.iter().map(|chunk| (chunk.census.leaf.as_ptr().addr(), chunk)).collect();
+    leaves.into_iter().map(|leaf| (leaf, known.get(&leaf.as_ptr().addr()).copied())).collect()
 }
 
 fn sum_counts(censuses: &[Arc<LeafCensus>], uses_last_resorts: bool) -> BTreeMap<&LookupContender, u64> {

@@ -148,3 +148,14 @@ fn change_of_an_instance_or_a_host_is_read_with_a_few_neighbours() {
         assert_eq!(preferred(&mut world), 1_499 - 3 * silent);
     }
 }
+
+#[test]
+fn outdated_lookup_keeps_no_instance_alive() {
+    let mut world = World::with_nodes(&["n0"]);
+    world.service("n0", service_record("a", "web", &[], 80));
+    let request = LookupRequest::new("web", None);
+    let first = |found: &[FoundInstance<'_>], _| Arc::downgrade(found[0].instance);
+    let kept = KeptLookup::default().update(&world.publish(), &request, 1, first).unwrap();
+    drop(world);
+    assert_eq!(Vec::from_iter(kept.pieces().map(std::sync::Weak::strong_count)), [0]);
+}
