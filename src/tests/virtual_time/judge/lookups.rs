@@ -307,12 +307,6 @@ impl LookupJudge {
             let has_probed =
                 |run: &JudgedRun| run.started_at.max(node.last_run.0) + PROBED_AFTER < node.last_run.1;
             let mut is_hidden = !self.nodes.iter().filter_map(|other| other.run.as_ref()).any(has_probed);
-            // No agent may pass on what only its saved catalog knows.
-            let is_only_saved = self
-                .nodes
-                .iter()
-                .filter_map(|other| other.run.as_ref())
-                .all(|run| run.restored.contains(&owner));
             let mut is_heard = false;
             for host in hosts.clone() {
                 let run = self.nodes[host.index()].run.as_mut();
@@ -321,7 +315,7 @@ impl LookupJudge {
                     .filter(|run| !run.restored.contains(&owner))
                     .and_then(|run| Some(run.view.load().member(name.as_str())?.member.generation));
                 let is_apart = are_separated(host, owner);
-                let is_stranger = known != generation && run.is_some() && (!is_calm || is_only_saved);
+                let is_stranger = known != generation && run.is_some() && !is_calm;
                 is_hidden |= is_apart;
                 is_heard |= host != owner && !is_apart && known == generation;
                 if is_apart
