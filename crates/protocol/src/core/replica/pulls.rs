@@ -323,7 +323,8 @@ impl Replica {
             return;
         }
         // If two peers are asked for everything, each table is pulled from only one of them.
-        if self.repair.is_pulling(owner) {
+        if let Some(session) = self.repair.sessions().find(|session| session.is_pulling(owner)) {
+            session.has_rival |= session.joining && session.peer != peer;
             return;
         }
         let known = self.catalog.owner(owner);

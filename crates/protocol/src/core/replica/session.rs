@@ -20,8 +20,8 @@ use std::time::Duration;
 pub(crate) const WANTS_PER_ASK: usize = 6;
 /// A session fails if no answer arrives for this long.
 const SILENCE_MAX: Duration = Duration::from_secs(4);
-/// The same for a session that helps another one. Another member then takes over its list.
-const HELPER_SILENCE_MAX: Duration = Duration::from_secs(1);
+/// The same for a session whose list another member can take over.
+const REPLACEABLE_SILENCE_MAX: Duration = Duration::from_secs(1);
 /// A list of this [size](RepairSession::waiting) is shared out among several peers, each of which sends at its own pace. One
 /// peer sends a shorter list sooner than a dead helper is given up.
 const SHARED_MIN: u64 = 10_000;
@@ -99,6 +99,8 @@ pub(crate) struct RepairSession {
     pub(crate) differs: bool,
     /// The session helps another one, whose list was too long for one peer.
     pub(crate) helps: bool,
+    /// During a join, another peer has offered a table that this session is pulling.
+    pub(crate) has_rival: bool,
     /// The session's own list was shared out.
     shared: bool,
     tasks: VecDeque<Task>,
@@ -119,6 +121,7 @@ impl RepairSession {
             useful: false,
             differs: false,
             helps: false,
+            has_rival: false,
             shared: false,
             tasks: VecDeque::new(),
             wants: VecDeque::new(),
@@ -269,7 +272,7 @@ impl RepairSession {
         has_come: impl Fn(&MissingEntries) -> bool,
     ) -> Vec<(u32, Ask)> {
         self.drop_needless(now, &has_come);
-        let silence_max = if self.helps { HELPER_SILENCE_MAX } else { SILENCE_MAX };
+        let silence_max = if self.helps || self.has_rival { REPLACEABLE_SILENCE_MAX } else { SILENCE_MAX };
         let Some(again) = self.window.repeat(now, silence_max) else {
             self.failed = true;
             return Vec::new();
