@@ -6,7 +6,7 @@ use super::day::{Day, run_with};
 use super::disk::DiskFault::{Full, ReadOnly};
 use super::plan::DayAction::{self, Deploy, Disk, Drain, Freeze, Outage, Partition, Register, StepClock};
 use super::plan::OutageKind::{Kill, Leave, PowerCut, Stop};
-use super::plan::OutageTiming::AtOnce;
+use super::plan::OutageTiming::{AfterWrite, AlsoInStart, AtOnce};
 use super::plan::{DayEvent, DayPlan, JoinStyle, Workload};
 use super::requests::{dig, get, get_json, insist};
 use super::timeline::{Timeline, now};
@@ -230,4 +230,34 @@ fn movers_leave_their_cluster_even_if_one_first_started_on_a_nearly_full_disk() 
     let plan =
         DayPlan { boots, events: vec![full], split: Some(Duration::from_millis(20)), ..DayPlan::calm(4) };
     assert_eq!(super::day::run(&plan).broken, None);
+}
+
+/// Has the judge watch the shrunk day of a seed. Each event has its start, its host, and its duration, in milliseconds.
+fn replay(seed: u64, events: &[(u64, usize, DayAction, u64)]) {
+    let event = |&(at, host, action, lasts)| DayEvent {
+        at: Duration::from_millis(at),
+        host: HostId(host),
+        action,
+        lasts: Duration::from_millis(lasts),
+    };
+    passes(&DayPlan { events: events.iter().map(event).collect(), ..DayPlan::random(seed) }, async |_| ());
+}
+
+#[test]
+fn gateway_that_is_cut_off_right_after_the_first_contact_denies_nothing() {
+    replay(5816, &[(9_566, 0, Partition(FIRST), 26_974)]);
+}
+
+#[test]
+fn restarted_agent_soon_replaces_a_contact_that_leaves_during_the_pull() {
+    replay(
+        3440,
+        &[
+            (4_524, 1, DayAction::Crash(Workload::Api), 14_984),
+            (22_474, 1, Outage(Kill, AtOnce), 1_718),
+            (22_528, 2, Register, 35_286),
+            (22_851, 0, Outage(Kill, AlsoInStart(Duration::from_millis(24))), 286),
+            (24_032, 0, Outage(Leave, AfterWrite(Duration::from_millis(4))), 15_010),
+        ],
+    );
 }

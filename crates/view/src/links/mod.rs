@@ -402,11 +402,8 @@ impl Links {
     #[doc(hidden)]
     pub fn catalog_state(&self, cluster: &str, now: Instant) -> CatalogState {
         let runs_for = now.since(self.started);
-        let is_booting = runs_for < CatalogState::BOOT_TIME;
-        // A gateway host that has lost contact still has the other side's addresses, and knows that nothing is exported.
-        let is_unheard = |it: &LinkedCluster| {
-            it.name == cluster && it.silent_since_unix_ms.is_some() && (it.speakers.is_empty() || is_booting)
-        };
+        let is_unheard =
+            |linked: &LinkedCluster| linked.name == cluster && linked.silent_since_unix_ms.is_some();
         if self.remotes.get(cluster).is_some_and(|remote| !remote.is_empty()) {
             CatalogState::Complete
         } else if !self.clusters.iter().any(is_unheard) {
