@@ -4,7 +4,7 @@ use super::local_writes::refused;
 use super::reply::{Failure, HandlerResult, to_json, with_json};
 use super::route::Call;
 use crate::callers::report::{FinishedSurvey, SurveyScope};
-use crate::callers::{CallerSelection, REMEMBERED_FOR, ServiceHash, is_defined};
+use crate::callers::{CallerSelection, REMEMBERED_FOR, is_defined};
 use crate::edge::task;
 use crate::history::when;
 use std::time::Duration;
@@ -28,19 +28,24 @@ pub(super) async fn list(call: &Call, listing: CallerListing) -> HandlerResult {
         )));
     }
     let service = call.query.get("service").to_owned();
-    let (selection, is_registered) = match listing {
+    let is_registered = match listing {
         CallerListing::OfService if service.is_empty() => {
             return Err(Failure::bad("service is missing: expected a name"));
         }
-        CallerListing::OfService => {
-            (CallerSelection::Service(ServiceHash::of(&service)), is_defined(&call.app.view.load(), &service))
-        }
-        CallerListing::Unused => (CallerSelection::ServiceNames, true),
-        CallerListing::Missing => (CallerSelection::InVain, false),
-        CallerListing::Graph => (CallerSelection::All, true),
+        CallerListing::OfService => is_defined(&call.app.view.load(), &service),
+        CallerListing::Unused | CallerListing::Graph => true,
+        CallerListing::Missing => false,
     };
     let (since_unix_ms, within) = period(call)?;
-    let members = call.app.within_timeout(surveyor.survey(selection, within)).await?.map_err(refused)?;
+    let survey = async {
+        match listing {
+            CallerListing::OfService => surveyor.survey_service(&service, within).await,
+            CallerListing::Unused => surveyor.survey_usage(within).await,
+            CallerListing::Missing => surveyor.survey(CallerSelection::InVain, within).await,
+            CallerListing::Graph => surveyor.survey(CallerSelection::All, within).await,
+        }
+    };
+    let members = call.app.within_timeout(survey).await?.map_err(refused)?;
     let unlisted = call.app.within_timeout(surveyor.unlisted_members()).await?.map_err(refused)?;
     let scope = SurveyScope {
         since_unix_ms,

@@ -111,6 +111,7 @@ impl ConsulPresence {
 pub(super) async fn report(mut call: Call) -> HandlerResult {
     call.app.access.permits_some_registration(call.caller)?;
     call.app.consul_presence.state().reported_at = Some(Instant::now());
+    call.note_consul();
     let body = call.body().await?;
     let mut requests = Vec::new();
     if !body.is_empty() {

@@ -44,7 +44,7 @@ fn content_hash(record: &ServiceRecord, datacenter: &str) -> Result<String, Fail
 }
 
 /// The instance with this id, or the copy of the one that has this id in Consul.
-fn instance<'a>(local: &'a LocalState, id: &str) -> Option<&'a ServiceRecord> {
+pub(super) fn instance<'a>(local: &'a LocalState, id: &str) -> Option<&'a ServiceRecord> {
     local.services.get(id).map(|it| &**it).or_else(|| copy_of(local, id))
 }
 

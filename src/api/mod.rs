@@ -52,6 +52,7 @@ mod shapes;
 mod shoal;
 mod snapshot;
 mod startup;
+mod subjects;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]

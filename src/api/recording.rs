@@ -8,8 +8,9 @@ use super::access::Caller;
 use super::query::QueryString;
 use super::reply::{Failure, HandlerResult, HttpReply, done};
 use super::route::{ApiEndpoint, Call};
+use super::subjects::LookupSubject;
 use crate::callers::{
-    ANY_CLUSTER, CallerRecorder, CallerSource, LookupInterface, ObservedLookup, WatchRecord, query_row_name,
+    ANY_CLUSTER, ANY_SERVICE, CallerRecorder, CallerSource, LookupInterface, ObservedLookup, WatchRecord,
 };
 use crate::model::LocalCommand;
 use http::{HeaderMap, HeaderName, StatusCode};
@@ -100,12 +101,12 @@ impl<Recorder: std::borrow::Borrow<CallerRecorder>> RecordedCaller<Recorder> {
 
 /// The lookup of a request that has no response yet.
 pub(super) enum PendingLookup {
-    Waiting(WatchRecord),
+    Waiting(Vec<WatchRecord>),
     Immediate { app: Arc<App>, caller: RecordedCaller<CallerRecorder>, names: Vec<String>, cluster: String },
 }
 
 impl PendingLookup {
-    /// `None` unless the request is a recorded lookup. A stream records itself, because it outlives its response.
+    /// `None` unless the request is a recorded lookup.
     pub(super) fn begin(
         app: &Arc<App>,
         (endpoint, id): (ApiEndpoint, &str),
@@ -113,26 +114,21 @@ impl PendingLookup {
         (caller, headers): (Caller, &HeaderMap),
     ) -> Option<Self> {
         let caller = app.recorded(caller, headers)?;
+        let (subject, view) = (LookupSubject::of(endpoint), app.view.load());
+        let names = subject.names(id, query, &view);
+        if names.is_empty() {
+            return None;
+        }
         let mut cluster = super::clusters::wanted(query, &app.info.datacenter).unwrap_or_default();
-        let names = match endpoint {
-            _ if id.is_empty() => return None,
-            ApiEndpoint::HealthService | ApiEndpoint::CatalogService | ApiEndpoint::HealthChecks => {
-                if !["", "0"].contains(&query.get("index")) {
-                    return Some(Self::Waiting(caller.open_watch(id, cluster, LookupInterface::Watch)));
-                }
-                vec![id.to_owned()]
+        if subject == LookupSubject::Query {
+            if ["", ANY_CLUSTER].contains(&cluster) {
+                let found = super::queries::find(&view, id.strip_suffix("/execute")?);
+                cluster = if found.is_some_and(|it| it.fails_over()) { ANY_CLUSTER } else { "" };
             }
-            ApiEndpoint::Queries => {
-                let (name, view) = (id.strip_suffix("/execute")?, app.view.load());
-                let found = super::queries::find(&view, name);
-                if ["", ANY_CLUSTER].contains(&cluster) {
-                    cluster = if found.is_some_and(|it| it.fails_over()) { ANY_CLUSTER } else { "" };
-                }
-                let own = query_row_name(found.map_or(name, |it| &it.name));
-                found.map(|it| it.service.clone()).into_iter().chain([own]).collect()
-            }
-            _ => return None,
-        };
+        } else if !["", "0"].contains(&query.get("index")) || !query.get("hash").is_empty() {
+            let open = |name: &String| caller.open_watch(name, cluster, LookupInterface::Watch);
+            return Some(Self::Waiting(names.iter().map(open).collect()));
+        }
         Some(Self::Immediate {
             app: Arc::clone(app),
             caller: caller.owned(),
@@ -150,7 +146,7 @@ impl PendingLookup {
             Err(_) => false,
         };
         match *lookup {
-            Self::Waiting(watch) => watch.set_returned(has_returned),
+            Self::Waiting(watches) => watches.iter().for_each(|watch| watch.set_returned(has_returned)),
             Self::Immediate { app, caller, names, cluster } => {
                 for name in &names {
                     let lookup = caller.lookup(name, &cluster, LookupInterface::Http);
@@ -163,7 +159,7 @@ impl PendingLookup {
 }
 
 impl Call {
-    /// Records the stream of one service's changes.
+    /// Records a stream of changes.
     pub(super) fn open_watch(&self, service: &str) -> Option<WatchRecord> {
         let is_linked = self.app.view.load().own_member().is_none();
         let cluster = match () {
@@ -176,6 +172,18 @@ impl Call {
             cluster,
             LookupInterface::Watch,
         ))
+    }
+
+    /// Notes that `shoal consul` runs on this host, so that services may have callers that only Consul sees.
+    pub(super) fn note_consul(&self) {
+        if let Some(recorder) = self.app.callers.get().and_then(|callers| callers.recorder()) {
+            let (interface, source) = (LookupInterface::Consul, CallerSource::Unknown);
+            recorder.record(
+                &self.app.view.load(),
+                ObservedLookup { service: ANY_SERVICE, cluster: "", interface, source },
+                true,
+            );
+        }
     }
 
     /// Notes that the caller provides a service, so that its own lookups are those of that service.

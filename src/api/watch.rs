@@ -139,7 +139,7 @@ async fn open(
         app: Arc::clone(&call.app),
         seat,
         last: newest(&view, service.as_deref()),
-        record: service.as_deref().and_then(|name| call.open_watch(name)),
+        record: call.open_watch(service.as_deref().unwrap_or(crate::callers::ANY_SERVICE)),
         service,
         ranks,
         routed: call.query.has("routing").then(|| Arc::clone(&view)),

@@ -1,7 +1,7 @@
 //! Lists everything that a survey may have missed, so that "nobody" can be trusted when the list is empty.
 
-use super::query_row_name;
-use crate::core::callers::{CallerCoverage, MemberCallers, SurveyOutcome};
+use super::{aliases, query_row_name};
+use crate::core::callers::{CallerCoverage, LookupInterface, MemberCallers, SurveyOutcome};
 use crate::model::{MemberStatus, NodeKey};
 use crate::view::View;
 use serde::{Deserialize, Serialize};
@@ -23,6 +23,8 @@ pub(crate) enum CoverageGapReason {
     DroppedEntries,
     ShortMemory,
     Left,
+    UnknownAlias,
+    Consul,
     LinkedCluster,
     PreparedQuery,
     /// One that a later agent reports.
@@ -120,6 +122,15 @@ pub(super) fn gaps(
         };
         let at = |age_ms: u64| Some(scope.now_unix_ms.saturating_sub(age_ms));
         add(CoverageGapReason::ShortMemory, names.of(member.node), at(began_ms));
+        let syncs = member.rows.iter().filter(|row| row.interface == LookupInterface::Consul);
+        if let Some(age_ms) = syncs.map(|row| row.age_ms).min() {
+            add(CoverageGapReason::Consul, names.of(member.node), at(age_ms));
+        }
+        if scope.has_registered
+            && view.node(&names.of(member.node)).is_some_and(|node| aliases::are_unreported(node))
+        {
+            add(CoverageGapReason::UnknownAlias, names.of(member.node), None);
+        }
         let dropped =
             [(scope.has_registered, dropped_registered_ms), (scope.has_unknown, dropped_unknown_ms)];
         if let Some(age_ms) =
@@ -158,11 +169,17 @@ pub(super) fn notes(gaps: &[CallerGap], now_unix_ms: u64) -> Vec<String> {
     gaps.chunk_by(|a, b| a.reason == b.reason).map(|gaps| note(gaps, now_unix_ms)).collect()
 }
 
-fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
-    let mut names = gaps.iter().take(NAMED_MAX).map(|gap| gap.name.as_str()).collect::<Vec<_>>().join(", ");
-    if gaps.len() > NAMED_MAX {
-        names.push_str(&format!(" and {} more", gaps.len() - NAMED_MAX));
+/// Joins the first names, and counts the rest.
+pub(crate) fn listed<'a>(mut names: impl Iterator<Item = &'a str>) -> String {
+    let text = names.by_ref().take(NAMED_MAX).collect::<Vec<_>>().join(", ");
+    match names.count() {
+        0 => text,
+        more => format!("{text} and {more} more"),
     }
+}
+
+fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
+    let names = listed(gaps.iter().map(|gap| gap.name.as_str()));
     let newest = gaps.iter().filter_map(|gap| gap.until_unix_ms).max().unwrap_or(0);
     let age = crate::console::spans::short_age(std::time::Duration::from_millis(
         now_unix_ms.saturating_sub(newest),
@@ -177,16 +194,26 @@ fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
         CoverageGapReason::NotRecording => {
             format!("not recording (record_callers = false, or an embedded node): {names}")
         }
-        CoverageGapReason::Truncated => format!("too many callers for one response; ask for less: {names}"),
+        CoverageGapReason::Truncated => {
+            format!("too many callers for one response, so ask for less: {names}")
+        }
         CoverageGapReason::DroppedEntries => {
             format!("dropped entries for lack of room, the newest from {age} ago: {names}")
         }
-        CoverageGapReason::ShortMemory => format!("short memory, the shortest {age}: {names}"),
+        CoverageGapReason::ShortMemory => {
+            format!("began to record within the period, the last one {age} ago: {names}")
+        }
         CoverageGapReason::Left => {
             format!("left the cluster with their records, the last one {age} ago: {names}")
         }
+        CoverageGapReason::UnknownAlias => {
+            format!("too old to report what their alias checks follow (before 0.3.0): {names}")
+        }
+        CoverageGapReason::Consul => {
+            format!("ran `shoal consul` until {age} ago, and callers that ask Consul are not seen: {names}")
+        }
         CoverageGapReason::LinkedCluster => {
-            format!("linked clusters have their own callers; ask there too: {names}")
+            format!("linked clusters have their own callers, so ask there too: {names}")
         }
         CoverageGapReason::PreparedQuery => {
             format!("a prepared query has this name; for its callers, ask for {}", query_row_name(&names))

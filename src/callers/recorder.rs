@@ -2,8 +2,10 @@
 
 use super::coverage::MemberLeave;
 use super::identities::{CallerIdentities, CallerSource, SavedProvider};
-use super::{is_defined, lock};
-use crate::core::callers::{ANY_CLUSTER, CallerKey, CallerTable, LookupInterface, ServiceLookup};
+use super::{ANY_SERVICE, aliases, is_defined, lock};
+use crate::core::callers::{
+    ANY_CLUSTER, CallerIdentity, CallerKey, CallerTable, LookupInterface, ServiceLookup,
+};
 use crate::edge::task;
 use crate::model::Instant;
 use crate::node::clock::Clock;
@@ -94,6 +96,22 @@ impl CallerRecorder {
         WatchRecord { recorder: self.clone(), key }
     }
 
+    /// Records what the alias checks of this host follow now. Call this before the table is read for a survey.
+    pub(super) fn record_aliases(&self) {
+        for (follower, target) in aliases::dependencies(&self.0.view.load()) {
+            let lookup = ServiceLookup {
+                service: &target,
+                cluster: "",
+                interface: LookupInterface::Alias,
+                caller: CallerIdentity { service: &follower, ..CallerIdentity::default() },
+                is_registered: true,
+                has_returned: Some(true),
+                is_counted: false,
+            };
+            self.table().record(&lookup, self.now());
+        }
+    }
+
     /// Notes that a process provides a service. A holder provides it through its descendants too.
     pub(crate) fn note_provider(&self, source: CallerSource, service: &str, is_holder: bool) {
         if let CallerSource::Process { pid: Some(pid @ 1..), .. } = source {
@@ -112,8 +130,9 @@ impl CallerRecorder {
         let is_anonymous = matches!(source, CallerSource::Address(ip) if ip.is_loopback());
         let names = if is_anonymous { None } else { lock(&self.0.identities).names(source, view, now) };
         let caller = source.identity(names.as_deref());
-        let is_registered =
-            has_returned == Some(true) || (["", ANY_CLUSTER].contains(&cluster) && is_defined(view, service));
+        let is_registered = has_returned == Some(true)
+            || service == ANY_SERVICE
+            || (["", ANY_CLUSTER].contains(&cluster) && is_defined(view, service));
         let lookup =
             ServiceLookup { service, cluster, interface, caller, is_registered, has_returned, is_counted };
         let mut table = self.table();

@@ -1,10 +1,12 @@
 //! Turns the result of a survey into the responses of the API, which the command and the dashboard show.
 
-pub(crate) use super::coverage::SurveyScope;
+use super::ANY_SERVICE;
+use super::breadth::mark_broad;
+pub(crate) use super::coverage::{SurveyScope, listed};
 
 use super::coverage::{self, CallerGap, CoverageGapReason, MemberNames, UnlistedMembers};
 use super::queries::{is_defined, is_query};
-use crate::core::callers::{ANY_CLUSTER, CallerRow, MemberCallers, SurveyOutcome};
+use crate::core::callers::{ANY_CLUSTER, CallerRow, LookupInterface, MemberCallers, SurveyOutcome};
 use crate::model::{ALL_INSTANCES_KEY, ServiceLocality};
 use crate::view::{LookupRequest, PreferenceScope, View};
 use serde::{Deserialize, Serialize};
@@ -30,6 +32,8 @@ pub(crate) struct CallerReport<T> {
     pub(crate) gaps: Vec<CallerGap>,
     /// The gaps in words.
     pub(crate) notes: Vec<String>,
+    /// What even a complete result cannot rule out. Only a result that finds a service without callers has one.
+    pub(crate) caveat: Option<String>,
 }
 
 /// The lookups of one service by one caller through one interface.
@@ -51,6 +55,34 @@ pub(crate) struct ListedCaller {
     pub(crate) last_unix_ms: u64,
     pub(crate) watching: bool,
     pub(crate) returned: bool,
+    /// See [`super::breadth`].
+    #[serde(skip)]
+    pub(super) is_broad: bool,
+}
+
+impl ListedCaller {
+    pub(super) fn asks_own_cluster(&self) -> bool {
+        self.cluster.as_deref().is_none_or(|cluster| cluster == ANY_CLUSTER)
+    }
+
+    /// The program and its user, or the address.
+    pub(crate) fn who(&self) -> String {
+        let user = self.user.clone().or_else(|| self.uid.map(|uid| format!("uid {uid}")));
+        match (self.address, user, &self.program) {
+            (Some(address), ..) => address.to_string(),
+            (None, Some(user), Some(program)) => {
+                let parent = self.parent.as_ref().map(|parent| format!(" from {parent}")).unwrap_or_default();
+                format!("{program}{parent} ({user})")
+            }
+            (None, Some(user), None) => format!("? ({user})"),
+            (None, None, _) if self.interface == "alias" => "an alias check".to_owned(),
+            (None, None, _) => "?".to_owned(),
+        }
+    }
+
+    fn who_and_where(&self) -> String {
+        format!("{} on {}", self.caller_service.clone().unwrap_or_else(|| self.who()), self.node)
+    }
 }
 
 /// The callers of one service, newest first.
@@ -77,6 +109,16 @@ pub(crate) struct ZoneConcentration {
 #[derive(Debug, Serialize, Deserialize)]
 pub(crate) struct UnusedServices {
     pub(crate) unused: Vec<UnusedService>,
+    #[serde(default)]
+    pub(crate) used_only_by: Vec<BroadlyUsedService>,
+}
+
+/// A service that only [broad](super::breadth) callers have looked up.
+#[derive(Debug, Serialize, Deserialize)]
+pub(crate) struct BroadlyUsedService {
+    #[serde(flatten)]
+    pub(crate) service: UnusedService,
+    pub(crate) callers: BTreeSet<String>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]
@@ -122,6 +164,8 @@ pub(crate) struct DependencyEdge {
     pub(crate) last_unix_ms: u64,
     /// Whether the last lookup of any of these callers returned an instance.
     pub(crate) returned: bool,
+    /// Whether these callers look up nearly every service.
+    pub(crate) broad: bool,
 }
 
 /// A finished survey, and the view that it is read with.
@@ -138,10 +182,11 @@ fn known(text: &str) -> Option<String> {
 
 impl FinishedSurvey<'_> {
     pub(crate) fn of_service(&self, service: &str) -> CallerReport<ServiceCallers> {
-        let mut callers = self.callers(|_| true);
+        let mut callers = self.callers(|row| row.service != ANY_SERVICE);
         callers.sort_by_key(|it| Reverse((it.watching, it.last_unix_ms)));
         let concentration = self.concentration(service, &callers);
         let registered = is_defined(self.view, service);
+        let caveat = callers.is_empty().then(|| self.caveat());
         let result = ServiceCallers { service: service.to_owned(), registered, callers, concentration };
         // It would be a mistake to conclude that nobody uses the query.
         let namesake = self.view.query(service).filter(|query| !query.service.eq_ignore_ascii_case(service));
@@ -150,33 +195,63 @@ impl FinishedSurvey<'_> {
             name: name.to_owned(),
             until_unix_ms: None,
         };
-        self.report(result, namesake.map(|query| gap(&query.name)))
+        CallerReport { caveat, ..self.report(result, namesake.map(|query| gap(&query.name))) }
     }
 
     pub(crate) fn unused(&self) -> CallerReport<UnusedServices> {
-        let used: BTreeSet<&str> =
-            self.members.iter().flat_map(|it| &it.rows).map(|row| row.service.as_str()).collect();
-        let unused = self
-            .view
-            .services()
-            .filter(|it| !used.contains(it.name.as_str().to_lowercase().as_str()))
-            .map(|it| {
-                let nodes =
-                    self.view.instances_of(it.name.as_str()).map(|(node, _)| node.record.name.to_string());
-                let mut nodes: Vec<String> = nodes.collect();
-                let instances = nodes.len();
-                nodes.dedup();
-                UnusedService { service: it.name.to_string(), instances, nodes }
-            });
-        self.report(UnusedServices { unused: unused.collect() }, None)
+        let mut callers = self.callers(|_| true);
+        mark_broad(&mut callers, self.view);
+        let mut by_service: BTreeMap<&str, Vec<&ListedCaller>> = BTreeMap::new();
+        for caller in callers.iter().filter(|caller| caller.asks_own_cluster()) {
+            by_service.entry(&caller.service).or_default().push(caller);
+        }
+        let mut result = UnusedServices { unused: Vec::new(), used_only_by: Vec::new() };
+        for name in self.view.services().map(|service| service.name.as_str()) {
+            let callers = by_service.remove(name.to_lowercase().as_str()).unwrap_or_default();
+            if callers.iter().any(|caller| !caller.is_broad) {
+                continue;
+            }
+            let mut nodes: Vec<String> =
+                self.view.instances_of(name).map(|(node, _)| node.record.name.to_string()).collect();
+            let instances = nodes.len();
+            nodes.dedup();
+            let service = UnusedService { service: name.to_owned(), instances, nodes };
+            if callers.is_empty() {
+                result.unused.push(service);
+            } else {
+                let callers = callers.into_iter().map(ListedCaller::who_and_where).collect();
+                result.used_only_by.push(BroadlyUsedService { service, callers });
+            }
+        }
+        let caveat = (!result.unused.is_empty()).then(|| self.caveat());
+        CallerReport { caveat, ..self.report(result, None) }
+    }
+
+    /// Who may use a service although nobody has looked it up.
+    fn caveat(&self) -> String {
+        let readers =
+            self.callers(|row| row.service == ANY_SERVICE && row.interface != LookupInterface::Consul);
+        let readers: BTreeSet<String> = readers
+            .iter()
+            .filter(|reader| reader.asks_own_cluster())
+            .map(ListedCaller::who_and_where)
+            .collect();
+        let unseen = "programs with a fixed address or an older connection are not seen";
+        if readers.is_empty() {
+            return unseen.to_owned();
+        }
+        format!(
+            "{unseen}, and readers of whole lists may use any service: {}",
+            listed(readers.iter().map(String::as_str))
+        )
     }
 
     pub(crate) fn missing(&self) -> CallerReport<MissingNames> {
-        let mut callers = self.callers(|row| !self.leads_to_service(&row.service));
+        let mut callers =
+            self.callers(|row| row.service != ANY_SERVICE && !self.leads_to_service(&row.service));
         callers.sort_by_key(|it| Reverse((it.count, it.last_unix_ms)));
         let missing = callers.into_iter().map(|caller| {
-            let is_own = caller.cluster.as_deref().is_none_or(|cluster| cluster == ANY_CLUSTER);
-            let registered = is_own.then(|| self.view.service(&caller.service).is_some());
+            let registered = caller.asks_own_cluster().then(|| self.view.service(&caller.service).is_some());
             MissingName { caller, registered, did_you_mean: None }
         });
         self.report(MissingNames { missing: missing.collect() }, None)
@@ -187,21 +262,23 @@ impl FinishedSurvey<'_> {
         let mut edges: BTreeMap<_, (DependencyEdge, BTreeSet<String>)> = BTreeMap::new();
         let is_service = |row: &CallerRow| {
             self.view.service(&row.service).is_some()
-                || (row.has_returned && !is_query(self.view, &row.service))
+                || (row.has_returned && row.service != ANY_SERVICE && !is_query(self.view, &row.service))
         };
-        for it in self.callers(is_service) {
+        let mut callers = self.callers(is_service);
+        mark_broad(&mut callers, self.view);
+        for it in callers {
             let (from_host, from) =
                 (it.caller_service.is_none(), it.caller_service.unwrap_or_else(|| it.node.clone()));
             let cluster = it.cluster.filter(|cluster| cluster != ANY_CLUSTER);
-            let (edge, hosts) = edges.entry((from_host, from, it.service, cluster)).or_default();
+            let (edge, hosts) = edges.entry((from_host, from, it.service, cluster, it.is_broad)).or_default();
             hosts.insert(it.node);
             edge.interfaces.insert(it.interface);
             edge.count = edge.count.saturating_add(it.count);
             edge.last_unix_ms = edge.last_unix_ms.max(it.last_unix_ms);
             edge.returned |= it.returned;
         }
-        let edges = edges.into_iter().map(|((from_host, from, service, cluster), (edge, hosts))| {
-            DependencyEdge { from, from_host, service, cluster, hosts: hosts.len(), ..edge }
+        let edges = edges.into_iter().map(|((from_host, from, service, cluster, broad), (edge, hosts))| {
+            DependencyEdge { from, from_host, service, cluster, broad, hosts: hosts.len(), ..edge }
         });
         self.report(DependencyGraph { edges: edges.collect() }, None)
     }
@@ -225,6 +302,7 @@ impl FinishedSurvey<'_> {
             complete: gaps.is_empty(),
             notes: coverage::notes(&gaps, self.scope.now_unix_ms),
             gaps,
+            caveat: None,
         }
     }
 
@@ -250,6 +328,7 @@ impl FinishedSurvey<'_> {
                 last_unix_ms: self.scope.now_unix_ms.saturating_sub(row.age_ms),
                 watching: row.is_open,
                 returned: row.has_returned,
+                is_broad: false,
             }));
         }
         callers.sort_by(|a, b| a.node.cmp(&b.node));
@@ -259,8 +338,7 @@ impl FinishedSurvey<'_> {
     /// Zone preference assumes that callers are spread like hosts. Hosts count here too, and not lookups, because one lookup
     /// of a watch may stand for any number of calls.
     fn concentration(&self, service: &str, callers: &[ListedCaller]) -> Option<ZoneConcentration> {
-        let local =
-            callers.iter().filter(|it| it.cluster.as_deref().is_none_or(|cluster| cluster == ANY_CLUSTER));
+        let local = callers.iter().filter(|caller| caller.asks_own_cluster() && caller.interface != "alias");
         let hosts: BTreeMap<&str, Option<&str>> =
             local.map(|it| (it.node.as_str(), it.zone.as_deref())).collect();
         let mut by_zone: BTreeMap<&str, usize> = BTreeMap::new();

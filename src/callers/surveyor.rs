@@ -1,14 +1,15 @@
 //! Connects surveys to the node's loop: begins them for the API, delivers their results, and responds to those of others.
 
 use super::coverage::UnlistedMembers;
-use super::lock;
 use super::recorder::CallerRecorder;
+use super::{ANY_SERVICE, lock};
 use crate::core::callers::{
-    CallerExchange, CallerQuery, CallerSelection, MemberCallers, SurveyOutcome, SurveyState,
+    CallerExchange, CallerQuery, CallerSelection, MemberCallers, ServiceHash, SurveyOutcome, SurveyState,
 };
 use crate::model::NodeKey;
 use crate::node::{StepScope, Steps};
 use crate::request::RequestError;
+use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
 use std::time::Duration;
 use tokio::sync::oneshot;
@@ -71,6 +72,36 @@ impl CallerSurveyor {
         Ok(members)
     }
 
+    /// The callers of one service, and the callers that may use any.
+    pub(crate) async fn survey_service(
+        &self,
+        service: &str,
+        within: Duration,
+    ) -> Result<Vec<MemberCallers>, RequestError> {
+        let of = |name| self.survey(CallerSelection::Service(ServiceHash::of(name)), within);
+        let mut members = of(service).await?;
+        let mut of_any: BTreeMap<_, _> =
+            of(ANY_SERVICE).await?.into_iter().map(|member| (member.node, member)).collect();
+        for member in &mut members {
+            let Some(more) = of_any.remove(&member.node) else { continue };
+            member.rows.extend(more.rows);
+            if member.outcome == SurveyOutcome::Complete {
+                member.outcome = more.outcome;
+            }
+        }
+        Ok(members)
+    }
+
+    /// All callers or, if those are too many, the services that each host has looked up.
+    pub(crate) async fn survey_usage(&self, within: Duration) -> Result<Vec<MemberCallers>, RequestError> {
+        let members = self.survey(CallerSelection::All, within).await?;
+        if members.iter().all(|member| member.outcome != SurveyOutcome::Truncated) {
+            return Ok(members);
+        }
+        drop(members);
+        self.survey(CallerSelection::ServiceNames, within).await
+    }
+
     fn own_callers(&self, query: CallerQuery) -> MemberCallers {
         let mut own = MemberCallers {
             node: self.own,
@@ -79,6 +110,7 @@ impl CallerSurveyor {
             rows: Vec::new(),
         };
         let Some(recorder) = &self.recorder else { return own };
+        recorder.record_aliases();
         let mut after = None;
         while own.outcome != SurveyOutcome::Complete {
             let page = recorder.table().page(query, after, OWN_PAGE_BYTES, recorder.now());
@@ -94,6 +126,7 @@ impl CallerSurveyor {
     /// The loop calls this in every turn.
     pub(crate) fn exchange(&self, mut exchange: CallerExchange<'_>) {
         if exchange.has_requests() {
+            self.recorder.iter().for_each(CallerRecorder::record_aliases);
             exchange.respond(self.recorder.as_ref().map(CallerRecorder::table).as_deref());
         }
         let mut awaited = lock(&self.awaited);

@@ -5,7 +5,8 @@ use super::args::Common;
 use super::history::{past_ms, path_with};
 use super::service_name;
 use crate::callers::report::{
-    CallerReport, ListedCaller, MissingName, MissingNames, ServiceCallers, UnusedService, UnusedServices,
+    BroadlyUsedService, CallerReport, ListedCaller, MissingName, MissingNames, ServiceCallers, UnusedService,
+    UnusedServices, listed,
 };
 use crate::callers::{REMEMBERED_FOR, query_row_name};
 use crate::client::{Client, Error};
@@ -20,8 +21,6 @@ use std::time::Duration;
 
 /// Comparisons of names for suggestions. The names that were looked up most come first.
 const COMPARISONS_MAX: usize = 2_000_000;
-const LIMITS: &str = "a lookup is not a call, a DNS forwarder hides the program, and readers of the whole catalog are not \
-                      seen; see docs/callers.md";
 
 /// Flags of `shoal callers`.
 #[derive(Debug, clap::Args)]
@@ -32,8 +31,8 @@ const LIMITS: &str = "a lookup is not a call, a DNS forwarder hides the program,
     administer.\n\n\
     WHEN is a duration before now (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
     with a time, or RFC 3339.\n\
-    JSON fields of the one object: callers, unused or missing; complete, gaps, notes, members_asked,\n\
-    members_answered, since_unix_ms, at_unix_ms. See docs/callers.md.\n\
+    JSON fields of the one object: callers, missing, or unused and used_only_by; complete, gaps, notes,\n\
+    caveat, members_asked, members_answered, since_unix_ms, at_unix_ms. See docs/callers.md.\n\
     Exit status: 0 even if there are no callers or some members could not tell; check the field complete.\n\n\
     Examples:\n  shoal callers payments\n  shoal callers --unused --since 7d\n  shoal callers --missing"
 )]
@@ -42,7 +41,7 @@ pub struct CallersFlags {
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     service: Option<String>,
 
-    /// List the registered services that nobody looked up
+    /// List the registered services that nobody looked up, or only proxies and monitors
     #[arg(long)]
     unused: bool,
 
@@ -113,7 +112,7 @@ async fn print_callers(
             vec![it.node.clone(), it.interface.clone(), it.count.to_string(), last(it, report), returned];
         cells.push(it.caller_service.clone().unwrap_or_default());
         cells.extend(
-            has_clusters.then(|| it.cluster.clone().unwrap_or_default()).into_iter().chain([who(it)]),
+            has_clusters.then(|| it.cluster.clone().unwrap_or_default()).into_iter().chain([it.who()]),
         );
         cells
     };
@@ -138,6 +137,15 @@ fn print_unused(report: &CallerReport<UnusedServices>, output: &mut Output<'_>) 
     let cells = |it: &UnusedService| vec![it.service.clone(), it.instances.to_string(), it.nodes.join(",")];
     let none = format!("every registered service has been looked up {}", period(report));
     output.list(&report.result.unused, &["SERVICE", "INSTANCES", "NODES"], cells, &none)?;
+    // A script that reads the rows must not mistake these services for unused ones.
+    let mut by_callers: BTreeMap<_, Vec<&str>> = BTreeMap::new();
+    for BroadlyUsedService { service, callers } in &report.result.used_only_by {
+        by_callers.entry(callers).or_default().push(&service.service);
+    }
+    for (callers, services) in by_callers {
+        let (callers, services) = (listed(callers.iter().map(String::as_str)), services.join(", "));
+        output.note(format_args!("used only by {callers}, which looked up nearly every service: {services}"));
+    }
     print_coverage(report, output);
     Ok(())
 }
@@ -182,7 +190,7 @@ fn print_missing(report: &CallerReport<MissingNames>, output: &mut Output<'_>) -
             it.interface.clone(),
             it.count.to_string(),
             last(it, report),
-            who(it),
+            it.who(),
             why,
         ]
     };
@@ -193,15 +201,19 @@ fn print_missing(report: &CallerReport<MissingNames>, output: &mut Output<'_>) -
     Ok(())
 }
 
-/// Gaps are printed even with `--quiet`, because they decide what an empty list means.
+/// Prints at most one line. Gaps are printed even with `--quiet`, because they decide what an empty list means.
 fn print_coverage<T>(report: &CallerReport<T>, output: &mut Output<'_>) {
-    report.notes.iter().for_each(|note| output.error(format_args!("warning: {note}")));
-    let verdict = if report.complete { "complete" } else { "incomplete" };
-    let CallerReport { members_answered, members_asked, .. } = report;
-    output.note(format_args!(
-        "{members_answered} of {members_asked} live members answered; the result is {verdict}"
-    ));
-    output.note(LIMITS);
+    let limits: Vec<&str> = report.notes.iter().chain(&report.caveat).map(String::as_str).collect();
+    let limits = limits.join("; ");
+    if !report.complete {
+        output.error(format_args!("warning: the result is incomplete; {limits}"));
+    } else if !limits.is_empty() {
+        let CallerReport { members_answered, members_asked, .. } = report;
+        output.note(format_args!(
+            "based on the lookups and alias checks of {members_answered} of {members_asked} members {}; {limits}",
+            period(report)
+        ));
+    }
 }
 
 fn period<T>(report: &CallerReport<T>) -> String {
@@ -216,17 +228,4 @@ fn last<T>(caller: &ListedCaller, report: &CallerReport<T>) -> String {
         return "now".to_owned();
     }
     short_age(Duration::from_millis(report.at_unix_ms.saturating_sub(caller.last_unix_ms)))
-}
-
-fn who(caller: &ListedCaller) -> String {
-    let user = caller.user.clone().or_else(|| caller.uid.map(|uid| format!("uid {uid}")));
-    match (caller.address, user, &caller.program) {
-        (Some(address), ..) => address.to_string(),
-        (None, Some(user), Some(program)) => {
-            let parent = caller.parent.as_ref().map(|parent| format!(" from {parent}")).unwrap_or_default();
-            format!("{program}{parent} ({user})")
-        }
-        (None, Some(user), None) => format!("? ({user})"),
-        (None, None, _) => "?".to_owned(),
-    }
 }

@@ -362,10 +362,12 @@ fn nobody_comes_with_the_members_that_could_not_tell() {
     agents[2].signal(Signal::SIGSTOP);
     let printed = command(&agents[1], &["callers", "web", "-q"]);
     assert_eq!((printed.code, printed.out.as_str()), (Some(0), ""));
-    let warning =
-        |words: &str, names: &str| printed.err.lines().any(|it| it.contains(words) && it.ends_with(names));
+    let warning = |words: &str, names: &str| {
+        printed.err.trim().split("; ").any(|it| it.contains(words) && it.ends_with(names))
+    };
     assert!(warning("did not respond", ": n2") || warning("marked failed", ": n2"), "{}", printed.err);
-    assert!(warning("not recording", ": n1") && warning("short memory", ": n0, n3"), "{}", printed.err);
+    assert!(warning("not recording", ": n1") && warning("began to record", ": n0, n3"), "{}", printed.err);
+    assert_eq!(printed.err.lines().count(), 1);
     assert_eq!(agents[3].get("/v1/shoal/callers/unused").status, 403);
 }
 
@@ -434,4 +436,85 @@ fn lookup_in_a_linked_cluster_is_not_one_of_the_local_service() {
         rows(&it["callers"], &fields).contains("watch any true")
     });
     expect(&far[0], "/unused", "gaps", &["reason", "name"], &["linked-cluster us", "short-memory far"]);
+}
+
+/// The oracle is the response: whoever gets the port or the check of an instance must leave a trace.
+#[test]
+fn every_route_that_returns_an_instance_is_recorded() {
+    let (_places, agents) = cluster(&["[[query]]\nname = 'web'\nservice = 'web'"]);
+    let agent = &agents[0];
+    let body = json!({"Name": "web", "Port": 29_173, "Check": {"TTL": "1h", "Status": "warning", "CheckID": "telltale"}});
+    assert_eq!(agent.put("/v1/agent/service/register", &body.to_string()).status, 200);
+    let lookups = || -> u64 {
+        let callers = agent.get("/v1/shoal/callers?service=web").json()["callers"].take();
+        callers.as_array().unwrap().iter().map(|caller| caller["count"].as_u64().unwrap()).sum()
+    };
+    let has_readers = |since: jiff::Timestamp| {
+        let report = agent.get(&format!("/v1/shoal/callers?service=other&since={since:.3}")).json();
+        report["caveat"].as_str().unwrap().contains("readers of whole lists")
+    };
+    let document = agent.get("/v1/shoal/openapi.json").json();
+    let mut recorded = BTreeSet::new();
+    for (path, _) in document["paths"].as_object().unwrap().iter().filter(|(_, item)| item["get"].is_object())
+    {
+        // Streams never end, and nobody routes by the past.
+        if ["/watch", "/monitor", "/history"].iter().any(|part| path.contains(part)) {
+            continue;
+        }
+        let parameter = regex::Regex::new(r"\{\w+\}").unwrap();
+        for target in BTreeSet::from(["web", "n0", "any"].map(|id| parameter.replace(path, id))) {
+            let quiet =
+                poll(PATIENCE, || Some(jiff::Timestamp::now()).filter(|now| !has_readers(*now))).unwrap();
+            let before = lookups();
+            let response = agent.get(&format!("{target}?service=web")).body;
+            if response.contains("telltale") || response.to_lowercase().contains("port\":29173") {
+                assert!(lookups() > before || has_readers(quiet), "{target} is not recorded");
+                recorded.insert(path);
+            }
+        }
+    }
+    assert!(recorded.len() >= 12, "{recorded:?}");
+}
+
+#[test]
+fn alias_checks_and_filters_count_for_the_services_that_they_name() {
+    let (_places, agents) = cluster(&["", ""]);
+    register(&agents, &[("backend", 0), ("cache", 1), ("filtered", 1), ("legacy", 1)]);
+    let checks = json!([{"AliasService": "backend", "AliasNode": "n0"}, {"AliasService": "cache"}]);
+    agents[1].put("/v1/agent/service/register", &json!({"Name": "proxy", "Checks": checks}).to_string());
+    agents[1].get("/v1/agent/services?filter=Service%3D%3Dfiltered");
+    for agent in &agents {
+        expect(agent, "/unused", "unused", &["service"], &["legacy", "proxy"]);
+        expect(
+            agent,
+            "?service=backend",
+            "callers",
+            &["node", "interface", "caller_service"],
+            &["n1 alias proxy"],
+        );
+    }
+    agents[1].put("/v1/shoal/registrars/consul", "");
+    let gaps = ["consul n1", "short-memory n0", "short-memory n1"];
+    expect(&agents[0], "?service=legacy", "gaps", &["reason", "name"], &gaps);
+}
+
+#[test]
+fn monitor_of_all_services_and_the_proxy_example_leave_unused_services_visible() {
+    let (_places, agents) = cluster(&["", ""]);
+    register(&agents, &[("web", 0), ("db", 0), ("legacy", 0)]);
+    let example = concat!(env!("CARGO_MANIFEST_DIR"), "/docs/examples/haproxy.cfg.j2");
+    assert_eq!(command(&agents[0], &["render", example, "-", "--once"]).code, Some(0));
+    dig(&agents[1], "db.service.consul", Rtype::A);
+    expect(&agents[0], "/unused", "unused", &["service"], &["legacy"]);
+
+    let _monitor = ["web", "db", "legacy"].map(|service| block_on(&agents[1], service));
+    expect(&agents[0], "/unused", "used_only_by", &["service"], &["legacy"]);
+    let printed = command(&agents[0], &["callers", "--unused"]);
+    assert!(
+        !printed.out.contains("legacy") && printed.err.contains("every service: legacy\n"),
+        "{}",
+        printed.err
+    );
+    let edges = ["n0 web false", "n1 db false", "n1 db true", "n1 legacy true", "n1 web true"];
+    expect(&agents[0], "/graph", "edges", &["from", "service", "broad"], &edges);
 }

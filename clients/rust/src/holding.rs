@@ -69,7 +69,11 @@ impl Client {
 
     /// The instance of this host with this id, if there is one.
     pub(super) async fn local_service(&self, id: &str) -> Result<Option<ServiceInstance>, Error> {
-        match self.get(&format!("/v1/agent/service/{}", encode(id))).await {
+        match self
+            .with_purpose(crate::purpose::LookupPurpose::Monitor)
+            .get(&format!("/v1/agent/service/{}", encode(id)))
+            .await
+        {
             Ok(service) => Ok(Some(service)),
             Err(e) if e.is_unknown() => Ok(None),
             Err(e) => Err(e),

@@ -173,6 +173,32 @@ fn expected(condition: Condition, name: &str, kind: FieldKind) -> Result<FilterO
     })
 }
 
+/// The services to which an expression limits a list of instances or checks. `None` if it may keep those of any service.
+/// `service_of` returns the service of an instance ID.
+pub(super) fn selected_services(
+    text: &str,
+    service_of: &dyn Fn(&str) -> Option<String>,
+) -> Option<Vec<String>> {
+    fn select(tree: FilterSyntax, service_of: &dyn Fn(&str) -> Option<String>) -> Option<Vec<String>> {
+        match tree {
+            FilterSyntax::Or(a, b) => Some([select(*a, service_of)?, select(*b, service_of)?].concat()),
+            FilterSyntax::And(a, b) => select(*a, service_of).or_else(|| select(*b, service_of)),
+            FilterSyntax::Match(Condition { selector, operator: Operator::Equal, negated: false, value }) => {
+                match selector.join(".").as_str() {
+                    "Service" | "ServiceName" => Some(vec![value]),
+                    "ID" | "ServiceID" => Some(vec![service_of(&value)?]),
+                    _ => None,
+                }
+            }
+            FilterSyntax::Not(_) | FilterSyntax::Match(_) => None,
+        }
+    }
+    if text.is_empty() || text.len() > FILTER_BYTES_MAX {
+        return None;
+    }
+    select(parse::parse(text).ok()?, service_of)
+}
+
 /// The kind of the field that a selector refers to. Appends the steps that lead there.
 fn resolve(selector: &[String], schema: Schema, steps: &mut Vec<SelectorStep>) -> Option<FieldKind> {
     let (first, rest) = selector.split_first()?;

@@ -72,11 +72,12 @@ fn shown<'a>(rows: &Rows, all: impl Iterator<Item = &'a TemplateRow>) -> Vec<Val
     all.filter(|row| rows.shows(row)).map(TemplateRow::value).collect()
 }
 
-/// `service(NAME, HEALTH, all=false, backups=false, passing=false, tag=..., node=...)`.
+/// `service(NAME, HEALTH, all=false, backups=false, passing=false, monitor=false, tag=..., node=...)`.
 fn service(rows: &SharedRows, name: &str, health: Option<&str>, args: &Kwargs) -> Result<Value, Error> {
     let all = args.get::<Option<bool>>("all")?.unwrap_or(false);
     let backups = args.get::<Option<bool>>("backups")?;
     let passing = args.get::<Option<bool>>("passing")?.unwrap_or(false);
+    let is_monitor = args.get::<Option<bool>>("monitor")?.unwrap_or(false);
     let (tag, node): (Option<Value>, Option<String>) = (args.get("tag")?, args.get("node")?);
     args.assert_all_used()?;
     let tags = tag.map_or_else(|| Ok(Vec::new()), |tag| tags(&tag))?;
@@ -98,7 +99,8 @@ fn service(rows: &SharedRows, name: &str, health: Option<&str>, args: &Kwargs) -
     let has_health = |it: &InstanceValue| {
         health.is_empty() || health.contains(&"any") || health.contains(&it.health.as_str())
     };
-    let selection = reading.narrow(InstanceSelection { tags, node, passing, ..InstanceSelection::default() });
+    let selection =
+        reading.narrow(InstanceSelection { tags, node, passing, is_monitor, ..InstanceSelection::default() });
     ask(rows, TemplateTopic::Service(reading.service.to_owned(), selection), |rows, known| match known {
         KnownRows::Instances(found) => {
             let listed = || {
@@ -125,7 +127,11 @@ fn meaning<'a>(shared: &SharedRows, name: &'a str) -> Result<Option<NameReading<
     }
     let mut rows = shared.lock();
     for reading in &readings {
-        let selection = reading.narrow(InstanceSelection { is_trial: true, ..InstanceSelection::default() });
+        let selection = reading.narrow(InstanceSelection {
+            is_trial: true,
+            is_monitor: true,
+            ..InstanceSelection::default()
+        });
         let topic = TemplateTopic::Service(reading.service.to_owned(), selection);
         rows.ask(&topic).map_err(|problem| Error::new(ErrorKind::InvalidOperation, problem))?;
         match rows.known(&topic) {

@@ -38,8 +38,10 @@ pub(super) struct InstanceSelection {
     pub(super) passing: bool,
     /// In place of the one that the command reads.
     pub(super) cluster: Option<String>,
-    /// The template only asks whether there is any instance, which makes it no caller of the service.
+    /// The template only asks whether there is any instance.
     pub(super) is_trial: bool,
+    /// The template does not count as a caller of the service.
+    pub(super) is_monitor: bool,
 }
 
 /// An instance with the fields that templates see.
@@ -136,7 +138,7 @@ impl TemplateTable {
     pub(super) fn used_services(&self) -> Vec<String> {
         let name = |topic: &TemplateTopic| match topic {
             // Lookups in a named cluster are repeated anyway.
-            TemplateTopic::Service(name, InstanceSelection { cluster: None, is_trial: false, .. }) => {
+            TemplateTopic::Service(name, InstanceSelection { cluster: None, is_monitor: false, .. }) => {
                 Some(name.clone())
             }
             _ => None,
@@ -197,8 +199,8 @@ pub(super) async fn fetch(
 ) -> Result<TemplateData, Error> {
     Ok(match topic {
         TemplateTopic::Service(name, selection) => {
-            let InstanceSelection { tags, node, passing, cluster, is_trial } = selection.clone();
-            let client = if is_trial { &client.with_purpose(LookupPurpose::Monitor) } else { client };
+            let InstanceSelection { tags, node, passing, cluster, is_trial, is_monitor } = selection.clone();
+            let client = if is_monitor { &client.with_purpose(LookupPurpose::Monitor) } else { client };
             let cluster = cluster.as_deref().or(fails_over.then_some(ANY_CLUSTER));
             let client = cluster.map_or_else(|| client.clone(), |name| client.in_cluster(name));
             let mut rows = instances(&client, name, &Query { tags, node, passing, near: None }).await?;

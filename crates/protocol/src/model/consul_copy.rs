@@ -10,7 +10,8 @@ pub const COPY_MARK: &str = "shoal-copied-from";
 const ID_PREFIX: &str = "consul:";
 
 /// The id that the copy of Consul's instance `original` has, unless that is too long.
-pub(crate) fn copy_id(original: &str) -> Option<InstanceId> {
+#[doc(hidden)]
+pub fn copy_id(original: &str) -> Option<InstanceId> {
     InstanceId::new(format!("{ID_PREFIX}{original}")).ok()
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod consul_copy;
 mod coordinate;
 mod duration;
 mod encoding;
+mod forecast;
 mod holder_commands;
 mod holdings;
 #[cfg(feature = "http-checks")]
@@ -46,10 +47,12 @@ pub use catalog_state::{CatalogState, RememberedMember};
 pub use check::{Alias, CheckDefinition, CheckKind, CheckRecord};
 pub use cluster_part::ClusterPart;
 #[doc(hidden)]
-pub use consul_copy::COPY_MARK;
+pub use consul_copy::{COPY_MARK, copy_id};
 pub use coordinate::{COORDINATE_DIMENSIONS, Coordinate, Rtt};
 pub use duration::{DURATION_WANT, parse_duration, show_duration};
 pub use encoding::{EncodingError, read_text};
+#[doc(hidden)]
+pub use forecast::RestartForecast;
 #[doc(hidden)]
 pub use holder_commands::{
     HolderClaim, HolderCommand, HolderError, HolderReceipt, HolderRole, HolderStanding,

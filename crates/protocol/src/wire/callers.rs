@@ -30,18 +30,23 @@ pub enum LookupInterface {
     Template = 4,
     /// A blocking query, or a stream of one service's changes.
     Watch = 5,
+    /// An alias check follows an instance of the service.
+    Alias = 6,
+    /// `shoal consul` runs on the host.
+    Consul = 7,
 }
 
 impl LookupInterface {
     /// Its name in the API.
     pub const fn as_str(self) -> &'static str {
-        ["other", "dns", "http", "xds", "template", "watch"][self as usize]
+        ["other", "dns", "http", "xds", "template", "watch", "alias", "consul"][self as usize]
     }
 }
 
 impl From<u8> for LookupInterface {
     fn from(number: u8) -> Self {
-        let known = [Self::Dns, Self::Http, Self::Xds, Self::Template, Self::Watch];
+        let known =
+            [Self::Dns, Self::Http, Self::Xds, Self::Template, Self::Watch, Self::Alias, Self::Consul];
         known.into_iter().find(|it| *it as u8 == number).unwrap_or(Self::Other)
     }
 }
