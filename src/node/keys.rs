@@ -99,11 +99,12 @@ pub(super) fn unused_file(awaited: &[KeyId], primary: KeyId, data_dir: Option<&P
     Some(KeyWarning {
         name: "key_file_unused",
         seen: format!(
-            "key {first} of the key file is unrelated to the saved keyring, and no member has responded to it: this agent \
-             keeps encrypting with key {primary}, and switches as soon as one does"
+            "key {first} of the key file is unrelated to the saved keyring: this agent keeps encrypting with key {primary}, \
+             so new hosts with that file cannot join it"
         ),
         remedy: format!(
-            "to join a cluster that uses key {first}, check `join` and `cluster`; to replace this cluster's key, follow \
+            "to move to a cluster that uses key {first}, check `cluster`, and put only hosts of that cluster in `join`; to \
+             replace this cluster's key, follow \
              docs/transitions.md; if the key file is wrong, correct it and restart the agent; to start a new cluster, {}",
             setting_aside(data_dir)
         ),
@@ -250,7 +251,12 @@ mod tests {
         kept.choose(key(2).id(), crate::model::NodeKey(1)).expect("is there");
         kept.remove(key(1).id(), crate::model::NodeKey(1)).expect("is not the primary one");
         let at_start = |keyring, keys: &[KeyMaterial]| {
-            let wanted = WantedMembership { cluster: "shoal".to_owned(), keys: keys.to_vec(), former: None };
+            let wanted = WantedMembership {
+                cluster: "shoal".to_owned(),
+                keys: keys.to_vec(),
+                allows_plaintext: false,
+                former: None,
+            };
             StartDecision::new(&SavedMembership { keyring, ..SavedMembership::default() }, &wanted, 0).keyring
         };
         let ring = at_start(Some(kept), &[key(1), key(3)]).expect("has keys");

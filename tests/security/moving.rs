@@ -107,6 +107,18 @@ fn hosts_that_move_together_all_leave_their_former_cluster() {
 }
 
 #[test]
+fn host_that_moves_to_a_cluster_without_a_key_sets_its_keys_aside() {
+    let places = [Place::new(), Place::new()];
+    let lab = start(&places[0], "lab", None, &["cluster = 'lab'"]);
+    let mut host = start(&places[1], "host", None, &[&keyed(&places[1], 1)]);
+    for _ in 0..2 {
+        host = start(&places[1], "host", Some(host), &["cluster = 'lab'", &joins(&lab)]);
+        until_members(&host, &[("host", "alive"), ("lab", "alive")]);
+    }
+    assert!(places[1].path(&format!("data/keyring.former-{}", key(1).id())).exists());
+}
+
+#[test]
 fn saved_keyring_without_a_key_file_is_named_with_the_command_that_removes_it() {
     let place = Place::new();
     let agent = start(&place, "one", None, &[&keyed(&place, 1)]);

@@ -98,8 +98,12 @@ impl Disk {
     /// Decides between the saved keyring and the key file, with the code that the agent uses.
     pub(crate) fn decide_start(&mut self, spec: &NodeSpec, unix_ms: u64) -> StartDecision {
         let saved = SavedMembership { keyring: self.keyring.take(), ..SavedMembership::default() };
-        let wanted =
-            WantedMembership { cluster: spec.cluster.clone(), keys: spec.keys.clone(), former: None };
+        let wanted = WantedMembership {
+            cluster: spec.cluster.clone(),
+            keys: spec.keys.clone(),
+            allows_plaintext: false,
+            former: None,
+        };
         let decision = StartDecision::new(&saved, &wanted, unix_ms);
         self.keyring.clone_from(&decision.keyring);
         decision

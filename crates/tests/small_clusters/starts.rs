@@ -12,6 +12,7 @@ const EPOCH_MS: u64 = 1_800_000_000_000;
 /// The settings that replace the key `former` with `new`.
 fn wanted(new: &KeyMaterial, former: &KeyMaterial, until_unix_ms: u64) -> WantedMembership {
     WantedMembership {
+        allows_plaintext: false,
         cluster: "shoal".to_owned(),
         keys: vec![new.clone()],
         former: Some(FormerSettings { cluster: None, keys: Some(vec![former.clone()]), until_unix_ms }),

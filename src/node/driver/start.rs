@@ -126,11 +126,17 @@ impl BoundNode {
             setup.transition.get_or_insert_with(TransitionPlan::for_first_key);
         }
         let former = setup.transition.as_ref().map(TransitionPlan::settings);
-        let wanted = WantedMembership { cluster: setup.cluster.clone(), keys: setup.keys.clone(), former };
+        let bind = setup.addresses.bind;
+        let allows_plaintext = bind.ip().is_loopback() || setup.allow_plaintext;
+        let wanted = WantedMembership {
+            cluster: setup.cluster.clone(),
+            keys: setup.keys.clone(),
+            allows_plaintext,
+            former,
+        };
         let decision = StartDecision::new(&on_disk, &wanted, clock::unix_millis());
         keys::log_start(&decision, &setup.keys, setup.data_dir.as_deref());
-        let bind = setup.addresses.bind;
-        if decision.keyring.is_none() && !bind.ip().is_loopback() && !setup.allow_plaintext {
+        if decision.keyring.is_none() && !allows_plaintext {
             return Err(StartError::Plaintext(bind));
         }
         let protocol = TaskThread::with_sockets("shoal-protocol")?;

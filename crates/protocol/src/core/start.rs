@@ -5,8 +5,8 @@
 //! therefore merged only if they are *related*: the key file has a key that the saved keyring accepts or has removed.
 //!
 //! Otherwise one of them wins. It cannot simply be the file, because an operator may roll out a new key file that no
-//! member uses yet, and each restarted host would be alone. So the agent keeps its saved keyring until a member responds
-//! to the file's keys; see `key_scout.rs`.
+//! member uses yet, and each restarted host would be alone. So the agent keeps its saved keyring until it finds a cluster
+//! with the file's keys; see `keys/scout.rs`.
 
 use super::{Agent, Config, FormerEnvelope, Identity, Keyring};
 use crate::model::{
@@ -37,6 +37,8 @@ pub struct WantedMembership {
     pub cluster: String,
     /// The keys of the key file, the primary one first.
     pub keys: Vec<KeyMaterial>,
+    /// Whether a new host with this configuration could start without keys.
+    pub allows_plaintext: bool,
     /// The `former_` settings.
     pub former: Option<FormerSettings>,
 }
@@ -141,7 +143,7 @@ impl StartDecision {
                 let until = former.map_or(0, |former| former.until_unix_ms);
                 decision.change_keys(related, keys, file, until, unix_ms)
             }
-            (None, Some(ring)) if file.is_empty() => {
+            (None, Some(ring)) if file.is_empty() && !(has_moved && wanted.allows_plaintext) => {
                 decision.notes.push(StartNote::KeyringWithoutFile);
                 decision.keyring = Some(ring.clone());
                 Some(decision.keyring.clone())

@@ -99,7 +99,12 @@ struct TwoClusters {
 
 impl TwoClusters {
     fn new(seed: u64) -> Self {
-        let config = || WantedMembership { cluster: "shoal".to_owned(), keys: Vec::new(), former: None };
+        let config = || WantedMembership {
+            cluster: "shoal".to_owned(),
+            keys: Vec::new(),
+            allows_plaintext: false,
+            former: None,
+        };
         let mut rng = seed::stream(seed, "two clusters", 0);
         let conditions = Conditions {
             loss: [0.0, 0.0, 0.01, 0.03][rng.random_range(0..4)],
@@ -424,5 +429,49 @@ fn host_whose_new_key_was_corrected_still_reaches_unchanged_hosts() {
         world.pass(20);
         let is_alive = |n| world.agent(3).member(key(n)).is_some_and(|it| it.status.is_live());
         assert!([1, 5].into_iter().all(is_alive), "with key {}", new.id());
+    }
+}
+
+#[test]
+fn lone_new_host_draws_nobody_out_of_a_cluster_whose_key_file_is_being_replaced() {
+    for seed in 0..40 {
+        let mut world = TwoClusters::new(seed);
+        let old = world.configs[0].keys[0].id();
+        world.configs[0].keys = vec![world.new_key(0)];
+        let (members, new_host) = ([1, 3, 5, LISTENER], 4);
+        let (boots_at, lists_all) = (world.rng.random_range(0..6), world.rng.random());
+        for step in 0..6 {
+            let mut n = members[world.rng.random_range(0..3)];
+            if step == boots_at {
+                n = new_host;
+                world.hosts.insert(n, MovingHost::default());
+            }
+            world.start(n);
+            // As with a DNS name or a cloud API in `join`.
+            if lists_all {
+                world.with(n, |agent, now| agent.join(&[1, 3, 5, new_host].map(addr), now));
+            }
+            let seconds = world.rng.random_range(3..20);
+            world.pass(seconds);
+            for n in members {
+                let agent = world.agent(n);
+                assert_eq!(agent.keyring().expect("has one").ids(), [old], "seed {seed}, n{n}");
+                assert!(members.iter().all(|m| has_service(agent, *m, "own")), "seed {seed}, n{n}");
+            }
+        }
+    }
+}
+
+#[test]
+fn host_follows_its_join_to_a_cluster_of_one() {
+    for seed in 0..20 {
+        let mut world = TwoClusters::new(seed);
+        for n in [4, 6] {
+            world.engine.kill(host_id(n));
+        }
+        world.hosts.get_mut(&3).expect("is a host").cluster = 1;
+        world.start(3);
+        world.pass(10);
+        assert!(has_service(world.agent(ANCHORS[1]), 3, "own"), "seed {seed}");
     }
 }

@@ -2,7 +2,7 @@
 
 use super::Keys;
 use super::keyring::Keyring;
-use super::scout::{KeyScout, ScoutFinding};
+use super::scout::{KeyScout, ScoutFinding, ScoutRound};
 use super::transition::{FormerEnvelope, Transition};
 use crate::core::Outgoing;
 use crate::core::context::Cx;
@@ -220,9 +220,9 @@ impl Keys {
     }
 
     /// Sends a join request with the awaited keys.
-    pub(crate) fn scout(&mut self, addrs: Vec<SocketAddr>, request: &Frame, cx: &Cx) {
+    pub(crate) fn scout(&mut self, round: ScoutRound, request: &Frame, cx: &Cx) {
         if let Some(scout) = &mut self.scout {
-            scout.ask(addrs.into_iter(), request, cx.config.plain_bytes_max(), cx.now);
+            scout.ask(round, request, cx.config.plain_bytes_max(), cx.now);
         }
     }
 
@@ -244,16 +244,16 @@ impl Keys {
         // A member that has both keyrings is in the middle of a rotation, and will send the new key by itself.
         let shares_keyring =
             || cluster.keys_at(from).is_some_and(|keys| self.ids().iter().any(|id| keys.contains(id)));
-        if finding == ScoutFinding::Response
+        if let ScoutFinding::Response { has_join_token } = finding
             && !shares_keyring()
             && let Some(scout) = &mut self.scout
         {
-            scout.set_responder(from);
+            scout.handle_response(from, has_join_token, now);
         }
         finding != ScoutFinding::Unrelated
     }
 
-    /// Ends the waiting if a member has responded.
+    /// Ends the waiting if the scout has decided to switch.
     pub(crate) fn take_found(&mut self) -> Option<FoundKeys> {
         let responder = self.scout.as_ref()?.responder()?;
         let mut scout = self.scout.take()?;

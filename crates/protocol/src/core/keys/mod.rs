@@ -14,6 +14,7 @@ mod tests;
 pub(crate) mod transition;
 
 pub(crate) use envelopes::KeyEvidence;
+pub(crate) use scout::ScoutRound;
 
 use crate::core::context::Cx;
 use crate::core::deadline::{AgentTimer, earliest};

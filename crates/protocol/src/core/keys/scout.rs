@@ -3,15 +3,20 @@
 //! It sends join requests sealed with those keys, which every release responds to, and which contain no key. Another
 //! waiting agent sends such requests too, but never responds to one. So anything else that arrives under these keys comes
 //! from a member that really uses them.
+//!
+//! A response alone is no reason to switch: a new host that boots during the rollout of a key file responds too, and would draw
+//! the agent out of a working cluster. So each round weighs the responses to the round before. The agent switches if the
+//! responders outnumber the members that it would leave, or if its own `join` leads to a responder and to none of those members.
 
 use crate::core::Outgoing;
 use crate::model::{Instant, KeyMaterial};
 use crate::wire::datagram::{self, Frames};
+use crate::wire::frame::Digest;
 use crate::wire::seal::SealKey;
 use crate::wire::{ClusterHash, DatagramBuilder, Frame};
 use rand::rngs::StdRng;
 use rand::{RngExt as _, SeedableRng as _};
-use std::collections::VecDeque;
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -20,6 +25,24 @@ const PAUSE_MIN: Duration = Duration::from_millis(250);
 const PAUSE_MAX: Duration = Duration::from_secs(15);
 /// Senders of join requests that are remembered. The oldest one is forgotten.
 const CALLERS_MAX: usize = 16;
+/// Responders that are counted in one round.
+const RESPONDERS_MAX: usize = 256;
+/// An agent that has just started knows no members. They get this long to respond, which is enough for three requests.
+const HEAD_START: Duration = Duration::from_millis(1_500);
+/// Marks the requests to join addresses. A reply repeats it, even if it comes from another address.
+const JOIN_TOKEN: Frame = Frame::JoinToken(Digest(1));
+
+/// Whom a round asks, and what the agent would give up by switching.
+#[derive(Debug, Default)]
+pub(crate) struct ScoutRound {
+    /// Addresses from `join`.
+    pub(crate) join: Vec<SocketAddr>,
+    pub(crate) others: Vec<SocketAddr>,
+    /// The number of other live members.
+    pub(crate) members: usize,
+    /// Whether `join` has the address of one of them.
+    pub(crate) joins_members: bool,
+}
 
 pub(crate) struct KeyScout {
     keys: Vec<KeyMaterial>,
@@ -30,6 +53,14 @@ pub(crate) struct KeyScout {
     pause: Duration,
     /// Hosts that have sent a join request under these keys. A new member may be in nobody's address book.
     callers: VecDeque<SocketAddr>,
+    decides_from: Instant,
+    /// The join addresses of this round.
+    join: Vec<SocketAddr>,
+    /// The responders of this round, and whether `join` led to them.
+    responders: BTreeMap<SocketAddr, bool>,
+    /// The number of responders in the round before.
+    responded: usize,
+    may_switch: bool,
     responder: Option<SocketAddr>,
     outgoing: VecDeque<Outgoing>,
 }
@@ -42,7 +73,7 @@ pub(crate) enum ScoutFinding {
     /// It asks to join.
     Request,
     /// Its sender uses these keys.
-    Response,
+    Response { has_join_token: bool },
 }
 
 impl KeyScout {
@@ -58,6 +89,11 @@ impl KeyScout {
             due: now,
             pause: PAUSE_MIN,
             callers: VecDeque::new(),
+            decides_from: now + HEAD_START,
+            join: Vec::new(),
+            responders: BTreeMap::new(),
+            responded: 0,
+            may_switch: false,
             responder: None,
             outgoing: VecDeque::new(),
         }
@@ -71,13 +107,21 @@ impl KeyScout {
         self.due
     }
 
-    /// A member that uses the keys, once one has responded.
+    /// The member whose cluster the agent switches to, once that is decided.
     pub(crate) const fn responder(&self) -> Option<SocketAddr> {
         self.responder
     }
 
-    pub(crate) const fn set_responder(&mut self, addr: SocketAddr) {
-        self.responder = Some(addr);
+    pub(crate) fn handle_response(&mut self, from: SocketAddr, has_join_token: bool, now: Instant) {
+        if self.may_switch {
+            self.responder = Some(from);
+        }
+        if self.responders.len() < RESPONDERS_MAX {
+            *self.responders.entry(from).or_default() |= has_join_token || self.join.contains(&from);
+        }
+        if self.responders.len() > self.responded || now < self.decides_from {
+            self.due = self.due.min(self.decides_from.max(now + PAUSE_MIN));
+        }
     }
 
     /// Unpredictable bytes for what succeeds this scout.
@@ -90,19 +134,25 @@ impl KeyScout {
         self.due = self.due.min(now);
     }
 
-    /// Sends `request` to these addresses and to the callers.
-    pub(crate) fn ask(
-        &mut self,
-        addrs: impl Iterator<Item = SocketAddr>,
-        request: &Frame,
-        max: usize,
-        now: Instant,
-    ) {
+    /// Ends a round, and sends `request` to the addresses of the next one and to the callers.
+    pub(crate) fn ask(&mut self, round: ScoutRound, request: &Frame, max: usize, now: Instant) {
+        let responders = std::mem::take(&mut self.responders);
+        let is_move = !round.joins_members && responders.values().any(|is_from_join| *is_from_join);
+        self.may_switch = now >= self.decides_from && (is_move || responders.len() > round.members);
+        (self.responded, self.join) = (responders.len(), round.join);
+        if self.may_switch {
+            self.pause = PAUSE_MIN;
+        }
         (self.due, self.pause) = (now + self.pause, (self.pause * 2).min(PAUSE_MAX));
-        for to in addrs.chain(self.callers.iter().copied()) {
+        let mut asked = BTreeSet::new();
+        let addrs = self.join.iter().chain(&round.others).chain(&self.callers).chain(responders.keys());
+        for to in addrs.copied().filter(|to| asked.insert(*to)) {
             for (cluster, key) in &self.envelopes {
                 let mut datagram = DatagramBuilder::new(*cluster, max);
                 datagram.push(request);
+                if self.join.contains(&to) {
+                    datagram.push(&JOIN_TOKEN);
+                }
                 let mut bytes = datagram.finish();
                 key.seal(self.nonces.random(), &mut bytes);
                 self.outgoing.push_back(Outgoing { to, bytes });
@@ -124,7 +174,9 @@ impl KeyScout {
             return ScoutFinding::Unrelated;
         }
         if !matches!(Frames::new(&body).next(), Some(Ok(Frame::Join(_)))) {
-            return ScoutFinding::Response;
+            return ScoutFinding::Response {
+                has_join_token: Frames::new(&body).flatten().any(|frame| frame == JOIN_TOKEN),
+            };
         }
         if !self.callers.contains(&from) {
             self.callers.truncate(CALLERS_MAX - 1);
@@ -154,11 +206,11 @@ mod tests {
         });
         let (keys, now) = ([KeyMaterial::from_bytes([1; 32])], Instant::START);
         let mut scout = KeyScout::new(&keys, &["shoal"], [0; 32], now);
-        scout.ask([addr(1)].into_iter(), &request, 1_000, now);
+        scout.ask(ScoutRound { join: vec![addr(1)], ..ScoutRound::default() }, &request, 1_000, now);
         let sent = scout.poll_datagram().expect("it asks").bytes;
         // The request of another scout is no response.
         (1..=100).for_each(|port| assert_eq!(scout.inspect(addr(port), &sent, now), ScoutFinding::Request));
-        scout.ask(std::iter::empty(), &request, 1_000, now);
+        scout.ask(ScoutRound::default(), &request, 1_000, now);
         let asked: Vec<u16> = std::iter::from_fn(|| scout.poll_datagram()).map(|it| it.to.port()).collect();
         assert_eq!(asked, (85..=100).rev().collect::<Vec<_>>());
     }

@@ -7,7 +7,7 @@ use super::{CatalogBootstrap, Ending, Lifecycle, LowerParts, SearchInput, end_si
 use crate::core::context::Cx;
 use crate::core::dissemination::NewRumour;
 use crate::core::event::Event;
-use crate::core::keys::Keys;
+use crate::core::keys::{Keys, ScoutRound};
 use crate::core::members::{MemberList, Peers};
 use crate::core::transport::JoinSender;
 use crate::model::{Instant, JoinProgramStatus, NodeKey};
@@ -208,9 +208,13 @@ impl Lifecycle {
     /// Has the scout for the keys of the key file ask all known addresses.
     pub(crate) fn send_scout(&mut self, lower: &mut LowerParts<'_>, cx: &mut Cx) {
         let request = Frame::Join(self.join.request(cx.own.identity(), &lower.members.own_update()));
-        let mut addrs = self.address_book(lower.members.peers(), cx);
-        addrs.extend(self.printed.sample().into_iter().filter(|addr| *addr != cx.own.addr()));
-        lower.keys.scout(addrs, &request, cx);
+        let is_other = |addr: &SocketAddr| *addr != cx.own.addr();
+        let join: Vec<SocketAddr> = self.join.given().chain(self.printed.sample()).filter(is_other).collect();
+        let live = lower.members.iter(cx).filter(|member| member.status.is_live());
+        let members: Vec<SocketAddr> = live.map(|member| member.addr).filter(is_other).collect();
+        let joins_members = members.iter().any(|addr| join.contains(addr) || self.printed.contains(*addr));
+        let others = self.address_book(lower.members.peers(), cx);
+        lower.keys.scout(ScoutRound { join, others, members: members.len(), joins_members }, &request, cx);
     }
 
     // ---- this node's requests

@@ -301,6 +301,11 @@ impl JoinSchedule {
         self.targets.keys().copied()
     }
 
+    /// The addresses that a user gave.
+    pub(crate) fn given(&self) -> impl Iterator<Item = SocketAddr> {
+        self.targets.iter().filter(|(_, target)| target.tries_left.is_none()).map(|(addr, _)| *addr)
+    }
+
     /// Addresses of forgotten members, the last forgotten first.
     pub(crate) fn forgotten(&self) -> impl Iterator<Item = SocketAddr> {
         self.forgotten.iter().rev()

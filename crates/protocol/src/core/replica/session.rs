@@ -99,7 +99,7 @@ pub(crate) struct RepairSession {
     pub(crate) differs: bool,
     /// The session helps another one, whose list was too long for one peer.
     pub(crate) helps: bool,
-    /// During a join, another peer has offered a table that this session is pulling.
+    /// During a join, another peer has offered a table that is being pulled here.
     pub(crate) has_rival: bool,
     /// The session's own list was shared out.
     shared: bool,
