@@ -103,7 +103,7 @@ impl AgentAddresses {
         }
     }
 
-    fn missing(config: &AgentConfig) -> Option<NoAddress> {
+    pub(super) fn missing(config: &AgentConfig) -> Option<NoAddress> {
         let found = match Self::find(config) {
             Ok(found) => found,
             Err(missing) => return Some(missing),

@@ -11,6 +11,7 @@ pub mod config;
 mod connections;
 mod dns;
 mod error;
+mod forecast;
 pub(crate) mod fuzzing;
 pub(crate) mod http;
 mod listeners;

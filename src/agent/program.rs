@@ -48,7 +48,7 @@ pub(super) struct AgentProgram {
 impl AgentProgram {
     pub(super) fn new(
         servers: Servers,
-        live: Live,
+        live: Arc<Mutex<Live>>,
         callers: AgentCallers,
         steps: Steps,
         requests: mpsc::Sender<Request>,
@@ -58,7 +58,7 @@ impl AgentProgram {
         Self {
             servers,
             watchdog: Watchdog::wanted(Instant::START, runtime),
-            reloader: Reloader { live: Arc::new(Mutex::new(live)), steps, requests: requests.downgrade() },
+            reloader: Reloader { live, steps, requests: requests.downgrade() },
             callers,
             runtime: runtime.clone(),
             _socket_file: socket_file,

@@ -9,8 +9,9 @@ use super::logging::LogControl;
 use crate::api::access::Access;
 use crate::api::request::RequestError;
 use crate::core::{Agent, Keyring, local};
-use crate::model::{InstanceId, Instant, LocalCommand, LocalError, PreparedQuery};
+use crate::model::{InstanceId, Instant, LocalCommand, LocalError, LocalState, PreparedQuery};
 use crate::node::{keys, warn_of_loopback};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// Keys that take effect without a restart.
@@ -47,6 +48,7 @@ pub(super) fn prepare(
 ) -> Result<Option<LocalCommand>, RequestError> {
     agent.check_tags(new.tags()).map_err(|e| RequestError::Reload(format!("tag: {e}")))?;
     let checked = CheckedDefinitions::new(agent, new.definitions(), now).map_err(RequestError::Reload)?;
+    checked.log_left_out();
     // With rules for names, the cause may be a user who must not be able to prevent a reload.
     let is_strict = new.access().terms().rules.register.is_none();
     if is_strict && !checked.left_out.is_empty() {
@@ -107,8 +109,7 @@ pub(super) fn apply(
     take_queries(agent, new.queries(), now);
     new.remarks().iter().filter(|remark| !current.remarks().contains(remark)).for_each(Remark::log);
     let before = current.access().terms();
-    let changes_gateway = current.links().speaks != new.links().speaks;
-    let kept = current.take_live_parts(new);
+    let waiting = take_settings(current, new);
     let terms = current.access().terms();
     if terms != before {
         tracing::info!(
@@ -121,19 +122,27 @@ pub(super) fn apply(
     }
     live.access.set_consul(current.access().consul_servers());
     live.access.set_certificates(current.access().own_certificates());
-    let waits =
-        |key: &&str| !(LIVE.contains(key) || super::config::consul::KEYS.contains(key)) || kept.contains(key);
-    let mut waiting: Vec<&str> = differing.iter().map(String::as_str).filter(waits).collect();
-    if changes_gateway && !waiting.contains(&"link") {
-        waiting.push("tag (for the speakers of a link)");
-    }
     if !waiting.is_empty() {
         tracing::warn!(
             keys = waiting.join(", "),
             "these keys were changed and need a restart to take effect"
         );
     }
-    Ok(waiting.into_iter().map(str::to_owned).collect())
+    Ok(waiting)
+}
+
+/// Updates `current` with the settings of `new` that a reload changes. Returns the changed keys that need a restart.
+pub(super) fn take_settings(current: &mut AgentConfig, new: AgentConfig) -> Vec<String> {
+    let differing = current.differences(&new);
+    let changes_gateway = current.links().speaks != new.links().speaks;
+    let kept = current.take_live_parts(new);
+    let waits =
+        |key: &&str| !(LIVE.contains(key) || super::config::consul::KEYS.contains(key)) || kept.contains(key);
+    let mut waiting: Vec<&str> = differing.iter().map(String::as_str).filter(waits).collect();
+    if changes_gateway && !waiting.contains(&"link") {
+        waiting.push("tag (for the speakers of a link)");
+    }
+    waiting.into_iter().map(str::to_owned).collect()
 }
 
 /// Publishes the prepared queries of the configuration.
@@ -155,10 +164,34 @@ pub(super) struct CheckedDefinitions {
     pub(super) left_out: Vec<String>,
     /// Registers the definitions. `None` if that would change nothing.
     command: Option<LocalCommand>,
+    /// The registrations after that command.
+    after: LocalState,
 }
 
 impl CheckedDefinitions {
-    fn new(agent: &Agent, definitions: &Definitions, now: Instant) -> Result<Self, String> {
+    fn log_left_out(&self) {
+        for reason in &self.left_out {
+            tracing::warn!(%reason, "skipped an invalid definition");
+        }
+    }
+
+    /// Names the instances and checks that these definitions add to `before`, change or remove.
+    pub(super) fn changes(&self, before: &LocalState) -> BTreeSet<String> {
+        let mut changes = BTreeSet::new();
+        for (one, other) in [(before, &self.after), (&self.after, before)] {
+            let instances =
+                one.services.values().filter(|record| other.services.get(&record.id) != Some(record));
+            changes.extend(instances.map(|record| format!("instance {}", record.id)));
+            for definition in one.checks.values().map(|check| &check.definition) {
+                if other.checks.get(&definition.id).is_none_or(|check| check.definition != *definition) {
+                    changes.insert(format!("check {}", definition.id));
+                }
+            }
+        }
+        changes
+    }
+
+    pub(super) fn new(agent: &Agent, definitions: &Definitions, now: Instant) -> Result<Self, String> {
         let mut definitions = definitions.clone();
         let mut left_out = Vec::new();
         loop {
@@ -168,17 +201,14 @@ impl CheckedDefinitions {
                     let command = (after != *agent.local()).then_some(command);
                     let Some(error) = taken(agent, &definitions).filter(|e| definitions.is_optional(e))
                     else {
-                        return Ok(Self { definitions, left_out, command });
+                        return Ok(Self { definitions, left_out, command, after });
                     };
                     error
                 }
                 Err(error) => error,
             };
             match definitions.leave_out(&refused, left_out.len() < LEFT_OUT_ALONE_MAX) {
-                Some(description) => {
-                    tracing::warn!(reason = %description, "skipped an invalid definition");
-                    left_out.push(description);
-                }
+                Some(description) => left_out.push(description),
                 None => return Err(definitions.explain(&refused)),
             }
         }
@@ -193,6 +223,7 @@ pub(super) fn take_definitions(
     now: Instant,
 ) -> Result<CheckedDefinitions, String> {
     let checked = CheckedDefinitions::new(agent, definitions, now)?;
+    checked.log_left_out();
     // A conflict about one check must not prevent the host's other services from starting.
     warn_of_taken_check(taken(agent, &checked.definitions));
     warn_of_definitions(agent, &checked.definitions);

@@ -10,6 +10,7 @@ use super::callers::AgentCallers;
 use super::config::AgentConfig;
 use super::dns;
 use super::error::StartError;
+use super::forecast::Forecaster;
 use super::http::{ApiServer, TlsTerminator};
 use super::listeners::Listeners;
 use super::logging::LogControl;
@@ -31,7 +32,7 @@ use crate::node::{Ended, Interference};
 use crate::request::Request;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use tokio::runtime::Handle;
 use tokio::sync::mpsc;
 
@@ -141,6 +142,7 @@ impl Shell {
             callers.surveyor.clone(),
             on_call.service_metrics,
         );
+        let handlers = api.clone();
         let mut api = ApiServer::start(wiring.runtime, api, listeners.api, listeners.http)?;
         if let Some((https, tls)) = listeners.https.zip(tls.clone()) {
             api.move_https(https, tls)?;
@@ -178,7 +180,10 @@ impl Shell {
         }
         callers.start(wiring.runtime);
         let history = history.map(|(history, _)| history);
-        let live = Live { config, log: wiring.log, access, templates, needs_restart, history };
+        let live =
+            Arc::new(Mutex::new(Live { config, log: wiring.log, access, templates, needs_restart, history }));
+        let forecaster = Forecaster::new(&live, steps.clone());
+        handlers.on_forecast_restart(Box::new(move || Box::pin(forecaster.clone().run())));
         let program = AgentProgram::new(
             Servers { api, tls, dns },
             live,

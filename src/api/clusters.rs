@@ -227,6 +227,7 @@ impl App {
             holders: super::holders::Holders::default(),
             clusters: Clusters::default(),
             needs_restart: self.needs_restart.clone(),
+            forecast_restart: Default::default(),
             xds: super::xds::XdsState::default(),
             jitter: std::sync::atomic::AtomicU64::new(self.info.started_unix_ms),
         });

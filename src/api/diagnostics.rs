@@ -5,8 +5,12 @@ use super::forward::ServerDiagnosis;
 use super::local_writes::refused;
 use super::reply::{Failure, HandlerResult, json};
 use super::route::Call;
-use crate::model::{Examination, NetworkFacts};
+use crate::model::{Examination, NetworkFacts, RestartForecast};
 use crate::request::Request;
+use futures_util::future::BoxFuture;
+
+/// Compares the running agent with its files.
+pub(crate) type ForecastRestart = Box<dyn Fn() -> BoxFuture<'static, RestartForecast> + Send + Sync>;
 
 #[derive(serde::Serialize)]
 struct WholeDiagnostic<'a> {
@@ -15,6 +19,7 @@ struct WholeDiagnostic<'a> {
     network: &'a NetworkFacts,
     certificate_defects: Vec<String>,
     consul_servers: Vec<ServerDiagnosis>,
+    restart: Option<RestartForecast>,
 }
 
 /// Tests the path to the member in the parameter `node`, or to a sample of members.
@@ -34,15 +39,28 @@ pub(super) async fn collect(call: Call) -> HandlerResult {
             None => Vec::new(),
         }
     };
-    let (found, consul_servers) =
-        tokio::join!(call.ask(|reply| Request::Examine(nodes, reply)), consul_servers);
+    let restart = async {
+        let mut forecast = call.app.forecast_restart.get()?().await;
+        if !call.app.access.administers(call.caller) {
+            forecast.hide_errors();
+        }
+        Some(forecast)
+    };
+    let (found, consul_servers, restart) =
+        tokio::join!(call.ask(|reply| Request::Examine(nodes, reply)), consul_servers, restart);
     let found = found?.map_err(refused)?;
     let network = call.app.network_facts.get().map(|facts| facts.load_full()).unwrap_or_default();
     let registrars = super::registrars::troubles(&call.app.view.load());
     let network = NetworkFacts { registrars, ..NetworkFacts::clone(&network) };
     let certificate_defects = call.app.access.certificate_defects().await;
     json(
-        &WholeDiagnostic { examination: &found, network: &network, certificate_defects, consul_servers },
+        &WholeDiagnostic {
+            examination: &found,
+            network: &network,
+            certificate_defects,
+            consul_servers,
+            restart,
+        },
         call.pretty(),
     )
 }

@@ -8,7 +8,7 @@ use super::access::Caller;
 use super::local_writes::refused;
 use super::reply::{Failure, HandlerResult, done, json};
 use super::route::Call;
-use crate::model::{KEY_WANT, KeyId, KeyMaterial, KeyringCommand, MigrationNotice};
+use crate::model::{KEY_WANT, KeyId, KeyMaterial, KeyringCommand, MemberStatus, MigrationNotice};
 use crate::request::Request;
 use crate::view::View;
 use http::StatusCode;
@@ -49,7 +49,7 @@ pub(super) fn summary(view: &View) -> Value {
 }
 
 /// Lists the keys of this agent. Shows for each how many live members have it, how many encrypt with it, and
-/// which members lack it.
+/// which members lack it. Failed members are listed with their last known keys.
 pub(super) fn list(call: &Call) -> HandlerResult {
     require_socket(call)?;
     let view = call.app.view.load();
@@ -75,7 +75,18 @@ pub(super) fn list(call: &Call) -> HandlerResult {
             })
         })
         .collect();
-    json(&object!({ "sealed": !own.is_empty(), "alive": live.len(), "keys": keys }), call.pretty())
+    let failed = view.members().filter(|m| m.member.status == MemberStatus::Failed).map(|m| {
+        let keys: Vec<String> = m.record.keys().iter().flatten().map(ToString::to_string).collect();
+        object!({ "node": m.record.name.as_str(), "keys": keys })
+    });
+    let census = object!({
+        "sealed": !own.is_empty(),
+        "alive": live.len(),
+        "keys": keys,
+        "failed": failed.collect::<Vec<_>>(),
+        "may_miss_members": !view.is_agent_ready(),
+    });
+    json(&census, call.pretty())
 }
 
 pub(super) async fn install(mut call: Call) -> HandlerResult {

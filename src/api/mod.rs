@@ -227,6 +227,7 @@ struct App {
     /// The streams of gRPC clients and Envoy.
     xds: xds::XdsState,
     needs_restart: ChangedKeys,
+    forecast_restart: OnceLock<diagnostics::ForecastRestart>,
     /// Spreads the ends of wait times.
     jitter: std::sync::atomic::AtomicU64,
 }
@@ -304,6 +305,7 @@ impl Api {
             clusters: clusters::Clusters::default(),
             xds: xds::XdsState::default(),
             needs_restart: ChangedKeys::default(),
+            forecast_restart: OnceLock::new(),
             jitter,
         }))
     }
@@ -330,6 +332,11 @@ impl Api {
     /// Adds the way to tell the loop that it need not wait for other hosts.
     pub(crate) fn on_stop_waiting(&self, stop_waiting: startup::StopWaiting) {
         self.0.stop_waiting.get_or_init(|| stop_waiting);
+    }
+
+    /// Adds the way to compare the agent with its files.
+    pub(crate) fn on_forecast_restart(&self, forecast: diagnostics::ForecastRestart) {
+        self.0.forecast_restart.get_or_init(|| forecast);
     }
 
     /// Adds the history, unless it is off, and the record of callers. Selects the services that have metrics.

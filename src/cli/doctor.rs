@@ -11,8 +11,9 @@ use crate::console::output::Output;
 use crate::console::table::on_one_line;
 use crate::doctor::finding::{DoctorFinding, DoctorReport, Severity};
 use crate::doctor::judge::{self, ConsulServerFacts, Facts, SocketPermissions, XdsFacts};
+use crate::doctor::key_census::KeyCensus;
 use crate::doctor::offline;
-use crate::model::{Examination, NetworkFacts};
+use crate::model::{Examination, NetworkFacts, RestartForecast};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
@@ -28,7 +29,7 @@ const MARGIN: usize = 9;
 /// Flags of `shoal doctor`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The agent examines itself, its host and the network paths to at most sixteen members,\n\
+    after_help = "The agent examines itself, its files, its host and the network paths to at most sixteen members,\n\
     unhealthy ones first. This takes up to two seconds. Each finding says what was observed, what it\n\
     means and what to do, and has its own section in docs/doctor.md. If no agent responds, the command\n\
     examines the socket, the port and the configuration instead.\n\n\
@@ -60,6 +61,7 @@ struct ReceivedDiagnostic {
     certificate_defects: Vec<String>,
     #[serde(default)]
     consul_servers: Vec<ConsulServerFacts>,
+    restart: Option<RestartForecast>,
 }
 
 #[derive(serde::Deserialize)]
@@ -83,16 +85,20 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     let query: String = url::form_urlencoded::Serializer::new(String::new())
         .extend_pairs(args.node.iter().map(|node| ("node", node)))
         .finish();
-    let ReceivedDiagnostic { examination, network, certificate_defects, consul_servers } = match client
-        .get_with_index(&format!("/v1/shoal/doctor?{query}"))
-        .await
-    {
-        Ok((diagnostic, _)) => diagnostic,
-        Err(error) if is_absent(&error) => return without_agent(&args, &client, Some(&error), output).await,
-        Err(error) => return Err(error.into()),
-    };
+    let ReceivedDiagnostic { examination, network, certificate_defects, consul_servers, restart } =
+        match client.get_with_index(&format!("/v1/shoal/doctor?{query}")).await {
+            Ok((diagnostic, _)) => diagnostic,
+            Err(error) if is_absent(&error) => {
+                return without_agent(&args, &client, Some(&error), output).await;
+            }
+            Err(error) => return Err(error.into()),
+        };
     let (generations, _) = client.get_with_index::<Vec<MemberGeneration>>("/v1/shoal/members").await?;
     let status = client.status().await?.all;
+    // The agent does not send the keys over TCP or to users without administrator rights. The other facts
+    // do not depend on them.
+    let census = KeyCensus::fetch(&client).await.unwrap_or_default();
+    let metrics = client.metrics().await.unwrap_or_default();
     let facts = Facts {
         catalog_state: status["catalog_state"]
             .as_str()
@@ -105,13 +111,14 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         is_about_one_node: args.node.is_some(),
         started_unix_ms: generations.into_iter().map(|it| (it.name, it.generation)).collect(),
         members: client.members().await?,
-        // The agent does not send the keys over TCP or to users without administrator rights. The other facts
-        // do not depend on them.
-        keys: client.keyring().await.unwrap_or_default(),
+        locked_out: census.failed_without(|id| census.accepts(id)).into_iter().map(str::to_owned).collect(),
+        keys: census.keys,
+        restart,
         // An agent of an earlier version has neither of these.
         key_report: crate::doctor::key_report::KeyReport::fetch(&client).await.unwrap_or_default(),
         links: client.links().await.unwrap_or_default(),
-        xds: client.metrics().await.map(|metrics| XdsFacts::of(&metrics)).unwrap_or_default(),
+        xds: XdsFacts::of(&metrics),
+        templates_failing: judge::metric(&metrics, "shoal_templates_failing"),
         unix_ms: super::since::unix_ms(),
         socket: socket_file(&client),
         examination,
@@ -184,7 +191,12 @@ fn print_report(
     let problems = report.findings.iter().filter(|f| f.severity > Severity::Note).count();
     match problems {
         0 if report.passed.is_empty() => Ok(()),
-        0 => output.line("no problems found"),
+        0 => {
+            output.line(
+                "not examined: the health of services (see `shoal status`), and the files of other hosts",
+            )?;
+            output.line("no problems found")
+        }
         1 => output.line("1 problem found"),
         n => output.line(format_args!("{n} problems found")),
     }

@@ -1,8 +1,10 @@
 use super::Exit;
 use super::args::Common;
-use crate::client::{Client, Error};
+use crate::callers::report::listed;
+use crate::client::{Client, Error, Key};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
+use crate::doctor::key_census::KeyCensus;
 use crate::model::{KEY_WANT, KeyId, KeyMaterial, read_text};
 use std::fs::{File, Metadata, Permissions};
 use std::io::{self, ErrorKind, IsTerminal, Read, Write as _};
@@ -110,10 +112,10 @@ pub struct Keyring {
 
 #[derive(Debug, clap::Subcommand)]
 enum KeyringSubcommand {
-    /// List the key IDs, and how many live members have and use each key
-    #[command(
-        after_help = "JSON fields: id, primary, have, use, alive, missing (names of members without it)."
-    )]
+    /// List the key IDs, and how many members have and use each key
+    #[command(after_help = "The table counts failed members too, by their last known keys.\n\
+                      JSON fields: id, primary; for live members have, use, alive, missing (names of members without the\n\
+                      key); for failed members failed (their number), missing_failed.")]
     List {
         #[command(flatten)]
         common: Common,
@@ -182,6 +184,7 @@ pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Ex
                 (Some(text), None) => return Err(invalid_key_argument(text, "install")),
             };
             let id = client.install_key(&key).await?;
+            warn_of_absent_members(&KeyCensus::fetch(&client).await?, Some(&id.to_string()), output);
             output.done(format_args!("installed key {id}; the change is being sent to the other agents"))?;
             Ok(Exit::Done)
         }
@@ -189,6 +192,7 @@ pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Ex
             let client = common.client(output)?;
             let id = id_of(key.as_deref(), key_file.as_deref(), "use", output)?;
             explain_refusal(client.use_key(id, force).await)?;
+            warn_of_absent_members(&KeyCensus::fetch(&client).await?, Some(&id.to_string()), output);
             output.done(format_args!(
                 "key {id} is now primary; the change is being sent to the other agents"
             ))?;
@@ -197,6 +201,7 @@ pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Ex
         KeyringSubcommand::Remove { key, key_file, force, common } => {
             let client = common.client(output)?;
             let id = id_of(key.as_deref(), key_file.as_deref(), "remove", output)?;
+            warn_of_lockout(&KeyCensus::fetch(&client).await?, &id.to_string(), output);
             explain_refusal(client.remove_key(id, force).await)?;
             output.done(format_args!("removed key {id}; the change is being sent to the other agents"))?;
             Ok(Exit::Done)
@@ -204,25 +209,71 @@ pub(super) async fn keyring(args: Keyring, output: &mut Output<'_>) -> Result<Ex
     }
 }
 
+#[derive(serde::Serialize)]
+struct KeyRow<'a> {
+    #[serde(flatten)]
+    live: &'a Key,
+    failed: usize,
+    missing_failed: Vec<&'a str>,
+}
+
 async fn list(client: &Client, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let keys = client.keyring().await?;
+    let census = KeyCensus::fetch(client).await?;
+    let failed = census.failed.len();
+    let rows = census.keys.iter().map(|live| KeyRow {
+        live,
+        failed,
+        missing_failed: census.failed_without(|id| id == live.id),
+    });
     output.list(
-        &keys,
+        &rows.collect::<Vec<_>>(),
         &["KEY", "PRIMARY", "HAVE", "USE", "MISSING ON"],
-        |key| {
-            let primary = if key.primary { "yes" } else { "" };
-            let of_all = |count: usize| format!("{count} of {}", key.alive);
+        |KeyRow { live, missing_failed, .. }| {
+            let of_all = |count: usize| format!("{count} of {}", live.alive + failed);
+            let failed_users = census.failed.iter().filter(|member| member.keys.first() == Some(&live.id));
+            let missing = live.missing.iter().map(String::as_str).chain(missing_failed.iter().copied());
             vec![
-                key.id.clone(),
-                primary.to_owned(),
-                of_all(key.have),
-                of_all(key.used),
-                key.missing.join(","),
+                live.id.clone(),
+                if live.primary { "yes" } else { "" }.to_owned(),
+                of_all(live.have + failed - missing_failed.len()),
+                of_all(live.used + failed_users.count()),
+                missing.collect::<Vec<_>>().join(","),
             ]
         },
         "there are no keys: this agent does not encrypt its gossip (see --key-file of `shoal agent`)",
     )?;
+    let lacking = census.keys.iter().find(|key| !census.failed_without(|id| id == key.id).is_empty());
+    warn_of_absent_members(&census, lacking.map(|key| key.id.as_str()), output);
     Ok(Exit::Done)
+}
+
+/// Names the members that a rotation to `key` does not reach.
+fn warn_of_absent_members(census: &KeyCensus, key: Option<&str>, output: &mut Output<'_>) {
+    if census.may_miss_members {
+        output.error("warning: this agent has not reached its cluster, and may not know all members; `shoal doctor` says why");
+    }
+    let Some(key) = key else { return };
+    let lacking = census.failed_without(|id| id == key);
+    if !lacking.is_empty() {
+        output.error(format_args!(
+            "warning: failed members lack key {key}: {}. They can return only while one of their own keys is installed, so \
+             wait for them before you remove a key, or give them up with `shoal force-leave`",
+            listed(lacking.into_iter())
+        ));
+    }
+}
+
+/// Names the members that cannot return once `removed` is gone.
+fn warn_of_lockout(census: &KeyCensus, removed: &str, output: &mut Output<'_>) {
+    warn_of_absent_members(census, None, output);
+    let locked_out = census.failed_without(|id| id != removed && census.accepts(id));
+    if !locked_out.is_empty() && census.accepts(removed) {
+        output.error(format_args!(
+            "warning: removing key {removed} locks out failed members: {}. To let them return, install that key again, or \
+             restart their agents with the current key file",
+            listed(locked_out.into_iter())
+        ));
+    }
 }
 
 /// Converts the agent's refusal into a message that names the flag to override it.

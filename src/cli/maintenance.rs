@@ -52,7 +52,7 @@ pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> R
             Some(id) => inherited_maintenance(&client.local_checks().await?, id).unwrap_or_else(|| {
                 format!("{id} is not in maintenance; `shoal maintenance on --service {id}` starts it")
             }),
-            None => "nothing is in maintenance".to_owned(),
+            None => "nothing is in maintenance on this host".to_owned(),
         };
         output.list(&rows, &["IN MAINTENANCE", "REASON"], cells, &empty)?;
         return Ok(Exit::Done);

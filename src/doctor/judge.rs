@@ -5,6 +5,7 @@ mod buffers;
 mod catalog;
 mod certificates;
 mod clock;
+mod config;
 mod consul;
 mod disk;
 mod failures;
@@ -28,7 +29,7 @@ mod xds;
 
 use super::finding::DoctorReport;
 use crate::client::{Key, Member};
-use crate::model::{ClusterLink, Examination, MemberStatus, NetworkFacts};
+use crate::model::{ClusterLink, Examination, MemberStatus, NetworkFacts, RestartForecast};
 pub(crate) use consul::ConsulServerFacts;
 use std::collections::BTreeMap;
 pub(crate) use xds::XdsFacts;
@@ -58,6 +59,11 @@ pub(crate) struct Facts {
     pub(crate) started_unix_ms: BTreeMap<String, u64>,
     /// The cluster's keys. Empty if gossip is not encrypted or the agent did not send the keys.
     pub(crate) keys: Vec<Key>,
+    /// The failed members that have none of them.
+    pub(crate) locked_out: Vec<String>,
+    /// `None` for an agent of an earlier version.
+    pub(crate) restart: Option<RestartForecast>,
+    pub(crate) templates_failing: usize,
     /// The migration, and the agent's own warnings about its keys.
     pub(crate) key_report: crate::doctor::key_report::KeyReport,
     /// Links with other clusters.
@@ -105,6 +111,7 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         buffers::judge,
         load::judge,
         disk::judge,
+        config::judge,
         socket::judge,
         certificates::judge,
         records::judge,
@@ -119,6 +126,12 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
     }
     report.sort();
     report
+}
+
+/// The value of a metric without labels, or 0.
+pub(crate) fn metric<T: std::str::FromStr + Default>(metrics: &str, name: &str) -> T {
+    let found = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
+    found.and_then(|value| value.parse().ok()).unwrap_or_default()
 }
 
 /// Formats microseconds as a duration with at most three digits.

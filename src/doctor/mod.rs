@@ -3,5 +3,6 @@
 
 pub(crate) mod finding;
 pub(crate) mod judge;
+pub(crate) mod key_census;
 pub(crate) mod key_report;
 pub(crate) mod offline;

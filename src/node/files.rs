@@ -12,6 +12,7 @@ use std::io::{self, ErrorKind, Read};
 use std::os::fd::AsFd as _;
 use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// How long reading waits for the writer of a named pipe.
@@ -21,6 +22,13 @@ const PIPE_PATIENCE: Duration = Duration::from_secs(5);
 /// `--key-file <(decrypt keys)`.
 pub(crate) fn read_input(path: &Path, bytes_max: usize) -> io::Result<(Metadata, String)> {
     read_within(path, bytes_max, PIPE_PATIENCE)
+}
+
+static HAS_READ_A_PIPE: AtomicBool = AtomicBool::new(false);
+
+/// Whether any input of this process was a pipe. Reading that input again would block, or find nothing.
+pub(crate) fn has_read_a_pipe() -> bool {
+    HAS_READ_A_PIPE.load(Ordering::Relaxed)
 }
 
 /// The path of a key file or token file for an error. If not even its first directory exists, it may be the secret itself.
@@ -39,6 +47,7 @@ fn read_within(path: &Path, bytes_max: usize, patience: Duration) -> io::Result<
     let about = file.metadata()?;
     let mut bytes = Vec::new();
     if about.file_type().is_fifo() {
+        HAS_READ_A_PIPE.store(true, Ordering::Relaxed);
         // An anonymous pipe, below /dev/fd, already has a writer. A user may be typing a password there, so
         // there is no time limit.
         let is_named = path.canonicalize().is_ok();

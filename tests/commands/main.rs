@@ -13,6 +13,7 @@ mod containers;
 mod demo;
 mod doctor;
 mod first_hour;
+mod forecast;
 mod heartbeat;
 mod holders;
 mod live_views;

@@ -339,3 +339,32 @@ fn host_that_moves_leaves_the_keys_of_its_former_cluster_behind() {
     let (before, after) = (keys_in("a"), keys_in("b"));
     assert!(after.len() == 1 && after != before, "{after:?}");
 }
+
+#[test]
+fn every_step_of_a_rotation_names_a_failed_member_and_the_old_key_lets_it_return() {
+    let (places, old, new) = ([Place::new(), Place::new(), Place::new()], keygen(), keygen());
+    let file = text(&key_file(&places[0], 0o600, &old));
+    let first = places[0].start("first", &["--key-file", &file]);
+    let flags = ["--key-file", &file, "--join", &first.gossip()];
+    let (_second, absent) = (places[1].start("second", &flags), places[2].start("absent", &flags));
+    first.get_until("/v1/shoal/keyring", |ring| ring["keys"][0]["have"] == 3);
+    absent.kill();
+    first.get_until("/v1/shoal/keyring", |ring| ring["failed"][0]["node"] == "absent");
+    let step = |verb: &[&str], key: &str, warning: &str| {
+        let done = keyring(&first, verb, key);
+        let warnings = String::from_utf8_lossy(&done.stderr);
+        assert!(warnings.contains(warning) && warnings.contains(": absent."), "{verb:?}: {warnings}");
+        out(&done)
+    };
+
+    step(&["install", "-q"], &new, "failed members lack key");
+    first.get_until("/v1/shoal/keyring", |ring| ring["keys"][1]["have"] == 2);
+    assert!(step(&["list"], "", "failed members lack key").ends_with("2 of 3  0 of 3  absent"));
+    step(&["use", "-"], &new, "failed members lack key");
+    first.get_until("/v1/shoal/keyring", |ring| ring["keys"][0]["use"] == 2);
+    step(&["remove", "-"], &old, "locks out");
+
+    out(&keyring(&first, &["install"], &old));
+    let _absent = places[2].start("absent", &flags);
+    first.get_until("/v1/shoal/keyring", |ring| ring["keys"][0]["use"] == 3);
+}

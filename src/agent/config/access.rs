@@ -113,7 +113,12 @@ impl AccessConfig {
     /// The files with tokens and certificates.
     pub(super) fn used_files(&self) -> impl Iterator<Item = &Path> {
         let certificates = self.https.iter().flat_map(|https| https.files.paths());
-        self.token_file.as_deref().into_iter().chain(self.consul.used_files()).chain(certificates)
+        self.reloaded_files().chain(certificates)
+    }
+
+    /// The same without the certificates of `https`, which the server renews by itself.
+    pub(super) fn reloaded_files(&self) -> impl Iterator<Item = &Path> {
+        self.token_file.as_deref().into_iter().chain(self.consul.used_files())
     }
 
     pub(super) fn remarks(&self) -> impl Iterator<Item = Remark> {

@@ -7,6 +7,7 @@
 mod access;
 pub(super) mod consul;
 mod definitions;
+mod digests;
 mod dns;
 mod environment;
 mod fault;
@@ -55,6 +56,7 @@ use crate::node::{address, files};
 use crate::view::{PreferenceSettings, WITHDRAW_MAX};
 use access::AccessConfig;
 pub(super) use definitions::{Definitions, definitions_in};
+use digests::FileDigests;
 use on_call::OnCallConfig;
 use raw::RawConfig;
 use scripts::ScriptConfig;
@@ -147,6 +149,9 @@ pub struct AgentConfig {
     /// Whether a file or directory was named, and whether a file was read.
     has_sources: bool,
     has_files: bool,
+    /// The files that a reload reads again, and the files that only a start reads.
+    live_files: FileDigests,
+    start_files: FileDigests,
     node: NodeName,
     cluster: String,
     bind: Place,
@@ -188,9 +193,21 @@ impl AgentConfig {
         RawConfig::load(args).and_then(|raw| Self::from_raw(&raw, args)).map_err(ConfigFault::without_secrets)
     }
 
+    /// What a restart would load.
+    pub(super) fn load_again(&self) -> Result<Self, ConfigFault> {
+        Self::load(&self.args)
+    }
+
+    /// The files that both configurations refer to, and whose content has changed between them.
+    pub(super) fn changed_files(&self, new: &Self) -> Vec<String> {
+        let changed =
+            self.live_files.changed(&new.live_files).chain(self.start_files.changed(&new.start_files));
+        changed.map(|path| path.display().to_string()).collect()
+    }
+
     /// Reads the same files again, with the same flags.
     pub fn reread(&self) -> Result<Self, ConfigFault> {
-        let new = Self::load(&self.args)?;
+        let new = self.load_again()?;
         self.stays_closed_with(&new)?;
         // A problem that the agent started with must not prevent a reload.
         let is_new = |remark: &&Remark| remark.is_fault() && !self.remarks.contains(remark);
@@ -210,6 +227,7 @@ impl AgentConfig {
         self.templates = new.templates;
         self.queries = new.queries;
         self.keys = new.keys;
+        self.live_files = new.live_files;
         self.scripts.take_live_parts(&new.scripts);
         self.access.take_live_parts(new.access)
     }
@@ -280,10 +298,13 @@ impl AgentConfig {
         let certificates = access.own_certificates();
         remarks.extend(certificates.iter().filter_map(|it| Some(Remark::new(it.defect()?, false))));
         let (join, join_programs) = join::from_raw(raw, &mut remarks)?;
+        let sources = templates.iter().flat_map(|plan| &plan.files).map(|pair| pair.template.as_path());
         let config = Self {
             args: args.clone(),
             has_sources: raw.has_sources,
             has_files: raw.has_files,
+            live_files: FileDigests::read(sources.chain(access.reloaded_files())),
+            start_files: FileDigests::read(links.key_files()),
             node,
             cluster,
             links,

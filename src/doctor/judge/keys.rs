@@ -1,7 +1,7 @@
 //! Whether gossip is encrypted, and whether all members have the same keys.
 
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
-use super::{Facts, count};
+use super::{Facts, count, listed};
 use crate::model::MIGRATION_MS_MAX;
 use std::net::SocketAddr;
 
@@ -60,6 +60,14 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                     "wait a minute; if the key is still missing, run `shoal doctor` on {missing}; if a leaked key is being \
                      replaced, finish that instead of copying keys between hosts (docs/transitions.md)"
                 )),
+        );
+    }
+    if !facts.locked_out.is_empty() && !facts.keys.is_empty() && facts.key_report.migration.is_none() {
+        report.add(
+            DoctorFinding::new("locked_out", Severity::Warning, listed(&facts.locked_out))
+                .seen("when these members failed, they had none of the keys that this agent accepts now")
+                .means("they have missed a rotation, and cannot return by themselves")
+                .remedy("restart their agents with the current key file, or give them up with `shoal force-leave`"),
         );
     }
     let mixed: Vec<&str> =

@@ -66,6 +66,9 @@ pub(super) fn healthy() -> Facts {
         ..Examination::default()
     };
     Facts {
+        locked_out: Vec::new(),
+        restart: None,
+        templates_failing: 0,
         catalog_state: Default::default(),
         missing_members: Vec::new(),
         examination,

@@ -13,10 +13,7 @@ pub(crate) struct XdsFacts {
 impl XdsFacts {
     /// Reads them from all metrics of an agent.
     pub(crate) fn of(metrics: &str) -> Self {
-        let value = |name: &str| {
-            let found = metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' '));
-            found.and_then(|value| value.parse().ok()).unwrap_or_default()
-        };
+        let value = |name| super::metric(metrics, name);
         Self { streams: value("shoal_xds_streams"), rejected: value("shoal_xds_rejected_total") }
     }
 }

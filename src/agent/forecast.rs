@@ -1,0 +1,142 @@
+//! Predicts the next start for `shoal doctor`: reads the files as that start would, and compares them with the running agent.
+//!
+//! The agent does this itself, because only the agent has its flags, its environment, its user and its sandbox.
+
+use super::addresses::AgentAddresses;
+use super::config::AgentConfig;
+use super::program::Live;
+use super::reload::{self, CheckedDefinitions};
+use crate::core::{Agent, Keyring};
+use crate::edge::task;
+use crate::model::{Instant, RestartForecast};
+use crate::node::{StepScope, Steps, files};
+use std::io::ErrorKind;
+use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::sync::{Arc, Mutex, PoisonError, Weak};
+use std::time::Duration;
+
+/// Time limit for reading the files, which may be on a file system that hangs.
+const READ_MAX: Duration = Duration::from_secs(3);
+
+/// Makes forecasts, one at a time.
+#[derive(Clone)]
+pub(super) struct Forecaster {
+    live: Weak<Mutex<Live>>,
+    steps: Steps,
+    reading: Arc<tokio::sync::Mutex<()>>,
+}
+
+impl Forecaster {
+    pub(super) fn new(live: &Arc<Mutex<Live>>, steps: Steps) -> Self {
+        Self { live: Arc::downgrade(live), steps, reading: Arc::default() }
+    }
+
+    pub(super) async fn run(self) -> RestartForecast {
+        let why = match tokio::time::timeout(READ_MAX, self.try_run()).await {
+            Ok(Ok(forecast)) => return forecast,
+            Ok(Err(why)) => why,
+            Err(_) => format!("reading the files took more than {} s", READ_MAX.as_secs()),
+        };
+        RestartForecast { unchecked: Some(why), ..RestartForecast::default() }
+    }
+
+    async fn try_run(self) -> Result<RestartForecast, String> {
+        if files::has_read_a_pipe() {
+            return Err(
+                "a part of the configuration came through a pipe, which can be read only once".to_owned()
+            );
+        }
+        let reading = self.reading.lock_owned().await;
+        let live = self.live.upgrade().ok_or("the agent is exiting")?;
+        let current = live.lock().unwrap_or_else(PoisonError::into_inner).config.clone();
+        drop(live);
+        let read = task::spawn_blocking(move || {
+            let _reading = reading;
+            current.load_again().map(|new| (compare_settings(&current, &new), current, new))
+        });
+        let (mut forecast, current, new) = match read.await.map_err(|died| died.to_string())? {
+            Ok(read) => read,
+            Err(fault) => {
+                return Ok(RestartForecast {
+                    failure: Some(fault.to_string()),
+                    ..RestartForecast::default()
+                });
+            }
+        };
+        let compare = move |scope: &mut StepScope<'_>, now| {
+            let agent = scope.agent_mut();
+            compare_definitions(&mut forecast, &new, agent, now);
+            if let Some(ring) = agent.keyring() {
+                compare_keys(&mut forecast, &current, &new, ring);
+            }
+            forecast
+        };
+        self.steps.run(compare).await.map_err(|error| error.to_string())
+    }
+}
+
+fn compare_settings(current: &AgentConfig, new: &AgentConfig) -> RestartForecast {
+    // Whatever still differs after a reload needs a restart.
+    let mut reloaded = current.clone();
+    let mut needs_restart = reload::take_settings(&mut reloaded, new.clone());
+    needs_restart.extend(reloaded.changed_files(new));
+    let mut needs_reload = [current.differences(new), current.changed_files(new)].concat();
+    needs_reload.retain(|change| !needs_restart.contains(change));
+    let faults = new.remarks().iter().filter(|remark| remark.is_fault()).map(ToString::to_string).collect();
+    let failure = AgentAddresses::missing(new)
+        .map(|missing| missing.to_string())
+        .or_else(|| unavailable_port(current, new));
+    RestartForecast { unchecked: None, failure, faults, needs_reload, needs_restart }
+}
+
+/// Tries the ports that the running agent does not hold. A lack of privileges is no failure, because systemd may pass the socket.
+fn unavailable_port(current: &AgentConfig, new: &AgentConfig) -> Option<String> {
+    let listeners = |config| -> Option<Vec<(&str, SocketAddr)>> {
+        let AgentAddresses { gossip, http, https, xds, dns } = AgentAddresses::find(config).ok()?;
+        let all = [("bind", Some(gossip.bind)), ("http", http), ("https", https), ("xds", xds), ("dns", dns)];
+        Some(all.into_iter().filter_map(|(key, addr)| Some((key, addr?))).collect())
+    };
+    let held = listeners(current)?;
+    let mut wanted = listeners(new)?;
+    wanted.retain(|(_, addr)| held.iter().all(|(_, own)| own.port() != addr.port()));
+    wanted.into_iter().find_map(|(key, addr)| {
+        let error = match key {
+            "bind" => UdpSocket::bind(addr).err(),
+            "dns" => UdpSocket::bind(addr).and_then(|_| TcpListener::bind(addr)).err(),
+            _ => TcpListener::bind(addr).err(),
+        };
+        (error?.kind() == ErrorKind::AddrInUse)
+            .then(|| format!("{key} = {addr}: another process uses this address"))
+    })
+}
+
+fn compare_definitions(forecast: &mut RestartForecast, new: &AgentConfig, agent: &Agent, now: Instant) {
+    let tags = agent.check_tags(new.tags()).map_err(|error| format!("tag: {error}"));
+    match tags.and_then(|()| CheckedDefinitions::new(agent, new.definitions(), now)) {
+        Ok(checked) => {
+            forecast.needs_reload.extend(checked.changes(agent.local()));
+            forecast.faults.extend(checked.left_out);
+        }
+        Err(error) => forecast.failure = Some(error),
+    }
+}
+
+/// The key file is compared with the keyring, because operators update the file after each rotation.
+fn compare_keys(forecast: &mut RestartForecast, current: &AgentConfig, new: &AgentConfig, ring: &Keyring) {
+    let keeps_keyring = new.data_dir().is_some() && new.data_dir() == current.data_dir();
+    if !keeps_keyring
+        && !ring.accepts_any(new.keys())
+        && new.transition().is_none()
+        && new.cluster() == current.cluster()
+    {
+        forecast.failure = Some(format!(
+            "the next start has no saved keyring, and the key file has no key that the cluster accepts: expected key {}",
+            ring.primary().id()
+        ));
+    }
+    let is_new = |key: &&_| !current.keys().contains(key) && !ring.is_related_to(std::slice::from_ref(key));
+    // A reload would send the key to all members, which is wrong if it replaces a leaked one.
+    forecast
+        .needs_restart
+        .extend(new.keys().iter().filter(is_new).map(|key| format!("key {} of the key file", key.id())));
+}

@@ -1,0 +1,85 @@
+//! `shoal doctor` predicts the next start. A real restart is the oracle.
+
+use crate::support::{Agent, Place, finish};
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+use serde_json::{Value, json};
+use std::fs;
+
+/// The alternatives for each part of the file. The last one keeps the agent from starting, if `TAKEN` is a used address.
+const PARTS: [[&str; 3]; 5] = [
+    ["", "gossip_fanout = 5", "gossip_fanout = 'many'"],
+    ["", "# only a comment", "http = 'TAKEN'"],
+    ["tag = { rack = 'a' }", "tag = { rack = 'b' }", "key_file = '/nonexistent'"],
+    [
+        "[[service]]\nname = 'web'\nport = 80",
+        "[[service]]\nname = 'web'\nport = 81",
+        "[[service]]\nname = 'web'\nport = '80'",
+    ],
+    ["", "[[check]]\nname = 'disk'\nttl = '1h'", "[[check]]\nname = 'disk'\nttl = '1h'\nservice_id = 'gone'"],
+];
+
+/// What callers can see of the configuration.
+fn behaviour(agent: &Agent) -> Value {
+    let checks = agent.get("/v1/agent/checks").json();
+    json!([
+        agent.get("/v1/agent/self").json()["DebugConfig"]["gossip_fanout"],
+        agent.get("/v1/shoal/members").json()[0]["tags"],
+        agent.get("/v1/agent/services").json(),
+        checks["disk"].is_object(),
+    ])
+}
+
+fn findings(agent: &Agent) -> String {
+    finish(&["doctor", "-q", "--socket", &agent.socket().display().to_string()].map(str::to_owned)).out
+}
+
+#[test]
+fn doctor_predicts_whether_a_restart_fails_or_changes_anything() {
+    let (place, mut rng) = (Place::new(), SmallRng::seed_from_u64(84));
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    let path = place.path("agent.toml").display().to_string();
+    let write = |choices: [usize; 5]| {
+        let lines: Vec<&str> = PARTS.iter().zip(choices).map(|(part, choice)| part[choice]).collect();
+        fs::write(&path, lines.join("\n").replace("TAKEN", &taken.local_addr().unwrap().to_string()))
+            .unwrap();
+    };
+    let (mut choices, mut outcomes) = ([0; 5], [0; 2]);
+    write(choices);
+    let mut agent = place.start("one", &["--config", &path]);
+    for _ in 0..20 {
+        choices[rng.random_range(0..PARTS.len())] ^= 1;
+        write(choices);
+        if rng.random() {
+            assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+        }
+        let (predicted, before) = (findings(&agent), behaviour(&agent));
+        agent.kill();
+        agent = place.start("one", &["--config", &path]);
+        let differs = behaviour(&agent) != before;
+        assert_eq!(predicted.contains("config_differs"), differs, "{choices:?}: {predicted}");
+        assert!(!predicted.contains("restart_would_fail"), "{predicted}");
+        outcomes[usize::from(differs)] += 1;
+    }
+    assert!(outcomes.iter().all(|count| *count > 3), "{outcomes:?}");
+    for part in 0..PARTS.len() {
+        let mut broken = choices;
+        broken[part] = 2;
+        write(broken);
+        assert!(findings(&agent).contains("CRITICAL: restart_would_fail"), "{}", PARTS[part][2]);
+    }
+}
+
+#[test]
+fn doctor_notices_a_changed_template_until_the_reload() {
+    let place = Place::new();
+    let (config, template) = (place.path("agent.toml"), place.path("list.j2"));
+    fs::write(&config, format!("[[template]]\ntemplate = {template:?}\nout = {:?}", place.path("list")))
+        .unwrap();
+    fs::write(&template, "one").unwrap();
+    let agent = place.start("one", &["--config", &config.display().to_string()]);
+    fs::write(&template, "two").unwrap();
+    assert!(findings(&agent).contains("list.j2"));
+    assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+    assert!(!findings(&agent).contains("config_differs"));
+}
