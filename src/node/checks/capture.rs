@@ -1,6 +1,9 @@
-//! Keeps the end of a check's output. Memory use is limited to the number of bytes that are shown.
+//! Keeps the end of a check's output. Memory use is limited to twice the number of bytes that are shown.
 
-use crate::model::captured_output;
+use crate::model::{captured_output, without_passwords};
+
+/// Bytes before the part that is shown. They hold the name of a password that the cut goes through.
+const CONTEXT_BYTES_MAX: usize = 512;
 
 /// The last bytes of an output, and its total length.
 #[derive(Debug)]
@@ -19,8 +22,9 @@ impl OutputTail {
 
     /// Adds output.
     pub(super) fn push(&mut self, bytes: &[u8]) {
-        self.kept.extend_from_slice(&bytes[bytes.len().saturating_sub(self.bytes_max)..]);
-        self.kept.drain(..self.kept.len().saturating_sub(self.bytes_max));
+        let kept_max = self.bytes_max.saturating_add(self.bytes_max.min(CONTEXT_BYTES_MAX));
+        self.kept.extend_from_slice(&bytes[bytes.len().saturating_sub(kept_max)..]);
+        self.kept.drain(..self.kept.len().saturating_sub(kept_max));
         self.total += bytes.len() as u64;
     }
 
@@ -37,7 +41,10 @@ impl OutputTail {
     /// Formats the output for display. Invalid UTF-8 is replaced, and truncation is indicated.
     pub(super) fn text(&self) -> String {
         let mut kept = self.kept.as_slice();
-        if self.total > kept.len() as u64 {
+        let masked;
+        if self.total > self.bytes_max as u64 {
+            masked = without_passwords(&String::from_utf8_lossy(kept)).into_owned();
+            kept = &masked.as_bytes()[masked.len().saturating_sub(self.bytes_max)..];
             // Skip a character that was cut in half.
             let half = kept.iter().take(3).take_while(|byte| *byte & 0xc0 == 0x80).count();
             kept = &kept[half..];
@@ -80,6 +87,16 @@ mod tests {
         capture.push(b"ab");
         assert_eq!(capture.text(), "ab (captured 2 of more than 2 bytes)");
     }
+
+    #[test]
+    fn no_cut_separates_a_password_from_its_name() {
+        for rest in 0..60 {
+            let mut capture = OutputTail::new(50);
+            capture.push(format!("{} password=QQQQQQQQ {}", "a".repeat(200), "z".repeat(rest)).as_bytes());
+            assert!(!capture.text().contains('Q'), "{}", capture.text());
+        }
+    }
+
     #[test]
     fn omits_a_truncated_url_with_a_password() {
         let mut capture = OutputTail::new(20);

@@ -7,7 +7,11 @@ pub const OUTPUT_BYTES_MAX: usize = 4096;
 /// Keeps at most the last [`OUTPUT_BYTES_MAX`] bytes of output, from a character boundary on. Appends a note
 /// if it cut anything.
 pub fn truncate_output(output: &str) -> String {
-    captured_output(output, output.len() as u64, true, OUTPUT_BYTES_MAX)
+    if output.len() <= OUTPUT_BYTES_MAX {
+        return output.to_owned();
+    }
+    // The cut could separate a password from its name.
+    captured_output(&super::without_passwords(output), output.len() as u64, true, OUTPUT_BYTES_MAX)
 }
 
 /// Like [`truncate_output`], for output of which the reader stored only the end: `kept` out of `total` bytes.

@@ -1,5 +1,7 @@
 //! Removes passwords and keys from texts that others read: outputs of checks, errors and the log.
 
+mod assignments;
+
 use std::borrow::Cow;
 
 /// Replaces each secret.
@@ -44,11 +46,13 @@ pub fn names_secret(name: &str) -> bool {
     SECRET_PARTS.iter().chain(&["key", "encrypt", "authorization"]).any(|part| name.contains(part))
 }
 
-/// Replaces each password in a URL with `***`: the one before the host (`//user:password@`), and the values
-/// of parameters whose names suggest a secret (`?token=...`).
+/// Replaces each password with `***`: the one before the host of a URL (`//user:password@`), and the values of names that
+/// suggest a secret (`?token=...`, `password=...`, `"secret": "..."`, `Authorization: ...`).
 pub fn without_passwords(text: &str) -> Cow<'_, str> {
+    // These come first, because an `@` in a password of a JDBC URL would look like the end of its user.
+    let text = assignments::mask(text);
     let mut shown = String::new();
-    let mut rest = text;
+    let mut rest = &*text;
     while let Some(at) = rest.find("://") {
         let (before, url) = rest.split_at(at + 3);
         let end = url.find(ends_url).unwrap_or(url.len());
@@ -58,7 +62,7 @@ pub fn without_passwords(text: &str) -> Cow<'_, str> {
         rest = after;
     }
     if shown.is_empty() {
-        return Cow::Borrowed(text);
+        return text;
     }
     shown.push_str(rest);
     Cow::Owned(shown)
