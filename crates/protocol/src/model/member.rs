@@ -12,7 +12,8 @@ pub type Incarnation = u16;
 /// What does not answer, of a member that is not marked failed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Silence {
-    /// The agent alone: its host refuses datagrams, or a port of a service accepts connections.
+    /// Lookups assume that it is the agent alone: its host refuses datagrams, a port of a service accepts connections, or
+    /// the ports are still being tried. So this does not show that the host runs.
     Agent,
     /// The whole host.
     Host,

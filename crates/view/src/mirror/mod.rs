@@ -11,7 +11,8 @@ use crate::model::{
     UserEvent, shorten_output, without_passwords,
 };
 use crate::view::{
-    AgentStatus, LastResorts, LinkedCluster, Observation, ObservationScope, Value, ViewBuilder,
+    AgentStatus, LastResorts, LinkedCluster, Observation, ObservationScope, ReplacedRecord, Value,
+    ViewBuilder,
 };
 use crate::wire::{large, query, record, value};
 use imbl::ordmap::DiffItem;
@@ -139,6 +140,13 @@ impl Mirror {
             let is_first_result = old.awaits_result() && !new.awaits_result() && old.output.is_empty();
             if (old.status != new.status || is_first_result) && self.builder.observes_own_checks() {
                 self.observe_result(agent, id, old.status, new);
+            }
+            if old.definition != new.definition
+                && let Some(record) = agent.current_check(id)
+            {
+                let replaced =
+                    ReplacedRecord::Definition { old: old.definition.clone(), new: new.definition.clone() };
+                self.builder.observe_redefinition(None, &PackedCheck::new(&record), replaced);
             }
         }
         self.builder.set_local(agent.local().clone());

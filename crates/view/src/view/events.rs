@@ -6,7 +6,7 @@
 
 use super::log::{Change, ChangeKind};
 use super::table::{Check, MemberView, SERF_HEALTH};
-use crate::model::{CheckStatus, Health, MemberStatus};
+use crate::model::{CheckDefinition, CheckStatus, Health, MemberStatus, PackedCheck, PackedService};
 use std::sync::Arc;
 
 macro_rules! event_names {
@@ -48,7 +48,7 @@ event_names! {
     MemberSilent = "member-silent",
     /// A member is under suspicion.
     MemberSuspect = "member-suspect",
-    /// A silent or suspect member responds again.
+    /// A member is no longer silent or suspect.
     MemberResponding = "member-responding",
     /// A member was marked failed.
     MemberFailed = "member-failed",
@@ -148,7 +148,7 @@ impl EventName {
             (Failed | Left, Alive | Suspect) => Self::MemberReturned,
             _ if was.addr != now.addr => Self::MemberMoved,
             _ if was.generation != now.generation => Self::MemberRestarted,
-            (_, Alive | Suspect) if now.silence.is_some() && was.silence != now.silence => Self::MemberSilent,
+            (_, Alive | Suspect) if now.silence.is_some() && was.silence.is_none() => Self::MemberSilent,
             (Alive, Suspect) => Self::MemberSuspect,
             (_, Alive) if is_doubted(was) && !is_doubted(now) => Self::MemberResponding,
             _ if now.flapping && !was.flapping => Self::MemberFlapping,
@@ -211,6 +211,27 @@ pub struct Observation {
     /// Set for the result of a check of this host: the status that is reported for the check, which is worse than the
     /// result while the check flaps.
     pub reported: Option<CheckStatus>,
+    /// What an update has replaced.
+    pub replaced: Option<ReplacedRecord>,
+}
+
+/// A record before its update. It shares its memory with the earlier views.
+#[derive(Debug, Clone)]
+#[non_exhaustive]
+pub enum ReplacedRecord {
+    /// A member.
+    Member(Arc<MemberView>),
+    /// The registration of an instance.
+    Instance(PackedService),
+    /// A check in the catalog.
+    Check(PackedCheck),
+    /// The definition of a check of this host, most of which is not in the catalog.
+    Definition {
+        /// Before the update.
+        old: Arc<CheckDefinition>,
+        /// After it.
+        new: Arc<CheckDefinition>,
+    },
 }
 
 /// Which observations a builder collects.

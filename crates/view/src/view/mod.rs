@@ -51,7 +51,7 @@ mod zones;
 
 pub use builder::{LastResorts, ViewBuilder, WITHDRAW_MAX};
 #[doc(hidden)]
-pub use events::{EventName, Observation, ObservationScope};
+pub use events::{EventName, Observation, ObservationScope, ReplacedRecord};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
 pub use linked::LinkedCluster;
 pub use log::{CHANGES_MAX, Change, ChangeKind, ChangeLog};

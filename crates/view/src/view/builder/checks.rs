@@ -2,6 +2,7 @@
 
 use super::ViewBuilder;
 use crate::model::{CheckStatus, CheckText, Health, PackedCheck};
+use crate::view::events::ReplacedRecord;
 use crate::view::log::ChangeKind;
 use crate::view::table::{Check, Folded, Node, fold};
 use std::sync::Arc;
@@ -41,11 +42,23 @@ impl ViewBuilder {
         if quiet && had_no_output && check.record.status() != CheckStatus::Passing {
             self.observe_first_output(name, &check.record);
         }
-        let previous = known.map(|known| known.record.status());
+        let previous = known.as_ref().map(|known| known.record.status());
+        let redefined = known.filter(|known| is_redefined(&known.record, &check.record));
+        let mut replaced = redefined.map(|known| ReplacedRecord::Check(known.record));
+        // The log names only the new status then.
+        if previous != Some(check.record.status())
+            && let Some(replaced) = replaced.take()
+        {
+            self.observe_redefinition(Some(name), &check.record, replaced);
+        }
+        let position = self.observations.len();
         self.track_status(name, &check.record, previous);
         self.edit_check(name, check.record.service_id(), quiet, &Edit::Put(&check), |health| {
             ChangeKind::CheckChanged { check: check.clone(), previous, health }
         });
+        if let Some(replaced) = replaced {
+            self.note_replaced(position, replaced);
+        }
         true
     }
 
@@ -116,5 +129,10 @@ impl ViewBuilder {
 
 /// Whether only the output differs. Such a change does not wake waiting readers.
 fn differs_in_output_only(a: &PackedCheck, b: &PackedCheck) -> bool {
-    CheckText { output: "", ..a.read() } == CheckText { output: "", ..b.read() }
+    a.status() == b.status() && !is_redefined(a, b)
+}
+
+/// Whether more differs than the result.
+fn is_redefined(a: &PackedCheck, b: &PackedCheck) -> bool {
+    CheckText { output: "", status: b.status(), ..a.read() } != CheckText { output: "", ..b.read() }
 }

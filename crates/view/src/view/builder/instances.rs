@@ -3,7 +3,7 @@
 
 use super::ViewBuilder;
 use crate::model::{Health, NodeKey, PackedService, ServiceName};
-use crate::view::events::EventName;
+use crate::view::events::{EventName, ReplacedRecord};
 use crate::view::gone::RemovalMark;
 use crate::view::keyed::Checks;
 use crate::view::log::ChangeKind;
@@ -96,12 +96,14 @@ impl ViewBuilder {
         if !instance.checks.is_empty() {
             self.next.checks_index = stamp;
         }
+        let position = self.observations.len();
         self.log_instance(
             name,
             folded,
             |health| ChangeKind::InstanceChanged(Arc::clone(&instance), health),
             &instance,
         );
+        self.note_replaced(position, ReplacedRecord::Instance(shown.record.clone()));
         self.refresh_substitutes(name);
     }
 

@@ -3,7 +3,7 @@
 use super::ViewBuilder;
 use super::agents::{AgentState, substitutes};
 use crate::model::{Health, InstanceId, MemberStatus, NodeKey, NodeRecord};
-use crate::view::events::EventName;
+use crate::view::events::{EventName, ReplacedRecord};
 use crate::view::gone::RemovalMark;
 use crate::view::keyed::IdSet;
 use crate::view::log::ChangeKind;
@@ -60,20 +60,28 @@ impl ViewBuilder {
         }
         let is_visible = known.as_ref().is_none_or(|known| known.differs_visibly(&member));
         let event = EventName::of_member(known.as_deref(), &member);
-        let has_moved = known.as_ref().is_some_and(|known| known.member.addr != member.member.addr);
-        let has_restarted = known.is_some_and(|known| known.member.generation != member.member.generation);
         let member = Arc::new(member);
         self.next.members.insert(name.clone(), Arc::clone(&member));
         self.dirty = true;
-        if is_visible {
-            self.next.values_revision += 1;
-            let node = member.record.name.clone();
-            self.log(&node, None, event, ChangeKind::MemberChanged(member));
-            if has_restarted && matches!(event, EventName::MemberReturned | EventName::MemberMoved) {
-                self.observe_also(EventName::MemberRestarted);
-            }
-            if has_moved && event != EventName::MemberMoved {
-                self.observe_also(EventName::MemberMoved);
+        if !is_visible {
+            return;
+        }
+        self.next.values_revision += 1;
+        let position = self.observations.len();
+        self.log(&member.record.name, None, event, ChangeKind::MemberChanged(Arc::clone(&member)));
+        let Some(known) = known else { return };
+        let has_restarted = known.member.generation != member.member.generation
+            && matches!(event, EventName::MemberReturned | EventName::MemberMoved);
+        let further = [
+            (EventName::MemberRestarted, has_restarted),
+            (EventName::MemberMoved, known.member.addr != member.member.addr),
+            (EventName::MemberTags, known.record.tags != member.record.tags),
+            (EventName::MemberVersion, known.record.agent_version != member.record.agent_version),
+        ];
+        self.note_replaced(position, ReplacedRecord::Member(known));
+        for (also, has_happened) in further {
+            if has_happened && also != event {
+                self.observe_also(also);
             }
         }
     }

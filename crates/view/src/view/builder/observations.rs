@@ -2,7 +2,7 @@
 
 use super::ViewBuilder;
 use crate::model::{CheckStatus, PackedCheck};
-use crate::view::events::{EventName, Observation, ObservationScope};
+use crate::view::events::{EventName, Observation, ObservationScope, ReplacedRecord};
 use crate::view::log::{Change, ChangeKind};
 use crate::view::table::{Check, Folded, fold};
 use std::sync::Arc;
@@ -40,8 +40,10 @@ impl ViewBuilder {
             .filter(|at| is_this_check(&self.observations[*at]))
             .map_or(self.observations.len(), |at| at + 1);
         if let Some(change) = self.unlogged_check(&own, result, previous) {
-            self.observations
-                .insert(at, Observation { event, change, cause: None, reported: Some(reported) });
+            self.observations.insert(
+                at,
+                Observation { event, change, cause: None, reported: Some(reported), replaced: None },
+            );
         }
     }
 
@@ -51,6 +53,30 @@ impl ViewBuilder {
             && let Some(change) = self.unlogged_check(node, record.clone(), record.status())
         {
             self.observe(EventName::of_status(record.status()), change);
+        }
+    }
+
+    /// Notes an update of a check that the log of changes does not name. `node` is `None` for this host.
+    pub(crate) fn observe_redefinition(
+        &mut self,
+        node: Option<&Folded>,
+        record: &PackedCheck,
+        replaced: ReplacedRecord,
+    ) {
+        if self.observed == ObservationScope::Everything
+            && let Some(node) = node.or(self.next.own_name.as_ref())
+            && let Some(change) = self.unlogged_check(node, record.clone(), record.status())
+        {
+            let position = self.observations.len();
+            self.observe(EventName::CheckUpdated, change);
+            self.note_replaced(position, replaced);
+        }
+    }
+
+    /// Adds the earlier record to the observation at `position`, if that was collected.
+    pub(super) fn note_replaced(&mut self, position: usize, replaced: ReplacedRecord) {
+        if let Some(observation) = self.observations.get_mut(position) {
+            observation.replaced = Some(replaced);
         }
     }
 
@@ -73,7 +99,7 @@ impl ViewBuilder {
             }
             _ => None,
         };
-        self.observations.push(Observation { event, change, cause, reported: None });
+        self.observations.push(Observation { event, change, cause, reported: None, replaced: None });
     }
 
     /// `None` if the view does not show the check's node or instance.
