@@ -43,8 +43,8 @@ impl From<Error> for CliFailure {
     fn from(error: Error) -> Self {
         if matches!(&error, Error::Api { status: 404, message } if message.starts_with("Invalid URL path")) {
             return Self::no(format!(
-                "the agent is older than this command ({}) and does not know this request\n`shoal info` shows its \
-                 version; restart it with the new program",
+                "the agent does not know this request\n`shoal info` shows its version; if it is older than this command \
+                 ({}), restart it with the new program",
                 crate::VERSION
             ));
         }
@@ -55,7 +55,7 @@ impl From<Error> for CliFailure {
         };
         let hint = match &error {
             Error::NoAgent { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
-                "\nthe socket belongs to another user: run this as that user, or set socket_group and socket_mode in the \
+                "\nthis user may not open the socket: run this as the agent's user, or set socket_group and socket_mode in the \
                  agent's configuration"
             }
             Error::NoAgent { path, .. } if is_host_and_port(path) => {
@@ -108,11 +108,11 @@ mod tests {
     }
 
     #[test]
-    fn unknown_path_means_that_the_agent_is_older() {
+    fn unknown_path_suggests_to_compare_versions() {
         let message = "Invalid URL path: not a recognized HTTP API endpoint".to_owned();
         let failure = CliFailure::from(Error::Api { status: 404, message });
         assert!(
-            matches!(failure, CliFailure::Message { message, .. } if message.starts_with("the agent is older"))
+            matches!(failure, CliFailure::Message { message, .. } if message.starts_with("the agent does not know") && message.contains("if it is older"))
         );
     }
 }

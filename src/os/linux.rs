@@ -180,7 +180,7 @@ fn read_listeners(table: impl BufRead, port: Option<u16>) -> Vec<String> {
 pub(crate) fn udp_port_holder(port: u16) -> String {
     let sockets = udp_sockets(|socket| socket.port == port);
     let links: Vec<String> = sockets.iter().map(|socket| format!("socket:[{}]", socket.inode)).collect();
-    owner_of(&links).map_or_else(|| "a process of another user".to_owned(), describe_process)
+    owner_of(&links).map_or_else(|| "an unidentified process".to_owned(), describe_process)
 }
 
 /// Finds a process that has one of the sockets open.

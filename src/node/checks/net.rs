@@ -62,7 +62,7 @@ impl CheckAddress {
         }
         let failed = |why: &str| CheckFault::new(format!("lookup {}: {why}", self.host));
         let permit = Arc::clone(&context.lookups.0).acquire_owned().await;
-        let permit = permit.map_err(|_| failed("the agent is ending"))?;
+        let permit = permit.map_err(|_| failed("the lookup was aborted"))?;
         let target = (self.host.clone(), self.port);
         let lookup = tokio::task::spawn_blocking(move || {
             let found = target.to_socket_addrs().map(|found| found.take(ADDRESSES_MAX).collect::<Vec<_>>());
@@ -77,7 +77,7 @@ impl CheckAddress {
                 let text = error.to_string();
                 Err(failed(text.strip_prefix("failed to lookup address information: ").unwrap_or(&text)))
             }
-            Err(_) => Err(failed("the agent is ending")),
+            Err(_) => Err(failed("the lookup was aborted")),
         }
     }
 
