@@ -73,14 +73,22 @@ impl Call {
         Ok(with_json(body.into()))
     }
 
+    /// A point in time, or the start of a range.
     pub(super) fn when(&self, name: &str) -> Result<Option<When>, Failure> {
+        let Some(time) = self.parse_time(name)? else { return Ok(None) };
+        time.start(&when::now()).map_err(|why| self.bad_time(name, &why))?;
+        Ok(Some(time))
+    }
+
+    fn parse_time(&self, name: &str) -> Result<Option<When>, Failure> {
         match self.query.get(name) {
             "" => Ok(None),
-            text => text
-                .parse()
-                .map(Some)
-                .map_err(|_| Failure::bad(format!("{name}={text}: expected {WHEN_WANT}; write + as %2B"))),
+            text => text.parse::<When>().map(Some).map_err(|why| self.bad_time(name, &why)),
         }
+    }
+
+    fn bad_time(&self, name: &str, why: &str) -> Failure {
+        Failure::bad(format!("{name}={}: {why}; write + as %2B", self.query.get(name)))
     }
 
     fn lower_case(&self, name: &str) -> Option<String> {
@@ -89,7 +97,7 @@ impl Call {
 }
 
 pub(super) async fn events(call: &Call) -> HandlerResult {
-    let (since, until) = (call.when("since")?, call.when("until")?);
+    let (since, until) = (call.when("since")?, call.parse_time("until")?);
     let limit =
         match call.query.get("limit") {
             "" => LISTED,
@@ -102,7 +110,9 @@ pub(super) async fn events(call: &Call) -> HandlerResult {
     call.read_history(move |history| {
         let now = when::now();
         let since_ms = since.map_or(0, |it| it.start_ms(&now));
-        let until_ms = until.map_or(u64::MAX, |it| it.end_ms(since, &now));
+        let until_ms = until
+            .map_or(Ok(u64::MAX), |until| until.end(since, &now))
+            .map_err(|why| Failure::bad(format!("until: {why}; write + as %2B")))?;
         if until_ms < since_ms {
             let [since, until] = [since_ms, until_ms].map(when::rfc_3339);
             return Err(Failure::bad(format!(

@@ -3,14 +3,14 @@
 use super::Exit;
 use super::args::Common;
 use super::{reason, service_name};
-use crate::client::{Client, Error};
+use crate::client::Client;
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::suggest::did_you_mean;
 use crate::history::when::{self, When};
 use crate::history::{EventName, HistoryEntry};
 use jiff::Zoned;
-use serde::de::DeserializeOwned;
+use std::collections::BTreeSet;
 
 /// Characters of a check's output or of a reason in the table. JSON has all of it.
 const DETAIL_CHARS_MAX: usize = 160;
@@ -23,7 +23,8 @@ const DETAIL_CHARS_MAX: usize = 160;
     change was made knows who made it. Times in which the agent could not observe are listed as gaps.\n\
     The table folds a flapping check or a mass event into one line.\n\n\
     WHEN is a duration before now (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
-    with a time, or RFC 3339. Times are in this host's time zone.\n\
+    with a time (yesterday 23:00), or a time as date, journalctl or a database prints it. A time without a\n\
+    zone is in this host's time zone.\n\
     JSON fields, one object per event: at, at_unix_ms, event, subject, text, node, service, id, check,\n\
     status, previous, address, reason, detail, by, late, until_unix_ms, count. See docs/history.md.\n\n\
     Examples:\n  shoal history payments --since 02:30 --until 03:15\n  shoal history --node db-3 --since 2d\n  \
@@ -63,20 +64,9 @@ pub(super) fn path_with<'a>(path: &str, parameters: impl IntoIterator<Item = (&'
     format!("{path}?{query}")
 }
 
-/// Reads an endpoint of the history.
-pub(super) async fn fetch<T: DeserializeOwned>(client: &Client, path: &str) -> Result<T, CliFailure> {
-    match client.get_with_index(path).await {
-        Ok((answer, _)) => Ok(answer),
-        Err(Error::Api { status: 404, .. }) => {
-            Err(CliFailure::no("the running agent has no history: expected version 0.2.1 or later"))
-        }
-        Err(error) => Err(error.into()),
-    }
-}
-
 /// The time of a flag, which must not be in the future.
 pub(super) fn past_ms(flag: &str, time: When, now: &Zoned) -> Result<u64, CliFailure> {
-    let at_ms = time.start_ms(now);
+    let at_ms = time.start(now).map_err(|why| CliFailure::usage(format!("{flag}: {why}")))?;
     if at_ms > when::unix_ms_of(now) {
         let [at, now] = [at_ms, when::unix_ms_of(now)].map(|ms| when::show(ms, now));
         return Err(CliFailure::usage(format!(
@@ -89,7 +79,11 @@ pub(super) fn past_ms(flag: &str, time: When, now: &Zoned) -> Result<u64, CliFai
 pub(super) async fn history(args: HistoryFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let (client, now) = (args.common.client(output)?, when::now());
     let since_ms = args.since.map(|since| past_ms("--since", since, &now)).transpose()?;
-    let until_ms = args.until.map(|until| until.end_ms(args.since, &now));
+    let until_ms = args
+        .until
+        .map(|until| until.end(args.since, &now))
+        .transpose()
+        .map_err(|why| CliFailure::usage(format!("--until: {why}")))?;
     if let Some((since, until)) = since_ms.zip(until_ms).filter(|(since, until)| until < since) {
         let [since, until] = [since, until].map(|ms| when::show(ms, &now));
         return Err(CliFailure::usage(format!(
@@ -108,13 +102,16 @@ pub(super) async fn history(args: HistoryFlags, output: &mut Output<'_>) -> Resu
         "/v1/shoal/history",
         parameters.into_iter().filter_map(|(name, value)| Some((name, value?))),
     );
-    let entries: Vec<HistoryEntry> = fetch(&client, &path).await?;
-    let time = format!("TIME ({})", now.strftime("%Z"));
+    let (entries, _) = client.get_with_index::<Vec<HistoryEntry>>(&path).await?;
+    let zones: BTreeSet<String> =
+        entries.iter().map(|entry| when::zone_name(entry.at_unix_ms, &now)).collect();
+    let show = if zones.len() > 1 { when::show_with_zone } else { when::show };
+    let time = format!("TIME ({})", zones.into_iter().collect::<Vec<_>>().join("/"));
     let cells = |it: &HistoryEntry| {
         let subject =
             if it.node.as_ref() == Some(&it.subject) && it.service.is_none() { "" } else { &it.subject };
         vec![
-            when::show(it.at_unix_ms, &now),
+            show(it.at_unix_ms, &now),
             it.node.clone().unwrap_or_default(),
             subject.to_owned(),
             sentence(it, &now),
@@ -133,7 +130,7 @@ pub(super) async fn history(args: HistoryFlags, output: &mut Output<'_>) -> Resu
             args.limit
         ));
     } else if !entries.iter().any(is_event) {
-        output.note(format_args!("no events match{}", hint(&client, &args).await));
+        output.note(format_args!("this agent has recorded no matching events{}", hint(&client, &args).await));
     }
     Ok(Exit::Done)
 }
@@ -151,15 +148,19 @@ fn sentence(entry: &HistoryEntry, now: &Zoned) -> String {
     }
     text.extend(entry.late.then_some(" (may have happened earlier)"));
     text.extend(entry.by.iter().map(|by| format!(", by {by}")));
-    text.extend(
-        entry.detail.iter().map(|detail| format!(": {}", reason::one_line(detail, Some(DETAIL_CHARS_MAX)))),
+    // A difference is bounded already, and each part of it may be the cause.
+    let is_difference = matches!(
+        EventName::parse(&entry.event),
+        Some(EventName::InstanceUpdated | EventName::CheckUpdated | EventName::MemberTags)
     );
+    let chars_max = if is_difference { None } else { Some(DETAIL_CHARS_MAX) };
+    text.extend(entry.detail.iter().map(|detail| format!(": {}", reason::one_line(detail, chars_max))));
     text
 }
 
 /// Points out a name that may be mistyped.
 async fn hint(client: &Client, args: &HistoryFlags) -> String {
-    let members = client.members().await.unwrap_or_default();
+    let Ok(members) = client.members().await else { return String::new() };
     let is_member = |name: &str| members.iter().any(|it| it.name.eq_ignore_ascii_case(name));
     if let Some(node) = args.node.as_ref().filter(|node| !is_member(node)) {
         return format!(

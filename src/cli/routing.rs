@@ -1,7 +1,7 @@
 //! Shows whether callers on this host get an instance, now or at a time in the past.
 
 use super::Exit;
-use super::history::{fetch, past_ms, path_with};
+use super::history::{past_ms, path_with};
 use super::reason;
 use super::services::SelectionFlags;
 use crate::client::{Client, Endpoint, Error, Query};
@@ -116,8 +116,8 @@ pub(super) async fn instances_at(
         "/v1/shoal/history/instances",
         [("service", name.to_owned()), ("at", when::rfc_3339(at_ms))],
     );
-    let past: PastInstances = fetch(client, &path).await?;
-    let at = format!("{} {}", when::show(at_ms, &now), when::zone_name(at_ms, &now));
+    let (past, _) = client.get_with_index::<PastInstances>(&path).await?;
+    let at = when::show_with_zone(at_ms, &now);
     let Some(all) = &past.instances else { return Err(CliFailure::no(not_covered(&past, &at, &now))) };
     let has_tag =
         |row: &RoutingRow, tag: &String| row.tags.iter().any(|own| own.to_lowercase() == tag.to_lowercase());
@@ -129,7 +129,7 @@ pub(super) async fn instances_at(
     let rows: Vec<&RoutingRow> = all.iter().filter(matches).collect();
     if let Some(gap) = &past.gap {
         output.note(format_args!(
-            "this may have been out of date; since {}, {}",
+            "this may be inaccurate; since {}, {}",
             when::show(gap.at_unix_ms, &now),
             gap.text
         ));
@@ -174,10 +174,11 @@ fn not_covered(past: &PastInstances, at: &str, now: &Zoned) -> String {
         (Some(begin), ..) => format!("it goes back to {}", when::show(begin, now)),
         (_, Some(gap), _) => {
             let until = gap.until_unix_ms.map_or_else(|| "now".to_owned(), |until| when::show(until, now));
-            format!("from {} to {until} it has a {}", when::show(gap.at_unix_ms, now), gap.text)
+            format!("from {} to {until}, {}", when::show(gap.at_unix_ms, now), gap.text)
         }
         (_, _, Some("too-large")) => "the catalog was too large for it; raise history_max_mb".to_owned(),
-        _ => "the records of that time are damaged".to_owned(),
+        (_, _, Some("damaged")) => "the records of that time are damaged, missing or unreadable".to_owned(),
+        (_, _, reason) => reason.unwrap_or("the agent gives no reason").to_owned(),
     };
     format!("the history of this agent does not cover {at}: {why}. Another host may have that time")
 }

@@ -1,20 +1,23 @@
 //! Reads the times that people give to `--since`, `--until` and `--at`, and writes times for them.
 
+mod calendar;
+#[cfg(test)]
+mod tests;
+mod zone;
+
 use jiff::civil::{Date, DateTime, Time};
-use jiff::tz::TimeZone;
-use jiff::{Span, Timestamp, ToSpan as _, Zoned};
+use jiff::tz::{AmbiguousOffset, Offset, TimeZone};
+use jiff::{SignedDuration, Span, Timestamp, ToSpan as _, Zoned};
 
-pub(crate) const WHEN_WANT: &str = "a duration such as 2h, a time of day such as 02:50, a date such as 2026-12-24 with or without a time, or RFC 3339";
+pub(crate) const WHEN_WANT: &str =
+    "a duration such as 2h, a time such as 02:50, 'yesterday 23:00' or '2026-12-24 02:50 UTC', or a date";
 
-/// A time as it was given.
+/// A time as it was given. Without an offset it is in the zone of this host.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum When {
     Ago(Span),
-    TimeOfDay(Time),
-    /// A whole day, this many days before today.
-    DaysAgo(i8),
-    Day(Date),
-    Local(DateTime),
+    TimeOfDay(Time, Option<Offset>),
+    Day(Date, Option<Offset>),
     Exact(Timestamp),
 }
 
@@ -22,88 +25,129 @@ impl std::str::FromStr for When {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        parse(text.trim()).ok_or_else(|| format!("expected {WHEN_WANT}"))
+        Self::parse(text.trim(), &now())
     }
 }
 
-fn parse(text: &str) -> Option<When> {
-    if text.bytes().all(|byte| byte.is_ascii_digit()) {
-        // Unix time. A small number could mean minutes or an hour of the day.
-        return match text.len() {
-            10 => Timestamp::from_second(text.parse().ok()?).ok().map(When::Exact),
-            13 => Timestamp::from_millisecond(text.parse().ok()?).ok().map(When::Exact),
-            _ => None,
-        };
-    }
-    let words =
-        [("now", When::Ago(Span::new())), ("today", When::DaysAgo(0)), ("yesterday", When::DaysAgo(1))];
-    if let Some((_, when)) = words.into_iter().find(|(word, _)| word.eq_ignore_ascii_case(text)) {
-        return Some(when);
-    }
-    match text.find([':', '-']).map(|at| (at, text.as_bytes()[at])) {
-        Some((1, b':')) => {
-            format!("0{text}").parse().ok().map(When::TimeOfDay).filter(|_| is_plain_time(text))
-        }
-        Some((2, b':')) => text.parse().ok().map(When::TimeOfDay).filter(|_| is_plain_time(text)),
-        Some((4, b'-')) if text.len() == "2026-12-24".len() => text.parse().ok().map(When::Day),
-        Some((4, b'-')) => text.parse().map(When::Exact).or_else(|_| text.parse().map(When::Local)).ok(),
-        _ => text.parse::<Span>().ok().map(|span| When::Ago(span.abs())),
+fn malformed() -> String {
+    format!("expected {WHEN_WANT}")
+}
+
+/// Unix time. A small number could mean minutes or an hour of the day.
+fn unix_time(text: &str) -> Option<Timestamp> {
+    match text.bytes().take_while(u8::is_ascii_digit).count() {
+        10 => Timestamp::from_duration(seconds(text)?).ok(),
+        13 => Timestamp::from_millisecond(text.parse().ok()?).ok(),
+        16 => Timestamp::from_microsecond(text.parse().ok()?).ok(),
+        _ => None,
     }
 }
 
-/// The parser would ignore an offset after a time of day.
-fn is_plain_time(text: &str) -> bool {
-    text.bytes().all(|byte| byte.is_ascii_digit() || byte == b':' || byte == b'.')
+fn seconds(text: &str) -> Option<SignedDuration> {
+    if text.contains(|c: char| !c.is_ascii_digit() && c != '.') {
+        return None;
+    }
+    format!("{text}s").parse().ok()
+}
+
+/// The time since boot in `[ 12.345678]`, as journalctl prints it, also with the `< 0.000123 >` of `short-delta`.
+fn time_since_boot(text: &str) -> Option<SignedDuration> {
+    seconds(text.strip_prefix('[')?.strip_suffix(']')?.split('<').next()?.trim())
+}
+
+/// Refuses a time that the clocks showed twice, as at the end of summer time.
+fn instant(time: DateTime, zone: &TimeZone) -> Result<Timestamp, String> {
+    let found = zone.to_ambiguous_timestamp(time);
+    if let AmbiguousOffset::Fold { before, after } = found.offset() {
+        return Err(format!(
+            "{time} occurs twice, because clocks are set back then: expected {time}{before} or {time}{after}"
+        ));
+    }
+    Ok(found.compatible().unwrap_or(if time.year() > 0 { Timestamp::MAX } else { Timestamp::MIN }))
+}
+
+fn zone_of(offset: Option<Offset>, now: &Zoned) -> TimeZone {
+    offset.map_or_else(|| now.time_zone().clone(), TimeZone::fixed)
+}
+
+fn start_of_day(day: Date, zone: TimeZone) -> Timestamp {
+    day.to_zoned(zone).map_or(Timestamp::MAX, |start| start.timestamp())
 }
 
 impl When {
-    /// The time in Unix milliseconds. A time of day is the latest one that has passed, and a day is its start.
-    pub(crate) fn start_ms(self, now: &Zoned) -> u64 {
-        unix_ms(self.start(now))
+    fn parse(text: &str, now: &Zoned) -> Result<Self, String> {
+        if text.eq_ignore_ascii_case("now") {
+            return Ok(Self::Ago(Span::new()));
+        }
+        if let Some(time) = unix_time(text).or_else(|| text.parse().ok()) {
+            return Ok(Self::Exact(time));
+        }
+        if let Some(since_boot) = time_since_boot(text) {
+            let uptime = crate::edge::uptime();
+            let ago = uptime.checked_sub(since_boot.unsigned_abs());
+            return ago.and_then(|ago| now.timestamp().checked_sub(ago).ok()).map(Self::Exact).ok_or_else(
+                || {
+                    format!(
+                        "this host booted {} s ago: expected a date, as from journalctl -o short-iso",
+                        uptime.as_secs()
+                    )
+                },
+            );
+        }
+        // `02:50:13` would also pass for a duration.
+        if !matches!(text.find([':', '-']), Some(1 | 2))
+            && let Ok(span) = text.parse::<Span>()
+        {
+            return Ok(Self::Ago(span.abs()));
+        }
+        calendar::parse(text, now)
     }
 
-    fn start(self, now: &Zoned) -> Option<Timestamp> {
-        let local = |time: DateTime| time.to_zoned(now.time_zone().clone()).ok().map(|it| it.timestamp());
-        match self {
-            Self::Ago(span) => now.checked_sub(span).ok().map(|it| it.timestamp()),
-            Self::TimeOfDay(time) if time <= now.time() => local(now.date().to_datetime(time)),
-            Self::TimeOfDay(time) => local(now.date().yesterday().ok()?.to_datetime(time)),
-            Self::DaysAgo(days) => local(now.date().checked_sub(days.days()).ok()?.into()),
-            Self::Day(day) => local(day.into()),
-            Self::Local(time) => local(time),
-            Self::Exact(time) => Some(time),
-        }
+    /// The time in Unix milliseconds. A time of day is the latest one that has passed, and a day is its start. Fails if
+    /// that time of day is ambiguous.
+    pub(crate) fn start(self, now: &Zoned) -> Result<u64, String> {
+        Ok(unix_ms(match self {
+            Self::Ago(span) => now.checked_sub(span).map_or(Timestamp::MIN, |time| time.timestamp()),
+            Self::TimeOfDay(time, offset) => {
+                let zone = zone_of(offset, now);
+                let today = zone.to_datetime(now.timestamp()).date().to_datetime(time);
+                let has_passed = zone.to_timestamp(today).is_ok_and(|first| first <= now.timestamp());
+                instant(if has_passed { today } else { today.saturating_sub(1.day()) }, &zone)?
+            }
+            Self::Day(day, offset) => start_of_day(day, zone_of(offset, now)),
+            Self::Exact(time) => time,
+        }))
+    }
+
+    /// [`Self::start`] of a time that has passed that check already.
+    pub(crate) fn start_ms(self, now: &Zoned) -> u64 {
+        self.start(now).unwrap_or(0)
     }
 
     /// The end of a range in Unix milliseconds. A day includes its last moment. A time of day follows the start of the range.
-    pub(crate) fn end_ms(self, since: Option<Self>, now: &Zoned) -> u64 {
-        let end = self.start(now).map(|it| it.to_zoned(now.time_zone().clone()));
-        let next_day = |it: Zoned| it.checked_add(1.day()).ok();
-        let start = since.and_then(|it| it.start(now)).map(|it| it.to_zoned(now.time_zone().clone()));
-        let end = match (self, start) {
-            (Self::Day(_) | Self::DaysAgo(_), _) => {
-                end.and_then(next_day).and_then(|it| it.checked_sub(1.millisecond()).ok())
+    pub(crate) fn end(self, since: Option<Self>, now: &Zoned) -> Result<u64, String> {
+        match (self, since) {
+            (Self::Day(day, offset), _) => {
+                Ok(unix_ms(start_of_day(day.saturating_add(1.day()), zone_of(offset, now))).saturating_sub(1))
             }
-            (Self::TimeOfDay(_), Some(start))
-                if matches!(since, Some(Self::Ago(_))) && end.as_ref() >= Some(&start) =>
-            {
-                end
+            (Self::TimeOfDay(..), Some(since @ Self::Ago(_))) if self.start(now)? >= since.start(now)? => {
+                self.start(now)
             }
-            (Self::TimeOfDay(time), Some(start)) => start
-                .with()
-                .time(time)
-                .build()
-                .ok()
-                .and_then(|end| if end < start { next_day(end) } else { Some(end) }),
-            _ => end,
-        };
-        unix_ms(end.map(|it| it.timestamp()))
+            (Self::TimeOfDay(time, offset), Some(since)) => {
+                let zone = zone_of(offset, now);
+                let start = timestamp(since.start(now)?);
+                let end = zone.to_datetime(start).date().to_datetime(time);
+                let follows = zone.to_ambiguous_timestamp(end).later().is_ok_and(|last| last >= start);
+                instant(if follows { end } else { end.saturating_add(1.day()) }, &zone).map(unix_ms)
+            }
+            _ => self.start(now),
+        }
     }
 }
 
-/// A time before 1970, or too far back for the calendar, is 0.
-fn unix_ms(time: Option<Timestamp>) -> u64 {
-    time.and_then(|time| u64::try_from(time.as_millisecond()).ok()).unwrap_or(0)
+/// A time before 1970 is 0.
+fn unix_ms(time: Timestamp) -> u64 {
+    u64::try_from(time.as_millisecond()).unwrap_or(0)
 }
 
 fn timestamp(unix_ms: u64) -> Timestamp {
@@ -116,12 +160,19 @@ pub(crate) fn now() -> Zoned {
 }
 
 pub(crate) fn unix_ms_of(time: &Zoned) -> u64 {
-    unix_ms(Some(time.timestamp()))
+    unix_ms(time.timestamp())
 }
 
-/// A time in the zone of `now`, in a form that [`When`] reads.
+/// A time in the zone of `now`, in a form that [`When`] reads. It has an offset if it would be ambiguous without.
 pub(crate) fn show(unix_ms: u64, now: &Zoned) -> String {
-    timestamp(unix_ms).to_zoned(now.time_zone().clone()).strftime("%Y-%m-%d %H:%M:%S%.3f").to_string()
+    let time = timestamp(unix_ms).to_zoned(now.time_zone().clone());
+    let is_ambiguous = now.time_zone().to_ambiguous_timestamp(time.datetime()).is_ambiguous();
+    time.strftime(if is_ambiguous { "%F %T%.3f%:z" } else { "%F %T%.3f" }).to_string()
+}
+
+/// Like [`show`], with the name of the zone.
+pub(crate) fn show_with_zone(unix_ms: u64, now: &Zoned) -> String {
+    format!("{} {}", show(unix_ms, now), zone_name(unix_ms, now))
 }
 
 /// The abbreviation of the zone of `now` at a time, which depends on summer time.
@@ -131,66 +182,4 @@ pub(crate) fn zone_name(unix_ms: u64, now: &Zoned) -> String {
 
 pub(crate) fn rfc_3339(unix_ms: u64) -> String {
     format!("{:.3}", timestamp(unix_ms))
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    /// Nine in the morning after the night in which summer time ended.
-    fn now() -> Zoned {
-        let zone = TimeZone::posix("CET-1CEST,M3.5.0,M10.5.0/3").expect("valid");
-        jiff::civil::datetime(2026, 10, 25, 9, 0, 0, 0).to_zoned(zone).expect("exists")
-    }
-
-    fn when(text: &str) -> When {
-        text.parse().unwrap_or_else(|error| panic!("{text}: {error}"))
-    }
-
-    #[test]
-    fn reads_each_form() {
-        for (text, want) in [
-            ("2h", "2026-10-25T06:00:00.000Z"),
-            ("-90m", "2026-10-25T06:30:00.000Z"),
-            ("2 hours ago", "2026-10-25T06:00:00.000Z"),
-            ("1d", "2026-10-24T07:00:00.000Z"),
-            ("now", "2026-10-25T08:00:00.000Z"),
-            ("03:50", "2026-10-25T02:50:00.000Z"),
-            ("1:50:07.250", "2026-10-24T23:50:07.250Z"),
-            ("23:00", "2026-10-24T21:00:00.000Z"),
-            ("yesterday", "2026-10-23T22:00:00.000Z"),
-            ("2026-01-02", "2026-01-01T23:00:00.000Z"),
-            ("2026-01-02 03:04", "2026-01-02T02:04:00.000Z"),
-            ("2026-01-02T03:04:05Z", "2026-01-02T03:04:05.000Z"),
-            ("2026-01-02T03:04:05.5-05:00", "2026-01-02T08:04:05.500Z"),
-            ("1767225600", "2026-01-01T00:00:00.000Z"),
-            ("1767225600001", "2026-01-01T00:00:00.001Z"),
-            ("19000y", "1970-01-01T00:00:00.000Z"),
-        ] {
-            assert_eq!(rfc_3339(when(text).start_ms(&now())), want, "{text}");
-        }
-        for text in ["", "2", "25:00", "02:50+01:00", "2026-02-30", "12/24", "last night", "ä:1"] {
-            assert!(text.parse::<When>().is_err(), "{text}");
-        }
-    }
-
-    #[test]
-    fn end_of_a_range_follows_its_start() {
-        for (since, until, want) in [
-            (Some("23:00"), "04:00", "2026-10-25 04:00:00.000"),
-            (Some("08:50"), "09:10", "2026-10-25 09:10:00.000"),
-            (Some("10m"), "09:10", "2026-10-25 09:10:00.000"),
-            (Some("5d"), "08:00", "2026-10-25 08:00:00.000"),
-            (Some("2026-01-02 02:00"), "03:00", "2026-01-02 03:00:00.000"),
-            (None, "09:10", "2026-10-24 09:10:00.000"),
-            (None, "2026-01-02", "2026-01-02 23:59:59.999"),
-        ] {
-            assert_eq!(show(when(until).end_ms(since.map(when), &now()), &now()), want, "{since:?} {until}");
-        }
-    }
-
-    #[test]
-    fn reads_what_it_shows() {
-        assert_eq!(when(&show(1_767_225_600_123, &now())).start_ms(&now()), 1_767_225_600_123);
-    }
 }
