@@ -53,7 +53,7 @@ tests:
               job: "shoal"
               service: "failing"
             exp_annotations:
-              summary: "The service failing of shoal has no healthy instance"
+              summary: "The service failing of shoal has no usable instance"
               description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
               runbook_url: "docs/alerts.md#shoalservicedown"
           - exp_labels:
@@ -61,7 +61,7 @@ tests:
               job: "shoal"
               service: "gone"
             exp_annotations:
-              summary: "The service gone of shoal has no healthy instance"
+              summary: "The service gone of shoal has no usable instance"
               description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
               runbook_url: "docs/alerts.md#shoalservicedown"
       - eval_time: 30m
@@ -72,7 +72,7 @@ tests:
               job: "shoal"
               service: "failing"
             exp_annotations:
-              summary: "The service failing of shoal has no healthy instance"
+              summary: "The service failing of shoal has no usable instance"
               description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
               runbook_url: "docs/alerts.md#shoalservicedown"
   - name: ShoalMemberFailed

@@ -26,7 +26,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The service {{ $labels.service }} of {{ $labels.job }} has no healthy instance"
+          summary: "The service {{ $labels.service }} of {{ $labels.job }} has no usable instance"
           description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
           runbook_url: "docs/alerts.md#shoalservicedown"
       - alert: ShoalMemberFailed

@@ -31,7 +31,7 @@ const FIRST_RUN_WITHIN: &str = "1s";
     If an agent fails, its instances stay in use by default for a limited time, provided that their\n\
     ports accept connections. See docs/services.md for details.\n\
     JSON fields: address, port, node, id, tags, meta, weight, status.\n\
-    Exit status 1: the service is unknown or has no healthy instance; standard error says which."
+    Exit status 1: the service is unknown or has no usable instance; standard error says which."
 )]
 pub struct Resolve {
     /// Name of the service
@@ -139,7 +139,7 @@ pub(super) async fn resolve(args: Resolve, output: &mut Output<'_>) -> Result<Ex
     }
     let found: Vec<Instance> = found.into_iter().map(|it| it.instance).collect();
     let room = output.width().map(|width| width.max(REASON_CHARS_MAX));
-    Err(CliFailure::no(why_none_is_healthy(&args.name, &found, room)))
+    Err(CliFailure::no(why_none_is_usable(&args.name, &found, room)))
 }
 
 /// Keeps the instances that have a port with this name, and sets that port.
@@ -200,10 +200,10 @@ pub(super) fn why_unhealthy(instance: &Instance, room: Option<usize>) -> String 
     critical.map(|check| reason(check, room)).collect::<Vec<_>>().join(", ")
 }
 
-fn why_none_is_healthy(name: &str, instances: &[Instance], room: Option<usize>) -> String {
+fn why_none_is_usable(name: &str, instances: &[Instance], room: Option<usize>) -> String {
     let mut lines = vec![match instances {
-        [_] => format!("the only instance of {name} is not healthy:"),
-        _ => format!("none of the {} instances of {name} is healthy:", instances.len()),
+        [_] => format!("the only instance of {name} is not usable:"),
+        _ => format!("none of the {} instances of {name} is usable:", instances.len()),
     }];
     for instance in instances.iter().take(EXPLAINED_MAX) {
         lines.push(format!(

@@ -254,7 +254,7 @@ fn distinguishes_unhealthy_from_unknown_services() {
     assert_eq!(exit, Exit::No);
     assert_eq!(
         err,
-        "shoal: the only instance of web is not healthy:\n  web on n1: service:web is critical (disk full)\n"
+        "shoal: the only instance of web is not usable:\n  web on n1: service:web is critical (disk full)\n"
     );
     let (exit, out, err) = shoal(&agent, &["resolve", "nope", "--format", "json"]);
     assert_eq!((exit, out.as_str()), (Exit::No, "[]\n"));

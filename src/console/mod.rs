@@ -14,7 +14,7 @@ use std::process::ExitCode;
 pub enum Exit {
     /// 0: success.
     Done,
-    /// 1: the answer is negative (an unknown id, no healthy instance), or the agent could not carry out the
+    /// 1: the answer is negative (an unknown id, no usable instance), or the agent could not carry out the
     /// request.
     No,
     /// 2: invalid arguments or configuration.

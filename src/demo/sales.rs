@@ -40,7 +40,7 @@ impl SaleError {
     pub(super) fn words(self) -> String {
         match self {
             Self::AgentSilent(host) => format!("{host}'s agent does not answer"),
-            Self::NoInstance => "no healthy instance".to_owned(),
+            Self::NoInstance => "no usable instance".to_owned(),
             Self::Refused => "connection refused".to_owned(),
             Self::Unanswered => "no answer".to_owned(),
         }

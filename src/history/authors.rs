@@ -2,9 +2,9 @@
 //!
 //! A request to the loop cannot carry its caller, because its type is public and exhaustive. But the loop publishes a change
 //! before it responds. So the API lists each request here for as long as it waits, and a change belongs to the
-//! listed request that explains it most directly.
+//! listed request that explains it most directly. If several do, the history names only what their authors share.
 
-use crate::model::{HolderCommand, LocalCommand, shorten_output};
+use crate::model::{HolderCommand, LocalCommand, shorten_output, without_passwords};
 use crate::request::Request;
 use crate::view::{ChangeKind, EventName, Observation};
 use std::collections::{BTreeMap, VecDeque};
@@ -33,10 +33,28 @@ pub(crate) enum ChangeAuthor {
     Remote(IpAddr),
     /// One of the others, with what the change itself does not show, such as the exit code of a process.
     WithReason(Arc<Self>, String),
+    /// Requests of different users explain the change equally well.
+    Ambiguous,
+}
+
+impl ChangeAuthor {
+    /// What is known of an author that is either this one or `other`.
+    fn shared_with(&self, other: &Self) -> Self {
+        match (self, other) {
+            _ if self == other => self.clone(),
+            (Self::WithReason(author, _), other) | (other, Self::WithReason(author, _)) => {
+                author.shared_with(other)
+            }
+            (Self::Process { uid, .. }, Self::Process { uid: other, .. }) if uid == other => {
+                Self::Process { uid: *uid, pid: None, program: None }
+            }
+            _ => Self::Ambiguous,
+        }
+    }
 }
 
 /// What a request can change.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum ChangeTarget {
     /// An instance with its checks, by ID.
     Instance(String),
@@ -103,8 +121,8 @@ impl ChangeTarget {
         }
     }
 
-    /// How directly this explains an observation, 0 being the best. `None` if it cannot be the cause.
-    fn distance_to(&self, observation: &Observation, is_own: bool) -> Option<u8> {
+    /// The targets whose requests can cause an observation, the most direct one first.
+    fn explaining(observation: &Observation, is_own: bool) -> Vec<Self> {
         use EventName as Name;
         let (change, event) = (&observation.change, observation.event);
         let (instance, check) = match &change.kind {
@@ -118,18 +136,25 @@ impl ChangeTarget {
         };
         let is_maintenance = matches!(event, Name::MaintenanceOn | Name::MaintenanceOff);
         let is_result = matches!(event, Name::CheckPassing | Name::CheckWarning | Name::CheckCritical);
-        match self {
-            Self::Member(node) => (matches!(event, Name::MemberLeft | Name::MemberRemoved)
-                && change.node.as_str().eq_ignore_ascii_case(node))
-            .then_some(0),
-            _ if !is_own || matches!(event, Name::InstanceHealth | Name::InstanceWithdrawn) => None,
-            Self::Maintenance(id) => (is_maintenance && id.as_deref() == instance).then_some(0),
-            Self::Check(id) => (Some(id.as_str()) == check).then_some(0),
-            Self::Agent => (event == Name::MemberLeft).then_some(0),
-            Self::Instance(id) => (Some(id.as_str()) == instance).then_some(1),
-            Self::Holder(service) => (Some(service.as_str()) == change.service.as_deref()).then_some(2),
-            Self::Configuration => (!is_maintenance && !is_result && event != Name::MemberLeft).then_some(3),
+        let mut targets = Vec::new();
+        if matches!(event, Name::MemberLeft | Name::MemberRemoved) {
+            targets.push(Self::Member(change.node.as_str().to_lowercase()));
         }
+        if !is_own || matches!(event, Name::InstanceHealth | Name::InstanceWithdrawn) {
+            return targets;
+        }
+        if is_maintenance {
+            targets.push(Self::Maintenance(instance.map(str::to_owned)));
+        }
+        targets.extend(check.map(|id| Self::Check(id.to_owned())));
+        targets.extend(instance.map(|id| Self::Instance(id.to_owned())));
+        targets.extend(change.service.as_deref().map(|service| Self::Holder(service.to_owned())));
+        if event == Name::MemberLeft {
+            targets.push(Self::Agent);
+        } else if !is_maintenance && !is_result {
+            targets.push(Self::Configuration);
+        }
+        targets
     }
 }
 
@@ -146,6 +171,20 @@ struct RequestList {
     requests: VecDeque<ListedRequest>,
     count: u64,
     programs: BTreeMap<(u32, i32), (Instant, Arc<ChangeAuthor>)>,
+}
+
+impl RequestList {
+    fn authors_by_target(&mut self) -> BTreeMap<&ChangeTarget, Arc<ChangeAuthor>> {
+        self.requests.retain(|request| request.abandoned_at.is_none_or(|at| at.elapsed() < ABANDONED_FOR));
+        let mut authors = BTreeMap::new();
+        for ListedRequest { target, author, .. } in &self.requests {
+            let known = authors.entry(target).or_insert_with(|| Arc::clone(author));
+            if known != author {
+                *known = Arc::new(author.shared_with(known));
+            }
+        }
+        authors
+    }
 }
 
 /// The requests that wait for the loop, oldest first.
@@ -165,7 +204,10 @@ impl PendingChanges {
     ) -> PendingChange<'_> {
         let mut author = self.with_program(author);
         if let Some(reason) = reason.or_else(|| target.reason()) {
-            author = Arc::new(ChangeAuthor::WithReason(author, shorten_output(reason, REASON_BYTES_MAX)));
+            author = Arc::new(ChangeAuthor::WithReason(
+                author,
+                shorten_output(&without_passwords(reason), REASON_BYTES_MAX),
+            ));
         }
         let mut list = self.lock();
         if list.requests.len() >= PENDING_MAX {
@@ -205,40 +247,18 @@ impl PendingChanges {
         is_own: impl Fn(&Observation) -> bool,
     ) -> Vec<Option<Arc<ChangeAuthor>>> {
         let mut list = self.lock();
-        list.requests.retain(|it| it.abandoned_at.is_none_or(|at| at.elapsed() < ABANDONED_FOR));
-        // Changes mostly follow the order of their requests, so the search goes on where the last one ended.
-        let mut from = 0;
+        let authors = list.authors_by_target();
         let author_of = |observation: &Observation| {
-            let (is_own, count) = (is_own(observation), list.requests.len());
-            // No request names the change of an instance more directly than one for that instance.
-            let is_of_check = matches!(
-                observation.change.kind,
-                ChangeKind::CheckChanged { .. } | ChangeKind::CheckRemoved { .. }
-            );
-            let least_possible = u8::from(!is_of_check);
-            let mut best: Option<(u8, usize)> = None;
-            for at in (from..count).chain(0..from) {
-                let Some(distance) = list.requests[at].target.distance_to(observation, is_own) else {
-                    continue;
-                };
-                best = Some(best.filter(|(least, _)| *least <= distance).unwrap_or((distance, at)));
-                if distance <= least_possible {
-                    break;
-                }
-            }
-            from = best?.1;
-            Some(Arc::clone(&list.requests[from].author))
+            ChangeTarget::explaining(observation, is_own(observation))
+                .iter()
+                .find_map(|target| authors.get(target).cloned())
         };
         observations.iter().map(author_of).collect()
     }
 
     /// Who has asked this agent to leave or to stop.
     pub(super) fn author_of_end(&self) -> Option<Arc<ChangeAuthor>> {
-        self.lock()
-            .requests
-            .iter()
-            .find(|it| it.target == ChangeTarget::Agent)
-            .map(|it| Arc::clone(&it.author))
+        self.lock().authors_by_target().remove(&ChangeTarget::Agent)
     }
 }
 
@@ -271,6 +291,22 @@ impl Drop for PendingChange<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn concurrent_requests_name_only_what_their_authors_share() {
+        let pending = PendingChanges::default();
+        let add = |uid, pid| {
+            let author = ChangeAuthor::Process { uid, pid: Some(pid), program: Some("curl".to_owned()) };
+            pending.add(ChangeTarget::Agent, author, Some("why"))
+        };
+        let _of_one_user = [add(7, 1), add(7, 2)];
+        assert_eq!(
+            *pending.author_of_end().unwrap(),
+            ChangeAuthor::Process { uid: 7, pid: None, program: None }
+        );
+        let _of_another = add(8, 3);
+        assert_eq!(*pending.author_of_end().unwrap(), ChangeAuthor::Ambiguous);
+    }
 
     #[test]
     fn keeps_only_the_newest_of_many_abandoned_requests() {

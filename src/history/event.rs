@@ -1,13 +1,18 @@
 //! An event of the history, and its words for people.
+//!
+//! The words say what this agent observed, and never what it assumed in order to route. For example, it cannot tell a dead
+//! host from a partition, so a member "was marked failed".
 
 use super::state::{explain_exclusion, explain_health};
 use crate::client::Endpoint;
-use crate::model::{Health, Silence};
+use crate::model::{Health, MemberStatus, without_passwords};
 use crate::view::{Change, ChangeKind, Check, EventName, Instance, MemberView, Node, RoutedInstance};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::time::Duration;
 
 const LAST_RESORT: &str = "last-resort";
+/// Open ports that an event lists.
+const PORTS_MAX: usize = 8;
 
 /// Why the history has a gap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -22,12 +27,16 @@ pub(super) enum GapReason {
 
 /// Each reason with its name and its words.
 const GAP_REASONS: [(GapReason, &str, &str); 6] = [
-    (GapReason::Down, "down", "this agent was not running, or had its history off"),
-    (GapReason::Crashed, "crashed", "this agent crashed or was killed, at some time after this last record"),
+    (GapReason::Down, "down", "this agent was not running, or saved no history"),
+    (
+        GapReason::Crashed,
+        "crashed",
+        "the records end without an orderly stop, as after a crash, a power loss or a disk failure",
+    ),
     (GapReason::CutOff, "cut-off", "this agent heard from no other member"),
-    (GapReason::Stalled, "stalled", "this agent did not get to run"),
+    (GapReason::Stalled, "stalled", "this agent was stalled"),
     (GapReason::Overloaded, "overloaded", "changes arrived faster than this agent could record them"),
-    (GapReason::Damaged, "damaged", "the records are damaged or missing"),
+    (GapReason::Damaged, "damaged", "the records are damaged, missing or unreadable"),
 ];
 
 impl GapReason {
@@ -137,12 +146,6 @@ impl HistoryEvent {
                 if *health == Health::Critical && cause.is_some_and(|check| check.health().is_usable()) {
                     LAST_RESORT.clone_into(&mut event.reason);
                 }
-                if name == EventName::InstanceUpdated && instance.record.tags().next().is_some() {
-                    event.prepend_detail(&format!(
-                        "tags {}",
-                        instance.record.tags().collect::<Vec<_>>().join(",")
-                    ));
-                }
             }
             ChangeKind::InstanceRemoved(instance) => event.describe_instance(instance, node),
             ChangeKind::CheckChanged { check, previous, .. } => {
@@ -151,27 +154,29 @@ impl HistoryEvent {
                 check.health().as_str().clone_into(&mut event.status);
                 previous.map_or("", |status| status.as_str()).clone_into(&mut event.previous);
                 let detail = if check.health() == Health::Maintenance { record.notes } else { record.output };
-                detail.clone_into(&mut event.detail);
+                // Agents of earlier versions mask less.
+                event.detail = without_passwords(detail).into_owned();
             }
-            ChangeKind::CheckRemoved { check, .. } => event.describe_check(check, change, node),
+            ChangeKind::CheckRemoved { check, health } => {
+                event.describe_check(check, change, node);
+                if name == EventName::MaintenanceOff && *health == Health::Maintenance {
+                    health.as_str().clone_into(&mut event.status);
+                }
+            }
         }
         event
     }
 
-    fn describe_member(&mut self, MemberView { member, record, .. }: &MemberView) {
+    fn describe_member(&mut self, MemberView { member, .. }: &MemberView) {
         member.status.as_str().clone_into(&mut self.status);
         self.address = member.addr.to_string();
-        match self.name {
-            EventName::MemberSilent => {
-                self.reason.push_str(if member.silence == Some(Silence::Agent) { "agent" } else { "host" });
-            }
-            EventName::MemberTags => {
-                let tags: Vec<String> =
-                    record.tags.iter().map(|(key, value)| format!("{key}={value}")).collect();
-                self.detail = tags.join(", ");
-            }
-            EventName::MemberVersion => self.detail.clone_from(&record.agent_version),
-            _ => {}
+        // Only an open port shows that the host runs. `Silence::Agent` is also assumed while the ports are being tried.
+        if member.status == MemberStatus::Failed
+            && let Some(open) = member.open_ports.as_ref().filter(|open| !open.is_empty())
+        {
+            let ports: Vec<String> = open.keys().take(PORTS_MAX).map(ToString::to_string).collect();
+            let more = if open.len() > PORTS_MAX { " and more" } else { "" };
+            self.detail = format!("port checks reached it on {}{more}", ports.join(", "));
         }
     }
 
@@ -212,25 +217,24 @@ impl HistoryEvent {
             if reason.is_empty() { String::new() } else { format!(" (reported as {reason} while it flaps)") };
         match self.name {
             EventName::MemberJoined => format!("joined{at}"),
-            EventName::MemberFound => format!("is known to have {status}"),
-            EventName::MemberSilent if reason == "agent" => {
-                "went silent (its agent only; the host responds)".into()
-            }
+            EventName::MemberFound => format!("was already marked {status}"),
             EventName::MemberSilent => "went silent".into(),
-            EventName::MemberSuspect => "is suspected of having failed".into(),
-            EventName::MemberResponding => "responds again".into(),
-            EventName::MemberFailed => "failed".into(),
+            EventName::MemberSuspect => "was marked suspect".into(),
+            EventName::MemberResponding => "is no longer silent or suspect".into(),
+            EventName::MemberFailed => "was marked failed".into(),
             EventName::MemberReturned => "returned".into(),
-            EventName::MemberRestarting => "stopped for a restart".into(),
+            EventName::MemberRestarting => "announced a restart".into(),
             EventName::MemberRestarted => "restarted".into(),
+            EventName::MemberLeft if self.by.is_empty() => "left the cluster, or was forced to leave".into(),
             EventName::MemberLeft => "left the cluster".into(),
             EventName::MemberRemoved => "was removed from the member list".into(),
             EventName::MemberMoved => format!("moved to {address}"),
-            EventName::MemberFlapping => "keeps failing and returning, so lookups prefer other hosts".into(),
+            EventName::MemberFlapping => "started flapping".into(),
             EventName::MemberStable => "stopped flapping".into(),
             EventName::MemberTags => "changed its tags".into(),
             EventName::MemberVersion => "runs another version".into(),
-            EventName::MemberPorts => "had its ports checked by other members".into(),
+            EventName::MemberPorts if self.detail.is_empty() => "has no port that is known to be open".into(),
+            EventName::MemberPorts => "has open ports".into(),
             EventName::MemberUpdated => "had its member entry updated".into(),
             EventName::InstanceRegistered => format!("registered{at}, {status}"),
             EventName::InstanceFound => format!("was already registered{at}, {status}"),
@@ -251,7 +255,7 @@ impl HistoryEvent {
             }
             EventName::InstanceIncluded => "is now returned".into(),
             EventName::ServiceUnavailable if reason == "empty" => "has no instance left".into(),
-            EventName::ServiceUnavailable => "has no healthy instance".into(),
+            EventName::ServiceUnavailable => "has no usable instance".into(),
             EventName::ServiceAvailable => "has a usable instance".into(),
             EventName::CheckAdded => format!("check {check} was added, {status}"),
             EventName::CheckPassing | EventName::CheckWarning | EventName::CheckCritical => {
@@ -261,7 +265,13 @@ impl HistoryEvent {
             EventName::CheckUpdated => format!("check {check} was redefined"),
             EventName::CheckRemoved => format!("check {check} was removed"),
             EventName::CheckOfAgent => format!("check {check} is {status}"),
+            EventName::MaintenanceOn if !self.previous.is_empty() => {
+                "stays in maintenance, for another reason".into()
+            }
             EventName::MaintenanceOn => "entered maintenance".into(),
+            EventName::MaintenanceOff if !status.is_empty() => {
+                "left its own maintenance, but not that of its node".into()
+            }
             EventName::MaintenanceOff => "left maintenance".into(),
             EventName::AgentStarted => "agent started".into(),
             EventName::AgentStopped => "agent stopped".into(),
@@ -293,8 +303,10 @@ impl HistoryEvent {
     }
 
     fn gap_text(&self) -> String {
-        let why =
-            GAP_REASONS.iter().find(|(_, name, _)| *name == self.reason).map_or("", |(.., words)| words);
+        let why = GAP_REASONS
+            .iter()
+            .find(|(_, name, _)| *name == self.reason)
+            .map_or(self.reason.as_str(), |(.., words)| words);
         match self.until_ms {
             Some(until) => format!("gap of {}: {why}", length_text(until.saturating_sub(self.at_ms))),
             None => format!("gap until now: {why}"),
@@ -363,7 +375,8 @@ impl From<HistoryEvent> for HistoryEntry {
             previous: given(event.previous),
             address: given(event.address),
             reason: given(event.reason),
-            detail: given(event.detail),
+            // Files of earlier versions are masked less.
+            detail: given(without_passwords(&event.detail).into_owned()),
             by: given(event.by),
             late: event.is_late,
             until_unix_ms: event.until_ms,

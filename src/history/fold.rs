@@ -47,7 +47,8 @@ fn flap_of(event: &HistoryEvent) -> Option<(FlapKind, bool)> {
     })
 }
 
-/// Groups the positions of events that have the same key and follow each other closely. A gap ends all groups.
+/// Groups the positions of events that have the same key and follow each other closely. A gap or a step of the clock ends
+/// all groups.
 fn runs<'a, K: Ord>(
     events: &'a [HistoryEvent],
     key: impl Fn(usize, &'a HistoryEvent) -> Option<K>,
@@ -55,7 +56,7 @@ fn runs<'a, K: Ord>(
 ) -> Vec<Vec<usize>> {
     let (mut open, mut runs) = (BTreeMap::<K, usize>::new(), Vec::<Vec<usize>>::new());
     for (at, event) in events.iter().enumerate() {
-        if event.name == EventName::Gap {
+        if matches!(event.name, EventName::Gap | EventName::ClockStepped) {
             open.clear();
         }
         let Some(key) = key(at, event) else { continue };
@@ -81,8 +82,12 @@ pub(crate) fn fold_events(events: Vec<HistoryEvent>) -> Vec<HistoryEntry> {
         |_, it| Some((flap_of(it)?.0, &it.node, &it.service, &it.id, &it.check)),
         (FLAP_PAUSE_MS, u64::MAX),
     );
+    let removals = removals(&events);
     for run in flapping.into_iter().filter(|run| run.len() >= FALLS_MIN) {
-        if let Some(line) = flap_line(&members(&run)) {
+        let HistoryEvent { node, id, .. } = &events[run[0]];
+        let [first, last] = [run[0], run[run.len() - 1]].map(|at| (node.as_str(), id.as_str(), at));
+        let was_removed = removals.range(first..last).any(|(.., at)| run.binary_search(at).is_err());
+        if let Some(line) = flap_line(&members(&run), was_removed) {
             run.iter().for_each(|at| is_folded[*at] = true);
             lines.insert(run[0], line);
         }
@@ -95,6 +100,8 @@ pub(crate) fn fold_events(events: Vec<HistoryEvent>) -> Vec<HistoryEntry> {
                 &it.status,
                 &it.reason,
                 it.is_late,
+                it.name == EventName::MaintenanceOn && it.previous.is_empty(),
+                it.name == EventName::MemberPorts && it.detail.is_empty(),
                 it.service.is_empty(),
                 user_of(&it.by),
             ))
@@ -113,24 +120,37 @@ pub(crate) fn fold_events(events: Vec<HistoryEvent>) -> Vec<HistoryEntry> {
     events.into_iter().enumerate().filter_map(line).collect()
 }
 
-/// `None` unless the events of one subject are flapping.
-fn flap_line(run: &[&HistoryEvent]) -> Option<HistoryEntry> {
+/// The node, the instance and the position of each event with which a subject ceased to exist.
+fn removals(events: &[HistoryEvent]) -> BTreeSet<(&str, &str, usize)> {
+    use EventName::{CheckRemoved, InstanceDeregistered, InstanceWithdrawn, MemberLeft};
+    let removals = events.iter().enumerate().filter(|(_, event)| {
+        matches!(event.name, CheckRemoved | InstanceDeregistered | InstanceWithdrawn | MemberLeft)
+    });
+    removals.map(|(at, event)| (event.node.as_str(), event.id.as_str(), at)).collect()
+}
+
+/// `None` unless the events of one subject are flapping. If it `was_removed` in between, they do not tell how long it failed.
+fn flap_line(run: &[&HistoryEvent], was_removed: bool) -> Option<HistoryEntry> {
     let is_bad = |event: &HistoryEvent| flap_of(event).is_some_and(|(_, is_bad)| is_bad);
     let is_fall = |(at, event): &(usize, &&HistoryEvent)| {
         let before = at.checked_sub(1).map(|before| run[before]);
         is_bad(event)
-            && before.is_none_or(|it| !is_bad(it) || (it.status == "warning" && event.status == "critical"))
+            && !(event.previous == "critical" && event.status == "warning")
+            && (event.previous == "passing"
+                || before
+                    .is_none_or(|it| !is_bad(it) || (it.status == "warning" && event.status == "critical")))
     };
     let falls = run.iter().enumerate().filter(is_fall).count();
     let (first, last, last_bad) = (run.first()?, run.last()?, run.iter().rfind(|it| is_bad(it))?);
+    let fell = if run.iter().any(|event| event.status == "warning") { "got worse" } else { "failed" };
     let what = match flap_of(first)?.0 {
         _ if falls < FALLS_MIN => return None,
-        FlapKind::Check => format!("check {} flapped: it failed", first.check),
-        FlapKind::Member => "flapped: it stopped responding".to_owned(),
+        FlapKind::Check => format!("check {} flapped: it {fell}", first.check),
+        FlapKind::Member => "flapped: it went silent, or was marked suspect or failed,".to_owned(),
         FlapKind::Registration => "flapped: it was deregistered".to_owned(),
-        FlapKind::Health => "flapped: it became unhealthy".to_owned(),
+        FlapKind::Health => format!("flapped: it {fell}"),
         FlapKind::Routing => "flapped: lookups excluded it".to_owned(),
-        FlapKind::Service => "flapped: it had no healthy instance".to_owned(),
+        FlapKind::Service => "flapped: it had no usable instance".to_owned(),
     };
     let end = match last.name {
         EventName::InstanceExcluded => "was not returned".to_owned(),
@@ -141,6 +161,7 @@ fn flap_line(run: &[&HistoryEvent]) -> Option<HistoryEntry> {
     let bad_ms =
         run.windows(2).filter(|pair| is_bad(pair[0])).map(|pair| pair[1].at_ms.abs_diff(pair[0].at_ms)).sum();
     let detail = match run.iter().find(|it| is_bad(it) && !it.detail.is_empty()) {
+        Some(earliest) if last_bad.detail.is_empty() => format!("first {}", earliest.detail),
         Some(earliest) if earliest.detail != last_bad.detail => {
             format!("first {}; last {}", earliest.detail, last_bad.detail)
         }
@@ -148,8 +169,8 @@ fn flap_line(run: &[&HistoryEvent]) -> Option<HistoryEntry> {
     };
     let length = length_text(last.at_ms.abs_diff(first.at_ms));
     let line = HistoryEntry::from(HistoryEvent { at_ms: first.at_ms, detail, ..(*last).clone() });
-    let text =
-        format!("{what} {falls} times in {length}, for {} in all, and then {end}", length_text(bad_ms));
+    let total = if was_removed { String::new() } else { format!(", for {} in all", length_text(bad_ms)) };
+    let text = format!("{what} {falls} times in {length}{total}, and then {end}");
     Some(HistoryEntry { text, ..summary_of(run, line) })
 }
 
@@ -184,6 +205,7 @@ fn mass_line(run: &[&HistoryEvent]) -> Option<HistoryEntry> {
     if shared(|it| &it.detail).is_empty() {
         line.detail = line.detail.map(|detail| format!("for example {detail}"));
     }
+    line.previous.take_if(|previous| run.iter().any(|event| event.previous != *previous));
     Some(HistoryEntry { subject: format!("{} {noun}", subjects.len()), text, ..line })
 }
 
@@ -194,7 +216,7 @@ fn summary_of(run: &[&HistoryEvent], line: HistoryEntry) -> HistoryEntry {
     let by = [authors, users].into_iter().find(|all| all.len() == 1).and_then(|all| all.first().copied());
     let (by, until_unix_ms) =
         (by.filter(|by| !by.is_empty()).map(str::to_owned), run.last().map(|last| last.at_ms));
-    HistoryEntry { by, until_unix_ms, count: run.len(), ..line }
+    HistoryEntry { by, until_unix_ms, count: run.len(), late: run.iter().any(|event| event.is_late), ..line }
 }
 
 /// An author without the process.

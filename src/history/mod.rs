@@ -17,6 +17,7 @@
 //! segment ends and the next begins.
 
 mod authors;
+mod difference;
 mod event;
 mod feed;
 mod fold;

@@ -1,10 +1,11 @@
 //! Turns observations into events: drops those that say nothing new, and adds what only their context shows.
 
 use super::authors::ChangeAuthor;
+use super::difference;
 use super::event::HistoryEvent;
 use super::inbox::FeedItem;
-use crate::model::{CheckStatus, EntryKey, InstanceId};
-use crate::view::{ChangeKind, EventName, Observation, View};
+use crate::model::{CheckStatus, EntryKey, InstanceId, MemberStatus};
+use crate::view::{ChangeKind, EventName, MemberView, Observation, ReplacedRecord, View};
 use nix::unistd::{Uid, User};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -93,6 +94,8 @@ impl ViewPair<'_> {
 pub(super) struct Narrator {
     /// When this agent got in touch with members that had been running without it.
     contacts: BTreeMap<String, u64>,
+    /// When the last gap ended.
+    resumed_ms: Option<u64>,
     users: BTreeMap<u32, String>,
     last_author: Option<(Arc<ChangeAuthor>, String)>,
 }
@@ -112,42 +115,68 @@ impl Narrator {
         let node = views.both().into_iter().find_map(|view| view.node(change.node.as_str()));
         let mut event =
             HistoryEvent::of_change(name, change, node.map(|it| &**it), observation.cause.as_ref());
+        match difference::of_update(observation) {
+            // Another observation has the part of a definition that is in the catalog.
+            Some(difference) if difference.is_empty() && name == EventName::CheckUpdated => return None,
+            Some(difference) => event.detail = difference,
+            None => {}
+        }
         if event.service.is_empty() {
             event.affected = views.services_on(&event.node);
         }
         if let Some(reported) = observation.reported.filter(|it| it.as_str() != event.status) {
             reported.as_str().clone_into(&mut event.reason);
         }
-        event.is_late = !is_own && self.is_late(observation);
-        let is_registration = matches!(
-            name,
-            EventName::InstanceRegistered | EventName::InstanceUpdated | EventName::InstanceDeregistered
-        );
+        event.is_late = !is_own && self.is_late(observation, views.before);
+        let follows_definition = match (name, &change.kind) {
+            // The agent itself deregisters an instance that stays critical.
+            (EventName::InstanceDeregistered, ChangeKind::InstanceRemoved(instance)) => {
+                instance.checks.values().all(|check| check.record.status() != CheckStatus::Critical)
+            }
+            _ => matches!(name, EventName::InstanceRegistered | EventName::InstanceUpdated),
+        };
         if let Some(ChangeAuthor::WithReason(_, reason)) = author.map(|it| &**it) {
             event.prepend_detail(reason);
         }
         event.by = match author {
             Some(author) => self.describe(author),
-            None if is_own && is_registration && views.is_from_file(&event.id) => DEFINITION_FILE.to_owned(),
-            None if is_own && is_registration => "the agent".to_owned(),
+            None if is_own && follows_definition && views.is_from_file(&event.id) => {
+                DEFINITION_FILE.to_owned()
+            }
             None => String::new(),
         };
         Some(event)
     }
 
-    fn is_late(&mut self, observation: &Observation) -> bool {
+    /// What arrives right after a gap may have happened during it.
+    pub(super) const fn note_end_of_gap(&mut self, until_ms: u64) {
+        self.resumed_ms = Some(until_ms);
+    }
+
+    fn is_late(&mut self, observation: &Observation, before: &View) -> bool {
         let (node, at_ms) = (observation.change.node.as_str(), observation.change.at_unix_ms);
+        // A generation is the time of the start.
+        let is_old = |view: &MemberView| view.member.generation.0.saturating_add(NEW_RUN_MS) < at_ms;
+        let is_recent = |since: &u64| at_ms.abs_diff(*since) < TABLE_WITHIN_MS;
         match (&observation.change.kind, observation.event) {
-            (ChangeKind::MemberChanged(it), EventName::MemberJoined | EventName::MemberReturned) => {
-                self.contacts.retain(|_, since| *since + TABLE_WITHIN_MS > at_ms);
-                // A generation is the time of the start.
-                if it.member.generation.0.saturating_add(NEW_RUN_MS) < at_ms {
+            (ChangeKind::MemberChanged(member), EventName::MemberJoined | EventName::MemberReturned) => {
+                self.contacts.retain(|_, since| is_recent(since));
+                let is_new = observation.event == EventName::MemberJoined;
+                if !is_new || is_old(member) {
                     self.contacts.insert(node.to_owned(), at_ms);
                 }
+                is_new && is_old(member)
+            }
+            (ChangeKind::MemberChanged(member), EventName::MemberRestarted) => is_old(member),
+            (ChangeKind::MemberChanged(_), event)
+                if !matches!(event, EventName::MemberTags | EventName::MemberVersion) =>
+            {
                 false
             }
-            (_, EventName::InstanceHealth) | (ChangeKind::MemberChanged(_), _) => false,
-            _ => self.contacts.get(node).is_some_and(|since| at_ms < since + TABLE_WITHIN_MS),
+            (_, EventName::InstanceHealth | EventName::InstanceWithdrawn | EventName::MemberRemoved) => false,
+            // The changes of a member can arrive before the news of its return.
+            _ if before.member(node).is_some_and(|known| known.member.status == MemberStatus::Failed) => true,
+            _ => self.contacts.get(node).into_iter().chain(&self.resumed_ms).any(is_recent),
         }
     }
 
@@ -158,6 +187,7 @@ impl Narrator {
         }
         let text = match &**author {
             ChangeAuthor::WithReason(author, _) => self.describe(author),
+            ChangeAuthor::Ambiguous => "one of several concurrent requests".to_owned(),
             ChangeAuthor::Remote(ip) => format!("{ip} over TCP"),
             ChangeAuthor::Process { uid, pid, program } => {
                 let user = self.user_name(*uid);
@@ -200,7 +230,14 @@ fn rename(
         !has_author && context.leaves.get(node).is_some_and(|left| left.abs_diff(at_ms) <= LEAVE_WITHIN_MS)
     };
     match (name, &change.kind) {
-        (Name::MemberUpdated | Name::MemberPorts | Name::InstanceNodeUpdated | Name::CheckOfAgent, _) => None,
+        // The number of members that have reached a port changes with every round.
+        (Name::MemberPorts, ChangeKind::MemberChanged(new)) => {
+            let Some(ReplacedRecord::Member(old)) = &observation.replaced else { return None };
+            let [before, after] =
+                [old, new].map(|view| view.member.open_ports.iter().flat_map(|open| open.keys()));
+            (new.member.status == MemberStatus::Failed && before.ne(after)).then_some(name)
+        }
+        (Name::MemberUpdated | Name::InstanceNodeUpdated | Name::CheckOfAgent, _) => None,
         (Name::InstanceDeregistered, _) if is_leaving() => Some(Name::InstanceWithdrawn),
         (Name::CheckRemoved | Name::MaintenanceOff, _) if is_leaving() => None,
         (Name::CheckAdded, ChangeKind::CheckChanged { check, .. }) => {

@@ -44,7 +44,7 @@ impl EventFilter {
 pub(crate) enum NotCovered {
     /// The history begins at this later time.
     BeginsAt(u64),
-    /// The agent recorded nothing during this gap.
+    /// The agent recorded nothing during this gap, or this step of the clock.
     Gap(Box<HistoryEvent>),
     /// The states need records that are damaged.
     Damaged,
@@ -92,6 +92,14 @@ impl SegmentOutline {
             }
         }
         outline
+    }
+
+    /// The time between two segments without a gap, which only a step of the clock can have skipped.
+    fn step_before(&self, later: &Self) -> Option<HistoryEvent> {
+        Some(HistoryEvent {
+            until_ms: Some(later.times?.0),
+            ..HistoryEvent::new(EventName::ClockStepped, self.times?.1)
+        })
     }
 
     /// The gap between this segment and the next one that has records. `is_current` is true for the one being written.
@@ -182,8 +190,8 @@ pub(super) fn events(segments: &SegmentList, filter: &EventFilter) -> Vec<Histor
     newest_first
 }
 
-/// The instances of a service at a time, ordered by node and ID. Also returns the gap in which the agent was cut off or
-/// stalled then, since its view may have been out of date.
+/// The instances of a service at a time, ordered by node and ID. Also returns the gap in which the agent was cut off,
+/// stalled or overloaded then, since the states may be inaccurate.
 pub(super) fn states_at(
     segments: &SegmentList,
     service: &str,
@@ -204,13 +212,12 @@ pub(super) fn states_at(
         gaps.run_end_ms = gap.as_ref().map(|gap| gap.at_ms).or(gaps.run_end_ms);
         let inner: Vec<HistoryEvent> =
             recorded_gaps.into_iter().rev().filter_map(|gap| gaps.take(gap)).collect();
-        doubt = doubt
-            .or(inner.into_iter().find(|gap| covers(gap) && gap.reason != GapReason::Overloaded.as_str()));
+        doubt = doubt.or(inner.into_iter().find(covers));
         if first <= at_ms && (at_ms <= last || (age == 0 && gap.is_none())) {
             return Ok((replay(&bytes, &service, at_ms)?, doubt));
         }
         // After a start with a wrong clock, a gap can span times that an older segment covers.
-        missed = gap.filter(covers).or(missed);
+        missed = gap.or_else(|| outline.step_before(later.as_ref()?)).filter(covers).or(missed);
         later = Some(outline);
     }
     Err(match (missed, later.and_then(|oldest| oldest.times)) {

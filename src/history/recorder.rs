@@ -231,6 +231,7 @@ impl HistoryRecorder {
                 self.writer.end();
                 self.writer.store().close();
             }
+            (EventName::Gap, Some(until_ms)) => self.narrator.note_end_of_gap(until_ms),
             (EventName::ClockStepped, Some(now_ms)) => {
                 (self.now_ms, self.started_ms) = (now_ms, 0);
                 self.writer.roll(now_ms);
@@ -318,6 +319,10 @@ impl HistoryRecorder {
         let (name, reason) = match (old.exclusion, new.exclusion) {
             _ if !old.health.is_usable() || !new.health.is_usable() => return None,
             (None, Some(reason)) => (EventName::InstanceExcluded, reason),
+            // A promotion is no failover.
+            (Some("standby"), None) if new.instance.record.priority() < old.instance.record.priority() => {
+                (EventName::InstanceIncluded, "")
+            }
             (Some(reason), None) => (EventName::InstanceIncluded, reason),
             _ => return None,
         };

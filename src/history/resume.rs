@@ -3,6 +3,7 @@
 //! An agent that starts learns the whole catalog, which is no news. Once it has caught up, it compares the catalog with
 //! the last states of its previous run. It claims a difference only if both sides are known.
 
+use super::difference;
 use super::event::HistoryEvent;
 use super::format::{RecordKind, SegmentHead, decode, records};
 use super::narrator::{DEFINITION_FILE, ViewPair};
@@ -118,32 +119,38 @@ impl PreviousRun {
             let state = InstanceState::from(&routed);
             let (key, is_own) = (state.key(), state.node == views.own_name());
             let old = self.states.remove(&key);
-            let name = match &old {
-                _ if self.told.get(&key).is_some_and(|of_registration| *of_registration || old.is_some()) => {
-                    continue;
-                }
-                Some(old) if old.status != state.status => EventName::InstanceHealth,
-                Some(old)
-                    if (&old.address, old.port, &old.tags, old.priority)
-                        != (&state.address, state.port, &state.tags, state.priority) =>
-                {
-                    EventName::InstanceUpdated
-                }
-                None if self.knows_all || (is_own && self.knows_own) => EventName::InstanceRegistered,
-                None if is_own || state.status != "passing" => EventName::InstanceFound,
-                Some(_) | None => continue,
+            let told = self.told.get(&key).copied();
+            let is_from_file = is_own && views.is_from_file(&state.id);
+            let registration = |name, is_from_file: bool| HistoryEvent {
+                by: if is_from_file { DEFINITION_FILE.to_owned() } else { String::new() },
+                is_late: !is_from_file && name != EventName::InstanceFound,
+                ..state.event(name, at_ms)
             };
-            let by = match name {
-                EventName::InstanceHealth => "",
-                _ if is_own && views.is_from_file(&state.id) => DEFINITION_FILE,
-                EventName::InstanceRegistered if is_own => "the saved state",
-                _ => "",
-            };
-            let (previous, is_late) = (
-                old.map(|old| old.status).unwrap_or_default(),
-                by != DEFINITION_FILE && name != EventName::InstanceFound,
-            );
-            events.push(HistoryEvent { previous, by: by.to_owned(), is_late, ..state.event(name, at_ms) });
+            match old {
+                _ if told == Some(true) => {}
+                Some(old) => {
+                    let detail = difference::of_states(&old, &state);
+                    if !detail.is_empty() {
+                        // An instance without an address of its own moves with its node.
+                        let may_have_moved =
+                            old.address != state.address && routed.instance.record.read().address.is_empty();
+                        let update =
+                            registration(EventName::InstanceUpdated, is_from_file && !may_have_moved);
+                        events.push(HistoryEvent { detail, previous: old.status.clone(), ..update });
+                    }
+                    if told.is_none() && old.status != state.status {
+                        let health = state.event(EventName::InstanceHealth, at_ms);
+                        events.push(HistoryEvent { previous: old.status, is_late: true, ..health });
+                    }
+                }
+                None if self.knows_all || (is_own && self.knows_own) => {
+                    events.push(registration(EventName::InstanceRegistered, is_from_file));
+                }
+                None if is_own || state.status != "passing" => {
+                    events.push(registration(EventName::InstanceFound, is_from_file));
+                }
+                None => {}
+            }
         }
         let present = events.len();
         for old in self.states.iter().filter(|old| self.told.get(&old.key()) != Some(&true)) {

@@ -2,7 +2,7 @@
 
 use super::event::{HistoryEntry, HistoryEvent};
 use crate::client::Endpoint;
-use crate::model::{Health, ServiceLocality, shorten_output};
+use crate::model::{Health, ServiceLocality, shorten_output, without_passwords};
 use crate::view::{Check, EventName, Instance, Node, RoutedInstance};
 use serde::{Deserialize, Serialize};
 
@@ -86,12 +86,13 @@ impl InstanceState {
 pub(super) fn explain_health(check: &Check) -> String {
     let record = check.record.read();
     let why = shorten_output(
-        if check.health() == Health::Maintenance { record.notes } else { record.output },
+        &without_passwords(if check.health() == Health::Maintenance { record.notes } else { record.output }),
         DETAIL_BYTES_MAX,
     );
     match check.health() {
         Health::Maintenance if record.service_id.is_none() => format!("whole node: {why}"),
-        _ if why.is_empty() => format!("check {} has no output yet", record.id),
+        Health::Maintenance => why,
+        _ if why.is_empty() => format!("check {} has no output", record.id),
         _ => why,
     }
 }
@@ -103,9 +104,10 @@ pub(crate) fn explain_exclusion(reason: &str) -> &str {
         "warning" => "it has a warning, and the lookup asks for passing instances",
         "maintenance" => "it is in maintenance",
         "standby" => "it is a standby, and an instance with a lower priority number is usable",
-        "silent" => "the agent on its host does not answer",
-        "flapping" => "its host keeps failing and returning",
-        "zone" => "it is in another zone",
+        "silent" => "its node is silent",
+        "flapping" => "its node is flapping",
+        "zone" => "lookups from this host prefer another zone",
+        "unhealthy" => "it is not usable",
         "overflow" => {
             "this zone has too few passing instances for all its hosts, so this host is sent elsewhere"
         }
@@ -153,7 +155,7 @@ impl Routing {
         self.zone.as_deref().or(self.region.as_deref())
     }
 
-    /// Such as `not returned: it is in another zone (zone b, priority 1)`.
+    /// Such as `not returned: its node is silent (zone b, priority 1)`.
     pub(crate) fn summary(&self) -> String {
         let verdict =
             self.why.as_ref().map_or_else(|| "returned".to_owned(), |why| format!("not returned: {why}"));
@@ -192,7 +194,7 @@ impl From<InstanceState> for RoutingRow {
             state;
         let exclusion = Some(state.exclusion.as_str()).filter(|reason| !reason.is_empty());
         let routing = Routing::of_parts(exclusion, ServiceLocality { region, zone }, state.priority);
-        let reason = Some(state.detail).filter(|detail| !detail.is_empty());
+        let reason = Some(without_passwords(&state.detail).into_owned()).filter(|detail| !detail.is_empty());
         Self { node, id, service, address, port, tags, weight, status, reason, routing }
     }
 }

@@ -1,8 +1,11 @@
 //! Tests of recorder, store and queries together, on views that the test builds.
 
+mod differences;
 mod folding;
+mod masking;
 mod model;
 mod storage;
+mod truth;
 
 use super::inbox::{FeedItem, HistoryInbox};
 use super::recorder::HistoryRecorder;

@@ -361,6 +361,54 @@ fn last_resort_is_named_and_counted_as_callers_get_it() {
 }
 
 #[test]
+fn host_of_a_check_records_its_new_target_without_secrets() {
+    let place = Place::new();
+    let agent = place.start("n0", &[]);
+    let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
+    let url = format!("http://{}", listener.local_addr().expect("is bound"));
+    for (path, header, interval) in
+        [("a", "1", "1h"), ("b?token=x", "1", "1h"), ("b?token=x", "2", "1h"), ("b?token=x", "2", "2h")]
+    {
+        let check =
+            json!({"HTTP": format!("{url}/{path}"), "Header": {"X-Key": [header]}, "Interval": interval});
+        put(&agent, "/v1/agent/service/register", &json!({"Name": "web", "Check": check}));
+    }
+
+    let told = told(&agent.get(HISTORY).json(), &["check-updated"], "detail");
+    assert_eq!(
+        told[..2],
+        [
+            &format!("check-updated target {url}/a -> {url}/b?token=***"),
+            "check-updated request options changed"
+        ]
+    );
+    assert!(told.len() == 3 && told[2].starts_with("check-updated interval 1h"), "{told:?}");
+}
+
+#[test]
+fn maintenance_that_goes_on_neither_begins_nor_ends() {
+    let place = Place::new();
+    let agent = place.start("n0", &[]);
+    register(&agent, "web", 0);
+    for target in [
+        "service/maintenance/web?enable=true",
+        "maintenance?enable=true&reason=a",
+        "maintenance?enable=true&reason=b",
+        "service/maintenance/web?enable=false",
+    ] {
+        put(&agent, &format!("/v1/agent/{target}"), &Value::Null);
+    }
+
+    assert_eq!(
+        told(&agent.get(HISTORY).json(), &["maintenance-"], "text")[2..],
+        [
+            "maintenance-on stays in maintenance, for another reason",
+            "maintenance-off left its own maintenance, but not that of its node"
+        ]
+    );
+}
+
+#[test]
 fn idle_agents_write_no_history() {
     let (places, agents) = cluster("");
     register(&agents[0], "web", 0);

@@ -29,6 +29,20 @@ fn changes(what: &str, before: &Map<String, Value>, now: &Value) -> Vec<String> 
     added.chain(missing).chain(other).collect()
 }
 
+/// A recorded event with today's `text`, whose wording may change.
+fn reworded(mut event: Value) -> Value {
+    for (then, now) in [
+        ("has no healthy instance", "has no usable instance"),
+        (
+            "this agent crashed or was killed, at some time after this last record",
+            "the records end without an orderly stop, as after a crash, a power loss or a disk failure",
+        ),
+    ] {
+        event["text"] = event["text"].as_str().expect("is text").replace(then, now).into();
+    }
+    event
+}
+
 /// Like [`differences`], for the items of a list. Later items are accepted.
 fn list_changes(what: &str, before: &[Value], now: &Value) -> Vec<String> {
     let of_item = |(at, item)| differences(&format!("{what}[{at}]"), item, &now[at]);
@@ -83,8 +97,8 @@ fn opens_data_directories_of_releases_completely() {
         let Sample { release, answers } = sample;
         let mut faults = changes("service", &answers.services, &opened.get("/v1/agent/services"));
         faults.extend(check_changes(&opened, answers.checks));
-        for (path, before) in [("/v1/shoal/holders", answers.holders), ("/v1/shoal/history", answers.history)]
-        {
+        let history: Vec<Value> = answers.history.into_iter().map(reworded).collect();
+        for (path, before) in [("/v1/shoal/holders", answers.holders), ("/v1/shoal/history", history)] {
             faults.extend(list_changes(path, &before, &opened.get(path)));
         }
         let callers = &opened.get("/v1/shoal/callers?service=web")["callers"];

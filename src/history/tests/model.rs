@@ -231,7 +231,7 @@ fn outage_that_began_or_ended_while_the_agent_was_down_follows_its_start() {
     let late: Vec<String> = late.map(|it| format!("{} {}", it.service, it.text())).collect();
     assert_eq!(
         late,
-        ["fails has no healthy instance", "goes has no instance left", "new has a usable instance"]
+        ["fails has no usable instance", "goes has no instance left", "new has a usable instance"]
     );
 }
 
