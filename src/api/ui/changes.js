@@ -17,6 +17,11 @@ export function tone(status) {
   return TONES[status] ?? "quiet";
 }
 
+/** Reads a JSON object whose keys users choose. A plain object would also have inherited keys, such as `constructor`. */
+export function readMap(raw) {
+  return new Map(Object.entries(raw ?? {}));
+}
+
 /** Reads a check in Consul's format or in Shoal's own. */
 export function readCheck(raw) {
   return {
@@ -43,14 +48,14 @@ export function readInstance(raw) {
     port: raw.port ?? service.Port ?? 0,
     socket: service.SocketPath ?? "",
     tags: service.Tags ?? [],
-    meta: service.Meta ?? {},
+    meta: readMap(service.Meta),
     weights: service.Weights ?? null,
     zone: raw.zone ?? raw.region ?? "",
     priority: raw.priority ?? 0,
     health: raw.status ?? "passing",
     checks: new Map(checks.map((check) => [check.id, check])),
   };
-  const meta = Object.entries(instance.meta).map(([key, value]) => `${key}=${value}`);
+  const meta = [...instance.meta].map(([key, value]) => `${key}=${value}`);
   const words = [instance.service, instance.id, instance.node, endpoint(instance.address, instance.port), instance.zone];
   instance.words = fold([...words, ...instance.tags, ...meta].join("\n"));
   return instance;
@@ -58,7 +63,7 @@ export function readInstance(raw) {
 
 export function readMember(raw) {
   const tags = Object.entries(raw.tags ?? {}).map(([key, value]) => `${key}=${value}`);
-  return { ...raw, key: fold(raw.name), words: fold([raw.name, raw.address, raw.status, ...tags].join("\n")) };
+  return { ...raw, tags: readMap(raw.tags), in_use: readMap(raw.in_use), key: fold(raw.name), words: fold([raw.name, raw.address, raw.status, ...tags].join("\n")) };
 }
 
 /** The tones of events that their status does not give. */

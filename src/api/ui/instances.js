@@ -15,7 +15,7 @@ export function tags(list) {
 }
 
 export function pairs(entries) {
-  const list = Object.entries(entries);
+  const list = [...entries];
   return list.length === 0 ? null : h("span", { class: "tags" }, list.map(([key, value]) => h("span", { class: "tag" }, `${key}=${value}`)));
 }
 
@@ -38,7 +38,7 @@ function worstCheck(store, instance) {
 
 /** Why an instance is in use although the agent of its node does not answer; `undefined` if the agent answers. */
 function inUseBecause(store, instance) {
-  return store.members.get(fold(instance.node))?.in_use?.[instance.id];
+  return store.members.get(fold(instance.node))?.in_use.get(instance.id);
 }
 
 function reason(store, instance) {
@@ -154,7 +154,8 @@ export function instanceCard(store, instance) {
   const node = nodeChecks(store, instance.node).sort(order);
   const own = [...instance.checks.values()].sort(order);
   const weights = instance.weights;
-  const { container, image } = instance.meta;
+  const container = instance.meta.get("container");
+  const image = instance.meta.get("image");
   const facts = [
     ["Returned to callers here", routingOf(store, instance, true)],
     ["Node", link("members", instance.node)],
@@ -188,5 +189,5 @@ export function instanceCard(store, instance) {
 /** A text that changes whenever the details of an instance must be drawn again. */
 export function cardSignature(store, instance) {
   const node = nodeChecks(store, instance.node);
-  return JSON.stringify([instance.id, instance.status, instance.address, instance.port, instance.tags, instance.meta, instance.zone, store.routingOf(instance), inUseBecause(store, instance), [...instance.checks.values()], node]);
+  return JSON.stringify([instance.id, instance.status, instance.address, instance.port, instance.tags, [...instance.meta], instance.zone, store.routingOf(instance), inUseBecause(store, instance), [...instance.checks.values()], node]);
 }

@@ -143,7 +143,7 @@ export class Members {
         order: (a, b) => (this.#tallies.get(b.key)?.all ?? 0) - (this.#tallies.get(a.key)?.all ?? 0) || byName(a.name, b.name),
       },
       { id: "address", label: "Address", class: "mono clip", value: (m) => m.address, cell: (m) => m.address, order: (a, b) => byName(a.address, b.address) },
-      { id: "tags", label: "Tags", class: "optional", value: (m) => JSON.stringify(m.tags), cell: (m) => pairs(m.tags) ?? "–" },
+      { id: "tags", label: "Tags", class: "optional", value: (m) => JSON.stringify([...m.tags]), cell: (m) => pairs(m.tags) ?? "–" },
       { id: "version", label: "Version", class: "mono optional", value: (m) => m.version, cell: (m) => m.version || "–" },
     ];
   }
@@ -213,7 +213,7 @@ export class Members {
     const member = store.members.get(fold(this.#chosen));
     setText(this.#heading, member?.name ?? this.#chosen);
     const checks = nodeChecks(store, this.#chosen);
-    refill(this.#facts, JSON.stringify([member ?? null, checks, store.ready]), () => {
+    refill(this.#facts, JSON.stringify([member ?? null, [...(member?.tags ?? [])], checks, store.ready]), () => {
       const back = h("a", { class: "back", href: "#/members" }, icon("back"), "Members");
       const close = h("a", { class: "close", href: "#/members", "aria-label": "Close this member" }, icon("close"));
       if (!member) return [back, h("p", { class: "empty" }, store.ready ? "There is no member with this name." : "Loading …")];

@@ -1,7 +1,7 @@
 // The data of the page: members, instances, checks, the latest events and metrics. Its size is limited. Listeners are
 // notified of changes at most once per frame.
 
-import { describe, joins, readCheck, readInstance, readMember } from "./changes.js";
+import { describe, joins, readCheck, readInstance, readMap, readMember } from "./changes.js";
 import { fold } from "./format.js";
 
 /** Maximum number of events. A further one replaces the oldest. */
@@ -337,7 +337,7 @@ export class Store {
         known.incarnation = raw.incarnation;
         known.held = raw.held;
         known.flapping = raw.flapping;
-        known.in_use = raw.in_use;
+        known.in_use = readMap(raw.in_use);
       }
     }
     this.changed("members");
