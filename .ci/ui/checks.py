@@ -9,7 +9,7 @@ from agents import Cluster, free_port, poll
 from browser import Browser
 from page_checks import CONTRAST, FOCUSED, NAMELESS, SHAPE, UNITS
 
-ROUTES = ["#/services", "#/members", "#/callers", "#/map", "#/events", "#/figures"]
+ROUTES = ["#/services", "#/members", "#/callers", "#/latency", "#/events", "#/metrics"]
 HOSTILE = "<img src=x onerror=\"window.pwned=1;alert(1)\">'\"><script>window.pwned=2</script>"
 VISIBLE_WITHIN_S = 1.0
 
@@ -261,7 +261,7 @@ class Checks:
         self.n2.put("/v1/agent/check/update/node-check", {"Status": "critical", "Output": HOSTILE})
         page = self.open()
         page.wait(f"document.querySelector('.service-list').innerText.includes('<img src=x')", "its name is shown as it is")
-        for route in [*ROUTES, "#/members/n2", "#/map/n2", f"#/services/{HOSTILE}", "#/services/%", f"#/members/{HOSTILE}"]:
+        for route in [*ROUTES, "#/members/n2", "#/latency/n2", f"#/services/{HOSTILE}", "#/services/%", f"#/members/{HOSTILE}"]:
             page.eval(f"location.hash = {route!r}")
             time.sleep(0.15)
         page.eval("location.hash = '#/services'")
@@ -295,7 +295,7 @@ class Checks:
             assert found["ring"], f"the focus cannot be seen on {found}"
             reached.append(found["what"])
             page.key("Tab")
-        for want in ["skip", "theme", "tab-services", "tab-figures", "service-search", "service-filter", "a.service"]:
+        for want in ["skip", "theme", "tab-services", "tab-metrics", "service-search", "service-filter", "a.service"]:
             assert any(want in what for what in reached), f"{want} is not reached: {reached}"
         page.eval("document.querySelector('#tab-members').focus()")
         page.key("Enter")
@@ -484,7 +484,7 @@ class Checks:
         page.go(f"http://127.0.0.1:{port}/ui/?again")
         page.wait("document.querySelector('.tile-members dd')?.textContent === '2 alive'", "both members", patience=30)
         self.picture(page, "linked")
-        assert page.eval("[...document.querySelectorAll('.tile, #tab-figures')].filter((e) => e.offsetParent).length") == 2
+        assert page.eval("[...document.querySelectorAll('.tile, #tab-metrics')].filter((e) => e.offsetParent).length") == 2
         page.close()
         for agent in (first, second, own):
             agent.kill()

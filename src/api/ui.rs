@@ -56,11 +56,11 @@ const FILES: &[File] = files![
     "dependencies.js",
     "links.js",
     "members.js",
-    "map.js",
+    "latency.js",
     "projection.js",
     "events.js",
     "timeline.js",
-    "figures.js",
+    "metrics.js",
     "charts.js",
 ];
 

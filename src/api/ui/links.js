@@ -18,8 +18,8 @@ export async function offerClusters() {
   choice.hidden = !isLinked;
   if (cluster() !== null && !names.includes(cluster())) setCluster(null);
   // These describe the agent and its own cluster.
-  for (const part of document.querySelectorAll("#tab-figures, .tile:not(.tile-members, .tile-instances)")) part.hidden = cluster() !== null;
-  if (cluster() !== null && location.hash.startsWith("#/figures")) location.hash = "#/services";
+  for (const part of document.querySelectorAll("#tab-metrics, .tile:not(.tile-members, .tile-instances)")) part.hidden = cluster() !== null;
+  if (cluster() !== null && document.querySelector("#tab-metrics[aria-current]")) location.hash = "#/services";
   choice.replaceChildren(...names.map((name) => h("option", { value: name }, name === own ? `${name} (own)` : name)));
   choice.value = cluster() ?? own;
   choice.onchange = () => {

@@ -5,10 +5,10 @@ import { cluster, getIndexed, getJson, Refused } from "./api.js";
 import { Dependencies } from "./dependencies.js";
 import { setAttribute } from "./dom.js";
 import { Events } from "./events.js";
-import { Figures } from "./figures.js";
+import { Metrics } from "./metrics.js";
 import { Header } from "./header.js";
 import { Links, offerClusters } from "./links.js";
-import { NetworkMap } from "./map.js";
+import { NetworkMap } from "./latency.js";
 import { Members } from "./members.js";
 import { Services } from "./services.js";
 import { INSTANCES_MAX, Store } from "./store.js";
@@ -28,6 +28,8 @@ const HISTORY = 300;
 const BEHIND_MAX_MS = 4000;
 /** Minimum time between two requests for the routing while changes continue. */
 const ROUTING_EVERY_MS = 250;
+/** Bookmarks may have these names of views. */
+const VIEW_ALIASES = new Map([["map", "latency"], ["figures", "metrics"]]);
 
 const store = new Store();
 const header = new Header(store);
@@ -35,10 +37,10 @@ const views = {
   services: new Services(store),
   members: new Members(store),
   callers: new Dependencies(),
-  map: new NetworkMap(store),
+  latency: new NetworkMap(store),
   links: new Links(),
   events: new Events(store),
-  figures: new Figures(store),
+  metrics: new Metrics(store),
 };
 const access = new Access(() => start());
 const main = document.getElementById("main");
@@ -64,7 +66,8 @@ function parts() {
       return part;
     }
   };
-  const [view, ...rest] = path.split("/").map(read);
+  const [first, ...rest] = path.split("/").map(read);
+  const view = VIEW_ALIASES.get(first) ?? first;
   return Object.hasOwn(views, view) ? [view, rest.filter((part) => part !== "")] : ["services", []];
 }
 
@@ -87,7 +90,7 @@ function route(byReader) {
   views[name].open(rest, focus);
   // The focused element may have been removed with the closed view.
   if (byReader && hadFocus && document.activeElement === document.body) main.focus({ preventScroll: true });
-  if (name === "map" || name === "members") refreshPlaces();
+  if (name === "latency" || name === "members") refreshPlaces();
 }
 
 addEventListener("hashchange", () => route(true));
@@ -299,13 +302,13 @@ function catchUp() {
 
 /** Of a linked cluster the agent knows only hosts with services, unless somebody keeps asking for its members. */
 function needsMembers() {
-  return shown === "map" || shown === "members" || cluster() !== null;
+  return shown === "latency" || shown === "members" || cluster() !== null;
 }
 
 async function refreshPlaces() {
   if (store.link.state === "refused" || access.isOpen) return;
   try {
-    if (shown === "map") store.takeCoordinates(await getJson("/v1/coordinate/nodes"));
+    if (shown === "latency") store.takeCoordinates(await getJson("/v1/coordinate/nodes"));
     store.takeMembers(await getJson("/v1/shoal/members"));
   } catch {
     // The next attempt follows soon, and the header already reports an unreachable agent.

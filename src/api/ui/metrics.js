@@ -18,14 +18,14 @@ const TRAFFIC = [
   ["Rumours sent", "rumours_sent", (n) => `${figure(n)}/s`],
 ];
 
-export class Figures {
+export class Metrics {
   #store;
   #parts = {};
   #open = false;
 
   constructor(store) {
     this.#store = store;
-    this.element = h("div", { class: "figures" }, h("h2", { tabindex: "-1" }, "Figures"));
+    this.element = h("div", { class: "figures" }, h("h2", { tabindex: "-1" }, "Metrics"));
     for (const [name, title] of [
       ["propagation", "Propagation of changes"],
       ["detection", "Failure detection"],

@@ -56,7 +56,7 @@ export class NetworkMap {
   #store;
   #chosen = null;
   #places = new Map();
-  #heading = h("h2", { tabindex: "-1" }, "Map");
+  #heading = h("h2", { tabindex: "-1" }, "Latency");
   #about = h("p", { class: "muted" });
   #picture = svg("svg", { class: "map", role: "img" });
   #rings = svg("g", { class: "rings" });
@@ -75,7 +75,7 @@ export class NetworkMap {
     this.#table = new Table({
       caption: "Round-trip times",
       columns: [
-        { id: "name", label: "Node", value: (r) => r.name, cell: (r) => h("a", { href: `#/map/${encodeURIComponent(r.name)}` }, r.name), order: (a, b) => byName(a.name, b.name) },
+        { id: "name", label: "Node", value: (r) => r.name, cell: (r) => h("a", { href: `#/latency/${encodeURIComponent(r.name)}` }, r.name), order: (a, b) => byName(a.name, b.name) },
         { id: "state", label: "State", class: "tight", value: (r) => r.status, cell: (r) => badge(r.status), order: (a, b) => byName(a.status, b.status) || byName(a.name, b.name) },
         { id: "rtt", label: "Round trip", class: "number-cell", value: (r) => `${r.self} ${shortTime(r.rtt)}`, cell: (r) => (r.self ? "–" : shortTime(r.rtt)), order: (a, b) => a.rtt - b.rtt || byName(a.name, b.name) },
         { id: "error", label: "Accuracy", value: (r) => accuracy(r.error), cell: (r) => accuracy(r.error), order: (a, b) => a.error - b.error || byName(a.name, b.name) },
@@ -93,7 +93,7 @@ export class NetworkMap {
     new ResizeObserver(() => this.#measure()).observe(this.#frame);
     this.#picture.addEventListener("click", (event) => {
       const name = event.target.closest("[data-name]")?.getAttribute("data-name");
-      if (name) location.hash = `#/map/${encodeURIComponent(name)}`;
+      if (name) location.hash = `#/latency/${encodeURIComponent(name)}`;
     });
   }
 
