@@ -7,7 +7,7 @@ import time
 
 from agents import Cluster, free_port, poll
 from browser import Browser
-from page_checks import CONTRAST, FOCUSED, NAMELESS, SHAPE, UNITS
+from page_checks import CONTRAST, FOCUSED, NAMELESS, SHAPE, UNITS, withholds_all_clear
 
 ROUTES = ["#/services", "#/members", "#/callers", "#/latency", "#/events", "#/metrics"]
 HOSTILE = "<img src=x onerror=\"window.pwned=1;alert(1)\">'\"><script>window.pwned=2</script>"
@@ -110,6 +110,7 @@ class Checks:
         page.wait("document.querySelector('#link.is-live')", "the page is live")
         lone.kill()
         page.wait("document.querySelector('#banner').innerText.includes('cannot be reached')", "the banner", patience=5)
+        page.wait(withholds_all_clear("not connected"), "no all-clear")
         self.picture(page, "unreachable")
         lone = self.cluster.start("lone", http_port=port)
         lone.register("back")
@@ -127,9 +128,11 @@ class Checks:
         page.wait("document.querySelector('#link.is-live')", "the page is live")
         with here.paused():
             page.wait("document.querySelector('#banner').innerText.includes('here has not answered for')", "it stands still")
+            page.wait(withholds_all_clear("does not respond"), "no all-clear")
         page.wait("document.querySelector('#banner').hidden && document.querySelector('#link.is-live')", "it goes on", patience=15)
         with there.paused():
             page.wait("document.querySelector('#banner').innerText.includes('here has received nothing from other agents')", "it hears nobody", patience=20)
+            page.wait(withholds_all_clear("cut off"), "no all-clear")
             self.picture(page, "alone")
         page.wait("document.querySelector('#banner').hidden", "it hears somebody", patience=20)
         self.settle(page, base)
@@ -484,7 +487,11 @@ class Checks:
         page.go(f"http://127.0.0.1:{port}/ui/?again")
         page.wait("document.querySelector('.tile-members dd')?.textContent === '2 alive'", "both members", patience=30)
         self.picture(page, "linked")
-        assert page.eval("[...document.querySelectorAll('.tile, #tab-metrics')].filter((e) => e.offsetParent).length") == 2
+        assert page.eval("document.querySelector('#tab-metrics').hidden")
+        page.wait("document.querySelector('.tile-unavailable dd').innerText === 'None of 1'", "the services there")
+        first.kill()
+        second.kill()
+        page.wait("document.querySelector('.tile-unavailable').innerText.includes('the link is silent')", "no all-clear", patience=30)
         page.close()
         for agent in (first, second, own):
             agent.kill()

@@ -1,5 +1,13 @@
 """What is evaluated inside the page."""
 
+
+def withholds_all_clear(reason):
+    """Whether the summary gives this reason for not knowing, and nothing claims that all is well."""
+    return f"""document.querySelector('.tile-unavailable').innerText.includes({reason!r})
+        && !document.querySelector('#summary .is-passing, #summary .is-alive')
+        && !/All instances pass|Nothing is registered/.test(document.body.innerText)"""
+
+
 # What has the focus, and whether that can be seen.
 FOCUSED = """
 (() => {

@@ -49,6 +49,8 @@ const FILES: &[File] = files![
     "format.js",
     "table.js",
     "header.js",
+    "summary.js",
+    "health.js",
     "access.js",
     "services.js",
     "instances.js",

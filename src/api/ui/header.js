@@ -2,9 +2,9 @@
 
 import { cluster } from "./api.js";
 import { h, icon, refill, setAttribute, setText } from "./dom.js";
-import { clock, count, duration, plural, shortTime } from "./format.js";
+import { clock, count, duration, plural } from "./format.js";
 import { healthOf, severity, tally } from "./store.js";
-import { quantile } from "./charts.js";
+import { Summary } from "./summary.js";
 
 /** Minimum time without a datagram from another agent after which the page warns about old data. */
 const DEAF_MS = 5000;
@@ -13,21 +13,22 @@ const SLOW_MS = 2500;
 /** Screen readers get one announcement for all events within this time. */
 const NEWS_EVERY_MS = 2000;
 
-const STATES = [
-  ["alive", "alive"],
-  ["suspect", "suspect"],
-  ["failed", "failed"],
-  ["left", "left"],
-  ["gone", "gone"],
-];
+/** The banners that rule out an all-clear, with their reason in a few words. */
+const DOUBTS = {
+  slow: "the agent does not respond",
+  deaf: "the agent is cut off",
+  minority: "the agent may be cut off",
+  link: "the link is silent",
+  leaving: "the agent is leaving",
+  name: "the agent's name is taken",
+  unreached: "the catalog is incomplete",
+  restored: "the agent is starting",
+  behind: "the agent is starting",
+};
 
 /** A status with its symbol, and with another word if `word` is given. */
 export function badge(status, word = status) {
   return h("span", { class: `badge is-${status}` }, icon(status), h("span", {}, word));
-}
-
-function counted(n, status, word = status) {
-  return h("span", { class: n === 0 ? "part" : `part is-${status}` }, n > 0 && icon(status), `${count(n)} ${word}`);
 }
 
 export function memberCounts(store) {
@@ -38,14 +39,9 @@ export function memberCounts(store) {
   return counts;
 }
 
-/** The agent's local health score in words. */
-export function healthWord(score) {
-  return score === 0 ? "good" : score === 1 ? "strained" : "poor";
-}
-
 export class Header {
   #store;
-  #tiles = {};
+  #summary = new Summary(document.getElementById("summary"));
   #banner = document.getElementById("banner");
   #alarm = document.getElementById("alarm");
   #alarmed = null;
@@ -55,18 +51,6 @@ export class Header {
 
   constructor(store) {
     this.#store = store;
-    const summary = document.getElementById("summary");
-    for (const [name, label] of [
-      ["members", "Members"],
-      ["instances", "Instances"],
-      ["view", "Last datagram"],
-      ["agreement", "Same table as others"],
-      ["propagation", "99 % of changes within"],
-      ["health", "Agent's own health"],
-    ]) {
-      this.#tiles[name] = h("dd", {}, "…");
-      summary.append(h("div", { class: `tile tile-${name}` }, h("dt", {}, label), this.#tiles[name]));
-    }
     this.#theme();
   }
 
@@ -99,30 +83,15 @@ export class Header {
   }
 
   update(topics) {
-    if (topics.has("members") || topics.has("services") || topics.has("status")) this.#counts();
     this.tick();
+    if (["members", "services", "status", "events", "link"].some((topic) => topics.has(topic))) this.#counts();
   }
 
   #counts() {
     const store = this.#store;
     if (!store.ready) return;
     const members = memberCounts(store);
-    const instances = store.large ? null : tally(store.present(store.instances));
-    refill(this.#tiles.members, JSON.stringify(members), () =>
-      STATES.filter(([state]) => state === "alive" || members[state] > 0).map(([state, word]) =>
-        counted(members[state], state === "gone" ? "left" : state, word),
-      ),
-    );
-    const catalog = store.status?.catalog;
-    const avoided = store.large ? 0 : [...store.instances.values()].filter((instance) => store.isAvoided(instance)).length;
-    refill(this.#tiles.instances, JSON.stringify([instances ?? catalog?.instances, avoided]), () =>
-      instances === null
-        ? h("span", { class: "part" }, count(catalog?.instances))
-        : ["passing", "warning", "critical", "maintenance"]
-            .filter((status) => status === "passing" || instances[status] > 0)
-            .map((status) => counted(instances[status], status, status === "maintenance" ? "in maintenance" : status))
-            .concat(avoided > 0 ? [counted(avoided, "warning", "avoided")] : []),
-    );
+    this.#summary.show(store);
     this.#tabs(members);
     this.#title(members);
   }
@@ -151,7 +120,7 @@ export class Header {
     const store = this.#store;
     const name = cluster() ?? store.status?.cluster ?? "Shoal";
     const bad = store.present(store.instances).filter(({ status }) => status === "critical").length;
-    const trouble = [members.failed > 0 && `${members.failed} failed`, bad > 0 && `${count(bad)} critical`].filter(Boolean);
+    const trouble = [store.doubt !== null && "stale", members.failed > 0 && `${members.failed} failed`, bad > 0 && `${count(bad)} critical`].filter(Boolean);
     const title = `${trouble.length > 0 ? `(${trouble.join(", ")}) ` : ""}${name} · Shoal`;
     if (document.title !== title) document.title = title;
   }
@@ -162,18 +131,6 @@ export class Header {
     if (status) {
       setText(document.getElementById("cluster"), cluster() ?? status.cluster);
       setText(document.getElementById("node"), status.node);
-      const age = this.#store.viewAge();
-      const alone = this.#isAlone();
-      setText(this.#tiles.view, alone ? "no other members" : age === null ? "none yet" : `${duration(age)} ago`);
-      const difference = status.convergence?.since_difference_s;
-      setText(this.#tiles.agreement, difference === null || difference === undefined ? "since it started" : `for ${duration(difference)}`);
-      const worst = quantile(status.propagation, 0.99);
-      setText(this.#tiles.propagation, worst === null ? "no changes yet" : `${worst.beyond ? "more than " : ""}${shortTime(worst.seconds)}`);
-      const score = status.local_health ?? 0;
-      const word = score === 0 ? "passing" : score === 1 ? "warning" : "critical";
-      refill(this.#tiles.health, String(score), () =>
-        h("span", { class: `part is-${word}` }, icon(word), healthWord(score)),
-      );
     }
     this.#link();
     this.#trouble();
@@ -203,6 +160,7 @@ export class Header {
     const deaf = Math.max(DEAF_MS, 2 * (status?.effective?.deaf_after_ms ?? 0)) / 1000;
     const { owedSince } = this.#store;
     const owed = owedSince === null ? 0 : performance.now() - owedSince;
+    const { alive, suspect, failed } = memberCounts(this.#store);
     let told = null;
     if (link.state === "live" && status && owed > SLOW_MS) {
       told = ["bad", "slow", `${status.node} has not answered for ${duration(owed / 1000)}.`];
@@ -223,9 +181,14 @@ export class Header {
       told = ["warn", "restored", `${status.node} has restarted and answers from its saved catalog, so this page may be out of date. Run shoal doctor on this host.`];
     } else if (status?.catching_up === true) {
       told = ["warn", "behind", `${status.node} has just started. Its table is not complete yet.`];
+    } else if (cluster() !== null && this.#store.isLinkSilent) {
+      told = ["warn", "link", `The link to ${cluster()} is silent, so this page shows the last known state.`];
+    } else if (cluster() === null && status && failed > 0 && failed + suspect >= alive) {
+      told = ["warn", "minority", `${status.node} has lost contact with ${count(failed + suspect)} of ${count(alive + suspect + failed)} members. Either they are down or the network is partitioned: compare with the dashboard of one of them.`];
     } else if (status?.encryption?.advice) {
       told = ["warn", "keys", status.encryption.advice];
     }
+    this.#store.setDoubt(link.state === "live" ? (DOUBTS[told?.[1]] ?? null) : "not connected");
     this.#banner.hidden = told === null;
     document.body.classList.toggle("is-stale", told !== null && link.state === "broken");
     if (told === null) {

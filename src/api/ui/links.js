@@ -17,8 +17,8 @@ export async function offerClusters() {
   document.getElementById("tab-links").hidden = !isLinked;
   choice.hidden = !isLinked;
   if (cluster() !== null && !names.includes(cluster())) setCluster(null);
-  // These describe the agent and its own cluster.
-  for (const part of document.querySelectorAll("#tab-metrics, .tile:not(.tile-members, .tile-instances)")) part.hidden = cluster() !== null;
+  // Metrics describe the agent and its own cluster.
+  document.getElementById("tab-metrics").hidden = cluster() !== null;
   if (cluster() !== null && document.querySelector("#tab-metrics[aria-current]")) location.hash = "#/services";
   choice.replaceChildren(...names.map((name) => h("option", { value: name }, name === own ? `${name} (own)` : name)));
   choice.value = cluster() ?? own;
@@ -27,6 +27,13 @@ export async function offerClusters() {
     // Everything on the page is about the cluster, so begin again.
     location.reload();
   };
+}
+
+/** Whether the page shows a linked cluster that does not respond. */
+export async function isLinkSilent() {
+  if (cluster() === null) return false;
+  const links = await getJson("/v1/shoal/links");
+  return !links.some((link) => link.cluster === cluster() && link.is_heard);
 }
 
 function state(link) {

@@ -7,7 +7,7 @@ import { setAttribute } from "./dom.js";
 import { Events } from "./events.js";
 import { Metrics } from "./metrics.js";
 import { Header } from "./header.js";
-import { Links, offerClusters } from "./links.js";
+import { isLinkSilent, Links, offerClusters } from "./links.js";
 import { NetworkMap } from "./latency.js";
 import { Members } from "./members.js";
 import { Services } from "./services.js";
@@ -149,6 +149,7 @@ async function start() {
     access.close();
     store.takeStatus(status);
     await offerClusters();
+    store.isLinkSilent = await isLinkSilent();
     if (run !== running) return;
     follow(cluster() === null && (status.catalog?.instances ?? 0) > INSTANCES_MAX);
   } catch (error) {
@@ -277,6 +278,7 @@ async function pollStatus(run) {
     store.owedSince = performance.now();
     try {
       store.takeStatus(await getJson("/v1/shoal/status", { patience: PATIENCE_MS }));
+      store.isLinkSilent = await isLinkSilent();
       if (run !== running) return;
       catchUp();
     } catch (error) {

@@ -3,7 +3,11 @@
 import { histogram, quantile, sparkline, steps } from "./charts.js";
 import { h, refill } from "./dom.js";
 import { byName, bytes, count, date, clock, duration, figure, shortTime } from "./format.js";
-import { healthWord } from "./header.js";
+
+/** The agent's local health score in words. */
+function healthWord(score) {
+  return score === 0 ? "good" : score === 1 ? "strained" : "poor";
+}
 
 function total(name) {
   return `shoal_${name}_total`;
@@ -106,6 +110,7 @@ export class Metrics {
     const { effective = {} } = status;
     const seconds = (ms) => (ms === undefined ? null : shortTime(ms / 1000));
     this.#facts("detection", [
+      ["Last datagram", this.#store.viewAge() === null ? null : `${duration(this.#store.viewAge())} ago`, "from another agent"],
       ["Suspicions raised", count(this.#counter("suspicions_raised")), "a member did not answer"],
       ["Refuted", count(this.#counter("suspicions_refuted")), "the member was alive"],
       ["Confirmed", this.#counter("suspicions_confirmed") === undefined ? null : count(this.#counter("suspicions_confirmed")), "the member was marked as failed"],

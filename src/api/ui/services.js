@@ -325,7 +325,7 @@ export class Services {
     refill(this.#card, JSON.stringify(causes), () => (causes.length === 0 ? null : h("ul", { class: "causes" }, causes.map(causeItem))));
     if (store.large) {
       setText(this.#heading, "A large cluster");
-      const all = count(store.status?.catalog?.instances);
+      const all = count(store.instanceCount());
       refill(this.#about, `large ${all}`, () => h("p", { class: "muted" }, `There are ${all} instances, which is too many for this page. Search for a service by name and select it to see its instances.`));
       return;
     }
@@ -343,7 +343,7 @@ export class Services {
     }
     this.#attention.element.hidden = rows.length === 0 && causes.length > 0;
     this.#attention.setEmpty(
-      !store.ready ? "" : narrowed ? "No instance matches." : store.instances.size === 0 ? "Nothing is registered in this cluster yet. Try: shoal register web --port 8080" : "All instances pass their checks.",
+      !store.ready ? "" : narrowed ? "No instance matches." : store.doubt !== null ? `Unknown: ${store.doubt}.` : store.instances.size === 0 ? "Nothing is registered in this cluster yet. Try: shoal register web --port 8080" : "All instances pass their checks.",
     );
     setText(this.#attention.caption, narrowed ? "Instances found" : "Instances that need attention");
     this.#attention.show(rows);

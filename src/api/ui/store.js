@@ -15,6 +15,8 @@ const FRAME_MS = 80;
 const UNFOLDED_MAX = 3;
 const SHORT_LIFE_MS = 24 * 3600 * 1000;
 const ATTENTION_MS = 5 * 60 * 1000;
+/** How long a service counts as unavailable after its last instance was deregistered. */
+const EMPTIED_MS = 15 * 60 * 1000;
 
 const SEVERITY = { critical: 3, failed: 3, warning: 2, suspect: 2, maintenance: 1, passing: 0, alive: 0, left: -1 };
 
@@ -81,6 +83,12 @@ export class Store {
   gone = new Set();
   /** Keys of their critical instances, unless a service has no other. */
   #goneInstances = new Set();
+  /** @type {string | null} Why the tables may be stale or incomplete, in a few words. */
+  doubt = "not connected";
+  /** Whether the linked cluster on view has stopped responding. */
+  isLinkSilent = false;
+  /** When each service last lost an instance, by folded name. */
+  #removals = new Map();
   #listeners = new Set();
   #dirty = new Set();
   #timer = null;
@@ -128,6 +136,27 @@ export class Store {
     return [...instances.values()].filter(({ key }) => !this.#goneInstances.has(key));
   }
 
+  /** The services that have recently lost their last instance, and so are missing from the tables. */
+  emptiedServices() {
+    for (const [name, at] of this.#removals) {
+      if (Date.now() - at > EMPTIED_MS) this.#removals.delete(name);
+    }
+    return [...this.#removals.keys()].filter((name) => !this.services.has(name));
+  }
+
+  #noteRemoval({ kind, service, at_unix_ms: at }) {
+    if (kind === "instance-removed") this.#removals.set(fold(service), at);
+  }
+
+  instanceCount() {
+    return this.status?.catalog?.instances;
+  }
+
+  setDoubt(doubt) {
+    if (doubt !== this.doubt) this.changed("services");
+    this.doubt = doubt;
+  }
+
   setLink(state, error = null) {
     if (this.link.state !== state || this.link.error !== error) {
       const since = this.link.state === state ? this.link.since : Date.now();
@@ -157,6 +186,7 @@ export class Store {
   /** Applies a change from the main stream. Returns the event for it, or `null`. */
   takeChange(change) {
     this.last = change.index;
+    this.#noteRemoval(change);
     const event = describe(change);
     if (event) this.#pushEvent(event);
     const ofInstance = change.instance || change.check?.service_id;
@@ -170,6 +200,7 @@ export class Store {
     const floor = known > upTo ? 0 : known;
     const told = [];
     for (const change of changes) {
+      this.#noteRemoval(change);
       const event = describe(change);
       if (!event || change.index > upTo || change.index <= floor) continue;
       const last = told[told.length - 1];

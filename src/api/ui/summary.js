@@ -1,0 +1,165 @@
+// The tiles above every view, which answer an operator's first questions: what is down, what is degraded, which hosts are
+// to blame, and what changed last. While the agent's view is in doubt, they name known problems but give no all-clear.
+
+import { subject } from "./changes.js";
+import { h, icon, refill } from "./dom.js";
+import { byName, count, fold, since } from "./format.js";
+import { serviceHealth } from "./health.js";
+import { tally } from "./store.js";
+
+/** @import { Store } from "./store.js" */
+
+/**
+ * A count, name or remark in a tile. Only one with a `status` has a symbol and a colour.
+ * @typedef {{ text: string, status?: string, href?: string }} TilePart
+ */
+
+const NAMES_MAX = 3;
+const TILES = /** @type {const} */ ([
+  ["unavailable", "Unavailable services"],
+  ["degraded", "Degraded services"],
+  ["members", "Members"],
+  ["instances", "Instances"],
+  ["change", "Last change"],
+]);
+
+/**
+ * @param {string} view
+ * @param {string} name
+ * @param {string} status
+ * @param {string} remark
+ * @returns {TilePart}
+ */
+function named(view, name, status, remark = "") {
+  return { text: remark ? `${name} (${remark})` : name, status, href: `#/${view}/${encodeURIComponent(name)}` };
+}
+
+/**
+ * The first names, critical ones before others, and a link to the view that has the rest.
+ * @param {TilePart[]} names
+ * @param {string} view
+ * @returns {TilePart[]}
+ */
+function shorten(names, view) {
+  const sorted = names.toSorted((a, b) => Number(b.status === "critical") - Number(a.status === "critical") || byName(a.text, b.text));
+  if (sorted.length <= NAMES_MAX) return sorted;
+  return [...sorted.slice(0, NAMES_MAX), { text: `${count(sorted.length - NAMES_MAX)} more`, href: `#/${view}` }];
+}
+
+/**
+ * @param {Store} store
+ * @returns {{ unavailable: TilePart[], degraded: TilePart[] }}
+ */
+function serviceTiles(store) {
+  const unavailable = [];
+  const degraded = [];
+  for (const { name } of store.services.values()) {
+    const { status, usable, all, isLastResort } = serviceHealth(store, name);
+    if (status === "critical") unavailable.push(named("services", name, status));
+    else if (status === "maintenance") unavailable.push(named("services", name, status, "maintenance"));
+    else if (isLastResort) unavailable.push(named("services", name, status, "last resort only"));
+    else if (status === "warning") degraded.push(named("services", name, status, `${usable}/${all}`));
+  }
+  for (const name of store.emptiedServices()) unavailable.push(named("services", name, "warning", "deregistered"));
+  /** @param {TilePart[]} names */
+  const verdict = (names) => {
+    if (store.large) return [{ text: "Unknown: too many instances" }];
+    if (store.doubt !== null) return [...shorten(names, "services"), { text: `${names.length > 0 ? "Others unknown" : "Unknown"}: ${store.doubt}` }];
+    if (names.length > 0) return shorten(names, "services");
+    if (store.services.size === 0) return [{ text: "Nothing is registered" }];
+    return [{ text: `None of ${count(store.services.size)}`, status: "passing" }];
+  };
+  return { unavailable: verdict(unavailable), degraded: verdict(degraded) };
+}
+
+/**
+ * @param {Store} store
+ * @returns {TilePart[]}
+ */
+function memberTile(store) {
+  const members = [...store.members.values()].filter(({ key }) => !store.gone.has(key));
+  const live = members.filter(({ status }) => status === "alive");
+  const suspects = members.filter(({ status }) => status === "suspect");
+  /** @type {[string, string, { name: string }[]][]} */
+  const groups = [
+    ["failed", "failed", members.filter(({ status }) => status === "failed")],
+    ["suspect", "suspect", suspects.filter(({ restarting }) => !restarting)],
+    ["restarting", "suspect", suspects.filter(({ restarting }) => restarting)],
+    ["silent", "suspect", live.filter(({ silent }) => silent)],
+    ["flapping", "suspect", live.filter(({ flapping }) => flapping)],
+    ["in maintenance", "maintenance", live.filter(({ name }) => store.nodeChecks.get(fold(name))?.has("_node_maintenance"))],
+    ["left", "left", members.filter(({ status }) => status === "left")],
+  ];
+  const parts = [healthyCount(store, live.length, "alive")];
+  for (const [word, status, group] of groups) {
+    if (group.length === 0) continue;
+    const names = group.map(({ name }) => name).sort(byName);
+    const text = `${count(names.length)} ${word}: ${names.slice(0, NAMES_MAX).join(", ")}${names.length > NAMES_MAX ? ", …" : ""}`;
+    parts.push({ text, status, href: names.length === 1 ? `#/members/${encodeURIComponent(names[0])}` : "#/members" });
+  }
+  if (store.gone.size > 0) parts.push({ text: `${count(store.gone.size)} gone`, status: "left" });
+  return parts;
+}
+
+/**
+ * @param {Store} store
+ * @param {number} n
+ * @param {string} status
+ * @returns {TilePart}
+ */
+function healthyCount(store, n, status) {
+  if (store.doubt !== null) return { text: `${count(n)} last seen ${status}` };
+  return { text: `${count(n)} ${status}`, status: n > 0 ? status : undefined };
+}
+
+/**
+ * @param {Store} store
+ * @returns {TilePart[]}
+ */
+function instanceTile(store) {
+  if (store.large) return [{ text: count(store.instanceCount()) }];
+  const instances = store.present(store.instances);
+  const counts = tally(instances);
+  /** @type {[number, string, string][]} */
+  const groups = [
+    [counts.warning, "warning", "warning"],
+    [counts.critical, "critical", "critical"],
+    [counts.maintenance, "in maintenance", "maintenance"],
+    [instances.filter((instance) => store.isAvoided(instance)).length, "avoided", "warning"],
+  ];
+  const problems = groups.filter(([n]) => n > 0).map(([n, word, status]) => ({ text: `${count(n)} ${word}`, status }));
+  return [healthyCount(store, counts.passing, "passing"), ...problems];
+}
+
+/**
+ * @param {Store} store
+ * @returns {TilePart[]}
+ */
+function changeTile(store) {
+  const [event] = store.events;
+  return [event ? { text: `${since(event.at)} ${subject(event)} ${event.text}`, href: "#/events" } : { text: "–" }];
+}
+
+/** @param {TilePart} part */
+function drawPart({ text, status, href }) {
+  return h(href ? "a" : "span", { class: status ? `part is-${status}` : "part muted", href, title: text }, status && icon(status), text);
+}
+
+export class Summary {
+  #tiles = TILES.map(([name, label]) => ({ name, label, body: h("dd", {}, "…") }));
+
+  /** @param {HTMLElement} list */
+  constructor(list) {
+    list.append(...this.#tiles.map(({ name, label, body }) => h("div", { class: `tile tile-${name}` }, h("dt", {}, label), body)));
+  }
+
+  /** @param {Store} store */
+  show(store) {
+    const parts = { ...serviceTiles(store), members: memberTile(store), instances: instanceTile(store), change: changeTile(store) };
+    for (const { name, body } of this.#tiles) {
+      const hadFocus = body.contains(document.activeElement);
+      refill(body, JSON.stringify(parts[name]), () => parts[name].map(drawPart));
+      if (hadFocus && !body.contains(document.activeElement)) body.querySelector("a")?.focus();
+    }
+  }
+}
