@@ -315,8 +315,7 @@ class Checks:
         self.settle(page)
 
     def a_slash_searches_and_escape_leaves(self):
-        page = self.open("#/events")
-        page.wait("document.querySelector('.event')", "events")
+        page = self.open("#/metrics")
         page.key("/")
         page.wait("document.activeElement.id === 'service-search'", "the search")
         assert page.eval("document.activeElement.value") == "", "the key is no letter of it"
@@ -435,7 +434,7 @@ class Checks:
         self.picture(page, "many")
         for n in range(700):
             self.n3.put(f"/v1/agent/check/update/service:many-{n}", {"Status": "warning" if n % 2 else "critical"})
-        self.goto(page, "#/events")
+        self.goto(page, "#/events?range=live")
         page.wait("document.querySelectorAll('.event').length > 400", "events")
         assert page.eval("document.querySelectorAll('.event').length") <= 500, "the list is bounded"
         self.settle(page)

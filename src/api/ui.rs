@@ -8,7 +8,8 @@
 //! The page follows the stream of changes, like `shoal top`, and redraws at most every 80 ms. It polls metrics,
 //! round-trip times and coordinates, and requests routing and timelines after changes. It reads the stream with `fetch`, because an `EventSource`
 //! cannot send a token. Its memory is bounded: 10,000 instances (in larger clusters only those of the service
-//! on view), 500 events, 150 readings, and 100 rows of a table. `.ci/ui` tests it in Chromium.
+//! on view), 500 live events, 5,000 events for each query of the history, 150 readings, and 100 rows of a table.
+//! `.ci/ui` tests it in Chromium.
 
 use super::reply::{Failure, HandlerResult, HttpReply, set_header};
 use super::route::Call;
@@ -39,6 +40,7 @@ const FILES: &[File] = files![
     "base.css",
     "parts.css",
     "views.css",
+    "states.css",
     "theme.js",
     "main.js",
     "api.js",
@@ -61,7 +63,14 @@ const FILES: &[File] = files![
     "latency.js",
     "projection.js",
     "events.js",
+    "entries.js",
+    "history.js",
+    "range.js",
     "timeline.js",
+    "spans.js",
+    "bars.js",
+    "states.js",
+    "moment.js",
     "metrics.js",
     "charts.js",
 ];

@@ -1,114 +1,155 @@
-// The list of events, newest first. The pause button stops the list, but not the rest of the page.
+// The events of the whole cluster, with a search and a time range. They come from the agent's history. The live feed comes
+// from the stream of changes instead, so it also works for a linked cluster and with the history off.
 
-import { h, icon, keyed, refill, setAttribute, setText } from "./dom.js";
-import { clock, count, date, plural } from "./format.js";
 import { subject } from "./changes.js";
+import { h, icon, refill, setAttribute, setText } from "./dom.js";
+import { EntryList, toneOf } from "./entries.js";
+import { count, fold, plural } from "./format.js";
+import { ENTRIES_MAX, fetchEntries, HistoryQuery } from "./history.js";
+import { RangePicker } from "./range.js";
 import { EVENTS_MAX } from "./store.js";
+
+/** @import { Entry } from "./history.js" */
+/** @import { Store } from "./store.js" */
 
 const KINDS = [
   ["member", "Members"],
   ["service", "Services"],
   ["check", "Checks"],
 ];
-const ICONS = { good: "passing", warn: "warning", bad: "critical", quiet: "note" };
+/** These events say what the list may lack, so no filter hides them. */
+const COVERAGE_EVENTS = ["gap", "history-begins", "history-truncated"];
+
+/** @param {Entry} entry */
+function kindOf({ event }) {
+  if (/^(check|maintenance)-/.test(event)) return "check";
+  return /^(instance|service)-/.test(event) ? "service" : "member";
+}
 
 export class Events {
   #store;
-  #kinds = new Set(KINDS.map(([kind]) => kind));
-  #onlyTrouble = false;
-  /** While paused: the displayed events, and the total number of events at the time of the pause. */
+  /** @type {{ entries: Entry[] | null, eventCount: number } | null} What the page had when the list was paused. */
   #paused = null;
-  #list = h("ol", { class: "events", reversed: true, "aria-label": "Events, newest first" });
-  #empty = h("p", { class: "empty" });
-  #pause;
+  /** A folded line hides names, so a search needs every event. */
+  #isFolded = true;
+  #range = new RangePicker("1h", () => this.#restart(), [["live", "Live feed"]]);
+  /** @type {HistoryQuery<Entry[]>} */
+  #history = new HistoryQuery(
+    (signal) => fetchEntries(this.#isFolded ? { ...this.#range.query, fold: "" } : this.#range.query, signal),
+    () => this.#show(),
+  );
+  #list = new EntryList(EVENTS_MAX);
+  #search = h("input", { type: "search", id: "event-search", placeholder: "Service, node, output, user", autocomplete: "off", spellcheck: "false", oninput: () => this.#onSearch() });
+  #kinds = new Map(KINDS.map(([kind]) => [kind, h("input", { type: "checkbox", id: `event-${kind}`, checked: true })]));
+  #onlyProblems = h("input", { type: "checkbox", id: "event-trouble" });
+  #pause = h("button", { type: "button", class: "pause", onclick: () => this.#togglePause() });
   #found = h("p", { class: "found" });
 
+  /** @param {Store} store */
   constructor(store) {
     this.#store = store;
-    this.#pause = h("button", { type: "button", class: "pause", "aria-pressed": "false", onclick: () => this.#toggle() });
-    const box = (id, text, checked, change) =>
-      h("label", { class: "choice" }, h("input", { type: "checkbox", id, checked, onchange: change }), text);
+    const field = h("div", { class: "field" }, h("label", { for: "event-search" }, "Search"), this.#search);
+    /** @type {HTMLElement} */
     this.element = h(
       "section",
       { class: "events-view" },
       h("h2", { tabindex: "-1" }, "Events"),
+      h("div", { class: "tools", role: "search", "aria-label": "Events" }, field, this.#range.element, this.#pause),
       h(
-        "div",
-        { class: "tools" },
-        h(
-          "fieldset",
-          { class: "choices" },
-          h("legend", { class: "visually-hidden" }, "Show events of"),
-          KINDS.map(([kind, text]) =>
-            box(`event-${kind}`, text, true, (event) => {
-              if (event.target.checked) this.#kinds.add(kind);
-              else this.#kinds.delete(kind);
-              this.#show();
-            }),
-          ),
-          box("event-trouble", "Only problems", false, (event) => {
-            this.#onlyTrouble = event.target.checked;
-            this.#show();
-          }),
-        ),
-        this.#pause,
+        "fieldset",
+        { class: "choices", onchange: () => this.#show() },
+        h("legend", { class: "visually-hidden" }, "Show events of"),
+        KINDS.map(([kind, text]) => h("label", { class: "choice" }, this.#kinds.get(kind), text)),
+        h("label", { class: "choice" }, this.#onlyProblems, "Only problems"),
       ),
       this.#found,
-      this.#list,
-      this.#empty,
+      this.#list.element,
     );
-    this.#show();
   }
 
+  /**
+   * @param {unknown} _
+   * @param {boolean} focus
+   */
   open(_, focus) {
-    if (focus) this.element.querySelector("h2").focus();
-    this.#show();
+    if (focus) this.element.querySelector("h2")?.focus();
+    this.#range.readUrl();
+    this.#restart();
   }
 
+  close() {
+    this.#history.stop();
+  }
+
+  /** @param {Set<string>} topics */
   update(topics) {
-    if (topics.has("events")) this.#show();
+    if (!topics.has("events")) return;
+    this.#history.refresh();
+    if (this.#isLive() || this.#paused !== null) this.#show();
   }
 
-  #toggle() {
-    this.#paused = this.#paused === null ? { events: [...this.#store.events], came: this.#store.eventCount } : null;
+  #isLive() {
+    return this.#range.choice === "live" || this.#history.isUnavailable;
+  }
+
+  #restart() {
+    this.#paused = null;
+    if (this.#range.choice === "live") this.#history.stop();
+    else this.#history.restart();
     this.#show();
+  }
+
+  #onSearch() {
+    const wasFolded = this.#isFolded;
+    this.#isFolded = this.#search.value.trim() === "";
+    if (wasFolded === this.#isFolded || this.#isLive()) this.#show();
+    else this.#restart();
+  }
+
+  #togglePause() {
+    this.#paused = this.#paused === null ? { entries: this.#entries(), eventCount: this.#store.eventCount } : null;
+    this.#show();
+  }
+
+  /** @returns {Entry[] | null} Newest first; `null` while they are loading. */
+  #entries() {
+    if (!this.#isLive()) return this.#history.result?.toReversed() ?? null;
+    if (!this.#store.hasEarlierEvents) return null;
+    return this.#store.events.map((event) => ({ ...event, event: event.name, at_unix_ms: event.at, subject: subject(event) }));
+  }
+
+  /**
+   * @param {Entry} entry
+   * @param {string[]} words
+   */
+  #matches(entry, words) {
+    if (!this.#kinds.get(kindOf(entry)).checked) return false;
+    if (this.#onlyProblems.checked && !["bad", "warn"].includes(toneOf(entry))) return false;
+    const text = fold([entry.subject, entry.service, entry.node, entry.event, entry.text, entry.detail, entry.by].join("\n"));
+    return words.every((word) => text.includes(word));
   }
 
   #show() {
-    const paused = this.#paused !== null;
-    const all = paused ? this.#paused.events : this.#store.events;
-    const missed = paused ? this.#store.eventCount - this.#paused.came : 0;
-    setAttribute(this.#pause, "aria-pressed", String(paused));
-    refill(this.#pause, `${paused} ${missed}`, () => [icon(paused ? "play" : "pause"), paused ? `Continue${missed > 0 ? ` (${count(missed)} new)` : ""}` : "Pause"]);
-    const shown = all.filter(
-      ({ kind, tone }) => this.#kinds.has(kind) && (!this.#onlyTrouble || tone === "bad" || tone === "warn"),
-    );
-    keyed(this.#list, shown, (event) => event.key ?? event.index, () => h("li", {}), (element, event) => this.#fill(element, event));
-    const narrowed = shown.length < all.length;
-    const isKnown = this.#store.hasEarlierEvents;
-    setText(this.#found, !isKnown ? "" : narrowed ? `${count(shown.length)} of ${plural(all.length, "event")}` : `${plural(all.length, "event")}${all.length === EVENTS_MAX ? ", the latest" : ""}`);
-    this.#empty.hidden = shown.length > 0;
-    setText(this.#empty, !isKnown ? "Loading …" : all.length === 0 ? "Nothing has changed since the agent started." : "No event matches.");
-  }
-
-  #fill(element, event) {
-    setAttribute(element, "class", `event is-${event.tone}`);
-    refill(element, `${event.text} ${event.count} ${event.at}`, () => {
-      const name = subject(event);
-      const part = event.kind === "member" || (event.kind === "check" && event.service === null) ? "members" : "services";
-      const target = part === "members" ? event.node : event.service;
-      const at = new Date(event.at);
-      return [
-        h("time", { datetime: at.toISOString(), title: `${date(event.at)} ${clock(event.at)}` }, clock(event.at)),
-        h("span", { class: "event-mark" }, icon(ICONS[event.tone]), h("span", { class: "visually-hidden" }, event.tone === "bad" ? "problem: " : event.tone === "warn" ? "warning: " : "")),
-        h(
-          "span",
-          { class: "event-text" },
-          h("a", { href: `#/${part}/${encodeURIComponent(target)}` }, name),
-          event.kind !== "member" && part === "services" && h("span", { class: "muted" }, ` on ${event.node}`),
-          ` ${event.text}`,
-        ),
-      ];
-    });
+    const isPaused = this.#paused !== null;
+    const missed = this.#store.eventCount - (this.#paused?.eventCount ?? this.#store.eventCount);
+    setAttribute(this.#pause, "aria-pressed", String(isPaused));
+    refill(this.#pause, `${isPaused} ${missed}`, () => [icon(isPaused ? "play" : "pause"), isPaused ? "Continue" : "Pause", missed > 0 && ` (${count(missed)} new)`]);
+    this.#range.element.hidden = this.#history.isUnavailable;
+    const problem = this.#range.choice === "live" ? null : this.#history.problem;
+    const entries = this.#paused?.entries ?? this.#entries();
+    if (entries === null) {
+      setText(this.#found, "");
+      this.#list.show([], problem ?? "Loading …");
+      return;
+    }
+    const words = fold(this.#search.value).split(/\s+/);
+    const events = entries.filter(({ event }) => !COVERAGE_EVENTS.includes(event));
+    const matches = new Set(events.filter((entry) => this.#matches(entry, words)));
+    let found = `${matches.size < events.length ? `${count(matches.size)} of ` : ""}${plural(events.length, "event")}`;
+    if (this.#isLive()) found += ` in the live feed, which keeps the latest ${EVENTS_MAX}`;
+    if (entries.some(({ event }) => event === "history-truncated")) found += `. Only the newest ${count(ENTRIES_MAX)} were read: narrow the range`;
+    setText(this.#found, problem === null ? found : `${found}. ${problem}`);
+    const shown = entries.filter((entry) => matches.has(entry) || COVERAGE_EVENTS.includes(entry.event));
+    this.#list.show(shown, matches.size > 0 ? "" : "No recorded event matches.");
   }
 }

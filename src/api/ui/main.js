@@ -58,7 +58,7 @@ let routing = "idle";
 // ---- navigation
 
 function parts() {
-  const path = location.hash.replace(/^#\/?/, "");
+  const path = location.hash.replace(/^#\/?/, "").split("?")[0];
   const read = (part) => {
     try {
       return decodeURIComponent(part);

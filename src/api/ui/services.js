@@ -133,7 +133,7 @@ export class Services {
       });
     this.#attention = table(true, "Instances that need attention", "All matching instances pass their checks.");
     this.#instances = table(false, "Instances", "No instance matches.");
-    this.#detail.append(this.#heading, this.#about, this.#card, this.#attention.element, this.#instances.element, this.#callers.element, this.timeline.element);
+    this.#detail.append(this.#heading, this.#about, this.#card, this.#attention.element, this.#instances.element, this.timeline.element, this.#callers.element);
     this.element = h(
       "div",
       { class: "panes" },

@@ -1,0 +1,131 @@
+// Turns the past of a service into the bars of its state timeline: one for what callers got, and one for each instance.
+
+import { byName, endpoint, fold, plural, reason } from "./format.js";
+import { whyNotCovered } from "./history.js";
+import { LEFT_OUT } from "./instances.js";
+import { stateSignature } from "./spans.js";
+
+/** @import { PastInstance } from "./history.js" */
+/** @import { Interval } from "./range.js" */
+/** @import { ServicePast, Span } from "./spans.js" */
+
+/**
+ * `kind` selects the colour. Neighbours with the same `signature` are merged.
+ * @typedef {{ kind: string, label: string, details: string[], signature: string }} BarState
+ */
+/** @typedef {Interval & BarState} Segment */
+/** @typedef {{ name: string, node: string, segments: Segment[] }} Bar */
+
+const EXCLUSIONS = new Map(Object.entries(LEFT_OUT));
+/** @type {BarState} */
+const UNREAD = { kind: "unread", label: "many changes", details: ["Zoom in, or select a moment."], signature: "unread" };
+
+/** @param {{ node: string | null, id?: string | null }} instance */
+function keyOf({ node, id }) {
+  return `${fold(node)}\u0000${id ?? ""}`;
+}
+
+/**
+ * @param {string} why
+ * @returns {BarState}
+ */
+function unknown(why) {
+  return { kind: "unknown", label: `unknown: ${why}`, details: [], signature: why };
+}
+
+/**
+ * @param {PastInstance} instance
+ * @returns {BarState}
+ */
+function instanceState(instance) {
+  const { status, left_out: exclusion, priority, weight, tags } = instance;
+  let kind = status;
+  let label = status;
+  if (instance.returned && status === "critical") {
+    kind = "warning";
+    label = "last resort";
+  } else if (exclusion !== null && exclusion !== status) {
+    kind = ["silent", "flapping"].includes(exclusion) ? "avoided" : "excluded";
+    label = EXCLUSIONS.get(exclusion) ?? exclusion;
+  }
+  if (priority > 0) label += `, priority ${priority}`;
+  if (instance.reason) label += `: ${reason(instance.reason)}`;
+  const facts = [endpoint(instance.address, instance.port), `priority ${priority}`, `weight ${weight}`, ...tags];
+  const details = [instance.returned ? "Returned to callers" : `Not returned: ${instance.why}`, facts.join(" · ")];
+  return { kind, label, details, signature: stateSignature(instance) };
+}
+
+/**
+ * An agent that was cut off still knows what its own callers got, but not whether those instances worked.
+ * @param {Span} span
+ * @returns {BarState}
+ */
+function lookupState({ past, gap }) {
+  if (past === null) return gap ? unknown(gap.text) : UNREAD;
+  if (past.instances === null) return unknown(whyNotCovered(past));
+  const returned = past.instances.filter((instance) => instance.returned);
+  let kind = returned.some(({ status }) => status === "passing") ? "passing" : "warning";
+  if (gap) kind = "unknown";
+  if (returned.length === 0) kind = "critical";
+  const label = returned.length === 0 ? "nothing" : plural(returned.length, "instance");
+  return { kind, label, details: gap ? [gap.text] : [], signature: `${kind} ${returned.map(keyOf)}` };
+}
+
+/**
+ * @param {Bar} bar
+ * @param {Interval} interval
+ * @param {BarState} state
+ */
+function extend({ segments }, { from, to }, state) {
+  const last = segments.at(-1);
+  if (last?.to === from && last.signature === state.signature) last.to = to;
+  else segments.push({ ...state, from, to });
+}
+
+/** @param {Span[]} spans */
+function mergeUnread(spans) {
+  /** @type {Span[]} */
+  const merged = [];
+  for (const span of spans) {
+    const last = merged.at(-1);
+    if (last?.past === null && span.past === null && last.gap === span.gap) last.to = span.to;
+    else merged.push({ ...span });
+  }
+  return merged;
+}
+
+/**
+ * @param {ServicePast} past
+ * @returns {{ lookups: Bar, instances: Bar[] }}
+ */
+export function barsOf(past) {
+  const spans = mergeUnread(past.spans);
+  const states = spans.map((span) => new Map(span.past?.instances?.map((instance) => [keyOf(instance), instanceState(instance)])));
+  /** @type {Bar} */
+  const lookups = { name: "Callers got", node: "", segments: [] };
+  /** @type {Map<string, Bar>} */
+  const bars = new Map();
+  for (const { node, id } of [...past.entries, ...spans.flatMap((span) => span.past?.instances ?? [])]) {
+    if (node && id) bars.set(keyOf({ node, id }), { name: id, node, segments: [] });
+  }
+  for (const [index, span] of spans.entries()) {
+    const ofLookups = lookupState(span);
+    extend(lookups, span, ofLookups);
+    const changed = new Set(past.entries.filter(({ at_unix_ms: at }) => span.from <= at && at < span.to).map(keyOf));
+    for (const [key, bar] of bars) {
+      let state = states[index].get(key);
+      if (span.gap) {
+        state = unknown(span.gap.text);
+      } else if (span.past === null) {
+        // One flapping instance must not blur the others, which had no event and are the same on both sides.
+        const before = states[index - 1]?.get(key);
+        const isSame = spans[index - 1]?.past?.instances && before?.signature === states[index + 1]?.get(key)?.signature;
+        state = isSame && !changed.has(key) && !changed.has(keyOf({ node: bar.node })) ? before : UNREAD;
+      } else if (span.past.instances === null) {
+        state = ofLookups;
+      }
+      if (state) extend(bar, span, state);
+    }
+  }
+  return { lookups, instances: [...bars.values()].sort((a, b) => byName(a.name, b.name) || byName(a.node, b.node)) };
+}
