@@ -34,6 +34,7 @@ import { Table } from "./table.js";
  * @property {number} members_answered
  * @property {boolean} complete
  * @property {string[]} notes
+ * @property {string | null} caveat
  */
 
 /** @typedef {Coverage & { callers: Caller[], concentration: { text: string } | null }} ServiceReport */
@@ -122,8 +123,7 @@ export class CallerSurvey {
       /** @type {Report} */
       const report = await getJson(`${this.#path}since=${this.#range}`, options);
       const answered = `${count(report.members_answered)} of ${count(report.members_asked)} live members answered at ${since(report.at_unix_ms)}`;
-      const limits = "A lookup is not a call, a DNS forwarder hides the program, and readers of the whole catalog are not seen.";
-      if (!signal.aborted) this.#show(report, `${answered}; the result is ${report.complete ? "complete" : "incomplete"}. ${limits}`);
+      if (!signal.aborted) this.#show(report, `${answered}; the result is ${report.complete ? "complete" : "incomplete"}. ${report.caveat ?? ""}`);
     } catch (error) {
       if (!signal.aborted) this.#show(null, error instanceof Refused ? error.message : "The agent did not answer.");
     }
@@ -142,7 +142,9 @@ export class CallerSurvey {
 }
 
 /** @param {Caller} caller */
-function who({ address, uid, user, program, parent }) {
+function who({ address, uid, user, program, parent, interface: through }) {
+  if (through === "alias") return "an alias check";
+  if (through === "query") return "a prepared query";
   if (address !== null) return address;
   if (uid === null) return "?";
   return `${program ?? "?"}${parent === null ? "" : ` from ${parent}`} (${user ?? `uid ${uid}`})`;
@@ -165,6 +167,7 @@ export class ServiceCallers {
   #survey = new CallerSurvey((report) => this.#show(report));
   /** @type {HTMLElement} */
   #zone = h("p", { class: "caller-zone" });
+  #mapLink = h("a", { class: "caller-map-link", href: "#/callers" }, "What depends on it");
   #table = new Table({
     caption: "Callers",
     columns: COLUMNS,
@@ -176,7 +179,7 @@ export class ServiceCallers {
   });
 
   constructor() {
-    const head = h("div", { class: "timeline-head" }, h("h3", {}, "Callers"), this.#survey.controls);
+    const head = h("div", { class: "timeline-head" }, h("h3", {}, "Callers"), this.#mapLink, this.#survey.controls);
     /** @type {HTMLElement} */
     this.element = h("section", { class: "callers", hidden: true, "aria-label": "Callers" }, head, this.#zone, this.#table.element, this.#survey.coverage);
   }
@@ -187,6 +190,7 @@ export class ServiceCallers {
    */
   open(name) {
     this.element.hidden = name === null;
+    this.#mapLink.href = `#/callers/service/${encodeURIComponent(name ?? "")}`;
     this.#survey.open(name === null ? null : `/v1/shoal/callers?service=${encodeURIComponent(name)}&`);
   }
 

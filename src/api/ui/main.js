@@ -36,7 +36,7 @@ const header = new Header(store);
 const views = {
   services: new Services(store),
   members: new Members(store),
-  callers: new Dependencies(),
+  callers: new Dependencies(store),
   latency: new NetworkMap(store),
   links: new Links(),
   events: new Events(store),
