@@ -61,6 +61,7 @@ const FILES: &[File] = files![
     "graph.js",
     "impact.js",
     "diagram.js",
+    "layout.js",
     "viewport.js",
     "dagre.min.js",
     "links.js",

@@ -56,7 +56,7 @@ export class ImpactList {
     for (const row of rows.slice(0, ROWS_MAX)) {
       const { size } = graph.dependents(row);
       if (size > 0) row.remark = plural(size, "dependent");
-      else if (proxied.has(row.key)) row.remark = "proxy or monitor";
+      else if (proxied.has(row.key)) row.remark = "folded callers";
     }
     this.#fill(rows, () => [drawGroup("Services", rows)]);
   }
