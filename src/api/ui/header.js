@@ -89,7 +89,10 @@ export class Header {
 
   #counts() {
     const store = this.#store;
-    if (!store.ready) return;
+    if (!store.ready) {
+      if (this.#alarmed !== null) this.#summary.showUnknown();
+      return;
+    }
     const members = memberCounts(store);
     this.#summary.show(store);
     this.#tabs(members);

@@ -58,7 +58,7 @@ function serviceTiles(store) {
     if (status === "critical") unavailable.push(named("services", name, status));
     else if (status === "maintenance") unavailable.push(named("services", name, status, "maintenance"));
     else if (isLastResort) unavailable.push(named("services", name, status, "last resort only"));
-    else if (status === "warning") degraded.push(named("services", name, status, `${usable}/${all}`));
+    else if (status === "warning") degraded.push(named("services", name, status, usable < all ? `${usable}/${all}` : "warning"));
   }
   for (const name of store.emptiedServices()) unavailable.push(named("services", name, "warning", "deregistered"));
   /** @param {TilePart[]} names */
@@ -151,6 +151,11 @@ export class Summary {
   /** @param {HTMLElement} list */
   constructor(list) {
     list.append(...this.#tiles.map(({ name, label, body }) => h("div", { class: `tile tile-${name}` }, h("dt", {}, label), body)));
+  }
+
+  /** For an agent that has a problem and has sent no catalog. */
+  showUnknown() {
+    for (const { body } of this.#tiles) refill(body, "unknown", () => drawPart({ text: "Unknown" }));
   }
 
   /** @param {Store} store */
