@@ -3,7 +3,6 @@
 import { byName, endpoint, fold, plural, reason } from "./format.js";
 import { whyNotCovered } from "./history.js";
 import { LEFT_OUT } from "./instances.js";
-import { stateSignature } from "./spans.js";
 
 /** @import { PastInstance } from "./history.js" */
 /** @import { Interval } from "./range.js" */
@@ -16,6 +15,7 @@ import { stateSignature } from "./spans.js";
 /** @typedef {Interval & BarState} Segment */
 /** @typedef {{ name: string, node: string, segments: Segment[] }} Bar */
 
+const NAMES_MAX = 2;
 const EXCLUSIONS = new Map(Object.entries(LEFT_OUT));
 /** @type {BarState} */
 const UNREAD = { kind: "unread", label: "many changes", details: ["Zoom in, or select a moment."], signature: "unread" };
@@ -41,18 +41,17 @@ function instanceState(instance) {
   const { status, left_out: exclusion, priority, weight, tags } = instance;
   let kind = status;
   let label = status;
-  if (instance.returned && status === "critical") {
-    kind = "warning";
-    label = "last resort";
-  } else if (exclusion !== null && exclusion !== status) {
+  if (exclusion !== null && exclusion !== status) {
     kind = ["silent", "flapping"].includes(exclusion) ? "avoided" : "excluded";
     label = EXCLUSIONS.get(exclusion) ?? exclusion;
+  } else if (status === "passing" && instance.reason) {
+    kind = "agentless";
   }
-  if (priority > 0) label += `, priority ${priority}`;
+  if (priority > 0 && !instance.reason) label += `, priority ${priority}`;
   if (instance.reason) label += `: ${reason(instance.reason)}`;
   const facts = [endpoint(instance.address, instance.port), `priority ${priority}`, `weight ${weight}`, ...tags];
   const details = [instance.returned ? "Returned to callers" : `Not returned: ${instance.why}`, facts.join(" · ")];
-  return { kind, label, details, signature: stateSignature(instance) };
+  return { kind, label, details, signature: JSON.stringify(instance) };
 }
 
 /**
@@ -67,8 +66,9 @@ function lookupState({ past, gap }) {
   let kind = returned.some(({ status }) => status === "passing") ? "passing" : "warning";
   if (gap) kind = "unknown";
   if (returned.length === 0) kind = "critical";
-  const label = returned.length === 0 ? "nothing" : plural(returned.length, "instance");
-  return { kind, label, details: gap ? [gap.text] : [], signature: `${kind} ${returned.map(keyOf)}` };
+  let label = returned.length > NAMES_MAX ? plural(returned.length, "instance") : returned.map(({ id, node }) => `${id} on ${node}`).join(", ");
+  if (returned.length === 0) label = past.instances.length === 0 ? "nothing: no known instance" : "nothing";
+  return { kind, label, details: gap ? [gap.text] : [], signature: `${kind} ${label} ${returned.map(keyOf)}` };
 }
 
 /**
@@ -108,9 +108,11 @@ export function barsOf(past) {
   for (const { node, id } of [...past.entries, ...spans.flatMap((span) => span.past?.instances ?? [])]) {
     if (node && id) bars.set(keyOf({ node, id }), { name: id, node, segments: [] });
   }
+  // The time before a service first appears in the history is not an outage.
+  const first = past.entries[0]?.event === "history-begins" ? spans.findIndex((span) => span.past?.instances?.length !== 0) : 0;
   for (const [index, span] of spans.entries()) {
     const ofLookups = lookupState(span);
-    extend(lookups, span, ofLookups);
+    if (index >= first) extend(lookups, span, ofLookups);
     const changed = new Set(past.entries.filter(({ at_unix_ms: at }) => span.from <= at && at < span.to).map(keyOf));
     for (const [key, bar] of bars) {
       let state = states[index].get(key);

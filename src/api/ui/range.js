@@ -20,6 +20,16 @@ const LATEST_MS = 1e13 - 1;
 
 /** @typedef {{ from: number, to: number }} Interval Unix milliseconds. */
 
+/**
+ * Reads a local time as `shoal history` prints it, with today as the default date. Returns `NaN` for anything else.
+ * @param {string} text
+ */
+function parseTime(text) {
+  const [, day = date(Date.now()), time] = /^(?:(\d{4}-\d\d-\d\d)[ T])?(\d\d:\d\d(?::\d\d(?:\.\d+)?)?)$/.exec(text.trim()) ?? [];
+  const at = new Date(`${day}T${time}`).getTime();
+  return date(at) === day ? at : NaN;
+}
+
 function parameters() {
   return new URLSearchParams(location.hash.split("?")[1]);
 }
@@ -55,8 +65,8 @@ export class RangePicker {
   /** @type {HTMLSelectElement} */
   #select = h("select", { "aria-label": "Time range", onchange: () => this.#choose() });
   /** @type {HTMLInputElement[]} */
-  #inputs = ["From", "Until"].map((label) => h("input", { type: "datetime-local", step: 1, "aria-label": label, onchange: () => this.#readInputs() }));
-  #problem = h("span", { class: "range-problem", role: "alert", hidden: true }, "Expected a start before the end.");
+  #inputs = ["From", "Until"].map((label) => h("input", { type: "text", placeholder: "YYYY-MM-DD HH:MM", autocomplete: "off", "aria-label": label, onchange: () => this.#readInputs() }));
+  #problem = h("span", { class: "range-problem", role: "alert", hidden: true }, "Expected a start before the end, as YYYY-MM-DD HH:MM[:SS].");
   #custom = h("span", { class: "range-custom" }, this.#inputs, h("button", { type: "button", onclick: () => this.#set(null) }, "Reset"), this.#problem);
   /** @type {HTMLElement} */
   element = h("div", { class: "range" }, this.#custom, this.#select);
@@ -121,7 +131,7 @@ export class RangePicker {
   }
 
   #readInputs() {
-    const [from, to] = this.#inputs.map((input) => new Date(input.value).getTime());
+    const [from, to] = this.#inputs.map((input) => parseTime(input.value));
     const isValid = EARLIEST_MS <= from && from < to && to <= LATEST_MS;
     this.#problem.hidden = isValid;
     if (isValid) this.#set({ from, to });
@@ -146,9 +156,7 @@ export class RangePicker {
     this.#problem.hidden = true;
     if (this.#fixed === null) return;
     for (const [index, at] of [this.#fixed.from, this.#fixed.to].entries()) {
-      const input = this.#inputs[index];
-      // Even an equal value would interrupt typing.
-      if (new Date(input.value).getTime() !== at) input.value = `${date(at)}T${clock(at).slice(0, 8)}`;
+      this.#inputs[index].value = `${date(at)} ${clock(at).slice(0, 8)}`;
     }
   }
 }

@@ -24,11 +24,11 @@ const RESOLUTION = 500;
 const FINAL_AFTER_MS = 2000;
 
 /**
- * A text that differs for states that the timeline tells apart. The output of a check can change all the time.
+ * A text that differs if a change is worth a bisection. The output of a check is not, because it can change all the time.
  * @param {PastInstance} instance
  */
-export function stateSignature(instance) {
-  return JSON.stringify({ ...instance, reason: null });
+function stateSignature(instance) {
+  return JSON.stringify({ ...instance, reason: instance.reason !== null });
 }
 
 /**

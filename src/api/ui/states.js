@@ -21,6 +21,7 @@ const DAY_S = 86400;
 const TICK_STEPS_S = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200];
 const LEGEND = [
   ["passing", "passing"],
+  ["agentless", "in use without its agent"],
   ["warning", "warning"],
   ["excluded", "healthy, not returned"],
   ["avoided", "host avoided"],
@@ -39,8 +40,10 @@ function ticksOf({ from, to }, width) {
   const least = ((to - from) / 1000) * (TICK_MIN_PX / Math.max(width, TICK_MIN_PX));
   const step = 1000 * (TICK_STEPS_S.find((seconds) => seconds >= least) ?? Math.ceil(least / DAY_S) * DAY_S);
   const offset = new Date(from).getTimezoneOffset() * 60000;
+  // A label at the very end would stick out of the chart.
+  const end = to - (least * 1000) / 5;
   const ticks = [];
-  for (let at = Math.ceil((from - offset) / step) * step + offset; at <= to; at += step) {
+  for (let at = Math.ceil((from - offset) / step) * step + offset; at <= end; at += step) {
     const isDay = step >= DAY_S * 1000 || clock(at).startsWith("00:00:00");
     ticks.push({ at, label: isDay ? date(at).slice(5) : clock(at).slice(0, step < 60000 ? 8 : 5) });
   }
@@ -52,7 +55,7 @@ function ticksOf({ from, to }, width) {
  * @param {Bar} bar
  */
 function relevance({ segments }) {
-  if (segments.some(({ kind }) => ["critical", "warning", "avoided", "maintenance"].includes(kind))) return 2;
+  if (segments.some(({ kind }) => ["critical", "warning", "avoided", "agentless", "maintenance"].includes(kind))) return 2;
   return segments.length > 1 ? 1 : 0;
 }
 
@@ -68,6 +71,8 @@ export class StateTimeline {
   #limit = PAGE;
   /** @type {number | null} */
   #selected = null;
+  /** A link to a moment scrolls there once the bars are drawn, because a long table of instances can come first. */
+  #wantsScroll = false;
   /** @type {number | null} Where the pointer was pressed, in pixels from the left of the window. */
   #pressedX = null;
   #moment = new Moment(() => {
@@ -133,6 +138,7 @@ export class StateTimeline {
 
   readUrl() {
     this.#select(timeParameter("at"));
+    this.#wantsScroll = this.#selected !== null;
   }
 
   refresh() {
@@ -169,6 +175,8 @@ export class StateTimeline {
     const used = LEGEND.filter(([kind]) => this.#tracks.querySelector(`.state-${kind}`));
     refill(this.#legend, used.join(), () => used.map(([kind, text]) => h("span", {}, h("i", { class: `swatch state-${kind}` }), text)));
     this.#drawSelection();
+    if (this.#wantsScroll) this.element.scrollIntoView({ block: "nearest" });
+    this.#wantsScroll = false;
   }
 
   #drawSelection() {
