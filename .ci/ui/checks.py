@@ -7,6 +7,7 @@ import time
 
 from agents import Cluster, free_port, poll
 from browser import Browser
+from incidents import Incidents
 from page_checks import CONTRAST, FOCUSED, NAMELESS, SHAPE, UNITS, withholds_all_clear
 
 ROUTES = ["#/services", "#/members", "#/callers", "#/latency", "#/events", "#/metrics"]
@@ -510,6 +511,7 @@ class Checks:
         members = "document.querySelector('.tile-members dd')?.textContent"
         rows = "document.querySelectorAll('.master tbody tr').length"
         page.wait(f"{members}?.includes('5 failed') && {rows} === 6", "the failures", patience=60)
+        page.wait(withholds_all_clear("cut off"), "no all-clear without most members")
         page.eval("{ const now = Date.now; Date.now = () => now() + 6 * 60 * 1000; }")
         page.wait(f"{members}.includes('5 gone') && !{members}.includes('failed') && {rows} === 1", "they are folded")
         self.picture(page, "gone")
@@ -530,6 +532,7 @@ class Checks:
             self.callers_are_on_a_service_page_and_on_the_map,
             self.events_wait_while_they_are_paused,
             self.routing_and_timelines_tell_why_an_instance_is_not_used,
+            *Incidents(self, free_port).stories(),
             self.nothing_is_claimed_while_it_loads,
             self.the_keyboard_reaches_everything,
             self.a_slash_searches_and_escape_leaves,

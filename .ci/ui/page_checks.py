@@ -84,6 +84,35 @@ CONTRAST = """
 
 # Parts that are worth a look of their own; each ends with true, or with what it found.
 UNITS = {
+    "forty services that only hosts call do not form one tall column": """
+        const { arrange } = await import('/ui/layout.js');
+        const sizes = Array.from({ length: 44 }, () => ({ width: 100, height: 26 }));
+        const links = Array.from({ length: 40 }, (_, i) => ({ from: Math.floor(i / 10), to: 4 + i }));
+        const { width, height } = arrange(sizes, links, { width: 1100, height: 620 });
+        return Math.min(1100 / width, 620 / height) >= 0.7 || `${width} by ${height}`;
+    """,
+    "bars agree with the states, or say that they are unread": """
+        const { divide } = await import('/ui/spans.js');
+        const { barsOf } = await import('/ui/bars.js');
+        const range = { from: 0, to: 1000 };
+        const flips = Array.from({ length: 60 }, (_, i) => 200 + i * 5);
+        const entries = flips.map((at) => ({ at_unix_ms: at, event: 'check-critical', node: 'n', id: 'a' }));
+        // Instance b fails without an event.
+        const truth = (id, at) => ((id === 'a' ? flips.filter((flip) => flip <= at).length % 2 : at >= 777) ? 'critical' : 'passing');
+        const row = (id, status) => ({ node: 'n', id, status, tags: [], returned: status === 'passing', left_out: null });
+        for (const budget of [60, 1000]) {
+          let left = budget;
+          const spans = await divide(range, entries, async (at) => (left-- > 0 ? { instances: ['a', 'b'].map((id) => row(id, truth(id, at))) } : null));
+          for (const { name, segments } of barsOf({ ...range, spans, entries }).instances) {
+            if (segments.some(({ kind }) => kind === 'unread') !== (name === 'a' && budget === 60)) return `unread: ${name}, ${budget}`;
+            for (let at = 0; at < 1000; at += 1) {
+              const { kind } = segments.find(({ from, to }) => from <= at && at < to);
+              if (kind !== 'unread' && kind !== truth(name, at) && Math.abs(at - 777) > 2) return `${name} is ${kind} at ${at}`;
+            }
+          }
+        }
+        return true;
+    """,
     "events come out whole, however they were cut": """
         const { Frames } = await import('/ui/stream.js');
         const text = ': alive\\n\\nevent: snapshot\\nid: 7\\ndata: {"a":1}\\n\\nevent: change\\r\\ndata: one\\r\\ndata: two\\r\\n\\r\\n';
