@@ -52,7 +52,7 @@ function reason(store, instance) {
 }
 
 /** Short forms of the agent's reasons, for a cell. */
-export const LEFT_OUT = { standby: "standby", silent: "host is silent", flapping: "host flaps", zone: "other zone", overflow: "zone is full" };
+export const LEFT_OUT = { standby: "standby", silent: "node is silent", flapping: "node is flapping", zone: "other zone", overflow: "zone is full" };
 
 /** Whether callers on the agent's host get an instance. `inFull` adds the whole reason instead of the short one. */
 function routingOf(store, instance, inFull = false) {

@@ -123,7 +123,7 @@ export class Members {
         label: "State",
         class: "tight",
         value: (m) => `${shownState(m)} ${m.flapping} ${m.since_unix_ms} ${isDrained(this.#store, m.name)}`,
-        cell: (m) => [stateBadge(m), isDrained(this.#store, m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "It fails and returns again and again, so answers prefer other instances" }, "flapping")],
+        cell: (m) => [stateBadge(m), isDrained(this.#store, m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "It fails and returns again and again, so lookups prefer other instances" }, "flapping")],
         order: (a, b) => severity(b.status) - severity(a.status) || byName(a.name, b.name),
       },
       {
@@ -218,7 +218,7 @@ export class Members {
       const close = h("a", { class: "close", href: "#/members", "aria-label": "Close this member" }, icon("close"));
       if (!member) return [back, h("p", { class: "empty" }, store.ready ? "There is no member with this name." : "Loading …")];
       const facts = [
-        ["State", [stateBadge(member), isDrained(store, member.name) && badge("maintenance"), away(member), member.flapping && h("span", { class: "tag" }, "flapping: answers prefer other instances")]],
+        ["State", [stateBadge(member), isDrained(store, member.name) && badge("maintenance"), away(member), member.flapping && h("span", { class: "tag" }, "flapping: lookups prefer other instances")]],
         ["Round trip", member.rtt_ms === null ? "not measured yet" : `${shortTime(rtt(member))} from here`],
         ["Address", h("span", { class: "mono" }, member.address)],
         ["Tags", pairs(member.tags) ?? "–"],
