@@ -144,7 +144,7 @@ class Checks:
         page = self.open("#/services/cart-0")
         nodes = "[...document.querySelectorAll('.callers tbody th')].map((e) => e.innerText).sort().join()"
         page.wait(f"{nodes} === 'n1,n2'", "the callers")
-        page.wait("document.querySelector('.caller-notes').innerText.includes('short memory')", "what they cannot tell")
+        page.wait("document.querySelector('.caller-notes').innerText.includes('began to record')", "what they cannot tell")
         self.picture(page, "callers")
         self.goto(page, "#/callers")
         page.wait("document.querySelectorAll('.dependency-map .box.is-host').length === 2", "the hosts on the map")

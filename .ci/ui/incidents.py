@@ -262,6 +262,9 @@ class Incidents:
         for key in INHERITED_KEYS:
             check = {"CheckID": key, "Name": key, "TTL": "3600s", "Status": "passing"}
             there.register(key, Tags=INHERITED_KEYS, Meta={name: name for name in INHERITED_KEYS}, Check=check)
+        # Otherwise the caller would look up every service, and be folded as a monitor.
+        for number in range(4):
+            here.register(f"other-{number}")
         look_up_as(here, "__proto__", INHERITED_KEYS)
         page = self._open("#/members/constructor")
         expect_names(page, ".detail tbody th", INHERITED_KEYS)
