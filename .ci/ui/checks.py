@@ -100,7 +100,7 @@ class Checks:
         assert took <= VISIBLE_WITHIN_S * 1000, f"{took:.0f} ms"
         page.wait("document.querySelector('#announcer').textContent.includes('n4')", "it is announced")
         self.goto(page, "#/events")
-        page.wait("document.querySelector('.events').innerText.includes('n4 failed')", "the list of events tells")
+        page.wait("document.querySelector('.events').innerText.includes('n4 was marked failed')", "the list of events tells")
         self.settle(page)
         return f"{took:.0f} ms after the agent's API said so"
 
@@ -191,13 +191,13 @@ class Checks:
         near.put("/v1/agent/service/register", {"Name": "batch"})
         poll("batch", lambda: here.get("/v1/catalog/service/batch"))
         with near.paused():
-            page.wait(f"{row('pay-near')}.includes('no: host is silent')", "the silent host")
-            page.wait(f"{timeline}.includes('near went silent') && {timeline}.includes('near failed')", "its failure")
+            page.wait(f"{row('pay-near')}.includes('no: node is silent')", "the silent host")
+            page.wait(f"{timeline}.includes('near went silent') && {timeline}.includes('near was marked failed')", "its failure")
             self.picture(page, "timeline")
             self.goto(page, "#/services/batch")
             page.wait(f"/warning[^]*yes, as a last resort/.test({row('batch')})", "a last resort has a warning")
             self.goto(page, "#/members/near")
-            page.wait(f"{timeline}.includes('near failed') && !{timeline}.includes('new disks')", "the node's timeline")
+            page.wait(f"{timeline}.includes('near was marked failed') && !{timeline}.includes('new disks')", "the node's timeline")
             self.picture(page, "timeline-node")
             self.goto(page, "#/events")
             page.wait("document.querySelector('.events').innerText.includes('near went silent')", "the event")
