@@ -9,6 +9,7 @@ use super::reload::{self, CheckedDefinitions};
 use crate::core::{Agent, Keyring};
 use crate::edge::task;
 use crate::model::{Instant, RestartForecast};
+use crate::node::persist::DataDir;
 use crate::node::{StepScope, Steps, files};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
@@ -52,22 +53,22 @@ impl Forecaster {
         drop(live);
         let read = task::spawn_blocking(move || {
             let _reading = reading;
-            current.load_again().map(|new| (compare_settings(&current, &new), current, new))
+            let new = current.load_again().map_err(|fault| fault.to_string())?;
+            let saved =
+                new.data_dir().map_or(Ok(None), DataDir::peek_keyring).map_err(|error| error.to_string())?;
+            Ok::<_, String>((compare_settings(&current, &new), current, new, saved))
         });
-        let (mut forecast, current, new) = match read.await.map_err(|died| died.to_string())? {
+        let (mut forecast, current, new, saved) = match read.await.map_err(|died| died.to_string())? {
             Ok(read) => read,
             Err(fault) => {
-                return Ok(RestartForecast {
-                    failure: Some(fault.to_string()),
-                    ..RestartForecast::default()
-                });
+                return Ok(RestartForecast { failure: Some(fault), ..RestartForecast::default() });
             }
         };
         let compare = move |scope: &mut StepScope<'_>, now| {
             let agent = scope.agent_mut();
             compare_definitions(&mut forecast, &new, agent, now);
             if let Some(ring) = agent.keyring() {
-                compare_keys(&mut forecast, &current, &new, ring);
+                compare_keys(&mut forecast, &current, &new, ring, saved.as_ref());
             }
             forecast
         };
@@ -98,6 +99,13 @@ fn unavailable_port(current: &AgentConfig, new: &AgentConfig) -> Option<String> 
     };
     let held = listeners(current)?;
     let mut wanted = listeners(new)?;
+    // The configuration has ruled out two listeners for TCP at one address.
+    if let [("bind", gossip), .., ("dns", dns)] = wanted[..]
+        && (gossip.port() == dns.port() && dns.port() != 0)
+        && (gossip.ip() == dns.ip() || gossip.ip().is_unspecified() || dns.ip().is_unspecified())
+    {
+        return Some(format!("dns = {dns}: expected another port than the one for gossip"));
+    }
     wanted.retain(|(_, addr)| held.iter().all(|(_, own)| own.port() != addr.port()));
     wanted.into_iter().find_map(|(key, addr)| {
         let error = match key {
@@ -122,17 +130,24 @@ fn compare_definitions(forecast: &mut RestartForecast, new: &AgentConfig, agent:
 }
 
 /// The key file is compared with the keyring, because operators update the file after each rotation.
-fn compare_keys(forecast: &mut RestartForecast, current: &AgentConfig, new: &AgentConfig, ring: &Keyring) {
-    let keeps_keyring = new.data_dir().is_some() && new.data_dir() == current.data_dir();
-    if !keeps_keyring
-        && !ring.accepts_any(new.keys())
-        && new.transition().is_none()
-        && new.cluster() == current.cluster()
-    {
-        forecast.failure = Some(format!(
-            "the next start has no saved keyring, and the key file has no key that the cluster accepts: expected key {}",
-            ring.primary().id()
-        ));
+fn compare_keys(
+    forecast: &mut RestartForecast,
+    current: &AgentConfig,
+    new: &AgentConfig,
+    ring: &Keyring,
+    saved: Option<&Keyring>,
+) {
+    let accepted: Vec<_> = ring.accepted().into_values().collect();
+    let stays = new.transition().is_none() && new.cluster() == current.cluster();
+    if stays && !ring.accepts_any(new.keys()) {
+        let primary = ring.primary().id();
+        if !saved.is_some_and(|saved| saved.accepts_any(&accepted)) {
+            forecast.failure = Some(format!(
+                "neither the key file nor a saved keyring has a key that the cluster accepts: expected key {primary}"
+            ));
+        } else if ring.is_related_to(new.keys()) {
+            forecast.faults.push(format!("the key file has missed a rotation, so a new host cannot join with it: expected key {primary}"));
+        }
     }
     let is_new = |key: &&_| !current.keys().contains(key) && !ring.is_related_to(std::slice::from_ref(key));
     // A reload would send the key to all members, which is wrong if it replaces a leaked one.

@@ -83,3 +83,23 @@ fn doctor_notices_a_changed_template_until_the_reload() {
     assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
     assert!(!findings(&agent).contains("config_differs"));
 }
+
+#[test]
+fn doctor_notices_that_the_next_start_would_lack_the_current_key() {
+    let place = Place::new();
+    let [old, new] = ["old", "new"].map(|name| place.path(name).display().to_string());
+    for file in [&old, &new] {
+        finish(&["keygen", file].map(str::to_owned));
+    }
+    let agent = place.start("one", &["--key-file", &old]);
+    for (verb, file) in [("install", &new), ("use", &new), ("remove", &old)] {
+        let line = ["keyring", verb, "--key-file", file, "--socket", &agent.socket().display().to_string()];
+        assert_eq!(finish(&line.map(str::to_owned)).code, Some(0));
+    }
+    assert!(findings(&agent).contains("config_faulty"));
+    fs::write(place.path("data/keyring"), "damaged").unwrap();
+    assert!(findings(&agent).contains("restart_would_fail"));
+    fs::copy(new, old).unwrap();
+    let found = findings(&agent);
+    assert!(!found.contains("restart_would_fail") && !found.contains("config_"), "{found}");
+}

@@ -50,7 +50,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             report.add(
                 DoctorFinding::new("config_differs", Severity::Warning, node)
                     .seen(format!("the running agent and its files differ in {}", listed(changes)))
-                    .means("the next restart applies the files, even if it is not planned")
+                    .means("the next restart loads the files, even if it is not planned")
                     .remedy(format!("if the files are right, {step}; otherwise correct them")),
             );
         }

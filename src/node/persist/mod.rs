@@ -200,6 +200,23 @@ impl DataDir {
         }
     }
 
+    /// Fails if a start would, because a file cannot be opened. Otherwise returns the keyring that a start would find. Needs no
+    /// lock, and sets nothing aside.
+    pub(crate) fn peek_keyring(path: &Path) -> Result<Option<Keyring>, DataDirError> {
+        for file in [STATE, JOURNAL, HOLDERS, FORMER, CLUSTER, DEADLINE, MEMBERS].map(|name| path.join(name))
+        {
+            match disk().open_regular(&file) {
+                Err(error) if error.kind() != io::ErrorKind::NotFound => {
+                    return Err(io_error("read", &file)(error));
+                }
+                _ => {}
+            }
+        }
+        let path = path.join(KEYRING);
+        let file = read_file(&path).map_err(io_error("read", &path))?;
+        Ok(file.and_then(|file| Keyring::from_shared(&format::decode(&file.ok()?).ok()?)))
+    }
+
     /// Reads the saved state. Returns `None` if there is none, or if it is damaged and was set aside.
     pub(crate) fn load(&self) -> Result<Option<Saved>, DataDirError> {
         let lost = "the state file is damaged; it was set aside and this agent starts without registrations";
