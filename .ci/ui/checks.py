@@ -192,7 +192,7 @@ class Checks:
         poll("batch", lambda: here.get("/v1/catalog/service/batch"))
         with near.paused():
             page.wait(f"{row('pay-near')}.includes('no: node is silent')", "the silent host")
-            page.wait(f"{timeline}.includes('near went silent') && {timeline}.includes('near was marked failed')", "its failure")
+            page.wait(f"{timeline}.includes('near was reported silent') && {timeline}.includes('near was marked failed')", "its failure")
             self.picture(page, "timeline")
             self.goto(page, "#/services/batch")
             page.wait(f"/warning[^]*yes, as a last resort/.test({row('batch')})", "a last resort has a warning")
@@ -200,7 +200,7 @@ class Checks:
             page.wait(f"{timeline}.includes('near was marked failed') && !{timeline}.includes('new disks')", "the node's timeline")
             self.picture(page, "timeline-node")
             self.goto(page, "#/events")
-            page.wait("document.querySelector('.events').innerText.includes('near went silent')", "the event")
+            page.wait("document.querySelector('.events').innerText.includes('near was reported silent')", "the event")
             assert "tags" not in page.eval("document.querySelector('.events').innerText")
         self.settle(page, base)
         for agent in (here, near, far):

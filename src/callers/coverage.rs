@@ -201,7 +201,7 @@ fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
             format!("dropped entries for lack of room, the newest from {age} ago: {names}")
         }
         CoverageGapReason::ShortMemory => {
-            format!("began to record within the period, the last one {age} ago: {names}")
+            format!("members that began to record within the period, the last one {age} ago: {names}")
         }
         CoverageGapReason::Left => {
             format!("left the cluster with their records, the last one {age} ago: {names}")

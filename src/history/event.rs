@@ -11,6 +11,8 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::time::Duration;
 
 const LAST_RESORT: &str = "last-resort";
+/// This node has a new generation within one run, as after a move to another cluster.
+pub(super) const REJOINED: &str = "rejoined";
 /// Open ports that an event lists.
 const PORTS_MAX: usize = 8;
 
@@ -176,7 +178,7 @@ impl HistoryEvent {
         {
             let ports: Vec<String> = open.keys().take(PORTS_MAX).map(ToString::to_string).collect();
             let more = if open.len() > PORTS_MAX { " and more" } else { "" };
-            self.detail = format!("port checks reached it on {}{more}", ports.join(", "));
+            self.detail = format!("port checks still reached its host on {}{more}", ports.join(", "));
         }
     }
 
@@ -218,12 +220,15 @@ impl HistoryEvent {
         match self.name {
             EventName::MemberJoined => format!("joined{at}"),
             EventName::MemberFound => format!("was already marked {status}"),
-            EventName::MemberSilent => "went silent".into(),
+            EventName::MemberSilent => "was reported silent".into(),
             EventName::MemberSuspect => "was marked suspect".into(),
             EventName::MemberResponding => "is no longer silent or suspect".into(),
             EventName::MemberFailed => "was marked failed".into(),
             EventName::MemberReturned => "returned".into(),
             EventName::MemberRestarting => "announced a restart".into(),
+            EventName::MemberRestarted if reason == REJOINED => {
+                "rejoined while its agent kept running".into()
+            }
             EventName::MemberRestarted => "restarted".into(),
             EventName::MemberLeft if self.by.is_empty() => "left the cluster, or was forced to leave".into(),
             EventName::MemberLeft => "left the cluster".into(),

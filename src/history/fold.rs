@@ -146,7 +146,7 @@ fn flap_line(run: &[&HistoryEvent], was_removed: bool) -> Option<HistoryEntry> {
     let what = match flap_of(first)?.0 {
         _ if falls < FALLS_MIN => return None,
         FlapKind::Check => format!("check {} flapped: it {fell}", first.check),
-        FlapKind::Member => "flapped: it went silent, or was marked suspect or failed,".to_owned(),
+        FlapKind::Member => "flapped: it was reported silent, or was marked suspect or failed,".to_owned(),
         FlapKind::Registration => "flapped: it was deregistered".to_owned(),
         FlapKind::Health => format!("flapped: it {fell}"),
         FlapKind::Routing => "flapped: lookups excluded it".to_owned(),

@@ -121,6 +121,16 @@ impl Narrator {
             Some(difference) => event.detail = difference,
             None => {}
         }
+        if is_own && name == EventName::MemberRestarted {
+            super::event::REJOINED.clone_into(&mut event.reason);
+            let [now, before] = views.both().map(|view| view.own_keys().first().copied());
+            if let Some(key) = now
+                && now != before
+            {
+                event.detail =
+                    format!("it moved to the cluster with key {key}, and forgot its former members");
+            }
+        }
         if event.service.is_empty() {
             event.affected = views.services_on(&event.node);
         }

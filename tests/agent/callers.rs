@@ -454,6 +454,7 @@ fn every_route_that_returns_an_instance_is_recorded() {
         report["caveat"].as_str().unwrap().contains("readers of whole lists")
     };
     let document = agent.get("/v1/shoal/openapi.json").json();
+    let parameter = regex::Regex::new(r"\{\w+\}").unwrap();
     let mut recorded = BTreeSet::new();
     for (path, _) in document["paths"].as_object().unwrap().iter().filter(|(_, item)| item["get"].is_object())
     {
@@ -461,7 +462,6 @@ fn every_route_that_returns_an_instance_is_recorded() {
         if ["/watch", "/monitor", "/history"].iter().any(|part| path.contains(part)) {
             continue;
         }
-        let parameter = regex::Regex::new(r"\{\w+\}").unwrap();
         for target in BTreeSet::from(["web", "n0", "any"].map(|id| parameter.replace(path, id))) {
             let quiet =
                 poll(PATIENCE, || Some(jiff::Timestamp::now()).filter(|now| !has_readers(*now))).unwrap();

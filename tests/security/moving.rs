@@ -83,6 +83,9 @@ fn host_stays_in_its_cluster_until_the_new_one_responds_and_then_takes_nothing_a
         agent.get_until("/v1/catalog/services", |it| it.get("web").is_some() && it.get("db").is_none());
         assert_eq!(key_ids(agent), [key(2).id().to_string()]);
     }
+    host.get_until("/v1/shoal/history", |events| {
+        events.to_string().contains("moved to the cluster with key")
+    });
     assert_eq!(key_ids(&staging), [key(1).id().to_string()]);
     assert!(places[1].path(&format!("data/keyring.former-{}", key(1).id())).exists());
     let host = start(&places[1], "host", Some(host), &[&keyed(&places[1], 2)]);

@@ -144,7 +144,6 @@ export class CallerSurvey {
 /** @param {Caller} caller */
 function who({ address, uid, user, program, parent, interface: through }) {
   if (through === "alias") return "an alias check";
-  if (through === "query") return "a prepared query";
   if (address !== null) return address;
   if (uid === null) return "?";
   return `${program ?? "?"}${parent === null ? "" : ` from ${parent}`} (${user ?? `uid ${uid}`})`;
@@ -158,7 +157,7 @@ const COLUMNS = [
   { id: "interface", label: "Interface", class: "tight", value: (it) => `${it.interface} ${it.cluster}`, cell: (it) => it.interface + (it.cluster === null ? "" : `, cluster ${it.cluster}`) },
   { id: "count", label: "Lookups", class: "number-cell", value: (it) => it.count, cell: (it) => count(it.count), order: (a, b) => b.count - a.count },
   { id: "last", label: "Last", class: "tight", value: (it) => `${it.watching} ${it.last_unix_ms}`, cell: (it) => (it.watching ? "now" : since(it.last_unix_ms)), order: (a, b) => b.last_unix_ms - a.last_unix_ms },
-  { id: "returned", label: "Got instances", class: "tight", value: (it) => it.returned, cell: (it) => (it.returned ? "yes" : "no") },
+  { id: "returned", label: "Last lookup found any", class: "tight", value: (it) => it.returned, cell: (it) => (it.returned ? "yes" : "no") },
 ];
 
 /** The callers of one service. */

@@ -32,7 +32,7 @@ const COLUMNS = [
   { id: "hosts", label: "Hosts", class: "number-cell", value: (it) => it.hosts, cell: (it) => count(it.hosts), order: (a, b) => b.hosts - a.hosts },
   { id: "interfaces", label: "Interfaces", value: (it) => it.interfaces.join(), cell: (it) => it.interfaces.join(", ") },
   { id: "last", label: "Last", class: "tight", value: (it) => it.last_unix_ms, cell: (it) => since(it.last_unix_ms), order: (a, b) => b.last_unix_ms - a.last_unix_ms },
-  { id: "returned", label: "Got instances", class: "tight", value: (it) => it.returned, cell: (it) => (it.returned ? "yes" : "no") },
+  { id: "returned", label: "Last lookup found any", class: "tight", value: (it) => it.returned, cell: (it) => (it.returned ? "yes" : "no") },
 ];
 
 export class Dependencies {

@@ -103,7 +103,7 @@ export class StateTimeline {
       ["−", "Zoom out", () => this.#zoom(2)],
     ];
     const buttons = actions.map(([text, title, onclick]) => h("button", { type: "button", class: "round", title, "aria-label": title, onclick }, text));
-    const help = h("div", {}, this.#legend, h("p", { class: "found" }, "Select a moment to see what callers got. Drag to zoom."));
+    const help = h("div", {}, this.#legend, h("p", { class: "found" }, "Select a moment to see what callers without a tag or filter got. Drag to zoom."));
     const grid = h("div", { class: "state-grid" }, this.#names, this.#plot, this.#axis);
     this.#chart = h("div", { class: "state-chart" }, grid, this.#more, h("div", { class: "state-foot" }, help, h("div", { class: "buttons" }, buttons)));
     /** @type {HTMLElement} */

@@ -33,6 +33,8 @@ const SYNTAXES: &[(&str, &[&str])] = &[
     ("{\"error\":\"NAME=VALUE\",\"user\":\"pay\"}", &[",", "}"]),
     ("{'NAME' => 'VALUE', 'user' => 'pay'}", &[" "]),
     ("NAME: VALUE\nuser: pay", &["-", "/"]),
+    ("<NAME>VALUE</NAME><user>pay</user>", &[" ", "&amp;"]),
+    ("open pay:VALUE@tcp(db:3306)/shop", &["/", "!"]),
     ("login --NAME VALUE --user pay", &["-"]),
     ("> Proxy-Authorization: Basic VALUE\r\n> Host: pay", &["=", " ", "\""]),
     ("{\"Authorization\":[\"Bearer VALUE\"]}", &["."]),

@@ -32,9 +32,9 @@ fn only_an_open_port_counts_as_a_response_of_the_host() {
     assert_eq!(
         lines(&bench),
         [
-            "went silent",
+            "was reported silent",
             "was marked failed",
-            "has open ports: port checks reached it on 80",
+            "has open ports: port checks still reached its host on 80",
             "has no port that is known to be open"
         ]
     );

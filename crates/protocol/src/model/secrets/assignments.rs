@@ -84,6 +84,21 @@ pub(super) fn mask(text: &str) -> Cow<'_, str> {
 
 /// The place of the secret in the text `after` a name, if the name has one.
 fn secret_after(before: &str, name: &str, after: &str) -> Option<Range<usize>> {
+    // An element of XML.
+    if before.ends_with('<')
+        && let Some(content) = after.strip_prefix('>')
+    {
+        kind_of(name)?;
+        let length = length_until(content, |c| c == '<');
+        return content[length..].starts_with("</").then_some(1..1 + length);
+    }
+    // The MySQL driver for Go has `user:password@tcp(host)/database`.
+    if let Some(rest) = after.strip_prefix(':') {
+        let length = length_until(rest, |c| c == '@' || c == ':' || c.is_whitespace());
+        if ["@tcp(", "@unix("].iter().any(|network| rest[length..].starts_with(network)) {
+            return Some(1..1 + length);
+        }
+    }
     let rest =
         QUOTES.iter().find_map(|quote| after.strip_prefix(quote)).unwrap_or(after).trim_start_matches(BLANKS);
     let separator = ["=>", "=", ":"].into_iter().find(|separator| rest.starts_with(separator)).unwrap_or("");
