@@ -30,6 +30,7 @@ pub(super) struct AgentAddresses {
     pub(super) http: Option<SocketAddr>,
     pub(super) https: Option<SocketAddr>,
     pub(super) xds: Option<SocketAddr>,
+    pub(super) metrics: Option<SocketAddr>,
     pub(super) dns: Option<SocketAddr>,
 }
 
@@ -38,7 +39,15 @@ impl AgentAddresses {
     pub(super) fn find(config: &AgentConfig) -> Result<Self, NoAddress> {
         let (bind, advertise) = (config.bind(), config.advertise());
         let https = config.https().map(|https| &https.place);
-        let places = [Some(bind), advertise, config.http(), https, config.xds(), config.dns().addr()];
+        let places = [
+            Some(bind),
+            advertise,
+            config.http(),
+            https,
+            config.xds(),
+            config.metrics(),
+            config.dns().addr(),
+        ];
         let host = HostNetwork::read_for(places.into_iter().flatten());
         let other = |key, place: Option<&Place>| place.map(|p| host.find(key, p, Family::Any)).transpose();
         Ok(Self {
@@ -46,6 +55,7 @@ impl AgentAddresses {
             http: other("http", config.http())?,
             https: other("https", https)?,
             xds: other("xds", config.xds())?,
+            metrics: other("metrics", config.metrics())?,
             dns: other("dns", config.dns().addr())?,
         })
     }
@@ -62,6 +72,7 @@ impl AgentAddresses {
             ("http", config.http(), found.http),
             ("https", config.https().map(|https| &https.place), found.https),
             ("xds", config.xds(), found.xds),
+            ("metrics", config.metrics(), found.metrics),
             ("dns", config.dns().addr(), found.dns),
         ];
         let by_rule = all.into_iter().filter(|(_, place, _)| place.is_some_and(|place| place.ip().is_none()));
@@ -113,6 +124,7 @@ impl AgentAddresses {
             ("http", config.http(), found.http),
             ("https", config.https().map(|https| &https.place), found.https),
             ("xds", config.xds(), found.xds),
+            ("metrics", config.metrics(), found.metrics),
             ("dns", config.dns().addr(), found.dns),
         ];
         own.into_iter().find_map(|(key, place, addr)| {

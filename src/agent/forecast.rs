@@ -93,8 +93,15 @@ fn compare_settings(current: &AgentConfig, new: &AgentConfig) -> RestartForecast
 /// Tries the ports that the running agent does not hold. A lack of privileges is no failure, because systemd may pass the socket.
 fn unavailable_port(current: &AgentConfig, new: &AgentConfig) -> Option<String> {
     let listeners = |config| -> Option<Vec<(&str, SocketAddr)>> {
-        let AgentAddresses { gossip, http, https, xds, dns } = AgentAddresses::find(config).ok()?;
-        let all = [("bind", Some(gossip.bind)), ("http", http), ("https", https), ("xds", xds), ("dns", dns)];
+        let AgentAddresses { gossip, http, https, xds, metrics, dns } = AgentAddresses::find(config).ok()?;
+        let all = [
+            ("bind", Some(gossip.bind)),
+            ("http", http),
+            ("https", https),
+            ("xds", xds),
+            ("metrics", metrics),
+            ("dns", dns),
+        ];
         Some(all.into_iter().filter_map(|(key, addr)| Some((key, addr?))).collect())
     };
     let held = listeners(current)?;

@@ -86,6 +86,7 @@ impl NodeProgram for AgentProgram {
             Purpose::Http => self.servers.move_http(addr),
             Purpose::Https => self.servers.move_https(addr),
             Purpose::Xds => self.servers.move_xds(addr),
+            Purpose::Metrics => self.servers.move_metrics(addr),
             Purpose::Dns => self.servers.move_dns(addr),
             Purpose::Bind | Purpose::Advertise => Ok(()),
         };

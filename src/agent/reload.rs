@@ -21,6 +21,7 @@ const LIVE: &[&str] = &[
     "access",
     "http_hosts",
     "http_token_file",
+    "tokens",
     "allow_scripts_by_all_users",
     "template",
     "query",
@@ -50,7 +51,7 @@ pub(super) fn prepare(
     let checked = CheckedDefinitions::new(agent, new.definitions(), now).map_err(RequestError::Reload)?;
     checked.log_left_out();
     // With rules for names, the cause may be a user who must not be able to prevent a reload.
-    let is_strict = new.access().terms().rules.register.is_none();
+    let is_strict = new.access().policy().terms.rules.register.is_none();
     if is_strict && !checked.left_out.is_empty() {
         // A mistake that the agent has started with does not block other changes.
         let known = CheckedDefinitions::new(agent, current, now).map(|it| it.left_out).unwrap_or_default();
@@ -108,17 +109,17 @@ pub(super) fn apply(
     warn_of_definitions(agent, new.definitions());
     take_queries(agent, new.queries(), now);
     new.remarks().iter().filter(|remark| !current.remarks().contains(remark)).for_each(Remark::log);
-    let before = current.access().terms();
+    let before = current.access().policy();
     let waiting = take_settings(current, new);
-    let terms = current.access().terms();
-    if terms != before {
+    let policy = current.access().policy();
+    if policy != before {
         tracing::info!(
-            rules = terms.rules != before.rules,
-            token = terms.token != before.token,
-            http_hosts = terms.hosts != before.hosts,
+            rules = policy.terms.rules != before.terms.rules || policy.callers != before.callers,
+            token = policy.terms.token != before.terms.token || policy.named != before.named,
+            http_hosts = policy.terms.hosts != before.terms.hosts,
             "changed the access rules of the API"
         );
-        live.access.set(terms);
+        live.access.set_policy(policy);
     }
     live.access.set_consul(current.access().consul_servers());
     live.access.set_certificates(current.access().own_certificates());

@@ -157,6 +157,16 @@ fn print_addresses(
     if let Some(dns) = running.dns() {
         writeln!(out, "dns     {dns}")?;
     }
+    if let Some(metrics) = running.metrics {
+        writeln!(out, "metrics http://{metrics}/metrics")?;
+    }
+    match (running.http(), running.https()) {
+        (Some(http), _) => writeln!(out, "ui      http://{http}/ui/")?,
+        (None, Some(https)) => writeln!(out, "ui      https://{https}/ui/")?,
+        (None, None) => {
+            writeln!(out, "ui      add --http 127.0.0.1:8500 for the dashboard at http://127.0.0.1:8500/ui/")?
+        }
+    }
     writeln!(out, "join    {}", join_command.for_agent_at(running.join_addr()))?;
     out.flush()
 }

@@ -15,6 +15,7 @@ pub(super) struct Servers {
     pub(super) api: http::ApiServer,
     /// Set if the API is served over TLS.
     pub(super) tls: Option<Arc<http::TlsTerminator>>,
+    pub(super) metrics: http::MetricsServer,
     pub(super) dns: Option<Dns>,
 }
 
@@ -65,6 +66,11 @@ impl Servers {
     /// Moves the address for xDS alone.
     pub(super) fn move_xds(&mut self, addr: SocketAddr) -> Result<(), StartError> {
         Ok(self.api.move_xds(http::bind_xds(addr)?)?)
+    }
+
+    /// Moves the address for metrics alone.
+    pub(super) fn move_metrics(&mut self, addr: SocketAddr) -> Result<(), StartError> {
+        Ok(self.metrics.serve(http::bind_metrics(addr)?)?)
     }
 
     /// Moves the DNS server to this address.

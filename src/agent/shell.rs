@@ -11,7 +11,7 @@ use super::config::AgentConfig;
 use super::dns;
 use super::error::StartError;
 use super::forecast::Forecaster;
-use super::http::{ApiServer, TlsTerminator};
+use super::http::{self, ApiServer, MetricsServer, TlsTerminator};
 use super::listeners::Listeners;
 use super::logging::LogControl;
 use super::passed::PassedSockets;
@@ -70,6 +70,7 @@ pub struct Running {
     http: Option<SocketAddr>,
     https: Option<SocketAddr>,
     xds: Option<SocketAddr>,
+    pub(super) metrics: Option<SocketAddr>,
     dns: Option<SocketAddr>,
 }
 
@@ -100,6 +101,8 @@ impl Shell {
         let tls = config.https().map(|https| TlsTerminator::new(https.files.clone()).map(Arc::new));
         let tls = tls.transpose().map_err(std::io::Error::other)?;
         let xds_addr = listeners.xds.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
+        let for_metrics = addresses.metrics.map(http::bind_metrics).transpose()?;
+        let metrics_addr = for_metrics.as_ref().map(std::net::TcpListener::local_addr).transpose()?;
         let dns_addr = listeners.dns.as_ref().map(dns::DnsSockets::addr).transpose()?;
         let mut ready = bound.restore(wiring.runtime)?;
         ready.log_start(Some(config.socket()));
@@ -150,6 +153,10 @@ impl Shell {
         if let Some(xds) = listeners.xds {
             api.move_xds(xds)?;
         }
+        let mut metrics = MetricsServer::new(wiring.runtime.clone(), handlers.clone());
+        if let Some(listener) = for_metrics {
+            metrics.serve(listener)?;
+        }
         let dns = match (listeners.dns, dns_metrics) {
             (Some(bound), Some(metrics)) => {
                 let options = config.dns().options().clone();
@@ -166,6 +173,7 @@ impl Shell {
             (Purpose::Http, config.http(), http_addr),
             (Purpose::Https, config.https().map(|https| &https.place), https_addr),
             (Purpose::Xds, config.xds(), xds_addr),
+            (Purpose::Metrics, config.metrics(), metrics_addr),
             (Purpose::Dns, config.dns().addr(), dns_addr),
         ];
         let watched = in_use.into_iter().filter_map(|(purpose, place, addr)| {
@@ -185,7 +193,7 @@ impl Shell {
         let forecaster = Forecaster::new(&live, steps.clone());
         handlers.on_forecast_restart(Box::new(move || Box::pin(forecaster.clone().run())));
         let program = AgentProgram::new(
-            Servers { api, tls, dns },
+            Servers { api, tls, metrics, dns },
             live,
             callers,
             steps,
@@ -196,7 +204,16 @@ impl Shell {
         let view = ready.view.clone();
         let node = ready.start(program, watched, wiring.interference)?;
         wiring.runtime.spawn(task::inherit(super::systemd::report_catalog_state(view.clone())));
-        Ok(Running { node, view, socket, http: http_addr, https: https_addr, xds: xds_addr, dns: dns_addr })
+        Ok(Running {
+            node,
+            view,
+            socket,
+            http: http_addr,
+            https: https_addr,
+            xds: xds_addr,
+            metrics: metrics_addr,
+            dns: dns_addr,
+        })
     }
 }
 

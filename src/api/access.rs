@@ -7,7 +7,7 @@
 //! Without rules, every user who can open the socket may do everything.
 //!
 //! Each request is checked here before its handler runs. An endpoint that changes something and is not listed
-//! is for administrators, so a new endpoint is closed by default. Some permissions depend on the name of a
+//! is for administrators, and a test fails for a route whose rule it does not know. Some permissions depend on the name of a
 //! service, which is only in the request body or in the registrations. The handler checks these permissions.
 //! It reads the registrations from the view, which can be slightly older than the state of the agent's loop.
 //! So if two callers register the same new id at the same moment, both are allowed.
@@ -16,6 +16,7 @@ use super::App;
 use super::forward::{ConsulServers, is_forwarded};
 use super::reply::Failure;
 use super::route::ApiEndpoint;
+use super::tokens::{NamedTokens, Requester, TokenName};
 use crate::edge::task;
 use crate::outbound::OwnCertificate;
 use crate::view::Exposition;
@@ -115,7 +116,7 @@ pub struct Allowed {
 }
 
 impl Allowed {
-    fn allows(&self, caller: Caller) -> bool {
+    pub(super) fn allows(&self, caller: Caller) -> bool {
         self.principals.iter().any(|p| p.is(caller))
     }
 }
@@ -189,6 +190,8 @@ pub(super) enum Permission<'a> {
     Nothing,
     /// Permission to read.
     Read,
+    /// Permission to list the callers of services. Administrators have it too.
+    Callers,
     /// Permission to change the service with this name, or its checks.
     Register(&'a str),
     /// The handler determines the permission, because it depends on the service that the request refers to.
@@ -201,6 +204,7 @@ impl fmt::Display for Permission<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Nothing | Self::Read => f.write_str("to read"),
+            Self::Callers => f.write_str("to list callers"),
             Self::Register(name) => write!(f, "to change service {name:?}"),
             Self::Later | Self::Administer => f.write_str("to administer this agent"),
         }
@@ -227,7 +231,8 @@ pub(super) fn needed_permission(endpoint: ApiEndpoint, method: &Method) -> Permi
         | ApiEndpoint::Registrar
         | ApiEndpoint::CatalogRegister
         | ApiEndpoint::CatalogDeregister => Permission::Later,
-        ApiEndpoint::Keyring | ApiEndpoint::ShoalCallers(_) => Permission::Administer,
+        ApiEndpoint::Keyring => Permission::Administer,
+        ApiEndpoint::ShoalCallers(_) => Permission::Callers,
         ApiEndpoint::TemplateServices => Permission::Read,
         _ if *method == Method::GET => Permission::Read,
         _ => Permission::Administer,
@@ -246,12 +251,41 @@ pub struct Terms {
     pub hosts: Vec<String>,
 }
 
-impl Terms {
-    /// Whether the request contains the token, or needs none.
-    fn has_token(&self, headers: &HeaderMap) -> bool {
-        self.token.as_ref().is_none_or(|token| tokens(headers).any(|text| token.is(text)))
+/// The [`Terms`], and what that released type has no fields for. A reload replaces all of it at once.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct AccessPolicy {
+    pub(crate) terms: Terms,
+    pub(crate) named: NamedTokens,
+    /// Who may list callers, besides administrators.
+    pub(crate) callers: Option<Allowed>,
+}
+
+impl AccessPolicy {
+    /// Otherwise the holder of a named token could gain rights by omitting it.
+    pub(crate) const fn requires_token(&self) -> bool {
+        self.terms.token.is_some() || !self.named.0.is_empty()
     }
 
+    fn identify(&self, peer: Caller, headers: &HeaderMap) -> Requester {
+        let token = match peer {
+            Caller::Tcp(_) if !self.named.0.is_empty() => {
+                tokens(headers).find_map(|secret| self.named.name_of(secret))
+            }
+            _ => None,
+        };
+        Requester { peer, token }
+    }
+
+    fn lacks_token(&self, caller: Requester, headers: &HeaderMap) -> bool {
+        let is_sent = |token: &Token| tokens(headers).any(|text| token.is(text));
+        matches!(caller.peer, Caller::Tcp(_))
+            && self.requires_token()
+            && caller.token.is_none()
+            && !self.terms.token.as_ref().is_some_and(is_sent)
+    }
+}
+
+impl Terms {
     /// Checks the host name to which the request is addressed. With DNS rebinding, a web page makes a browser
     /// send requests to this agent under the page's own name. An attacker cannot do that with IP addresses,
     /// localhost or configured names. The error is the rejected name.
@@ -295,10 +329,11 @@ impl Terms {
 /// Checks the permissions of all requests, and counts rejected ones.
 #[derive(Debug, Default)]
 pub struct Access {
-    terms: ArcSwap<Terms>,
+    policy: ArcSwap<AccessPolicy>,
     /// They change together with the terms, and have a rule of their own.
     consul: ArcSwapOption<ConsulServers>,
-    consul_changed: tokio::sync::Notify,
+    /// Signals a new policy or new servers.
+    changed: tokio::sync::Notify,
     /// For diagnostics.
     certificates: ArcSwap<Vec<OwnCertificate>>,
     /// The user id of the agent's process.
@@ -317,12 +352,46 @@ impl Access {
 
     /// Creates access control with these terms.
     pub fn by(terms: Terms) -> Self {
-        Self { terms: ArcSwap::from_pointee(terms), ..Self::default() }
+        Self {
+            policy: ArcSwap::from_pointee(AccessPolicy { terms, ..AccessPolicy::default() }),
+            ..Self::default()
+        }
     }
 
     /// Replaces the terms for all later requests. Requests that were already admitted continue.
     pub fn set(&self, terms: Terms) {
-        self.terms.store(Arc::new(terms));
+        self.policy.rcu(|policy| AccessPolicy { terms: terms.clone(), ..AccessPolicy::clone(policy) });
+    }
+
+    pub(crate) fn set_policy(&self, policy: AccessPolicy) {
+        self.policy.store(Arc::new(policy));
+        self.changed.notify_waiters();
+    }
+
+    /// If a request has a named token, returns a future that completes once its secret has lost the right to read.
+    pub(super) fn revocation(
+        self: &Arc<Self>,
+        peer: Caller,
+        headers: &HeaderMap,
+    ) -> Option<impl Future<Output = ()> + use<>> {
+        self.policy.load().identify(peer, headers).token?;
+        let (access, secrets) = (Arc::clone(self), tokens(headers).map(<[u8]>::to_vec).collect::<Vec<_>>());
+        Some(async move {
+            loop {
+                let changed = access.changed.notified();
+                let policy = access.policy();
+                let token = secrets.iter().find_map(|secret| policy.named.name_of(secret));
+                if token.is_none() || !(Requester { peer, token }).passes(policy.terms.rules.read.as_ref()) {
+                    return;
+                }
+                changed.await;
+            }
+        })
+    }
+
+    /// Who has sent a request. Tokens count only over TCP.
+    pub(super) fn identify(&self, parts: &Parts) -> Requester {
+        self.policy.load().identify(Caller::of(&parts.extensions), &parts.headers)
     }
 
     /// Sets the user id of the agent's process. Like root, this user may change keys.
@@ -332,34 +401,32 @@ impl Access {
     }
 
     /// Whether the caller is root or the agent's user, on the Unix socket.
-    pub(super) fn owns(&self, caller: Caller) -> bool {
-        matches!(caller, Caller::Unix { uid, .. } if uid == 0 || Some(uid) == self.owner)
+    pub(super) fn owns(&self, caller: Requester) -> bool {
+        matches!(caller.peer, Caller::Unix { uid, .. } if uid == 0 || Some(uid) == self.owner)
     }
 
-    /// Whether `caller` may get the answer to a read. This function protects cached answers. It neither
+    /// Whether `peer` may get the answer to a read. This function protects cached answers. It neither
     /// counts nor logs a rejection, because the request then takes the normal path.
-    pub(super) fn may_read(&self, caller: Caller, uri: &Uri, headers: &HeaderMap) -> bool {
-        let terms = self.terms.load();
-        let known = match caller {
-            Caller::Tcp(_) => terms.check_host(uri, headers).is_ok() && terms.has_token(headers),
-            Caller::Unix { .. } | Caller::Unknown => true,
-        };
-        known && terms.rules.read.as_ref().is_none_or(|allowed| allowed.allows(caller))
+    pub(super) fn may_read(&self, peer: Caller, uri: &Uri, headers: &HeaderMap) -> bool {
+        let policy = self.policy.load();
+        let caller = policy.identify(peer, headers);
+        let has_host = peer.ip().is_none() || policy.terms.check_host(uri, headers).is_ok();
+        has_host && !policy.lacks_token(caller, headers) && caller.passes(policy.terms.rules.read.as_ref())
     }
 
     /// Checks the host name and the token of a request over TCP, before anything else. `endpoint` is the
     /// requested endpoint, if it exists.
     pub(super) fn admits(
         &self,
-        caller: Caller,
+        caller: Requester,
         parts: &Parts,
         endpoint: Option<ApiEndpoint>,
     ) -> Result<(), Failure> {
-        if !matches!(caller, Caller::Tcp(_)) {
+        if !matches!(caller.peer, Caller::Tcp(_)) {
             return Ok(());
         }
-        let terms = self.terms.load();
-        if let Err(host) = terms.check_host(&parts.uri, &parts.headers) {
+        let policy = self.policy.load();
+        if let Err(host) = policy.terms.check_host(&parts.uri, &parts.headers) {
             let text = format!(
                 "Permission denied: Host {host:?}: expected an IP address, localhost or a name in http_hosts"
             );
@@ -369,35 +436,49 @@ impl Access {
         // Whether the token is one of Consul's is checked when the request is forwarded.
         let is_for_consul =
             endpoint.is_some() && is_forwarded(parts.uri.path()) && self.consul.load().is_some();
-        if !open && !is_for_consul && !terms.has_token(&parts.headers) {
+        if !open && !is_for_consul && policy.lacks_token(caller, &parts.headers) {
             return Err(self.refuse_token(caller, ""));
         }
         Ok(())
     }
 
     /// Whether the caller needs this agent's token, and has not sent it.
-    pub(super) fn lacks_token(&self, caller: Caller, headers: &HeaderMap) -> bool {
-        matches!(caller, Caller::Tcp(_)) && !self.terms.load().has_token(headers)
+    pub(super) fn lacks_token(&self, caller: Requester, headers: &HeaderMap) -> bool {
+        self.policy.load().lacks_token(caller, headers)
     }
 
     /// `or_else` continues the sentence.
-    pub(super) fn refuse_token(&self, caller: Caller, or_else: &str) -> Failure {
+    pub(super) fn refuse_token(&self, caller: Requester, or_else: &str) -> Failure {
+        let named = if self.policy.load().named.0.is_empty() { "" } else { " or one from [tokens]" };
         let text = format!(
-            "Permission denied: expected the token of http_token_file, as \"Authorization: Bearer TOKEN\" or \
+            "Permission denied: expected the token of http_token_file{named}, as \"Authorization: Bearer TOKEN\" or \
              \"X-Consul-Token: TOKEN\"{or_else}"
         );
         refuse(&self.by_token, caller, text)
     }
 
     /// Checks that `caller` has the permission `want`.
-    pub(super) fn permits(&self, caller: Caller, permission: Permission<'_>) -> Result<(), Failure> {
-        let terms = self.terms.load();
+    pub(super) fn permits(&self, caller: Requester, permission: Permission<'_>) -> Result<(), Failure> {
+        let policy = self.policy.load();
+        let terms = &policy.terms;
         let (rule, allowed) = match permission {
+            // A handler has nothing to check if the request names something that does not exist.
+            Permission::Later if caller.token.is_some() && !self.administers(caller) => {
+                return self.permits_some_registration(caller);
+            }
             Permission::Nothing | Permission::Later => return Ok(()),
+            Permission::Callers if self.administers(caller) => return Ok(()),
+            Permission::Callers if policy.callers.is_some() || caller.token.is_some() => {
+                ("access.callers".to_owned(), policy.callers.as_ref())
+            }
             Permission::Read => ("access.read".to_owned(), terms.rules.read.as_ref()),
-            Permission::Administer => ("access.administer".to_owned(), terms.rules.administer.as_ref()),
+            Permission::Administer | Permission::Callers => {
+                ("access.administer".to_owned(), terms.rules.administer.as_ref())
+            }
             Permission::Register(name) => {
-                let Some(patterns) = &terms.rules.register else { return Ok(()) };
+                let Some(patterns) = &terms.rules.register else {
+                    return self.require("access.register", None, caller, permission);
+                };
                 match rule_for(patterns, name) {
                     Some((pattern, allowed)) => (format!("access.register.{pattern:?}"), Some(allowed)),
                     None => {
@@ -416,19 +497,26 @@ impl Access {
         &self,
         rule: &str,
         allowed: Option<&Allowed>,
-        caller: Caller,
+        caller: Requester,
         permission: impl fmt::Display,
     ) -> Result<(), Failure> {
-        let Some(allowed) = allowed.filter(|a| !a.allows(caller)) else { return Ok(()) };
-        let words = if allowed.words.is_empty() { "nobody".to_owned() } else { allowed.words.join(", ") };
-        let text = format!("Permission denied: {rule} allows {words}; {caller} wanted {permission}");
+        if caller.passes(allowed) {
+            return Ok(());
+        }
+        let words = allowed.map(|allowed| allowed.words.join(", ")).unwrap_or_default();
+        let verdict = match caller.token {
+            Some(token) => format!("does not name \"{}{}\"", TokenName::PREFIX, token.as_str()),
+            None if words.is_empty() => "allows nobody".to_owned(),
+            None => format!("allows {words}"),
+        };
+        let text = format!("Permission denied: {rule} {verdict}; {caller} wanted {permission}");
         Err(refuse(&self.by_rule, caller, text))
     }
 
     /// Replaces the servers that get requests for keys, sessions and ACLs.
     pub(crate) fn set_consul(&self, servers: Option<ConsulServers>) {
         self.consul.store(servers.map(Arc::new));
-        self.consul_changed.notify_waiters();
+        self.changed.notify_waiters();
     }
 
     pub(crate) fn set_certificates(&self, certificates: Vec<OwnCertificate>) {
@@ -451,7 +539,7 @@ impl Access {
     pub(super) async fn until_forwarding(&self) {
         loop {
             // Created first, so that it sees a change right after the look.
-            let changed = self.consul_changed.notified();
+            let changed = self.changed.notified();
             if self.consul.load().is_some() {
                 return;
             }
@@ -459,31 +547,33 @@ impl Access {
         }
     }
 
-    /// Those servers, if there are any and the caller may use them. Without their rule, it needs the `usual` permission.
+    /// Those servers, if there are any and the caller may use them. Without their rule, a caller other than a named
+    /// token needs the `usual` permission.
     pub(super) fn consul_for(
         &self,
-        caller: Caller,
+        caller: Requester,
         usual: Permission<'_>,
     ) -> Result<Option<Arc<ConsulServers>>, Failure> {
         let Some(servers) = self.consul_servers() else { return Ok(None) };
-        match &servers.allowed {
-            Some(allowed) => {
-                self.require("access.consul", Some(allowed), caller, "to use Consul's servers")?
-            }
-            None => self.permits(caller, usual)?,
+        if servers.allowed.is_some() || caller.token.is_some() {
+            self.require("access.consul", servers.allowed.as_ref(), caller, "to use Consul's servers")?;
+        } else {
+            self.permits(caller, usual)?;
         }
         Ok(Some(servers))
     }
 
-    /// The token of `http_token_file`.
-    pub(super) fn own_token(&self) -> Option<Token> {
-        self.terms.load().token.clone()
+    pub(super) fn policy(&self) -> Arc<AccessPolicy> {
+        self.policy.load_full()
     }
 
     /// Checks that `caller` may register at least one service, for requests that do not always name one.
-    pub(super) fn permits_some_registration(&self, caller: Caller) -> Result<(), Failure> {
-        let names = &self.terms.load().rules.register;
-        if names.as_ref().is_none_or(|names| names.iter().any(|(_, allowed)| allowed.allows(caller))) {
+    pub(super) fn permits_some_registration(&self, caller: Requester) -> Result<(), Failure> {
+        let names = &self.policy.load().terms.rules.register;
+        if names
+            .as_ref()
+            .map_or(caller.passes(None), |names| names.iter().any(|(_, rule)| caller.passes(Some(rule))))
+        {
             return Ok(());
         }
         Err(refuse(
@@ -494,13 +584,13 @@ impl Access {
     }
 
     /// Whether `caller` has [`Permission::Administer`]. A `false` is not counted as a rejection.
-    pub(super) fn administers(&self, caller: Caller) -> bool {
-        self.terms.load().rules.administer.as_ref().is_none_or(|allowed| allowed.allows(caller))
+    pub(super) fn administers(&self, caller: Requester) -> bool {
+        caller.passes(self.policy.load().terms.rules.administer.as_ref())
     }
 
     /// Whether there are rules for the names of services.
     pub(super) fn has_name_rules(&self) -> bool {
-        self.terms.load().rules.register.is_some()
+        self.policy.load().terms.rules.register.is_some()
     }
 
     /// Appends the counters of rejected requests.
@@ -536,24 +626,25 @@ fn rule_for<'a>(patterns: &'a [(String, Allowed)], name: &str) -> Option<(&'a st
     best.map(|(pattern, allowed)| (pattern.as_str(), allowed))
 }
 
-fn refuse(counter: &AtomicU64, caller: Caller, text: String) -> Failure {
+fn refuse(counter: &AtomicU64, caller: Requester, text: String) -> Failure {
     counter.fetch_add(1, Ordering::Relaxed);
     tracing::info!(%caller, reason = text, "refused");
     Failure::new(StatusCode::FORBIDDEN, text)
 }
 
 /// Logs who changed something.
-pub(super) fn changed(caller: Caller, what: &str, id: &str) {
-    match caller {
+pub(super) fn changed(caller: Requester, what: &str, id: &str) {
+    let token = caller.token.as_ref().map(TokenName::as_str);
+    match caller.peer {
         Caller::Unix { uid, gid, pid } => tracing::info!(uid, gid, pid, what, id, "changed over the API"),
-        Caller::Tcp(from) => tracing::info!(%from, what, id, "changed over the API"),
+        Caller::Tcp(from) => tracing::info!(%from, token, what, id, "changed over the API"),
         Caller::Unknown => tracing::info!(what, id, "changed over the API"),
     }
 }
 
 impl App {
     /// See [`Access::permits`].
-    pub(super) fn permits(&self, caller: Caller, permission: Permission<'_>) -> Result<(), Failure> {
+    pub(super) fn permits(&self, caller: Requester, permission: Permission<'_>) -> Result<(), Failure> {
         self.access.permits(caller, permission)
     }
 }

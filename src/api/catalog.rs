@@ -118,7 +118,7 @@ impl CatalogRead {
         format: impl Fn(&[FoundInstance<'_>], bool) -> JsonPiece,
     ) -> HandlerResult {
         let update = |budget| {
-            let latest = call.app.rendered.latest(&key_for(&call.question, call.caller, &self.view));
+            let latest = call.app.rendered.latest(&key_for(&call.question, call.caller.peer, &self.view));
             let earlier = latest.as_ref().and_then(|latest| Some(&latest.kept.as_ref()?.0));
             let kept =
                 earlier.unwrap_or(&KeptLookup::default()).update(&self.view, request, budget, &format)?;
@@ -160,7 +160,7 @@ impl CatalogRead {
         call: &Call,
         render: impl Future<Output = Result<CachedResponse, Failure>>,
     ) -> Result<Arc<CachedResponse>, Failure> {
-        let key = key_for(&call.question, call.caller, &self.view);
+        let key = key_for(&call.question, call.caller.peer, &self.view);
         call.app.rendered.share(&key, self.revision, self.is_woken(), render).await
     }
 

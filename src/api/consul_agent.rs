@@ -60,7 +60,7 @@ impl ConsulPresence {
         let is_present = self.state().reported_at.is_some_and(|at| at.elapsed() < CONSUL_COUNTS_FOR);
         let is_go =
             call.headers.get(USER_AGENT).is_some_and(|name| name.as_bytes().starts_with(b"Go-http-client/"));
-        if !is_present || !is_go || !matches!(call.caller, Caller::Tcp(_)) {
+        if !is_present || !is_go || !matches!(call.caller.peer, Caller::Tcp(_)) {
             return Ok(());
         }
         let text = format!(
@@ -110,6 +110,10 @@ impl ConsulPresence {
 /// `PUT /v1/shoal/registrars/consul`. With a body, the caller takes requests.
 pub(super) async fn report(mut call: Call) -> HandlerResult {
     call.app.access.permits_some_registration(call.caller)?;
+    if call.caller.token.is_some() {
+        // A report changes how the agent treats the requests of others.
+        call.app.permits(call.caller, Permission::Register("*"))?;
+    }
     call.app.consul_presence.state().reported_at = Some(Instant::now());
     call.note_consul();
     let body = call.body().await?;

@@ -31,7 +31,7 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
     let listing = HealthListing::of(&call.query);
     let read = call.read_with(options, listing.index_scope(name)).await?;
     let view = &*read.view;
-    request.scope = listing.scope(view, call.caller.ip());
+    request.scope = listing.scope(view, call.caller.peer.ip());
     let is_listed = |found: &&FoundInstance<'_>| match listing {
         HealthListing::All | HealthListing::Ranked => found.is_usable || !request.only_passing,
         HealthListing::Passing | HealthListing::Preferred => found.is_preferred(),

@@ -39,9 +39,11 @@ impl Call {
         reason: Option<&str>,
     ) -> Option<PendingChange<'_>> {
         let history = &self.app.history.get()?.history;
-        let author = match self.caller {
+        let author = match self.caller.peer {
             Caller::Unix { uid, pid, .. } => ChangeAuthor::Process { uid, pid, program: None },
-            Caller::Tcp(addr) => ChangeAuthor::Remote(addr.ip()),
+            Caller::Tcp(addr) => {
+                ChangeAuthor::Remote(addr.ip(), self.caller.token.map(|name| name.as_str().to_owned()))
+            }
             Caller::Unknown => return None,
         };
         Some(history.expect_change(target()?, author, reason))

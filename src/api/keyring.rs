@@ -19,7 +19,7 @@ const NAMES_MAX: usize = 20;
 
 /// Rejects calls over TCP. Otherwise every host that can connect could list keys or install its own.
 fn require_socket(call: &Call) -> Result<(), Failure> {
-    match call.caller {
+    match call.caller.peer {
         Caller::Unix { .. } => Ok(()),
         Caller::Tcp(_) | Caller::Unknown => {
             let text = "The keyring is served on the agent's Unix socket only";

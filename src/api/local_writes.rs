@@ -201,7 +201,7 @@ impl Call {
         // With rules for service names, check here whether the instance exists. Otherwise another caller
         // could register it before the loop executes the command, and this caller's permission would not be
         // checked.
-        let guarded = self.app.access.has_name_rules();
+        let guarded = self.app.access.has_name_rules() || self.caller.token.is_some();
         if guarded && self.app.view.load().local().service_of(id.as_str()).is_none() {
             return Err(unknown_service(&self.id));
         }
@@ -211,7 +211,7 @@ impl Call {
     fn check_id(&self) -> Result<CheckId, Failure> {
         let id = CheckId::new(&self.id).map_err(|_| unknown_check(&self.id))?;
         self.may_change_check(&id)?;
-        let guarded = self.app.access.has_name_rules();
+        let guarded = self.app.access.has_name_rules() || self.caller.token.is_some();
         if guarded && self.app.view.load().local().checks.get(&id).is_none() {
             return Err(unknown_check(&self.id));
         }

@@ -2,6 +2,7 @@
 //!
 //! Both are based on the same list of values. The names of counters end in `_total`.
 
+use super::App;
 use super::reply::{HandlerResult, json, text};
 use super::route::Call;
 use crate::model::CheckStatus;
@@ -12,9 +13,9 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// Name (with labels, in the notation of Prometheus) and value of all metrics that are collected here.
-fn values(call: &Call, view: &View) -> Vec<(String, u64)> {
-    let limits = &call.app.info.limits;
-    let waiting = limits.waiters_max.saturating_sub(call.app.waiters.available_permits());
+fn values(app: &App, view: &View) -> Vec<(String, u64)> {
+    let limits = &app.info.limits;
+    let waiting = limits.waiters_max.saturating_sub(app.waiters.available_permits());
     let MemberCounts { alive, suspect, failed, left } = view.member_counts();
     let checks = |status| view.local().listed_checks().filter(|check| check.status == status).count();
     let (verified, held) = view.substitute_counts();
@@ -44,7 +45,7 @@ fn values(call: &Call, view: &View) -> Vec<(String, u64)> {
         let series = format!("shoal_catalog_state{{state=\"{}\"}}", state.as_str());
         list.push((series, u64::from(state == view.catalog_state())));
     }
-    if let Some(logs) = &call.app.logs {
+    if let Some(logs) = &app.logs {
         list.push(("shoal_log_lines_lost_total".to_owned(), logs.lost()));
     }
     list.extend(view.status().counters());
@@ -58,14 +59,14 @@ fn is_counter(name: &str) -> bool {
 /// The agent stores times as whole milliseconds. Prometheus expects seconds.
 const MILLISECONDS: &str = "_milliseconds";
 
-pub(super) fn prometheus(call: &Call) -> HandlerResult {
-    let view = call.app.view.load();
-    let (info, status) = (&call.app.info, view.status());
+pub(super) fn prometheus(app: &App) -> HandlerResult {
+    let view = app.view.load();
+    let (info, status) = (&app.info, view.status());
     let mut out = Exposition::default();
     let own =
         [("cluster", &*info.datacenter), ("node", info.node.as_str()), ("version", &*info.agent_version)];
     out.labelled("shoal_agent_info", &own, 1);
-    for (name, value) in values(call, &view) {
+    for (name, value) in values(app, &view) {
         match name.strip_suffix(MILLISECONDS) {
             Some(name) => out.value(&format!("{name}_seconds"), value as f64 / 1e3),
             None => out.series(&name, value),
@@ -81,12 +82,12 @@ pub(super) fn prometheus(call: &Call) -> HandlerResult {
     }
     out.histogram("shoal_propagation_seconds", &status.propagation);
     out.histogram("shoal_loop_late_seconds", &status.loop_late);
-    call.app.service_metrics.get().copied().unwrap_or_default().expose(&view, &mut out);
-    call.app.history.get().into_iter().for_each(|reader| reader.history.expose(&mut out));
-    call.app.counts.expose(&mut out);
-    call.app.access.expose(&mut out);
-    call.app.xds.expose(&mut out);
-    call.app.more_metrics.append(&mut out);
+    app.service_metrics.get().copied().unwrap_or_default().expose(&view, &mut out);
+    app.history.get().into_iter().for_each(|reader| reader.history.expose(&mut out));
+    app.counts.expose(&mut out);
+    app.access.expose(&mut out);
+    app.xds.expose(&mut out);
+    app.more_metrics.append(&mut out);
     let body = out.into_text();
     let mut reply = text(StatusCode::OK, body);
     let kind = HeaderValue::from_static("text/plain; version=0.0.4; charset=utf-8");
@@ -145,11 +146,11 @@ fn wants_prometheus(call: &Call) -> bool {
 
 pub(super) fn agent(call: &Call) -> HandlerResult {
     if wants_prometheus(call) {
-        return prometheus(call);
+        return prometheus(&call.app);
     }
     let view = call.app.view.load();
     let up = call.app.started.elapsed();
-    let values = values(call, &view);
+    let values = values(&call.app, &view);
     let mut answer = MetricsJson {
         timestamp: call.app.wall_clock().strftime("%Y-%m-%d %H:%M:%S +0000 UTC").to_string(),
         gauges: Vec::new(),

@@ -53,10 +53,12 @@ mod shoal;
 mod snapshot;
 mod startup;
 mod subjects;
+mod targets;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
+pub(crate) mod tokens;
 mod topics;
 mod ui;
 mod unread;
@@ -353,6 +355,16 @@ impl Api {
         self.0.service_metrics.get_or_init(|| service_metrics);
     }
 
+    /// Answers a request to the metrics listener at `port`.
+    pub(crate) async fn answer_metrics(
+        &self,
+        method: http::Method,
+        path: &str,
+        port: u16,
+    ) -> http::Response<Body> {
+        route::dispatch_metrics(Arc::clone(&self.0), method, path, port).await
+    }
+
     /// Answers a request.
     pub fn answer<B>(&self, mut request: http::Request<B>) -> Answering
     where
@@ -361,9 +373,10 @@ impl Api {
     {
         if request.version() == http::Version::HTTP_2 {
             let app = Arc::clone(&self.0);
-            return Either::Right(Box::pin(
-                async move { Ok(xds::answer(app, request.map(Body::new)).await) },
-            ));
+            let revocation = app.access.revocation(Caller::of(request.extensions()), request.headers());
+            return Either::Right(Box::pin(async move {
+                Ok(tokens::until_revoked(xds::answer(app, request.map(Body::new)).await, revocation))
+            }));
         }
         if let Some(uri) = health::below_preferred(request.uri()) {
             *request.uri_mut() = uri;

@@ -124,7 +124,8 @@ async fn execute(call: &Call, query: &PreparedQuery) -> HandlerResult {
             Err(_) => return Err(Failure::bad("Invalid value for ?limit")),
         },
     };
-    let mut request = LookupRequest::prepared(query, Some(call.app.view.load().scope_for(call.caller.ip())));
+    let mut request =
+        LookupRequest::prepared(query, Some(call.app.view.load().scope_for(call.caller.peer.ip())));
     if !near.is_empty() {
         near.clone_into(&mut request.near);
     }

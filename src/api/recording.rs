@@ -167,7 +167,7 @@ impl Call {
             () if is_linked => &self.app.info.datacenter,
             () => "",
         };
-        Some(self.app.recorded(self.caller, &self.headers)?.open_watch(
+        Some(self.app.recorded(self.caller.peer, &self.headers)?.open_watch(
             service,
             cluster,
             LookupInterface::Watch,
@@ -189,7 +189,7 @@ impl Call {
     /// Notes that the caller provides a service, so that its own lookups are those of that service.
     pub(super) fn note_provider(&self, service: &str, is_holder: bool) {
         if let Some(recorder) = self.app.callers.get().and_then(|callers| callers.recorder()) {
-            recorder.note_provider(self.caller.source(), service, is_holder);
+            recorder.note_provider(self.caller.peer.source(), service, is_holder);
         }
     }
 
@@ -228,7 +228,7 @@ pub(super) async fn keep_template_current(mut call: Call) -> HandlerResult {
     let recorder = call.app.callers.get().and_then(|callers| callers.recorder()).ok_or_else(off)?;
     let _permit = call.app.waiter_permit()?;
     let cluster = super::clusters::wanted(&call.query, &call.app.info.datacenter).unwrap_or_default();
-    let (interface, source) = (LookupInterface::Template, call.caller.source());
+    let (interface, source) = (LookupInterface::Template, call.caller.peer.source());
     let keep = |service: String| {
         recorder.keep_current(ObservedLookup { service: &service, cluster, interface, source })
     };

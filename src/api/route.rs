@@ -3,17 +3,18 @@
 //! Everything after the prefix of an endpoint is one percent-decoded id. It may contain slashes and colons.
 //! The method is checked before the id and the query are parsed.
 
-use super::access::{self, Caller};
+use super::access;
 use super::callers::{self, CallerListing};
 use super::clusters::AskedCluster;
 use super::query::{QueryString, decode};
 use super::recording::{self, PURPOSE_HEADER, PendingLookup};
 use super::reply::{Failure, HandlerResult, HttpReply, set_header, text};
+use super::tokens::{Requester, until_revoked};
 use super::unread::UnreadBody;
 use super::{
     App, agent, catalog, catalog_writes, claims, clusters, coordinate, diagnostics, event, forward, health,
     history, keyring, local_reads, local_writes, metrics, migration, monitor, openapi, origin, queries,
-    registrars, routing, shoal, startup, ui, unsupported, watch,
+    registrars, routing, shoal, startup, targets, ui, unsupported, watch,
 };
 use crate::view::View;
 use axum::body::Body;
@@ -238,7 +239,7 @@ pub(super) struct Call {
     pub(super) is_anywhere: bool,
     pub(super) headers: HeaderMap,
     /// The sender of the request.
-    pub(super) caller: Caller,
+    pub(super) caller: Requester,
     /// Path and query as received.
     pub(super) question: String,
     /// The request body. The part that the handler does not read is discarded after the answer is known.
@@ -302,6 +303,19 @@ pub(super) async fn dispatch(app: Arc<App>, request: Request<Body>) -> HttpReply
     reply
 }
 
+/// Answers a request to the metrics listener. No route of the API is reachable there, so no access rule applies.
+pub(super) async fn dispatch_metrics(app: Arc<App>, method: Method, path: &str, port: u16) -> HttpReply {
+    let outcome = match path {
+        _ if ![Method::GET, Method::HEAD].contains(&method) => Ok(wrong_method(&method, GET)),
+        "/metrics" => app.read_instances(None, || metrics::prometheus(&app)).await,
+        "/targets" => {
+            app.lanes.run(app.view.load().member_count(), || targets::list(&app.view.load(), port)).await
+        }
+        _ => Err(Failure::not_found("This address serves only /metrics and /targets\n")),
+    };
+    outcome.unwrap_or_else(Failure::into_reply)
+}
+
 /// The answer to HEAD: as for GET and with its `Content-Length`, but without the body.
 fn without_body(reply: HttpReply) -> HttpReply {
     let (mut parts, body) = reply.into_parts();
@@ -362,7 +376,7 @@ fn not_found(path: &str) -> Failure {
 }
 
 async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerResult {
-    let caller = Caller::of(&parts.extensions);
+    let caller = app.access.identify(&parts);
     let found = match find(parts.uri.path()) {
         Some((methods, ApiEndpoint::Greeting, id)) if ui::wants_page(&parts.headers) => {
             Some((methods, ApiEndpoint::RedirectToDashboard, id))
@@ -404,7 +418,8 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
     let undecodable = || Failure::bad("Invalid URL path: expected UTF-8 in percent-encoding");
     let id = decode(id, false).ok_or_else(undecodable)?;
     let query = QueryString::parse(parts.uri.query().unwrap_or(""))?;
-    let lookup = PendingLookup::begin(&app, (endpoint, &id), &query, (caller, &parts.headers)).map(Box::new);
+    let lookup =
+        PendingLookup::begin(&app, (endpoint, &id), &query, (caller.peer, &parts.headers)).map(Box::new);
     if !app.view.load().catalog_state().is_ready()
         && let Err(failure) = Box::pin(app.await_catalog(endpoint, &query, &parts.headers)).await
     {
@@ -414,12 +429,16 @@ async fn answer(app: Arc<App>, parts: Parts, body: Arc<UnreadBody>) -> HandlerRe
         Ok(asked) => asked,
         Err(failure) => return PendingLookup::end(lookup, Err(failure)),
     };
+    let revocation = match permission {
+        access::Permission::Read => app.access.revocation(caller.peer, &parts.headers).map(Box::pin),
+        _ => None,
+    };
     let headers = copied(&parts.headers);
     let changes = method != Method::GET && permission == access::Permission::Administer;
     let changed = changes.then(|| parts.uri.path().to_owned());
     drop((parts.uri, parts.headers));
     let call = Call { app, method, id, query, is_anywhere, headers, caller, question, body };
-    let outcome = handle(endpoint, call).await;
+    let outcome = handle(endpoint, call).await.map(|reply| until_revoked(reply, revocation));
     if let Some(what) = changed.filter(|_| outcome.is_ok()) {
         access::changed(caller, &what, "");
     }
@@ -533,7 +552,7 @@ async fn handle(endpoint: ApiEndpoint, call: Call) -> HandlerResult {
         ApiEndpoint::UseKey => keyring::use_key(call).await,
         ApiEndpoint::RemoveKey => keyring::remove(call).await,
         ApiEndpoint::OpenApi => Ok(openapi::document()),
-        ApiEndpoint::Metrics => call.list(View::instance_count, metrics::prometheus).await,
+        ApiEndpoint::Metrics => call.list(View::instance_count, |call| metrics::prometheus(&call.app)).await,
         ApiEndpoint::Dashboard => ui::file(&call),
         ApiEndpoint::RedirectToDashboard => Ok(ui::redirect()),
         ApiEndpoint::AgentMetrics => metrics::agent(&call),

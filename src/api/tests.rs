@@ -13,6 +13,7 @@ mod events;
 mod large;
 mod openapi;
 mod preference;
+mod rights;
 mod shapes;
 mod ui;
 mod watch;

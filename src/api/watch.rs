@@ -125,7 +125,7 @@ async fn open(
     let view = call.app.view.load();
     let ranks = match ranked {
         Some((name, seat)) => Some((
-            call.app.read_instances(Some(name), || RankWatch::new(&view, name, call.caller.ip())).await,
+            call.app.read_instances(Some(name), || RankWatch::new(&view, name, call.caller.peer.ip())).await,
             seat,
         )),
         None => None,

@@ -30,7 +30,8 @@ pub(crate) enum ChangeAuthor {
         pid: Option<i32>,
         program: Option<String>,
     },
-    Remote(IpAddr),
+    /// A caller over TCP, with the name of its token.
+    Remote(IpAddr, Option<String>),
     /// One of the others, with what the change itself does not show, such as the exit code of a process.
     WithReason(Arc<Self>, String),
     /// Requests of different users explain the change equally well.
@@ -310,7 +311,7 @@ mod tests {
 
     #[test]
     fn keeps_only_the_newest_of_many_abandoned_requests() {
-        let (pending, author) = (PendingChanges::default(), ChangeAuthor::Remote([10, 0, 0, 1].into()));
+        let (pending, author) = (PendingChanges::default(), ChangeAuthor::Remote([10, 0, 0, 1].into(), None));
         pending.add(ChangeTarget::Agent, author.clone(), None).answered();
         assert_eq!(pending.author_of_end(), None);
         drop(pending.add(ChangeTarget::Agent, author.clone(), None));

@@ -198,7 +198,8 @@ impl Narrator {
         let text = match &**author {
             ChangeAuthor::WithReason(author, _) => self.describe(author),
             ChangeAuthor::Ambiguous => "one of several concurrent requests".to_owned(),
-            ChangeAuthor::Remote(ip) => format!("{ip} over TCP"),
+            ChangeAuthor::Remote(ip, None) => format!("{ip} over TCP"),
+            ChangeAuthor::Remote(ip, Some(token)) => format!("token {token} from {ip}"),
             ChangeAuthor::Process { uid, pid, program } => {
                 let user = self.user_name(*uid);
                 match (program, pid) {

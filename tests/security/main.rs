@@ -11,4 +11,5 @@ mod hostile;
 mod insider;
 mod keyring;
 mod moving;
+mod privileges;
 mod strangers;

@@ -4,30 +4,34 @@
 
 use super::consul::ConsulConfig;
 use super::https::HttpsConfig;
+use super::tokens::TokenConfig;
 use super::{ConfigFault, Origin, Place, RawConfig, Remark};
 use crate::api::ConsulServers;
-use crate::api::access::{Access, Allowed, Principal, Rules, Terms, Token};
+use crate::api::access::{Access, AccessPolicy, Allowed, Principal, Rules, Terms, Token};
+use crate::api::tokens::TokenName;
 use crate::model::NodeName;
 use crate::node::files;
 use crate::outbound::OwnCertificate;
 use nix::unistd::{Group, User};
+use std::collections::BTreeSet;
 use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 /// The keys of this section.
 pub(super) const KEYS: &[&str] =
-    &["http", "xds", "http_allow_remote", "http_token_file", "http_hosts", "access"];
+    &["http", "xds", "metrics", "http_allow_remote", "http_token_file", "tokens", "http_hosts", "access"];
 
 const HTTP_WANT: &str = "a loopback address with a port, such as 127.0.0.1:8500; another one needs http_allow_remote \
-                         (--http-allow-remote) and http_token_file (--http-token-file)";
+                         (--http-allow-remote) and http_token_file (--http-token-file) or [tokens]";
 const XDS_WANT: &str = "a loopback address with a port, such as 127.0.0.1:8502; another one needs http_allow_remote \
-                        (--http-allow-remote) and http_token_file (--http-token-file)";
+                        (--http-allow-remote) and http_token_file (--http-token-file) or [tokens]";
 const TOKEN_WANT: &str =
     "a file that others cannot read, with a token of 16 to 512 visible ASCII characters on one line";
 const HOSTS_WANT: &str = "a host name of this agent, or \".example.com\" for all names below a domain, without \
                           a port (or a list of them)";
-const ACCESS_WANT: &str = "a table with read, register, administer and consul";
-const ALLOWED_WANT: &str = "a list of users of this host (names or numbers), \"@GROUP\", \"tcp\" or \"*\"";
+const ACCESS_WANT: &str = "a table with read, register, administer, callers and consul";
+const ALLOWED_WANT: &str =
+    "a list of users of this host (names or numbers), \"@GROUP\", \"token:NAME\", \"tcp\" or \"*\"";
 const PATTERN_WANT: &str = r#"a table of service names or prefixes such as "web-*", each with "#;
 
 /// Maximum size of a token file in bytes: a token and white space around it.
@@ -42,12 +46,14 @@ pub(in crate::agent) struct AccessConfig {
     allow_remote: bool,
     token_file: Option<PathBuf>,
     token: Option<Token>,
+    named: TokenConfig,
     hosts: Vec<String>,
     /// Names of this agent that are always accepted as `Host`.
     own_names: Vec<String>,
     rules: Rules,
     consul: ConsulConfig,
     consul_rule: Option<Allowed>,
+    callers_rule: Option<Allowed>,
 }
 
 impl AccessConfig {
@@ -56,26 +62,30 @@ impl AccessConfig {
         let token_file =
             raw.parsed("http_token_file", "a path", |s| (!s.is_empty()).then(|| PathBuf::from(s)))?;
         let token = token_file.as_deref().map(|path| read_token(raw, "http_token_file", path)).transpose()?;
-        let safe = |place: &Place| place.is_loopback() || (allow_remote && token.is_some());
+        let named = TokenConfig::from_raw(raw, token.as_ref())?;
+        let has_token = token.is_some() || named.names().next().is_some();
+        let safe = |place: &Place| place.is_loopback() || (allow_remote && has_token);
         let http = raw.parsed("http", HTTP_WANT, |s| Place::parse(s, None).filter(safe))?;
         let xds = raw.parsed("xds", XDS_WANT, |s| Place::parse(s, None).filter(safe))?;
         let hosts = raw.texts("http_hosts", HOSTS_WANT)?;
         let hosts = hosts.iter().map(|h| host(h).ok_or_else(|| raw.fault("http_hosts", HOSTS_WANT)));
         let hosts = hosts.collect::<Result<_, _>>()?;
-        let (rules, consul_rule) = rules(raw)?;
+        let (rules, [consul_rule, callers_rule]) = rules(raw)?;
         let consul = ConsulConfig::from_raw(raw)?;
         Ok(Self {
             http,
-            https: HttpsConfig::from_raw(raw, allow_remote, token.is_some())?,
+            https: HttpsConfig::from_raw(raw, allow_remote, has_token)?,
             xds,
             allow_remote,
             token_file,
             token,
+            named,
             hosts,
             own_names: Vec::new(),
             rules,
             consul,
             consul_rule,
+            callers_rule,
         })
     }
 
@@ -118,11 +128,29 @@ impl AccessConfig {
 
     /// The same without the certificates of `https`, which the server renews by itself.
     pub(super) fn reloaded_files(&self) -> impl Iterator<Item = &Path> {
-        self.token_file.as_deref().into_iter().chain(self.consul.used_files())
+        self.token_file.as_deref().into_iter().chain(self.named.paths()).chain(self.consul.used_files())
     }
 
     pub(super) fn remarks(&self) -> impl Iterator<Item = Remark> {
-        self.lent_token().into_iter().chain(self.consul.unused_tls())
+        self.lent_token().into_iter().chain(self.consul.unused_tls()).chain(self.unmatched_tokens())
+    }
+
+    /// Tokens without a rule, and the reverse. Neither is an error, so that revoking a token cannot fail.
+    fn unmatched_tokens(&self) -> Vec<Remark> {
+        let Rules { read, register, administer } = &self.rules;
+        let mut rules: Vec<&Allowed> =
+            [read, administer, &self.consul_rule, &self.callers_rule].into_iter().flatten().collect();
+        rules.extend(register.iter().flatten().map(|(_, rule)| rule));
+        let words = rules.iter().flat_map(|rule| &rule.words);
+        let granted: BTreeSet<&str> = words.filter_map(|word| word.strip_prefix(TokenName::PREFIX)).collect();
+        let defined: BTreeSet<&str> = self.named.names().map(TokenName::as_str).collect();
+        let unused = defined.difference(&granted).map(|name| {
+            format!("tokens.{name} may do nothing: expected a rule in [access] such as read = [\"*\", \"token:{name}\"]")
+        });
+        let unknown = granted
+            .difference(&defined)
+            .map(|name| format!("[access] names \"token:{name}\", which is not in [tokens]"));
+        unused.chain(unknown).map(|text| Remark::new(text, false)).collect()
     }
 
     /// Says who gets the agent's Consul token, unless that needs a secret.
@@ -152,20 +180,22 @@ impl AccessConfig {
 
     /// Builds the object that applies the rules.
     pub(in crate::agent) fn build(&self) -> Access {
-        let access = Access::by(self.terms()).owned_by(nix::unistd::geteuid().as_raw());
+        let access = Access::default().owned_by(nix::unistd::geteuid().as_raw());
+        access.set_policy(self.policy());
         access.set_consul(self.consul_servers());
         access.set_certificates(self.own_certificates());
         access
     }
 
-    /// The rules, the token and the accepted host names.
-    pub(in crate::agent) fn terms(&self) -> Terms {
+    /// The rules, the tokens and the accepted host names.
+    pub(in crate::agent) fn policy(&self) -> AccessPolicy {
         let hosts = self.hosts.iter().chain(&self.own_names).cloned().collect();
-        Terms { rules: self.rules.clone(), token: self.token.clone(), hosts }
+        let terms = Terms { rules: self.rules.clone(), token: self.token.clone(), hosts };
+        AccessPolicy { terms, named: self.named.secrets.clone(), callers: self.callers_rule.clone() }
     }
 
     /// Takes over everything except the TCP addresses, which need a restart. If other hosts can reach one of
-    /// them, the token cannot be removed either. Returns the keys that need a restart.
+    /// them, the last token cannot be removed either. Returns the keys that need a restart.
     pub(in crate::agent) fn take_live_parts(&mut self, new: Self) -> &'static [&'static str] {
         let Self {
             http: _,
@@ -174,20 +204,22 @@ impl AccessConfig {
             allow_remote: _,
             token_file,
             token,
+            named,
             hosts,
             own_names,
             rules,
             consul,
             consul_rule,
+            callers_rule,
         } = new;
-        (self.consul, self.consul_rule) = (consul, consul_rule);
+        (self.consul, self.consul_rule, self.callers_rule) = (consul, consul_rule, callers_rule);
         (self.hosts, self.own_names, self.rules) = (hosts, own_names, rules);
         let remote =
             self.open_places().map(|(_, place)| place).chain(&self.xds).any(|place| !place.is_loopback());
-        if remote && token.is_none() {
-            return &["http_token_file"];
+        if remote && token.is_none() && named.names().next().is_none() {
+            return &["http_token_file", "tokens"];
         }
-        (self.token_file, self.token) = (token_file, token);
+        (self.token_file, self.token, self.named) = (token_file, token, named);
         &[]
     }
 
@@ -209,7 +241,12 @@ impl AccessConfig {
         put("http_hosts", self.hosts.clone().into());
         let Rules { read, register, administer } = &self.rules;
         let mut rules = toml::Table::new();
-        for (key, allowed) in [("read", read), ("administer", administer), ("consul", &self.consul_rule)] {
+        for (key, allowed) in [
+            ("read", read),
+            ("administer", administer),
+            ("callers", &self.callers_rule),
+            ("consul", &self.consul_rule),
+        ] {
             if let Some(allowed) = allowed {
                 rules.insert(key.to_owned(), allowed.words.clone().into());
             }
@@ -222,6 +259,7 @@ impl AccessConfig {
         if !rules.is_empty() {
             put("access", rules.into());
         }
+        self.named.show(table);
         self.consul.show(table);
         self.https.iter().for_each(|https| https.show(table));
     }
@@ -229,13 +267,19 @@ impl AccessConfig {
 
 /// Reads the token. A file that every user of the host can read is rejected.
 pub(super) fn read_token(raw: &RawConfig, key: &str, path: &Path) -> Result<Token, ConfigFault> {
+    read_secrets(key, path)?
+        .and_then(|text| Token::new(text.trim_end()))
+        .ok_or_else(|| raw.fault(key, TOKEN_WANT))
+}
+
+/// The text of a token file, or `None` if every user of the host can read it.
+pub(super) fn read_secrets(key: &str, path: &Path) -> Result<Option<String>, ConfigFault> {
     let unreadable = |error: std::io::Error| ConfigFault::Unreadable {
         path: files::path_of_secret(path),
         error: format!("{error} ({key})"),
     };
     let (about, text) = files::read_input(path, TOKEN_FILE_BYTES_MAX).map_err(unreadable)?;
-    let token = Token::new(text.trim_end()).filter(|_| about.permissions().mode() & 0o007 == 0);
-    token.ok_or_else(|| raw.fault(key, TOKEN_WANT))
+    Ok((about.permissions().mode() & 0o007 == 0).then_some(text))
 }
 
 fn host(text: &str) -> Option<String> {
@@ -246,9 +290,9 @@ fn host(text: &str) -> Option<String> {
     fits.then(|| text.strip_suffix('.').unwrap_or(text).to_ascii_lowercase())
 }
 
-/// The rules, and that for Consul's servers.
-fn rules(raw: &RawConfig) -> Result<(Rules, Option<Allowed>), ConfigFault> {
-    let (mut rules, mut consul) = (Rules::default(), None);
+/// The rules, and apart from them `consul` and `callers`.
+fn rules(raw: &RawConfig) -> Result<(Rules, [Option<Allowed>; 2]), ConfigFault> {
+    let (mut rules, mut consul, mut callers) = (Rules::default(), None, None);
     for (key, value) in raw.table("access", ACCESS_WANT)?.into_iter().flatten() {
         let origin = raw.origin_inside("access", 0, key);
         let key = format!("access.{key}");
@@ -257,11 +301,12 @@ fn rules(raw: &RawConfig) -> Result<(Rules, Option<Allowed>), ConfigFault> {
             "access.read" => rules.read = Some(at.allowed(value)?),
             "access.administer" => rules.administer = Some(at.allowed(value)?),
             "access.register" => rules.register = Some(at.patterns(value, raw)?),
+            "access.callers" => callers = Some(at.allowed(value)?),
             "access.consul" => consul = Some(at.allowed(value)?),
             _ => return Err(at.fault(value, ACCESS_WANT.to_owned())),
         }
     }
-    Ok((rules, consul))
+    Ok((rules, [consul, callers]))
 }
 
 /// The position of a rule, for errors.
@@ -301,9 +346,13 @@ impl At<'_> {
                 toml::Value::Integer(number) => number.to_string(),
                 _ => return Err(self.fault(value, ALLOWED_WANT.to_owned())),
             };
-            let principal = principal(&word).ok_or_else(|| self.fault(value, ALLOWED_WANT.to_owned()))?;
+            // `Principal` is released, so a named token is matched by its word.
+            if word.strip_prefix(TokenName::PREFIX).and_then(TokenName::new).is_none() {
+                allowed
+                    .principals
+                    .push(principal(&word).ok_or_else(|| self.fault(value, ALLOWED_WANT.to_owned()))?);
+            }
             allowed.words.push(word);
-            allowed.principals.push(principal);
         }
         Ok(allowed)
     }

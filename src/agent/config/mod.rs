@@ -31,6 +31,7 @@ mod syntax;
 mod templates;
 #[cfg(test)]
 mod tests;
+mod tokens;
 mod transition;
 
 pub use crate::node::GOSSIP_PORT;
@@ -162,6 +163,7 @@ pub struct AgentConfig {
     socket_mode: u32,
     socket_group: Option<SocketGroup>,
     access: AccessConfig,
+    metrics: Option<Place>,
     dns: DnsConfig,
     data_dir: Option<PathBuf>,
     profile: Profile,
@@ -317,6 +319,7 @@ impl AgentConfig {
             socket_mode,
             socket_group: raw.parsed("socket_group", "the name of a group on this host", group)?,
             access,
+            metrics: raw.parsed("metrics", METRICS_WANT, |text| Place::parse(text, None))?,
             dns,
             data_dir,
             profile,
@@ -349,7 +352,13 @@ impl AgentConfig {
     /// Two settings that name the same TCP address.
     fn shared_tcp_address(&self) -> Option<(&'static str, &'static str)> {
         let https = self.https().map(|https| &https.place);
-        let all = [("http", self.http()), ("https", https), ("xds", self.xds()), ("dns", self.dns.addr())];
+        let all = [
+            ("http", self.http()),
+            ("https", https),
+            ("xds", self.xds()),
+            ("metrics", self.metrics()),
+            ("dns", self.dns.addr()),
+        ];
         all.iter().enumerate().find_map(|(at, (key, place))| {
             let place = place.filter(|place| place.port() != 0)?;
             all[..at].iter().find(|(_, earlier)| *earlier == Some(place)).map(|(other, _)| (*key, *other))
@@ -414,6 +423,11 @@ impl AgentConfig {
     pub const fn xds(&self) -> Option<&Place> {
         self.access.xds()
     }
+    /// The address for metrics alone, if it is configured.
+    pub(super) const fn metrics(&self) -> Option<&Place> {
+        self.metrics.as_ref()
+    }
+
     /// The API over TLS, if it is configured.
     pub(super) const fn https(&self) -> Option<&https::HttpsConfig> {
         self.access.https()
@@ -591,6 +605,7 @@ fn tags(raw: &RawConfig) -> Result<BTreeMap<String, String>, ConfigFault> {
     Ok(tags)
 }
 
+const METRICS_WANT: &str = r#"an address of this host with a port, such as "private:9946""#;
 const MODE_WANT: &str = r#"permission bits in octal, such as "0660""#;
 
 fn parse_mode(text: &str) -> Option<u32> {

@@ -52,10 +52,11 @@ impl ScriptConfig {
         if !self.from_callers || self.from_all_users {
             return Ok(());
         }
-        let terms = access.terms();
+        let policy = access.policy();
+        let terms = &policy.terms;
         let tcp = Caller::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
         let way = match access.open_places().next() {
-            Some((key, place)) if terms.token.is_none() && terms.rules.let_register_checks(tcp) => {
+            Some((key, place)) if !policy.requires_token() && terms.rules.let_register_checks(tcp) => {
                 format!(
                     "http_token_file (--http-token-file FILE), since {key} = {place} accepts every user of this host"
                 )

@@ -25,6 +25,9 @@ impl AgentConfig {
             Some(dir) => put("data_dir", dir.to_string_lossy().into_owned().into()),
             None => put("no_persist", true.into()),
         }
+        if let Some(metrics) = &self.metrics {
+            put("metrics", metrics.to_string().into());
+        }
         put("profile", self.profile.as_str().into());
         if let Some(file) = &self.key_file {
             put("key_file", file.to_string_lossy().into_owned().into());

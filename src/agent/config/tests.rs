@@ -47,7 +47,7 @@ fn error_names_file_line_key_value_and_what_was_expected() {
         ("http_hosts = [\"a:80\"]", "http_hosts = [\"a:80\"]: expected a host name of this agent"),
         (
             "access = 1",
-            "shoal.toml:1: access = 1: expected a table with read, register, administer and consul",
+            "shoal.toml:1: access = 1: expected a table with read, register, administer, callers and consul",
         ),
         (
             "[access]\nwrite = []",
@@ -203,18 +203,18 @@ fn token_of_a_remote_address_stays_until_a_restart() {
     let token = format!("http_token_file = {:?}\n", path.display().to_string());
     let remote = format!("http = \"0.0.0.0:8500\"\nhttp_allow_remote = true\n{token}");
     let mut current = file(&remote).expect("valid");
-    let with_token = current.access().terms();
+    let with_token = current.access().policy().terms;
     // The listener keeps its address, so it must keep its token.
     let local = file("http = \"127.0.0.1:8500\"\nhttp_hosts = [\"a.example\"]").expect("valid");
-    assert_eq!(current.take_live_parts(local), ["http_token_file"]);
-    assert_eq!(current.access().terms().token, with_token.token);
-    let hosts = current.access().terms().hosts;
+    assert_eq!(current.take_live_parts(local), ["http_token_file", "tokens"]);
+    assert_eq!(current.access().policy().terms.token, with_token.token);
+    let hosts = current.access().policy().terms.hosts;
     assert_eq!(hosts.first().map(String::as_str), Some("a.example"));
     assert!(["consul", ".consul"].iter().all(|own| hosts.iter().any(|host| host == own)), "{hosts:?}");
     assert_eq!(current.http().map(|a| a.to_string()).as_deref(), Some("0.0.0.0:8500"));
     let mut current = file(&format!("http = \"127.0.0.1:8500\"\n{token}")).expect("valid");
     assert_eq!(current.take_live_parts(file("").expect("valid")), [""; 0]);
-    assert_eq!(current.access().terms().token, None);
+    assert_eq!(current.access().policy().terms.token, None);
 }
 
 #[test]
@@ -426,7 +426,7 @@ fn reads_utf_8_and_utf_16_files_with_byte_order_mark() {
         }
         let config = AgentConfig::load(&args).expect("valid");
         assert_eq!((config.node().as_str(), config.keys()), ("web-1", &[key.clone()][..]));
-        assert!(config.access().terms().token.is_some());
+        assert!(config.access().policy().terms.token.is_some());
         assert_eq!(config.definitions().files().services[0].service.name.as_str(), "größe");
     }
     std::fs::write(path("shoal.toml"), b"node = \"web-1\"\n# B\xfcro\n").expect("writes");

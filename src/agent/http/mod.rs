@@ -8,9 +8,11 @@
 mod authority;
 mod backlog;
 mod http2;
+mod metrics;
 mod parking;
 mod tls;
 
+pub(super) use metrics::MetricsServer;
 pub(super) use tls::{CertificateFiles, TlsTerminator};
 
 use super::connections::{ConnectionSlots, allowed};
@@ -60,6 +62,11 @@ pub(super) fn bind_xds(addr: SocketAddr) -> Result<std::net::TcpListener, StartE
 /// Binds the API's address for TLS.
 pub(super) fn bind_https(addr: SocketAddr) -> Result<std::net::TcpListener, StartError> {
     bind_for(addr, "HTTPS", "the setting https")
+}
+
+/// Binds the address for metrics alone.
+pub(super) fn bind_metrics(addr: SocketAddr) -> Result<std::net::TcpListener, StartError> {
+    bind_for(addr, "metrics", "the setting metrics")
 }
 
 fn bind_for(addr: SocketAddr, what: &str, setting: &str) -> Result<std::net::TcpListener, StartError> {

@@ -89,8 +89,7 @@ impl ConsulServers {
     pub(super) async fn forward(self: Arc<Self>, mut call: Call) -> HandlerResult {
         self.pick_again_if_due();
         let access = Arc::clone(&call.app.access);
-        let token =
-            token::choose(&call.query, &call.headers, access.own_token().as_ref(), self.token.as_ref());
+        let token = token::choose(&call, self.token.as_ref());
         if access.lacks_token(call.caller, &call.headers) && !self.is_issued(&call, token.as_ref()).await? {
             return Err(access.refuse_token(call.caller, ", or a token that Consul has issued"));
         }

@@ -4,8 +4,7 @@
 //! replaces an empty token with its own `acl.tokens.default`. So every request carries a token, also if the caller has none.
 
 use super::super::access::Token;
-use super::super::query::QueryString;
-use http::HeaderMap;
+use super::super::route::Call;
 use http::header::{AUTHORIZATION, HeaderValue};
 
 /// The secret of the anonymous token, in every Consul cluster.
@@ -15,14 +14,11 @@ const UNKNOWN: HeaderValue = HeaderValue::from_static("no-such-token");
 /// These act on the caller's token itself. For a caller without one, they do not fall back to the anonymous token.
 const ABOUT_OWN_TOKEN: [&[u8]; 2] = [b"/v1/acl/token/self", b"/v1/acl/logout"];
 
-/// The token that Consul would find in the request, if the agent's `own` token were not in it. Otherwise `default`, if the
-/// caller has sent `own` or the agent has none.
-pub(super) fn choose(
-    query: &QueryString,
-    headers: &HeaderMap,
-    own: Option<&Token>,
-    default: Option<&Token>,
-) -> Option<HeaderValue> {
+/// The token that Consul would find in the request, if the agent's own tokens were not in it. Otherwise `default`, if the
+/// caller has identified itself with one of those, or needs none.
+pub(super) fn choose(call: &Call, default: Option<&Token>) -> Option<HeaderValue> {
+    let (Call { query, headers, caller, .. }, policy) = (call, call.app.access.policy());
+    let own = policy.terms.token.as_ref();
     // In Consul's order of precedence. Only the first value of each counts, even if it is empty.
     let sources: [Vec<&[u8]>; 3] = [
         query.all("token").map(str::as_bytes).collect(),
@@ -30,11 +26,16 @@ pub(super) fn choose(
         headers.get_all(AUTHORIZATION).iter().map(bearer_token).collect(),
     ];
     let is_own = |token: &[u8]| own.is_some_and(|own| own.is(token.trim_ascii()));
-    let mut first_values = sources.iter().filter_map(|values| values.iter().find(|token| !is_own(token)));
+    let is_secret = |token: &[u8]| is_own(token) || policy.named.name_of(token.trim_ascii()).is_some();
+    let mut first_values = sources.iter().filter_map(|values| values.iter().find(|token| !is_secret(token)));
     if let Some(token) = first_values.find(|token| !token.is_empty()) {
         return Some(header_value(token));
     }
-    if own.is_some() && !sources.iter().flatten().any(|token| is_own(token)) {
+    let is_stranger = match own {
+        Some(_) => caller.token.is_none() && !sources.iter().flatten().any(|token| is_own(token)),
+        None => call.app.access.lacks_token(*caller, headers),
+    };
+    if is_stranger {
         return None;
     }
     default.map(|token| header_value(token.as_bytes()))

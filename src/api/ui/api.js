@@ -64,7 +64,7 @@ export class Refused extends Error {
   }
 
   get wantsToken() {
-    return this.status === 403 && this.message.includes("token");
+    return this.status === 403 && this.message.includes("expected the token");
   }
 }
 

@@ -107,7 +107,7 @@ pub(super) async fn answer(app: Arc<App>, request: Request<Body>) -> HttpReply {
 /// Checks that the caller may read, as for other requests.
 fn admit(app: &App, parts: &Parts) -> Result<OwnedSemaphorePermit, Status> {
     let refused = |code: Code| move |failure: Failure| Status::new(code, failure.text);
-    let caller = Caller::of(&parts.extensions);
+    let caller = app.access.identify(parts);
     app.access.admits(caller, parts, None).map_err(refused(Code::Unauthenticated))?;
     origin::admits(parts).map_err(refused(Code::PermissionDenied))?;
     app.permits(caller, Permission::Read).map_err(refused(Code::PermissionDenied))?;

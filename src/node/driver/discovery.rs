@@ -217,7 +217,12 @@ impl Discovery {
         match purpose {
             Purpose::Advertise => Some(addr),
             Purpose::Bind if !self.has_own_advertise => Some(without_zone(addr)),
-            Purpose::Bind | Purpose::Http | Purpose::Https | Purpose::Xds | Purpose::Dns => None,
+            Purpose::Bind
+            | Purpose::Http
+            | Purpose::Https
+            | Purpose::Xds
+            | Purpose::Metrics
+            | Purpose::Dns => None,
         }
     }
 

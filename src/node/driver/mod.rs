@@ -229,7 +229,7 @@ impl Driver {
             let result = match purpose {
                 Purpose::Bind => self.gateway.rebind(addr).map_err(|error| error.to_string()),
                 Purpose::Advertise => self.gateway.follow_family(addr).map_err(|error| error.to_string()),
-                Purpose::Http | Purpose::Https | Purpose::Xds | Purpose::Dns => {
+                Purpose::Http | Purpose::Https | Purpose::Xds | Purpose::Metrics | Purpose::Dns => {
                     program.move_server(purpose, addr)
                 }
             };

@@ -41,6 +41,8 @@ pub(crate) enum Purpose {
     Https,
     /// Serves xDS alone.
     Xds,
+    /// Serves metrics alone.
+    Metrics,
     /// Serves DNS.
     Dns,
 }
@@ -57,6 +59,7 @@ impl Purpose {
             Self::Http => "http",
             Self::Https => "https",
             Self::Xds => "xds",
+            Self::Metrics => "metrics",
             Self::Dns => "dns",
         }
     }

@@ -1,0 +1,157 @@
+//! What a monitor, a dashboard and a deployer can do over TCP, with real agents.
+
+use crate::support::http_server::ScriptedServer;
+use crate::support::{Agent, Answer, PATIENCE, Place, poll, request};
+use serde_json::{Value, json};
+use std::fs;
+use std::io::{BufRead as _, BufReader, Write as _};
+use std::net::TcpStream;
+use std::os::unix::fs::PermissionsExt;
+
+const OLD: &str = "old-secret-0123456789";
+const NEW: &str = "new-secret-0123456789";
+
+fn start(place: &Place, config: &str) -> Agent {
+    fs::write(place.path("agent.toml"), config).expect("is written");
+    place
+        .start("one", &["--http", "127.0.0.1:0", "--config", &place.path("agent.toml").display().to_string()])
+}
+
+/// Writes a token file, and returns its line for `[tokens]`.
+fn token(place: &Place, name: &str, text: &str) -> String {
+    fs::write(place.path(name), text).expect("is written");
+    fs::set_permissions(place.path(name), fs::Permissions::from_mode(0o600)).expect("the file is ours");
+    format!("{name} = {:?}\n", place.path(name))
+}
+
+fn address<'a>(agent: &'a Agent, listener: &str) -> &'a str {
+    agent.printed.iter().find_map(|line| line.strip_prefix(listener)?.split('/').nth(2)).expect("is printed")
+}
+
+/// `line` has the method, the target and perhaps a body.
+fn open(address: &str, secret: &str, line: &str) -> TcpStream {
+    let words: Vec<&str> = line.splitn(3, ' ').chain([""]).collect();
+    let text = request(words[0], words[1], words[2]).replacen(
+        "\r\n",
+        &format!("\r\nauthorization: Bearer {secret}\r\n"),
+        1,
+    );
+    let mut stream = TcpStream::connect(address).expect("the agent listens");
+    stream.write_all(text.as_bytes()).expect("is sent");
+    stream.set_read_timeout(Some(PATIENCE)).expect("is set");
+    stream
+}
+
+fn send(address: &str, secret: &str, line: &str) -> Answer {
+    Answer::read(open(address, secret, line))
+}
+
+#[test]
+fn revoked_secret_loses_its_open_stream_and_the_other_keeps_it() {
+    let place = Place::new();
+    let file = token(&place, "viewer", &format!("{OLD}\n{NEW}"));
+    let agent = start(&place, &format!("[tokens]\n{file}[access]\nread = 'token:viewer'"));
+    let mut streams = [OLD, NEW]
+        .map(|secret| BufReader::new(open(address(&agent, "http"), secret, "GET /v1/shoal/watch")).lines());
+    let mut receive =
+        |word: &str| streams.each_mut().map(|lines| lines.any(|line| line.unwrap().contains(word)));
+    assert_eq!(receive("snapshot"), [true, true]);
+    token(&place, "viewer", NEW);
+    assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+    agent.put("/v1/agent/service/register", r#"{"Name":"newcomer"}"#);
+    assert_eq!(receive("newcomer"), [false, true]);
+}
+
+#[test]
+fn token_rotates_with_an_overlap_and_is_recorded_by_its_name_alone() {
+    let place = Place::new();
+    let agent = start(
+        &place,
+        &format!("[tokens]\n{}[access.register]\n'web*' = 'token:ci'", token(&place, "ci", OLD)),
+    );
+    let register = |secret| {
+        send(address(&agent, "http"), secret, r#"PUT /v1/agent/service/register {"Name":"web"}"#).status
+    };
+    let both = format!("\u{feff}# until Friday\r\n{OLD}\r\n\r\n{NEW} \r\n");
+    for (file, statuses) in [(OLD, [200, 403, 403]), (&both, [200, 200, 403]), (NEW, [403, 200, 403])] {
+        token(&place, "ci", file);
+        assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+        assert_eq!([OLD, NEW, ""].map(register), statuses);
+    }
+    let history =
+        agent.get_until("/v1/shoal/history", |events| events.to_string().contains("token ci from 127.0.0.1"));
+    let log = poll(PATIENCE, || Some(agent.log()).filter(|log| log.contains("token=\"ci\"")))
+        .unwrap_or_else(|| panic!("{}", agent.log()));
+    for text in [history.to_string(), log, agent.get("/v1/agent/self").body] {
+        assert!(!text.contains("secret-0123"), "{text}");
+    }
+}
+
+#[test]
+fn named_token_reaches_consul_only_through_its_rule_and_is_never_forwarded() {
+    const LENT: &str = "token-of-consul-0123456789";
+    for rule in ["", "consul = ['*', 'token:locks']"] {
+        let (place, consul) =
+            (Place::new(), ScriptedServer::start(|_| Some((200, r#"{"AccessorID":"1"}"#.to_owned()))));
+        let [lent, admin, locks] = [("consul_token_file", LENT), ("admin", OLD), ("locks", NEW)]
+            .map(|(name, text)| token(&place, name, text));
+        let rules = format!("read = ['*', 'token:admin']\nadminister = ['*', 'token:admin']\n{rule}");
+        let agent = start(
+            &place,
+            &format!("consul = '{}'\n{lent}[tokens]\n{admin}{locks}[access]\n{rules}", consul.addr),
+        );
+        let read = |secret, query: &str| {
+            send(address(&agent, "http"), secret, &format!("GET /v1/kv/a{query}")).status
+        };
+
+        assert_eq!([read(OLD, ""), read("", ""), read("", &format!("?token={OLD}"))], [403; 3]);
+        assert_eq!(read(NEW, &format!("?token={OLD}")), if rule.is_empty() { 403 } else { 200 });
+        assert_eq!(consul.seen().len(), usize::from(!rule.is_empty()));
+        for seen in consul.seen() {
+            assert!(seen.headers.contains(LENT) && !(seen.line + &seen.headers).contains("secret-0123"));
+        }
+    }
+}
+
+#[test]
+fn metrics_listener_serves_nothing_of_the_api_and_outlasts_idle_connections() {
+    let place = Place::new();
+    let agent = start(&place, "metrics = '127.0.0.1:0'");
+    let metrics = address(&agent, "metrics");
+    let _idle: Vec<TcpStream> = (0..100).map(|_| TcpStream::connect(metrics).unwrap()).collect();
+    assert!(send(metrics, "", "GET /metrics").body.contains("shoal_members{"));
+    // Local clients still need no token.
+    let document = send(address(&agent, "http"), "", "GET /v1/shoal/openapi.json").json();
+    for path in document["paths"].as_object().unwrap().keys().filter(|path| *path != "/metrics") {
+        let statuses = ["GET", "PUT"]
+            .map(|method| send(metrics, "", &format!("{method} {}", path.replace(['{', '}'], ""))).status);
+        assert_eq!(statuses, [404, 405], "{path}");
+    }
+}
+
+#[test]
+fn targets_keep_a_failed_member_until_it_has_left_and_are_never_partial() {
+    let places = [Place::new(), Place::new(), Place::new()];
+    let agent = start(&places[0], "metrics = '127.0.0.1:0'");
+    let other = places[1].start("two", &["--join", &agent.gossip(), "--tag", "rack-row=7"]);
+    let metrics = address(&agent, "metrics");
+    let until = |holds: &dyn Fn(&Value) -> bool| {
+        poll(PATIENCE, || Some(send(metrics, "", "GET /targets").json()).filter(holds)).unwrap()
+    };
+    until(&|groups| groups[1]["labels"]["__meta_shoal_tag_rack_row"] == "7");
+    other.kill();
+    assert_eq!(
+        until(&|groups| groups[1]["labels"]["__meta_shoal_status"] == "failed")[1]["targets"],
+        json!([metrics])
+    );
+    agent.put("/v1/agent/force-leave/two", "");
+    until(&|groups| groups[1].is_null());
+
+    let silent = std::net::UdpSocket::bind("127.0.0.1:0").unwrap();
+    let alone =
+        start(&places[2], &format!("metrics = '127.0.0.1:0'\njoin = '{}'", silent.local_addr().unwrap()));
+    assert_eq!(
+        ["GET /targets", "GET /metrics"].map(|line| send(address(&alone, "metrics"), "", line).status),
+        [503, 200]
+    );
+}
