@@ -53,7 +53,7 @@ fn main() -> ExitCode {
     }
     let (mut out, mut err) = (stdout(), stderr());
     let args = Vec::from_iter(std::env::args_os());
-    match shoal::cli::parse::<Shoal>(&args, &mut out, &mut err).map(|shoal| shoal.command) {
+    match shoal::cli::parse::<Shoal>(&args, agent::flag_hint, &mut out, &mut err).map(|shoal| shoal.command) {
         Ok(MainCommand::Agent(args)) => {
             agent::run(&args.with_environment(), ApiParts::into_api, &mut out, &mut err)
         }

@@ -34,6 +34,7 @@ mod unix_socket;
 pub use crate::node::{DataDirError, Ended, Interference, checks};
 pub use api_parts::ApiParts;
 pub use args::AgentArgs;
+pub use config::hints::flag_hint;
 pub use config::{AgentConfig, ConfigFault};
 pub use error::StartError;
 pub use logging::LogControl;

@@ -1,11 +1,16 @@
 //! Flags and values that several commands share.
 
-use crate::client::{CheckSpec, Client, LookupPurpose, Service, parse_duration};
+use crate::client::{
+    CheckSpec, Client, LookupPurpose, Service, default_socket_path, default_socket_path_for, parse_duration,
+};
 use crate::console::failure::CliFailure;
 use crate::console::output::{Output, OutputFormat};
 use crate::model::{CheckStatus, OnAgentFailure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use std::ffi::OsString;
+use std::io::ErrorKind;
+use std::os::unix::net::UnixStream;
+use std::path::Path;
 use std::time::Duration;
 
 /// Environment variable with the token for agents that require one over TCP.
@@ -55,6 +60,33 @@ impl Common {
         output.agent = Some(client.clone());
         Ok(client)
     }
+
+    /// Like [`Self::client`], for a command that changes nothing. It falls back on the system's agent if no socket was named and
+    /// this user runs no agent.
+    pub(super) fn reader(&self, output: &mut Output<'_>) -> Result<Client, CliFailure> {
+        let (own, system) = (default_socket_path(), default_socket_path_for(|_| None, 0));
+        let is_named =
+            self.socket.is_some() || std::env::var_os("SHOAL_SOCKET").is_some_and(|path| !path.is_empty());
+        if is_named || !falls_back(&own, &system) {
+            return self.client(output);
+        }
+        let is_first = output.agent.is_none();
+        let client = Self { socket: Some(system.into()), ..self.clone() }.client(output)?;
+        if is_first {
+            output.note(format_args!(
+                "this user runs no agent; asking the system's agent at {}",
+                client.address()
+            ));
+        }
+        Ok(client)
+    }
+}
+
+/// Whether no agent listens at `own`, while the system has a socket.
+fn falls_back(own: &Path, system: &Path) -> bool {
+    let is_absent =
+        |error: std::io::Error| matches!(error.kind(), ErrorKind::NotFound | ErrorKind::ConnectionRefused);
+    own != system && system.exists() && UnixStream::connect(own).is_err_and(is_absent)
 }
 
 pub(super) fn duration(text: &str) -> Result<Duration, String> {
@@ -219,5 +251,21 @@ impl CheckFlags {
             ));
         }
         Ok(checks)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn own_agent_takes_precedence_over_the_systems() {
+        let directory = tempfile::tempdir().unwrap();
+        let [own, system] = ["own", "system"].map(|name| directory.path().join(name));
+        assert!(!falls_back(&own, &system));
+        let _system = std::os::unix::net::UnixListener::bind(&system).unwrap();
+        assert!(falls_back(&own, &system));
+        let _own = std::os::unix::net::UnixListener::bind(&own).unwrap();
+        assert!(!falls_back(&own, &system));
     }
 }

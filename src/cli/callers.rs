@@ -27,8 +27,8 @@ const COMPARISONS_MAX: usize = 2_000_000;
 #[command(
     group = clap::ArgGroup::new("listing").required(true).args(["service", "unused", "missing"]),
     after_help = "Every agent remembers for 30 days who looked up which service on its host. This command asks all\n\
-    members, and warns about each one that could not tell for the whole period. It needs the right to\n\
-    administer.\n\n\
+    members, and warns about each one that could not tell for the whole period. It needs the right\n\
+    callers or administer.\n\n\
     WHEN is a duration before now (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
     with a time, or RFC 3339.\n\
     JSON fields of the one object: callers, missing, or unused and used_only_by; complete, gaps, notes,\n\
@@ -58,7 +58,7 @@ pub struct CallersFlags {
 }
 
 pub(super) async fn callers(args: CallersFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let (client, now) = (args.common.client(output)?, when::now());
+    let (client, now) = (args.common.reader(output)?, when::now());
     let since_ms = args.since.map(|since| past_ms("--since", since, &now)).transpose()?;
     let period = since_ms.map(|since| Duration::from_millis(when::unix_ms_of(&now) - since));
     // Calendar days can have an hour more.

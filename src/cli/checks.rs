@@ -70,7 +70,7 @@ pub(super) fn title<'a>(id: &'a str, name: &'a str) -> &'a str {
 }
 
 pub(super) async fn checks(args: Checks, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = args.common.client(output)?;
+    let client = args.common.reader(output)?;
     let mut checks = match &args.name {
         Some(name) => client.service_checks(name).await?,
         None => client.checks().await?,

@@ -72,7 +72,7 @@ struct MemberGeneration {
 }
 
 pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = args.common.client(output)?;
+    let client = args.common.reader(output)?;
     // A suspended agent never answers, hence the time limit.
     match tokio::time::timeout(ANSWER_MAX, client.status()).await {
         Ok(Ok(_)) => {}

@@ -77,7 +77,7 @@ pub(super) fn past_ms(flag: &str, time: When, now: &Zoned) -> Result<u64, CliFai
 }
 
 pub(super) async fn history(args: HistoryFlags, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let (client, now) = (args.common.client(output)?, when::now());
+    let (client, now) = (args.common.reader(output)?, when::now());
     let since_ms = args.since.map(|since| past_ms("--since", since, &now)).transpose()?;
     let until_ms = args
         .until

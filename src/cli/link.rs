@@ -37,7 +37,7 @@ impl ClusterFlag {
         if !self.is_any() {
             return Ok(None);
         }
-        Ok(Some(common.client(output)?.in_cluster(ANY)))
+        Ok(Some(common.reader(output)?.in_cluster(ANY)))
     }
 
     /// For a command that waits for its agent anyway: returns once the agent knows the cluster, or has caught up without it.
@@ -81,7 +81,7 @@ impl ClusterFlag {
         (query, port): (&Query, Option<&str>),
         output: &mut Output<'_>,
     ) -> Result<Client, CliFailure> {
-        let client = common.client(output)?;
+        let client = common.reader(output)?;
         let Some(name) = self.cluster.as_deref() else { return Ok(client) };
         let known = client.clusters().await?;
         if known.iter().any(|cluster| cluster == name) {
@@ -157,7 +157,7 @@ fn size(bytes: u64) -> String {
 }
 
 pub(super) async fn link(args: Link, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let links = args.common.client(output)?.links().await?;
+    let links = args.common.reader(output)?.links().await?;
     let speaks = links.iter().any(|link| link.here.as_ref().is_some_and(|here| here.speaks));
     let mut header =
         vec!["CLUSTER", "STATE", "RTT", "MEMBERS", "SERVICES", "THROUGH", "SENT", "RECEIVED", "DROPPED"];

@@ -44,7 +44,8 @@ enum Switch {
 }
 
 pub(super) async fn maintenance(args: Maintenance, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = args.common.client(output)?;
+    let client =
+        if args.state.is_some() { args.common.client(output)? } else { args.common.reader(output)? };
     let Some(state) = args.state else {
         let rows = in_maintenance(&client, args.service.as_deref()).await?;
         let cells = |row: &MaintenanceRow| vec![row.subject().to_owned(), row.reason.clone()];

@@ -24,7 +24,7 @@ pub struct Migration {
 }
 
 pub(super) async fn migration(args: Migration, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let report = KeyReport::fetch(&args.common.client(output)?).await?;
+    let report = KeyReport::fetch(&args.common.reader(output)?).await?;
     for warning in &report.warnings {
         output.note(format_args!("{}; {}", warning.seen, warning.remedy));
     }

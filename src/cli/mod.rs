@@ -187,7 +187,7 @@ where
     T: Into<OsString> + Clone,
 {
     let args: Vec<OsString> = args.into_iter().map(Into::into).collect();
-    match parse::<Commands>(&args, out, err).map(|parsed| parsed.command) {
+    match parse::<Commands>(&args, |_, _| None, out, err).map(|parsed| parsed.command) {
         Ok(AnyCommand::Basic(command)) => execute(*command, Commands::command(), out, err),
         Ok(AnyCommand::Extra(command)) => execute_extra(command, out, err),
         Err(exit) => exit,

@@ -25,7 +25,7 @@ pub struct Monitor {
 }
 
 pub(super) async fn monitor(args: Monitor, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = args.common.client(output)?;
+    let client = args.common.reader(output)?;
     let json = args.json || output.is_json();
     let mut log = client.monitor(&args.log_level, json).await.map_err(|error| match error {
         Error::Api { status: 400, message } => {

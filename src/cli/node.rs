@@ -17,7 +17,7 @@ pub struct Info {
 }
 
 pub(super) async fn info(args: Info, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let status = args.common.client(output)?.status().await?;
+    let status = args.common.reader(output)?.status().await?;
     if output.is_json() {
         output.json(&status.all)?;
         return Ok(Exit::Done);
@@ -61,7 +61,7 @@ pub struct Metrics {
 }
 
 pub(super) async fn metrics(args: Metrics, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let text = args.common.client(output)?.metrics().await?;
+    let text = args.common.reader(output)?.metrics().await?;
     if output.is_json() {
         output.note(
             "metrics are always in the Prometheus text format; `shoal info --format json` has the counters",

@@ -36,7 +36,7 @@ struct RttRow {
 }
 
 pub(super) async fn rtt(args: Rtt, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = args.common.client(output)?;
+    let client = args.common.reader(output)?;
     // With one name, print "this node to that node".
     let (a, b) = match args.other.as_str() {
         "_agent" => (args.other, args.node),

@@ -209,7 +209,7 @@ pub(super) async fn status(args: StatusFlags, output: &mut Output<'_>) -> Result
     if args.ready {
         return expect_ready(&args.common.client(output)?).await;
     }
-    let summary = AgentSummary::fetch(&args.common.client(output)?).await?;
+    let summary = AgentSummary::fetch(&args.common.reader(output)?).await?;
     if output.is_json() {
         output.json(&summary)?;
     } else {

@@ -120,7 +120,7 @@ async fn is_open(client: &Client, pid: Pid, instance: &Instance) -> bool {
 }
 
 pub(super) async fn wait(args: Wait, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = args.common.client(output)?;
+    let client = args.common.reader(output)?;
     // Some platforms cannot represent later instants.
     let deadline = Instant::now() + args.timeout.min(Duration::from_secs(365 * 24 * 3_600));
     let mut why = Ok("the agent does not respond".to_owned());

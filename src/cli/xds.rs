@@ -29,7 +29,7 @@ pub struct Bootstrap {
 
 pub(super) fn xds(command: &Xds, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
     let Xds::Bootstrap(args) = command;
-    let server = match args.common.client(output)?.address() {
+    let server = match args.common.reader(output)?.address() {
         Address::Unix(path) => format!("unix:{}", std::path::absolute(path)?.display()),
         Address::Tcp { host, port, .. } => crate::client::Endpoint::join(host, *port),
     };

@@ -55,13 +55,14 @@ impl From<Error> for CliFailure {
         };
         let hint = match &error {
             Error::NoAgent { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
-                "\nthis user may not open the socket: run this as the agent's user, or set socket_group and socket_mode in the \
+                "\nthis user may not open the socket: use sudo, or join the socket's group (shoal, if packaged); see socket_group \
+                 and socket_mode in the \
                  agent's configuration"
             }
             Error::NoAgent { path, .. } if is_host_and_port(path) => {
                 "\nthis was taken as the path of a socket; for TCP, write --socket tcp://HOST:PORT"
             }
-            Error::Api { status: 403, message } if message.contains("token") => {
+            Error::Api { status: 403, message } if message.contains("expected the token") => {
                 "\nthis command sends the token from the environment variable SHOAL_HTTP_TOKEN"
             }
             Error::NoAgent { .. } => {
@@ -71,7 +72,7 @@ impl From<Error> for CliFailure {
             _ => "",
         };
         let elsewhere = match &error {
-            Error::NoAgent { path, source } if source.kind() == io::ErrorKind::NotFound => {
+            Error::NoAgent { path, source } if source.kind() != io::ErrorKind::PermissionDenied => {
                 agent_of_root(Path::new(path), &default_socket_path())
             }
             _ => String::new(),
@@ -91,7 +92,10 @@ fn agent_of_root(path: &Path, own: &Path) -> String {
     if path != own || path == of_root {
         return String::new();
     }
-    format!("\nif root started the agent, its socket is {}: run this command with sudo", of_root.display())
+    format!(
+        "\nthe socket of the system's agent is {0}: run this command with sudo, or with --socket {0}",
+        of_root.display()
+    )
 }
 
 #[cfg(test)]

@@ -7,9 +7,11 @@
 use crate::edge::disk::NO_WAITING;
 use crate::model::read_text;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use nix::unistd::{Uid, User};
 use std::fs::{File, Metadata, OpenOptions};
 use std::io::{self, ErrorKind, Read};
 use std::os::fd::AsFd as _;
+use std::os::unix::fs::MetadataExt as _;
 use std::os::unix::fs::{FileTypeExt as _, OpenOptionsExt as _};
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -21,7 +23,33 @@ const PIPE_PATIENCE: Duration = Duration::from_secs(5);
 /// Reads a text file of at most `bytes_max` bytes that the user has named. It may be a pipe, as in
 /// `--key-file <(decrypt keys)`.
 pub(crate) fn read_input(path: &Path, bytes_max: usize) -> io::Result<(Metadata, String)> {
-    read_within(path, bytes_max, PIPE_PATIENCE)
+    read_within(path, bytes_max, PIPE_PATIENCE).map_err(|error| match error.kind() {
+        ErrorKind::PermissionDenied => {
+            io::Error::new(error.kind(), format!("{error}{}", explain_denial(path).unwrap_or_default()))
+        }
+        _ => error,
+    })
+}
+
+/// Names the file or directory that keeps this process from reading `path`, its owner, and the remedy.
+fn explain_denial(path: &Path) -> Option<String> {
+    let user_name =
+        |uid: Uid| User::from_uid(uid).ok().flatten().map_or_else(|| uid.to_string(), |user| user.name);
+    // Everything inside a closed directory is invisible, so the first visible part is the obstacle.
+    let (obstacle, about) =
+        path.ancestors().find_map(|part| Some((part.display(), part.metadata().ok()?)))?;
+    let (owner, user) = (user_name(Uid::from_raw(about.uid())), user_name(Uid::effective()));
+    let remedy = if about.is_dir() {
+        format!("move the file to a directory that {user} can enter")
+    } else if owner == user {
+        format!("run `chmod 0600 {obstacle}`")
+    } else {
+        format!("if the agent runs as {user}, run `chown {user} {obstacle}` as root")
+    };
+    Some(format!(
+        ": {obstacle} belongs to {owner} and has mode {:04o}, but this process runs as {user}; {remedy}",
+        about.mode() & 0o7777
+    ))
 }
 
 static HAS_READ_A_PIPE: AtomicBool = AtomicBool::new(false);
@@ -159,5 +187,16 @@ mod tests {
     fn rejects_an_endless_file() {
         let error = read_within(Path::new("/dev/zero"), 100, SOON).expect_err("no end").to_string();
         assert_eq!(error, "it is larger than 100 bytes");
+    }
+
+    #[test]
+    fn denial_names_the_obstacle_with_its_owner_and_a_remedy() {
+        let file = tempfile::NamedTempFile::new().unwrap();
+        let text = explain_denial(file.path()).unwrap();
+        assert!(
+            text.contains("belongs to") && text.ends_with(&format!("`chmod 0600 {}`", file.path().display())),
+            "{text}"
+        );
+        assert!(explain_denial(Path::new("/invisible/keys")).unwrap().starts_with(": / belongs to"));
     }
 }

@@ -405,3 +405,15 @@ fn runs_checks_and_shows_their_results() {
     let passing = || agent.get("/v1/agent/checks").json()["http"]["Status"] == "passing";
     assert!(poll(PATIENCE, || passing().then_some(())).is_some(), "{}", agent.log());
 }
+
+#[test]
+fn printed_join_command_works_when_pasted() {
+    let place = Place::new();
+    let first = place.start("first", &[]);
+    let words = first.printed.last().unwrap().split_whitespace().skip(2);
+    let quiet = std::process::Stdio::null;
+    let _second = crate::support::terminal::Running::start(
+        crate::support::shoal().args(words).stdout(quiet()).stderr(quiet()),
+    );
+    first.get_until("/v1/shoal/status", |status| status["members"]["alive"] == 2);
+}

@@ -5,7 +5,7 @@
 //! shells treat quotes and comments in environment files differently. Therefore quotes around a value are
 //! removed, and a comment in a value causes a warning.
 
-use super::raw::{Origin, RawConfig, known, near_matches};
+use super::raw::{Origin, RawConfig, known};
 use super::{ConfigFault, templates};
 use crate::agent::args::AgentArgs;
 use crate::model::unquoted;
@@ -77,8 +77,7 @@ pub(super) fn add(raw: &mut RawConfig, args: &AgentArgs) -> Result<(), ConfigFau
             let value = if text.starts_with(['{', '[']) { parsed() } else { None };
             raw.set(key, value.unwrap_or_else(|| text.into()), origin);
         } else if !["config", "config_dir"].contains(&key.as_str()) && !OTHERS.contains(&key.as_str()) {
-            let near = near_matches(&key);
-            let hint = near.first().map(|key| format!(" (did you mean {PREFIX}{}?)", key.to_uppercase()));
+            let hint = super::hints::for_variable(&key).map(|hint| format!(" ({hint})"));
             unknown.push(format!("{name}{}", hint.unwrap_or_default()));
         }
     }
@@ -184,7 +183,7 @@ mod tests {
         let config = load(&[("SHOAL_PORT", "tcp://10.96.0.9:8500"), ("SHOAL_KEYFILE", "/etc/shoal/keys")]);
         let remarks: Vec<String> = config.expect("valid").remarks().iter().map(ToString::to_string).collect();
         let expected = "ignored unknown environment variables: SHOAL_KEYFILE (did you mean SHOAL_KEY_FILE?), \
-                    SHOAL_PORT";
+                    SHOAL_PORT (use SHOAL_BIND=ADDR:PORT for gossip; http and dns have their own)";
         assert_eq!(remarks, [expected]);
     }
 

@@ -13,6 +13,8 @@ use std::path::{Path, PathBuf};
 pub(in crate::agent) struct JoinCommand {
     /// The value of `--bind` if other hosts can use the same one, and whether it is an interface.
     bind: Option<(String, bool)>,
+    /// The name and the socket for another agent on this host.
+    neighbour: (String, PathBuf),
     cluster: String,
     profile: Profile,
     key_file: Option<PathBuf>,
@@ -32,8 +34,11 @@ impl JoinCommand {
             }
         };
         let kept = config.data_dir.as_deref().is_some_and(DataDir::has_keyring);
+        let name = next_name(config.node.as_str());
+        let socket = config.socket.with_file_name(format!("{name}.sock"));
         Self {
             bind,
+            neighbour: (name, socket),
             cluster: config.cluster.clone(),
             profile: config.profile,
             key_file: config.key_file.clone(),
@@ -46,9 +51,10 @@ impl JoinCommand {
     pub(in crate::agent) fn for_agent_at(&self, addr: SocketAddr) -> String {
         let shared = self.shared(!addr.ip().is_loopback());
         if addr.ip().is_loopback() {
-            // The other agent must run on this host, so it needs its own name, port, socket and directory.
+            // The other agent must run on this host, so it needs its own name, port and socket.
+            let (name, socket) = (&self.neighbour.0, shell_word(&self.neighbour.1));
             return format!(
-                "shoal agent --join {addr} --node NAME --bind 127.0.0.1:0 --socket PATH --data-dir DIR{shared}"
+                "shoal agent --join {addr} --node {name} --bind 127.0.0.1:0 --socket {socket} --no-persist{shared}"
             );
         }
         let bind = match &self.bind {
@@ -110,6 +116,12 @@ impl JoinCommand {
     }
 }
 
+/// `node-2`, and for that agent `node-3`. The host's name could make the socket's path too long.
+fn next_name(own: &str) -> String {
+    let number: u32 = own.strip_prefix("node-").and_then(|number| number.parse().ok()).unwrap_or(1);
+    format!("node-{}", u64::from(number) + 1)
+}
+
 /// Returns the absolute path, quoted for a shell if necessary.
 fn shell_word(path: &Path) -> String {
     let path = std::path::absolute(path).unwrap_or_else(|_| path.to_owned());
@@ -157,7 +169,7 @@ mod tests {
         });
         assert_eq!(plain, "shoal agent --join 192.0.2.1:7946 --bind ADDRESS --allow-plaintext");
         let here = line("127.0.0.1:7946", |args| args.cluster = Some("shop".to_owned()));
-        assert!(here.ends_with("--data-dir DIR --cluster shop"), "{here}");
+        assert!(here.ends_with("--no-persist --cluster shop"), "{here}");
     }
 
     #[test]

@@ -11,6 +11,7 @@ mod digests;
 mod dns;
 mod environment;
 mod fault;
+pub(super) mod hints;
 mod https;
 mod join;
 mod join_command;

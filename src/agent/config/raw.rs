@@ -141,7 +141,9 @@ impl RawConfig {
     pub(super) fn fault(&self, key: &str, want: impl Into<String>) -> ConfigFault {
         let value = match self.values.get(key) {
             None => "nothing".to_owned(),
-            Some((value, _)) if key == "http_token_file" && !value.is_str() => "***".to_owned(),
+            Some((value, _)) if key == "tokens" || (key == "http_token_file" && !value.is_str()) => {
+                "***".to_owned()
+            }
             Some((value, _)) => crate::model::without_passwords(&value.to_string()).into_owned(),
         };
         ConfigFault::Value { origin: self.origin(key), key: key.to_owned(), value, want: want.into() }
@@ -488,7 +490,7 @@ impl RawConfig {
     }
 }
 
-fn all_keys() -> impl Iterator<Item = &'static str> {
+pub(super) fn all_keys() -> impl Iterator<Item = &'static str> {
     let parts = [
         KEYS,
         access::KEYS,
@@ -512,14 +514,14 @@ pub(super) fn known(name: &str) -> Option<&'static str> {
 }
 
 fn unknown(origin: Origin, name: &str, value: &toml::Value) -> ConfigFault {
-    let near = near_matches(name);
+    let hint = super::hints::for_key(name);
     let holds_settings = value.as_table().is_some_and(|table| table.keys().any(|key| known(key).is_some()));
-    let want = if holds_settings && !near.iter().any(|key| strsim::levenshtein(key, name) <= 2) {
+    let want = if holds_settings && !all_keys().any(|key| strsim::levenshtein(key, name) <= 2) {
         format!("settings at the top of the file: remove the line [{name}]")
-    } else if near.is_empty() {
-        format!("one of {}, service, check, template", all_keys().collect::<Vec<_>>().join(", "))
+    } else if let Some(hint) = hint {
+        format!("a known key ({hint})")
     } else {
-        format!("a known key (did you mean {}?)", near.join(" or "))
+        format!("one of {}, service, check, template", all_keys().collect::<Vec<_>>().join(", "))
     };
     ConfigFault::UnknownKey { origin, key: name.to_owned(), value: shortened(&value.to_string()), want }
 }
@@ -532,20 +534,6 @@ pub(super) fn shortened(value: &str) -> String {
         value.push_str("...");
     }
     value
-}
-
-/// Returns up to three known keys that are similar to `name`, the most similar first.
-pub(super) fn near_matches(name: &str) -> Vec<&'static str> {
-    let wanted = name.to_ascii_lowercase().replace('-', "_");
-    let mut near: Vec<(usize, &'static str)> = all_keys()
-        .map(|key| {
-            let part = wanted.len() >= 4 && (key.contains(&wanted) || wanted.contains(key));
-            (if part { 1 } else { strsim::levenshtein(&wanted, key) }, key)
-        })
-        .filter(|(distance, key)| *distance <= 1 + key.len() / 4)
-        .collect();
-    near.sort_unstable();
-    near.into_iter().take(3).map(|(_, key)| key).collect()
 }
 
 /// Parses a TOML file.

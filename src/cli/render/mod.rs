@@ -133,7 +133,7 @@ fn pairs(files: &[String]) -> Result<Vec<TemplateFile>, CliFailure> {
 }
 
 pub(super) async fn render(args: Render, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let mut client = args.common.client(output)?;
+    let mut client = args.common.reader(output)?;
     // Handle signals also with --once, so that an interrupted run leaves no temporary file.
     let mut signals = crate::console::signals::signals()
         .map_err(|e| CliFailure::no(format!("cannot receive signals: {e}")))?;

@@ -132,7 +132,7 @@ pub(super) async fn simulate(args: &Simulate, output: &mut Output<'_>) -> Result
         }
         let common =
             args::Common { socket: args.socket.clone(), http_token: None, format: None, quiet: args.quiet };
-        return export::export(&common.client(output)?, args.by.as_deref(), output).await;
+        return export::export(&common.reader(output)?, args.by.as_deref(), output).await;
     }
     output.set(args.format, args.quiet);
     let options = PlanOptions {

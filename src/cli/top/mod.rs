@@ -60,7 +60,7 @@ pub struct Top {
 }
 
 pub(super) async fn top(args: Top, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let client = args.common.client(output)?;
+    let client = args.common.reader(output)?;
     if output.is_json() {
         return Err(CliFailure::usage(
             "--format json: top prints no JSON: expected shoal members, services, checks, info or watch",

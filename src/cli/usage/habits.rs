@@ -138,54 +138,10 @@ pub(super) const PHRASES: &[(&str, &str, &str)] = &[
 pub(super) const FLAGS: &[(&str, &str, &str)] = &[
     (
         AGENT,
-        "retry-join start-join seed seeds peer peers retry-join-wan",
-        "use `--join HOST`, which keeps retrying",
-    ),
-    (AGENT, "zone az availability-zone", "use `--tag zone=NAME`"),
-    (AGENT, "region", "use `--tag region=NAME`"),
-    (AGENT, "rack", "use `--tag rack=NAME`"),
-    (AGENT, "node-meta meta label tags role", "use `--tag K=V`, once for each tag"),
-    (
-        AGENT,
         "dev",
         "omit it: by default the agent runs alone on loopback; `--no-persist` keeps nothing on disk",
     ),
-    (
-        AGENT,
-        "server bootstrap bootstrap-expect",
-        "omit it: there are no servers; give every agent `--join HOST`",
-    ),
-    (
-        AGENT,
-        "encrypt key secret keyring-file gossip-key",
-        "use `--key-file FILE`, because others can read arguments",
-    ),
-    (AGENT, "datacenter dc", "use `--cluster NAME`"),
-    (AGENT, "name node-name hostname id node-id", "use `--node NAME`"),
-    (
-        AGENT,
-        "client http-addr http-port api rpc-addr",
-        "use `--http 127.0.0.1:8500` for the API, and `--dns 127.0.0.1:8600` for DNS",
-    ),
-    (AGENT, "ui", "use `--http 127.0.0.1:8500`, which also serves the dashboard at /ui/"),
-    (AGENT, "dns-port dns-addr", "use `--dns 127.0.0.1:8600`"),
-    (AGENT, "domain", "use `--dns-domain DOMAIN`"),
-    (
-        AGENT,
-        "port listen address addr host iface interface serf-lan-port",
-        "use `--bind ADDR:PORT` for gossip, and `--http ADDR:PORT` for the API",
-    ),
     (AGENT, "config-file c f file", "use `--config FILE`"),
-    (
-        AGENT,
-        "d daemon detach background pid-file",
-        "the agent stays in the foreground: run it under systemd (docs/production.md)",
-    ),
-    (AGENT, "log-file logfile syslog", "the agent logs to standard error: redirect that"),
-    (AGENT, "verbose v vv debug", "use `--log-level debug`"),
-    (AGENT, "quiet q", "use `--log-level error`"),
-    ("agent", "json log-json format", "use `--log-format json`"),
-    (AGENT, "insecure plaintext no-encrypt no-encryption", "use `--allow-plaintext`"),
     (
         "register heartbeat wait resolve services checks watch",
         "name service",
@@ -268,8 +224,8 @@ pub(super) const FLAGS: &[(&str, &str, &str)] = &[
     ("", "force yes y", "omit it: the command does not ask for confirmation"),
 ];
 
-/// `config check` takes the agent's flags.
-const AGENT: &str = "agent config";
+/// `config check` takes the agent's flags. Hints about settings come from the agent itself.
+pub(super) const AGENT: &str = "agent config";
 const REGISTERING: &str = "register heartbeat";
 
 /// What to tell somebody who gives a command one argument too many.

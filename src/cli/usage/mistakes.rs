@@ -1,6 +1,7 @@
 //! Finds out what somebody meant by a command line that clap refuses.
 
-use super::habits::{ARGUMENTS, COMMANDS, FLAGS, PHRASES, lists};
+use super::AgentHint;
+use super::habits::{AGENT, ARGUMENTS, COMMANDS, FLAGS, PHRASES, lists};
 use super::help::{columns, wrapped};
 use super::rewrite::translated;
 use crate::cli::shell::shell_word;
@@ -16,12 +17,18 @@ struct TypedLine<'a> {
     path: &'a [String],
     /// The arguments up to `--`.
     rest: &'a [String],
+    agent_hint: AgentHint,
 }
 
 /// Returns the whole message for a mistake. `None` if clap's own message says what to do.
-pub(super) fn explain(error: &clap::Error, program: &mut Command, words: &[String]) -> Option<String> {
+pub(super) fn explain(
+    error: &clap::Error,
+    program: &mut Command,
+    words: &[String],
+    agent_hint: AgentHint,
+) -> Option<String> {
     program.build();
-    let line = TypedLine::of(program, words);
+    let line = TypedLine::of(program, words, agent_hint);
     let context = |kind| match error.get(kind)? {
         ContextValue::String(text) => Some(text.as_str()),
         _ => None,
@@ -44,21 +51,21 @@ pub(super) fn explain(error: &clap::Error, program: &mut Command, words: &[Strin
         _ => return None,
     };
     let (advice, help) = (wrapped(&advice, columns() - 7, "       "), line.written("--help"));
-    let meant = translated(program, words)
+    let meant = translated(program, words, agent_hint)
         .map(|words| Vec::from_iter(words.iter().map(|word| shell_word(word))).join(" "));
     let meant = meant.map(|line| format!("\n  try: shoal {line}")).unwrap_or_default();
     Some(format!("error: {what}\n\n  tip: {advice}{meant}\n\nFor more information, try '{help}'."))
 }
 
 impl<'a> TypedLine<'a> {
-    fn of(program: &'a Command, words: &'a [String]) -> Self {
+    fn of(program: &'a Command, words: &'a [String], agent_hint: AgentHint) -> Self {
         let words = &words[..words.iter().position(|word| word == "--").unwrap_or(words.len())];
         let (mut command, mut depth) = (program, 0);
         while let Some(inner) = words.get(depth).and_then(|word| command.find_subcommand(word)) {
             (command, depth) = (inner, depth + 1);
         }
         let (path, rest) = words.split_at(depth);
-        Self { program, command, path, rest }
+        Self { program, command, path, rest, agent_hint }
     }
 
     /// The first word of the command; empty if there is none.
@@ -141,16 +148,22 @@ impl<'a> TypedLine<'a> {
         if flags.contains(&name.as_str()) || ["help", "version"].contains(&name.as_str()) {
             return format!("write `--{name}`");
         }
+        let is_agent = lists(AGENT, self.name());
         let applies = |(commands, names, advice): &&(&str, &str, &str)| {
             // General advice is only for commands that have the flag that it names.
             let named = advice.split_once("`--").and_then(|(_, rest)| rest.split([' ', '`']).next());
             let has_named = || named.is_none_or(|named| flags.contains(&named));
-            lists(names, &name) && (lists(commands, self.name()) || (commands.is_empty() && has_named()))
+            lists(names, &name)
+                && (lists(commands, self.name()) || (commands.is_empty() && !is_agent && has_named()))
         };
         if let Some((.., advice)) = FLAGS.iter().find(applies) {
             return (*advice).to_owned();
         }
-        if let Some(near) = similar_flag(&name, &flags) {
+        if is_agent && !flags.is_empty() {
+            if let Some((advice, _)) = (self.agent_hint)(&name, &flags) {
+                return advice;
+            }
+        } else if let Some(near) = similar_flag(&name, &flags) {
             return format!("did you mean `--{near}`?");
         }
         if let Some(inner) = self
@@ -234,6 +247,14 @@ pub(super) fn similar_flag<'a>(name: &str, flags: &[&'a str]) -> Option<&'a str>
         let mut found = flags.iter().copied().filter(|flag| test(flag));
         found.next().filter(|_| found.next().is_none())
     };
+    // A negated flag differs by few letters, and means the opposite.
+    let is_negated = |flag: &str| ["no-", "not-", "non-"].iter().any(|word| flag.starts_with(word));
+    if flags
+        .iter()
+        .any(|flag| (is_negated(name) && name.ends_with(flag)) || (is_negated(flag) && flag.ends_with(name)))
+    {
+        return None;
+    }
     if name.len() == 1 {
         return only(&|flag| flag.starts_with(name))
             .or_else(|| flags.iter().copied().find(|it| lists("port tag", it) && it.starts_with(name)));

@@ -16,10 +16,18 @@ use clap::Parser;
 use std::ffi::OsString;
 use std::io::Write;
 
+/// Explains an unknown flag of the agent, given the flags that exist. Returns the advice, and perhaps a replacement.
+type AgentHint = fn(&str, &[&str]) -> Option<(String, Option<String>)>;
+
 /// Parses `args`, which begin with the program's name. If they name nothing to execute, prints the help or the mistake,
 /// and returns the exit status.
 #[doc(hidden)]
-pub fn parse<P: Parser>(args: &[OsString], out: &mut dyn Write, err: &mut dyn Write) -> Result<P, Exit> {
+pub fn parse<P: Parser>(
+    args: &[OsString],
+    agent_hint: AgentHint,
+    out: &mut dyn Write,
+    err: &mut dyn Write,
+) -> Result<P, Exit> {
     let mut args = args.to_vec();
     if args.len() == 2 && ["version", "-version", "-v"].iter().any(|word| args[1] == *word) {
         args[1] = "--version".into();
@@ -29,7 +37,7 @@ pub fn parse<P: Parser>(args: &[OsString], out: &mut dyn Write, err: &mut dyn Wr
         let mut program = help::fitted(P::command(), help::columns());
         let error = program.try_get_matches_from_mut(&args).err().unwrap_or(plain);
         let words: Vec<String> = args.iter().skip(1).map(|arg| arg.to_string_lossy().into_owned()).collect();
-        let Some(text) = mistakes::explain(&error, &mut program, &words) else {
+        let Some(text) = mistakes::explain(&error, &mut program, &words, agent_hint) else {
             return report_parse_error(&error, out, err);
         };
         let text = without_secrets(&text);

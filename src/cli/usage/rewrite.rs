@@ -3,7 +3,8 @@
 //! A line such as `maint -enable -service=api` has three mistakes, and advice on the first alone could lead to a command
 //! that does something else. A translation is offered only if every word has a place in it and clap accepts the result.
 
-use super::habits::lists;
+use super::AgentHint;
+use super::habits::{AGENT, lists};
 use super::mistakes::similar_flag;
 use crate::console::suggest::nearest;
 use clap::{Arg, Command};
@@ -30,14 +31,9 @@ const COMMANDS: &[(&str, &str, &str)] = &[
 
 /// Commands or nothing for all, flags, and the words that replace them. `{}` stands for the flag's value.
 const FLAGS: &[(&str, &str, &str)] = &[
-    ("agent", "retry-join seed peer", "--join {}"),
-    ("agent", "zone", "--tag zone={}"),
-    ("agent", "region", "--tag region={}"),
-    ("agent", "rack", "--tag rack={}"),
     ("agent", "dev", "--no-persist"),
     ("agent", "server", ""),
     ("agent config", "config-file c f", "--config {}"),
-    ("agent", "name node-name hostname", "--node {}"),
     ("register heartbeat wait resolve services checks watch", "name service", "{}"),
     ("deregister", "id name service", "{}"),
     ("force-leave rtt", "node", "{}"),
@@ -59,7 +55,7 @@ const FLAGS: &[(&str, &str, &str)] = &[
 ];
 
 /// The words that `words` probably mean, if the program accepts them.
-pub(super) fn translated(program: &Command, words: &[String]) -> Option<Vec<String>> {
+pub(super) fn translated(program: &Command, words: &[String], agent_hint: AgentHint) -> Option<Vec<String>> {
     let (own, tail) = words.split_at(words.iter().position(|word| word == "--").unwrap_or(words.len()));
     let (mut line, rest) = command_words(program, own)?;
     let (mut command, mut rest) =
@@ -83,7 +79,7 @@ pub(super) fn translated(program: &Command, words: &[String]) -> Option<Vec<Stri
                 .filter(|kind| lists("service services", kind))?;
             continue;
         }
-        let pattern = replacement(command, &line[0], &name.replace('_', "-"))?;
+        let pattern = replacement(command, &line[0], &name.replace('_', "-"), agent_hint)?;
         let value =
             if pattern.contains("{}") { value.or_else(|| rest.next().map(String::as_str))? } else { "" };
         let values: Vec<&str> = match pattern.as_str() {
@@ -126,7 +122,7 @@ fn command_words<'a>(program: &Command, words: &'a [String]) -> Option<(Vec<Stri
 }
 
 /// The words for a flag of `command`, with `{}` for its value.
-fn replacement(command: &Command, name: &str, flag: &str) -> Option<String> {
+fn replacement(command: &Command, name: &str, flag: &str, agent_hint: AgentHint) -> Option<String> {
     let shown = || command.get_arguments().filter(|arg| !arg.is_hide_set());
     let written = |arg: &Arg| {
         Some(format!("--{}{}", arg.get_long()?, if arg.get_action().takes_values() { " {}" } else { "" }))
@@ -136,18 +132,21 @@ fn replacement(command: &Command, name: &str, flag: &str) -> Option<String> {
             arg.get_long() == Some(flag) || arg.get_short().is_some_and(|it| flag == it.to_string())
         })
     };
-    let habit = || {
-        FLAGS
-            .iter()
-            .find(|(commands, flags, _)| (commands.is_empty() || lists(commands, name)) && lists(flags, flag))
+    if let Some(arg) = named(flag) {
+        return written(arg);
+    }
+    let (is_agent, flags) = (lists(AGENT, name), Vec::from_iter(shown().filter_map(Arg::get_long)));
+    let applies = |(commands, flags, _): &(&str, &str, &str)| {
+        ((commands.is_empty() && !is_agent) || lists(commands, name)) && lists(flags, flag)
     };
-    let has_advice = super::habits::FLAGS
-        .iter()
-        .any(|(commands, flags, _)| (commands.is_empty() || lists(commands, name)) && lists(flags, flag));
-    let similar =
-        || similar_flag(flag, &Vec::from_iter(shown().filter_map(Arg::get_long))).filter(|_| !has_advice);
-    named(flag)
-        .and_then(written)
-        .or_else(|| habit().map(|it| it.2.to_owned()))
-        .or_else(|| written(named(similar()?)?))
+    if let Some((.., words)) = FLAGS.iter().copied().find(applies) {
+        Some(words.to_owned())
+    } else if super::habits::FLAGS.iter().any(applies) {
+        None
+    } else if is_agent {
+        let words = agent_hint(flag, &flags)?.1?;
+        named(&words).map_or(Some(words), written)
+    } else {
+        written(named(similar_flag(flag, &flags)?)?)
+    }
 }
