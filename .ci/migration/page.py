@@ -8,9 +8,9 @@ from pathlib import Path
 TEXT = (Path(__file__).parents[2] / "docs/consul.md").read_text()
 
 
-def blocks(heading: str, languages: str = "sh") -> list[str]:
+def blocks(heading: str, languages: str = "sh", page: str = TEXT) -> list[str]:
     """The commands of the section whose heading begins like this, or its files in these languages."""
-    (section,) = (it for it in TEXT.split("\n## ") if it.startswith(heading))
+    (section,) = (it for it in page.split("\n## ") if it.startswith(heading))
     found = re.findall(r"^```(\w+)[^\n]*\n(.*?)^```", section, re.MULTILINE | re.DOTALL)
     return [text for language, text in found if language in languages.split()]
 
