@@ -52,6 +52,11 @@ impl Common {
             ));
         }
         let client = match std::env::var(TOKEN_VARIABLE) {
+            Ok(token) if token.trim().contains('\n') => {
+                return Err(CliFailure::usage(format!(
+                    "{TOKEN_VARIABLE} has several lines: expected one secret"
+                )));
+            }
             Ok(token) if !token.is_empty() => client.and_then(|c| c.with_token(&token)),
             _ => client,
         };

@@ -3,7 +3,7 @@ use super::args::{self, CheckFlags, Common, Definition};
 use super::place::{AddressArgument, warn_of_dns};
 use super::service_name;
 use super::target::{self, AddressAndPort};
-use crate::client::{Client, Instance, Query, Service};
+use crate::client::{Client, Error, Instance, Query, Service};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::suggest::did_you_mean;
@@ -80,7 +80,7 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
     }
     let bare = checks.is_empty() && args.check_ttl.is_none();
     service = checks.into_iter().fold(service, Service::check);
-    let known = client.local_services().await?.remove(service.instance_id());
+    let known = unless_forbidden(client.local_services().await)?.remove(service.instance_id());
     let registration = client.register(service).await?;
     place.print_notes(&client, registration.id(), &args.name, known.as_ref(), output).await;
     warn_of_dns(&client, &args.name, output).await;
@@ -93,6 +93,14 @@ pub(super) async fn register(args: Register, output: &mut Output<'_>) -> Result<
         output.line(registration.id())?;
     }
     Ok(Exit::Done)
+}
+
+/// A read that only improves a message. A caller may have the right to register without the right to read.
+fn unless_forbidden<T: Default>(read: Result<T, Error>) -> Result<T, Error> {
+    match read {
+        Err(Error::Api { status: 403, .. }) => Ok(T::default()),
+        read => read,
+    }
 }
 
 /// Flags of `shoal deregister`.
@@ -127,7 +135,7 @@ pub(super) fn print_warning(client: &Client, output: &mut Output<'_>) {
 
 /// Explains why this host has no instance `id`, and names similar ones or instances on other hosts.
 pub(super) async fn unknown_instance(client: &Client, id: &str) -> Result<CliFailure, CliFailure> {
-    let services = client.local_services().await?;
+    let services = unless_forbidden(client.local_services().await)?;
     let is_copy = |id: &str| services.get(id).is_some_and(|it| it.meta.contains_key(COPY_MARK));
     if is_copy(id) || is_copy(&format!("consul:{id}")) {
         return Ok(CliFailure::no(format!(
@@ -143,7 +151,7 @@ pub(super) async fn unknown_instance(client: &Client, id: &str) -> Result<CliFai
             named.join(", ")
         )));
     }
-    let elsewhere = elsewhere(client, id).await?;
+    let elsewhere = elsewhere(client, id).await.unwrap_or_default();
     if !elsewhere.is_empty() {
         let places: Vec<String> = elsewhere
             .iter()

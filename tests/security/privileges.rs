@@ -78,6 +78,16 @@ fn token_rotates_with_an_overlap_and_is_recorded_by_its_name_alone() {
         assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
         assert_eq!([OLD, NEW, ""].map(register), statuses);
     }
+    let socket = format!("tcp://{}", address(&agent, "http"));
+    for line in [&["register", "web-2", "80"][..], &["deregister", "web-2"]] {
+        let done = crate::support::shoal()
+            .args(line)
+            .args(["--socket", &socket])
+            .env("SHOAL_HTTP_TOKEN", NEW)
+            .output()
+            .unwrap();
+        assert!(done.status.success(), "without the right to read: {done:?}");
+    }
     let history =
         agent.get_until("/v1/shoal/history", |events| events.to_string().contains("token ci from 127.0.0.1"));
     let log = poll(PATIENCE, || Some(agent.log()).filter(|log| log.contains("token=\"ci\"")))

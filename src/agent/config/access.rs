@@ -318,6 +318,12 @@ struct At<'a> {
 impl At<'_> {
     fn fault(&self, value: &toml::Value, want: String) -> ConfigFault {
         let origin = self.origin.clone();
+        // A line that was added at the end of a file belongs to the last table.
+        let want =
+            match self.key.rsplit('.').next().and_then(|name| super::raw::known(name.trim_matches('"'))) {
+                Some(setting) => format!("{want}; the setting {setting} belongs above all tables"),
+                None => want,
+            };
         ConfigFault::Value { origin, key: self.key.to_owned(), value: value.to_string(), want }
     }
 

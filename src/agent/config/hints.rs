@@ -26,7 +26,12 @@ const SYNONYMS: &[(&str, &str, &str)] = &[
 const HABITS: &[(&str, &str, &str, &str)] = &[
     ("node_meta meta label tags role", "tag", "K=V", " for the tags of this node"),
     ("encrypt key secret keyring_file gossip_key", "key_file", "FILE", ", with the key in that file"),
-    ("token http_token auth_token password", "http_token_file", "FILE", ", with the token in that file"),
+    (
+        "token http_token auth_token password",
+        "http_token_file",
+        "FILE",
+        " for one token with all rights, or the table [tokens] for limited ones",
+    ),
     ("client client_addr http_addr http_port api rpc_addr", "http", "127.0.0.1:8500", " for the API"),
     ("ui ui_config dashboard", "http", "127.0.0.1:8500", ", which also serves the dashboard at /ui/"),
     (

@@ -10,7 +10,7 @@ use std::path::{Path, PathBuf};
 const KEY: &str = "tokens";
 const TABLE_WANT: &str =
     r#"a table of names, each with the path of a file, such as monitor = "/etc/shoal/monitor.token""#;
-const FILE_WANT: &str = "a file that others cannot read (chmod 0600), with a secret of 16 to 512 visible ASCII characters on each line";
+const FILE_WANT: &str = "a file with a secret of 16 to 512 visible ASCII characters on each line";
 /// Each request over TCP is compared with all secrets.
 const SECRETS_MAX: usize = 256;
 
@@ -33,8 +33,10 @@ impl TokenConfig {
                 want: want.to_owned(),
             };
             let name = TokenName::new(name).ok_or_else(|| fault(TokenName::WANT))?;
+            let path = path.filter(|path| path.exists() || super::raw::known(name.as_str()).is_none());
             let path = path.ok_or_else(|| fault("the path of a file; settings belong above all tables"))?;
-            let text = read_secrets(&key, path)?.ok_or_else(|| fault(FILE_WANT))?;
+            let text = read_secrets(&key, path)?
+                .ok_or_else(|| fault("a file that others cannot read (chmod 0600)"))?;
             let lines: Vec<&str> = text
                 .lines()
                 .map(str::trim)

@@ -68,7 +68,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ),
     (
         "acl token login logout policy",
-        "Shoal has no ACL system; [access] in the agent's configuration grants rights (docs/configuration.md)",
+        "`shoal keygen FILE` creates a secret for [tokens] in the agent's configuration, and [access] grants rights (docs/configuration.md)",
     ),
     (
         "connect intention mesh envoy proxy",
@@ -215,7 +215,7 @@ pub(super) const FLAGS: &[(&str, &str, &str)] = &[
     ("", "json o output", "use `--format json`"),
     (
         "",
-        "http-addr addr address host server agent url endpoint rpc-addr H s",
+        "http http-addr addr address host server agent url endpoint rpc-addr H s",
         "use `--socket PATH` or `--socket tcp://HOST:PORT`",
     ),
     ("", "datacenter dc", "use `--cluster NAME`"),
