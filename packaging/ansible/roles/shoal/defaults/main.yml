@@ -1,0 +1,45 @@
+---
+# Required:
+#
+# shoal_package  A .deb or .rpm file: a path on the control node, or a URL that the hosts download.
+# shoal_key      The cluster's key, from `shoal keygen`. After changing it, run rotate-key.yml.
+# shoal_join     A list with the addresses of about three members, the same on all hosts.
+
+# For a URL: "sha256:DIGEST", or "sha256:URL" of a release's SHA256SUMS. Packages are not signed, so set it.
+# Without a checksum, each run downloads the package again to compare it.
+shoal_package_checksum: ""
+
+# The gossip address: `private`, an interface, a network or an IP address.
+shoal_bind: private
+
+# The agent's DNS listener, to which the host's resolver forwards.
+shoal_dns_address: 127.0.0.1
+shoal_dns_port: 8600
+
+# The resolver to configure: systemd-resolved, dnsmasq, unbound or none. `auto` takes the first of these that is running.
+# The role never installs a resolver, because that would change how the host resolves all other names.
+shoal_resolver: auto
+
+# Any other settings of docs/configuration.md. They appear in diffs.
+#
+#   shoal_settings:
+#     http: 127.0.0.1:8500
+#     tag: { zone: a }
+#     access: { read: ["*", "token:dashboard"] }
+shoal_settings: {}
+
+# Service definitions (docs/services.md) by ID. `name` defaults to the ID. A service that you remove here is deregistered.
+# Diffs omit the definitions, because checks can contain credentials.
+shoal_services: {}
+
+# Named tokens for `access`. Each is a secret, or a list of secrets that overlap during a rotation.
+#
+#   shoal_tokens:
+#     dashboard: "{{ vault_dashboard_token }}"
+shoal_tokens: {}
+
+# The contents of other secret files by name, such as a TLS key. Settings refer to them as /etc/shoal/ansible/NAME.
+shoal_secret_files: {}
+
+# Seconds to wait for an agent to be ready, or for a step of a key rotation to reach all members.
+shoal_timeout: 60

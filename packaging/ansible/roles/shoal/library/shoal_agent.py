@@ -1,0 +1,127 @@
+#!/usr/bin/python
+"""Controls the host's agent. `state` is one of:
+
+inspected  Fails if the host cannot take `key` or `resolver`. Returns whether the agent is `in_service`, whether it has
+           changes `pending`, and the running `resolver`. Changes nothing.
+current    Makes the agent run the installed binary and the files on disk, by a reload if that suffices.
+ready      Waits up to `timeout` seconds until the agent has the catalog and no member is restarting.
+"""
+
+from __future__ import annotations
+
+from typing import Any
+
+from ansible.module_utils import basic, shoal  # type: ignore[import-not-found]
+
+RESOLVERS = ["systemd-resolved", "dnsmasq", "unbound"]
+
+
+def unit_is(module: Any, state: str, unit: str) -> bool:
+    """Whether a unit is active, or enabled."""
+    return bool(module.run_command(["systemctl", f"is-{state}", unit])[0] == 0)
+
+
+def running_resolver(module: Any) -> str | None:
+    """The unit of the resolver to configure."""
+    wanted = module.params["resolver"]
+    if wanted == "none":
+        return None
+    candidates = RESOLVERS if wanted == "auto" else [wanted]
+    running = [unit for unit in candidates if unit_is(module, "active", unit)]
+    if not running:
+        module.fail_json(
+            msg=f"expected {' or '.join(candidates)} to be running: start one, or set shoal_resolver to none"
+        )
+    return running[0]
+
+
+def inspect(module: Any, agent: Any) -> dict[str, Any]:
+    """Implements the state `inspected`."""
+    key = shoal.key_id(module)
+    found = {"resolver": running_resolver(module), "in_service": False, "pending": True, "changed": True}
+    status = agent.status()
+    if status is None:
+        return found
+    if status["key"] is None:
+        if status["members"] > 1:
+            module.fail_json(
+                msg="the cluster is not encrypted: turn encryption on first, as docs/transitions.md describes"
+            )
+        return found
+    if agent.run("status", "--ready", check=False)[0] != 0:
+        return found
+    if key not in [entry["id"] for entry in agent.query("keyring", "list")]:
+        module.fail_json(
+            msg=f"shoal_key is key {key}, but the agent uses {status['key']}: run rotate-key.yml to change the "
+            "cluster's key. If this host has missed a rotation, stop its agent and run site.yml again"
+        )
+    forecast = agent.forecast()
+    is_stale = bool(forecast.get("needs_reload") or forecast.get("needs_restart")) or shoal.PENDING.exists()
+    pending = is_stale or agent.is_outdated() or not unit_is(module, "enabled", "shoal")
+    return {**found, "in_service": True, "pending": pending, "changed": pending}
+
+
+def try_reload(module: Any, agent: Any) -> bool:
+    """Returns whether a reload has applied all changes."""
+    if agent.status() is None or agent.is_outdated():
+        return False
+    forecast = agent.forecast()
+    if forecast.get("failure"):
+        module.fail_json(msg=f"the agent would not start again: {forecast['failure']}")
+    if forecast.get("needs_restart"):
+        return False
+    # An agent without a forecast reports this only after a reload.
+    return "need a restart" not in agent.run("reload")[2]
+
+
+def make_current(module: Any, agent: Any) -> dict[str, Any]:
+    """Implements the state `current`."""
+    if module.check_mode:
+        return {"changed": True}
+    if not unit_is(module, "enabled", "shoal"):
+        shoal.output(module, "systemctl", "enable", "shoal")
+    reloaded = try_reload(module, agent)
+    if not reloaded:
+        # systemd before version 244 restarts with SIGTERM, which would make the agent leave the cluster.
+        if int(shoal.output(module, "systemctl", "--version").split()[1]) < 244 and agent.status() is not None:
+            agent.run("stop")
+        if module.run_command(["systemctl", "restart", "shoal"])[0] != 0:
+            log = shoal.output(module, "journalctl", "--unit=shoal", "--lines=10", "--output=cat")
+            module.fail_json(msg="the agent does not start", log=log.splitlines())
+    if shoal.PENDING.exists():
+        shoal.PENDING.unlink()
+    return {"changed": True, "msg": "reloaded" if reloaded else "restarted"}
+
+
+def wait_until_ready(module: Any, agent: Any) -> dict[str, Any]:
+    """Implements the state `ready`."""
+
+    def obstacle() -> str | None:
+        code, _, error = agent.run("status", "--ready", check=False)
+        if code != 0:
+            return f"the agent is not ready: run `shoal doctor` on this host. {error}".strip()
+        restarting = [member["name"] for member in agent.query("members") if member["restarting"]]
+        return f"these members are still restarting: {', '.join(restarting)}" if restarting else None
+
+    if not shoal.BINARY.exists():
+        module.fail_json(msg="Shoal is not installed: run site.yml first")
+    shoal.wait(module, obstacle)
+    status = agent.query("status")
+    return {"cluster": status["cluster"], "version": status["version"]}
+
+
+def main() -> None:
+    """Runs the module."""
+    states = {"inspected": inspect, "current": make_current, "ready": wait_until_ready}
+    arguments = {
+        "state": {"choices": list(states), "required": True},
+        "key": {"no_log": True},
+        "resolver": {"default": "none"},
+        "timeout": {"type": "int", "default": 60},
+    }
+    module = basic.AnsibleModule(arguments, supports_check_mode=True)
+    module.exit_json(**states[module.params["state"]](module, shoal.LocalAgent(module)))
+
+
+if __name__ == "__main__":
+    main()

@@ -1,0 +1,170 @@
+#!/usr/bin/python
+"""Replaces the role's files in /etc/shoal as a set, and returns the `files` that change.
+
+The `validate` option of `template` sees one file, but settings, secrets and definitions are valid only together. So the
+binary of `package` checks a copy of the whole directory first, as the agent's user.
+
+`services` is JSON in base64. If it were a secret dictionary, Ansible would mask every name and port in error messages.
+"""
+
+from __future__ import annotations
+
+import base64
+import json
+import re
+import shutil
+import tempfile
+from pathlib import Path
+from typing import Any
+
+from ansible.module_utils import basic, shoal  # type: ignore[import-not-found]
+
+SETTINGS_FILE = shoal.CONFIG_DIR / "site.toml"
+SECRETS_DIR = shoal.CONFIG_DIR / "ansible"
+
+
+def toml_pairs(table: dict[str, Any]) -> list[str]:
+    """The entries of a table. TOML has no null, so such entries stay unset."""
+    return [
+        f"{key if re.fullmatch('[A-Za-z0-9_-]+', key) else toml_value(key)} = {toml_value(value)}"
+        for key, value in sorted(table.items())
+        if value is not None
+    ]
+
+
+def toml_value(value: Any) -> str:
+    """A value on one line."""
+    if isinstance(value, dict):
+        return "{ " + ", ".join(toml_pairs(value)) + " }"
+    if isinstance(value, list):
+        return "[" + ", ".join(map(toml_value, value)) + "]"
+    return json.dumps(value, ensure_ascii=False)
+
+
+def wanted_files(module: Any) -> dict[Path, bytes]:
+    """The contents of all managed files."""
+    params = module.params
+    services = json.loads(base64.b64decode(params["services"]))
+    for name in [*services, *params["tokens"], *params["secret_files"]]:
+        if not re.fullmatch(r"\w[\w.:@-]*", name):
+            module.fail_json(msg=f"{name!r}: expected a name of letters, digits and _.:@-, because it names a file")
+    settings = {**params["settings"], "key_file": str(shoal.KEY_FILE)}
+    files = {SECRETS_DIR / name: str(text) for name, text in params["secret_files"].items()}
+    files[shoal.KEY_FILE] = params["key"].strip() + "\n"
+    for name, value in params["tokens"].items():
+        path = SECRETS_DIR / f"{name}.token"
+        secrets = value if isinstance(value, list) else [value]
+        files[path] = "".join(str(secret).strip() + "\n" for secret in secrets)
+        settings["tokens"] = {**settings.get("tokens", {}), name: str(path)}
+    for name, fields in services.items():
+        if not isinstance(fields, dict):
+            module.fail_json(msg=f"shoal_services.{name}: expected a definition, such as {{port: 8080}}")
+        given = {field.lower() for field in fields}
+        service = {**{field: name for field in ("id", "name") if field not in given}, **fields}
+        text = json.dumps({"service": service}, indent=2, sort_keys=True)
+        files[shoal.CONFIG_DIR / f"ansible-service-{name}.json"] = text + "\n"
+    files[SETTINGS_FILE] = "\n".join(["# Managed by Ansible.", *toml_pairs(settings), ""])
+    return {path: text.encode() for path, text in files.items()}
+
+
+def stage(copy: Path, wanted: dict[Path, bytes], stale: list[Path]) -> None:
+    """Builds the future directory in `copy`. Other people's files are linked, so their permissions still apply."""
+    (copy / SECRETS_DIR.name).mkdir(parents=True)
+    for path in shoal.CONFIG_DIR.glob("*"):
+        if path not in [*wanted, *stale, SECRETS_DIR]:
+            (copy / path.name).symlink_to(path)
+    for path, content in wanted.items():
+        for managed in (shoal.KEY_FILE, SECRETS_DIR):
+            content = content.replace(b'"' + bytes(managed), b'"' + bytes(copy / managed.name))
+        staged = copy / path.relative_to(shoal.CONFIG_DIR)
+        staged.touch(mode=0o600)
+        staged.write_bytes(content)
+
+
+def validate(module: Any, package: Any, wanted: dict[Path, bytes], stale: list[Path]) -> None:
+    """Fails the module unless `shoal config check` accepts the future directory."""
+    # Hardened hosts cannot run a binary in /tmp.
+    with tempfile.TemporaryDirectory(dir=shoal.CACHE) as name:
+        directory = Path(name)
+        copy = directory / "config"
+        stage(copy, wanted, stale)
+        binary = shoal.BINARY if package.is_installed else package.unpack_binary(directory)
+        command = [str(binary), "config", "check", "--config-dir", str(copy), "--data-dir", "/var/lib/shoal"]
+        if package.installed_version is not None:
+            for path in [
+                copy,
+                copy / SECRETS_DIR.name,
+                *(copy / file.relative_to(shoal.CONFIG_DIR) for file in wanted),
+            ]:
+                shutil.chown(path, "shoal", "shoal")
+            directory.chmod(0o711)
+            command = [module.get_bin_path("runuser", required=True), "-u", "shoal", "--", *command]
+        code, _, error = module.run_command(command, cwd="/", environ_update=shoal.unit_environment())
+    error = error.replace(str(copy), str(shoal.CONFIG_DIR)).strip()
+    if code != 0:
+        module.fail_json(msg=f"the configuration is invalid, and was not written: {error}")
+    if error:
+        module.warn(error)
+
+
+def write(module: Any, package: Any, before: dict[Path, bytes | None], wanted: dict[Path, bytes]) -> None:
+    """Changes the files in `before`, and restores them if the agent predicts that it would not start again."""
+    agent = shoal.LocalAgent(module)
+    can_predict = package.is_installed and agent.status() is not None and not agent.is_outdated()
+    was_pending = shoal.PENDING.exists()
+    shoal.PENDING.touch()
+    for path in before:
+        shoal.replace_file(path, wanted.get(path))
+    # Only the agent can see that a port is taken, or that its sandbox hides a file.
+    failure = agent.forecast().get("failure") if can_predict else None
+    if failure:
+        for path, content in before.items():
+            shoal.replace_file(path, content)
+        if not was_pending:
+            shoal.PENDING.unlink()
+        module.fail_json(msg=f"the agent would not start with this configuration, so it was reverted: {failure}")
+
+
+def describe(path: Path, before: bytes | None, after: bytes | None) -> dict[str, str]:
+    """The diff of a file. Only the settings are shown."""
+    if path != SETTINGS_FILE:
+        before = before and b"(old file, not shown)\n"
+        after = after and b"(new file, not shown)\n"
+    return {
+        "before_header": str(path),
+        "after_header": str(path),
+        "before": (before or b"").decode(errors="replace"),
+        "after": (after or b"").decode(),
+    }
+
+
+def main() -> None:
+    """Runs the module."""
+    arguments = {
+        "settings": {"type": "dict", "required": True},
+        "key": {"required": True, "no_log": True},
+        "services": {"required": True, "no_log": True},
+        "tokens": {"type": "dict", "default": {}, "no_log": True},
+        "secret_files": {"type": "dict", "default": {}, "no_log": True},
+        "package": {"type": "path"},
+    }
+    module = basic.AnsibleModule(arguments, supports_check_mode=True)
+    wanted = wanted_files(module)
+    existing = [*shoal.CONFIG_DIR.glob("ansible-service-*.json"), *SECRETS_DIR.glob("*")]
+    stale = [path for path in existing if path not in wanted]
+    # In this order, the settings never refer to a missing secret.
+    changing = [path for path, content in wanted.items() if not shoal.is_current(path, content)] + stale
+    before = {path: path.read_bytes() if path.exists() else None for path in changing}
+    if module.params["package"] is None:
+        module.warn("the configuration was not validated, because check mode does not transfer the package")
+    else:
+        package = shoal.PackageFile(module, module.params["package"])
+        validate(module, package, wanted, stale)
+        if changing and not module.check_mode:
+            write(module, package, before, wanted)
+    diff = [describe(path, content, wanted.get(path)) for path, content in before.items()]
+    module.exit_json(changed=bool(changing), files=[str(path) for path in changing], diff=diff)
+
+
+if __name__ == "__main__":
+    main()

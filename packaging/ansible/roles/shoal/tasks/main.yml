@@ -1,0 +1,25 @@
+---
+- name: Set up the agents, and stop at the first failure
+  any_errors_fatal: true
+  block:
+    - name: Validate on all hosts before changing any
+      ansible.builtin.import_tasks: plan.yml
+
+    # The agents of a new cluster wait for each other. A host that an earlier run has broken stops this run here.
+    - name: Set up the agents that are not in service, all at once
+      ansible.builtin.include_tasks: apply.yml
+      when: not ansible_check_mode and not shoal_found.in_service
+
+    # A role cannot set `serial`, and `throttle` covers only one task. Includes with different items run one after another.
+    - name: Change the agents that are in service, one at a time
+      ansible.builtin.include_tasks: apply.yml
+      loop: ["{{ inventory_hostname }}"]
+      loop_control:
+        loop_var: shoal_turn
+      when:
+        - not ansible_check_mode and shoal_found.in_service
+        - shoal_found.pending or shoal_package_plan is changed or shoal_config_plan is changed
+
+    - name: Forward the domain from the host's resolver
+      ansible.builtin.include_tasks: resolver.yml
+      when: shoal_resolver != 'none'
