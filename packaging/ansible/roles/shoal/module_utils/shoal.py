@@ -10,6 +10,7 @@ import os
 import shlex
 import shutil
 import socket
+import subprocess
 import tempfile
 import time
 from collections.abc import Callable
@@ -171,7 +172,9 @@ class PackageFile:
             output(self.module, "dpkg-deb", "--extract", self.path, directory / "package")
             return directory / "package/usr/bin/shoal"
         binary = directory / "shoal"
-        binary.write_bytes(cpio_member(output(self.module, "rpm2cpio", self.path, encoding=None), b"./usr/bin/shoal"))
+        # `run_command` collects output in quadratic time, which takes minutes at this size.
+        archive = subprocess.check_output(["rpm2cpio", self.path])
+        binary.write_bytes(cpio_member(archive, b"./usr/bin/shoal"))
         binary.chmod(0o755)
         return binary
 
