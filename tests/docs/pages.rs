@@ -207,7 +207,7 @@ fn blocks(text: &str) -> Vec<Block> {
         let language = words.next().unwrap_or_default();
         if adjacent
             && language == "text"
-            && let Some(last) = blocks.last_mut().filter(|b| b.is_run())
+            && let Some(last) = blocks.last_mut().filter(|b| b.is_run() || b.has("until"))
         {
             last.prints = Some(inside);
             adjacent = false;
