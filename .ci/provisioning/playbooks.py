@@ -212,9 +212,12 @@ def reloads(fleet: Fleet) -> None:
 
 def rejects_mistakes(fleet: Fleet) -> None:
     """An invalid definition or a port that is taken changes no host."""
+    first = fleet.hosts[0]
+    first.run("systemd-run python3 -m http.server --directory /srv 9000")
+    wait_until("the port is taken", lambda: first.succeeds("curl http://127.0.0.1:9000/"))
     with fleet.unchanged():
         fleet.play("site.yml", fails_with="configuration is invalid", shoal_services={"db": {"port": 70000}})
-        fleet.play("site.yml", fails_with="was reverted", shoal_settings=fleet.settings | {"metrics": "private:22"})
+        fleet.play("site.yml", fails_with="was reverted", shoal_settings=fleet.settings | {"metrics": "private:9000"})
         assert fleet.play("site.yml --check") == 0
 
 
