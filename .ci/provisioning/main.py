@@ -21,6 +21,7 @@ def keep_running(work: Path) -> None:
     enter = work / "enter"
     enter.write_text(
         f"#!/bin/sh\nexport PATH={shlex.quote(os.environ['PATH'])} ANSIBLE_HOME={work}/ansible LC_ALL=C.UTF-8\n"
+        f"export ANSIBLE_SSH_CONTROL_PATH_DIR={work}/ssh\n"
         f'exec nsenter --target {os.getpid()} --net --mount --wd="$PWD" "$@"\n'
     )
     enter.chmod(0o755)
@@ -39,6 +40,8 @@ def main(shoal: str, image: str, scenario: str) -> None:
     with ExitStack() as cleanup:
         work = Path(cleanup.enter_context(tempfile.TemporaryDirectory(prefix="shoal-")))
         os.environ.update(XZ_LEVEL="0", ANSIBLE_HOME=f"{work}/ansible", LC_ALL="C.UTF-8", no_proxy="*")
+        # All runs use the same addresses, so a shared SSH connection would lead to another run's host.
+        os.environ["ANSIBLE_SSH_CONTROL_PATH_DIR"] = f"{work}/ssh"
         packages = work / "packages"
         formats = "deb,rpm" if scenario == "ansible" else "deb"
         run(ROOT / "packaging/build", packages, "--only", formats, f"{os.uname().machine}={shoal}")
