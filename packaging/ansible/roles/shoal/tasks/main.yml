@@ -12,13 +12,17 @@
 
     # A role cannot set `serial`, and `throttle` covers only one task. Includes with different items run one after another.
     - name: Change the agents that are in service, one at a time
-      ansible.builtin.include_tasks: apply.yml
-      loop: ["{{ inventory_hostname }}"]
-      loop_control:
-        loop_var: shoal_turn
-      when:
-        - not ansible_check_mode and shoal_found.in_service
-        - shoal_found.pending or shoal_package_plan is changed or shoal_config_plan is changed
+      # Keeps the includes in inventory order.
+      throttle: 1
+      block:
+        - name: Take this host's turn
+          ansible.builtin.include_tasks: apply.yml
+          loop: ["{{ inventory_hostname }}"]
+          loop_control:
+            loop_var: shoal_turn
+          when:
+            - not ansible_check_mode and shoal_found.in_service
+            - shoal_found.pending or shoal_package_plan is changed or shoal_config_plan is changed
 
     - name: Forward the domain from the host's resolver
       ansible.builtin.include_tasks: resolver.yml
