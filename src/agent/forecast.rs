@@ -90,7 +90,7 @@ fn compare_settings(current: &AgentConfig, new: &AgentConfig) -> RestartForecast
     RestartForecast { unchecked: None, failure, faults, needs_reload, needs_restart }
 }
 
-/// Tries the ports that the running agent does not hold. A lack of privileges is no failure, because systemd may pass the socket.
+/// Tries the ports that the running agent does not hold.
 fn unavailable_port(current: &AgentConfig, new: &AgentConfig) -> Option<String> {
     let listeners = |config| -> Option<Vec<(&str, SocketAddr)>> {
         let AgentAddresses { gossip, http, https, xds, metrics, dns } = AgentAddresses::find(config).ok()?;
@@ -120,8 +120,14 @@ fn unavailable_port(current: &AgentConfig, new: &AgentConfig) -> Option<String> 
             "dns" => UdpSocket::bind(addr).and_then(|_| TcpListener::bind(addr)).err(),
             _ => TcpListener::bind(addr).err(),
         };
-        (error?.kind() == ErrorKind::AddrInUse)
-            .then(|| format!("{key} = {addr}: another process uses this address"))
+        match error?.kind() {
+            ErrorKind::AddrInUse => Some(format!("{key} = {addr}: another process uses this address")),
+            ErrorKind::PermissionDenied => Some(format!(
+                "{key} = {addr}: the running agent may not use this port: expected a port from 1024, or a systemd unit that \
+                 grants CAP_NET_BIND_SERVICE or passes the socket"
+            )),
+            _ => None,
+        }
     })
 }
 
