@@ -218,7 +218,19 @@ def rejects_mistakes(fleet: Fleet) -> None:
     with fleet.unchanged():
         fleet.play("site.yml", fails_with="configuration is invalid", shoal_services={"db": {"port": 70000}})
         fleet.play("site.yml", fails_with="was reverted", shoal_settings=fleet.settings | {"metrics": "private:9000"})
+        fleet.play("site.yml", fails_with="expected shoal_services", shoal_service={})
+        fleet.play("site.yml", fails_with="Expected a list in shoal_join.", shoal_join="10.0.0.1")
         assert fleet.play("site.yml --check") == 0
+
+
+def resolver_follows_its_agent(fleet: Fleet) -> None:
+    """A rollout of a new DNS port that stops halfway leaves every host able to resolve."""
+    second = fleet.hosts[1]
+    second.run("systemd-run python3 -m http.server --directory /srv 9053")
+    wait_until("the port is taken", lambda: second.succeeds("curl http://127.0.0.1:9053/"))
+    fleet.play("site.yml", fails_with="was reverted", shoal_dns_port=9053)
+    fleet.on_all("getent hosts ssh.service.consul")
+    fleet.play("site.yml")
 
 
 def stops_at_the_first_broken_host(fleet: Fleet) -> None:
@@ -273,6 +285,7 @@ def check(work: Path, hosts: list[Host], package: Path, build: str) -> None:
         rotates_the_key,
         reloads,
         rejects_mistakes,
+        resolver_follows_its_agent,
         stops_at_the_first_broken_host,
         locks_out_no_failed_member,
     ):

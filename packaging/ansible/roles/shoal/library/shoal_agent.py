@@ -2,13 +2,15 @@
 """Controls the host's agent. `state` is one of:
 
 inspected  Fails if the host cannot take `key` or `resolver`. Returns whether the agent is `in_service`, whether it has
-           changes `pending`, and the running `resolver`. Changes nothing.
+           changes `pending`, and the running `resolver`. Changes nothing. Also fails if one of the `variables` looks
+           like a misspelling of one of the `defaults`.
 current    Makes the agent run the installed binary and the files on disk, by a reload if that suffices.
 ready      Waits up to `timeout` seconds until the agent has the catalog and no member is restarting.
 """
 
 from __future__ import annotations
 
+import difflib
 from typing import Any
 
 from ansible.module_utils import basic, shoal  # type: ignore[import-not-found]
@@ -35,8 +37,17 @@ def running_resolver(module: Any) -> str | None:
     return running[0]
 
 
+def refuse_misspelt_variables(module: Any) -> None:
+    """A misspelt shoal_services would leave the empty default in place, and so remove every service."""
+    defaults = module.params["defaults"]
+    for name in sorted(set(module.params["variables"]) - set(defaults)):
+        for meant in difflib.get_close_matches(name, defaults, n=1, cutoff=0.9):
+            module.fail_json(msg=f"the role has no variable {name}: expected {meant}")
+
+
 def inspect(module: Any, agent: Any) -> dict[str, Any]:
     """Implements the state `inspected`."""
+    refuse_misspelt_variables(module)
     key = shoal.key_id(module)
     found = {"resolver": running_resolver(module), "in_service": False, "pending": True, "changed": True}
     status = agent.status()
@@ -52,8 +63,8 @@ def inspect(module: Any, agent: Any) -> dict[str, Any]:
         return found
     if key not in [entry["id"] for entry in agent.query("keyring", "list")]:
         module.fail_json(
-            msg=f"shoal_key is key {key}, but the agent uses {status['key']}: run rotate-key.yml to change the "
-            "cluster's key. If this host has missed a rotation, stop its agent and run site.yml again"
+            msg=f"shoal_key is key {key}, but the agent uses {status['key']}: set it to the cluster's key, or "
+            "run rotate-key.yml. If this host has missed a rotation, stop its agent and run site.yml again"
         )
     forecast = agent.forecast()
     is_stale = bool(forecast.get("needs_reload") or forecast.get("needs_restart")) or shoal.PENDING.exists()
@@ -116,6 +127,8 @@ def main() -> None:
     arguments = {
         "state": {"choices": list(states), "required": True},
         "key": {"no_log": True},
+        "variables": {"type": "list", "elements": "str", "default": []},
+        "defaults": {"type": "list", "elements": "str", "default": []},
         "resolver": {"default": "none"},
         "timeout": {"type": "int", "default": 60},
     }

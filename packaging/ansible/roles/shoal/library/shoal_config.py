@@ -71,7 +71,8 @@ def stage(copy: Path, wanted: dict[Path, bytes], stale: list[Path]) -> None:
     """Builds the future directory in `copy`. Other people's files are linked, so their permissions still apply."""
     (copy / SECRETS_DIR.name).mkdir(parents=True)
     for path in shoal.CONFIG_DIR.glob("*"):
-        if path not in [*wanted, *stale, SECRETS_DIR]:
+        # Settings refer to all other files by their real paths, so a link would be reported as unread.
+        if path not in [*wanted, *stale] and path.suffix.lower() in (".toml", ".json", ".hcl"):
             (copy / path.name).symlink_to(path)
     for path, content in wanted.items():
         for managed in (shoal.KEY_FILE, SECRETS_DIR):

@@ -35,3 +35,8 @@
   shoal_agent:
     state: ready
     timeout: "{{ shoal_timeout }}"
+
+# The agent may have a new DNS port, so the resolver cannot wait for the other hosts.
+- name: Forward the domain from the host's resolver
+  ansible.builtin.include_tasks: resolver.yml
+  when: shoal_resolver != 'none'

@@ -24,6 +24,6 @@
             - not ansible_check_mode and shoal_found.in_service
             - shoal_found.pending or shoal_package_plan is changed or shoal_config_plan is changed
 
-    - name: Forward the domain from the host's resolver
+    - name: Forward the domain also where the agent is unchanged
       ansible.builtin.include_tasks: resolver.yml
       when: shoal_resolver != 'none'

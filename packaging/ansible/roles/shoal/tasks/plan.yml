@@ -1,19 +1,27 @@
 ---
 - name: Check the variables
   ansible.builtin.assert:
-    that:
-      - shoal_package is defined and shoal_package is search('[.](deb|rpm)($|[?])')
-      - shoal_key is defined
-      - shoal_join is defined and shoal_join is not string
-      - shoal_resolver in ['auto', 'systemd-resolved', 'dnsmasq', 'unbound', 'none']
-      - shoal_settings is mapping and shoal_services is mapping and shoal_tokens is mapping and shoal_secret_files is mapping
-      - shoal_settings.dns is undefined and shoal_settings.key_file is undefined
-    fail_msg: Expected the variables that the role's defaults/main.yml describes. The role sets `dns` and `key_file` itself.
+    that: shoal_rules | select('ne', '') | list | length == 0
+    fail_msg: "Expected {{ shoal_rules | select('ne', '') | join('; ') }}. See the role's defaults/main.yml."
     quiet: true
+  vars:
+    shoal_rules:
+      - "{{ '' if shoal_package | default('') is search('[.](deb|rpm)($|[?])') else 'a .deb or .rpm in shoal_package' }}"
+      - "{{ '' if shoal_key is defined else 'the gossip key in shoal_key' }}"
+      - "{{ '' if shoal_join is defined and shoal_join is not string else 'a list in shoal_join' }}"
+      - "{{ '' if shoal_resolver in ['auto', 'systemd-resolved', 'dnsmasq', 'unbound', 'none'] else 'a known shoal_resolver' }}"
+      - "{{ '' if shoal_settings is mapping else 'a mapping in shoal_settings' }}"
+      - "{{ '' if shoal_services is mapping else 'a mapping in shoal_services' }}"
+      - "{{ '' if shoal_tokens is mapping else 'a mapping in shoal_tokens' }}"
+      - "{{ '' if shoal_secret_files is mapping else 'a mapping in shoal_secret_files' }}"
+      - "{{ '' if shoal_settings.dns is undefined else 'shoal_dns_port instead of dns in shoal_settings' }}"
+      - "{{ '' if shoal_settings.key_file is undefined else 'shoal_key instead of key_file in shoal_settings' }}"
 
 - name: Inspect the agent
   shoal_agent:
     state: inspected
+    variables: "{{ query('ansible.builtin.varnames', '^shoal_') }}"
+    defaults: "{{ lookup('ansible.builtin.file', role_path ~ '/defaults/main.yml') | from_yaml | list }}"
     key: "{{ shoal_key }}"
     resolver: "{{ shoal_resolver }}"
   register: shoal_found
