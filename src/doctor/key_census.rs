@@ -8,7 +8,7 @@ use serde::Deserialize;
 #[serde(default)]
 pub(crate) struct KeyCensus {
     alive: usize,
-    /// The counts are those of live members.
+    /// The counts cover only live members.
     pub(crate) keys: Vec<Key>,
     pub(crate) failed: Vec<FailedKeyHolder>,
     /// The agent has not reached its cluster since its start.

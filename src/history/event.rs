@@ -275,7 +275,7 @@ impl HistoryEvent {
             }
             EventName::MaintenanceOn => "entered maintenance".into(),
             EventName::MaintenanceOff if !status.is_empty() => {
-                "left its own maintenance, but not that of its node".into()
+                "left its own maintenance, but its node is still in maintenance".into()
             }
             EventName::MaintenanceOff => "left maintenance".into(),
             EventName::AgentStarted => "agent started".into(),

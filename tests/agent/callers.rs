@@ -438,7 +438,7 @@ fn lookup_in_a_linked_cluster_is_not_one_of_the_local_service() {
     expect(&far[0], "/unused", "gaps", &["reason", "name"], &["linked-cluster us", "short-memory far"]);
 }
 
-/// The oracle is the response: whoever gets the port or the check of an instance must leave a trace.
+/// The oracle is the response: a caller that gets the port or the check of an instance must leave a trace.
 #[test]
 fn every_route_that_returns_an_instance_is_recorded() {
     let (_places, agents) = cluster(&["[[query]]\nname = 'web'\nservice = 'web'"]);

@@ -403,7 +403,7 @@ fn maintenance_that_goes_on_neither_begins_nor_ends() {
         told(&agent.get(HISTORY).json(), &["maintenance-"], "text")[2..],
         [
             "maintenance-on stays in maintenance, for another reason",
-            "maintenance-off left its own maintenance, but not that of its node"
+            "maintenance-off left its own maintenance, but its node is still in maintenance"
         ]
     );
 }

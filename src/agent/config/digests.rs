@@ -24,7 +24,7 @@ impl FileDigests {
     }
 }
 
-/// Omits the hashes, because some are those of secrets.
+/// Omits the hashes, because some files hold secrets.
 impl std::fmt::Debug for FileDigests {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.0.keys().fmt(f)

@@ -173,7 +173,7 @@ fn expected(condition: Condition, name: &str, kind: FieldKind) -> Result<FilterO
     })
 }
 
-/// The services to which an expression limits a list of instances or checks. `None` if it may keep those of any service.
+/// The services to which an expression limits a list of instances or checks. `None` if any service may match.
 /// `service_of` returns the service of an instance ID.
 pub(super) fn selected_services(
     text: &str,
