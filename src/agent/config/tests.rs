@@ -51,7 +51,7 @@ fn error_names_file_line_key_value_and_what_was_expected() {
         ),
         (
             "[access]\nwrite = []",
-            "shoal.toml:1: access.write = []: expected a table with read, register, administer and",
+            "shoal.toml:1: access.write = []: expected a table with read, register, administer, callers and",
         ),
         (
             "[access]\nread = [\"no such user\"]",
@@ -315,7 +315,7 @@ fn configuration_page_lists_every_key_with_its_default() {
     }
     let (dns_rows, rows): (Vec<&str>, Vec<&str>) =
         rows.into_iter().partition(|row| row.starts_with("| `dns"));
-    let of_access = ["| `http", "| `xds", "| `access", "| `prefer", "| `consul"];
+    let of_access = ["| `http", "| `xds", "| `access", "| `tokens", "| `metrics", "| `prefer", "| `consul"];
     let (access_rows, rows): (Vec<&str>, Vec<&str>) =
         rows.into_iter().partition(|row| of_access.iter().any(|start| row.starts_with(start)));
     assert_eq!(dns_rows.len(), dns::KEYS.len(), "one row a key");
