@@ -475,3 +475,18 @@ fn host_follows_its_join_to_a_cluster_of_one() {
         assert!(has_service(world.agent(ANCHORS[1]), 3, "own"), "seed {seed}");
     }
 }
+
+#[test]
+fn host_follows_a_single_member_that_has_replaced_the_key() {
+    let mut world = TwoClusters::new(0);
+    let (new, until_unix_ms) = (world.new_key(0), world.true_ms());
+    let old = std::mem::replace(&mut world.configs[0].keys, vec![new.clone()]);
+    world.configs[0].former = Some(FormerSettings { cluster: None, keys: Some(old), until_unix_ms });
+    world.start(1);
+    world.pass(15);
+    world.configs[0].former = None;
+    world.start(3);
+    world.with(3, |agent, now| agent.join(&[1, 5].map(addr), now));
+    world.pass(5);
+    assert_eq!(world.agent(3).keyring().expect("has one").ids(), [new.id()]);
+}

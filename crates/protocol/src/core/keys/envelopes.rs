@@ -214,6 +214,13 @@ impl Keys {
         self.scout = (!keys.is_empty()).then(|| Box::new(KeyScout::new(keys, &names, nonces, cx.now)));
     }
 
+    /// Tells the scout where the last run knew members.
+    pub(crate) fn note_fellows(&mut self, addrs: impl Iterator<Item = SocketAddr>) {
+        if let Some(scout) = &mut self.scout {
+            addrs.for_each(|addr| scout.add_fellow(addr));
+        }
+    }
+
     /// There are new addresses to ask.
     pub(crate) fn hurry_scout(&mut self, now: Instant) {
         self.scout.iter_mut().for_each(|scout| scout.hurry(now));

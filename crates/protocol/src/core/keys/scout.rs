@@ -4,7 +4,8 @@
 //! waiting agent sends such requests too, but never responds to one. So anything else that arrives under these keys comes
 //! from a member that really uses them.
 //!
-//! A response alone is no reason to switch: a new host that boots during the rollout of a key file responds too, and would draw
+//! If the responder is a former fellow member, the cluster has changed its key without this host, and the agent follows at once.
+//! A stranger's response is no such reason: a new host that boots during the rollout of a key file responds too, and would draw
 //! the agent out of a working cluster. So each round weighs the responses to the round before. The agent switches if the
 //! responders outnumber the members that it would leave, or if its own `join` leads to a responder and to none of those members.
 
@@ -38,6 +39,8 @@ pub(crate) struct ScoutRound {
     /// Addresses from `join`.
     pub(crate) join: Vec<SocketAddr>,
     pub(crate) others: Vec<SocketAddr>,
+    /// The addresses of failed members.
+    pub(crate) failed: Vec<SocketAddr>,
     /// The number of other live members.
     pub(crate) members: usize,
     /// Whether `join` has the address of one of them.
@@ -53,6 +56,8 @@ pub(crate) struct KeyScout {
     pause: Duration,
     /// Hosts that have sent a join request under these keys. A new member may be in nobody's address book.
     callers: VecDeque<SocketAddr>,
+    /// The members of the last run.
+    fellows: BTreeSet<SocketAddr>,
     decides_from: Instant,
     /// The join addresses of this round.
     join: Vec<SocketAddr>,
@@ -89,6 +94,7 @@ impl KeyScout {
             due: now,
             pause: PAUSE_MIN,
             callers: VecDeque::new(),
+            fellows: BTreeSet::new(),
             decides_from: now + HEAD_START,
             join: Vec::new(),
             responders: BTreeMap::new(),
@@ -112,8 +118,12 @@ impl KeyScout {
         self.responder
     }
 
+    pub(crate) fn add_fellow(&mut self, addr: SocketAddr) {
+        self.fellows.insert(addr);
+    }
+
     pub(crate) fn handle_response(&mut self, from: SocketAddr, has_join_token: bool, now: Instant) {
-        if self.may_switch {
+        if self.may_switch || self.fellows.contains(&from) {
             self.responder = Some(from);
         }
         if self.responders.len() < RESPONDERS_MAX {
@@ -138,7 +148,9 @@ impl KeyScout {
     pub(crate) fn ask(&mut self, round: ScoutRound, request: &Frame, max: usize, now: Instant) {
         let responders = std::mem::take(&mut self.responders);
         let is_move = !round.joins_members && responders.values().any(|is_from_join| *is_from_join);
-        self.may_switch = now >= self.decides_from && (is_move || responders.len() > round.members);
+        let has_fellow = round.failed.iter().any(|addr| responders.contains_key(addr));
+        self.may_switch =
+            has_fellow || (now >= self.decides_from && (is_move || responders.len() > round.members));
         (self.responded, self.join) = (responders.len(), round.join);
         if self.may_switch {
             self.pause = PAUSE_MIN;

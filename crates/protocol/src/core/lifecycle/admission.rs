@@ -79,6 +79,9 @@ impl Lifecycle {
         let peers = lower.members.peers();
         match input {
             SearchInput::Begin { members, has_names } => {
+                lower.keys.note_fellows(
+                    members.iter().filter(|member| member.key.is_some()).map(|member| member.addr),
+                );
                 self.bootstrap = CatalogBootstrap::begin(members, has_names, cx)
             }
             SearchInput::Restore(saved) => {
@@ -213,8 +216,13 @@ impl Lifecycle {
         let live = lower.members.iter(cx).filter(|member| member.status.is_live());
         let members: Vec<SocketAddr> = live.map(|member| member.addr).filter(is_other).collect();
         let joins_members = members.iter().any(|addr| join.contains(addr) || self.printed.contains(*addr));
+        let failed = healing::failed_by_recency(lower.members.peers(), cx.now);
         let others = self.address_book(lower.members.peers(), cx);
-        lower.keys.scout(ScoutRound { join, others, members: members.len(), joins_members }, &request, cx);
+        lower.keys.scout(
+            ScoutRound { join, others, failed, members: members.len(), joins_members },
+            &request,
+            cx,
+        );
     }
 
     // ---- this node's requests
