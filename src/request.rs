@@ -150,8 +150,8 @@ pub(crate) struct KeyWarning {
 #[derive(Debug, Clone)]
 pub(crate) struct RegistrarReport {
     pub(crate) kind: crate::model::RegistrarKind,
-    /// The name of its Kubernetes node or container engine.
+    /// The name of the registrar's Kubernetes node or container engine.
     pub(crate) origin: String,
-    /// Whether it can read from its source.
+    /// Whether the registrar can read from its source.
     pub(crate) is_following: bool,
 }

@@ -12,7 +12,7 @@ from exchange import Request, Response
 
 FIXED_IDS = {*SECRETS.values(), *ACCESSORS.values()}
 HEADERS = ("allow", "location", "x-consul-knownleader", "x-consul-effective-consistency")
-SESSION_HINT = ". The session would belong to a server of Consul"
+SESSION_HINT = ". The session would belong to a Consul server"
 
 
 def outcome(response: Response, changed: dict[str, Any]) -> dict[str, Any]:

@@ -107,7 +107,7 @@ class Site:
         everything = f"{self.goal}\n{self.former}"
         actions: dict[str, Callable[[], object]] = {
             "restart all agents with the new configuration": partial(self.bring_in, self.trusted, everything),
-            "give those that you trust the new configuration": partial(self.bring_in, self.trusted, everything),
+            "give [a-z ]+ that you trust the new configuration": partial(self.bring_in, self.trusted, everything),
             "only if you trust that host, make key \\w+ the only key": partial(self.bring_in, there, self.goal),
             "lacks its cluster's current key, make that key the only": partial(
                 self.bring_in, [here, *there], self.goal

@@ -8,7 +8,7 @@ metadata:
     # The agent needs the network and two directories of its node.
     pod-security.kubernetes.io/enforce: privileged
 ---
-# GKE admits pods of the class system-node-critical only in a namespace with a quota for that class. This one has no limit:
+# GKE admits pods of the class system-node-critical only in a namespace with a quota for that class. This quota has no limit:
 # https://kubernetes.io/docs/concepts/policy/resource-quotas/#limit-priority-class-consumption-by-default
 apiVersion: v1
 kind: ResourceQuota

@@ -54,7 +54,7 @@ tests:
               service: "failing"
             exp_annotations:
               summary: "The service failing of shoal has no usable instance"
-              description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
+              description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history for the cause."
               runbook_url: "docs/alerts.md#shoalservicedown"
           - exp_labels:
               severity: critical
@@ -62,7 +62,7 @@ tests:
               service: "gone"
             exp_annotations:
               summary: "The service gone of shoal has no usable instance"
-              description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
+              description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history for the cause."
               runbook_url: "docs/alerts.md#shoalservicedown"
       - eval_time: 30m
         alertname: ShoalServiceDown
@@ -73,7 +73,7 @@ tests:
               service: "failing"
             exp_annotations:
               summary: "The service failing of shoal has no usable instance"
-              description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
+              description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history for the cause."
               runbook_url: "docs/alerts.md#shoalservicedown"
   - name: ShoalMemberFailed
     interval: 1m
@@ -189,8 +189,8 @@ tests:
               instance: "n2:8500"
               job: "shoal"
             exp_annotations:
-              summary: "The agent at n2:8500 has not got its cluster's catalog since it started"
-              description: "Lookups of services on other hosts fail there, or use a saved catalog that expires. It reaches no member, or still waits for members."
+              summary: "The agent at n2:8500 has not received its cluster's catalog since it started"
+              description: "Lookups of services on other hosts fail there, or use a saved catalog that expires. The agent cannot reach any member, or is still waiting for members."
               runbook_url: "docs/alerts.md#shoalneverjoined"
   - name: ShoalMembersDisagree
     interval: 1m

@@ -27,7 +27,7 @@ groups:
           severity: critical
         annotations:
           summary: "The service {{ $labels.service }} of {{ $labels.job }} has no usable instance"
-          description: "All its instances are critical or in maintenance, or the last one is gone. Run shoal history for the cause."
+          description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history for the cause."
           runbook_url: "docs/alerts.md#shoalservicedown"
       - alert: ShoalMemberFailed
         expr: max by (job) (shoal_members{state="failed"}) > 0
@@ -71,8 +71,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The agent at {{ $labels.instance }} has not got its cluster's catalog since it started"
-          description: "Lookups of services on other hosts fail there, or use a saved catalog that expires. It reaches no member, or still waits for members."
+          summary: "The agent at {{ $labels.instance }} has not received its cluster's catalog since it started"
+          description: "Lookups of services on other hosts fail there, or use a saved catalog that expires. The agent cannot reach any member, or is still waiting for members."
           runbook_url: "docs/alerts.md#shoalneverjoined"
       - alert: ShoalMembersDisagree
         expr: max by (job) (shoal_members{state="alive"}) - min by (job) (shoal_members{state="alive"}) > 0

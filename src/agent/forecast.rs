@@ -111,7 +111,7 @@ fn unavailable_port(current: &AgentConfig, new: &AgentConfig) -> Option<String> 
         && (gossip.port() == dns.port() && dns.port() != 0)
         && (gossip.ip() == dns.ip() || gossip.ip().is_unspecified() || dns.ip().is_unspecified())
     {
-        return Some(format!("dns = {dns}: expected another port than the one for gossip"));
+        return Some(format!("dns = {dns}: expected a port other than the gossip port"));
     }
     wanted.retain(|(_, addr)| held.iter().all(|(_, own)| own.port() != addr.port()));
     wanted.into_iter().find_map(|(key, addr)| {

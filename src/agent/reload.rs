@@ -83,8 +83,9 @@ pub(super) fn apply(
     if !begins_transition && let Some(key) = new.keys().iter().find(|key| agent.is_replacement_key(key.id()))
     {
         return Err(RequestError::Reload(format!(
-            "key_file: key {} has replaced this host's key on other members, and a reload would send it under the old \
-             one: expected a restart with key_file and the former_ settings (docs/transitions.md)",
+            "key_file: key {} has replaced this host's key on other members, and a reload would send the new \
+             key encrypted with the old key: expected a restart with key_file and the former_ settings \
+             (docs/transitions.md)",
             key.id()
         )));
     }

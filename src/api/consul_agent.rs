@@ -65,7 +65,8 @@ impl ConsulPresence {
         }
         let text = format!(
             "This is Shoal's agent, and `shoal consul` has run on this host within a day: expected `consul {command} \
-             -http-addr=ADDRESS` with the new address of Consul's agent, or `shoal {command}` on the Unix socket for this one"
+             -http-addr=ADDRESS` with the new address of Consul's agent, or `shoal {command}` on the Unix \
+             socket for Shoal's agent"
         );
         Err(Failure::new(StatusCode::CONFLICT, text))
     }
@@ -196,7 +197,7 @@ async fn exchange(call: &Call, rights: RelayedRights, change: RelayedChange) -> 
         Ok(result) => Ok(result),
         Err(_) if relay.withdraw(number) => {
             return Err(unknown(
-                "no `shoal consul` takes requests for it: send this one to Consul's address.",
+                "no `shoal consul` takes requests for it: send this request to Consul's address.",
             ));
         }
         Err(_) => timeout(RESULT_WITHIN, pending).await,

@@ -107,8 +107,9 @@ pub(super) async fn install(mut call: Call) -> HandlerResult {
     }
     if let Some(member) = member_that_migrated_to(&call.app.view.load(), id) {
         let text = format!(
-            "key {id} has replaced this host's key on {member}, and installing it would send it under the old one: \
-             expected a restart with key_file and the former_ settings (docs/transitions.md)"
+            "key {id} has replaced this host's key on {member}, and installing it would send the new key \
+             encrypted with the old key: expected a restart with key_file and the former_ settings \
+             (docs/transitions.md)"
         );
         return Err(Failure::new(StatusCode::CONFLICT, text));
     }

@@ -195,7 +195,7 @@ fn note(gaps: &[CallerGap], now_unix_ms: u64) -> String {
             format!("not recording (record_callers = false, or an embedded node): {names}")
         }
         CoverageGapReason::Truncated => {
-            format!("too many callers for one response, so ask for less: {names}")
+            format!("too many callers for one response, so narrow the query: {names}")
         }
         CoverageGapReason::DroppedEntries => {
             format!("dropped entries for lack of room, the newest from {age} ago: {names}")

@@ -93,7 +93,8 @@ impl CallerFile {
                 Ok(read) => read,
                 Err(error) if error.kind() == ErrorKind::NotFound => continue,
                 Err(error) => {
-                    tracing::warn!(path = %path.display(), %error, "cannot read the recorded callers; recording begins anew");
+                    tracing::warn!(path = %path.display(), %error, "cannot read the recorded callers; \
+                        recording starts from scratch");
                     // If this fails, so will the next write.
                     disk()
                         .rename(&path, &self.directory.join(format!("{FILE}.damaged-{}", unix_ms / 1_000)))
@@ -242,7 +243,7 @@ impl CallerStore {
     pub(crate) async fn close(self) {
         drop(self.task);
         if timeout(LAST_WRITE_MAX, self.writer.save(true)).await.is_err() {
-            tracing::warn!("the disk did not take the recorded callers before the agent ended");
+            tracing::warn!("the recorded callers were not saved before the agent exited");
         }
     }
 }

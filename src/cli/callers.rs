@@ -27,13 +27,13 @@ const COMPARISONS_MAX: usize = 2_000_000;
 #[command(
     group = clap::ArgGroup::new("listing").required(true).args(["service", "unused", "missing"]),
     after_help = "Every agent remembers for 30 days who looked up which service on its host. This command asks all\n\
-    members, and warns about each one that could not tell for the whole period. It needs the right\n\
-    callers or administer.\n\n\
+    members, and warns about members whose records do not cover the whole period. It requires the\n\
+    `callers` or `administer` right.\n\n\
     WHEN is a duration before now (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
     with a time, or RFC 3339.\n\
-    JSON fields of the one object: callers, missing, or unused and used_only_by; complete, gaps, notes,\n\
+    JSON fields (a single object): callers, missing, or unused and used_only_by; complete, gaps, notes,\n\
     caveat, members_asked, members_answered, since_unix_ms, at_unix_ms. See docs/callers.md.\n\
-    Exit status: 0 even if there are no callers or some members could not tell; check the field complete.\n\n\
+    Exit status: 0 even if there are no callers or the result is incomplete; check the field complete.\n\n\
     Examples:\n  shoal callers payments\n  shoal callers --unused --since 7d\n  shoal callers --missing"
 )]
 pub struct CallersFlags {
@@ -41,7 +41,7 @@ pub struct CallersFlags {
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     service: Option<String>,
 
-    /// List the registered services that nobody looked up, or only proxies and monitors
+    /// List the registered services that nobody looked up, apart from proxies and monitors
     #[arg(long)]
     unused: bool,
 
@@ -116,7 +116,7 @@ async fn print_callers(
         );
         cells
     };
-    let nobody = if report.complete { "nobody has looked up" } else { "no lookup is known of" };
+    let nobody = if report.complete { "nobody has looked up" } else { "no lookup was recorded for" };
     output.list(callers, &header, cells, &format!("{nobody} {service:?} {}", period(report)))?;
     if !registered && !callers.iter().any(|it| it.cluster.is_some() && it.returned) {
         let hint = service_name::guess(client, service).await.ok().flatten().unwrap_or_default();
@@ -195,7 +195,7 @@ fn print_missing(report: &CallerReport<MissingNames>, output: &mut Output<'_>) -
         ]
     };
     let header = ["NAME", "NODE", "INTERFACE", "LOOKUPS", "LAST", "CALLER", "NOTE"];
-    let none = format!("no lookup is known to have been in vain {}", period(report));
+    let none = format!("no recorded lookup returned an empty result {}", period(report));
     output.list_with(&report.result.missing, &header, cells, &none, |text, _| text.to_owned())?;
     print_coverage(report, output);
     Ok(())

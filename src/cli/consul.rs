@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
     args_conflicts_with_subcommands = true,
     after_help = "Each copy has the ID consul:ID or shoal:ID, and mirrors the checks of the original. An\n\
     instance that is registered with both agents is not copied, but a new registration with the primary\n\
-    agent replaces the old one with the other agent. After this command exits, the copies stay in use\n\
+    agent replaces the old registration with the other agent. After this command exits, the copies stay in use\n\
     for a minute, and are removed ten minutes later. To migrate, see docs/consul.md.\n\n\
     Consul's own environment variables are honoured, including CONSUL_HTTP_TOKEN and CONSUL_HTTP_SSL.\n\n\
     Examples:\n  shoal consul\n  shoal consul --from --consul 127.0.0.1:8510\n  shoal consul diff"
@@ -49,17 +49,17 @@ enum ConsulTask {
     /// List what would change for callers that move from Consul to Shoal
     #[command(
         after_help = "Compares all instances in the cluster by service, address and port. Other findings, such as\n\
-        prepared queries or what ACLs hide, go to standard error and say what to do.\n\
+        prepared queries or data hidden by ACLs, go to standard error and say what to do.\n\
         JSON fields: service, address, node, consul, shoal (health in each, or null).\n\
         Exit status 1: differences were found, or a part of Consul is hidden. Warnings do not count."
     )]
     Diff(Box<BothAgents>),
 
-    /// Print the Shoal configuration for a Consul agent's
+    /// Translate a Consul agent's configuration into a Shoal configuration
     #[command(
         after_help = "Each key without a counterpart gets a comment, and also a warning if it restricts callers. Keys\n\
         and tokens are never printed. Run the command on Consul's host, because it evaluates address\n\
-        templates. Flags of `consul agent` are not seen, so put them into a further file.\n\n\
+        templates. Flags of `consul agent` are not read, so put their settings into an extra file.\n\n\
         Example:\n  shoal consul config /etc/consul.d > /etc/shoal/from-consul.toml"
     )]
     Config {
@@ -67,12 +67,12 @@ enum ConsulTask {
         #[arg(value_name = "FILE", required = true)]
         paths: Vec<PathBuf>,
 
-        /// Omit the addresses of the API and of DNS, because Consul still uses them
+        /// Omit the API and DNS addresses, because Consul still uses them
         #[arg(long)]
         no_listeners: bool,
     },
 
-    /// Move this host's Consul agent to other ports, so that Shoal can take its own
+    /// Move this host's Consul agent to new ports, so that Shoal can take the old ports
     #[command(
         after_help = "Writes zz-ports.hcl into Consul's directory, and points `shoal consul` at the new port. Ports that\n\
         are off stay off. Nothing is restarted: see step 3 of docs/consul.md.\n\n\
@@ -120,7 +120,7 @@ struct BothAgents {
     #[arg(long, value_name = "NAME", env = "CONSUL_TLS_SERVER_NAME", hide_env_values = true)]
     tls_server_name: Option<String>,
 
-    /// The agent that this host's applications talk to [default: the one at port 8500 or 8501]
+    /// The agent that this host's applications talk to [default: the agent on port 8500 or 8501]
     #[arg(long, value_name = "AGENT", env = "SHOAL_CONSUL_PRIMARY", hide_env_values = true, value_parser = PossibleValuesParser::new(["consul", "shoal"]).map(primary))]
     primary: Option<PrimaryAgent>,
 

@@ -31,9 +31,9 @@ use tokio::time::MissedTickBehavior;
     lookups stop returning it, and is forwarded after the --drain delay. A second signal is forwarded\n\
     immediately. CMD runs in its own process group, so Ctrl-C does not reach it early. Under systemd,\n\
     set KillMode=mixed.\n\n\
-    If several commands share an instance, lookups return the port of the newest one that is ready and\n\
+    If several commands share an instance, lookups return the port of the newest command that is ready and\n\
     not draining. Maintenance outlasts restarts of this command. `shoal deregister` dismisses the\n\
-    commands that are running, but a new one is accepted.\n\n\
+    commands that are running, but a new command is accepted.\n\n\
     Examples:\n  shoal heartbeat web\n  shoal heartbeat web --status warning --note 'disk 91% full'\n  \
     shoal heartbeat web --port 8080 -- python3 -m http.server 8080\n  \
     shoal heartbeat web --port 8080 --drain 5s -- ./serve"

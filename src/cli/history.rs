@@ -20,7 +20,7 @@ const DETAIL_CHARS_MAX: usize = 160;
 #[command(
     after_help = "Lists registrations, changes of health and routing, maintenance, and members that went silent, failed,\n\
     restarted, left or returned, oldest first. Each agent records what it observes. Only the host on which a\n\
-    change was made knows who made it. Times in which the agent could not observe are listed as gaps.\n\
+    change was made knows who made it. Periods that the agent did not observe are listed as gaps.\n\
     The table folds a flapping check or a mass event into one line.\n\n\
     WHEN is a duration before now (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
     with a time (yesterday 23:00), or a time as date, journalctl or a database prints it. A time without a\n\
@@ -46,7 +46,7 @@ pub struct HistoryFlags {
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
     until: Option<When>,
 
-    /// Read at most this many events, the newest ones
+    /// Read at most this many of the newest events
     #[arg(long, value_name = "N", default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     limit: u32,
 

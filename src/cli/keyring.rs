@@ -257,7 +257,7 @@ fn warn_of_absent_members(census: &KeyCensus, key: Option<&str>, output: &mut Ou
     if !lacking.is_empty() {
         output.error(format_args!(
             "warning: failed members lack key {key}: {}. They can return only while one of their own keys is installed, so \
-             wait for them before you remove a key, or give them up with `shoal force-leave`",
+             wait for them before you remove a key, or remove the members with `shoal force-leave`",
             listed(lacking.into_iter())
         ));
     }

@@ -116,7 +116,8 @@ fn inherited_maintenance(checks: &BTreeMap<String, Check>, id: &str) -> Option<S
              `shoal maintenance off --service {other}` ends that"
         )),
         (None, _) => format!(
-            "{id} is still excluded, because it follows an instance that is in maintenance; `shoal maintenance` lists those"
+            "{id} is still excluded, because it follows an instance that is in maintenance; `shoal \
+             maintenance` lists such instances"
         ),
     })
 }

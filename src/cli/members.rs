@@ -120,7 +120,7 @@ pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, Cl
     if args.stop_waiting {
         let status = client.status().await?;
         if !status.catching_up && !super::status::is_restored(status.all["catalog_state"].as_str()) {
-            output.done("the agent waits for nobody")?;
+            output.done("the agent is not waiting for any host")?;
             return Ok(Exit::Done);
         }
         client.put_json("/v1/shoal/stop-waiting", &serde_json::json!({})).await?;

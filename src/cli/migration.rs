@@ -13,7 +13,7 @@ use crate::doctor::key_report::{KeyReport, MigratingMember};
     after_help = "Shows a migration that was started with the former_ settings. It works on any member, whether or\n\
     not that member has changed. Failed members are listed too, because they are locked out if they\n\
     return with their old settings. Once such hosts are cut off, or while this agent is alone, a peer\n\
-    that it has not reached since its start is listed by its address, with the status unreached.\n\
+    that the agent has not reached since its start is listed by its address, with the status unreached.\n\
     JSON fields: cluster (the new name, or null), changes_keys, key (the new key, or null), until_unix_ms,\n\
     is_open, members (node, status, has_changed, until_unix_ms). The output is null if there is no migration.\n\
     Exit status 1: some members have not changed."

@@ -137,7 +137,7 @@ pub enum ExtraCommand {
     Wait(wait::Wait),
     /// Show which hosts have the cluster's new name or key, and how much time is left
     Migration(migration::Migration),
-    /// Sum up the agent, its cluster and its services
+    /// Summarise the agent, its cluster and its services
     Status(status::StatusFlags),
     /// Show what has happened to services and nodes, and who made the changes
     History(Box<history::HistoryFlags>),

@@ -140,7 +140,7 @@ pub(super) async fn unknown_instance(client: &Client, id: &str) -> Result<CliFai
     if is_copy(id) || is_copy(&format!("consul:{id}")) {
         return Ok(CliFailure::no(format!(
             "{id:?} is registered with Consul's agent: change it there, with `consul maint` or `consul services deregister`. \
-             Shoal passes this on only after the swap of ports, while `shoal consul` runs"
+             Shoal forwards the change only after the port swap, while `shoal consul` runs"
         )));
     }
     let named: Vec<&str> =

@@ -180,5 +180,7 @@ fn not_covered(past: &PastInstances, at: &str, now: &Zoned) -> String {
         (_, _, Some("damaged")) => "the records of that time are damaged, missing or unreadable".to_owned(),
         (_, _, reason) => reason.unwrap_or("the agent gives no reason").to_owned(),
     };
-    format!("the history of this agent does not cover {at}: {why}. Another host may have that time")
+    format!(
+        "the history of this agent does not cover {at}: {why}. Another host's history may cover that time"
+    )
 }

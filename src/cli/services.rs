@@ -37,7 +37,7 @@ impl SelectionFlags {
 /// Flags of `shoal services`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "With NAME, RETURNED says whether lookups on this host return the instance, and NOTE why not.\n\
+    after_help = "With NAME, RETURNED says whether lookups on this host return the instance, and NOTE explains why not.\n\
     JSON fields without NAME: service, instances, passing, warning, critical, last_resort, tags.\n\
     JSON fields with NAME: node, id, service, address, port, tags, meta, weight, status (passing,\n\
     warning, critical or maintenance), in_use_because (null while the node's agent is responding),\n\

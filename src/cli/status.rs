@@ -27,7 +27,7 @@ const NAMED_MAX: usize = 5;
     Exit status 0 whenever the agent responds, unless you pass --ready."
 )]
 pub struct StatusFlags {
-    /// For readiness probes: print nothing, and exit with 1 until the agent has reached its cluster and has the catalog
+    /// For readiness probes: print nothing, and exit with status 1 until the agent has reached its cluster and has the catalog
     #[arg(long)]
     ready: bool,
 

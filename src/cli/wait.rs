@@ -23,7 +23,7 @@ const PAUSE: Duration = Duration::from_millis(50);
     after_help = "Waits until a matching instance on this host is passing or warning, then prints its address.\n\
     Instances on other hosts are ignored, and a standby counts like any other instance. The command\n\
     keeps waiting while the agent restarts.\n\n\
-    With --pid, that process or one of its descendants must be the holder that the instance shows, or\n\
+    With --pid, that process or one of its descendants must be the instance's current holder, or\n\
     listen on its port. The port must be open, and a server that had it open before does not count.\n\n\
     JSON fields: id, address, port, status.\n\
     Exit status 1: the timeout has expired, or the process given with --pid has exited.\n\n\

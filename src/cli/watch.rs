@@ -45,7 +45,7 @@ const ROUTING_CHANGED: &str = "routing-changed";
     ranks-changed    with NAME: `shoal resolve` prints something else although no instance has changed,\n\
     \x20           for example because a host is silent or this host has another zone\n\
     routing-changed  with --routing: lookups now return or exclude these instances, although their\n\
-    \x20           health is the same, for example because another one has failed\n\
+    \x20           health is the same, for example because another instance has failed\n\
     snapshot         the full state (members, instances): printed first with --snapshot, and whenever\n\
     \x20           changes were missed, for example after an agent restart\n\n\
     CMD runs in /bin/sh, with the batch's lines on standard input and these environment variables:\n\

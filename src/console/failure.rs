@@ -44,7 +44,7 @@ impl From<Error> for CliFailure {
         if matches!(&error, Error::Api { status: 404, message } if message.starts_with("Invalid URL path")) {
             return Self::no(format!(
                 "the agent does not know this request\n`shoal info` shows its version; if it is older than this command \
-                 ({}), restart it with the new program",
+                 ({}), restart it with the new binary",
                 crate::VERSION
             ));
         }

@@ -17,7 +17,8 @@ const RESTRICTIONS: &AdviceTable = &[
     ),
     (
         &["http_config.allow_write_http_from"],
-        "Shoal accepts writes from every address that reaches it. To refuse those over TCP, omit `tcp` from administer, register and consul in [access]",
+        "Shoal accepts writes from every address that reaches it. To refuse writes over TCP, omit `tcp` from \
+         administer, register and consul in [access]",
     ),
     (
         &["tls_min_version", "tls.defaults.tls_min_version", "tls.https.tls_min_version"],
@@ -39,7 +40,10 @@ const ADVICE: &AdviceTable = &[
         "definitions work unchanged; move them to Shoal's configuration directory in step 4",
     ),
     (&["encrypt*"], "Shoal has a gossip key of its own, in key_file"),
-    (&["acl.tokens.default", "acl_token"], "put this token into a file, and name that in consul_token_file"),
+    (
+        &["acl.tokens.default", "acl_token"],
+        "put this token into a file, and name the file in consul_token_file",
+    ),
     (
         &["acl*"],
         "Shoal has no ACLs; see [access] and http_token_file. Consul's servers still check tokens on forwarded requests",
@@ -66,7 +70,7 @@ const ADVICE: &AdviceTable = &[
         "Shoal has no servers",
     ),
     (&["data_dir", "node_id", "disable_host_node_id"], "Shoal keeps its own data directory and node id"),
-    (&["ports.serf_lan"], "Shoal gossips at UDP port 7946; open that between the hosts"),
+    (&["ports.serf_lan"], "Shoal gossips at UDP port 7946; open this port between the hosts"),
     (
         &[
             "retry_join_wan",

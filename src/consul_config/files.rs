@@ -162,7 +162,7 @@ impl ConsulSettings {
     }
 
     pub(super) fn text_or_empty(&mut self, key: &str) -> Result<Option<String>, String> {
-        self.typed(key, "a text in quotes", as_text)
+        self.typed(key, "a quoted string", as_text)
     }
 
     /// An empty text counts as not set.
@@ -175,7 +175,7 @@ impl ConsulSettings {
             Json::List(items) => items.iter().map(as_text).collect(),
             one => as_text(one).map(|text| vec![text]),
         };
-        Ok(self.typed(key, "a list of texts", read)?.unwrap_or_default())
+        Ok(self.typed(key, "a list of strings", read)?.unwrap_or_default())
     }
 
     pub(super) fn number(&mut self, key: &str) -> Result<Option<i64>, String> {

@@ -84,7 +84,10 @@ pub(super) fn join(consul: &mut ConsulSettings, file: &mut ShoalFile) -> Result<
         match translated {
             Some(one) if join.contains(&one) => {}
             Some(one) => join.push(one),
-            None => file.comment("retry_join: one entry is no address and has no recipe. Write a join program for it (docs/autoscaling.md)."),
+            None => file.comment(
+                "retry_join: one entry is not an address and cannot be translated. Write a \
+                join program for it (docs/autoscaling.md).",
+            ),
         }
     }
     if join.iter().any(|it| it.starts_with("exec=")) {

@@ -89,7 +89,8 @@ impl ConsulListener {
         if at.addresses.iter().any(|address| address.ip != ip) && !ip.is_unspecified() {
             let more = if may_be_remote { "" } else { ", and set http_allow_remote and http_token_file" };
             file.comment(&format!(
-                "{key}: Consul serves {name} at other addresses than {rule}. Shoal listens at one: for other hosts or containers, change it{more}."
+                "{key}: Consul serves {name} at other addresses than {rule}. Shoal listens on one address: \
+                 for other hosts or containers, change that address{more}."
             ));
         }
         if *name == "https" && !ip.is_loopback() {

@@ -75,7 +75,7 @@ pub(crate) fn translate(
         listeners::translate(&mut consul, host, &mut file)?;
     } else {
         listeners::translate(&mut consul, host, &mut ShoalFile::default())?;
-        file.comment("Without --no-listeners, this command also prints the addresses of the API and of DNS.");
+        file.comment("Without --no-listeners, this command also prints the API and DNS addresses.");
     }
     dns::translate(&mut consul, host, &mut file)?;
     tags(&mut consul, &mut file)?;

@@ -67,7 +67,9 @@ impl JoinProgram {
         let is_empty = ended.is_ok() && addrs.is_empty() && invalid.is_none();
         let what = match (ended, &invalid) {
             (Err(what), _) => what,
-            (Ok(()), Some(word)) => format!("exit code 0, but {} in its output is no address", quoted(word)),
+            (Ok(()), Some(word)) => {
+                format!("exit code 0, but {} in its output is not an address", quoted(word))
+            }
             (Ok(()), None) if is_empty => "exit code 0, but it printed no address".to_owned(),
             (Ok(()), None) => return ProgramRun { addrs, trouble: None, is_empty },
         };
@@ -208,11 +210,11 @@ mod tests {
             ),
             ("kill -9 $$", 0, "ended by SIGKILL"),
             ("true", 0, "exit code 0, but it printed no address"),
-            ("echo 404", 0, r#"exit code 0, but "404" in its output is no address; last line: "404""#),
+            ("echo 404", 0, r#"exit code 0, but "404" in its output is not an address; last line: "404""#),
             (
                 "echo '10.0.0.1 (net)'",
                 1,
-                r#"exit code 0, but "(net)" in its output is no address; last line: "10.0.0.1 (net)""#,
+                r#"exit code 0, but "(net)" in its output is not an address; last line: "10.0.0.1 (net)""#,
             ),
             (r"printf 'https://u:pw@api/\033[0m' >&2; false", 0, r#"exit code 1; last line: "https://"#),
             ("yes 10.0.0.1", 0, "killed after more than 1 MiB of output"),

@@ -130,7 +130,7 @@ pub(super) fn warning(note: &StartNote, data_dir: Option<&Path>) -> Option<KeyWa
         StartNote::NewKeyExposed => (
             "key_exposed",
             "the new key was in one keyring with the former one, so a holder of that one may know it".to_owned(),
-            "generate another key, and replace this one as a leaked key (docs/transitions.md)".to_owned(),
+            "generate another key, and replace this key as a leaked key (docs/transitions.md)".to_owned(),
         ),
         StartNote::FormerKeyMismatch(id) => (
             "former_mismatch",

@@ -142,7 +142,8 @@ impl NodeLinks {
                     let error = RequestError::Busy(if is_ready {
                         "the linked cluster does not respond, and this agent has no earlier state of it"
                     } else {
-                        "the agent is still catching up with its own cluster, through which it reads the linked one"
+                        "the agent is still catching up with its own cluster, through which it reads the \
+                         linked cluster"
                     });
                     answered.push((waiting.reply, Err(error)));
                 }

@@ -88,9 +88,11 @@ fn defect_of(chain: &[CertificateDer<'_>], role: CertificateRole, now: ASN1Time)
 fn untimely(certificate: &X509Certificate<'_>, now: ASN1Time) -> Option<String> {
     let (from, until) = (certificate.validity().not_before, certificate.validity().not_after);
     if now > until {
-        Some(format!("expired on {until}: expected a renewed one"))
+        Some(format!("expired on {until}: expected a renewed certificate"))
     } else if now < from {
-        Some(format!("is not valid before {from}: expected one that is valid now, or a corrected clock"))
+        Some(format!(
+            "is not valid before {from}: expected a certificate that is valid now, or a corrected clock"
+        ))
     } else {
         None
     }

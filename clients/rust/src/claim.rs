@@ -23,7 +23,7 @@ pub struct ClaimTerms {
     pub service: Service,
     /// Lets the agent choose the id.
     pub chooses_id: bool,
-    /// Serves the instance as it is registered, if it is.
+    /// Serves the registered instance unchanged, if it exists.
     pub attaches: bool,
     /// How far the holder has come at first.
     pub phase: ClaimPhase,

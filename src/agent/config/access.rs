@@ -21,10 +21,12 @@ use std::path::{Path, PathBuf};
 pub(super) const KEYS: &[&str] =
     &["http", "xds", "metrics", "http_allow_remote", "http_token_file", "tokens", "http_hosts", "access"];
 
-const HTTP_WANT: &str = "a loopback address with a port, such as 127.0.0.1:8500; another one needs http_allow_remote \
-                         (--http-allow-remote) and http_token_file (--http-token-file) or [tokens]";
-const XDS_WANT: &str = "a loopback address with a port, such as 127.0.0.1:8502; another one needs http_allow_remote \
-                        (--http-allow-remote) and http_token_file (--http-token-file) or [tokens]";
+const HTTP_WANT: &str = "a loopback address with a port, such as 127.0.0.1:8500; another address needs \
+                         http_allow_remote (--http-allow-remote) and http_token_file (--http-token-file) or \
+                         [tokens]";
+const XDS_WANT: &str = "a loopback address with a port, such as 127.0.0.1:8502; another address needs \
+                        http_allow_remote (--http-allow-remote) and http_token_file (--http-token-file) or \
+                        [tokens]";
 const TOKEN_WANT: &str =
     "a file that others cannot read, with a token of 16 to 512 visible ASCII characters on one line";
 const HOSTS_WANT: &str = "a host name of this agent, or \".example.com\" for all names below a domain, without \
@@ -163,8 +165,8 @@ impl AccessConfig {
             None => "every caller of the API".to_owned(),
         };
         let text = format!(
-            "consul_token_file: {callers} that sends no token gets the rights of this one at Consul's servers; to \
-             limit that, set http_token_file or access.consul"
+            "consul_token_file: {callers} that sends no token gets the rights of this token at Consul's \
+             servers; to limit that, set http_token_file or access.consul"
         );
         Some(Remark::new(text, false))
     }

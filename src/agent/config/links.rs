@@ -107,8 +107,8 @@ impl LinkConfig {
         let first = self.links.first()?;
         let other = self.links.iter().find(|link| link.speakers != first.speakers)?;
         let text = format!(
-            "the links with {:?} and {:?} differ in speakers: expected the same, because a host that one of them admits is a \
-             gateway host for all links",
+            "the links with {:?} and {:?} differ in speakers: expected the same, because a host that one \
+             link admits is a gateway host for all links",
             first.spec.cluster, other.spec.cluster
         );
         Some(Remark::new(text, false))

@@ -377,9 +377,9 @@ impl AgentConfig {
             () if self.has_files => return None,
             () if self.has_sources => "the directory has no *.toml, *.json or *.hcl".to_owned(),
             () if Path::new(PACKAGE_DIR).is_dir() => {
-                format!("to check the packaged agent's, run `shoal config check {PACKAGE_DIR}`")
+                format!("to check the packaged configuration, run `shoal config check {PACKAGE_DIR}`")
             }
-            () => "to check one, run `shoal config check PATH`".to_owned(),
+            () => "to check a file, run `shoal config check PATH`".to_owned(),
         };
         Some(format!("no configuration file was read, only defaults, flags and SHOAL_ variables: {hint}"))
     }

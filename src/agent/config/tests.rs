@@ -37,7 +37,7 @@ fn error_names_file_line_key_value_and_what_was_expected() {
         (
             "http = \"10.0.0.1:8500\"\nhttp_allow_remote = true",
             "shoal.toml:1: http = \"10.0.0.1:8500\": expected a loopback address with a port, such as 127.0.0.1:8500; \
-             another one needs http_allow_remote",
+             another address needs http_allow_remote",
         ),
         ("http_token_file = \"/no/such\"", "cannot read /no/such: "),
         (

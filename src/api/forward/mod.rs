@@ -212,8 +212,9 @@ impl ConsulServers {
 async fn session_refusal(body: Incoming) -> Failure {
     let mut text = timeout(BODY_TIMEOUT, read_reason(body)).await.unwrap_or_default();
     if text.contains("Permission denied") {
-        text += ". The session would belong to a server of Consul and not to this host: expected a token that may write \
-                 sessions of the servers' nodes, as with session_prefix \"\" { policy = \"write\" }";
+        text += ". The session would belong to a Consul server and not to this host: expected a token that \
+                 may write sessions of the servers' nodes, as with session_prefix \"\" { policy = \"write\" \
+                 }";
     }
     Failure::new(StatusCode::FORBIDDEN, text)
 }

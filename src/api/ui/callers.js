@@ -199,7 +199,7 @@ export class ServiceCallers {
     this.#zone.hidden = zone === undefined;
     refill(this.#zone, zone ?? "", () => [icon("warning"), zone]);
     this.#table.element.hidden = report === null;
-    this.#table.setEmpty(report?.complete ? "Nobody has looked it up." : "No lookup is known.");
+    this.#table.setEmpty(report?.complete ? "Nobody has looked up this service." : "No lookup is known.");
     this.#table.show(report?.callers ?? []);
   }
 }

@@ -17,7 +17,7 @@ import { Table } from "./table.js";
 /** A map with more is not readable, and its layout blocks the page. The lists have all of them. */
 const BOXES_MAX = 120;
 const EDGES_MAX = 300;
-const LEGEND = "Arrows lead from callers to services; a dashed one got no instance. Square boxes are hosts with callers whose service is unknown. Drag to pan, and Ctrl-scroll to zoom.";
+const LEGEND = "Arrows lead from callers to services; a dashed arrow means that the lookup returned no instance. Square boxes are hosts with callers whose service is unknown. Drag to pan, and Ctrl-scroll to zoom.";
 const phone = matchMedia("(max-width: 640px)");
 
 /** @param {DependencyGraph} graph */
@@ -128,7 +128,7 @@ export class Dependencies {
     const isDrawable = drawn.edges.length > 0 && !isTooLarge(drawn);
     this.#diagram.element.hidden = !isDrawable;
     this.#instead.hidden = isDrawable;
-    setText(this.#instead, drawn.edges.length === 0 ? empty : `${count(drawn.edges.length)} dependencies are too many for a map. Select or search for a service to see its part.`);
+    setText(this.#instead, drawn.edges.length === 0 ? empty : `${count(drawn.edges.length)} dependencies are too many for a map. Select or search for a service to see its dependencies.`);
     if (isDrawable && !phone.matches) this.#diagram.draw(drawn);
     this.#showHealth();
   }

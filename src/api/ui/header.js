@@ -187,7 +187,7 @@ export class Header {
     } else if (cluster() !== null && this.#store.isLinkSilent) {
       told = ["warn", "link", `The link to ${cluster()} is silent, so this page shows the last known state.`];
     } else if (cluster() === null && status && failed > 0 && failed + suspect >= alive) {
-      told = ["warn", "minority", `${status.node} has lost contact with ${count(failed + suspect)} of ${count(alive + suspect + failed)} members. Either they are down or the network is partitioned: compare with the dashboard of one of them.`];
+      told = ["warn", "minority", `${status.node} has lost contact with ${count(failed + suspect)} of ${count(alive + suspect + failed)} members. Either they are down or the network is partitioned: compare with the dashboard of an unreachable member.`];
     } else if (status?.encryption?.advice) {
       told = ["warn", "keys", status.encryption.advice];
     }

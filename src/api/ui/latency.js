@@ -142,7 +142,7 @@ export class NetworkMap {
       return { name, status: member.status, self, error: coord.Error, rtt: self ? -1 : (measured ?? distance(origin.coord, coord)) };
     });
     const isKnown = store.ready && store.coordinates !== null;
-    this.#table.setEmpty(isKnown ? "No member has a coordinate yet. Agents measure them with their probes, within a minute or two." : "Loading …");
+    this.#table.setEmpty(isKnown ? "No member has a coordinate yet. Agents compute coordinates from their probes, within a minute or two." : "Loading …");
     this.#table.show(this.#rows);
     this.#frame.hidden = located.length === 0;
     const share = `${Math.round(kept * 100)} %`;

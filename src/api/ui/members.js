@@ -123,7 +123,7 @@ export class Members {
         label: "State",
         class: "tight",
         value: (m) => `${shownState(m)} ${m.flapping} ${m.since_unix_ms} ${isDrained(this.#store, m.name)}`,
-        cell: (m) => [stateBadge(m), isDrained(this.#store, m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "It fails and returns again and again, so lookups prefer other instances" }, "flapping")],
+        cell: (m) => [stateBadge(m), isDrained(this.#store, m.name) && badge("maintenance"), away(m), m.flapping && h("span", { class: "tag", title: "The member keeps failing and recovering, so lookups prefer other instances" }, "flapping")],
         order: (a, b) => severity(b.status) - severity(a.status) || byName(a.name, b.name),
       },
       {

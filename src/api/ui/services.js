@@ -303,7 +303,7 @@ export class Services {
       h("a", { class: "back", href: "#/services" }, icon("back"), "Services"),
       service
         ? h("span", { class: "about-sum" }, badge(healthOf(counts)), sumOf(counts) + (returned === null ? "" : `; callers here get ${count(returned)}`))
-        : h("span", { class: "about-sum" }, store.hasInstances ? "It has no instances." : "Loading …"),
+        : h("span", { class: "about-sum" }, store.hasInstances ? "The service has no instances." : "Loading …"),
       gone > 0 && h("span", { class: "muted" }, `and ${count(gone)} on members that are gone`),
       labels.length > 0 && tags(labels),
     ]);

@@ -24,7 +24,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
     services()      all services: name, tags\n\
     nodes()         live nodes: name, address, status, tags\n\
     members()       all nodes, including failed ones: name, address with port, status, tags, rtt_ms\n\
-    env(\"NAME\")     a variable of the environment; a second argument is the default\n\n\
+    env(\"NAME\")     an environment variable; the second argument is the default\n\n\
     Extra filters: `host` (::1 becomes [::1]), `word` (a/b becomes a_b) and `ident` (a/b becomes a--2Fb;\n\
     different inputs never collide). Extra tests: `ip` and `hostname`.\n\n\
     Catalog values are escaped for the format of OUT: haproxy, nginx, json, shell or plain (which\n\

@@ -34,7 +34,8 @@ pub(super) async fn export(
         client.members().await?.into_iter().partition(|member| member.status.is_live());
     let own = status.node.unwrap_or_default();
     let mut gaps = vec![
-        format!("the settings of other agents, such as on_agent_failure: all get those of {own}"),
+        format!("the settings of other agents, such as on_agent_failure: all agents get the settings of \
+            {own}"),
         "who calls which service, with which tags, and what programs can serve: add [[callers]] and [[programs]]".to_owned(),
         "packet loss, and how soon checks notice that a program has ended".to_owned(),
     ];

@@ -49,10 +49,13 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("pass beat keepalive", "`shoal heartbeat NAME` sends a heartbeat for a TTL check"),
     (
         "restart upgrade update",
-        "`shoal stop` ends the agent without leaving the cluster, so that you can start it again; `shoal reload` applies \
-         changed files",
+        "`shoal stop` stops the agent without leaving the cluster, so that you can start it again; `shoal \
+         reload` applies changed files",
     ),
-    ("shutdown down quit exit kill", "`shoal stop` ends the agent for a restart, and `shoal leave` for good"),
+    (
+        "shutdown down quit exit kill",
+        "`shoal stop` stops the agent for a restart, and `shoal leave` for good",
+    ),
     ("evict prune forget", "`shoal force-leave NODE` removes a failed node"),
     (
         "kv lock session txn",
@@ -87,7 +90,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("dns", "`shoal agent --dns 127.0.0.1:8600` serves DNS, and `shoal resolve NAME` gives the same result"),
     (
         "keys key rotate encrypt genkey tls",
-        "`shoal keygen FILE` makes a gossip key, and `shoal keyring list` shows those in use",
+        "`shoal keygen FILE` makes a gossip key, and `shoal keyring list` shows the keys in use",
     ),
     (
         "tags tag label",
@@ -126,11 +129,11 @@ pub(super) const PHRASES: &[(&str, &str, &str)] = &[
         "rotate add",
         "run `shoal keygen FILE`, then `shoal keyring install --key-file FILE`, `shoal keyring use` and `shoal keyring remove` (docs/operating.md)",
     ),
-    ("agent", "start run", "`shoal agent` runs the agent, without a further word"),
-    ("agent", "stop restart leave", "`shoal stop` ends the agent for a restart, and `shoal leave` for good"),
+    ("agent", "start run", "`shoal agent` runs the agent, and takes no subcommand"),
+    ("agent", "stop restart leave", "`shoal stop` stops the agent for a restart, and `shoal leave` for good"),
     ("agent", "status info", "`shoal status` sums up the running agent"),
     ("agent", "reload", "`shoal reload` applies changed files"),
-    ("members link", "list ls", "omit that word: the command lists by itself"),
+    ("members link", "list ls", "omit that word: the command prints the list by default"),
 ];
 
 /// Flags that a command does not have: the commands, or nothing for all, the flags without dashes, and the advice.

@@ -211,7 +211,7 @@ impl<'a> TypedLine<'a> {
         let first = self.rest.first().map_or("", String::as_str);
         match (self.name(), argument) {
             ("maintenance", "[STATE]") if lists("list ls status show", value) => {
-                Some("`shoal maintenance` without a word lists what is in maintenance".to_owned())
+                Some("`shoal maintenance` without an argument lists what is in maintenance".to_owned())
             }
             ("maintenance", "[STATE]") if lists("enable start true disable stop end false", value) => {
                 Some("write `shoal maintenance on` or `shoal maintenance off`".to_owned())

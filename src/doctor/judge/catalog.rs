@@ -24,7 +24,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
     } else if facts.is_alone() {
         "since its start, the agent has reached no member".to_owned()
     } else {
-        "the agent has met only members that are starting too, and they or it still wait for other hosts"
+        "the agent has reached only members that are starting too, and at least one agent is still waiting \
+         for other hosts"
             .to_owned()
     };
     report.add(

@@ -69,7 +69,8 @@ pub(super) fn judge(facts: &Facts, is_explained: impl Fn(&Member) -> bool, repor
         report.add(
             DoctorFinding::new("members_failed", Severity::Warning, count(pressing.len(), "member"))
                 .seen(seen(&pressing))
-                .means("their hosts are down or were terminated, or the network or a firewall separates them from this one")
+                .means("their hosts are down or were terminated, or the network or a firewall separates them \
+                    from this host")
                 .remedy(format!(
                     "if they should be running, run `shoal doctor` on {}; for hosts that come and go see docs/autoscaling.md, \
                      and for a separate network segment docs/segments.md",

@@ -78,7 +78,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             None => finding,
             Some(JoinProgramFacts { ago_ms: None, .. }) => finding
                 .seen("the join program is still running")
-                .means("the agent may yet find others")
+                .means("the agent may still find other members")
                 .remedy("try again in a moment"),
             Some(_) => {
                 finding.seen("no other member is in the cluster, and the join program printed only this host")
@@ -119,7 +119,7 @@ fn name_remedy(name: &str) -> String {
 
 fn program_failed(facts: &JoinProgramFacts, is_alone: bool) -> Option<DoctorFinding> {
     let (severity, means) = match (is_alone, facts.addresses) {
-        (_, 1..) => (Severity::Warning, "the agent uses what it can of the output, and may miss hosts"),
+        (_, 1..) => (Severity::Warning, "the agent uses the valid part of the output, and may miss hosts"),
         (true, 0) => (
             Severity::Critical,
             "this node is alone, and does not learn of other hosts; the agent keeps trying",

@@ -67,7 +67,10 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             DoctorFinding::new("locked_out", Severity::Warning, listed(&facts.locked_out))
                 .seen("when these members failed, they had none of the keys that this agent accepts now")
                 .means("they have missed a rotation, and cannot return by themselves")
-                .remedy("restart their agents with the current key file, or give them up with `shoal force-leave`"),
+                .remedy(
+                    "restart their agents with the current key file, or remove the members with `shoal \
+                    force-leave`",
+                ),
         );
     }
     let mixed: Vec<&str> =
@@ -109,7 +112,8 @@ fn judge_migration(facts: &Facts, report: &mut DoctorReport) -> bool {
             "all members have changed: wait for the deadline, and then remove the former_ settings"
         } else if migration.is_some_and(|it| it.cuts_off(facts.unix_ms)) {
             "the deadline is so near that hosts that have not changed are cut off already: set a later former_until and \
-             restart this agent, or give those that you trust the new configuration and restart their agents"
+             restart this agent, or give the hosts that you trust the new configuration and restart their \
+             agents"
         } else {
             "restart all agents with the new configuration before that time (docs/transitions.md); `shoal migration` lists them"
         };
@@ -125,7 +129,10 @@ fn judge_migration(facts: &Facts, report: &mut DoctorReport) -> bool {
             DoctorFinding::new("deadline_passed", severity, &e.node)
                 .seen(seen)
                 .means("former_until has passed, so hosts that have not changed are cut off")
-                .remedy("give those that you trust the new configuration and restart their agents; then remove the former_ settings"),
+                .remedy(
+                    "give the hosts that you trust the new configuration and restart their agents; then \
+                    remove the former_ settings",
+                ),
         );
     }
     if migration

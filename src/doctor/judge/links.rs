@@ -49,7 +49,7 @@ fn gateway_remedy(facts: &Facts, link: &ClusterLink) -> String {
         .map(|it| it.name.as_str())
         .collect();
     if failed.is_empty() {
-        return format!("no host of this cluster is a gateway host for it: {configure}");
+        return format!("this cluster has no gateway host for the link: {configure}");
     }
     format!(
         "no gateway host for it is running: if one is among the failed members ({}), bring it back; or {configure}",
@@ -125,8 +125,9 @@ fn explain(facts: &Facts, link: &ClusterLink, here: &LinkCounts) -> DoctorFindin
     }
     finding
         .means(format!(
-            "no answer from {asked}: the link has another key or other names there, no agent runs there, a firewall drops \
-             UDP, or a gateway host behind NAT advertises an address that the other cluster cannot reach"
+            "no answer from {asked}: the link has a different key or different names there, no agent runs \
+             there, a firewall drops UDP, or a gateway host behind NAT advertises an address that the other \
+             cluster cannot reach"
         ))
         .remedy(format!(
             "check that the addresses in `join` of this [[link]] belong to cluster {cluster}. Then run `shoal doctor` there, because \

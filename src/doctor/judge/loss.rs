@@ -91,7 +91,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         report.add(
             DoctorFinding::new("packet_loss", severity, about)
                 .seen(format!(
-                    "{} of {} round trips were lost ({:.0} %); if both directions lose alike, each loses {:.1} % of its datagrams",
+                    "{} of {} round trips were lost ({:.0} %); if both directions are equally lossy, each \
+                     loses {:.1} % of its datagrams",
                     trips.lost,
                     trips.sent,
                     rate * 100.0,

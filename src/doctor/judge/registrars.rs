@@ -22,7 +22,8 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                     format!("nothing follows the {what} of the earlier name, so they are critical"),
                     format!(
                         "restart it there with the name that `kubectl get nodes` shows; if the new name is right, run \
-                         `shoal {what} --deregister` with the earlier one. Its log has both"
+                         `shoal {what} --deregister` with the earlier name. The command's log shows both \
+                         names"
                     ),
                 ),
                 RegistrarTrouble::Silent => (

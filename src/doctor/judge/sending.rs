@@ -44,7 +44,10 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         report.add(
             DoctorFinding::new("sends_refused", Severity::Critical, &facts.examination.node)
                 .seen(format!("the kernel refuses to send to {addresses}: {}", first.error))
-                .means(format!("{cause}, so those agents and this one take each other for failed, although they may be fine"))
+                .means(format!(
+                    "{cause}, so this agent and its peers there mark each other as failed, \
+                    although they may be fine"
+                ))
                 .remedy(remedy),
         );
     }

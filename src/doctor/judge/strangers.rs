@@ -81,59 +81,92 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
         "unknown_key" if !e.sealed => (
             "sealed_elsewhere",
             text("that host encrypts its gossip, but this agent has no key: the two cannot communicate"),
-            text("start this agent with the cluster's key file (--key-file FILE, mode 0600), and without allow_plaintext"),
+            text(
+                "start this agent with the cluster's key file (--key-file FILE, mode 0600), and without allow_plaintext",
+            ),
         ),
         "unknown_key" => (
             "unknown_key",
-            text("that host encrypts with a key that this agent does not have: it belongs to another cluster, or one of \
-                the two missed a key rotation"),
+            text(
+                "that host encrypts with a key that this agent does not have: it belongs to another cluster, or one of \
+                the two missed a key rotation",
+            ),
             e.key_advice.clone().filter(|advice| advice.starts_with(addr.as_str())).unwrap_or_else(|| {
-                format!("compare `shoal keyring list` on this host and at {addr}; on the one that lacks its cluster's \
-                    current key, make that key the only one in the key file, and restart the agent; do not reload, which \
-                    would send the key to every holder of the old one")
+                format!(
+                    "compare `shoal keyring list` on this host and at {addr}; on the host that lacks its \
+                    cluster's current key, make that key the only one in the key file, and restart the \
+                    agent; do not reload, which would send the key to every holder of the old one"
+                )
             }),
         ),
         "unsealed" => (
             "unsealed",
             text("that host does not encrypt its gossip, but this cluster does: the host cannot join"),
-            format!("start the agent at {addr} with the cluster's key file (--key-file FILE), and without allow_plaintext"),
+            format!(
+                "start the agent at {addr} with the cluster's key file (--key-file FILE), and without allow_plaintext"
+            ),
         ),
         "forged" => (
             "forged",
-            text("the datagrams name a key of this cluster, but do not decrypt with it: the sender has the same key and \
-                another cluster name, the datagrams were damaged, or this is an attack"),
-            format!("compare `shoal info` (cluster, encryption) at {addr} with this host; if that host is not yours, \
-                block it (`nft insert rule inet filter input ip saddr {} drop`)", ip(addr)),
+            text(
+                "the datagrams name a key of this cluster, but do not decrypt with it: the sender has the same key and \
+                another cluster name, the datagrams were damaged, or this is an attack",
+            ),
+            format!(
+                "compare `shoal info` (cluster, encryption) at {addr} with this host; if that host is not yours, \
+                block it (`nft insert rule inet filter input ip saddr {} drop`)",
+                ip(addr)
+            ),
         ),
         "other_cluster" if facts.is_alone() && former.is_none() && facts.links.is_empty() => (
             "other_cluster",
-            format!("that host has another cluster name than {:?}, and this agent has no other member: its own name may be \
-                the wrong one", e.cluster),
-            format!("compare `cluster` in `shoal info` here and at {addr}; correct it on the host that is new or was changed"),
+            format!(
+                "that host has another cluster name than {:?}, and this agent has no other member: its own name may be \
+                the wrong one",
+                e.cluster
+            ),
+            format!(
+                "compare `cluster` in `shoal info` here and at {addr}; correct it on the host that is new or was changed"
+            ),
         ),
         "other_cluster" if former.is_some() => (
             "member_moved",
             text("this former member runs with another cluster name now, and still calls this host"),
-            format!("if that is a mistake, correct `cluster` there; otherwise remove this host from its join list{}",
-                former.filter(|m| m.status == MemberStatus::Failed).map_or(String::new(), |m| format!(", and run `shoal force-leave {}`", m.name))),
+            format!(
+                "if that is a mistake, correct `cluster` there; otherwise remove this host from its join list{}",
+                former
+                    .filter(|m| m.status == MemberStatus::Failed)
+                    .map_or(String::new(), |m| format!(", and run `shoal force-leave {}`", m.name))
+            ),
         ),
         "malformed" => (
             "malformed",
-            text("the sender is no agent: a port scanner, or Consul, Serf or Docker Swarm, whose gossip can use the same port"),
+            text(
+                "the sender is no agent: a port scanner, or Consul, Serf or Docker Swarm, whose gossip can use the same port",
+            ),
             format!("nothing is harmed; on that host, `ss -uanp` shows which program uses {addr}"),
         ),
         "other_cluster" if facts.links.iter().any(|link| !link.is_heard && link.here.is_some()) => (
             "other_cluster",
-            text("that host belongs to another cluster, or to a link with other names: this agent ignores its data"),
-            format!("if {addr} is a gateway host of a linked cluster, compare `cluster` and [[link]] on both sides; otherwise \
-                compare `cluster` in `shoal info` here and there"),
+            text(
+                "that host belongs to another cluster, or to a link with other names: this agent ignores its data",
+            ),
+            format!(
+                "if {addr} is a gateway host of a linked cluster, compare `cluster` and [[link]] on both sides; otherwise \
+                compare `cluster` in `shoal info` here and there"
+            ),
         ),
         "other_cluster" => (
             "other_cluster",
-            format!("the cluster of that host has another name than {:?}: this agent ignores its data", e.cluster),
+            format!(
+                "the cluster of that host has another name than {:?}: this agent ignores its data",
+                e.cluster
+            ),
             // Either host may be the one that has missed a rename.
-            format!("compare `cluster` in `shoal info` here and at {addr}; if both belong to one cluster, give its current \
-                name to the host that lacks it; otherwise remove this host's address from the other's join list"),
+            format!(
+                "compare `cluster` in `shoal info` here and at {addr}; if both belong to one cluster, give its current \
+                name to the host that lacks it; otherwise remove this host's address from the other's join list"
+            ),
         ),
         "version" => (
             "other_protocol",
@@ -142,7 +175,10 @@ fn explain(facts: &Facts, stranger: &StrangerFacts) -> Option<(&'static str, Str
         ),
         "oversize" => (
             "datagrams_too_large",
-            format!("that host sends larger datagrams than this agent accepts ({} bytes)", e.socket.datagram_max),
+            format!(
+                "that host sends larger datagrams than this agent accepts ({} bytes)",
+                e.socket.datagram_max
+            ),
             text("set max_datagram_bytes to the same value on all hosts, and restart the agents"),
         ),
         _ => return None,

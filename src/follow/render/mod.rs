@@ -274,7 +274,10 @@ pub(crate) async fn keep<R: RenderReporter>(
             }
             RenderPass::Unreached => {
                 if !std::mem::replace(&mut was_unreached, true) {
-                    report.remark("the agent does not have its cluster's catalog; until it has, only missing files are written");
+                    report.remark(
+                        "the agent does not have its cluster's catalog; until the catalog arrives, \
+                        only missing files are written",
+                    );
                 }
                 if !work.render_provisional(is_retry, report).await? {
                     return Ok(RenderEnd::Stopped);

@@ -128,7 +128,7 @@ impl ProgramRecord {
             None if self.trouble.is_some() => {
                 tracing::info!(program, addresses, "the join program works again")
             }
-            None => tracing::debug!(program, addresses, "the join program has ended"),
+            None => tracing::debug!(program, addresses, "the join program has exited"),
         }
         self.trouble = trouble;
     }

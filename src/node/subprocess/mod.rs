@@ -81,7 +81,7 @@ impl Subprocess {
     pub(super) async fn kill_and_reap(&mut self) {
         self.kill();
         if tokio::time::timeout(REAP_MAX, self.child.wait()).await.is_err() {
-            tracing::debug!(pid = self.child.id(), "a killed program has not ended yet");
+            tracing::debug!(pid = self.child.id(), "a killed process has not exited yet");
         }
     }
 

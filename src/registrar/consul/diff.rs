@@ -159,9 +159,13 @@ fn other_tags(consul: &SeenCatalog, shoal: &SeenCatalog) -> BTreeSet<String> {
 fn not_copied(consul: &SeenCatalog, shoal: &SeenCatalog) -> impl Iterator<Item = String> {
     let external =
         consul.instances.iter().filter(|(key, it)| it.is_external && !shoal.instances.contains_key(key));
-    let external = listed(external.map(|((service, _), it)| format!("{service} on {}", it.node))).map(|all| {
-        format!("no host copies the external services {all}, because their nodes have no agent: register each with an agent of Shoal, with its address")
-    });
+    let external =
+        listed(external.map(|((service, _), it)| format!("{service} on {}", it.node))).map(|all| {
+            format!(
+                "no host copies the external services {all}, because their nodes have no agent: register \
+            each with a Shoal agent, and give the service's address"
+            )
+        });
     let mesh = listed(&consul.mesh).map(|all| {
         format!("Shoal has no service mesh: keep Consul's agents on the hosts that run or call the gateways and proxies {all}")
     });

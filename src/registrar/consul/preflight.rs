@@ -11,8 +11,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
 pub(super) const ACLS_END: &str = "Consul has ACLs, but Shoal does not check their tokens. Any caller of Shoal's API can \
-    read and register every service, and `shoal consul` copies those to Consul with its own token: restrict that with \
-    [access] and http_token_file";
+    read and register every service, and `shoal consul` copies the registrations to Consul with its own \
+    token: restrict that with [access] and http_token_file";
 pub(super) const SERVERS_END: &str = "Consul's servers are not copied: if programs look up the service `consul`, register it \
     with Shoal on the servers";
 /// Names in one finding.
@@ -84,7 +84,10 @@ async fn datacenters(consul: &ConsulAgent, shoal: &Client) -> Result<Option<Stri
     let ((in_consul, _), (in_shoal, _)) =
         tokio::try_join!(consul.read::<BTreeSet<String>>(path), shoal.read::<BTreeSet<String>>(path))?;
     Ok(listed(in_consul.difference(&in_shoal)).map(|names| {
-        format!("Shoal cannot answer for the datacenters {names}: name its clusters like them, and add a [[link]] to each other one")
+        format!(
+            "Shoal cannot answer for the datacenters {names}: name the clusters after the datacenters, \
+            and add a [[link]] to each remote cluster"
+        )
     }))
 }
 
@@ -139,8 +142,8 @@ pub(super) fn node_heartbeats(consul: &HostListing) -> Option<String> {
     let checks = consul.node_checks().filter(|(_, it)| consul.node.has_acls && it.kind == "ttl");
     listed(checks.map(|(id, _)| id)).map(|ids| {
         format!(
-            "after the port swap, the node checks {ids} expire unless `shoal consul` may pass their heartbeats on: give its \
-             token node {:?} {{ policy = \"write\" }}",
+            "after the port swap, the node checks {ids} expire unless `shoal consul` may forward their \
+             heartbeats: give its token node {:?} {{ policy = \"write\" }}",
             consul.node.name
         )
     })
@@ -156,7 +159,7 @@ pub(super) async fn sessions(consul: &ConsulAgent, node: &AgentNode) -> Option<S
         Ok((sessions, _)) => listed(sessions.iter().flatten().filter_map(name)).map(|names| {
             format!(
                 "the sessions {names} belong to the node {}, so `consul leave` releases their locks: first let their \
-                 programs hand over and take new ones through Shoal",
+                 applications hand over and acquire new locks through Shoal",
                 node.name
             )
         }),

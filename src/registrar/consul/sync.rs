@@ -286,7 +286,7 @@ pub(crate) async fn keep(
                 && lost_logged_at.is_none_or(|at| at.elapsed() > LOST_HEARTBEAT_LOG_INTERVAL)
             {
                 lost_logged_at = Some(Instant::now());
-                output.error(format_args!("cannot pass a heartbeat on: {error}"));
+                output.error(format_args!("cannot forward a heartbeat: {error}"));
             }
             if retried.elapsed() > RETRY_REFUSED_INTERVAL {
                 retried = Instant::now();

@@ -15,7 +15,7 @@ from shoal.transport import Agent, ConflictError, as_json, quoted
 
 _log = logging.getLogger("shoal")
 
-_DEREGISTERED = "somebody deregistered %s: it stays so"
+_DEREGISTERED = "somebody deregistered %s: the instance will not be registered again"
 
 
 def put_service(agent: Agent, definition: Mapping[str, object], holder: int | None = None) -> None:

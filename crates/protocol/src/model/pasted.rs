@@ -34,12 +34,12 @@ fn toml_mistake(text: &str, error: &str) -> Option<String> {
             Some("this is TOML, not YAML or JSON: write key = \"value\"".to_owned())
         }
         Some("True" | "False" | "yes" | "no" | "on" | "off") => {
-            Some("write true or false, or put a text in quotes".to_owned())
+            Some("write true or false, or put a string in quotes".to_owned())
         }
         Some(value)
             if !error.contains("duplicate") && !value.is_empty() && !value.starts_with(['"', '\'', '{']) =>
         {
-            Some("texts, addresses and durations need quotes: write key = \"value\"".to_owned())
+            Some("strings, addresses and durations need quotes: write key = \"value\"".to_owned())
         }
         _ => None,
     }

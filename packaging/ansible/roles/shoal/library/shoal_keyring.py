@@ -33,7 +33,7 @@ class Rotation:
             lacking = self.agent.query("status")["failed"]
         if lacking:
             self.module.fail_json(
-                msg=f"failed members lack key {self.id}: {', '.join(lacking)}. Bring them back, or give them up with "
+                msg=f"failed members lack key {self.id}: {', '.join(lacking)}. Bring them back, or remove them with "
                 "`shoal force-leave NODE`, then run the playbook again"
             )
         return keys
