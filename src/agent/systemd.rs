@@ -17,7 +17,8 @@ pub(super) fn notify(state: &[NotifyState<'_>]) {
     }
 }
 
-/// Keeps systemd's status line up to date until the agent ends, and logs when it begins and ceases to be unreached.
+/// Keeps systemd's status line up to date until the agent exits, and logs when it begins and ceases to be
+/// unreached.
 pub(super) async fn report_catalog_state(view: ViewReader) {
     view.settled_after_start().await;
     let (mut next, mut has_warned) = (Some(view.load().catalog_state()), false);

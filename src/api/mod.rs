@@ -213,7 +213,7 @@ struct App {
     lanes: Arc<crate::edge::lanes::WorkLanes>,
     /// The holders of earlier releases.
     holders: holders::Holders,
-    /// The loop's queue for holders. Without one, the API behaves like that of an earlier release.
+    /// The loop's queue for holders. Without one, the API behaves as in an earlier release.
     holder_requests: OnceLock<mpsc::Sender<HolderRequest>>,
     key_status: OnceLock<SharedKeyStatus>,
     network_facts: OnceLock<SharedNetworkFacts>,

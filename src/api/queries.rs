@@ -107,7 +107,7 @@ async fn choose(call: &Call, request: &LookupRequest) -> Result<Chosen, Failure>
             return Ok(Chosen { cluster: Some(name.to_owned()), view, failovers: 0 });
         }
         None | Some(ANY) => {}
-        // The local instances must not pass for those of an unknown cluster.
+        // The local instances must not be mistaken for instances of an unknown cluster.
         Some(_) => super::query::check_datacenter(&call.query, own)?,
     }
     let unix_ms = u64::try_from(call.app.wall_clock().as_millisecond()).unwrap_or_default();

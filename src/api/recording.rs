@@ -55,7 +55,7 @@ pub(super) struct RecordedCaller<Recorder> {
 }
 
 impl App {
-    /// `None` if this agent does not record, or if the request is that of a monitor.
+    /// `None` if this agent does not record, or if the request comes from a monitor.
     pub(super) fn recorded(
         &self,
         caller: Caller,
@@ -186,7 +186,7 @@ impl Call {
         }
     }
 
-    /// Notes that the caller provides a service, so that its own lookups are those of that service.
+    /// Notes that the caller provides a service, so that its own lookups are attributed to that service.
     pub(super) fn note_provider(&self, service: &str, is_holder: bool) {
         if let Some(recorder) = self.app.callers.get().and_then(|callers| callers.recorder()) {
             recorder.note_provider(self.caller.peer.source(), service, is_holder);

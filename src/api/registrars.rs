@@ -1,5 +1,5 @@
-//! `PUT /v1/shoal/registrars/:id`: the report of `shoal pods` or `shoal containers` that it runs. That of `shoal consul` goes
-//! to [`super::consul_agent`].
+//! `PUT /v1/shoal/registrars/:id`: the report of `shoal pods` or `shoal containers` that it runs. The report
+//! of `shoal consul` goes to [`super::consul_agent`].
 
 use super::access::Permission;
 use super::query::parse_bool;

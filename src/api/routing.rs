@@ -57,7 +57,7 @@ impl RoutingCache {
         Self { view, exceptions: BTreeMap::new() }
     }
 
-    /// `health` may be that of an earlier view.
+    /// `health` may come from an earlier view.
     pub(super) fn of(&mut self, node: &Node, instance: &Instance, health: Health) -> Routing {
         let place = |it: &Instance| (Folded::clone(&it.node), it.record.id().to_owned());
         let exceptions = self.exceptions.entry(fold(instance.record.name())).or_insert_with_key(|service| {

@@ -48,7 +48,7 @@ pub(crate) struct SurveyScope {
     pub(crate) since_unix_ms: u64,
     /// When the survey ended.
     pub(crate) now_unix_ms: u64,
-    /// Whether the result depends on lookups of registered services, and on those of other names.
+    /// Whether the result depends on lookups of registered services, and on lookups of other names.
     pub(crate) has_registered: bool,
     pub(crate) has_unknown: bool,
 }

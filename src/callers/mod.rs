@@ -1,4 +1,4 @@
-//! Who uses a service: records the lookups on this host, and collects those of the cluster on demand.
+//! Who uses a service: records the lookups on this host, and collects the cluster's lookups on demand.
 //!
 //! ```text
 //! API, DNS ─► recorder ─► table ◄─ loop ◄──► other members

@@ -14,7 +14,7 @@ pub(super) fn is_query(view: &View, name: &str) -> bool {
     name.ends_with(SUFFIX) && view.service(name).is_none()
 }
 
-/// Whether a recorded name is that of a registered service or of a defined query.
+/// Whether a recorded name refers to a registered service or a defined query.
 pub(crate) fn is_defined(view: &View, name: &str) -> bool {
     view.service(name).is_some() || name.strip_suffix(SUFFIX).is_some_and(|query| view.query(query).is_some())
 }

@@ -65,7 +65,7 @@ pub(crate) struct WatchRecord {
 }
 
 impl CallerRecorder {
-    /// `clock` must be that of the node's loop, which reads the table.
+    /// `clock` must be the clock of the node's loop, which reads the table.
     pub(crate) fn new(restored: RestoredCallers, view: ViewReader, clock: Clock) -> Self {
         let RestoredCallers { table, providers, last_leave } = restored;
         Self(Arc::new(RecorderState {
@@ -79,7 +79,7 @@ impl CallerRecorder {
         }))
     }
 
-    /// Records a lookup that has got its response. `view` is that of this cluster.
+    /// Records a lookup that has got its response. `view` is the local cluster's view.
     pub(crate) fn record(&self, view: &View, lookup: ObservedLookup<'_>, has_returned: bool) {
         self.write(view, lookup, (Some(has_returned), true), CallerTable::record);
     }

@@ -55,7 +55,7 @@ struct SavedCallers {
 /// What one write saves.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct CallerFileContent {
-    /// Whether the agent has ended with this write.
+    /// Whether the agent has exited with this write.
     pub(super) is_final: bool,
     pub(super) providers: Vec<SavedProvider>,
     pub(super) last_leave: Option<MemberLeave>,

@@ -1,4 +1,5 @@
-//! Connects surveys to the node's loop: begins them for the API, delivers their results, and responds to those of others.
+//! Connects surveys to the node's loop: begins them for the API, delivers their results, and responds to
+//! other agents' surveys.
 
 use super::coverage::UnlistedMembers;
 use super::recorder::CallerRecorder;

@@ -37,8 +37,8 @@ pub(super) struct Common {
 }
 
 impl Common {
-    /// Creates the client for the selected agent and sets the output format. Its lookups are not recorded as those of a
-    /// caller, because most commands only show services.
+    /// Creates the client for the selected agent and sets the output format. Its lookups are not recorded as
+    /// lookups of a caller, because most commands only show services.
     pub(super) fn client(&self, output: &mut Output<'_>) -> Result<Client, CliFailure> {
         output.set(self.format.unwrap_or(OutputFormat::Table), self.quiet);
         let client = match &self.socket {

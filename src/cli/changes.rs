@@ -7,7 +7,7 @@ use crate::model::CheckStatus;
 use serde::Deserialize as _;
 use serde_json::Value;
 
-/// Whether another change says the same: that of the member, or of the instance that a check came with.
+/// Whether another change says the same: a change of the member, or of the instance that a check came with.
 pub(super) fn is_redundant(change: &Value) -> bool {
     let event = change["event"].as_str().and_then(EventName::parse);
     matches!(event, Some(EventName::CheckOfAgent | EventName::InstanceNodeUpdated))

@@ -64,7 +64,7 @@ impl Wait {
 
     /// Returns the instance if it is healthy, or else why none is.
     async fn look(&self, client: &Client) -> Result<Result<Instance, String>, Error> {
-        // Read on both sides of the health, which must not be that of another holder.
+        // Read on both sides of the health, which must not come from another holder.
         let before = if self.pid.is_some() { client.held_ids().await? } else { None };
         let query = Query { node: client.status().await?.node, ..Query::default() };
         let found = client.health(&self.name, &query).await?;
@@ -100,7 +100,7 @@ impl Wait {
     }
 }
 
-/// Whether an instance's health is that of a process or of one of its descendants.
+/// Whether an instance's health comes from a process or from one of its descendants.
 fn serves(pid: Pid, service: &ServiceInstance, held: &[HeldId]) -> bool {
     let holders = held.iter().filter(|it| it.id == service.id).flat_map(|it| &it.holders);
     let family = os::family_of(pid);

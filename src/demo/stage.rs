@@ -39,7 +39,7 @@ pub(super) struct DemoStage<F> {
     to_requests: mpsc::Sender<(Instant, SaleRequest)>,
     shoppers: JoinSet<()>,
     dir: Option<TempDir>,
-    /// A host whose agent has ended without an action.
+    /// A host whose agent has exited without an action.
     stopped: Option<DemoHost>,
 }
 

@@ -103,7 +103,7 @@ impl Name {
     }
 }
 
-/// The data of an SRV record. Those of one node with the same name and port are equal.
+/// The data of an SRV record. Records of one node with the same name and port are equal.
 #[derive(Debug)]
 pub(super) struct SrvTarget {
     pub(super) weight: u16,

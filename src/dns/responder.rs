@@ -107,7 +107,7 @@ pub struct Responder {
     datacenter: DatacenterLabel,
     /// The name of the datacenter in queries, if it is another one.
     asked_as: Option<DatacenterLabel>,
-    /// What to answer, if the name in the query is that of a prepared query, and its key in the cache.
+    /// What to answer, if the name in the query refers to a prepared query, and its key in the cache.
     prepared: Option<(LookupRequest, String)>,
     cache: DnsCache,
     slots: Vec<NameSlot>,

@@ -50,7 +50,8 @@ pub(super) fn of_update(observation: &Observation) -> Option<String> {
     Some(difference.finish())
 }
 
-/// What recorded states show of a change. They have no metadata, and their weight is that of a lookup.
+/// What recorded states show of a change. They have no metadata, and their weight is the weight that lookups
+/// return.
 pub(super) fn of_states(old: &InstanceState, new: &InstanceState) -> String {
     let mut difference = RecordDifference::default();
     difference.field("priority", &old.priority, &new.priority);

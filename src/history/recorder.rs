@@ -244,7 +244,7 @@ impl HistoryRecorder {
         !Arc::ptr_eq(&self.view, &self.passed)
     }
 
-    /// Records the states that differ from those of the last pass.
+    /// Records the states that differ from the states of the last pass.
     pub(super) fn pass(&mut self) {
         let (view, changed_at) = (Arc::clone(&self.view), std::mem::take(&mut self.changed_at));
         let earlier = std::mem::replace(&mut self.passed, Arc::clone(&view));

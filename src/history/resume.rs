@@ -22,7 +22,7 @@ const TOLD_MAX: usize = 100_000;
 const SEGMENT_BYTES_MAX: u64 = 64 << 20;
 
 /// The last state of each instance in a segment. They stay encoded: the allocator would keep the memory of a million small
-/// strings, but returns that of two large blocks.
+/// strings, but returns the memory of two large blocks.
 #[derive(Default)]
 struct LastStates {
     segment: Vec<u8>,
@@ -56,7 +56,7 @@ impl LastStates {
 #[derive(Default)]
 pub(super) struct PreviousRun {
     states: LastStates,
-    /// Whether the states of this host are known, and those of all others.
+    /// Whether the states of this host are known, and the states of all other hosts.
     knows_own: bool,
     knows_all: bool,
     /// Instances that have had an event in this run, and whether one was about the registration itself.

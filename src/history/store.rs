@@ -14,7 +14,7 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 const DIRECTORY: &str = "history";
-/// The limit for blocks in memory is this many times smaller than that of the history.
+/// The limit for blocks in memory is this many times smaller than the history's limit.
 const MEMORY_SHARE: u64 = 8;
 /// A file takes at least this much of the disk. Counting it bounds the number of files after many restarts.
 const FILE_BYTES_MIN: u64 = 4_096;

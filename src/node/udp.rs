@@ -20,7 +20,7 @@ use tokio::net::UdpSocket;
 #[cfg(test)]
 mod testing;
 
-/// In tests the loop's socket may be that of a simulated host.
+/// In tests the loop's socket may belong to a simulated host.
 #[cfg(not(test))]
 pub(super) use GossipSocket as GatewaySocket;
 #[cfg(test)]

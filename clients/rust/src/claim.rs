@@ -65,7 +65,7 @@ pub struct ClaimStanding {
     role: String,
     #[serde(rename = "TTLSeconds")]
     ttl_seconds: f64,
-    /// The address at which the holder has to serve; empty for that of the node.
+    /// The address at which the holder has to serve; empty for the node's address.
     pub address: String,
     /// The port at which it has to serve; 0 for none.
     pub port: u16,

@@ -371,7 +371,8 @@ impl AgentConfig {
         self.has_sources
     }
 
-    /// Says that no file was read, if so. Somebody who has just edited one would take silence for approval.
+    /// Says that no file was read, if so. Somebody who has just edited one would mistake silence for
+    /// approval.
     pub(super) fn lack_of_files(&self) -> Option<String> {
         let hint = match () {
             () if self.has_files => return None,

@@ -83,7 +83,7 @@ impl SlowQuery {
             stop.run_until_cancelled(self.shared.view.settled()).await;
         }
         tokio::select! {
-            // A query that was held fails at once, also when the agent ends.
+            // A query that was held fails at once, also when the agent exits.
             biased;
             answer = self.steps() => answer,
             () = stop.cancelled() => None,

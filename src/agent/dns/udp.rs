@@ -61,7 +61,7 @@ impl QuerySocket for crate::virtual_time::SimulatedSocket {
     }
 }
 
-/// Answers queries until the agent ends.
+/// Answers queries until the agent exits.
 pub(super) async fn serve(shared: Arc<DnsServerState>, socket: Arc<impl QuerySocket>) {
     let mut responder = shared.responder();
     let mut rng = SmallRng::seed_from_u64(edge::random());

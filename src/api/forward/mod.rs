@@ -130,7 +130,7 @@ impl ConsulServers {
         Ok(status == StatusCode::OK && accessor.is_some_and(|it| it != ANONYMOUS_ACCESSOR))
     }
 
-    /// Tries the servers in turn. `wait` is that of a blocking query.
+    /// Tries the servers in turn. `wait` is the wait time of a blocking query.
     async fn send(
         &self,
         mut request: ForwardedRequest,

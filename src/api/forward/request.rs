@@ -26,7 +26,7 @@ const HEADERS: [&str; 7] = [
 ];
 /// How an agent's entry in the header `Via` begins.
 const VIA_PREFIX: &str = "1.1 shoal-";
-/// Agents that may pass one request on, such as that of a container and that of its host.
+/// Agents that may pass one request on, such as a container's agent and its host's agent.
 const HOPS_MAX: usize = 2;
 /// The operations of a transaction that change nothing.
 const READING_VERBS: [&str; 6] =

@@ -11,7 +11,7 @@ const READINGS_MAX = 150;
 /** With more instances than this, the page requests only those of one service at a time. */
 export const INSTANCES_MAX = 10000;
 const FRAME_MS = 80;
-/** The rule for members that are gone is that of `shoal doctor` (doctor/judge/failures.rs). */
+/** The rule for members that are gone is the same as in `shoal doctor` (doctor/judge/failures.rs). */
 const UNFOLDED_MAX = 3;
 const SHORT_LIFE_MS = 24 * 3600 * 1000;
 const ATTENTION_MS = 5 * 60 * 1000;

@@ -58,7 +58,7 @@ impl Hold {
         let attaches = !args.definition.is_given() && !has_checks;
         let mut service =
             checks.into_iter().fold(args.definition.clone().service(&args.target), Service::check);
-        // Without a TTL of its own, the holder gets that of the definition.
+        // Without a TTL of its own, the holder gets the definition's TTL.
         if let Some(ttl) = args.ttl.or((!attaches).then_some(TTL)) {
             service = service.ttl(ttl);
         }

@@ -24,7 +24,8 @@ pub(super) struct Readiness {
     port: CommandPort,
     /// Whether checks decide the instance's health, so that the port does not have to answer.
     has_checks: bool,
-    /// Whether the port was ever found closed. Whatever listens there afterwards is taken for the command's server.
+    /// Whether the port was ever found closed. Whatever listens there afterwards is assumed to be the
+    /// command's server.
     was_closed: AtomicBool,
     /// The port, if it was open before the command started and no note has said so yet.
     foreign_port: AtomicU16,

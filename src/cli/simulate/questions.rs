@@ -89,7 +89,7 @@ pub(super) fn answer(
     Ok(if has_failed { Exit::No } else { Exit::Done })
 }
 
-/// Calls `judge` with the figures of each run.
+/// Calls `judge` with the metrics of each run.
 fn with_runs<T>(results: &Results, judge: impl FnOnce(&[FigureSource<'_>]) -> T) -> T {
     let runs: Vec<_> = results.runs().map(|run| |name: &str| run.record.figures.get(name)).collect();
     judge(&Vec::from_iter(runs.iter().map(|run| run as FigureSource<'_>)))

@@ -35,7 +35,7 @@ impl RoundTrips {
     }
 }
 
-/// The members that answered at all, and those of them that lost some datagrams.
+/// The members that answered at all, and the subset that lost some datagrams.
 fn answering_and_lossy(facts: &Facts) -> (Vec<&PathSample>, Vec<&PathSample>) {
     let answering: Vec<_> =
         facts.network.samples.iter().filter(|it| RoundTrips::of([*it]).sent > 0).collect();

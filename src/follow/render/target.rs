@@ -10,7 +10,7 @@ use std::fs;
 use std::io::{self, Read as _};
 use std::path::{Path, PathBuf};
 
-/// The new content of a file, in a temporary file beside it. Dropping it removes that file.
+/// The new content of a file, in a temporary file in the same directory. Dropping it removes that file.
 pub(super) struct StagedFile {
     path: PathBuf,
     place: PathBuf,

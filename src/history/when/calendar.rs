@@ -36,7 +36,7 @@ pub(super) fn parse(text: &str, now: &Zoned) -> Result<When, String> {
     if time.is_none() && words.date.is_empty() {
         return Err(malformed());
     }
-    // The meaning of a zone depends on the date, and that of `today` on the zone.
+    // The meaning of a zone depends on the date, and the meaning of `today` on the zone.
     let near = words.date(now.date())?.unwrap_or(now.date()).to_datetime(time.unwrap_or_default());
     let zone = zone::resolve(&words.zones, near, now)?;
     let effective = zone.clone().unwrap_or_else(|| zone_of(None, now));

@@ -42,7 +42,8 @@ pub(super) struct DiagnosticQueue {
     moved_from: Option<String>,
     /// The former datagrams that this run began to accept, in words.
     former: Option<String>,
-    /// The runtime of the surrounding program. That of the loop ends with the loop, without waiting for its jobs.
+    /// The runtime of the surrounding program. The loop's runtime ends with the loop, without waiting for its
+    /// jobs.
     runtime: Handle,
     network: SharedNetworkFacts,
 }

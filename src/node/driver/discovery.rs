@@ -207,7 +207,7 @@ impl Discovery {
         let configured = self.joiner.families().and(self.programs.families());
         let own = agent.identity().name.key();
         let members = Families::of(agent.members().filter(|it| it.key != own).map(|it| it.addr));
-        // The address book also has the configured addresses, but only those of the version in use.
+        // The address book also has the configured addresses, but only for the IP version in use.
         let book = Families::of(agent.address_book().into_iter().filter(|_| configured.is_empty()));
         [configured, members, book].into_iter().find_map(Families::only).unwrap_or(Family::V4)
     }

@@ -14,7 +14,7 @@ use tokio::sync::mpsc;
 pub(crate) struct CheckRules {
     /// Whether script checks that callers have registered may run.
     pub(crate) scripts_from_callers: bool,
-    /// The same for those of definition files.
+    /// The same for script checks from definition files.
     pub(crate) scripts_from_files: bool,
     /// Whether a UDP check fails without an answer.
     pub(crate) udp_needs_answer: bool,

@@ -103,7 +103,7 @@ impl StateReporter {
         self.publisher.mirror.set_observed(ObservationScope::OwnChecks);
     }
 
-    /// Reports those of these checks whose TTL ended while the node was down. Each comes with its status before.
+    /// Reports the given checks whose TTL ended while the node was down. Each comes with its status before.
     pub(super) fn report_expired(&mut self, agent: &Agent, checks: &[(CheckId, CheckStatus)]) {
         checks.iter().for_each(|(id, status)| self.publisher.mirror.observe_expiry(agent, id, *status));
     }

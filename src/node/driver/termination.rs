@@ -15,7 +15,7 @@ use tokio_util::sync::CancellationToken;
 /// How long leaving may take if the protocol does not report its end.
 const LEAVE_MAX: Duration = Duration::from_millis(4_600);
 
-/// Why an agent has ended.
+/// Why an agent has exited.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Ended {
     /// It left the cluster, or announced that it restarts.

@@ -10,8 +10,8 @@
 //!
 //! A network and `private` can also cover the bridge of a container engine. Therefore the replacement is an
 //! address of the same interface, or of the interface with the default route. Any other address is used only
-//! after a while, and only until a better one appears. That of another bridge is never used: every host has the same one,
-//! so callers would connect to themselves.
+//! after a while, and only until a better one appears. Another bridge's address is never used: every host has
+//! the same one, so callers would connect to themselves.
 
 use super::{Family, HostNetwork, NoAddress, has_address};
 use crate::model::{Instant, LostAddress};

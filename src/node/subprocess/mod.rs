@@ -57,7 +57,7 @@ impl Subprocess {
         if is_ending { Err(io::Error::other("the agent is ending")) } else { Ok(program) }
     }
 
-    /// Waits until the program has ended, without reaping it. The future can be dropped and created again.
+    /// Waits until the process has exited, without reaping it. The future can be dropped and created again.
     pub(super) async fn ended(&self) -> io::Result<ExitStatus> {
         let group = self.group.ok_or(io::ErrorKind::NotFound)?;
         let mut children = signal(SignalKind::child())?;
@@ -73,7 +73,7 @@ impl Subprocess {
 
     /// Reaps a program that has ended. Processes that it left behind are not killed.
     pub(super) async fn reap(&mut self) {
-        // The program has ended, so this returns at once.
+        // The process has exited, so this returns at once.
         let _ = self.child.wait().await;
     }
 

@@ -1,4 +1,4 @@
-//! The loop's socket in tests: a real one, or that of a simulated host.
+//! The loop's socket in tests: a real socket, or a simulated host's socket.
 
 use super::{DeliveryFailure, GossipSocket, SocketStats, StartError};
 use crate::virtual_time::{SimulatedSocket, simulated};

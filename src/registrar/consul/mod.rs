@@ -1,4 +1,4 @@
-//! Keeps the services of this host's Consul agent in Shoal, and those of Shoal in Consul.
+//! Keeps the services of this host's Consul agent in Shoal, and Shoal's services in Consul.
 //!
 //! Each host copies only its own services, so no process writes for the whole cluster, and a copy fails with its host in
 //! both directories. [`agent`] speaks with Consul, [`original`] reads what an agent has, [`copies`] derives what the other one

@@ -113,7 +113,7 @@ pub(super) struct HostListing {
 }
 
 impl HostListing {
-    /// The checks of an instance and those of the node, by id.
+    /// The checks of an instance and of its node, by id.
     pub(super) fn checks_of(&self, id: &str) -> impl Iterator<Item = (&String, &Check)> {
         self.checks.iter().filter(move |(_, it)| it.service_id.is_empty() || it.service_id == id)
     }

@@ -24,7 +24,8 @@ const QUOTED_MAX: usize = 80;
 
 type Annotation = (String, String);
 
-/// Appends those of `more` that are valid to `valid`, and returns a complaint about each other or doubtful one.
+/// Appends the valid annotations in `more` to `valid`, and returns a warning for each invalid or doubtful
+/// one.
 pub(super) fn add_valid<'a>(valid: &mut Vec<&'a Annotation>, more: &'a [Annotation]) -> Vec<String> {
     let are_all_valid =
         more.is_empty() || fault(&valid.iter().copied().chain(more).collect::<Vec<_>>()).is_none();

@@ -207,7 +207,7 @@ pub(super) struct KubeService {
     selector: Box<str>,
     pub(super) annotations: Annotations,
     pub(super) ports: Box<[KubeServicePort]>,
-    /// Whether it leaves out IPv4, and IPv6.
+    /// Whether it excludes IPv4, and IPv6.
     lacks_family: [bool; 2],
     /// Whether its node ports lead only to the pods of their node.
     pub(super) is_local: bool,

@@ -20,7 +20,7 @@ pub(super) type FurtherNames = BTreeSet<(String, String)>;
 
 /// A port at which a pod may serve.
 pub(super) struct OfferedPort<'a> {
-    /// The number in names and annotations: that of the Service, if there is one.
+    /// The number in names and annotations: the Service's port, if there is a Service.
     pub(super) number: u16,
     pub(super) protocol: PortProtocol,
     /// The port of the pod, or the name that the pod has no port for.

@@ -1,5 +1,5 @@
 //! Follows the objects of one kind, as client-go's reflector does: a list, and then watches that continue at the version of
-//! the last event. The timings are those of client-go too.
+//! the last event. The timings follow client-go too.
 //!
 //! It differs in one point. After etcd was restored, the server keeps a watch at a version from the lost future open and
 //! silent, and client-go stays stale until it is restarted. So this asks for the cluster's version before it continues, and

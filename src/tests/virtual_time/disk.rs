@@ -44,7 +44,7 @@ struct Inode {
 }
 
 impl Inode {
-    /// Gives the file this size on the disk, and writes those of its dirty sectors that get there.
+    /// Gives the file this size on the disk, and writes the dirty sectors that get there.
     fn write_back(&mut self, size: usize, mut gets_there: impl FnMut() -> bool) {
         let synced = Rc::make_mut(&mut self.synced);
         synced.resize(size, 0);

@@ -1,4 +1,5 @@
-//! What happens on a day: its hosts, and a schedule of work and faults. Each event ends by itself, so any can be left out.
+//! What happens on a day: its hosts, and a schedule of work and faults. Each event ends by itself, so any can
+//! be omitted.
 
 use super::disk::DiskFault;
 use crate::sim::{HostId, seed};

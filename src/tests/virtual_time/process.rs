@@ -79,7 +79,7 @@ impl SimulatedProcess {
         machine(host, |machine| Some(Self { host, number: machine.agent.as_ref()?.number }))
     }
 
-    /// `None` once the process has ended.
+    /// `None` once the process has exited.
     pub(super) fn state<T>(self, edit: impl FnOnce(&mut ProcessState) -> T) -> Option<T> {
         machine(self.host, |machine| {
             machine.agent.as_mut().filter(|state| state.number == self.number).map(edit)

@@ -37,7 +37,7 @@ impl PrimaryAgent {
 #[derive(Debug, Default)]
 pub(super) struct Handovers {
     primary: Option<PrimaryAgent>,
-    /// The id of each new registration, by that of the old one.
+    /// The id of each new registration, by the old registration's id.
     successors: BTreeMap<String, String>,
 }
 

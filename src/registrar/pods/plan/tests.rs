@@ -55,7 +55,7 @@ fn inventory(pods: &[Value], services: &[Value]) -> Inventory {
     inventory
 }
 
-/// The instances of each pod, what is left out, and the warnings.
+/// The instances of each pod, what is excluded, and the warnings.
 fn lines(plan: NodePlan) -> Vec<String> {
     let show = |it: &WantedInstance| {
         let status = it.states.values().next().unwrap().status.as_str();

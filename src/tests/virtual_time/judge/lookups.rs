@@ -25,7 +25,8 @@ use std::time::Duration;
 const CLUSTER: &str = "east";
 /// Hosts count as separated if a smaller share of their datagrams arrives.
 const DELIVERY_MIN: f64 = 0.75;
-/// How long a serving instance may be missing. Its host may be taken for silent, and the answer may be coalesced.
+/// How long a serving instance may be missing. Its host may be considered silent, and the response may be
+/// coalesced.
 const MISSING_MAX: Duration = Duration::from_millis(2_500);
 /// An agent that is killed sooner after a change, or after its start, may have told nobody.
 const SENT_AFTER: Duration = Duration::from_millis(100);
