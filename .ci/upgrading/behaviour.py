@@ -125,9 +125,7 @@ def main() -> None:
     with tempfile.TemporaryDirectory() as work, ThreadPoolExecutor() as pool:
         releases = [Release(commit, Path(work, commit)) for commit in must(CI / "release", "list").split()[-2:]]
         for part in parts:
-            # Servers of the pages listen on all addresses, so the same page of two releases cannot run at once.
-            each = map if part == "pages" else pool.map
-            for found in each(partial(compare, part, program), releases):
+            for found in pool.map(partial(compare, part, program), releases):
                 differences |= found
     unlisted = sorted(differences.keys() - listed)
     # The other entries may belong to parts that did not run.
