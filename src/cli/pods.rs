@@ -25,7 +25,7 @@ const LOCK_POLL: std::time::Duration = std::time::Duration::from_millis(100);
 #[command(
     after_help = "A pod is registered if a Kubernetes Service selects it, or if it has an annotation such\n\
     as shoal.name. Lookups return it while it is ready and not terminating. For all annotations, see\n\
-    docs/kubernetes.md.\n\n\
+    docs/reference/pods.md.\n\n\
     Inside a pod, this command uses the pod's own API server address and credentials. Registrations\n\
     remain in place while this command or the API server is down. SIGHUP forces a full resync.\n\n\
     With --dry-run --format json, each row has pod, and either service, id and address, or left_out.\n\n\

@@ -29,7 +29,7 @@ const FIRST_RUN_WITHIN: &str = "1s";
     excluded. So are standbys and instances in other zones or on silent hosts, as long as a better\n\
     instance is usable.\n\
     If an agent fails, its instances stay in use by default for a limited time, provided that their\n\
-    ports accept connections. See docs/services.md for details.\n\
+    ports accept connections. See docs/reference/checks.md for details.\n\
     JSON fields: address, port, node, id, tags, meta, weight, status.\n\
     Exit status 1: the service is unknown or has no usable instance; standard error says which."
 )]

@@ -5,7 +5,7 @@ use super::{ConsulSettings, ShoalFile, cloud_providers};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};
 
 const HINT: &str =
-    "Check bind and advertise, which take an interface, a network or an address (docs/configuration.md)";
+    "Check bind and advertise, which take an interface, a network or an address (docs/addresses.md)";
 
 /// Translates `bind_addr`, `serf_lan` and `advertise_addr`.
 pub(super) fn addresses(

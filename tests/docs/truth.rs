@@ -36,15 +36,38 @@ fn commands() -> Vec<(Vec<String>, String)> {
     found
 }
 
+/// The options that the page of commands describes only once, each with its entry in a help text.
+fn common_options() -> [(&'static str, String); 5] {
+    let text = help(&["members".to_owned()]);
+    ["--socket", "--format", "--quiet", "--help", "--version"].map(|flag| {
+        let entry = regex(&format!(r"(?m)^ +(-\w, )?{flag}\b.*\n(\n? {{10}}.*\n)+"));
+        (flag, entry.find(&text).expect("`shoal members` has the option").as_str().to_owned())
+    })
+}
+
 #[test]
 fn the_page_of_commands_matches_the_help_texts() {
     const PAGE: &str = "docs/cli.md";
     let found = read(PAGE);
-    let (before, _) = found.split_once("\n## `shoal").expect("it has a section for each command");
-    let mut page = before.to_owned();
-    for (command, text) in commands() {
+    let (introduction, _) = found.split_once("\n## ").expect("it has sections");
+    let common = common_options();
+    let entries = common.each_ref().map(|(_, entry)| entry.as_str()).join("\n");
+    let mut page = format!("{introduction}\n## Common options\n\n```text\n{entries}```\n");
+    let gaps = regex(r"\n\n+(Options:\n\n+(?<next>\S|\z))?");
+    for (command, mut text) in commands() {
         let name = ["shoal".to_owned()].into_iter().chain(command).collect::<Vec<_>>().join(" ");
+        let mut omitted = Vec::new();
+        for (flag, entry) in &common {
+            if text.contains(entry) {
+                text = text.replace(entry, "");
+                omitted.push(format!("`{flag}`"));
+            }
+        }
+        let text = gaps.replace_all(&text, "\n\n$next");
         page.push_str(&format!("\n## `{name}`\n\n```text\n{}\n```\n", text.trim_end()));
+        if !omitted.is_empty() {
+            page.push_str(&format!("\n[Common options](#common-options): {}\n", omitted.join(", ")));
+        }
     }
     if std::env::var_os("UPDATE_DOCS").is_some() {
         fs::write(root().join(PAGE), &page).expect("the page can be written");

@@ -1,4 +1,4 @@
-//! The settings for Consul's servers, which get requests for keys, sessions and ACLs; see `docs/consul.md`.
+//! The settings for Consul's servers, which get requests for keys, sessions and ACLs; see `docs/consul-forwarding.md`.
 
 use super::access::read_token;
 use super::{ConfigFault, RawConfig, Remark};

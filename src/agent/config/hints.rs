@@ -67,7 +67,7 @@ const HABITS: &[(&str, &str, &str, &str)] = &[
         "",
         "clusters are connected by [[link]] tables (docs/links.md)",
     ),
-    ("acl", "", "", "[access] and [tokens] restrict the API (docs/configuration.md)"),
+    ("acl", "", "", "[access] and [tokens] restrict the API (docs/access.md)"),
     (
         "d daemon detach background pid_file",
         "",

@@ -17,10 +17,11 @@ use tokio::sync::mpsc::UnboundedReceiver;
 /// Flags of `shoal render`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "TEMPLATE is a minijinja (Jinja2) template with these functions:\n\
-    service(\"web\")  passing and warning instances. all=true adds critical ones, passing=true drops\n\
-    \x20               warnings, tag=\"x\" or tag=[\"x\", \"y\"] requires tags, node=\"n1\" picks a node.\n\
+    service(\"web\")  the preferred passing and warning instances. backups=true adds fallback instances,\n\
+    \x20               all=true adds every instance, passing=true drops warnings, tag=\"x\" or\n\
+    \x20               tag=[\"x\", \"y\"] requires tags, and node=\"n1\" picks a node.\n\
     \x20               Fields: service, id, node, address, port, endpoint (address:port), tags, meta,\n\
-    \x20               node_meta, weight and health\n\
+    \x20               node_meta, weight, rank and health\n\
     services()      all services: name, tags\n\
     nodes()         live nodes: name, address, status, tags\n\
     members()       all nodes, including failed ones: name, address with port, status, tags, rtt_ms\n\
@@ -28,8 +29,8 @@ use tokio::sync::mpsc::UnboundedReceiver;
     Extra filters: `host` (::1 becomes [::1]), `word` (a/b becomes a_b) and `ident` (a/b becomes a--2Fb;\n\
     different inputs never collide). Extra tests: `ip` and `hostname`.\n\n\
     Catalog values are escaped for the format of OUT: haproxy, nginx, json, shell or plain (which\n\
-    escapes only line breaks). Unless you pass --escape, the format is inferred from the names of OUT\n\
-    and TEMPLATE. {{ x|safe }} disables escaping.\n\n\
+    replaces only control characters). Unless you pass --escape, the format is inferred from the names\n\
+    of OUT and TEMPLATE. {{ x|safe }} disables escaping.\n\n\
     If OUT is -, the result goes to standard output. Otherwise OUT is replaced atomically, keeping its\n\
     mode and owner, and is left alone if its content is unchanged. With --verify, a shell command\n\
     validates the new file first: {} and $SHOAL_FILE refer to the new file, and $SHOAL_OUT to the file\n\

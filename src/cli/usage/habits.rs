@@ -59,11 +59,11 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ("evict prune forget", "`shoal force-leave NODE` removes a failed node"),
     (
         "kv lock session txn",
-        "Shoal has no key-value store, locks or sessions; an agent can pass such requests on to Consul (docs/consul.md)",
+        "Shoal has no key-value store, locks or sessions; an agent can pass such requests on to Consul (docs/consul-forwarding.md)",
     ),
     (
         "snapshot backup restore",
-        "the cluster needs no backup; docs/transitions.md says how to back up a host",
+        "the cluster needs no backup; docs/backup.md says how to back up a host",
     ),
     (
         "operator raft leader",
@@ -71,7 +71,7 @@ pub(super) const COMMANDS: &[(&str, &str)] = &[
     ),
     (
         "acl token login logout policy",
-        "`shoal keygen FILE` creates a secret for [tokens] in the agent's configuration, and [access] grants rights (docs/configuration.md)",
+        "`shoal keygen FILE` creates a secret for [tokens] in the agent's configuration, and [access] grants rights (docs/access.md)",
     ),
     (
         "connect intention mesh envoy proxy",
@@ -127,7 +127,7 @@ pub(super) const PHRASES: &[(&str, &str, &str)] = &[
     (
         "keyring",
         "rotate add",
-        "run `shoal keygen FILE`, then `shoal keyring install --key-file FILE`, `shoal keyring use` and `shoal keyring remove` (docs/operating.md)",
+        "run `shoal keygen FILE`, then `shoal keyring install --key-file FILE`, `shoal keyring use` and `shoal keyring remove` (docs/keys.md)",
     ),
     ("agent", "start run", "`shoal agent` runs the agent, and takes no subcommand"),
     ("agent", "stop restart leave", "`shoal stop` stops the agent for a restart, and `shoal leave` for good"),

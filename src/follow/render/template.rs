@@ -170,7 +170,7 @@ fn error_text(error: &Error) -> String {
 }
 
 const GO_HINT: &str = "\nthis looks like a Go template, as for consul-template; write Jinja instead: \
-    {% for i in service(\"web\") %}{{ i.address }}:{{ i.port }}{% endfor %} (docs/rendering.md)";
+    {% for i in service(\"web\") %}{{ i.address }}:{{ i.port }}{% endfor %} (docs/reference/templates.md)";
 
 /// Formats an error that begins with `name:line` and shows that line.
 fn describe(name: &str, source: &str, line: Option<usize>, error_text: &str) -> String {

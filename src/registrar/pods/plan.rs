@@ -1,4 +1,4 @@
-//! Decides which instances the pods of a node have, and their names. `docs/kubernetes.md` has the rules.
+//! Decides which instances the pods of a node have, and their names. `docs/reference/pods.md` has the rules.
 //!
 //! The plan follows from the present objects alone, so a new node agrees with one that has seen every change. Within that
 //! limit, adding a port or a Service only adds names.

@@ -253,7 +253,7 @@ impl Day {
         tell(host, "* the network fault ends");
     }
 
-    /// Follows `docs/operating.md`, and takes each step only when all hosts have completed the one before.
+    /// Follows `docs/keys.md`, and takes each step only when all hosts have completed the one before.
     async fn rotate_key(&self, host: HostId) {
         let Ok(mut number) = self.key.try_lock() else { return };
         let (old, new) = (key(*number), key(*number + 1));
