@@ -1,4 +1,4 @@
-"""What callers should get according to the EndpointSlices and docs/kubernetes.md.
+"""What callers should get according to the EndpointSlices and docs/reference/pods.md.
 
 The slices say which pods a Service has, their addresses, their target ports and their readiness. This module adds
 the manual's naming rules and deliberate differences, written for clarity. It evaluates selectors and named ports only
