@@ -1,4 +1,4 @@
-"""What may differ between the client agent and Shoal. Each rule is in "Keys, sessions and ACLs" of docs/consul.md."""
+"""What may differ between the client agent and Shoal. Each rule is in docs/consul-forwarding.md."""
 
 from __future__ import annotations
 

@@ -1,11 +1,12 @@
-"""The code blocks and the promises of docs/consul.md."""
+"""The code blocks and the promises of docs/consul.md, with its preparation and its rollback."""
 
 from __future__ import annotations
 
 import re
 from pathlib import Path
 
-TEXT = (Path(__file__).parents[2] / "docs/consul.md").read_text()
+PAGES = ("docs/consul-preparation.md", "docs/consul.md", "docs/consul-rollback.md")
+TEXT = "\n".join((Path(__file__).parents[2] / path).read_text() for path in PAGES)
 
 
 def blocks(heading: str, languages: str = "sh", page: str = TEXT) -> list[str]:

@@ -12,7 +12,7 @@ COPIES = ((8520, "consul:web", OWN), (8500, "shoal:cart", MASTER))
 
 
 def check_tokens_and_expiry(host: Host, waits_for_removal: bool) -> None:
-    """Raises `Failure` if something that docs/consul.md says does not hold."""
+    """Raises `Failure` if a rule of docs/consul-forwarding.md or docs/reference/consul-sync.md does not hold."""
     for name, token in (("own", OWN), ("master", MASTER), ("copier", MASTER)):
         (host.home / name).touch(0o600)
         (host.home / name).write_text(token + "\n")
