@@ -291,7 +291,7 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "1 members of shoal are flapping"
-              description: "They keep failing and returning. Answers list their instances last until they have been stable for a while."
+              description: "They keep failing and returning. Lookups return their instances only if too few other instances are usable until they have been stable for a while."
               runbook_url: "docs/alerts.md#shoalmembersflap"
   - name: ShoalLoopStalls
     interval: 1m

@@ -1,4 +1,4 @@
-# Alert rules for Shoal. They expect that Prometheus scrapes the agents under the job name "shoal" (docs/metrics.md).
+# Alert rules for Shoal. They expect that Prometheus scrapes the agents under the job name "shoal" (docs/monitoring.md).
 # docs/alerts.md explains each alert and what to do. To test them: promtool test rules alerts.test.yml
 groups:
   - name: shoal
@@ -126,7 +126,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} members of {{ $labels.job }} are flapping"
-          description: "They keep failing and returning. Answers list their instances last until they have been stable for a while."
+          description: "They keep failing and returning. Lookups return their instances only if too few other instances are usable until they have been stable for a while."
           runbook_url: "docs/alerts.md#shoalmembersflap"
       - alert: ShoalLoopStalls
         expr: increase(shoal_loop_stalls_total[10m]) > 2

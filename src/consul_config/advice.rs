@@ -92,7 +92,7 @@ const ADVICE: &AdviceTable = &[
         &["watches"],
         "run `shoal watch NAME --exec COMMAND`, or use [[template]]; watches of keys and events need `consul watch`",
     ),
-    (&["telemetry"], "let Prometheus scrape /metrics (docs/metrics.md)"),
+    (&["telemetry"], "let Prometheus scrape /metrics (docs/monitoring.md)"),
     (&["ui", "ui_*"], "the dashboard is always at /ui (docs/dashboard.md)"),
     (
         &[

@@ -188,7 +188,7 @@ fn api_reference_states_the_status_without_a_token() {
     let status = ask_over_tcp(&addr, &addr, "").status;
     let page =
         std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/api.md")).expect("is there");
-    let row = page.lines().find(|l| l.contains("without a good token")).expect("has this row");
+    let row = page.lines().find(|l| l.contains("without a valid token")).expect("has this row");
     assert!(row.starts_with(&format!("| {status} |")), "{status}: {row}");
 }
 

@@ -67,10 +67,10 @@ impl Metric {
 pub const METRICS: &[Metric] = &[
     // This agent.
     gauge("shoal_agent_info", "1", "Cluster, node name and version of this agent, as labels. The value is always 1.").by(&["cluster", "node", "version"]),
-    gauge("shoal_catalog_state", "1", "1 for the state of this agent's catalog, 0 for the others. Lookups can fail unless it is `restored`, `complete` or `first_host`.").by(&["state"]),
+    gauge("shoal_catalog_state", "1", "1 for the catalog's current state, otherwise 0. Lookups can fail unless the state is `restored`, `complete` or `first_host`.").by(&["state"]),
     // Membership.
     gauge("shoal_members", "members", "Members by state, as this agent sees them.").by(&["state"]),
-    gauge("shoal_members_gossip_only", "members", "Live members of a release without trees. While there are any, all changes spread by gossip, which sends about six times as many datagrams."),
+    gauge("shoal_members_gossip_only", "members", "Live members that are too old for broadcast trees. While there are any, all changes spread by gossip, which sends about six times as many datagrams."),
     gauge("shoal_members_held", "members", "Members that are flapping (repeatedly failing and recovering). Lookups prefer other members."),
     counter("shoal_probes_sent_total", "probes", "Probes started."),
     counter("shoal_probes_failed_total", "probes", "Probes that got no reply, either directly or through other members."),
@@ -128,7 +128,7 @@ pub const METRICS: &[Metric] = &[
     gauge("shoal_catalog_checks", "checks", "Checks in the catalog."),
     gauge("shoal_service_instances", "instances", "Instances of a service in the whole cluster, by health, as this agent sees them. service_metrics selects the services.").by(&["service", "status"]),
     gauge("shoal_local_service_instances", "instances", "Instances of a service on this host, by health.").by(&["service", "status"]),
-    gauge("shoal_service_metrics_omitted", "services", "Services that have no metrics of their own because there are too many."),
+    gauge("shoal_service_metrics_omitted", "services", "Services omitted from the per-service metrics because of the limit."),
     gauge("shoal_history_bytes", "bytes", "Size of the history."),
     gauge("shoal_history_unsaved_bytes", "bytes", "The part of the history that is only in memory."),
     gauge("shoal_linked_clusters", "clusters", "Linked clusters by state: `heard`, or `silent` for five seconds or more.").by(&["state"]),
