@@ -28,7 +28,11 @@ ROUND_S = 1
 
 def zone() -> str:
     """The records that Shoal derives from the registrations."""
-    lines = ["consul. 0 SOA ns.consul. admin.consul. 1 60 60 60 0", "consul. 0 NS ns.consul.", "ns.consul. 0 A 10.0.1.1"]
+    lines = [
+        "consul. 0 SOA ns.consul. admin.consul. 1 60 60 60 0",
+        "consul. 0 NS ns.consul.",
+        "ns.consul. 0 A 10.0.1.1",
+    ]
     for address in ADDRESSES:
         target = f"{socket.inet_aton(address).hex()}.addr.dc1.consul."
         lines += [f"{NAME}. 0 A {address}", f"{NAME}. 0 SRV 1 1 80 {target}", f"{target} 0 A {address}"]
