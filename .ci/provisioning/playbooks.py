@@ -218,7 +218,7 @@ def rejects_mistakes(fleet: Fleet) -> None:
     with fleet.unchanged():
         fleet.play("site.yml", fails_with="configuration is invalid", shoal_services={"db": {"port": 70000}})
         fleet.play("site.yml", fails_with="was reverted", shoal_settings=fleet.settings | {"metrics": "private:9000"})
-        fleet.play("site.yml", fails_with="expected shoal_services", shoal_service={})
+        fleet.play("site.yml", fails_with="did you mean shoal_services?", shoal_service={})
         fleet.play("site.yml", fails_with="Expected a list in shoal_join.", shoal_join="10.0.0.1")
         assert fleet.play("site.yml --check") == 0
 

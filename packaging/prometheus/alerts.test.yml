@@ -20,8 +20,8 @@ tests:
               instance: "n1:8500"
               job: "shoal"
             exp_annotations:
-              summary: "The agent at n1:8500 does not answer"
-              description: "Programs on its host cannot look up services. If the agent does not run, other agents check its services only by connecting to their ports."
+              summary: "The agent at n1:8500 is not responding"
+              description: "The agent is down, or Prometheus cannot reach it. While an agent is down, applications on its host cannot look up services, and other agents can check its services only by connecting to their ports."
               runbook_url: "docs/alerts.md#shoalagentdown"
   - name: ShoalServiceDown
     interval: 1m
@@ -53,16 +53,16 @@ tests:
               job: "shoal"
               service: "failing"
             exp_annotations:
-              summary: "The service failing of shoal has no usable instance"
-              description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history for the cause."
+              summary: "The service failing in shoal has no usable instance"
+              description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history to find the cause."
               runbook_url: "docs/alerts.md#shoalservicedown"
           - exp_labels:
               severity: critical
               job: "shoal"
               service: "gone"
             exp_annotations:
-              summary: "The service gone of shoal has no usable instance"
-              description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history for the cause."
+              summary: "The service gone in shoal has no usable instance"
+              description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history to find the cause."
               runbook_url: "docs/alerts.md#shoalservicedown"
       - eval_time: 30m
         alertname: ShoalServiceDown
@@ -72,8 +72,8 @@ tests:
               job: "shoal"
               service: "failing"
             exp_annotations:
-              summary: "The service failing of shoal has no usable instance"
-              description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history for the cause."
+              summary: "The service failing in shoal has no usable instance"
+              description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history to find the cause."
               runbook_url: "docs/alerts.md#shoalservicedown"
   - name: ShoalMemberFailed
     interval: 1m
@@ -94,7 +94,7 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "1 members of shoal have failed"
-              description: "At least one agent marks them as failed, so nobody runs the checks of their services. Members that left are not counted."
+              description: "At least one agent has marked these members as failed. A failed agent does not run its services' health checks. Members that left are not counted."
               runbook_url: "docs/alerts.md#shoalmemberfailed"
   - name: ShoalLastResort
     interval: 1m
@@ -112,8 +112,8 @@ tests:
               severity: critical
               job: "shoal"
             exp_annotations:
-              summary: "3 instances of shoal are kept as a last resort"
-              description: "The agents of many instances of one service failed within five minutes, and no member could check the instances. They are withdrawn after five minutes."
+              summary: "3 instances in shoal are being kept as a last resort"
+              description: "Many agents that host the same service failed within five minutes, and no member could verify their instances. Lookups stop returning these instances after five minutes."
               runbook_url: "docs/alerts.md#shoallastresort"
   - name: ShoalManyMembersFailed
     interval: 1m
@@ -136,7 +136,7 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "40% of the members of shoal have failed"
-              description: "At least one agent cannot reach more than a quarter of its cluster. Many hosts failed together, or the network is partitioned."
+              description: "More than a quarter of the cluster is unreachable from at least one agent. Many hosts failed together, or the network is partitioned."
               runbook_url: "docs/alerts.md#shoalmanymembersfailed"
   - name: ShoalCutOff
     interval: 1m
@@ -166,7 +166,7 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "The agent at n1:8500 has received nothing from other members for 3m 0s"
-              description: "It answers from its last known state. Its host has lost the network, or its gossip port is blocked."
+              description: "The agent is serving lookups from its last known state. Its host has lost network connectivity, or its gossip port is blocked."
               runbook_url: "docs/alerts.md#shoalcutoff"
   - name: ShoalNeverJoined
     interval: 1m
@@ -190,7 +190,7 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "The agent at n2:8500 has not received its cluster's catalog since it started"
-              description: "Lookups of services on other hosts fail there, or use a saved catalog that expires. The agent cannot reach any member, or is still waiting for members."
+              description: "On this agent, lookups of other hosts' services fail, or use the saved catalog until it expires. The agent cannot reach any member, or is still waiting for members."
               runbook_url: "docs/alerts.md#shoalneverjoined"
   - name: ShoalMembersDisagree
     interval: 1m
@@ -210,8 +210,8 @@ tests:
               severity: warning
               job: "shoal"
             exp_annotations:
-              summary: "Agents of shoal disagree about 1 members"
-              description: "Some agents mark members as alive that others do not. In a healthy cluster this lasts for seconds. Otherwise the network is partitioned, a link works in one direction only, or one job contains two clusters."
+              summary: "Agents in shoal disagree about 1 members"
+              description: "Agents normally agree within seconds on which members are alive. The network is partitioned, a network path works in only one direction, or the job is scraping two clusters."
               runbook_url: "docs/alerts.md#shoalmembersdisagree"
   - name: ShoalCatalogsDiffer
     interval: 1m
@@ -231,8 +231,8 @@ tests:
               severity: warning
               job: "shoal"
             exp_annotations:
-              summary: "Agents of shoal differ by 1 instances"
-              description: "For ten minutes, the agents have not known the same number of instances. Anti-entropy normally repairs a difference within seconds."
+              summary: "Agents' catalogs in shoal differ by 1 instances"
+              description: "Agents have reported different instance counts for ten minutes. Anti-entropy normally repairs a difference within seconds."
               runbook_url: "docs/alerts.md#shoalcatalogsdiffer"
   - name: ShoalSuspicionsRefuted
     interval: 1m
@@ -252,7 +252,7 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "The agent at n1:8500 suspected healthy members 15 times in 15 minutes"
-              description: "Probes get no answer although the members are alive. Datagrams are lost, or agents lack processor time."
+              description: "Probes of live members are timing out because of packet loss or CPU starvation."
               runbook_url: "docs/alerts.md#shoalsuspicionsrefuted"
   - name: ShoalLocalHealthPoor
     interval: 1m
@@ -271,8 +271,8 @@ tests:
               instance: "n1:8500"
               job: "shoal"
             exp_annotations:
-              summary: "The local health of the agent at n1:8500 is reduced (2)"
-              description: "Its own probes fail, or other members suspect it. Its host is overloaded or its link loses datagrams. The agent waits longer before it suspects others."
+              summary: "The local health of the agent at n1:8500 is degraded (2)"
+              description: "The agent's probes are failing, or other members suspect it. Its host is overloaded or is losing packets. The agent waits longer before it suspects others."
               runbook_url: "docs/alerts.md#shoallocalhealthpoor"
   - name: ShoalMembersFlap
     interval: 1m
@@ -291,7 +291,7 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "1 members of shoal are flapping"
-              description: "They keep failing and returning. Lookups return their instances only if too few other instances are usable until they have been stable for a while."
+              description: "These members keep failing and recovering. Until they are stable, lookups return their instances only if too few other instances are usable."
               runbook_url: "docs/alerts.md#shoalmembersflap"
   - name: ShoalLoopStalls
     interval: 1m
@@ -310,8 +310,8 @@ tests:
               instance: "n1:8500"
               job: "shoal"
             exp_annotations:
-              summary: "The loop of the agent at n1:8500 stalled 20 times in 10 minutes"
-              description: "Its timers ran at least 250 ms late. The host is overloaded, out of memory, or a paused virtual machine."
+              summary: "The event loop of the agent at n1:8500 stalled 20 times in 10 minutes"
+              description: "The agent's timers fired at least 250 ms late. The host is overloaded or out of memory, or its virtual machine was paused."
               runbook_url: "docs/alerts.md#shoalloopstalls"
   - name: ShoalPropagationSlow
     interval: 1m
@@ -335,8 +335,8 @@ tests:
               severity: warning
               job: "shoal"
             exp_annotations:
-              summary: "A change takes 4.725s to reach agents of shoal"
-              description: "1 % of changes take longer. Rumours wait for bandwidth, or datagrams are lost."
+              summary: "Changes are taking 4.725s to reach agents in shoal"
+              description: "This is the 99th percentile of propagation time. Gossip has reached its bandwidth limit, or the network is losing packets."
               runbook_url: "docs/alerts.md#shoalpropagationslow"
   - name: ShoalRumoursShed
     interval: 1m
@@ -355,8 +355,8 @@ tests:
               instance: "n1:8500"
               job: "shoal"
             exp_annotations:
-              summary: "The agent at n1:8500 drops 1 rumours a second"
-              description: "It receives more changes than it can forward. Anti-entropy delivers the dropped ones later."
+              summary: "The agent at n1:8500 is dropping 1 rumours (gossip messages) per second"
+              description: "The agent is receiving more changes than it can forward. Anti-entropy delivers the dropped changes later."
               runbook_url: "docs/alerts.md#shoalrumoursshed"
   - name: ShoalForeignDatagrams
     interval: 1m
@@ -378,8 +378,8 @@ tests:
               job: "shoal"
               reason: "unknown_key"
             exp_annotations:
-              summary: "The agent at n1:8500 drops 1 datagrams a second: unknown_key"
-              description: "An agent with another key or cluster name, or another program, sends datagrams to it."
+              summary: "The agent at n1:8500 is dropping 1 datagrams per second: unknown_key"
+              description: "The datagrams come from an agent with a different key or cluster name, or from an unrelated application."
               runbook_url: "docs/alerts.md#shoalforeigndatagrams"
   - name: ShoalSendsFail
     interval: 1m
@@ -398,8 +398,8 @@ tests:
               instance: "n1:8500"
               job: "shoal"
             exp_annotations:
-              summary: "The agent at n1:8500 fails to send 2 datagrams a second"
-              description: "There is no route to some members, a firewall on the host rejects the datagrams, or its buffers are full."
+              summary: "The agent at n1:8500 is failing to send 2 datagrams per second"
+              description: "There is no route to some members, a firewall on the host is rejecting the datagrams, or the send buffers are full."
               runbook_url: "docs/alerts.md#shoalsendsfail"
   - name: ShoalStateNotWritten
     interval: 1m
@@ -419,7 +419,7 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "The agent at n1:8500 cannot write its state"
-              description: "It refuses new registrations until it can write again. The disk is full, read-only or broken."
+              description: "The agent refuses new registrations until it can write again. The disk is full, read-only or broken."
               runbook_url: "docs/alerts.md#shoalstatenotwritten"
   - name: ShoalTemplateFailing
     interval: 1m
@@ -438,8 +438,8 @@ tests:
               instance: "n1:8500"
               job: "shoal"
             exp_annotations:
-              summary: "1 templates of the agent at n1:8500 fail"
-              description: "Their files are not updated, so programs that read them use outdated data."
+              summary: "1 templates are failing on the agent at n1:8500"
+              description: "The rendered files are not being updated, so applications that read them are using stale data."
               runbook_url: "docs/alerts.md#shoaltemplatefailing"
   - name: ShoalApiErrors
     interval: 1m
@@ -461,7 +461,7 @@ tests:
               job: "shoal"
               endpoint: "/v1/agent/service/register"
             exp_annotations:
-              summary: "The agent at n1:8500 fails to answer 1 requests a second for /v1/agent/service/register"
+              summary: "The agent at n1:8500 is failing 1 requests per second for /v1/agent/service/register"
               description: "The requests were valid, but the agent could not process them, for example because it cannot write its state or is shutting down."
               runbook_url: "docs/alerts.md#shoalapierrors"
   - name: ShoalFilesRunOut
@@ -483,8 +483,8 @@ tests:
               instance: "n1:8500"
               job: "shoal"
             exp_annotations:
-              summary: "The agent at n1:8500 has 87.89% of its file descriptors open"
-              description: "Without free descriptors, it closes new API connections at once. A client opens a connection for each request, or the limit is too low."
+              summary: "The agent at n1:8500 is using 87.89% of its file descriptor limit"
+              description: "If the agent runs out of descriptors, it closes new API connections immediately. Either a client is opening a connection for each request, or the limit is too low."
               runbook_url: "docs/alerts.md#shoalfilesrunout"
   - name: ShoalRotationUnfinished
     interval: 1m
@@ -502,8 +502,8 @@ tests:
               severity: info
               job: "shoal"
             exp_annotations:
-              summary: "shoal has used 2 keys for a day"
-              description: "A key rotation was started, but the old key was not removed. It still gives access to the cluster."
+              summary: "shoal has had 2 keys in its keyring for a day"
+              description: "A key rotation was started, but the old key was not removed and still grants access to the cluster."
               runbook_url: "docs/alerts.md#shoalrotationunfinished"
   - name: ShoalClusterSilent
     interval: 1m
@@ -523,8 +523,8 @@ tests:
               severity: warning
               job: "shoal"
             exp_annotations:
-              summary: "shoal hears nothing from 1 linked clusters"
-              description: "Reads of these clusters are answered with their last known state."
+              summary: "shoal has lost contact with 1 linked clusters"
+              description: "Lookups in these clusters return their last known state."
               runbook_url: "docs/alerts.md#shoalclustersilent"
   - name: ShoalProbingRestarted
     interval: 1m
@@ -544,5 +544,5 @@ tests:
               job: "shoal"
             exp_annotations:
               summary: "The agent at n1:8500 had to restart probing"
-              description: "Its watchdog found that it no longer probed any member. This is a bug in Shoal. Please report it with the log."
+              description: "The watchdog found that the agent had stopped probing members. This is a bug in Shoal. Please report it with the log."
               runbook_url: "docs/alerts.md#shoalprobingrestarted"

@@ -9,8 +9,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The agent at {{ $labels.instance }} does not answer"
-          description: "Programs on its host cannot look up services. If the agent does not run, other agents check its services only by connecting to their ports."
+          summary: "The agent at {{ $labels.instance }} is not responding"
+          description: "The agent is down, or Prometheus cannot reach it. While an agent is down, applications on its host cannot look up services, and other agents can check its services only by connecting to their ports."
           runbook_url: "docs/alerts.md#shoalagentdown"
       - alert: ShoalServiceDown
         # No agent sees a healthy instance, or the service has vanished. Its metrics can also vanish at an agent's limit.
@@ -26,8 +26,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The service {{ $labels.service }} of {{ $labels.job }} has no usable instance"
-          description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history for the cause."
+          summary: "The service {{ $labels.service }} in {{ $labels.job }} has no usable instance"
+          description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history to find the cause."
           runbook_url: "docs/alerts.md#shoalservicedown"
       - alert: ShoalMemberFailed
         expr: max by (job) (shoal_members{state="failed"}) > 0
@@ -36,7 +36,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} members of {{ $labels.job }} have failed"
-          description: "At least one agent marks them as failed, so nobody runs the checks of their services. Members that left are not counted."
+          description: "At least one agent has marked these members as failed. A failed agent does not run its services' health checks. Members that left are not counted."
           runbook_url: "docs/alerts.md#shoalmemberfailed"
       - alert: ShoalLastResort
         expr: max by (job) (shoal_catalog_instances_last_resort) > 0
@@ -44,8 +44,8 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} instances of {{ $labels.job }} are kept as a last resort"
-          description: "The agents of many instances of one service failed within five minutes, and no member could check the instances. They are withdrawn after five minutes."
+          summary: "{{ $value }} instances in {{ $labels.job }} are being kept as a last resort"
+          description: "Many agents that host the same service failed within five minutes, and no member could verify their instances. Lookups stop returning these instances after five minutes."
           runbook_url: "docs/alerts.md#shoallastresort"
       - alert: ShoalManyMembersFailed
         expr: max by (job) (shoal_members{state="failed"} / ignoring (state) sum without (state) (shoal_members{state!="left"})) > 0.25
@@ -54,7 +54,7 @@ groups:
           severity: critical
         annotations:
           summary: "{{ $value | humanizePercentage }} of the members of {{ $labels.job }} have failed"
-          description: "At least one agent cannot reach more than a quarter of its cluster. Many hosts failed together, or the network is partitioned."
+          description: "More than a quarter of the cluster is unreachable from at least one agent. Many hosts failed together, or the network is partitioned."
           runbook_url: "docs/alerts.md#shoalmanymembersfailed"
       - alert: ShoalCutOff
         expr: shoal_view_age_seconds > 30 and on (instance, job) sum by (instance, job) (shoal_members{state!="left"}) > 1
@@ -63,7 +63,7 @@ groups:
           severity: critical
         annotations:
           summary: "The agent at {{ $labels.instance }} has received nothing from other members for {{ $value | humanizeDuration }}"
-          description: "It answers from its last known state. Its host has lost the network, or its gossip port is blocked."
+          description: "The agent is serving lookups from its last known state. Its host has lost network connectivity, or its gossip port is blocked."
           runbook_url: "docs/alerts.md#shoalcutoff"
       - alert: ShoalNeverJoined
         expr: sum by (instance, job) (shoal_catalog_state{state=~"searching|pulling|unreached|restored"}) > 0
@@ -72,7 +72,7 @@ groups:
           severity: critical
         annotations:
           summary: "The agent at {{ $labels.instance }} has not received its cluster's catalog since it started"
-          description: "Lookups of services on other hosts fail there, or use a saved catalog that expires. The agent cannot reach any member, or is still waiting for members."
+          description: "On this agent, lookups of other hosts' services fail, or use the saved catalog until it expires. The agent cannot reach any member, or is still waiting for members."
           runbook_url: "docs/alerts.md#shoalneverjoined"
       - alert: ShoalMembersDisagree
         expr: max by (job) (shoal_members{state="alive"}) - min by (job) (shoal_members{state="alive"}) > 0
@@ -80,8 +80,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Agents of {{ $labels.job }} disagree about {{ $value }} members"
-          description: "Some agents mark members as alive that others do not. In a healthy cluster this lasts for seconds. Otherwise the network is partitioned, a link works in one direction only, or one job contains two clusters."
+          summary: "Agents in {{ $labels.job }} disagree about {{ $value }} members"
+          description: "Agents normally agree within seconds on which members are alive. The network is partitioned, a network path works in only one direction, or the job is scraping two clusters."
           runbook_url: "docs/alerts.md#shoalmembersdisagree"
       - alert: ShoalCatalogsDiffer
         expr: max by (job) (shoal_catalog_instances) - min by (job) (shoal_catalog_instances) > 0
@@ -89,8 +89,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "Agents of {{ $labels.job }} differ by {{ $value }} instances"
-          description: "For ten minutes, the agents have not known the same number of instances. Anti-entropy normally repairs a difference within seconds."
+          summary: "Agents' catalogs in {{ $labels.job }} differ by {{ $value }} instances"
+          description: "Agents have reported different instance counts for ten minutes. Anti-entropy normally repairs a difference within seconds."
           runbook_url: "docs/alerts.md#shoalcatalogsdiffer"
       - alert: ShoalClusterSilent
         expr: max by (job) (shoal_linked_clusters{state="silent"}) > 0
@@ -98,8 +98,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.job }} hears nothing from {{ $value }} linked clusters"
-          description: "Reads of these clusters are answered with their last known state."
+          summary: "{{ $labels.job }} has lost contact with {{ $value }} linked clusters"
+          description: "Lookups in these clusters return their last known state."
           runbook_url: "docs/alerts.md#shoalclustersilent"
       - alert: ShoalSuspicionsRefuted
         expr: increase(shoal_suspicions_refuted_total[15m]) > 5
@@ -108,7 +108,7 @@ groups:
           severity: warning
         annotations:
           summary: "The agent at {{ $labels.instance }} suspected healthy members {{ $value | humanize }} times in 15 minutes"
-          description: "Probes get no answer although the members are alive. Datagrams are lost, or agents lack processor time."
+          description: "Probes of live members are timing out because of packet loss or CPU starvation."
           runbook_url: "docs/alerts.md#shoalsuspicionsrefuted"
       - alert: ShoalLocalHealthPoor
         expr: shoal_local_health > 0
@@ -116,8 +116,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The local health of the agent at {{ $labels.instance }} is reduced ({{ $value }})"
-          description: "Its own probes fail, or other members suspect it. Its host is overloaded or its link loses datagrams. The agent waits longer before it suspects others."
+          summary: "The local health of the agent at {{ $labels.instance }} is degraded ({{ $value }})"
+          description: "The agent's probes are failing, or other members suspect it. Its host is overloaded or is losing packets. The agent waits longer before it suspects others."
           runbook_url: "docs/alerts.md#shoallocalhealthpoor"
       - alert: ShoalMembersFlap
         expr: max by (job) (shoal_members_held) > 0
@@ -126,7 +126,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $value }} members of {{ $labels.job }} are flapping"
-          description: "They keep failing and returning. Lookups return their instances only if too few other instances are usable until they have been stable for a while."
+          description: "These members keep failing and recovering. Until they are stable, lookups return their instances only if too few other instances are usable."
           runbook_url: "docs/alerts.md#shoalmembersflap"
       - alert: ShoalLoopStalls
         expr: increase(shoal_loop_stalls_total[10m]) > 2
@@ -134,8 +134,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The loop of the agent at {{ $labels.instance }} stalled {{ $value | humanize }} times in 10 minutes"
-          description: "Its timers ran at least 250 ms late. The host is overloaded, out of memory, or a paused virtual machine."
+          summary: "The event loop of the agent at {{ $labels.instance }} stalled {{ $value | humanize }} times in 10 minutes"
+          description: "The agent's timers fired at least 250 ms late. The host is overloaded or out of memory, or its virtual machine was paused."
           runbook_url: "docs/alerts.md#shoalloopstalls"
       - alert: ShoalPropagationSlow
         expr: histogram_quantile(0.99, sum by (job, le) (rate(shoal_propagation_seconds_bucket[5m]))) > 2.5
@@ -143,8 +143,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A change takes {{ $value | humanizeDuration }} to reach agents of {{ $labels.job }}"
-          description: "1 % of changes take longer. Rumours wait for bandwidth, or datagrams are lost."
+          summary: "Changes are taking {{ $value | humanizeDuration }} to reach agents in {{ $labels.job }}"
+          description: "This is the 99th percentile of propagation time. Gossip has reached its bandwidth limit, or the network is losing packets."
           runbook_url: "docs/alerts.md#shoalpropagationslow"
       - alert: ShoalRumoursShed
         expr: rate(shoal_rumours_shed_total[5m]) > 0
@@ -152,8 +152,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The agent at {{ $labels.instance }} drops {{ $value | humanize }} rumours a second"
-          description: "It receives more changes than it can forward. Anti-entropy delivers the dropped ones later."
+          summary: "The agent at {{ $labels.instance }} is dropping {{ $value | humanize }} rumours (gossip messages) per second"
+          description: "The agent is receiving more changes than it can forward. Anti-entropy delivers the dropped changes later."
           runbook_url: "docs/alerts.md#shoalrumoursshed"
       - alert: ShoalForeignDatagrams
         expr: sum by (instance, job, reason) (rate(shoal_datagrams_dropped_total{reason=~"unknown_key|forged|unsealed|other_cluster"}[5m])) > 0.1
@@ -161,8 +161,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The agent at {{ $labels.instance }} drops {{ $value | humanize }} datagrams a second: {{ $labels.reason }}"
-          description: "An agent with another key or cluster name, or another program, sends datagrams to it."
+          summary: "The agent at {{ $labels.instance }} is dropping {{ $value | humanize }} datagrams per second: {{ $labels.reason }}"
+          description: "The datagrams come from an agent with a different key or cluster name, or from an unrelated application."
           runbook_url: "docs/alerts.md#shoalforeigndatagrams"
       - alert: ShoalSendsFail
         expr: rate(shoal_socket_sends_failed_total[5m]) > 1
@@ -170,8 +170,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The agent at {{ $labels.instance }} fails to send {{ $value | humanize }} datagrams a second"
-          description: "There is no route to some members, a firewall on the host rejects the datagrams, or its buffers are full."
+          summary: "The agent at {{ $labels.instance }} is failing to send {{ $value | humanize }} datagrams per second"
+          description: "There is no route to some members, a firewall on the host is rejecting the datagrams, or the send buffers are full."
           runbook_url: "docs/alerts.md#shoalsendsfail"
       - alert: ShoalStateNotWritten
         expr: increase(shoal_state_writes_failed_total[5m]) > 0
@@ -180,7 +180,7 @@ groups:
           severity: critical
         annotations:
           summary: "The agent at {{ $labels.instance }} cannot write its state"
-          description: "It refuses new registrations until it can write again. The disk is full, read-only or broken."
+          description: "The agent refuses new registrations until it can write again. The disk is full, read-only or broken."
           runbook_url: "docs/alerts.md#shoalstatenotwritten"
       - alert: ShoalTemplateFailing
         expr: shoal_templates_failing > 0
@@ -188,8 +188,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} templates of the agent at {{ $labels.instance }} fail"
-          description: "Their files are not updated, so programs that read them use outdated data."
+          summary: "{{ $value }} templates are failing on the agent at {{ $labels.instance }}"
+          description: "The rendered files are not being updated, so applications that read them are using stale data."
           runbook_url: "docs/alerts.md#shoaltemplatefailing"
       - alert: ShoalApiErrors
         expr: sum by (instance, job, endpoint) (rate(shoal_api_failures_total[5m])) > 0.1
@@ -197,7 +197,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The agent at {{ $labels.instance }} fails to answer {{ $value | humanize }} requests a second for {{ $labels.endpoint }}"
+          summary: "The agent at {{ $labels.instance }} is failing {{ $value | humanize }} requests per second for {{ $labels.endpoint }}"
           description: "The requests were valid, but the agent could not process them, for example because it cannot write its state or is shutting down."
           runbook_url: "docs/alerts.md#shoalapierrors"
       - alert: ShoalFilesRunOut
@@ -206,8 +206,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The agent at {{ $labels.instance }} has {{ $value | humanizePercentage }} of its file descriptors open"
-          description: "Without free descriptors, it closes new API connections at once. A client opens a connection for each request, or the limit is too low."
+          summary: "The agent at {{ $labels.instance }} is using {{ $value | humanizePercentage }} of its file descriptor limit"
+          description: "If the agent runs out of descriptors, it closes new API connections immediately. Either a client is opening a connection for each request, or the limit is too low."
           runbook_url: "docs/alerts.md#shoalfilesrunout"
       - alert: ShoalRotationUnfinished
         expr: max by (job) (shoal_keys) > 1
@@ -215,8 +215,8 @@ groups:
         labels:
           severity: info
         annotations:
-          summary: "{{ $labels.job }} has used {{ $value }} keys for a day"
-          description: "A key rotation was started, but the old key was not removed. It still gives access to the cluster."
+          summary: "{{ $labels.job }} has had {{ $value }} keys in its keyring for a day"
+          description: "A key rotation was started, but the old key was not removed and still grants access to the cluster."
           runbook_url: "docs/alerts.md#shoalrotationunfinished"
       - alert: ShoalProbingRestarted
         expr: increase(shoal_watchdog_total[1h]) > 0
@@ -225,5 +225,5 @@ groups:
           severity: critical
         annotations:
           summary: "The agent at {{ $labels.instance }} had to restart probing"
-          description: "Its watchdog found that it no longer probed any member. This is a bug in Shoal. Please report it with the log."
+          description: "The watchdog found that the agent had stopped probing members. This is a bug in Shoal. Please report it with the log."
           runbook_url: "docs/alerts.md#shoalprobingrestarted"

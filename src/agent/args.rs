@@ -76,7 +76,7 @@ pub struct AgentArgs {
     #[arg(long)]
     pub no_persist: bool,
 
-    /// Timing preset: lan, fast, wan or local [default: lan] [env: SHOAL_PROFILE=]
+    /// Timing profile: lan, fast, wan or local [default: lan] [env: SHOAL_PROFILE=]
     #[arg(long, value_name = "PROFILE")]
     pub profile: Option<String>,
 
@@ -107,7 +107,7 @@ pub struct AgentArgs {
     #[arg(long = "tag", value_name = "K=V")]
     pub tags: Vec<String>,
 
-    /// Log level: error, warn, info, debug or trace, or one per target, such as info,shoal::agent=debug [default: info] [env: SHOAL_LOG_LEVEL=]
+    /// Log level: off, error, warn, info, debug or trace, optionally per module, as in info,shoal::agent=debug [default: info] [env: SHOAL_LOG_LEVEL=]
     #[arg(long, value_name = "LEVEL")]
     pub log_level: Option<String>,
 

@@ -145,7 +145,7 @@ pub(super) struct Definition {
     #[arg(long, value_parser = clap::value_parser!(u16).range(1..))]
     pub(super) weight: Option<u16>,
 
-    /// Failover priority; the instance is a standby while one with a lower number is usable [default: 0]
+    /// Failover priority; lookups prefer lower numbers, so a value above 0 makes the instance a standby [default: 0]
     #[arg(long)]
     pub(super) priority: Option<u16>,
 
@@ -157,8 +157,8 @@ pub(super) struct Definition {
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(super) deregister_after: Option<Duration>,
 
-    /// If this host's agent fails, keep the instance in use while its port accepts connections (verify), or
-    /// mark it critical [default: verify]
+    /// What happens if this host's agent fails: `verify` keeps the instance usable while its port accepts
+    /// connections, and `critical` excludes it from lookups [default: verify]
     #[arg(long, value_name = "ACTION", value_parser = on_agent_failure())]
     pub(super) on_agent_failure: Option<OnAgentFailure>,
 }

@@ -26,14 +26,14 @@ const COMPARISONS_MAX: usize = 2_000_000;
 #[derive(Debug, clap::Args)]
 #[command(
     group = clap::ArgGroup::new("listing").required(true).args(["service", "unused", "missing"]),
-    after_help = "Every agent remembers for 30 days who looked up which service on its host. This command asks all\n\
-    members, and warns about members whose records do not cover the whole period. It requires the\n\
-    `callers` or `administer` right.\n\n\
-    WHEN is a duration before now (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
-    with a time, or RFC 3339.\n\
+    after_help = "Every agent keeps a 30-day record of who looked up which service on its host. This\n\
+    command queries all members, and warns about members whose records do not cover the whole period. It\n\
+    requires the `callers` or `administer` right.\n\n\
+    WHEN is a relative time (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
+    with a time, or an RFC 3339 timestamp.\n\
     JSON fields (a single object): callers, missing, or unused and used_only_by; complete, gaps, notes,\n\
     caveat, members_asked, members_answered, since_unix_ms, at_unix_ms. See docs/callers.md.\n\
-    Exit status: 0 even if there are no callers or the result is incomplete; check the field complete.\n\n\
+    Exit status: 0 even if there are no callers or the result is incomplete; check the `complete` field.\n\n\
     Examples:\n  shoal callers payments\n  shoal callers --unused --since 7d\n  shoal callers --missing"
 )]
 pub struct CallersFlags {
@@ -41,11 +41,11 @@ pub struct CallersFlags {
     #[arg(value_parser = clap::builder::NonEmptyStringValueParser::new())]
     service: Option<String>,
 
-    /// List the registered services that nobody looked up, apart from proxies and monitors
+    /// List the registered services that have no callers other than proxies and monitors
     #[arg(long)]
     unused: bool,
 
-    /// List the names whose last lookup returned nothing
+    /// List the callers whose last lookup returned nothing
     #[arg(long)]
     missing: bool,
 

@@ -17,10 +17,11 @@ use std::path::{Path, PathBuf};
 #[derive(Debug, clap::Args)]
 #[command(
     args_conflicts_with_subcommands = true,
-    after_help = "Each copy has the ID consul:ID or shoal:ID, and mirrors the checks of the original. An\n\
-    instance that is registered with both agents is not copied, but a new registration with the primary\n\
-    agent replaces the old registration with the other agent. After this command exits, the copies stay in use\n\
-    for a minute, and are removed ten minutes later. To migrate, see docs/consul.md.\n\n\
+    after_help = "Copies this host's instances between the two agents. Each copy has the ID consul:ID or\n\
+    shoal:ID, and mirrors the checks of the original. An instance that is registered with both agents is\n\
+    not copied. Re-registering an instance with the primary agent (see --primary) removes it from the\n\
+    other agent. If this command exits, the copies turn critical after a minute, and are removed ten\n\
+    minutes later. To migrate, see docs/consul.md.\n\n\
     Consul's own environment variables are honoured, including CONSUL_HTTP_TOKEN and CONSUL_HTTP_SSL.\n\n\
     Examples:\n  shoal consul\n  shoal consul --from --consul 127.0.0.1:8510\n  shoal consul diff"
 )]
@@ -49,33 +50,35 @@ enum ConsulTask {
     /// List what would change for callers that move from Consul to Shoal
     #[command(
         after_help = "Compares all instances in the cluster by service, address and port. Other findings, such as\n\
-        prepared queries or data hidden by ACLs, go to standard error and say what to do.\n\
-        JSON fields: service, address, node, consul, shoal (health in each, or null).\n\
-        Exit status 1: differences were found, or a part of Consul is hidden. Warnings do not count."
+        prepared queries or data hidden by ACLs, are printed to standard error with suggested fixes.\n\
+        JSON fields: service, address, node, consul, shoal (the health in each system, or null).\n\
+        Exit status 1: differences were found, or some of Consul's data is hidden. Warnings do not affect\n\
+        the exit status."
     )]
     Diff(Box<BothAgents>),
 
     /// Translate a Consul agent's configuration into a Shoal configuration
     #[command(
-        after_help = "Each key without a counterpart gets a comment, and also a warning if it restricts callers. Keys\n\
-        and tokens are never printed. Run the command on Consul's host, because it evaluates address\n\
-        templates. Flags of `consul agent` are not read, so put their settings into an extra file.\n\n\
+        after_help = "Settings with no Shoal equivalent are listed in comments, and also cause a warning if\n\
+        they restrict access. Encryption keys and tokens are never printed. Run the command on the Consul\n\
+        agent's host, because it evaluates address templates. Flags of `consul agent` are not read, so put\n\
+        their settings into an extra file.\n\n\
         Example:\n  shoal consul config /etc/consul.d > /etc/shoal/from-consul.toml"
     )]
     Config {
-        /// Consul's HCL or JSON files, or directories with them, in the order in which Consul reads them
+        /// Consul's HCL or JSON files, or configuration directories, in the order that Consul reads them
         #[arg(value_name = "FILE", required = true)]
         paths: Vec<PathBuf>,
 
-        /// Omit the API and DNS addresses, because Consul still uses them
+        /// Omit the API and DNS listeners, so that Shoal can run alongside Consul
         #[arg(long)]
         no_listeners: bool,
     },
 
     /// Move this host's Consul agent to new ports, so that Shoal can take the old ports
     #[command(
-        after_help = "Writes zz-ports.hcl into Consul's directory, and points `shoal consul` at the new port. Ports that\n\
-        are off stay off. Nothing is restarted: see step 3 of docs/consul.md.\n\n\
+        after_help = "Writes zz-ports.hcl into Consul's configuration directory, and points `shoal consul` at\n\
+        the new port. Disabled ports stay disabled. Nothing is restarted: see step 3 of docs/consul.md.\n\n\
         Example:\n  shoal consul swap-ports /etc/consul.d"
     )]
     SwapPorts {
@@ -83,11 +86,11 @@ enum ConsulTask {
         #[arg(value_name = "PATH", required = true)]
         paths: Vec<PathBuf>,
 
-        /// The environment file of `shoal consul`
+        /// Environment file that configures `shoal consul`
         #[arg(long, value_name = "FILE", default_value = "/etc/default/shoal-consul")]
         env_file: PathBuf,
 
-        /// Give Consul its ports back
+        /// Restore Consul's original ports
         #[arg(long)]
         undo: bool,
     },

@@ -15,7 +15,7 @@ use std::path::Path;
     after_help = "Each published port of a running container becomes a service instance. The service name\n\
     comes from SERVICE_NAME or the shoal.name label, falling back to PROJECT-SERVICE under Compose and\n\
     then to the image name. The container's own health check decides whether lookups return the\n\
-    instance, which is drained when the container gets its stop signal. For all labels, see\n\
+    instance. The instance is drained when the container receives its stop signal. For all labels, see\n\
     docs/reference/containers.md.\n\n\
     Registrations remain in place while this command is not running. SIGHUP rescans all containers.\n\n\
     With --dry-run --format json, each row has container, image, port, and either service, id and\n\

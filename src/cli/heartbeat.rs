@@ -14,26 +14,28 @@ use tokio::time::MissedTickBehavior;
 /// Flags of `shoal heartbeat`.
 #[derive(Debug, Clone, clap::Args)]
 #[command(
-    after_help = "ID-or-NAME is tried as the ID of an instance on this host, then as a check ID, then as a\n\
-    service name. For a service, the heartbeat goes to all of its TTL checks on this host.\n\n\
-    With -- CMD, this command runs CMD and holds an instance for as long as CMD runs. It exits with CMD's\n\
-    status: 128+n if signal n killed CMD, or 127 if CMD does not exist.\n\n\
+    after_help = "ID-or-NAME is matched against this host's instance IDs, then its check IDs, then its\n\
+    service names. For a service, the heartbeat goes to all of its TTL checks on this host.\n\n\
+    With -- CMD, this command runs CMD and keeps an instance alive with heartbeats until CMD exits. It\n\
+    exits with CMD's status: 128+n if signal n killed CMD, or 127 if CMD does not exist.\n\n\
     Flags that describe an instance, such as --port or --check-http, register a new instance for CMD.\n\
-    Its ID is the value of --id, otherwise NAME, or NAME-PORT if another instance already has the ID\n\
-    NAME. Lookups return the instance once the given checks pass or, if there are none, once its port\n\
-    accepts connections. The instance is deregistered when CMD exits. If this command is killed, the\n\
-    instance stays registered as critical. Restarting the command reuses it; otherwise it is removed\n\
-    after an hour.\n\n\
-    Without such flags, CMD serves the instance that is already registered, or a new one with no port.\n\
-    An instance from a definition file or `shoal register` stays registered, as critical, when CMD exits.\n\n\
+    The ID (--id) defaults to NAME, or NAME-PORT if NAME is taken. Lookups return the instance once the\n\
+    given checks pass or, if there are none, once its port accepts connections. The instance is\n\
+    deregistered when CMD exits. If this command is killed, the instance stays registered as critical.\n\
+    Restarting the command on the same port reuses the instance. The agent removes the instance after an\n\
+    hour without heartbeats.\n\n\
+    Without such flags, this command uses the existing instance, or registers one with no port.\n\
+    An instance from a definition file or `shoal register` stays registered, as critical, when CMD\n\
+    exits.\n\n\
     If the agent cannot save the registration, CMD runs anyway and the registration is retried.\n\n\
-    SIGINT, SIGTERM and SIGHUP are forwarded to CMD. The first SIGINT or SIGTERM drains CMD, so that\n\
-    lookups stop returning it, and is forwarded after the --drain delay. A second signal is forwarded\n\
-    immediately. CMD runs in its own process group, so Ctrl-C does not reach it early. Under systemd,\n\
-    set KillMode=mixed.\n\n\
-    If several commands share an instance, lookups return the port of the newest command that is ready and\n\
-    not draining. Maintenance outlasts restarts of this command. `shoal deregister` dismisses the\n\
-    commands that are running, but a new command is accepted.\n\n\
+    SIGINT, SIGTERM and SIGHUP are forwarded to CMD. The first SIGINT or SIGTERM drains the instance, so\n\
+    that lookups stop returning it, and is forwarded after the --drain delay. A second signal is\n\
+    forwarded immediately. CMD runs in its own process group, so Ctrl-C does not reach it early. Under\n\
+    systemd, set KillMode=mixed.\n\n\
+    If several commands share an instance, lookups return the port of the newest command that is ready\n\
+    and not draining. Maintenance mode survives restarts of this command. `shoal deregister` permanently\n\
+    detaches the running commands from the instance, but does not stop them. A new command can register\n\
+    the instance again.\n\n\
     Examples:\n  shoal heartbeat web\n  shoal heartbeat web --status warning --note 'disk 91% full'\n  \
     shoal heartbeat web --port 8080 -- python3 -m http.server 8080\n  \
     shoal heartbeat web --port 8080 --drain 5s -- ./serve"
@@ -59,7 +61,7 @@ pub struct Heartbeat {
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) ttl: Option<Duration>,
 
-    /// With -- CMD: how long to wait between draining CMD and signalling it [default: 0s]
+    /// With -- CMD: how long to wait between draining the instance and signalling CMD [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) drain: Option<Duration>,
 

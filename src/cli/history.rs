@@ -18,23 +18,24 @@ const DETAIL_CHARS_MAX: usize = 160;
 /// Flags of `shoal history`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Lists registrations, changes of health and routing, maintenance, and members that went silent, failed,\n\
-    restarted, left or returned, oldest first. Each agent records what it observes. Only the host on which a\n\
-    change was made knows who made it. Periods that the agent did not observe are listed as gaps.\n\
-    The table folds a flapping check or a mass event into one line.\n\n\
-    WHEN is a duration before now (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
-    with a time (yesterday 23:00), or a time as date, journalctl or a database prints it. A time without a\n\
-    zone is in this host's time zone.\n\
+    after_help = "Lists registrations, health and routing changes, maintenance, and members that went silent, failed,\n\
+    restarted, left or returned, oldest first. Each agent records what it observes. The author of a\n\
+    change is recorded only on the host where the change was made. Periods that the agent did not\n\
+    observe are listed as gaps. The table folds a flapping check's events, or a burst of similar events,\n\
+    into one line.\n\n\
+    WHEN is a relative time (2h, 3d), a time of day (02:50), a date (2026-12-24, yesterday), a date\n\
+    with a time (yesterday 23:00), or a timestamp pasted from `date`, `journalctl`, PostgreSQL or MySQL.\n\
+    Times are local unless you specify a time zone.\n\
     JSON fields, one object per event: at, at_unix_ms, event, subject, text, node, service, id, check,\n\
     status, previous, address, reason, detail, by, late, until_unix_ms, count. See docs/history.md.\n\n\
     Examples:\n  shoal history payments --since 02:30 --until 03:15\n  shoal history --node db-3 --since 2d\n  \
     shoal services payments --at 02:50"
 )]
 pub struct HistoryFlags {
-    /// Only events of this service, and of the nodes that it ran on
+    /// Only events for this service and the nodes that it ran on
     service: Option<String>,
 
-    /// Only events of this node and its instances
+    /// Only events for this node and its instances
     #[arg(long)]
     node: Option<String>,
 
@@ -46,11 +47,11 @@ pub struct HistoryFlags {
     #[arg(long, value_name = "WHEN", allow_hyphen_values = true)]
     until: Option<When>,
 
-    /// Read at most this many of the newest events
+    /// Read only the newest N events
     #[arg(long, value_name = "N", default_value_t = 20_000, value_parser = clap::value_parser!(u32).range(1..=100_000))]
     limit: u32,
 
-    /// Print every event on a line of its own
+    /// Print every event on its own line, instead of folding similar events
     #[arg(long)]
     no_fold: bool,
 

@@ -94,8 +94,8 @@ fn write_new(path: &Path, key: &KeyMaterial) -> io::Result<()> {
 #[command(
     after_help = "To rotate keys, run these steps on one host; each change spreads to all the other agents:\n\
     1. Install the new key, and wait until `list` shows that all members have it.\n\
-    2. Use the new key, and wait until `list` shows that all members use it.\n\
-    3. Remove the old key.\n\n\
+    2. Make the new key primary with `use`, and wait until `list` shows that all members use it.\n\
+    3. Remove the old key. Then put the new key in the key file on every host.\n\n\
     Only root and the user that the agent runs as can change keys. Keys are read from standard input\n\
     or from a file. They are not accepted as arguments, because any user on the host can read a\n\
     process's arguments.\n\n\
@@ -113,16 +113,16 @@ pub struct Keyring {
 #[derive(Debug, clap::Subcommand)]
 enum KeyringSubcommand {
     /// List the key IDs, and how many members have and use each key
-    #[command(after_help = "The table counts failed members too, by their last known keys.\n\
-                      JSON fields: id, primary; for live members have, use, alive, missing (names of members without the\n\
-                      key); for failed members failed (their number), missing_failed.")]
+    #[command(after_help = "The table also counts failed members, based on their last known keys.\n\
+        JSON fields: id, primary. For live members: have, use, alive, missing (names of members without the\n\
+        key). For failed members: failed (a count), missing_failed.")]
     List {
         #[command(flatten)]
         common: Common,
     },
     /// Make all agents accept a new key
     Install {
-        /// `-` for standard input, which is the default
+        /// Read the key from standard input (the default)
         #[arg(value_name = "-", conflicts_with = "key_file")]
         key: Option<String>,
 

@@ -106,8 +106,8 @@ pub struct Join {
     #[arg(required_unless_present = "stop_waiting", value_name = "ADDR[:PORT]")]
     addresses: Vec<String>,
 
-    /// Instead of joining, treat the hosts that have not responded since the agent's start as gone. Lookups of their services
-    /// then return no instances instead of failing
+    /// Instead of joining, stop waiting for hosts that have not responded since the agent started.
+    /// Lookups of their services then return no instances instead of failing
     #[arg(long, conflicts_with = "addresses")]
     stop_waiting: bool,
 

@@ -10,13 +10,16 @@ use crate::doctor::key_report::{KeyReport, MigratingMember};
 /// Flags of `shoal migration`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Shows a migration that was started with the former_ settings. It works on any member, whether or\n\
-    not that member has changed. Failed members are listed too, because they are locked out if they\n\
-    return with their old settings. Once such hosts are cut off, or while this agent is alone, a peer\n\
-    that the agent has not reached since its start is listed by its address, with the status unreached.\n\
-    JSON fields: cluster (the new name, or null), changes_keys, key (the new key, or null), until_unix_ms,\n\
-    is_open, members (node, status, has_changed, until_unix_ms). The output is null if there is no migration.\n\
-    Exit status 1: some members have not changed."
+    after_help = "Shows the progress of a cluster rename or encryption change that uses the `former_`\n\
+    settings (see docs/transitions.md). Run this command on any member, whether or not it has been\n\
+    reconfigured. Failed members are listed too, because they are locked out if they return with their\n\
+    old settings. Peers that the agent has not reached since it started are listed by address, with the\n\
+    status `unreached`. These peers appear only once hosts with the old settings are cut off, or while\n\
+    the agent knows no other member.\n\
+    JSON fields: cluster (the new name, or null), changes_keys, key (the new key, or null),\n\
+    until_unix_ms, is_open, members (node, status, has_changed, until_unix_ms). The output is null if\n\
+    there is no migration.\n\
+    Exit status 1: some members still have the old settings."
 )]
 pub struct Migration {
     #[command(flatten)]

@@ -105,17 +105,17 @@ pub enum Command {
     Stop(members::Stop),
     /// Mark a failed node as left
     ForceLeave(members::ForceLeave),
-    /// Turn maintenance mode on or off for this node or an instance, or show it
+    /// Show, enable or disable maintenance mode for this node or an instance
     Maintenance(maintenance::Maintenance),
     /// Diagnose problems and suggest fixes
     Doctor(doctor::Doctor),
-    /// Print every detail of the agent's state
+    /// Print the agent's state in detail
     Info(node::Info),
     /// Print the agent's metrics in the Prometheus text format
     Metrics(node::Metrics),
     /// Stream the agent's log
     Monitor(monitor::Monitor),
-    /// Reload the agent's service files, tags, log level and keyring
+    /// Reload the agent's configuration, service definitions and key file
     Reload(node::Reload),
     /// Generate a gossip encryption key
     Keygen(keyring::Keygen),
@@ -135,7 +135,7 @@ pub enum Command {
 pub enum ExtraCommand {
     /// Wait until an instance on this host is healthy
     Wait(wait::Wait),
-    /// Show which hosts have the cluster's new name or key, and how much time is left
+    /// Show the progress and deadline of a cluster rename or encryption change
     Migration(migration::Migration),
     /// Summarise the agent, its cluster and its services
     Status(status::StatusFlags),

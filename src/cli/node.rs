@@ -9,7 +9,8 @@ use serde_json::Value;
 /// Flags of `shoal info`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "`shoal status` prints a short summary. With --format json, prints the response of GET /v1/shoal/status."
+    after_help = "With --format json, prints the response to GET /v1/shoal/status. For a short summary,\n\
+    use `shoal status`."
 )]
 pub struct Info {
     #[command(flatten)]

@@ -26,8 +26,9 @@ const LOCK_POLL: std::time::Duration = std::time::Duration::from_millis(100);
     after_help = "A pod is registered if a Kubernetes Service selects it, or if it has an annotation such\n\
     as shoal.name. Lookups return it while it is ready and not terminating. For all annotations, see\n\
     docs/reference/pods.md.\n\n\
-    Inside a pod, this command uses the pod's own API server address and credentials. Registrations\n\
-    remain in place while this command or the API server is down. SIGHUP forces a full resync.\n\n\
+    Inside a pod, this command uses the in-cluster API server address and the pod's service account.\n\
+    Registrations remain in place while this command or the API server is down. SIGHUP forces a full\n\
+    resync.\n\n\
     With --dry-run --format json, each row has pod, and either service, id and address, or left_out.\n\n\
     Examples:\n  shoal pods --server https://10.0.0.1:6443 --ca-file ca.crt --token-file token --dry-run\n  \
     shoal pods --namespace shop --reach host-port,node-port"

@@ -26,10 +26,10 @@ const FIRST_RUN_WITHIN: &str = "1s";
 #[command(
     after_help = "Prints address:port, one per line. Passing instances come before those with a warning,\n\
     and nearer ones before more distant ones. Instances that are critical or in maintenance are\n\
-    excluded. So are standbys and instances in other zones or on silent hosts, as long as a better\n\
-    instance is usable.\n\
-    If an agent fails, its instances stay in use by default for a limited time, provided that their\n\
-    ports accept connections. See docs/reference/checks.md for details.\n\
+    excluded. Standbys, instances in other zones and instances on unresponsive hosts are returned only\n\
+    if too few preferred instances are usable (see docs/preference.md). If an agent fails, lookups by\n\
+    default keep returning its instances for up to ten minutes, provided that their ports accept\n\
+    connections. See docs/reference/checks.md for details.\n\
     JSON fields: address, port, node, id, tags, meta, weight, status.\n\
     Exit status 1: the service is unknown or has no usable instance; standard error says which."
 )]

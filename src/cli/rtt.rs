@@ -10,8 +10,8 @@ use serde::Serialize;
 /// Flags of `shoal rtt`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "The time is measured if the agent runs on one of the two nodes and has probed the other.\n\
-    Otherwise it is estimated from the two nodes' network coordinates.\n\
+    after_help = "The round-trip time is measured directly if the agent runs on one of the two nodes and\n\
+    has probed the other. Otherwise it is estimated from the two nodes' network coordinates.\n\
     JSON fields: a, b, rtt_ms, source (measured or estimated).\n\
     Exit status 1: a node is unknown, or there is no estimate yet."
 )]

@@ -37,15 +37,17 @@ impl SelectionFlags {
 /// Flags of `shoal services`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "With NAME, RETURNED says whether lookups on this host return the instance, and NOTE explains why not.\n\
+    after_help = "With NAME, the RETURNED column shows whether lookups on this host return each instance,\n\
+    and NOTE explains any exclusion.\n\
     JSON fields without NAME: service, instances, passing, warning, critical, last_resort, tags.\n\
     JSON fields with NAME: node, id, service, address, port, tags, meta, weight, status (passing,\n\
     warning, critical or maintenance), in_use_because (null while the node's agent is responding),\n\
     last_resort (true if no member could verify the instance), checks (each with id, name, status,\n\
     output), reason (why the instance is critical or in maintenance, otherwise null), returned, left_out\n\
-    (why not, in one word), why (the same in a sentence), zone, region, priority.\n\
-    JSON fields with --at: the same without meta, in_use_because, last_resort and checks.\n\
-    Exit status 1: NAME has no instances, or none that match the filters, or the history does not cover WHEN."
+    (a one-word reason for exclusion), why (a human-readable form of left_out), zone, region, priority.\n\
+    JSON fields with --at: as with NAME, except for meta, in_use_because, last_resort and checks.\n\
+    Exit status 1: NAME has no instances, or none that match the filters, or the history does not cover\n\
+    WHEN."
 )]
 pub struct Services {
     /// List the instances of this service
@@ -58,7 +60,7 @@ pub struct Services {
     #[arg(long, value_name = "NODE", requires = "name")]
     near: Option<String>,
 
-    /// Show the instances as this agent recorded them at that time: 2h, 02:50, a date, or RFC 3339
+    /// Show the instances as this agent recorded them at a past time: 2h, 02:50, a date or an RFC 3339 timestamp
     #[arg(long, value_name = "WHEN", requires = "name", conflicts_with_all = ["near", "cluster"], allow_hyphen_values = true)]
     at: Option<When>,
 

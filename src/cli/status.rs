@@ -18,16 +18,14 @@ const NAMED_MAX: usize = 5;
 
 /// Flags of `shoal status`.
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "`shoal info` prints every detail, and `shoal doctor` looks for the causes of problems.\n\
-    JSON fields: node, cluster, address, version, started_unix_ms, catching_up, catalog_state, name_held_by,\n\
-    key (null without encryption), members, suspect, failed, gossip_only (members too old for the tree), services,\n\
-    instances, unavailable (services without a usable instance), local_instances, local_unhealthy,\n\
-    maintenance (the reason, or null).\n\
-    Exit status 0 whenever the agent responds, unless you pass --ready."
-)]
+#[command(after_help = "For more detail, use `shoal info`. To diagnose a problem, use `shoal doctor`.\n\
+    JSON fields: node, cluster, address, version, started_unix_ms, catching_up, catalog_state,\n\
+    name_held_by, key (null without encryption), members, suspect, failed, gossip_only (members whose\n\
+    version predates broadcast trees), services, instances, unavailable (services without a usable\n\
+    instance), local_instances, local_unhealthy, maintenance (the reason, or null).\n\
+    Exit status 0 whenever the agent responds, unless you pass --ready.")]
 pub struct StatusFlags {
-    /// For readiness probes: print nothing, and exit with status 1 until the agent has reached its cluster and has the catalog
+    /// Test readiness: print nothing, and exit with status 1 if the agent does not have its cluster's catalog yet
     #[arg(long)]
     ready: bool,
 

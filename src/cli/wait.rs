@@ -23,8 +23,9 @@ const PAUSE: Duration = Duration::from_millis(50);
     after_help = "Waits until a matching instance on this host is passing or warning, then prints its address.\n\
     Instances on other hosts are ignored, and a standby counts like any other instance. The command\n\
     keeps waiting while the agent restarts.\n\n\
-    With --pid, that process or one of its descendants must be the instance's current holder, or\n\
-    listen on its port. The port must be open, and a server that had it open before does not count.\n\n\
+    With --pid, that process or one of its descendants must listen on the instance's port or be its\n\
+    current holder (a process such as `shoal heartbeat` that keeps the instance alive). Either way, the\n\
+    port must be open. A previous server that is still listening on the port does not count.\n\n\
     JSON fields: id, address, port, status.\n\
     Exit status 1: the timeout has expired, or the process given with --pid has exited.\n\n\
     Examples:\n  shoal wait web\n  \
@@ -42,7 +43,7 @@ pub struct Wait {
     #[arg(long)]
     id: Option<String>,
 
-    /// Wait until this process serves the instance, and fail as soon as it exits
+    /// Wait until this process serves the instance, and fail as soon as the process exits
     #[arg(long, value_parser = clap::value_parser!(i32).range(1..))]
     pid: Option<i32>,
 

@@ -36,16 +36,18 @@ const ROUTING_CHANGED: &str = "routing-changed";
 /// Flags of `shoal watch`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "Prints changes as JSON by default, or as text with --format table.\n\n\
-    A change has the fields event (a finer name, see docs/history.md), subject and text. For an instance\n\
-    or its check, routing says whether lookups on this host return the instance, and if not why.\n\n\
+    Each change has the fields subject, text and event (more specific than kind; see docs/history.md).\n\
+    For instance and check changes, the routing field shows whether lookups on this host return the\n\
+    instance, and explains any exclusion.\n\n\
     Each line has the fields index and kind, plus member, instance or check depending on the kind:\n\
     member-*         a node joined, changed status or left: name, address, status, generation\n\
-    instance-*       an instance was added, changed or removed: node, address, port, status, service, checks\n\
+    instance-*       an instance was added, changed or removed: node, address, port, status, service,\n\
+    \x20           checks\n\
     check-*          a check changed status: id, status, output, service_id\n\
-    ranks-changed    with NAME: `shoal resolve` prints something else although no instance has changed,\n\
-    \x20           for example because a host is silent or this host has another zone\n\
+    ranks-changed    with NAME: lookups now prefer other instances although no instance has changed,\n\
+    \x20           for example because a host stopped responding or this host's zone changed\n\
     routing-changed  with --routing: lookups now return or exclude these instances, although their\n\
-    \x20           health is the same, for example because another instance has failed\n\
+    \x20           health is unchanged, for example because another instance has failed\n\
     snapshot         the full state (members, instances): printed first with --snapshot, and whenever\n\
     \x20           changes were missed, for example after an agent restart\n\n\
     CMD runs in /bin/sh, with the batch's lines on standard input and these environment variables:\n\
@@ -58,7 +60,7 @@ const ROUTING_CHANGED: &str = "routing-changed";
     running CMD; the watch then waits for it and exits with status 0. A second signal kills CMD.\n\n\
     To keep a file up to date, use `shoal render` instead.\n\n\
     Examples:\n  shoal watch web\n  shoal watch web -q --exec 'systemctl reload my-app'\n  \
-    shoal watch -q --debounce 1s --max-wait 10s --exec 'jq -r .kind | sort | uniq -c | mail -s changes ops'")]
+    shoal watch -q --debounce 1s --max-wait 10s --exec 'jq -r .kind | sort -u | mail -s changes ops'")]
 pub struct Watch {
     /// Watch only this service
     name: Option<String>,
@@ -67,11 +69,11 @@ pub struct Watch {
     #[arg(long, value_name = "CMD")]
     exec: Option<String>,
 
-    /// Close a batch when nothing has changed for this long [default: 200ms]
+    /// Delay CMD until nothing has changed for this long [default: 200ms]
     #[arg(long, value_name = "DURATION", value_parser = args::duration, requires = "exec")]
     debounce: Option<Duration>,
 
-    /// Close a batch at most this long after its first change [default: 2s]
+    /// Maximum time to collect a batch of changes before running CMD [default: 2s]
     #[arg(long, value_name = "DURATION", value_parser = args::duration, requires = "exec")]
     max_wait: Option<Duration>,
 

@@ -49,7 +49,7 @@ impl Client {
                     known = index;
                 }
                 Err(error) if known != 0 => {
-                    tracing::warn!(service = name, %error, "cannot follow the service; keeping the last list");
+                    tracing::warn!(service = name, %error, "cannot watch the service; keeping the last known instances");
                     known = 0;
                 }
                 Err(_) => {}

@@ -244,7 +244,7 @@ impl Client {
             }
         }
         if updated.is_empty() {
-            let message = format!("no TTL check of this host belongs to {target:?}");
+            let message = format!("no TTL check on this host matches {target:?}");
             return Err(Error::Api { status: 404, message });
         }
         Ok(updated)

@@ -33,7 +33,7 @@ pub enum Error {
         message: String,
     },
     /// The client cannot interpret the answer.
-    #[error("{request}: invalid answer: {problem}")]
+    #[error("{request}: invalid response: {problem}")]
     Protocol {
         /// Method and path.
         request: String,
@@ -49,7 +49,7 @@ pub enum Error {
         source: io::Error,
     },
     /// The agent accepted the request and did not answer in time.
-    #[error("{request}: no answer from the agent at {path} within {}", super::format_duration(*.after))]
+    #[error("{request}: no response from the agent at {path} within {}", super::format_duration(*.after))]
     Timeout {
         /// Method and path.
         request: String,

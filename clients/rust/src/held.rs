@@ -98,22 +98,22 @@ pub enum HeartbeatChange<'a> {
 impl fmt::Display for HeartbeatChange<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Self::Failing(id, error) => write!(f, "heartbeats of {id} fail: {error}; retrying"),
-            Self::Recovered(id) => write!(f, "heartbeats of {id} succeed again"),
-            Self::Registered(id) => write!(f, "{id} is registered now"),
-            Self::Moved(id) => write!(f, "another registration of {id} replaced that of this command"),
-            Self::Deregistered(id) => write!(f, "{id} was deregistered, and stays so"),
+            Self::Failing(id, error) => write!(f, "heartbeats for {id} are failing: {error}; retrying"),
+            Self::Recovered(id) => write!(f, "heartbeats for {id} have recovered"),
+            Self::Registered(id) => write!(f, "{id} is now registered"),
+            Self::Moved(id) => write!(f, "{id} was re-registered with a different address or port"),
+            Self::Deregistered(id) => write!(f, "{id} was deregistered and will not be re-registered"),
             Self::CriticalTooLong(id) => {
                 write!(f, "{id} was deregistered because a check was critical for too long")
             }
             Self::Undefined(id) => {
-                write!(f, "{id} is no longer defined; it returns when its definition does")
+                write!(f, "{id} is no longer defined; restore its definition to register it again")
             }
             Self::InMaintenance(id, reason) => {
                 write!(f, "{id} is in maintenance until an operator turns it off: {reason:?}")
             }
             Self::Renamed(from, to) => {
-                write!(f, "{from} belongs to another command now; this one continues as {to}")
+                write!(f, "{from} now belongs to another command; this command continues as {to}")
             }
         }
     }

@@ -71,7 +71,7 @@ impl Client {
             let (is_awaited, released) = hold((&claimant, &earlier), is_agent_old, ttl, closed).await;
             if let (Err(error), false) = (&released, is_awaited) {
                 tracing::warn!(
-                    "{} is not deregistered, and becomes critical after its TTL: {error}",
+                    "cannot deregister {}, so it will turn critical when its TTL expires: {error}",
                     earlier.id()
                 );
             }

@@ -259,7 +259,7 @@ pub fn registration_body(service: &Service) -> Result<Value, Error> {
 fn checked_ttl(ttl: &Result<Duration, String>) -> Result<Duration, Error> {
     match ttl {
         Ok(ttl) if !ttl.is_zero() => Ok(*ttl),
-        Ok(_) => Err(Error::Invalid { what: "ttl", value: "0s".to_owned(), want: "more than zero" }),
+        Ok(_) => Err(Error::Invalid { what: "ttl", value: "0s".to_owned(), want: "a positive duration" }),
         Err(text) => Err(Error::Invalid { what: "ttl", value: text.clone(), want: DURATION_WANTED }),
     }
 }

@@ -107,7 +107,7 @@ impl EarlierHold {
             };
             notes
                 .send(format!(
-                    "{} belongs to another command now; this one continues as {}",
+                    "{} now belongs to another command; this command continues as {}",
                     instance.id(),
                     found.id()
                 ))

@@ -18,7 +18,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "TEMPLATE is a minijinja (Jinja2) template with these functions:\n\
     service(\"web\")  the preferred passing and warning instances. backups=true adds fallback instances,\n\
-    \x20               all=true adds every instance, passing=true drops warnings, tag=\"x\" or\n\
+    \x20               all=true adds every instance, passing=true excludes warnings, tag=\"x\" or\n\
     \x20               tag=[\"x\", \"y\"] requires tags, and node=\"n1\" picks a node.\n\
     \x20               Fields: service, id, node, address, port, endpoint (address:port), tags, meta,\n\
     \x20               node_meta, weight, rank and health\n\
@@ -64,7 +64,7 @@ pub struct Render {
     #[arg(long, conflicts_with_all = ["interval", "debounce", "max_wait"])]
     once: bool,
 
-    /// Render when nothing has changed for this long
+    /// Delay rendering until nothing has changed for this long
     #[arg(long, value_name = "DURATION", default_value = "200ms", value_parser = args::duration)]
     debounce: Duration,
 
@@ -76,7 +76,7 @@ pub struct Render {
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     interval: Option<Duration>,
 
-    /// Timeout for each run of a command
+    /// Timeout for each run of the --verify or --exec command
     #[arg(long, value_name = "DURATION", default_value = "60s", value_parser = args::duration)]
     timeout: Duration,
 

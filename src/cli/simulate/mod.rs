@@ -91,7 +91,7 @@ pub struct Simulate {
     #[arg(long = "mode", value_name = "MODE", value_parser = PossibleValuesParser::new(Mode::ALL.map(Mode::word)))]
     modes: Vec<String>,
 
-    /// Fix a parameter in the file's grid at this value; repeatable
+    /// Pin a parameter in the file's parameter grid to this value; repeatable
     #[arg(long, value_name = "NAME=VALUE", value_parser = args::pair)]
     set: Vec<(String, String)>,
 

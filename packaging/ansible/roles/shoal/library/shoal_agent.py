@@ -42,7 +42,7 @@ def refuse_misspelt_variables(module: Any) -> None:
     defaults = module.params["defaults"]
     for name in sorted(set(module.params["variables"]) - set(defaults)):
         for meant in difflib.get_close_matches(name, defaults, n=1, cutoff=0.9):
-            module.fail_json(msg=f"the role has no variable {name}: expected {meant}")
+            module.fail_json(msg=f"the role has no variable {name}: did you mean {meant}?")
 
 
 def inspect(module: Any, agent: Any) -> dict[str, Any]:
@@ -63,7 +63,7 @@ def inspect(module: Any, agent: Any) -> dict[str, Any]:
         return found
     if key not in [entry["id"] for entry in agent.query("keyring", "list")]:
         module.fail_json(
-            msg=f"shoal_key is key {key}, but the agent uses {status['key']}: set it to the cluster's key, or "
+            msg=f"shoal_key has ID {key}, but the agent uses {status['key']}: set shoal_key to the cluster's key, or "
             "run rotate-key.yml. If this host has missed a rotation, stop its agent and run site.yml again"
         )
     forecast = agent.forecast()
@@ -78,7 +78,7 @@ def try_reload(module: Any, agent: Any) -> bool:
         return False
     forecast = agent.forecast()
     if forecast.get("failure"):
-        module.fail_json(msg=f"the agent would not start again: {forecast['failure']}")
+        module.fail_json(msg=f"the agent would fail to restart: {forecast['failure']}")
     if forecast.get("needs_restart"):
         return False
     # An agent without a forecast reports this only after a reload.
@@ -98,7 +98,7 @@ def make_current(module: Any, agent: Any) -> dict[str, Any]:
             agent.run("stop")
         if module.run_command(["systemctl", "restart", "shoal"])[0] != 0:
             log = shoal.output(module, "journalctl", "--unit=shoal", "--lines=10", "--output=cat")
-            module.fail_json(msg="the agent does not start", log=log.splitlines())
+            module.fail_json(msg="the agent failed to start", log=log.splitlines())
     if shoal.PENDING.exists():
         shoal.PENDING.unlink()
     return {"changed": True, "msg": "reloaded" if reloaded else "restarted"}

@@ -47,7 +47,7 @@ def wanted_files(module: Any) -> dict[Path, bytes]:
     services = json.loads(base64.b64decode(params["services"]))
     for name in [*services, *params["tokens"], *params["secret_files"]]:
         if not re.fullmatch(r"\w[\w.:@-]*", name):
-            module.fail_json(msg=f"{name!r}: expected a name of letters, digits and _.:@-, because it names a file")
+            module.fail_json(msg=f"{name!r}: expected only letters, digits and _.:@-, because it is a file name")
     settings = {**params["settings"], "key_file": str(shoal.KEY_FILE)}
     files = {SECRETS_DIR / name: str(text) for name, text in params["secret_files"].items()}
     files[shoal.KEY_FILE] = params["key"].strip() + "\n"

@@ -22,7 +22,7 @@ def main() -> None:
     def obstacle() -> str | None:
         if module.run_command(["getent", "hosts", name])[0] == 0:
             return None
-        return f"{name} does not resolve: expected /etc/resolv.conf to lead to {unit}"
+        return f"{name} does not resolve: expected /etc/resolv.conf to point to {unit}"
 
     changed = module.params["reconfigured"] or obstacle() is not None
     if changed and not module.check_mode:

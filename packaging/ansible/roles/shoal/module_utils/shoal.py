@@ -39,7 +39,7 @@ def wait(module: Any, obstacle: Callable[[], str | None]) -> None:
         if reason is None:
             return
         if time.monotonic() > deadline:
-            module.fail_json(msg=f"after {module.params['timeout']} s, {reason}")
+            module.fail_json(msg=f"timed out after {module.params['timeout']} s: {reason}")
         time.sleep(0.25)
 
 
@@ -50,7 +50,7 @@ def key_id(module: Any) -> str:
     except ValueError:
         key = b""
     if len(key) != 32:
-        module.fail_json(msg="shoal_key: expected one key of 32 bytes in base64, as `shoal keygen` prints it")
+        module.fail_json(msg="shoal_key: expected one base64-encoded 32-byte key, as printed by `shoal keygen`")
     return max(hashlib.sha256(key).hexdigest()[:8], "00000001")
 
 
@@ -189,4 +189,4 @@ def cpio_member(archive: bytes, name: bytes) -> bytes:
         if archive[offset + 110 : name_end - 1] == name:
             return archive[start : start + size]
         offset = (start + size + 3) & ~3
-    raise ValueError(f"shoal_package: expected a package with {name.decode()}")
+    raise ValueError(f"shoal_package: expected a package that contains {name.decode()}")

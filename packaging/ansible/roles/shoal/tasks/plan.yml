@@ -9,7 +9,7 @@
       - "{{ '' if shoal_package | default('') is search('[.](deb|rpm)($|[?])') else 'a .deb or .rpm in shoal_package' }}"
       - "{{ '' if shoal_key is defined else 'the gossip key in shoal_key' }}"
       - "{{ '' if shoal_join is defined and shoal_join is not string else 'a list in shoal_join' }}"
-      - "{{ '' if shoal_resolver in ['auto', 'systemd-resolved', 'dnsmasq', 'unbound', 'none'] else 'a known shoal_resolver' }}"
+      - "{{ '' if shoal_resolver in ['auto', 'systemd-resolved', 'dnsmasq', 'unbound', 'none'] else 'a supported resolver in shoal_resolver' }}"
       - "{{ '' if shoal_settings is mapping else 'a mapping in shoal_settings' }}"
       - "{{ '' if shoal_services is mapping else 'a mapping in shoal_services' }}"
       - "{{ '' if shoal_tokens is mapping else 'a mapping in shoal_tokens' }}"
