@@ -238,7 +238,8 @@ fn is_known(name: &str) -> bool {
 /// `docs/internals/files.md` also lists the files that only rare events create, and `.ci/files-opened` compares it with the system calls.
 #[test]
 fn guard_knows_every_file_of_a_data_directory() {
-    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/internals/files.md")).expect("is there");
+    let page = fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/internals/files.md"))
+        .expect("is there");
     let rows = page.lines().filter_map(|line| line.strip_prefix("| `DATA/")?.split(['`', '/']).next());
     let mut names: BTreeSet<String> = rows.map(str::to_owned).collect();
     assert!(
