@@ -21,7 +21,7 @@ const KEY_INPUT_BYTES_MAX: u64 = 64 * 1024;
     after_help = "With FILE, the key is written to that file and only its ID is printed. The file is\n\
     readable only by its owner. Missing directories are created. Existing files are never overwritten.\n\
     Never pass a key as an argument, because any user on the host can read a process's arguments.\n\n\
-    Example:\n  shoal keygen /etc/shoal/keys\n  chown shoal /etc/shoal/keys    # for the packaged agent"
+    Example:\n  shoal keygen /etc/shoal/gossip.key\n  chown shoal /etc/shoal/gossip.key    # for the packaged agent"
 )]
 pub struct Keygen {
     /// Write the key to this new file instead of printing it

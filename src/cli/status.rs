@@ -130,7 +130,8 @@ impl AgentSummary {
             ),
             (
                 "members",
-                members + &named("too old for broadcast trees, so all changes are gossiped", &self.gossip_only),
+                members
+                    + &named("too old for broadcast trees, so all changes are gossiped", &self.gossip_only),
             ),
             ("services", services + &named("without a usable instance", &self.unavailable)),
             ("this host", instances(self.local_instances) + &local),
