@@ -1,4 +1,4 @@
-//! Processes that hang or lack processor time, slow network links, and hostile senders.
+//! Processes that hang or lack CPU time, slow network links, and hostile senders.
 
 use crate::{converge, each_seed, ms, no_false_failures, secs, settled, stays_converged};
 use shoal::core::Config;

@@ -6,8 +6,8 @@
 //! remembers what it opened, and to one that was restarted and does not.
 //!
 //! The results are what users notice: which members the five see as alive and in which generation, how fast
-//! the agent answers reads and heartbeats, and how much memory and processor time it takes. Before that, the
-//! bench prints the share of sealing in the processor time of an idle and of a busy agent.
+//! the agent answers reads and heartbeats, and how much memory and CPU time it takes. Before that, the
+//! bench prints the share of sealing in the CPU time of an idle and of a busy agent.
 //!
 //! Run with `cargo bench -p benches --bench blast`. `RATE` sets the datagrams per second (100,000), and `SECONDS` the
 //! time for each kind (60; with 0 only the share of sealing is measured). `PLAIN=1` leaves the keys out.

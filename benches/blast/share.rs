@@ -1,4 +1,4 @@
-//! The share of sealing in an agent's processor time.
+//! The share of sealing in an agent's CPU time.
 //!
 //! The agents count the datagrams that they send and receive, and their bytes. This module measures the time
 //! to seal and to open one datagram at two sizes, and assumes a linear cost between them. The rest is
@@ -73,7 +73,7 @@ fn measured() -> (Cost, Cost) {
     (Cost::through(seal), Cost::through(open))
 }
 
-/// Processor time of those threads of a process that run now.
+/// CPU time of those threads of a process that run now.
 fn cpu(agent: &Agent) -> Duration {
     let tasks = std::fs::read_dir(format!("/proc/{}/task", agent.pid())).expect("it runs");
     let of = |task: std::io::Result<std::fs::DirEntry>| {

@@ -3,10 +3,10 @@
 //! - *kinds*: for each kind of check, the time from a change of its target until the agent shows another
 //!   status. With an interval and a timeout of one second, that is at most one second for a target that
 //!   refuses, and two for a silent one. Until then, users' requests go to a dead instance.
-//! - *many*: 2,000 HTTP checks every ten seconds: processor time and memory of the agent, and how much later
+//! - *many*: 2,000 HTTP checks every ten seconds: CPU time and memory of the agent, and how much later
 //!   than ten seconds after the last answer the next request arrives.
 //! - *memory*: for each kind of check, the agent's memory for an instance with such a check.
-//! - *heartbeats*: 100,000 a minute over the Unix socket: processor time of the agent.
+//! - *heartbeats*: 100,000 a minute over the Unix socket: CPU time of the agent.
 //!
 //! Run with `cargo bench -p benches --bench checks`, all of it or the named parts (`-- kinds`). `ROUNDS`, `CHECKS` and
 //! `SECONDS` change the size. Servers and agent share the machine, so the delays include what the servers

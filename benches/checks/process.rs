@@ -5,7 +5,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 use std::time::Duration;
 
-/// Processor time of a process so far. Linux counts it in hundredths of a second.
+/// CPU time of a process so far. Linux counts it in hundredths of a second.
 pub(crate) fn cpu(pid: i32) -> Duration {
     let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
     let fields: Vec<&str> = stat.rsplit(')').next().expect("has a name").split_whitespace().collect();

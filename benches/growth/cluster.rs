@@ -56,7 +56,7 @@ impl Cost {
     }
 }
 
-/// Processor time of this thread, in microseconds.
+/// CPU time of this thread, in microseconds.
 fn cpu_us() -> f64 {
     let time = clock_gettime(ClockId::CLOCK_THREAD_CPUTIME_ID).expect("Linux has this clock");
     Duration::from(time).as_secs_f64() * 1e6

@@ -1,13 +1,13 @@
 //! How the cost grows with the cluster: what an agent takes at 10, 100, 1,000 and 10,000 members.
 //!
-//! - *idle*: datagrams and bytes that an agent sends in a second, and its processor time, in a settled
+//! - *idle*: datagrams and bytes that an agent sends in a second, and its CPU time, in a settled
 //!   simulated cluster in which nothing happens. Sealed, with the `lan` profile.
 //! - *a change*: an instance is registered on one agent. The result is the datagrams, bytes and processor
 //!   time of all agents together, minus what they take while idle, divided by the number of agents. Several
 //!   changes are made, one after the other.
 //! - *memory*: what one agent keeps for each member and for each instance, measured by counting allocations.
 //!
-//! Processor time is that of the simulator's thread, which runs the agents and moves datagrams between them.
+//! CPU time is that of the simulator's thread, which runs the agents and moves datagrams between them.
 //! So it is more than the agents take, and less than a host takes, which pays for system calls as well. It
 //! shows how the cost grows. Traffic is exact.
 //!

@@ -76,7 +76,7 @@ pub(crate) fn pings(c: &mut Criterion) {
 }
 
 /// Receiving a changed check of another node: it is decoded and merged, its digest is updated, and it is
-/// queued for others. Users notice this as the processor time that a busy cluster takes from each host.
+/// queued for others. Users notice this as the CPU time that a busy cluster takes from each host.
 pub(crate) fn records(c: &mut Criterion) {
     let mut group = c.benchmark_group("record merged");
     for owners in [10, 100] {

@@ -183,7 +183,7 @@ fn changes(filled: &mut Filled, checks_percent: usize) {
 
 fn print_rates(what: &str, batch: usize, (clock, busy): (f64, f64)) {
     println!(
-        "{what}, published after every {batch:>3}: {clock:.0} per second, {busy:.0} per second of processor time"
+        "{what}, published after every {batch:>3}: {clock:.0} per second, {busy:.0} per second of CPU time"
     );
 }
 

@@ -14,7 +14,7 @@
 //! - *join*: one more agent starts. Measured from its start until all others show it. It rests for three
 //!   seconds and leaves (SIGINT), which is measured until all others show it as left. Chitchat's agents
 //!   cannot leave.
-//! - *idle*: a minute after 130 s of rest: processor time from `schedstat`, memory from `smaps_rollup`,
+//! - *idle*: a minute after 130 s of rest: CPU time from `schedstat`, memory from `smaps_rollup`,
 //!   packets and bytes from the counters of loopback, without headers. Loopback also carries the traffic of
 //!   other programs on the machine; `unshare -n` keeps that away (below).
 //! - *kill*: `kill -9` of one agent, until the last survivor shows it as failed. Then it is started again,

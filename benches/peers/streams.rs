@@ -1,6 +1,6 @@
 //! The event streams of Shoal's agents, read by one thread, which show when a change reaches each agent.
 //!
-//! Polling fifty agents in turn takes longer than the spread of a change, and takes processor time from the
+//! Polling fifty agents in turn takes longer than the spread of a change, and takes CPU time from the
 //! agents that spread it. A stream is opened once, and costs an agent one write for each change. On two
 //! processors with other work as well, the thread that reads all streams waited a tenth of a millisecond for
 //! a processor on average. The streams delayed the spread of a change by one or two milliseconds, and each

@@ -1,4 +1,4 @@
-//! What agents take from the machine: processor time, memory and network, as Linux counts it for any program.
+//! What agents take from the machine: CPU time, memory and network, as Linux counts it for any program.
 
 use std::fs;
 
@@ -32,7 +32,7 @@ impl Traffic {
     }
 }
 
-/// Processor time of a process and all its threads, in seconds. It is precise to the nanosecond, because the
+/// CPU time of a process and all its threads, in seconds. It is precise to the nanosecond, because the
 /// ticks in `/proc/PID/stat` are longer than anything an idle agent does.
 pub(crate) fn cpu_seconds(pid: u32) -> f64 {
     let threads = fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten();

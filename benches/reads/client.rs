@@ -168,7 +168,7 @@ impl fmt::Display for Waits {
 pub(crate) struct Load {
     /// Answers per second.
     pub(crate) rate: f64,
-    /// The server's processor time for one answer, in microseconds. Other load on the machine affects it less than
+    /// The server's CPU time for one answer, in microseconds. Other load on the machine affects it less than
     /// the rate.
     pub(crate) each_us: f64,
 }

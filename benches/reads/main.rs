@@ -7,9 +7,9 @@
 //!   memory of each, the time from a change of one service until those who wait for it have their answers,
 //!   and whether any others were woken.
 //! - *watchers*: 300 blocking queries for one service with a thousand instances. Measured are the agent's
-//!   processor time for each change, the time until all have their answers, and how long heartbeats take
+//!   CPU time for each change, the time until all have their answers, and how long heartbeats take
 //!   meanwhile.
-//! - *others*: the agent's processor time for a change while many requests wait for other services.
+//! - *others*: the agent's CPU time for a change while many requests wait for other services.
 //! - *streams*: the agent's memory while ten event streams begin, over 10,000 instances.
 //! - *over TCP*: the same readers at the address of `--http`.
 //! - *floor*: a server that has the same answer in memory and does nothing else, on the same library. No
@@ -36,7 +36,7 @@ mod floor;
 mod others;
 mod streams;
 #[path = "../peers/usage.rs"]
-#[allow(dead_code, reason = "only processor time is needed")]
+#[allow(dead_code, reason = "only CPU time is needed")]
 mod usage;
 mod watchers;
 

@@ -8,7 +8,7 @@ use std::path::Path;
 use std::time::Duration;
 
 const CHANGES: usize = 500;
-/// After this time, requests that wait take no processor time by themselves.
+/// After this time, requests that wait take no CPU time by themselves.
 const SETTLED: Duration = Duration::from_secs(2);
 
 fn index_of(socket: &Path, name: &str) -> String {
@@ -17,7 +17,7 @@ fn index_of(socket: &Path, name: &str) -> String {
     line.expect("reads have an index").trim().to_owned()
 }
 
-/// The agent's processor time for one change of a service, in microseconds, while `waiting` requests wait for services
+/// The agent's CPU time for one change of a service, in microseconds, while `waiting` requests wait for services
 /// of their own. `target` returns the path of a request.
 fn measure(waiting: usize, target: &dyn Fn(usize, &str) -> String) -> f64 {
     let dir = tempfile::tempdir().expect("a directory");

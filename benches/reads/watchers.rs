@@ -92,7 +92,7 @@ pub(crate) async fn watchers(pid: u32, socket: PathBuf, watchers: usize) {
     times.sort_unstable();
     println!(
         "{watchers} watchers of a service with {INSTANCES} instances ({bytes} bytes): a change takes {:.0} ms of the \
-         agent's processor time, and {:.0} ms until all have the answer (medians of {CHANGES}); heartbeats beside it \
+         agent's CPU time, and {:.0} ms until all have the answer (medians of {CHANGES}); heartbeats beside it \
          p50 {:.1} ms, slowest {:.0} ms",
         us(quantile(&costs, 0.5)) / 1e3,
         us(quantile(&times, 0.5)) / 1e3,

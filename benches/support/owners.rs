@@ -274,7 +274,7 @@ impl Observer {
     }
 
     /// Handles datagrams and publishes after every `batch` of them. Returns changes per second, by the clock
-    /// and by processor time. Other work on the host does not change the latter.
+    /// and by CPU time. Other work on the host does not change the latter.
     pub(crate) fn apply(&mut self, datagrams: &[(SocketAddr, Vec<u8>)], batch: usize) -> (f64, f64) {
         let mut changes = 0;
         // A reader that still uses an earlier view.

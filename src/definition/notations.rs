@@ -217,7 +217,7 @@ const PLAIN: &[(&str, &str, &str)] = &[
     (
         "Invalid service address",
         "address",
-        "an address at which others reach it, or none for that of the node",
+        "an address at which others reach it, or none to use the node's address",
     ),
     ("Passing must be greater than 0", "weights", "a weight of 1 to 65535 for passing"),
     ("Warning must be greater or equal", "weights", "a weight of 0 to 65535 for warning"),

@@ -166,7 +166,7 @@ pub(super) fn define(raw: RawService) -> Result<ServiceDefinition, Invalid> {
     }
     if matches!(raw.address.as_str(), "0.0.0.0" | "::" | "[::]") {
         return Err(Invalid::new(format!(
-            "Invalid service address {:?}: expected one at which others reach it, or none for that of the node",
+            "Invalid service address {:?}: expected one at which others reach it, or none to use the node's address",
             raw.address
         )));
     }

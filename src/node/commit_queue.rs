@@ -401,7 +401,7 @@ pub(crate) fn warn_of_loopback(agent: &Agent, service: &ServiceRecord) {
             id = %service.id,
             address = service.address,
             "other hosts get a loopback address for this service and would look for it on themselves: omit the \
-             address to use that of this node"
+             address to use this node's address"
         );
     }
 }

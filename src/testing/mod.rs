@@ -150,7 +150,7 @@ impl Cluster {
         Arc::clone(&self.network)
     }
 
-    /// Stops a node from doing anything, like a process that gets no processor time.
+    /// Stops a node from doing anything, like a process that gets no CPU time.
     pub fn pause(&self, number: usize) {
         self.network.set_paused(number, true);
     }

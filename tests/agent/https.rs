@@ -136,7 +136,7 @@ fn clients_need_a_certificate_from_the_present_authority() {
 fn https_is_guarded_like_http() {
     let (place, server) = (Place::new(), identity());
     for (lines, expected) in [
-        ("https = '127.0.0.1:8500'\nhttp = '127.0.0.1:8500'", "another address or port than that of http"),
+        ("https = '127.0.0.1:8500'\nhttp = '127.0.0.1:8500'", "a different address or port from http"),
         ("https = '0.0.0.0:8501'\nhttp_allow_remote = true", "http_token_file or https_client_ca_file"),
         (
             "https = '127.0.0.1:8501'\nenable_script_checks = true",

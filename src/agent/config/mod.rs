@@ -345,7 +345,7 @@ impl AgentConfig {
             core,
         };
         if let Some((key, other)) = config.shared_tcp_address() {
-            return Err(raw.fault(key, format!("another address or port than that of {other}")));
+            return Err(raw.fault(key, format!("a different address or port from {other}")));
         }
         config.join_out_of_reach().map_or(Ok(config), |want| Err(raw.fault("join", want)))
     }

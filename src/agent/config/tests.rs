@@ -97,7 +97,7 @@ fn error_names_file_line_key_value_and_what_was_expected() {
         ("profile = \"moon\"", "profile = \"moon\": expected lan, fast, wan or local"),
         ("allow_plaintext = \"yes\"", "allow_plaintext = \"yes\": expected true or false"),
         ("former_cluster = \"shoal\"", "former_cluster = \"shoal\": expected another name"),
-        ("former_plaintext = true", "former_plaintext = true: expected key_file beside it"),
+        ("former_plaintext = true", "former_plaintext = true: expected key_file as well"),
         ("former_until = \"1h\"", "former_until = \"1h\": expected the time until which"),
         ("log_level = \"inof\"", "log_level = \"inof\": expected off, error, warn, info"),
         ("log_format = \"xml\"", "log_format = \"xml\": expected text or json"),

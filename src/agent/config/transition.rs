@@ -47,7 +47,7 @@ impl TransitionConfig {
         // Encryption is never turned off because somebody forgot key_file.
         let lacks_keys = own_keys.is_empty() && !(allows_plaintext && key_file.is_some());
         if keys.is_some() && lacks_keys {
-            return Err(raw.fault(setting, "key_file beside it, with new keys only"));
+            return Err(raw.fault(setting, "key_file as well, with new keys only"));
         }
         if keys.iter().flatten().any(|key| own_keys.contains(key)) {
             return Err(raw.fault(setting, "no key that is also in key_file, which must have new keys only"));
@@ -56,8 +56,7 @@ impl TransitionConfig {
             (Some(until), true) => Ok(Some(Self { plan: TransitionPlan { cluster, keys, until }, key_file })),
             (None, true) => Err(raw.fault("former_until", UNTIL_WANT)),
             (Some(_), false) => {
-                Err(raw
-                    .fault("former_until", "former_cluster, former_key_file or former_plaintext beside it"))
+                Err(raw.fault("former_until", "former_cluster, former_key_file or former_plaintext as well"))
             }
             (None, false) => Ok(None),
         }

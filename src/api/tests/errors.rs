@@ -107,7 +107,7 @@ async fn errors_have_the_status_and_text_that_clients_know() {
             register,
             r#"{"Name":"a","Address":"0.0.0.0"}"#,
             400,
-            "Invalid service address \"0.0.0.0\": expected one at which others reach it, or none for that of the node",
+            "Invalid service address \"0.0.0.0\": expected one at which others reach it, or none to use the node's address",
         ),
         ("PUT", register, r#"{"Name":"a","Port":70000}"#, 400, "Invalid Port 70000: expected 0 to 65535"),
         (

@@ -282,7 +282,9 @@ impl<S: XdsSession> XdsClient<S> {
                 let seat =
                     before.remove(&name).or_else(|| XdsTable::subscribe(&self.app, &name, &self.inbox));
                 let full = || {
-                    Status::resource_exhausted("too many names: those of all streams have reached the limit")
+                    Status::resource_exhausted(
+                        "too many names: the limit for all streams combined is reached",
+                    )
                 };
                 self.seats.insert(Arc::clone(&name), seat.ok_or_else(full)?);
                 if !self.records.contains_key(&name) {

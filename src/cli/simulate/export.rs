@@ -195,13 +195,12 @@ async fn latencies(
             count += 1;
         }
     }
-    gaps.extend(
-        (unknown > 0)
-            .then(|| format!("the latency between {unknown} pairs of groups: they get that of [network]")),
-    );
+    gaps.extend((unknown > 0).then(|| {
+        format!("the latency between {unknown} pairs of groups: they use the latency in [network]")
+    }));
     let within = latency(within);
     gaps.extend(
-        within.is_none().then(|| "the latency within groups: [network] has that of a LAN".to_owned()),
+        within.is_none().then(|| "the latency within groups: [network] has a typical LAN latency".to_owned()),
     );
     format!("\n[network]\nunreachable_reports = true\n{}{between}", within.unwrap_or_default())
 }

@@ -1,4 +1,4 @@
-//! Whether the agent gets enough processor time and file descriptors.
+//! Whether the agent gets enough CPU time and file descriptors.
 
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, show_span, times};
@@ -35,7 +35,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                      healthy members",
                 )
                 .remedy(
-                    "`vmstat 1` shows the cause (r, si, so, st); give the agent more processor time with `systemctl \
+                    "`vmstat 1` shows the cause (r, si, so, st); give the agent more CPU time with `systemctl \
                      set-property shoal CPUWeight=1000`, and in containers with a CPU limit of at least one, or none",
                 ),
         );

@@ -487,7 +487,7 @@ impl Work {
                     if let Err(error) = pending::unmark(out) {
                         let out = out.display();
                         report.remark(&format!(
-                            "the mark beside {out} cannot be removed, so --exec runs again at the next start: {error}"
+                            "the marker file next to {out} cannot be removed, so --exec runs again at the next start: {error}"
                         ));
                     }
                 }

@@ -6,7 +6,7 @@
 //! process of its own. Whatever happens to it, the main process goes on, and other templates, reloads and
 //! signals are not affected.
 //!
-//! The worker monitors its own processor time and memory. That needs no permission, whereas hardened units
+//! The worker monitors its own CPU time and memory. That needs no permission, whereas hardened units
 //! refuse `setrlimit`, and the worker can report which limit was exceeded. Where the kernel accepts a memory
 //! limit, the worker sets one as well, against a single allocation that is too large.
 
@@ -25,7 +25,7 @@ use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::thread;
 use std::time::Duration;
 
-/// Maximum processor time for one attempt to render.
+/// Maximum CPU time for one attempt to render.
 const TIME_MAX: Duration = Duration::from_secs(10);
 /// Maximum memory for one attempt in bytes, without the answers.
 const MEMORY_MAX: u64 = 1 << 30;
@@ -65,7 +65,7 @@ impl Used {
     fn exceeded(self) -> Option<String> {
         let now = Self::now();
         if now.time.saturating_sub(self.time) > TIME_MAX {
-            return Some(format!("it takes more than {} s of processor time", TIME_MAX.as_secs()));
+            return Some(format!("it takes more than {} s of CPU time", TIME_MAX.as_secs()));
         }
         (now.memory.saturating_sub(self.memory) > MEMORY_MAX).then(too_much_memory)
     }

@@ -45,8 +45,7 @@ pub(super) fn plan(
     let ports = match ports {
         Ok(ports) if ports.len() <= PORTS_MAX || settings.general("port").is_some() => ports,
         Ok(ports) => {
-            let why =
-                format!("it has {} ports: name those of services with the label shoal.port", ports.len());
+            let why = format!("it has {} ports: list its service ports in the label shoal.port", ports.len());
             return vec![Planned { port: None, result: Err(why) }];
         }
         Err(why) => return vec![Planned { port: None, result: Err(why) }],
@@ -257,7 +256,7 @@ mod tests {
         let ports: serde_json::Map<String, Value> =
             (1..100).map(|port| (format!("{port}/udp"), json!([{"HostIp": "", "HostPort": "9"}]))).collect();
         let many = planned(json!({"NetworkSettings": {"Ports": ports}}), &Options::default());
-        assert_eq!(many, ["it has 99 ports: name those of services with the label shoal.port"]);
+        assert_eq!(many, ["it has 99 ports: list its service ports in the label shoal.port"]);
     }
 
     #[test]

@@ -1,4 +1,4 @@
-"""Register services with the Shoal agent of this host, and find those of all hosts.
+"""Register services with the local Shoal agent, and find services on any host.
 
     import shoal
 

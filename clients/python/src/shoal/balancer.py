@@ -94,7 +94,7 @@ class Balancer:
                 self._read()
             except Error as error:
                 if self._index and not closed.is_set():
-                    _log.warning("cannot follow %s; the last list stays: %s", self._name, error)
+                    _log.warning("cannot watch %s; keeping the last known instances: %s", self._name, error)
                 self._index = 0
 
     @property

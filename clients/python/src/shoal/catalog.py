@@ -50,9 +50,9 @@ class Instance:
     weight: int
     """Its share of traffic at its current status, relative to other instances."""
     status: str
-    """`passing`, `warning`, `critical` or `maintenance`: the worst of its checks and those of its node."""
+    """`passing`, `warning`, `critical` or `maintenance`: the worst status among the instance and node checks."""
     checks: tuple[Check, ...] = ()
-    """Its checks and those of its node. Empty in what `watch` returns."""
+    """The checks of the instance and its node. Empty in results from `watch`."""
     rank: int = 0
     """Above 0 if a better instance is usable: it is a standby, in another zone, or on a silent host. 0 in `watch`."""
 

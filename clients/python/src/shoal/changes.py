@@ -60,7 +60,7 @@ def follow(agent: Agent, path: str, interrupter: Interrupter) -> Generator[Chang
             if is_first:
                 raise
             if not is_interrupted:
-                _log.warning("%s is interrupted: %s", path, error)
+                _log.warning("the stream %s was interrupted: %s", path, error)
             is_interrupted = True
         interrupter.interrupted.wait(_PAUSE)
 

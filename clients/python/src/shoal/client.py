@@ -58,7 +58,7 @@ class Client:
     ) -> Registration:
         """Register an instance of a service, and send its heartbeats from a thread while this program runs.
 
-        - `address`: IP address or host name. By default that of this host.
+        - `address`: IP address or host name. Defaults to this host's address.
         - `id`: unique on this host. By default the name, so a second instance on this host needs one.
         - `weight`: share of traffic, relative to other instances.
         - `priority`: above 0 for a standby, which is returned only if no instance with a lower number is usable.
@@ -103,7 +103,7 @@ class Client:
         try:
             put_heartbeat(self._agent, name)
         except UnknownServiceError:
-            raise UnknownServiceError(f"{name!r} is not registered on this host, or without a TTL") from None
+            raise UnknownServiceError(f"{name!r} is not registered on this host, or has no TTL") from None
 
     def deregister_service(self, name: str) -> None:
         """Deregister a service of this host, by its name in `register_service` or by its id."""

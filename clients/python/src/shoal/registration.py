@@ -96,4 +96,4 @@ class Registration:
         try:
             self._claim.release()
         except Error as error:
-            _log.warning("%s is not deregistered, and becomes critical within %g s: %s", self.id, self._ttl, error)
+            _log.warning("cannot deregister %s; it will become critical within %g s: %s", self.id, self._ttl, error)

@@ -49,7 +49,7 @@ def seconds(name: str, value: float, least: float) -> float:
 def quoted(text: str) -> str:
     """Encode a name for a path or a query, so that it stays text whatever it contains."""
     if not isinstance(text, str) or not text:
-        raise InvalidArgumentError(f"name {text!r}: expected a text of at least one character")
+        raise InvalidArgumentError(f"name {text!r}: expected a non-empty string")
     return quote(text, safe="", errors="replace")
 
 
@@ -151,6 +151,6 @@ class Agent:
                 f" the socket of a running one, such as {SYSTEM_SOCKET}"
             ) from error
         except (HTTPException, ValueError, TypeError, LookupError) as error:
-            raise Error(f"invalid answer from {address}, which may not be an agent: {error!r}") from error
+            raise Error(f"invalid response from {address}, which may not be an agent: {error!r}") from error
         finally:
             connection.close()

@@ -30,12 +30,12 @@ impl<P> SimHost<P> {
         self.hindered.as_ref().is_some_and(|h| h.is_socket_blocked())
     }
 
-    /// The process gets only slices of processor time.
+    /// The process gets only slices of CPU time.
     pub(crate) fn is_starved(&self) -> bool {
         self.hindered.as_ref().is_some_and(|h| h.starved.is_some())
     }
 
-    /// The process does not run at this moment: it is paused, or waits for a slice of processor time.
+    /// The process does not run at this moment: it is paused, or waits for a slice of CPU time.
     pub(crate) fn is_frozen(&self) -> bool {
         self.hindered.as_ref().is_some_and(|h| h.is_frozen())
     }
@@ -149,7 +149,7 @@ impl<P: SimProcess> Engine<P> {
         }
     }
 
-    /// Begins or ends a slice of processor time.
+    /// Begins or ends a slice of CPU time.
     pub(super) fn slice(&mut self, id: HostId, number: u64) -> EngineStep {
         let hindrance = self.hosts[id.index()].hindered.as_mut();
         let Some(starved) = hindrance.and_then(|h| h.starved.as_mut()).filter(|s| s.number == number) else {

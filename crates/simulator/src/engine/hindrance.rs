@@ -66,7 +66,7 @@ impl Buffer<Datagram> {
     }
 }
 
-/// Processor time in random slices.
+/// CPU time in random slices.
 pub(super) struct Starvation {
     share: f64,
     slice: Duration,

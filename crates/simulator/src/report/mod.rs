@@ -30,7 +30,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// What the figures of a simulation leave out.
-pub const NOT_SIMULATED: &str = "Not simulated: processor time, disks and encryption. Encryption adds 16 bytes to each \
+pub const NOT_SIMULATED: &str = "Not simulated: CPU time, disks and encryption. Encryption adds 16 bytes to each \
                                  datagram, and a registration waits for one fsync.";
 
 /// One run: its mode, seed and parameters, and its result.

@@ -21,7 +21,7 @@ impl World {
         self.engine.host(host).is_blocked()
     }
 
-    /// Does the host's agent get only slices of processor time?
+    /// Does the host's agent get only slices of CPU time?
     pub fn is_starved(&self, host: HostId) -> bool {
         self.engine.host(host).is_starved()
     }
