@@ -49,7 +49,7 @@ def seconds(name: str, value: float, least: float) -> float:
 def quoted(text: str) -> str:
     """Encode a name for a path or a query, so that it stays text whatever it contains."""
     if not isinstance(text, str) or not text:
-        raise InvalidArgumentError(f"name {text!r}: expected a non-empty string")
+        raise InvalidArgumentError(f"name {text!r}: expected a string of at least one character")
     return quote(text, safe="", errors="replace")
 
 
