@@ -91,7 +91,7 @@ pub(super) async fn members(args: Members, output: &mut Output<'_>) -> Result<Ex
     let flapping: Vec<&str> = rows.iter().filter(|row| row.flapping).map(|row| row.name.as_str()).collect();
     if !flapping.is_empty() {
         output.note(format_args!(
-            "flapping, and therefore used only if no other instance is healthy: {}",
+            "flapping, and therefore used only if too few other instances are usable: {}",
             flapping.join(", ")
         ));
     }

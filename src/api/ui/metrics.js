@@ -116,7 +116,7 @@ export class Metrics {
       ["Confirmed", this.#counter("suspicions_confirmed") === undefined ? null : count(this.#counter("suspicions_confirmed")), "the member was marked as failed"],
       ["Probes failed", `${count(this.#counter("probes_failed"))} of ${count(this.#counter("probes_sent"))}`],
       ["Additional probes", this.#counter("witness_checks") === undefined ? null : count(this.#counter("witness_checks")), "of suspects and of members with a closed port"],
-      ["Members flapping", this.#gauge("members_held") === undefined ? null : count(this.#gauge("members_held")), "used only if no other instance is healthy"],
+      ["Members flapping", this.#gauge("members_held") === undefined ? null : count(this.#gauge("members_held")), "used only if too few other instances are usable"],
       ["Own rejoins", count(this.#counter("rejoins")), "others had marked this node as failed"],
       ["Probe interval", seconds(effective.probe_interval_ms), effective.probe_timeout_ms === undefined ? "" : `with a timeout of ${seconds(effective.probe_timeout_ms)}`],
       ["Suspicion timeout", seconds(effective.suspicion_shortest_ms), effective.suspicion_longest_ms === undefined ? "" : `with enough confirmations, ${seconds(effective.suspicion_longest_ms)} with none`],

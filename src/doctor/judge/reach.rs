@@ -56,7 +56,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         report.add(
             DoctorFinding::new("member_flapping", Severity::Warning, listed(&flapping))
                 .seen(format!("{} failed and returned several times", count(flapping.len(), "member")))
-                .means("lookups return their instances only if no other instance is healthy; if most members are affected, the cause is this host's own link")
+                .means("lookups return their instances only if too few other instances are usable; if most members are affected, the cause is this host's own link")
                 .remedy("check the cables, switch ports and load of those hosts: `ip -s link`, `shoal info`"),
         );
     }
