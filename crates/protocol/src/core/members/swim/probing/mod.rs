@@ -194,7 +194,7 @@ impl ProbeAck {
 
 /// Pings of an unanswered regular probe on a normal network. The first answer ends them, so even at 30 % loss a probe sends
 /// only two on average, whereas a false accusation costs every agent twenty datagrams.
-const PINGS: u32 = 9;
+const PINGS: u32 = 12;
 
 /// Weight of a new sample in the smoothed round-trip time (RFC 6298: one eighth).
 const RTT_GAIN: u32 = 8;
