@@ -2,14 +2,12 @@
 
 use crate::model::ClusterPart;
 use crate::request::{Request, RequestError};
-use crate::view::{ClusterFailover, LinkedCluster, LookupRequest, View, ViewReader};
+use crate::view::{ClusterFailover, LookupRequest, View, ViewReader};
 use std::sync::Arc;
 use tokio::sync::{mpsc, oneshot};
 
 /// The name that stands for the nearest cluster with matching instances.
 pub(crate) const ANY: &str = "any";
-/// Clusters that have been silent for longer are not chosen, in milliseconds.
-const SILENT_MAX_MS: u64 = 10_000;
 
 /// Reads this cluster and the linked ones.
 #[derive(Debug, Clone)]
@@ -69,18 +67,18 @@ impl ClusterReader {
     }
 
     /// Chooses the first cluster with a usable instance for `request`: this one, or one of its failover. If there is
-    /// none, this one. `unix_ms` is the wall clock, in milliseconds since 1970.
+    /// none, this one.
     ///
     /// Fails if there is none but a cluster could not be read, as before the first contact with it. An empty result would
     /// make callers drop the instances that they have. This ends when the cluster is skipped for its silence.
-    pub(crate) async fn choose(&self, request: &LookupRequest, unix_ms: u64) -> Result<Chosen, RequestError> {
+    pub(crate) async fn choose(&self, request: &LookupRequest) -> Result<Chosen, RequestError> {
         let own = self.view.load();
         // Another cluster is a standby too.
         if !own.can_answer_lookup(request) {
             return Err(RequestError::Busy("the agent is still catching up with its own cluster"));
         }
         let (mut failovers, mut unread) = (0, None);
-        let others = fallbacks(&own, &request.failover, unix_ms);
+        let others = fallbacks(&own, &request.failover);
         if !others.is_empty() && !own.has_usable(request) {
             for cluster in others {
                 failovers += 1;
@@ -97,18 +95,9 @@ impl ClusterReader {
     }
 }
 
-/// The linked clusters that can be chosen at this time, the nearest first.
-pub(crate) fn usable(own: &View, unix_ms: u64) -> Vec<String> {
-    let is_usable = |cluster: &&LinkedCluster| {
-        let silent = cluster.silent_since_unix_ms.map_or(0, |since| unix_ms.saturating_sub(since));
-        silent < SILENT_MAX_MS && !cluster.is_stale
-    };
-    own.nearest_clusters().into_iter().filter(is_usable).map(|cluster| cluster.name.clone()).collect()
-}
-
 /// The linked clusters that a request tries if this one has no matching instance, in order.
-fn fallbacks(own: &View, failover: &ClusterFailover, unix_ms: u64) -> Vec<String> {
-    let usable = usable(own, unix_ms);
+fn fallbacks(own: &View, failover: &ClusterFailover) -> Vec<String> {
+    let usable = own.usable_clusters();
     let mut names: Vec<String> = usable.iter().take(failover.nearest as usize).cloned().collect();
     for name in failover.named.iter().filter(|name| usable.contains(name)) {
         if !names.contains(name) {
@@ -122,7 +111,7 @@ fn fallbacks(own: &View, failover: &ClusterFailover, unix_ms: u64) -> Vec<String
 mod tests {
     use super::*;
     use crate::model::NodeKey;
-    use crate::view::ViewBuilder;
+    use crate::view::{LinkedCluster, ViewBuilder};
     use std::time::Duration;
 
     #[test]
@@ -144,8 +133,9 @@ mod tests {
             linked("sa", 1, Some(1_000)),
             linked("af", 90, Some(85_000)),
         ]);
+        builder.set_briefly_silent(&["af".to_owned()]);
         builder.publish();
-        let names = |failover: &ClusterFailover| fallbacks(&reader.load(), failover, 90_000);
+        let names = |failover: &ClusterFailover| fallbacks(&reader.load(), failover);
         assert_eq!(
             names(&ClusterFailover::ANY),
             ["eu", "ap", "af"],

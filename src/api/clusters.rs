@@ -9,7 +9,7 @@ use super::reply::{Failure, HandlerResult, json};
 use super::route::{ApiEndpoint, Call};
 use super::topics::{IndexScope, TopicSubscription};
 use super::{App, StaticInfo};
-use crate::clusters::{ANY, usable};
+use crate::clusters::ANY;
 use crate::model::{ClusterLink, ClusterPart, ClusterSpeaker};
 use crate::request::{Request, RequestError};
 use crate::view::{ClusterFailover, View};
@@ -138,7 +138,6 @@ impl App {
         let deadline = Instant::now() + self.shorten(wait);
         let mut permit = None;
         loop {
-            let unix_ms = u64::try_from(self.wall_clock().as_millisecond()).unwrap_or_default();
             let mut all = vec![Arc::clone(self)];
             let linked = self.usable_clusters();
             for name in linked.iter().filter(|_| known != 0) {
@@ -152,8 +151,7 @@ impl App {
             for woken in &mut woken {
                 woken.as_mut().enable();
             }
-            let chosen =
-                self.reader().choose(&request, unix_ms).await.map_err(super::local_writes::refused)?;
+            let chosen = self.reader().choose(&request).await.map_err(super::local_writes::refused)?;
             let is_over = Instant::now() >= deadline || seats.iter().any(TopicSubscription::is_closed);
             if known == 0 || question.index(&chosen.view) != known || is_over {
                 return match &chosen.cluster {
@@ -172,7 +170,7 @@ impl App {
 
     /// The linked clusters that can be chosen now, the nearest first.
     pub(super) fn usable_clusters(&self) -> Vec<String> {
-        usable(&self.view.load(), u64::try_from(self.wall_clock().as_millisecond()).unwrap_or_default())
+        self.view.load().usable_clusters()
     }
 
     /// Returns when [`Self::usable_clusters`] are others than `known`. Without any links it never does.

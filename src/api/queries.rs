@@ -110,8 +110,7 @@ async fn choose(call: &Call, request: &LookupRequest) -> Result<Chosen, Failure>
         // The local instances must not be mistaken for instances of an unknown cluster.
         Some(_) => super::query::check_datacenter(&call.query, own)?,
     }
-    let unix_ms = u64::try_from(call.app.wall_clock().as_millisecond()).unwrap_or_default();
-    reader.choose(request, unix_ms).await.map_err(refused)
+    reader.choose(request).await.map_err(refused)
 }
 
 async fn execute(call: &Call, query: &PreparedQuery) -> HandlerResult {

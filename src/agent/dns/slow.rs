@@ -100,7 +100,7 @@ impl SlowQuery {
                 let view = match responder.request_in(&self.message) {
                     Some(mut request) if cluster == ANY => {
                         request.failover = ClusterFailover::ANY;
-                        let chosen = shared.clusters.choose(&request, clock::unix_millis()).await.ok()?;
+                        let chosen = shared.clusters.choose(&request).await.ok()?;
                         let responder = Responder::new(options, chosen.view.datacenter()).asked_as(ANY);
                         return Some(RemoteLookup { view: chosen.view, responder });
                     }
@@ -112,7 +112,7 @@ impl SlowQuery {
             Reply::Query(query) => {
                 let mut request = LookupRequest::prepared(query, None);
                 request.only_passing |= options.only_passing;
-                let chosen = shared.clusters.choose(&request, clock::unix_millis()).await.ok()?;
+                let chosen = shared.clusters.choose(&request).await.ok()?;
                 let options = match query.ttl_s {
                     Some(ttl) => Arc::new(Options {
                         service_ttl: ServiceTtl::new([("*".to_owned(), ttl)]),

@@ -202,9 +202,9 @@ impl Gateway {
         requesters.respond_all(self.links.run(agent, now));
     }
 
-    /// Returns the linked clusters if they have changed since the last call.
-    pub(super) fn take_clusters(&mut self) -> Option<Vec<LinkedCluster>> {
-        self.links.links.take_clusters()
+    /// Returns the linked clusters and the briefly silent ones, if they have changed since the last call.
+    pub(super) fn take_clusters(&mut self) -> Option<(Vec<LinkedCluster>, &[String])> {
+        Some((self.links.links.take_clusters()?, self.links.links.briefly_silent()))
     }
 
     /// See [`NodeLinks::highest_index`].

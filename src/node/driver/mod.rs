@@ -266,8 +266,8 @@ impl Driver {
         // The links read the published view, and what they import needs another publication.
         self.reporter.publish(now);
         self.handle(LoopInput::ViewPublished, now);
-        if let Some(clusters) = self.gateway.take_clusters() {
-            self.reporter.clusters_changed(clusters);
+        if let Some((clusters, briefly_silent)) = self.gateway.take_clusters() {
+            self.reporter.clusters_changed(clusters, briefly_silent);
         }
         // Only now, so that readers who wait for the catalog also find the linked clusters.
         let state = self.agent.inspect().catalog_state();

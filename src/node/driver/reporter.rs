@@ -189,7 +189,8 @@ impl StateReporter {
         self.publisher.mirror.local(agent);
     }
 
-    pub(super) fn clusters_changed(&mut self, clusters: Vec<LinkedCluster>) {
+    pub(super) fn clusters_changed(&mut self, clusters: Vec<LinkedCluster>, briefly_silent: &[String]) {
+        self.publisher.mirror.briefly_silent(briefly_silent);
         self.publisher.mirror.clusters(clusters);
     }
 

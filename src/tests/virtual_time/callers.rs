@@ -15,7 +15,7 @@ use tokio::time::sleep;
 
 /// A blocking query returns this soon after its answer has changed. Changes that follow each other are coalesced.
 const WAKE_MAX: Duration = Duration::from_millis(500);
-/// Failover skips a cluster that the agent has known as silent for this long, by the wall clock.
+/// Failover skips a cluster that the agent has known as silent for this long.
 const SKIPPED_AFTER: Duration = Duration::from_secs(10);
 
 /// The last response to a blocking query.
@@ -327,8 +327,7 @@ async fn look_west(day: &Day, process: SimulatedProcess, west: HostId) {
     // A peer can tell of a silence from before this run.
     let known_since =
         if has_heard_peer(day, process) { Duration::ZERO } else { day.host(host).started_at.get() };
-    let may_have_waited =
-        now() >= known_since + SKIPPED_AFTER || machine(host, |machine| machine.clock_offset_ms != 0);
+    let may_have_waited = now() >= known_since + SKIPPED_AFTER;
     let may_skip = way.contains("any") && !day.is_calm() && may_have_waited;
     if !is_serving(day, process) {
         return;

@@ -145,6 +145,9 @@ pub struct Links {
     announced: BTreeSet<String>,
     clusters: Vec<LinkedCluster>,
     preference: PreferenceSettings,
+    /// Since when each cluster has been silent, and those for which that is brief.
+    silent_from: BTreeMap<String, Instant>,
+    briefly_silent: Vec<String>,
     clusters_changed: bool,
     members_changed: bool,
     outgoing: Vec<Outgoing>,
@@ -197,6 +200,8 @@ impl Links {
             testimonies: Testimonies::default(),
             announced: BTreeSet::new(),
             clusters: Vec::new(),
+            silent_from: BTreeMap::new(),
+            briefly_silent: Vec::new(),
             clusters_changed: false,
             members_changed: true,
             outgoing: Vec::new(),

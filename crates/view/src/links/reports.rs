@@ -42,6 +42,9 @@ impl RunningLink {
     }
 }
 
+/// Failover skips a cluster that has been silent for longer. This is not timed by the wall clock, which can jump.
+const BRIEF_SILENCE: Duration = Duration::from_secs(10);
+
 impl Links {
     /// Tells this cluster what its speaker here knows about the others.
     pub(super) fn report(&mut self, agent: &mut Agent, now: Instant) {
@@ -171,10 +174,28 @@ impl Links {
             }
         }
         clusters.iter_mut().for_each(|cluster| self.apply_silence(cluster, agent, unix_ms, now));
-        if clusters != self.clusters {
-            self.clusters = clusters;
+        let silent_from = std::mem::take(&mut self.silent_from);
+        let mut briefly_silent = Vec::new();
+        for LinkedCluster { name, .. } in
+            clusters.iter().filter(|cluster| cluster.silent_since_unix_ms.is_some())
+        {
+            let from = silent_from.get(name).copied().unwrap_or(now);
+            self.silent_from.insert(name.clone(), from);
+            let reported = self.silences.get(name.as_str()).map(|clock| clock.silent_for(now));
+            if now.since(from).max(reported.unwrap_or_default()) < BRIEF_SILENCE {
+                briefly_silent.push(name.clone());
+            }
+        }
+        if clusters != self.clusters || briefly_silent != self.briefly_silent {
+            (self.clusters, self.briefly_silent) = (clusters, briefly_silent);
             self.clusters_changed = true;
         }
+    }
+
+    /// The silent clusters that failover still tries. They change together with [`Self::take_clusters`].
+    #[doc(hidden)]
+    pub fn briefly_silent(&self) -> &[String] {
+        &self.briefly_silent
     }
 
     /// Sets since when `cluster` has been silent and whether it is stale, also in its view.

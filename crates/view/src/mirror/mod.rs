@@ -228,6 +228,13 @@ impl Mirror {
         self.dirty = true;
     }
 
+    /// Sets the silent clusters that failover still tries.
+    #[doc(hidden)]
+    pub fn briefly_silent(&mut self, clusters: &[String]) {
+        self.builder.set_briefly_silent(clusters);
+        self.dirty = true;
+    }
+
     /// Sets the clusters that this one has links with.
     pub fn clusters(&mut self, clusters: Vec<LinkedCluster>) {
         self.builder.set_clusters(clusters);

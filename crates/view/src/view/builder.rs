@@ -316,6 +316,13 @@ impl ViewBuilder {
         self.wakes = true;
     }
 
+    /// Sets the silent clusters that failover still tries.
+    #[doc(hidden)]
+    pub fn set_briefly_silent(&mut self, clusters: &[String]) {
+        self.next.briefly_silent = Arc::from(clusters);
+        self.wakes = true;
+    }
+
     /// Publishes all changes since the last call at once. Does nothing if there are none.
     pub fn publish(&mut self) {
         if !(self.dirty || self.visible || self.wakes) {

@@ -36,6 +36,16 @@ impl View {
         self.clusters.iter().find(|cluster| cluster.name == name)
     }
 
+    /// The linked clusters that failover can choose, the nearest first.
+    #[doc(hidden)]
+    pub fn usable_clusters(&self) -> Vec<String> {
+        let is_usable = |cluster: &&LinkedCluster| {
+            !cluster.is_stale
+                && (cluster.silent_since_unix_ms.is_none() || self.briefly_silent.contains(&cluster.name))
+        };
+        self.nearest_clusters().into_iter().filter(is_usable).map(|cluster| cluster.name.clone()).collect()
+    }
+
     /// The linked clusters, the nearest first. Silent ones come last.
     pub fn nearest_clusters(&self) -> Vec<&LinkedCluster> {
         let mut clusters: Vec<&LinkedCluster> = self.clusters.iter().collect();

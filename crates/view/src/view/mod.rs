@@ -229,6 +229,7 @@ pub struct View {
     unsaved_keys: Arc<[KeyId]>,
     progress: startup::CatalogProgress,
     clusters: Arc<[LinkedCluster]>,
+    briefly_silent: Arc<[String]>,
     /// Prepared queries by their lower-case names.
     queries: OrdMap<Folded, queries::QueryDefinitions>,
 }
@@ -275,6 +276,7 @@ impl View {
             unsaved_keys: Arc::default(),
             progress: startup::CatalogProgress::default(),
             clusters: Arc::from([]),
+            briefly_silent: Arc::from([]),
             queries: OrdMap::new(),
         }
     }
