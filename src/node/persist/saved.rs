@@ -216,8 +216,7 @@ impl Saved {
         if has_rebooted {
             local::forget_results(&mut state, moment.now);
         }
-        let restore =
-            |saved: &SavedHoldings| saved.restore((&state, self.generation), has_rebooted, moment.now);
+        let restore = |saved: &SavedHoldings| saved.restore((&state, self.generation), has_rebooted, moment);
         let holdings = found.map(restore).unwrap_or_default();
         local::holders::restore(&mut state, &holdings, moment.now);
         local::expire(&mut state, moment.now);

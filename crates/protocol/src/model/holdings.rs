@@ -55,6 +55,8 @@ pub struct Holder {
     pub note: Arc<str>,
     /// When it lapses without another heartbeat; `None` once it has.
     pub deadline: Option<Instant>,
+    /// The deadline that a start of the agent has granted it since its last heartbeat, in Unix milliseconds.
+    pub granted_until_ms: Option<u64>,
 }
 
 /// How a holder came to its instance.
@@ -76,6 +78,11 @@ impl Holder {
     /// Whether its last heartbeat is still valid.
     pub const fn is_live(&self) -> bool {
         self.deadline.is_some()
+    }
+
+    pub(crate) fn note_heartbeat(&mut self, now: Instant) {
+        self.deadline = Some(now + self.ttl);
+        self.granted_until_ms = None;
     }
 
     /// Whether both are the same apart from what every heartbeat changes.

@@ -2,7 +2,7 @@
 //!
 //! The state file has only the derived instances, in a format that earlier releases read. Those releases neither read
 //! nor update this file, so it names the runs of the agent whose state it belongs to. Its payload is JSON, so that later
-//! versions can add fields. It has no deadlines, because a heartbeat writes nothing.
+//! versions can add fields. It has no deadlines of heartbeats, because those write nothing.
 
 use super::{SavedCheck, SavedService, restore_check, restore_service, save_check, save_service};
 use crate::model::{
@@ -53,6 +53,8 @@ struct SavedHolder {
     owns_port: bool,
     status: CheckStatus,
     is_live: bool,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    granted_until_ms: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -73,12 +75,13 @@ impl SavedHoldings {
     /// Restores the holdings for `state`, which was read from a state file of this generation.
     ///
     /// A holder that was live gets a whole TTL from `now` on, because it could not send heartbeats while the agent was
-    /// down. `has_rebooted` says that no holder can be left.
+    /// down. It gets that once for each heartbeat, or a crash loop would keep a dead holder alive.
+    /// `has_rebooted` says that no holder can be left.
     pub(super) fn restore(
         &self,
         (state, generation): (&LocalState, Generation),
         has_rebooted: bool,
-        now: Instant,
+        now: ClockReading,
     ) -> Holdings {
         let mut holdings = Holdings::default();
         self.dismissals.iter().for_each(|dismissal| holdings.add_dismissal(dismissal.clone()));
@@ -118,7 +121,7 @@ fn save_holding(id: &InstanceId, holding: &Holding) -> SavedHolding {
     }
 }
 
-fn restore_holding(saved: &SavedHolding, live_from: Option<Instant>) -> Result<Holding, NameError> {
+fn restore_holding(saved: &SavedHolding, live_from: Option<ClockReading>) -> Result<Holding, NameError> {
     let set_aside = saved.set_aside.iter().map(|(check, is_from_file)| {
         Ok(DefinedCheck { definition: restore_definition(check)?, is_from_file: *is_from_file })
     });
@@ -151,15 +154,25 @@ fn save_holder(holder: &Holder) -> SavedHolder {
         owns_port: holder.owns_port,
         status: holder.status,
         is_live: holder.is_live(),
+        granted_until_ms: holder.granted_until_ms,
     }
 }
 
-fn restore_holder(saved: &SavedHolder, live_from: Option<Instant>) -> Result<Holder, NameError> {
+fn restore_holder(saved: &SavedHolder, live_from: Option<ClockReading>) -> Result<Holder, NameError> {
     let describe = |(service, checks): &(SavedService, Vec<SavedCheckDefinition>)| {
         let checks = checks.iter().map(|check| restore_definition(check).map(Arc::unwrap_or_clone));
         let checks = checks.collect::<Result<_, _>>()?;
         Ok::<_, NameError>(Arc::new(ServiceDefinition { service: restore_service(service)?, checks }))
     };
+    let (mut deadline, mut granted_until_ms) = (None, None);
+    if let Some(ClockReading { now, unix_ms }) = live_from
+        && saved.is_live
+    {
+        let whole_ttl = unix_ms.saturating_add(u64::try_from(saved.ttl.as_millis()).unwrap_or(u64::MAX));
+        let until = saved.granted_until_ms.map_or(whole_ttl, |granted| granted.min(whole_ttl));
+        deadline = Some(now + Duration::from_millis(until.saturating_sub(unix_ms)));
+        granted_until_ms = Some(until);
+    }
     Ok(Holder {
         number: saved.number,
         order: saved.order,
@@ -171,7 +184,8 @@ fn restore_holder(saved: &SavedHolder, live_from: Option<Instant>) -> Result<Hol
         owns_port: saved.owns_port,
         status: saved.status,
         note: Arc::from(""),
-        deadline: live_from.filter(|_| saved.is_live).map(|now| now + saved.ttl),
+        deadline,
+        granted_until_ms,
     })
 }
 

@@ -53,6 +53,8 @@ struct DayRules {
 /// A process as it really is.
 #[derive(Debug)]
 struct ModelHolder {
+    /// Since the agent last started.
+    has_new_heartbeat: bool,
     number: u64,
     port: u16,
     attaches: bool,
@@ -278,6 +280,7 @@ impl HolderDay {
         let process = &mut self.processes[index];
         assert_eq!(standing.role == HolderRole::Dismissed, process.is_dismissed, "{}", self.log.join("\n"));
         (process.receipt, process.counts_until) = (Some(standing.receipt), self.now + TTL);
+        process.has_new_heartbeat = true;
     }
 
     /// Starts a new agent on files with this content.
@@ -289,7 +292,9 @@ impl HolderDay {
             .map(|it| serde_json::to_string(&SavedHoldings::new(it, vec![Generation(1)])).expect("encodes"));
         let found = text.map(|text| serde_json::from_str(&text).expect("decodes"));
         for process in self.processes.iter_mut().filter(|it| self.now < it.counts_until) {
-            process.counts_until = self.now + down + TTL;
+            if std::mem::take(&mut process.has_new_heartbeat) {
+                process.counts_until = self.now + down + TTL;
+            }
         }
         self.now += down;
         let (local, _) =
@@ -347,6 +352,7 @@ impl HolderDay {
         let service =
             parsed(&json!({"Name": "web", "Port": if attaches { 0 } else { port }, "Checks": checks}));
         self.processes.push(ModelHolder {
+            has_new_heartbeat: false,
             number,
             port,
             attaches,

@@ -132,7 +132,7 @@ pub(super) fn apply(state: &mut LocalState, command: &LocalCommand, now: Instant
             }
             if let Some(holder) = holding.holder_mut(STAND_IN) {
                 (holder.status, holder.note) = (*status, Arc::from(truncate_output(output)));
-                holder.deadline = Some(now + holder.ttl);
+                holder.note_heartbeat(now);
             }
         }
         LocalCommand::ServiceMaintenance { enable: true, .. } => {

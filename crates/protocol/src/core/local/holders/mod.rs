@@ -175,7 +175,7 @@ fn take_claim(state: &mut LocalState, claim: &HolderClaim, now: Instant) -> Resu
     holder.traits.has_foreign_port |= claim.has_foreign_port;
     holder.status = claim.status;
     holder.note = Arc::from(truncate_output(&claim.note));
-    holder.deadline = Some(now + holder.ttl);
+    holder.note_heartbeat(now);
     if claim.found_port_closed {
         let holder = holder.clone();
         lapse_others_at_port(&mut holding, &holder);
@@ -280,6 +280,7 @@ fn new_holder(
         status: crate::model::CheckStatus::Passing,
         note: Arc::from(""),
         deadline: None,
+        granted_until_ms: None,
     }
 }
 

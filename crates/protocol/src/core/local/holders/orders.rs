@@ -60,7 +60,7 @@ pub(in crate::core::local) fn apply_to_held(
             match shown.and_then(|(number, _)| holding.holder_mut(number)) {
                 Some(holder) => {
                     (holder.status, holder.note) = (*status, Arc::from(truncate_output(output)));
-                    holder.deadline = Some(now + holder.ttl);
+                    holder.note_heartbeat(now);
                     settle(state, &id, holding, now);
                     Ok(())
                 }
