@@ -22,6 +22,7 @@ struct ReferenceCheck {
     service: Option<InstanceId>,
     status: CheckStatus,
     time_to_live: Option<Duration>,
+    initial_status: CheckStatus,
     survives_reboot: bool,
     /// Virtual time at which the check turns critical unless a heartbeat arrives.
     expires: Option<Instant>,
@@ -162,15 +163,16 @@ impl Reference {
                             || check.as_str().starts_with(SERVICE_MAINTENANCE_PREFIX)
                     });
                 }
+                for check in &definition.checks {
+                    self.put_check(check, now);
+                }
+                self.follow_move(&definition.service, now);
                 if definition.service.check_texts().is_ok() {
                     self.hidden.remove(id);
                     self.services.insert(id.clone(), definition.service.clone());
                 } else {
                     self.services.remove(id);
                     self.hidden.insert(id.clone());
-                }
-                for check in &definition.checks {
-                    self.put_check(check, now);
                 }
             }
             LocalCommand::TakeFiles(files) => self.take_files(files, now),
@@ -232,11 +234,27 @@ impl Reference {
             }
         }
         for ServiceDefinition { service, checks } in &files.services {
+            self.follow_move(service, now);
             self.services.insert(service.id.clone(), service.clone());
             for check in checks {
                 if !self.checks.contains_key(&check.id) {
                     self.put_check(check, now);
                 }
+            }
+        }
+    }
+
+    /// The checks of an instance that gets another address or port are no better than new ones.
+    fn follow_move(&mut self, new: &ServiceRecord, now: Instant) {
+        if self.services.get(&new.id).is_none_or(|old| {
+            old.port == new.port && old.address == new.address && old.socket_path == new.socket_path
+        }) {
+            return;
+        }
+        for check in self.checks.values_mut() {
+            if check.service.as_ref() == Some(&new.id) && check.status < check.initial_status {
+                check.becomes(check.initial_status, now);
+                check.expires = check.time_to_live.map(|ttl| now + ttl);
             }
         }
     }
@@ -252,6 +270,7 @@ impl Reference {
             service: definition.service_id.clone(),
             status,
             time_to_live,
+            initial_status: definition.initial_status.unwrap_or(CheckStatus::Critical),
             survives_reboot: time_to_live.is_some()
                 && definition.service_id.is_none()
                 && definition.initial_status == Some(CheckStatus::Passing),
@@ -275,6 +294,7 @@ impl Reference {
         let id = CheckId::new(id).expect("a maintenance check id is a prefix and a valid instance id");
         if enable {
             let check = ReferenceCheck {
+                initial_status: CheckStatus::Critical,
                 survives_reboot: false,
                 service,
                 status: CheckStatus::Critical,

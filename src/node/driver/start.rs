@@ -507,7 +507,10 @@ impl InitialState {
         let last = saved.as_ref().map(|s| s.generation);
         let generation = Generation::plausible_for_new_run(last, moment.unix_ms);
         let restore = |saved| HoldersFile::restore(saved, holdings.as_ref(), moment);
-        let (local, holders) = saved.as_ref().map(restore).unwrap_or_default();
+        let (mut local, holders) = saved.as_ref().map(restore).unwrap_or_default();
+        if renamed {
+            crate::core::local::forget_results(&mut local, moment.now);
+        }
         match saved {
             Some(saved) => Self {
                 node,

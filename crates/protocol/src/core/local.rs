@@ -16,7 +16,7 @@ pub use files::taken_from_callers;
 use crate::model::{
     CheckDefinition, CheckId, CheckKind, CheckStatus, DismissalCause, EntryKey, InstanceId, Instant,
     LocalCheck, LocalCommand, LocalError, LocalState, OUTPUT_BYTES_MAX, RegistrarKind, ServiceDefinition,
-    captured_output, shorten_output,
+    ServiceRecord, captured_output, shorten_output,
 };
 use std::sync::Arc;
 use std::time::Duration;
@@ -94,11 +94,44 @@ fn register_service(state: &mut LocalState, definition: &ServiceDefinition, repl
     // A caller that registers the service again takes it over from the definition files, until they are read
     // again.
     state.from_files.remove(&EntryKey::Service(id.clone()));
-    if state.services.get(id).is_none_or(|known| **known != definition.service) {
-        state.services.insert(id.clone(), Arc::new(definition.service.clone()));
-    }
     for check in &definition.checks {
         put_check(state, check, now);
+    }
+    put_service(state, &definition.service, now);
+}
+
+/// Stores an instance. If it has moved, its checks start again, because their results describe another process.
+fn put_service(state: &mut LocalState, service: &ServiceRecord, now: Instant) {
+    let known = state.services.get(&service.id);
+    if known.is_some_and(|known| **known == *service) {
+        return;
+    }
+    if known.is_some_and(|known| has_moved(known, service)) {
+        for check in checks_of(state, &service.id).cloned().collect::<Vec<_>>() {
+            start_again(state, &check, now);
+        }
+    }
+    state.services.insert(service.id.clone(), Arc::new(service.clone()));
+}
+
+fn has_moved(from: &ServiceRecord, to: &ServiceRecord) -> bool {
+    (&from.address, from.port, &from.socket_path) != (&to.address, to.port, &to.socket_path)
+}
+
+/// Takes back whatever a check has earned beyond its initial status. An alias check has no result of its own.
+fn start_again(state: &mut LocalState, id: &CheckId, now: Instant) {
+    let check = &state.checks[id];
+    let definition = Arc::clone(&check.definition);
+    let status = definition.initial_status.unwrap_or(CheckStatus::Critical);
+    if check.status < status && !matches!(definition.kind, CheckKind::Alias(_)) {
+        let deadline = ttl_of(&definition).map(|ttl| now + ttl);
+        state.checks.put(LocalCheck {
+            definition,
+            status,
+            output: Arc::from(""),
+            deadline,
+            critical_since: None,
+        });
     }
 }
 
@@ -144,7 +177,7 @@ fn may_have(state: &LocalState, definition: &CheckDefinition) -> Result<(), Loca
     }
 }
 
-/// Registers a check. An existing check with the same id keeps its status and output. Registering counts as a
+/// Registers a check. An existing check with the same id and target keeps its status and output. Registering counts as a
 /// heartbeat, and earlier results no longer lead to the removal of an instance.
 fn put_check(state: &mut LocalState, definition: &CheckDefinition, now: Instant) {
     // Results for another instance say nothing about this one.
@@ -154,6 +187,8 @@ fn put_check(state: &mut LocalState, definition: &CheckDefinition, now: Instant)
         Some(check) => (check.status, Arc::clone(&check.output)),
         None => (definition.initial_status.unwrap_or(CheckStatus::Critical), Arc::from("")),
     };
+    let has_new_target = known.is_some_and(|known| !known.definition.kind.has_target_of(&definition.kind));
+    let id = &definition.id;
     let follows = matches!(definition.kind, CheckKind::Alias(_));
     let critical_since = match known {
         // The target of the alias check is critical now. This is its result.
@@ -173,6 +208,9 @@ fn put_check(state: &mut LocalState, definition: &CheckDefinition, now: Instant)
     let deadline = ttl_of(&definition).map(|ttl| now + ttl);
     state.from_files.remove(&EntryKey::Check(definition.id.clone()));
     state.checks.put(LocalCheck { definition, status, output, deadline, critical_since });
+    if has_new_target {
+        start_again(state, id, now);
+    }
 }
 
 fn update_check(

@@ -62,6 +62,16 @@ pub enum CheckTarget {
 }
 
 impl CheckTarget {
+    /// The texts that say what is checked.
+    pub(super) fn subject(&self) -> Vec<&String> {
+        match self {
+            Self::Http(request) => vec![&request.url],
+            Self::Tcp { address, .. } | Self::Udp { address } | Self::H2Ping { address, .. } => vec![address],
+            Self::Grpc { address, service, .. } => vec![address, service],
+            Self::Script { args } => args.iter().collect(),
+        }
+    }
+
     /// The name of the kind, as in [`CheckRecord::kind`](super::CheckRecord::kind).
     pub const fn as_str(&self) -> &'static str {
         match self {

@@ -72,6 +72,18 @@ pub enum CheckKind {
 }
 
 impl CheckKind {
+    /// Whether both measure the same thing, whatever their timing and credentials.
+    pub(crate) fn has_target_of(&self, other: &Self) -> bool {
+        match (self, other) {
+            (Self::ActiveCheck(one), Self::ActiveCheck(other))
+                if one.target.subject() != other.target.subject() =>
+            {
+                false
+            }
+            _ => self.as_str() == other.as_str(),
+        }
+    }
+
     /// The name of the kind, as in [`CheckRecord::kind`].
     pub fn as_str(&self) -> &'static str {
         match self {

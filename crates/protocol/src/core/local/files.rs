@@ -3,13 +3,12 @@
 //! The state remembers which entries came from files, also across restarts, so a later reading knows what it
 //! may remove. All files are one command: it is tried as a whole before anything changes.
 
-use super::{checks_of, deregister_service, may_have, put_check, remove_check};
+use super::{checks_of, deregister_service, has_moved, may_have, put_check, put_service, remove_check};
 use crate::model::{
     CheckDefinition, CheckId, CheckStatus, EntryKey, FileDefinitions, Holding, InstanceId, Instant,
     LocalCheck, LocalError, LocalState, ServiceDefinition,
 };
 use imbl::OrdSet;
-use std::sync::Arc;
 
 /// Makes the registrations from files match `files`. Unchanged registrations are not touched: their checks
 /// keep their status and the time that is left. On an error nothing is changed.
@@ -24,7 +23,7 @@ pub(super) fn take(state: &mut LocalState, files: &FileDefinitions, now: Instant
             EntryKey::Node | EntryKey::Unknown(..) => {}
         }
     }
-    // A healthy instance stays in answers until its new check has a result.
+    // A healthy instance stays in answers until its new check has a result, unless it moves.
     let is_well = |id: &InstanceId| {
         state.services.contains_key(id)
             && state.checks.of(Some(id)).all(|check| check.status != CheckStatus::Critical)
@@ -38,7 +37,10 @@ pub(super) fn take(state: &mut LocalState, files: &FileDefinitions, now: Instant
         {
             return Err(LocalError::UnknownService(service.to_string()));
         }
-        take_check(&mut after, check, check.service_id.as_ref().is_some_and(is_well), now);
+        let has_stayed =
+            |id: &InstanceId| is_well(id) && !has_moved(&state.services[id], &after.services[id]);
+        let is_well = check.service_id.as_ref().is_some_and(has_stayed);
+        take_check(&mut after, check, is_well, now);
     }
     // The instance of a caller must not become healthy because a file has taken the id of its check.
     for taken in checks_of_callers(state, files) {
@@ -104,9 +106,6 @@ fn keys_of(files: &FileDefinitions) -> OrdSet<EntryKey> {
 
 fn take_service(state: &mut LocalState, definition: &ServiceDefinition, is_well: bool, now: Instant) {
     let service = &definition.service;
-    if state.services.get(&service.id).is_none_or(|known| **known != *service) {
-        state.services.insert(service.id.clone(), Arc::new(service.clone()));
-    }
     // A check that callers registered for the instance, under an id that the file uses, now belongs to the
     // file. A check that the file moved to another instance no longer belongs to this one.
     let strays: Vec<CheckId> = checks_of(state, &service.id)
@@ -120,10 +119,12 @@ fn take_service(state: &mut LocalState, definition: &ServiceDefinition, is_well:
     for check in &definition.checks {
         take_check(state, check, is_well, now);
     }
+    put_service(state, service, now);
 }
 
 fn take_check(state: &mut LocalState, check: &CheckDefinition, is_well: bool, now: Instant) {
-    let is_new = !state.checks.contains_key(&check.id);
+    let is_new =
+        state.checks.get(&check.id).is_none_or(|known| !known.definition.kind.has_target_of(&check.kind));
     if state.checks.get(&check.id).is_none_or(|known| *known.definition != *check) {
         put_check(state, check, now);
     }
@@ -142,6 +143,7 @@ mod tests {
     use super::super::apply;
     use super::*;
     use crate::model::{CheckKind, LocalCommand, ServiceName, ServiceRecord};
+    use std::sync::Arc;
     use std::time::Duration;
 
     const NOW: Instant = Instant::from_nanos(1_000_000_000);
