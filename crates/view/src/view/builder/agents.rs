@@ -22,7 +22,7 @@ pub(in crate::view) struct AgentState {
     pub(in crate::view) silence: Option<Silence>,
     restarting: bool,
     /// The agent is alive again, but keeps failing.
-    pub(in crate::view) held: bool,
+    pub(in crate::view) is_quarantined: bool,
     pub(in crate::view) open_ports: Option<Arc<OpenPorts>>,
 }
 
@@ -33,7 +33,7 @@ impl AgentState {
             flapping: member.flapping,
             restarting: member.restarting,
             silence: member.silence,
-            held: member.held,
+            is_quarantined: member.held,
             open_ports: member.open_ports.clone(),
         }
     }
@@ -78,13 +78,13 @@ impl ViewBuilder {
     /// The instances that are kept as a last resort, on the clock of [`Self::expire_held`].
     #[doc(hidden)]
     pub const fn last_resorts(&self) -> &LastResorts {
-        &self.limit.held
+        &self.limit.last_resorts
     }
 
     /// Keeps the last resorts of an earlier run. Call this before their nodes are shown.
     #[doc(hidden)]
-    pub fn restore_last_resorts(&mut self, held: LastResorts) {
-        self.limit.held = held;
+    pub fn restore_last_resorts(&mut self, last_resorts: LastResorts) {
+        self.limit.last_resorts = last_resorts;
     }
 
     /// The agent of a shown node changed its state.
@@ -98,7 +98,7 @@ impl ViewBuilder {
         if state.status.is_live() || state.is_replaced() {
             self.limit.returned(name);
         } else if previous == CheckStatus::Passing {
-            self.hold_instances(&node);
+            self.keep_last_resorts(&node);
         }
         if serf.record == node.serf.record && state.flapping == node.flapping {
             self.edit_node(name, |node| node.agent = state.clone());
@@ -117,7 +117,7 @@ impl ViewBuilder {
 
     /// Keeps the instances of a failed node as a last resort whose withdrawal would take too many of their
     /// service.
-    fn hold_instances(&mut self, node: &Node) {
+    fn keep_last_resorts(&mut self, node: &Node) {
         if node.record.on_agent_failure() == OnAgentFailure::Critical {
             return;
         }
@@ -178,8 +178,8 @@ pub(super) fn substitutes(
                 let plural = if members == 1 { "" } else { "s" };
                 (CheckStatus::Passing, format!("Agent not reachable, answers to {members} member{plural}"))
             }
-            AgentlessEvidence::FlappingHold => (CheckStatus::Warning, FLAPPING_OUTPUT.to_owned()),
-            AgentlessEvidence::Uncheckable if limit.is_held(&node.folded, id) => {
+            AgentlessEvidence::Quarantined => (CheckStatus::Warning, FLAPPING_OUTPUT.to_owned()),
+            AgentlessEvidence::Uncheckable if limit.is_last_resort(&node.folded, id) => {
                 (CheckStatus::Warning, KEPT_OUTPUT.to_owned())
             }
             AgentlessEvidence::Uncheckable | AgentlessEvidence::Nothing => return None,

@@ -2,7 +2,7 @@
 //!
 //! When many agents fail together, the cause is often something that all of them have, such as a bad update,
 //! and the programs beside them are well. Without a limit a directory then withdraws good capacity until
-//! nothing is left. Beyond a share of a service's instances within [`WINDOW_MS`], further ones are held: they
+//! nothing is left. Beyond a share of a service's instances within [`WINDOW_MS`], further ones are last_resorts: they
 //! are given out only while the service has no passing instance, and for [`WINDOW_MS`] at most.
 //!
 //! Only instances that nobody can check are held. All others are judged by what other members find at their
@@ -36,12 +36,17 @@ pub(super) struct WithdrawalLimit {
     now_ms: u64,
     /// By service, oldest first.
     withdrawn: BTreeMap<Folded, VecDeque<Withdrawal>>,
-    pub(super) held: LastResorts,
+    pub(super) last_resorts: LastResorts,
 }
 
 impl Default for WithdrawalLimit {
     fn default() -> Self {
-        Self { percent: WITHDRAW_MAX, now_ms: 0, withdrawn: BTreeMap::new(), held: LastResorts::default() }
+        Self {
+            percent: WITHDRAW_MAX,
+            now_ms: 0,
+            withdrawn: BTreeMap::new(),
+            last_resorts: LastResorts::default(),
+        }
     }
 }
 
@@ -64,11 +69,12 @@ impl WithdrawalLimit {
         if withdrawn.is_empty() {
             self.withdrawn.remove(service);
         }
-        Arc::make_mut(&mut self.held).insert((Folded::clone(node), id.into()), self.now_ms + WINDOW_MS);
+        Arc::make_mut(&mut self.last_resorts)
+            .insert((Folded::clone(node), id.into()), self.now_ms + WINDOW_MS);
     }
 
-    pub(super) fn is_held(&self, node: &Folded, id: &str) -> bool {
-        !self.held.is_empty() && self.held.contains_key(&(Folded::clone(node), id.into()))
+    pub(super) fn is_last_resort(&self, node: &Folded, id: &str) -> bool {
+        !self.last_resorts.is_empty() && self.last_resorts.contains_key(&(Folded::clone(node), id.into()))
     }
 
     /// The agent of a node is back, or the node is gone.
@@ -77,8 +83,8 @@ impl WithdrawalLimit {
             self.withdrawn.values_mut().for_each(|all| all.retain(|it| it.node != *node));
             self.withdrawn.retain(|_, all| !all.is_empty());
         }
-        if self.held.keys().any(|(held, _)| held == node) {
-            Arc::make_mut(&mut self.held).retain(|(held, _), _| held != node);
+        if self.last_resorts.keys().any(|(held, _)| held == node) {
+            Arc::make_mut(&mut self.last_resorts).retain(|(held, _), _| held != node);
         }
     }
 
@@ -92,10 +98,10 @@ impl WithdrawalLimit {
         });
         self.withdrawn.retain(|_, all| !all.is_empty());
         let mut nodes: Vec<Folded> = Vec::new();
-        if self.held.values().all(|until| *until > now_ms) {
+        if self.last_resorts.values().all(|until| *until > now_ms) {
             return nodes;
         }
-        Arc::make_mut(&mut self.held).retain(|(node, _), until| {
+        Arc::make_mut(&mut self.last_resorts).retain(|(node, _), until| {
             let is_over = *until <= now_ms;
             if is_over && nodes.last() != Some(node) {
                 nodes.push(Folded::clone(node));
@@ -115,7 +121,7 @@ mod tests {
         for n in 0..nodes {
             limit.withdraw(&service, &format!("n{n}").into(), "web", nodes - n);
         }
-        (0..nodes).filter(|n| limit.is_held(&format!("n{n}").into(), "web")).count()
+        (0..nodes).filter(|n| limit.is_last_resort(&format!("n{n}").into(), "web")).count()
     }
 
     #[test]
@@ -133,9 +139,9 @@ mod tests {
         let mut limit = WithdrawalLimit::default();
         assert_eq!(held_of(&mut limit, 4), 2);
         limit.returned(&"n3".into());
-        assert!(!limit.is_held(&"n3".into(), "web"));
+        assert!(!limit.is_last_resort(&"n3".into(), "web"));
         assert_eq!(limit.expire(WINDOW_MS - 1), Vec::<Folded>::new());
         assert_eq!(limit.expire(WINDOW_MS), ["n2".into()]);
-        assert!(limit.withdrawn.is_empty() && limit.held.is_empty());
+        assert!(limit.withdrawn.is_empty() && limit.last_resorts.is_empty());
     }
 }

@@ -6,7 +6,7 @@
 //!    replaces the node's `serfHealth` check, never a check of the owner.
 //! 2. **A port check.** An instance whose port accepts connections is usable, whatever is known about its agent.
 //! 3. **Silence.** An instance on a silent host is usable, and ranks behind the others of its priority.
-//! 4. **A flapping hold.** An instance whose agent keeps failing ranks before silent ones. While its agent is held it is a
+//! 4. **Flapping.** An instance whose agent keeps failing ranks before silent ones. While its agent is quarantined it is a
 //!    [last resort](crate::view::last_resort), unless its port was open.
 
 use crate::model::{OnAgentFailure, PortToCheck, Silence};
@@ -18,7 +18,7 @@ pub(in crate::view) enum AgentlessEvidence {
     /// Its port has accepted connections from this many members.
     OpenPort(usize),
     /// The agent is back, but keeps failing.
-    FlappingHold,
+    Quarantined,
     /// It has no port that others could check.
     Uncheckable,
     Nothing,
@@ -43,8 +43,8 @@ impl Node {
             && let Some(members) = self.agent.open_ports.as_ref().and_then(|open| open.get(&port))
         {
             AgentlessEvidence::OpenPort(*members)
-        } else if self.agent.held {
-            AgentlessEvidence::FlappingHold
+        } else if self.agent.is_quarantined {
+            AgentlessEvidence::Quarantined
         } else if port == PortToCheck::None {
             AgentlessEvidence::Uncheckable
         } else {
