@@ -7,6 +7,7 @@
 #![allow(clippy::disallowed_methods, reason = "large runs say how long they took")]
 
 mod addresses;
+mod availability;
 mod baselines;
 mod callers;
 mod catalog;

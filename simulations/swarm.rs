@@ -46,13 +46,13 @@ fn runs_are_deterministic() {
 ///   (`core::members::swim::timers`).
 /// - 7243: a process that was blocked while it left sent a single message afterwards, which was lost (`core::lifecycle::leave`).
 /// - 579: a large body that an earlier pull had asked for ended the next pull early (`core::replica::pull`).
-/// - 66, 562, 869, 1452: a member came back before its table (`core::members::returns`); 74 and 2343 at a displaced agent.
+/// - 66, 562, 869, 1452: a member came back before its table (`core::members::availability`); 74 and 2343 at a displaced agent.
 /// - 758: the deletion of a check overtook the deletion of its instance (`core::replica::catalog::withheld`).
-/// - 572: the deletion of a report reopened a port; 807: no ports were checked on a slow link (`core::members::port_checks`).
+/// - 572: the deletion of a report reopened a port; 807: no ports were checked on a slow link (`core::members::availability`).
 /// - 3193: an agent whose verdict was due just before its isolation began woke endlessly (`core::members::swim::isolation`).
 /// - 6581: an agent to which nobody answered listed only standbys (`view::preference`).
-/// - 6967: a stalled agent reported ports that it had reached before their host lost power (`core::members::port_checks`).
-/// - 9767: the first copy of a table was older than its owner's return, and nothing pulled the rest (`core::members::returns`).
+/// - 6967: a stalled agent reported ports that it had reached before their host lost power (`core::members::availability`).
+/// - 9767: the first copy of a table was older than its owner's return, and nothing pulled the rest (`core::members::availability`).
 const FALLEN: [(u64, u32); 38] = [
     (66, 0xcd18_9eab),
     (74, 0x996c_713f),

@@ -1,4 +1,4 @@
-//! Connects to the ports of a node whose agent does not answer. See `core::members::port_checks` for when and why.
+//! Connects to the ports of a node whose agent does not answer. See `core::members::availability` for when and why.
 
 use crate::core::PortCheck;
 use crate::edge::{self, task};

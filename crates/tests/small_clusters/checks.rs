@@ -2,6 +2,8 @@
 
 use super::*;
 use CheckStatus::{Critical, Passing};
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
 use std::sync::Arc;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -318,4 +320,78 @@ fn caller_can_replace_or_remove_a_removed_instance_of_a_definition_file() {
     assert!(!is_registered(&net, "web"));
     pass(&mut net, MINUTE, Passing);
     assert!(!Net::has_service(net.agent(2), 1, "web"));
+}
+
+#[test]
+fn result_counts_only_for_the_port_and_target_that_it_measured() {
+    for seed in shoal_testkit::seeds(0..20) {
+        let (mut rng, mut net) = (SmallRng::seed_from_u64(seed), Net::of(1));
+        let (mut subject, mut has_passed) = ((0, 0), false);
+        for step in 0..50 {
+            let (port, target) = (rng.random_range(80..82), rng.random_range(80..82));
+            let CheckKind::ActiveCheck(mut active) = probe() else { unreachable!() };
+            Arc::make_mut(&mut active).target =
+                CheckTarget::Tcp { address: format!("127.0.0.1:{target}"), tls: None };
+            Arc::make_mut(&mut active).timeout = Duration::from_secs(rng.random_range(1..3));
+            let mut command =
+                with_checks("web", vec![definition("c", Some("web"), CheckKind::ActiveCheck(active))]);
+            let LocalCommand::RegisterService { definition, .. } = &mut command else { unreachable!() };
+            definition.service.port = port;
+            definition.service.tags = vec![step.to_string()];
+            apply(&mut net, &command);
+            has_passed &= std::mem::replace(&mut subject, (port, target)) == subject;
+            if rng.random() {
+                pass(&mut net, Duration::from_secs(1), Passing);
+                has_passed = true;
+            }
+
+            assert_eq!(published_status(&net, 1) == Passing, has_passed, "seed {seed}, step {step}");
+        }
+    }
+}
+
+/// The status of the check `c` of a node, as agent 1 has it.
+fn published_status(net: &Net, of: u16) -> CheckStatus {
+    let entry = net.agent(1).entry(key(of), &EntryKey::Check(CheckId::new("c").unwrap()));
+    let Some((.., Entry::Check(check))) = entry else { panic!("{entry:?}") };
+    check.status
+}
+
+#[test]
+fn damping_leaves_half_of_the_weight_however_checks_flap() {
+    for seed in shoal_testkit::seeds(0..20) {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let count = rng.random_range(2..=7);
+        let weights: BTreeMap<u16, u16> = (1..=count).map(|n| (n, rng.random_range(1..6))).collect();
+        let mut net = Net::of(count);
+        for (n, weight) in &weights {
+            let mut command =
+                with_checks("web", vec![definition("c", Some("web"), CheckKind::Ttl { ttl: 60 * MINUTE })]);
+            let LocalCommand::RegisterService { definition, .. } = &mut command else { unreachable!() };
+            definition.service.weights.passing = *weight;
+            net.with(*n, |agent, now| agent.apply(&command, now)).unwrap();
+        }
+        for blip in 0..10 {
+            let hit: Vec<u16> = (1..=count).filter(|_| blip == 0 || rng.random_bool(0.8)).collect();
+            for status in [Critical, Passing] {
+                for n in &hit {
+                    let command = LocalCommand::UpdateCheck {
+                        id: CheckId::new("c").unwrap(),
+                        status,
+                        output: String::new(),
+                    };
+                    net.with(*n, |agent, now| agent.apply(&command, now)).unwrap();
+                    net.run(Duration::from_millis(rng.random_range(0..200)));
+                }
+            }
+            net.run(Duration::from_millis(1_100));
+
+            let passing: u16 =
+                (1..=count).filter(|n| published_status(&net, *n) == Passing).map(|n| weights[&n]).sum();
+            assert!(
+                passing * 2 >= weights.values().sum(),
+                "seed {seed}, blip {blip}: {passing} of {weights:?}"
+            );
+        }
+    }
 }

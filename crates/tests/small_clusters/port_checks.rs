@@ -64,9 +64,9 @@ fn last_running_agent_checks_ports_again_and_again() {
     let mut tried = Vec::new();
     run(&mut net, Duration::from_secs(100), &[(2, 80)], &mut tried);
     assert_eq!(net.agent(1).member(key(2)).expect("known").status, MemberStatus::Failed);
-    assert_eq!((open_ports(&net, 1, 2), tried.len()), (vec![80], 2));
-    run(&mut net, Duration::from_secs(60), &[], &mut tried);
-    assert_eq!((open_ports(&net, 1, 2), tried.len()), (vec![], 3));
+    assert_eq!((open_ports(&net, 1, 2), tried.len()), (vec![80], 10));
+    run(&mut net, Duration::from_secs(15), &[], &mut tried);
+    assert_eq!((open_ports(&net, 1, 2), tried.len()), (vec![], 12));
 }
 
 /// In a young or large cluster, most accusers have never probed the node before, so they may not connect to it.
@@ -107,15 +107,15 @@ fn member_through_which_a_node_joined_checks_its_ports() {
 }
 
 #[test]
-fn one_member_repeats_the_check_each_minute_until_the_time_is_over() {
+fn three_deputies_check_every_ten_seconds_until_the_time_is_over() {
     let mut net = cluster(8);
     net.agents.remove(&addr(3));
     let mut tried = Vec::new();
     run(&mut net, Duration::from_secs(10), &[(3, 80)], &mut tried);
     tried.clear();
     run(&mut net, Duration::from_secs(580), &[(3, 80)], &mut tried);
-    assert!((8..=9).contains(&tried.len()), "{tried:?}");
-    assert!(tried.windows(2).all(|pair| pair[1].1.since(pair[0].1) >= Duration::from_secs(59)), "{tried:?}");
+    assert!((3 * 57..=3 * 58).contains(&tried.len()), "{tried:?}");
+    assert!(tried.windows(4).all(|four| four[3].1.since(four[0].1) >= Duration::from_secs(10)), "{tried:?}");
     assert_eq!(open_ports(&net, 1, 3), [80]);
     run(&mut net, Duration::from_secs(20), &[(3, 80)], &mut tried);
     assert!([1, 2, 4, 5, 6, 7, 8].iter().all(|of| open_ports(&net, *of, 3).is_empty()));
@@ -127,7 +127,7 @@ fn port_that_closes_is_noticed_by_the_next_check() {
     net.agents.remove(&addr(3));
     let mut tried = Vec::new();
     run(&mut net, Duration::from_secs(10), &[(3, 80)], &mut tried);
-    run(&mut net, Duration::from_secs(70), &[], &mut tried);
+    run(&mut net, Duration::from_secs(15), &[], &mut tried);
     assert!([1, 2, 4, 5, 6, 7, 8].iter().all(|of| open_ports(&net, *of, 3).is_empty()));
 }
 
@@ -182,4 +182,20 @@ fn others_check_the_ports_when_no_accuser_has_reached_the_node_before() {
 
 fn member_status(net: &Net, of: u16, n: u16) -> MemberStatus {
     net.agent(of).member(key(n)).expect("a known member").status
+}
+
+#[test]
+fn checks_at_most_512_ports_of_a_node() {
+    let mut net = cluster(4);
+    let open: Vec<(u16, Port)> = (1..=600).map(|port| (3, port)).collect();
+    for (_, port) in &open {
+        let mut command = service(&format!("web-{port}"));
+        let LocalCommand::RegisterService { definition, .. } = &mut command else { unreachable!() };
+        definition.service.port = *port;
+        net.with(3, |agent, now| agent.apply(&command, now).expect("valid"));
+    }
+    net.run(Duration::from_secs(5));
+    net.agents.remove(&addr(3));
+    run(&mut net, Duration::from_secs(10), &open, &mut Vec::new());
+    assert_eq!(open_ports(&net, 1, 3).len(), 512);
 }

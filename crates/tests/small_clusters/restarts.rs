@@ -142,14 +142,14 @@ fn failed_after(net: &mut Net, seconds: u64, signs: HostSigns) -> usize {
 }
 
 #[test]
-fn restarting_node_with_pods_is_failed_only_while_its_host_shows_no_sign_of_life() {
+fn restarting_node_with_pods_is_failed_once_its_host_shows_no_sign_of_life() {
     let by_port = HostSigns { accepts_connections: true, ..NO_SIGNS };
     let by_icmp = HostSigns { sends_icmp: true, ..NO_SIGNS };
     for (address, signs) in [("", by_port), ("10.1.0.5", by_icmp)] {
         let mut net = restarting_with_pod(address);
         assert!((0..8).all(|_| failed_after(&mut net, 1, signs) == 0), "{signs:?}");
         assert_eq!(failed_after(&mut net, 6, NO_SIGNS), 7, "{signs:?}");
-        assert_eq!(failed_after(&mut net, 5, signs), 0, "{signs:?}");
+        assert_eq!(failed_after(&mut net, 5, signs), 7, "another machine may have the address: {signs:?}");
         assert_eq!(failed_after(&mut net, 7, NO_SIGNS), 7, "{signs:?}");
         net.start(3, 2_000);
         net.with(3, |agent, now| agent.join(&[addr(1)], now));

@@ -2,7 +2,7 @@
 
 use crate::core::diagnostics::Link;
 use crate::core::keys::sealing::MissingKey;
-use crate::core::members::port_checks::PortCheck;
+use crate::core::members::availability::PortCheck;
 use crate::model::{ActiveCheck, CheckId, EntryKey, Generation, NodeKey, NodeName, UserEvent};
 use std::net::SocketAddr;
 use std::sync::Arc;

@@ -37,7 +37,7 @@ impl<'a> Inspection<'a> {
 
     /// A member as readers see it. It may be known only from the saved catalog.
     pub fn shown_member(self, key: NodeKey) -> Option<Member> {
-        self.members.shown(key, self.cx)
+        self.members.get(key, self.cx)
     }
 
     /// The members that readers see as they were saved.

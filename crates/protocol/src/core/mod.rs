@@ -72,7 +72,7 @@ pub use lifecycle::Identity;
 #[doc(hidden)]
 pub use lifecycle::SearchInput;
 pub use members::ForceLeaveError;
-pub use members::port_checks::PortCheck;
+pub use members::availability::PortCheck;
 pub use members::swim::{StockFoca, StockId};
 pub use outbox::datagrams::Outgoing;
 pub use replica::Knowledge;

@@ -20,8 +20,8 @@ pub(crate) enum Signal {
     // ---- for the member list
     /// The record of a node says that it left in this generation.
     OwnerLeft(NodeKey, Generation),
-    /// A member that has failed by the saved catalog is live, and its table is here.
-    RestoredReturned(NodeKey),
+    /// A member whose table readers wait for has sent it itself.
+    OwnerAnswered(NodeKey),
     /// A member has changed its report about the ports of another one.
     PortReportChanged { by: NodeKey, entry: EntryKey },
 

@@ -1,7 +1,7 @@
 //! Port checks: when a node's agent fails, other members connect to the ports of its services.
 //!
 //! This module defines which port of an instance they try, and what a service says about it. The protocol is
-//! in `core::members::port_checks`.
+//! in `core::members::availability`.
 
 use super::{Extensions, NodeRecord, OnAgentFailure, PackedService, Port, ServiceRecord};
 use std::collections::BTreeMap;

@@ -220,7 +220,7 @@ impl Agent {
         self.replica.mark_return(&self.members, &mut self.cx);
         if may_send {
             self.transport.handle_timeout(&self.members, &mut self.cx);
-            self.with_members(MemberList::handle_timeout);
+            self.members.handle_timeout(&mut self.cx);
             self.with_lifecycle(Lifecycle::handle_timeout);
         }
         self.with_registry(LocalRegistry::handle_timeout);
@@ -293,7 +293,7 @@ impl Agent {
         self.drain();
         self.cx.sender = None;
         loop {
-            self.members.review_returns(self.replica.catalog(), &mut self.cx);
+            self.with_members(MemberList::review);
             self.with_registry(LocalRegistry::follow_others);
             self.with_lifecycle(Lifecycle::follow_members);
             if !self.drain() {
@@ -323,11 +323,9 @@ impl Agent {
         match signal {
             Signal::SendSwim(swim) => transport.send_swim(swim, replica.root(), keys, members, cx),
             Signal::OwnerLeft(key, generation) => members.mark_left(key, generation, cx.now),
-            Signal::RestoredReturned(key) => {
-                self.with_members(|it, evidence, cx| it.handle_restored_return(key, evidence, cx))
-            }
+            Signal::OwnerAnswered(key) => members.handle_own_word(key),
             Signal::PortReportChanged { by, entry } => {
-                self.with_members(|it, evidence, cx| it.handle_port_report(by, &entry, evidence, cx))
+                members.handle_port_report(by, &entry, replica.catalog(), cx)
             }
             Signal::MemberChanged(key) => {
                 replica.follow_member(key, members, cx);
@@ -347,7 +345,7 @@ impl Agent {
             }
             Signal::TableAwaited { owner, from } => replica.pull_returned(owner, from, cx.now),
             Signal::NodeChanged(key) => {
-                members.note_changed(key, cx);
+                members.note_changed(key);
                 registry.note_changed(key);
             }
             Signal::OwnTableSeen(head) => {

@@ -10,7 +10,7 @@ use crate::core::inspection::Inspection;
 use crate::core::keys::KeyEvidence;
 use crate::core::keys::Keys;
 use crate::core::lifecycle::{self, Identity, Lifecycle, Phase, SearchInput};
-use crate::core::members::{ForceLeaveError, OpenPortsFound};
+use crate::core::members::ForceLeaveError;
 use crate::core::registry::{self, RunResult};
 use crate::core::replica::catalog::{MergeRefusal, ServiceState};
 use crate::core::replica::{Knowledge, TablePool};
@@ -54,6 +54,7 @@ impl Agent {
 
     /// What this agent believes about a node, or `None` if it does not know the node.
     pub fn member(&self, key: NodeKey) -> Option<Member> {
+        self.members.epoch_of(key)?;
         self.members.get(key, &self.cx)
     }
 
@@ -111,20 +112,17 @@ impl Agent {
         self.input(now, |it| it.members.await_failure(name.key(), prune, &mut it.cx))
     }
 
-    /// Handles results of [`Event::PortCheckDue`]: the ports that accepted a connection. `is_last` ends the
-    /// check; until then results may come in any number of calls.
+    /// Handles results of [`Event::PortCheckDue`]: the ports that accepted a connection. Report them as they are found,
+    /// in any number of calls. The agent times the check itself, and ignores `_is_last`.
     pub fn handle_port_check(
         &mut self,
         node: NodeKey,
         number: u64,
         open: &[Port],
-        is_last: bool,
+        _is_last: bool,
         now: Instant,
     ) {
-        let found = OpenPortsFound { node, number, open, is_last };
-        self.input(now, |it| {
-            it.with_members(|members, evidence, cx| members.handle_open_ports(found, evidence, cx))
-        });
+        self.input(now, |it| it.members.handle_open_ports(node, number, open, &it.cx));
     }
 
     // ---- catalog

@@ -7,16 +7,16 @@
 //! must stay better before this is reported. A fall is always reported at once. This host's own agent shows
 //! the actual status (`/v1/agent/checks`).
 //!
-//! The delay chooses among several instances. If no other instance in the same [role](InstanceRole) passes, the owner ends it
-//! ([`CheckDamping::end_hold`]): callers would have nothing else.
+//! The delay chooses among several instances. While less than half of the weight in the same [role](InstanceRole) passes,
+//! the owner ends it ([`CheckDamping::end_delay`]): a shared dependency makes all instances flap, and a few cannot carry the load.
 
-use super::{FORGIVEN_AFTER_HOLDS, hold};
+use super::{FORGIVEN_AFTER_PENALTIES, penalty};
 use crate::core::config::Config;
 use crate::model::{CheckId, CheckStatus, Instant, ServiceText, named_ports};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-/// How often the agent looks for other instances while checks are held.
+/// How often the agent looks for other instances while checks are delayed.
 const LOOK_EVERY: Duration = Duration::from_secs(1);
 /// Improvements that are reported at once.
 const RETURNS_FREE: u32 = 3;
@@ -45,7 +45,7 @@ impl InstanceRole {
 struct CheckHistory {
     falls: u32,
     fell_at: Instant,
-    held: Option<DelayedImprovement>,
+    delayed: Option<DelayedImprovement>,
 }
 
 /// An improvement that is not reported yet.
@@ -53,7 +53,7 @@ struct CheckHistory {
 struct DelayedImprovement {
     /// The status that is reported instead.
     as_status: CheckStatus,
-    hold: Duration,
+    delay: Duration,
     due: Instant,
 }
 
@@ -62,19 +62,19 @@ struct DelayedImprovement {
 pub(crate) struct CheckDamping {
     past: BTreeMap<CheckId, CheckHistory>,
     by_due: BTreeSet<(Instant, CheckId)>,
-    /// When to look next whether other instances pass. It only counts while checks are held.
+    /// When to look next whether other instances pass. It only counts while checks are delayed.
     look_at: Instant,
 }
 
 impl CheckDamping {
     /// The status to report for a check with the actual status `status`.
     pub(crate) fn told(&self, id: &CheckId, status: CheckStatus) -> CheckStatus {
-        let held = self.past.get(id).and_then(|p| p.held);
-        held.map_or(status, |held| held.as_status.max(status))
+        let delayed = self.past.get(id).and_then(|p| p.delayed);
+        delayed.map_or(status, |delayed| delayed.as_status.max(status))
     }
 
     /// The number of checks that are reported as worse than they are.
-    pub(crate) fn held(&self) -> usize {
+    pub(crate) fn delayed(&self) -> usize {
         self.by_due.len()
     }
 
@@ -83,7 +83,7 @@ impl CheckDamping {
     }
 
     /// The checks that are reported as worse than they are.
-    pub(crate) fn held_checks(&self) -> impl Iterator<Item = &CheckId> {
+    pub(crate) fn delayed_checks(&self) -> impl Iterator<Item = &CheckId> {
         self.by_due.iter().map(|(_, id)| id)
     }
 
@@ -92,7 +92,7 @@ impl CheckDamping {
         (!self.by_due.is_empty()).then_some(self.look_at)
     }
 
-    /// Whether it is time to look for instances that could replace those with a held check.
+    /// Whether it is time to look for instances that could replace those with a delayed check.
     pub(crate) fn looks_for_others(&mut self, now: Instant) -> bool {
         let is_due = self.next_look().is_some_and(|at| at <= now);
         if is_due {
@@ -102,8 +102,8 @@ impl CheckDamping {
     }
 
     /// Reports the actual status of a check from now on.
-    pub(crate) fn end_hold(&mut self, id: &CheckId) {
-        self.set_held(id, None);
+    pub(crate) fn end_delay(&mut self, id: &CheckId) {
+        self.set_delayed(id, None);
     }
 
     /// The status of a check changed from `before` to `after`.
@@ -126,45 +126,51 @@ impl CheckDamping {
     }
 
     fn fell(&mut self, id: &CheckId, to: CheckStatus, config: &Config, now: Instant) {
-        let past = self.past.entry(id.clone()).or_insert(CheckHistory { falls: 0, fell_at: now, held: None });
-        if now.since(past.fell_at) > config.check_hold_max * FORGIVEN_AFTER_HOLDS {
+        let past =
+            self.past.entry(id.clone()).or_insert(CheckHistory { falls: 0, fell_at: now, delayed: None });
+        if now.since(past.fell_at) > config.check_hold_max * FORGIVEN_AFTER_PENALTIES {
             past.falls = 0;
         }
         past.falls = past.falls.saturating_add(1);
         past.fell_at = now;
         let falls = past.falls;
-        let held = past.held.filter(|held| held.as_status > to);
-        self.set_held(id, held.and_then(|held| Self::hold(held.as_status, falls, config, now)));
+        let delayed = past.delayed.filter(|delayed| delayed.as_status > to);
+        self.set_delayed(id, delayed.and_then(|delayed| Self::delay(delayed.as_status, falls, config, now)));
     }
 
     fn rose(&mut self, id: &CheckId, from: CheckStatus, config: &Config, now: Instant) {
         let Some(past) = self.past.get(id) else { return };
-        if past.held.is_none() {
-            let held = Self::hold(from, past.falls, config, now);
-            if let Some(DelayedImprovement { hold, .. }) = held {
+        if past.delayed.is_none() {
+            let delayed = Self::delay(from, past.falls, config, now);
+            if let Some(DelayedImprovement { delay, .. }) = delayed {
                 tracing::warn!(
                     target: "shoal::core::damping",
                     check = id.as_str(),
                     told_as = from.as_str(),
-                    better_for_s = hold.as_secs_f64(),
+                    better_for_s = delay.as_secs_f64(),
                     "a check keeps changing: other nodes see its worst status until it stays better for a while"
                 );
             }
-            self.set_held(id, held);
+            self.set_delayed(id, delayed);
         }
     }
 
-    fn hold(as_status: CheckStatus, falls: u32, config: &Config, now: Instant) -> Option<DelayedImprovement> {
-        let hold = hold(falls, RETURNS_FREE, config.check_hold_min, config.check_hold_max)?;
-        Some(DelayedImprovement { as_status, hold, due: now + hold })
+    fn delay(
+        as_status: CheckStatus,
+        falls: u32,
+        config: &Config,
+        now: Instant,
+    ) -> Option<DelayedImprovement> {
+        let delay = penalty(falls, RETURNS_FREE, config.check_hold_min, config.check_hold_max)?;
+        Some(DelayedImprovement { as_status, delay, due: now + delay })
     }
 
-    fn set_held(&mut self, id: &CheckId, held: Option<DelayedImprovement>) {
+    fn set_delayed(&mut self, id: &CheckId, delayed: Option<DelayedImprovement>) {
         let Some(past) = self.past.get_mut(id) else { return };
-        if let Some(before) = std::mem::replace(&mut past.held, held) {
+        if let Some(before) = std::mem::replace(&mut past.delayed, delayed) {
             self.by_due.remove(&(before.due, id.clone()));
         }
-        if let Some(DelayedImprovement { due, .. }) = held {
+        if let Some(DelayedImprovement { due, .. }) = delayed {
             self.by_due.insert((due, id.clone()));
         }
     }
@@ -172,13 +178,13 @@ impl CheckDamping {
     /// Returns a check that has stayed better for long enough.
     pub(crate) fn release(&mut self, now: Instant) -> Option<CheckId> {
         let (_, id) = self.by_due.first().filter(|(at, _)| *at <= now).cloned()?;
-        self.set_held(&id, None);
+        self.set_delayed(&id, None);
         Some(id)
     }
 
     /// The check was deregistered.
     pub(crate) fn forget(&mut self, id: &CheckId) {
-        self.set_held(id, None);
+        self.set_delayed(id, None);
         self.past.remove(id);
     }
 }
@@ -220,11 +226,11 @@ mod tests {
         let mut s = 30;
         for expected in [5, 10, 20, 40, 60, 60] {
             assert_eq!((t.becomes(Critical, s), t.becomes(Passing, s + 1)), (Critical, Critical));
-            assert_eq!((t.damping.next(), t.damping.held()), (Some(at(s + 1 + expected)), 1));
+            assert_eq!((t.damping.next(), t.damping.delayed()), (Some(at(s + 1 + expected)), 1));
             assert_eq!(t.damping.release(at(s + expected)), None);
             s += 1 + expected;
             assert_eq!(t.damping.release(at(s)).as_ref(), Some(&t.id));
-            assert_eq!((t.damping.told(&t.id, Passing), t.damping.held()), (Passing, 0));
+            assert_eq!((t.damping.told(&t.id, Passing), t.damping.delayed()), (Passing, 0));
         }
     }
 
@@ -236,7 +242,7 @@ mod tests {
             t.becomes(Passing, s);
         }
         assert_eq!((t.damping.told(&t.id, Passing), t.damping.next()), (Warning, Some(at(8))));
-        assert_eq!(t.becomes(Critical, 5), Critical, "worse than what is held");
+        assert_eq!(t.becomes(Critical, 5), Critical, "worse than what is delayed");
         assert_eq!(t.damping.next(), None);
         assert_eq!(t.becomes(Warning, 6), Critical);
         assert_eq!(t.damping.next(), Some(at(16)));
@@ -259,9 +265,9 @@ mod tests {
             t.becomes(Critical, s);
             t.becomes(Passing, s);
         }
-        assert_eq!(t.damping.held(), 1);
+        assert_eq!(t.damping.delayed(), 1);
         t.damping.forget(&t.id);
-        assert_eq!((t.damping.held(), t.damping.told(&t.id, Passing)), (0, Passing));
+        assert_eq!((t.damping.delayed(), t.damping.told(&t.id, Passing)), (0, Passing));
         assert!(t.damping.past.is_empty() && t.damping.by_due.is_empty());
     }
 }

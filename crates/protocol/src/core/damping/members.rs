@@ -11,7 +11,7 @@
 //!
 //! This module does not affect membership: probing, gossip and repair use the actual state of a member.
 
-use super::{FORGIVEN_AFTER_HOLDS, hold};
+use super::{FORGIVEN_AFTER_PENALTIES, penalty};
 use crate::core::config::Config;
 use crate::model::{Generation, Instant, NodeKey};
 use crate::wire::frame::Liveness;
@@ -31,9 +31,9 @@ struct FailureHistory {
     /// The generation in which it is failed now.
     down_in: Option<Generation>,
     /// How long it counts as flapping, if it does.
-    hold: Option<Duration>,
+    penalty: Option<Duration>,
     /// Whether it is shown as failed until it has been alive for [`STEADY`].
-    hidden: bool,
+    is_quarantined: bool,
     /// When the current one of these two periods ends.
     due: Option<Instant>,
 }
@@ -43,23 +43,23 @@ pub(crate) struct Damping {
     past: BTreeMap<NodeKey, FailureHistory>,
     by_due: BTreeSet<(Instant, NodeKey)>,
     /// Flapping members are never shown as failed.
-    pub(crate) never_holds: bool,
+    pub(crate) never_quarantines: bool,
 }
 
 impl Damping {
     /// Whether a member is shown as failed although it is reachable.
-    pub(crate) fn is_held(&self, key: NodeKey) -> bool {
-        !self.never_holds && self.past.get(&key).is_some_and(|p| p.hidden)
+    pub(crate) fn is_quarantined(&self, key: NodeKey) -> bool {
+        !self.never_quarantines && self.past.get(&key).is_some_and(|p| p.is_quarantined)
     }
 
     /// Whether a member keeps failing and coming back.
     pub(crate) fn is_flapping(&self, key: NodeKey) -> bool {
-        self.past.get(&key).is_some_and(|p| p.hold.is_some())
+        self.past.get(&key).is_some_and(|p| p.penalty.is_some())
     }
 
     /// The number of flapping members.
     pub(crate) fn flapping(&self) -> usize {
-        self.past.values().filter(|p| p.hold.is_some()).count()
+        self.past.values().filter(|p| p.penalty.is_some()).count()
     }
 
     pub(crate) fn next(&self) -> Option<Instant> {
@@ -82,13 +82,15 @@ impl Damping {
                 let Some(past) = self.past.get_mut(&key) else { return };
                 if let Some(before) = past.down_in.take() {
                     let free = if run > before { 1 + RESTARTS_FREE } else { 1 };
-                    past.hold = hold(past.falls, free, config.hold_min, config.hold_max);
-                    past.hidden = past.hold.is_some();
+                    past.penalty = penalty(past.falls, free, config.hold_min, config.hold_max);
+                    past.is_quarantined = past.penalty.is_some();
                 }
-                let wait = past.hold.map(|hold| if past.hidden { hold.min(STEADY) } else { hold });
+                let wait = past
+                    .penalty
+                    .map(|penalty| if past.is_quarantined { penalty.min(STEADY) } else { penalty });
                 // Answers include a suspect like any other member, but the time that it has to stay up starts
                 // again.
-                let due = wait.filter(|_| past.hidden || state == Liveness::Alive);
+                let due = wait.filter(|_| past.is_quarantined || state == Liveness::Alive);
                 let due = due.map(|wait| past.due.unwrap_or(now + wait));
                 self.set_due(key, due);
             }
@@ -96,18 +98,24 @@ impl Damping {
     }
 
     fn fell(&mut self, key: NodeKey, run: Generation, config: &Config, now: Instant) {
-        let none =
-            FailureHistory { falls: 0, fell_at: now, down_in: None, hold: None, hidden: false, due: None };
+        let none = FailureHistory {
+            falls: 0,
+            fell_at: now,
+            down_in: None,
+            penalty: None,
+            is_quarantined: false,
+            due: None,
+        };
         let past = self.past.entry(key).or_insert(none);
         if past.down_in.replace(run).is_some() {
             return;
         }
-        if now.since(past.fell_at) > config.hold_max * FORGIVEN_AFTER_HOLDS {
+        if now.since(past.fell_at) > config.hold_max * FORGIVEN_AFTER_PENALTIES {
             past.falls = 0;
         }
         past.falls = past.falls.saturating_add(1);
         past.fell_at = now;
-        (past.hold, past.hidden) = (None, false);
+        (past.penalty, past.is_quarantined) = (None, false);
         self.set_due(key, None);
     }
 
@@ -125,11 +133,11 @@ impl Damping {
     pub(crate) fn release(&mut self, now: Instant) -> Option<NodeKey> {
         let (at, key) = *self.by_due.first().filter(|(at, _)| *at <= now)?;
         let past = self.past.get_mut(&key)?;
-        let rest = past.hold.filter(|_| past.hidden).map(|hold| hold.saturating_sub(STEADY));
-        past.hidden = false;
+        let rest = past.penalty.filter(|_| past.is_quarantined).map(|penalty| penalty.saturating_sub(STEADY));
+        past.is_quarantined = false;
         let rest = rest.filter(|rest| !rest.is_zero());
         if rest.is_none() {
-            past.hold = None;
+            past.penalty = None;
         }
         self.set_due(key, rest.map(|rest| at + rest));
         Some(key)
@@ -157,7 +165,7 @@ mod tests {
     impl Told {
         fn note(&mut self, state: Liveness, run: u64, s: u64) -> bool {
             self.0.note(KEY, state, Generation(run), &Config::default(), at(s));
-            self.0.is_held(KEY)
+            self.0.is_quarantined(KEY)
         }
     }
 
@@ -172,7 +180,7 @@ mod tests {
             assert!(d.note(Alive, 1, s + 10) && d.0.is_flapping(KEY));
             assert_eq!(d.0.release(at(s + 14)), None);
             assert_eq!(d.0.release(at(s + 15)), Some(KEY));
-            assert!(!d.0.is_held(KEY) && d.0.is_flapping(KEY));
+            assert!(!d.0.is_quarantined(KEY) && d.0.is_flapping(KEY));
             assert_eq!(d.0.next(), Some(at(s + 10 + expected)));
             s += 10 + expected;
             assert_eq!(d.0.release(at(s)), Some(KEY));

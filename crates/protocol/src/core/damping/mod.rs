@@ -13,14 +13,14 @@ pub(crate) use members::Damping;
 
 use std::time::Duration;
 
-/// After this many times the longest hold without a fall, the past is forgotten.
-const FORGIVEN_AFTER_HOLDS: u32 = 10;
+/// After this many times the longest penalty without a fall, the past is forgotten.
+const FORGIVEN_AFTER_PENALTIES: u32 = 10;
 
 /// How long something must stay up after `falls` falls before its return is shown. The first `free` returns
 /// are shown at once. The next one is shown after `min`, and each further one after twice as long, up to
 /// `max`.
-fn hold(falls: u32, free: u32, min: Duration, max: Duration) -> Option<Duration> {
+fn penalty(falls: u32, free: u32, min: Duration, max: Duration) -> Option<Duration> {
     let further = falls.checked_sub(free + 1)?;
     let times = 1_u32.checked_shl(further).unwrap_or(u32::MAX);
-    Some(min.saturating_mul(times).min(max)).filter(|hold| !hold.is_zero())
+    Some(min.saturating_mul(times).min(max)).filter(|penalty| !penalty.is_zero())
 }

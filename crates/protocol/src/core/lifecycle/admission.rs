@@ -88,7 +88,7 @@ impl Lifecycle {
             }
             SearchInput::Restore(saved) => {
                 lower.replica.restore(saved);
-                lower.members.restore(saved, cx);
+                lower.members.restore(saved, lower.replica.catalog(), cx);
             }
             SearchInput::Resolved { addrs, failures } => {
                 self.bootstrap.handle_source(PeerSource::Names, addrs, failures, peers, cx.now);

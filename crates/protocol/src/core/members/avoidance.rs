@@ -1,6 +1,6 @@
 //! Decides which of the members that are reported silent this agent's callers avoid.
 //!
-//! A report (a silence notice, a suspicion or a headcount) is normally right, so it counts at once. It is wrong in three
+//! A report (a silence notice, a suspicion or a headcount) is normally right, so it counts at once. It is wrong in two
 //! ways, and for each of them the agent's own evidence decides:
 //!
 //! - *The reporter cannot reach the member, but this agent can.* In a segmented network that happens all day. A member that
@@ -9,15 +9,12 @@
 //! - *The report is outdated*, because the member never learned of it or its refutation was lost. That is common after a
 //!   partition. The agent pings members whose report has stood for a while without enough accusers, and all
 //!   reported members once one of many has come back.
-//! - *Only the agents are gone*, as after a bad upgrade. The results of other members' port checks then mostly go to dead
-//!   agents. So when several members are reported at once, each agent tries their ports itself before it avoids them. For a
-//!   member that it may not connect to, it goes by the majority of the others.
 //!
 //! Without reports this part sends nothing and has no timer. Verdicts are not affected.
 
 use crate::core::bucket::{Bucket, Rate};
 use crate::core::config::Config;
-use crate::model::{Incarnation, Instant, NodeKey, Silence};
+use crate::model::{Incarnation, Instant, NodeKey};
 use crate::wire::frame::Epoch;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -27,7 +24,7 @@ const MISTAKES_OF_ONE: u32 = 2;
 const MISTAKES_OF_ALL: u32 = 4;
 /// Probe intervals without a wrong report after which the earlier ones are forgotten.
 const FORGIVEN_INTERVALS: u32 = 60;
-/// Members that are reported at one time, from which on ports are tried first.
+/// Members that are reported at one time, from which on a common cause is likely.
 const MANY: usize = 3;
 /// Probe intervals for which all reports are verified after one of many members has come back.
 const RECOVERY_INTERVALS: u32 = 3;
@@ -41,19 +38,8 @@ const REVIEWS_PER_TIMEOUT: u32 = 4;
 pub(crate) enum AvoidanceOutput {
     /// Ping the member, and tell it that it is suspect if it is.
     Ping(NodeKey),
-    /// If [`Avoidance::needs_ports`], try a few ports of the member and call [`Avoidance::handle_ports_tried`].
-    TryPorts(NodeKey),
-    /// [`Avoidance::silence`] may have changed.
+    /// [`Avoidance::is_believed`] may have changed.
     Changed(NodeKey),
-}
-
-/// What the agent's other parts know about a reported member.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ReportFacts {
-    /// Its host is known to run.
-    pub(crate) is_reached: bool,
-    /// Enough members accuse it, or a headcount keeps verifying the report. It needs no ping from here.
-    pub(crate) is_confirmed: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,33 +51,16 @@ enum Belief {
     Disproved(Instant),
 }
 
-/// What this agent knows about the host of a reported member.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum HostEvidence {
-    Unknown,
-    /// This agent has tried its ports since this time.
-    Trying(Instant),
-    /// It has ports, but this agent may not connect to them.
-    OthersTry,
-    /// It has no ports to try.
-    Unverifiable,
-    Reached,
-}
-
 #[derive(Debug)]
 struct SilenceReport {
     about: (Epoch, Incarnation),
     since: Instant,
     belief: Belief,
-    believed_at: Instant,
     /// The member was heard again only after the report had proved right.
     was_right: bool,
     /// The first ping that is not answered yet, and the last one.
     unanswered_since: Option<Instant>,
     pinged: Instant,
-    host: HostEvidence,
-    /// The host stays in use until its ports have been tried.
-    awaits_ports: bool,
 }
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -136,11 +105,13 @@ impl Avoidance {
         }
     }
 
-    /// What callers avoid of a reported member, unless other parts know that its host runs.
-    pub(crate) fn silence(&self, key: NodeKey) -> Option<Silence> {
-        let Some(report) = self.reports.get(&key) else { return Some(Silence::Host) };
-        let host_runs = report.awaits_ports || report.host == HostEvidence::Reached;
-        (report.belief == Belief::Believed).then_some(if host_runs { Silence::Agent } else { Silence::Host })
+    /// Whether callers avoid a reported member.
+    pub(crate) fn is_believed(&self, key: NodeKey) -> bool {
+        self.reports.get(&key).is_none_or(|report| report.belief == Belief::Believed)
+    }
+
+    pub(crate) fn are_many(&self) -> bool {
+        self.reports.len() >= MANY
     }
 
     /// When to call [`Self::handle_timeout`].
@@ -171,19 +142,11 @@ impl Avoidance {
             about,
             since: now,
             belief: if is_doubted { Belief::Doubted } else { Belief::Believed },
-            believed_at: now,
             was_right: false,
             unanswered_since: None,
             pinged: now,
-            host: HostEvidence::Unknown,
-            awaits_ports: false,
         };
         self.reports.insert(key, report);
-        match self.reports.len() {
-            ..MANY => {}
-            MANY => self.output.extend(self.reports.keys().copied().map(AvoidanceOutput::TryPorts)),
-            _ => self.output.push_back(AvoidanceOutput::TryPorts(key)),
-        }
         self.review_after(
             if is_doubted || now < self.recovers_until { step(config) } else { config.probe_interval },
             now,
@@ -212,10 +175,10 @@ impl Avoidance {
     }
 
     /// This agent itself has failed to reach the member.
-    pub(crate) fn handle_unanswered(&mut self, key: NodeKey, now: Instant) {
+    pub(crate) fn handle_unanswered(&mut self, key: NodeKey) {
         if let Some(report) = self.reports.get_mut(&key).filter(|report| report.belief == Belief::Doubted) {
-            (report.belief, report.believed_at) = (Belief::Believed, now);
-            self.output.extend([AvoidanceOutput::Changed(key), AvoidanceOutput::TryPorts(key)]);
+            report.belief = Belief::Believed;
+            self.output.push_back(AvoidanceOutput::Changed(key));
         }
     }
 
@@ -232,70 +195,34 @@ impl Avoidance {
         self.review_after(step(config), now);
     }
 
-    /// Whether [`AvoidanceOutput::TryPorts`] applies to the member.
-    pub(crate) fn needs_ports(&self, key: NodeKey) -> bool {
-        let is_untried =
-            |it: &SilenceReport| it.belief == Belief::Believed && it.host == HostEvidence::Unknown;
-        self.reports.len() >= MANY && self.reports.get(&key).is_some_and(is_untried)
-    }
-
-    /// The result of [`AvoidanceOutput::TryPorts`]: whether this agent connects to the member, or `None` if the member has
-    /// no ports that anybody would try.
-    pub(crate) fn handle_ports_tried(
-        &mut self,
-        key: NodeKey,
-        is_trying: Option<bool>,
-        config: &Config,
-        now: Instant,
-    ) {
-        let Some(report) = self.reports.get_mut(&key) else { return };
-        report.host = match is_trying {
-            Some(true) => HostEvidence::Trying(now),
-            Some(false) => HostEvidence::OthersTry,
-            None => HostEvidence::Unverifiable,
-        };
-        // A host that callers avoid already does not come back on a guess.
-        if is_trying.is_some() && report.believed_at == now {
-            report.awaits_ports = true;
-            self.output.push_back(AvoidanceOutput::Changed(key));
-            self.review_after(step(config), now);
-        }
-    }
-
-    /// A port of the member has accepted a connection from this agent.
-    pub(crate) fn handle_reached(&mut self, key: NodeKey) {
-        if let Some(report) = self.reports.get_mut(&key) {
-            (report.host, report.awaits_ports) = (HostEvidence::Reached, false);
-            self.output.push_back(AvoidanceOutput::Changed(key));
-        }
-    }
-
     pub(crate) fn forget(&mut self, key: NodeKey) {
         self.reports.remove(&key);
         self.mistakes.remove(&key);
     }
 
+    /// `is_confirmed` says whether enough members accuse one, or a headcount keeps verifying it, so that it needs no ping.
     pub(crate) fn handle_timeout(
         &mut self,
-        facts: impl Fn(NodeKey) -> ReportFacts,
+        is_confirmed: impl Fn(NodeKey) -> bool,
         config: &Config,
         now: Instant,
     ) {
         if self.due.take_if(|due| *due <= now).is_none() || self.reports.is_empty() {
             return;
         }
-        let facts: Vec<ReportFacts> = self.reports.keys().map(|key| facts(*key)).collect();
         let is_recovering = now < self.recovers_until;
-        let most_hosts_run = self.do_most_hosts_run(&facts, config, now);
         let (mut to_ping, mut is_pending) = (Vec::new(), is_recovering);
-        for ((key, report), facts) in self.reports.iter_mut().zip(facts) {
-            if report.review(most_hosts_run, config, now) {
-                self.output.extend([AvoidanceOutput::Changed(*key), AvoidanceOutput::TryPorts(*key)]);
+        for (key, report) in &mut self.reports {
+            let is_unanswered =
+                report.unanswered_since.is_some_and(|since| now.since(since) >= patience(config));
+            if is_unanswered && report.belief != Belief::Believed {
+                report.belief = Belief::Believed;
+                self.output.push_back(AvoidanceOutput::Changed(*key));
             }
-            if report.needs_ping(facts, is_recovering, config, now) {
+            if report.needs_ping(is_confirmed(*key), is_recovering, config, now) {
                 to_ping.push((report.belief == Belief::Believed, report.pinged, *key));
             }
-            is_pending |= report.awaits_ports || report.belief != Belief::Believed;
+            is_pending |= report.belief != Belief::Believed;
         }
         to_ping.sort_unstable();
         for (.., key) in to_ping.into_iter().take_while(|_| self.pings.take(PINGS, now)) {
@@ -306,17 +233,6 @@ impl Avoidance {
             self.output.push_back(AvoidanceOutput::Ping(key));
         }
         self.review_after(if is_pending { step(config) } else { config.probe_interval / 2 }, now);
-    }
-
-    /// Whether more of the reported hosts were reached than were tried in vain.
-    fn do_most_hosts_run(&self, facts: &[ReportFacts], config: &Config, now: Instant) -> bool {
-        let vote = |(report, facts): (&SilenceReport, &ReportFacts)| match report.host {
-            _ if facts.is_reached => 1,
-            HostEvidence::Reached => 1,
-            HostEvidence::Trying(since) if now.since(since) >= patience(config) => -1,
-            _ => 0,
-        };
-        self.reports.values().zip(facts).map(vote).sum::<i64>() > 0
     }
 
     fn review_after(&mut self, wait: Duration, now: Instant) {
@@ -330,21 +246,7 @@ impl SilenceReport {
         self.was_right || (self.belief == Belief::Believed && now.since(self.since) >= config.probe_timeout)
     }
 
-    /// Decides what has waited for long enough. Returns whether anything changed.
-    fn review(&mut self, most_hosts_run: bool, config: &Config, now: Instant) -> bool {
-        let before = (self.belief, self.awaits_ports);
-        let is_unanswered = self.unanswered_since.is_some_and(|since| now.since(since) >= patience(config));
-        if is_unanswered && self.belief != Belief::Believed {
-            (self.belief, self.believed_at) = (Belief::Believed, now);
-        }
-        self.awaits_ports &= match self.host {
-            HostEvidence::Trying(since) => now.since(since) < patience(config),
-            _ => now.since(self.believed_at) < patience(config) || most_hosts_run,
-        };
-        before != (self.belief, self.awaits_ports)
-    }
-
-    fn needs_ping(&self, facts: ReportFacts, is_recovering: bool, config: &Config, now: Instant) -> bool {
+    fn needs_ping(&self, is_confirmed: bool, is_recovering: bool, config: &Config, now: Instant) -> bool {
         match self.belief {
             // Most wrong reports are refuted before the first step is over.
             Belief::Doubted => now.since(self.pinged) >= step(config),
@@ -352,7 +254,7 @@ impl SilenceReport {
             Belief::Believed if is_recovering => now.since(self.pinged) >= step(config) * 2,
             Belief::Believed => {
                 let is_old = now.since(self.since) >= config.probe_interval * 3 / 2;
-                is_old && !facts.is_confirmed && now.since(self.pinged) >= config.probe_interval / 2
+                is_old && !is_confirmed && now.since(self.pinged) >= config.probe_interval / 2
             }
         }
     }
@@ -362,7 +264,7 @@ fn step(config: &Config) -> Duration {
     config.probe_timeout / REVIEWS_PER_TIMEOUT
 }
 
-/// How long a ping or a connection has to be answered.
+/// How long a ping has to be answered.
 fn patience(config: &Config) -> Duration {
     step(config) * (REVIEWS_PER_TIMEOUT - 1)
 }
@@ -382,11 +284,7 @@ mod tests {
     /// Runs the timer until `ms`, and returns the members that were pinged.
     fn run(avoidance: &mut Avoidance, ms: u64) -> Vec<NodeKey> {
         while let Some(due) = avoidance.next().filter(|due| *due <= at(ms)) {
-            avoidance.handle_timeout(
-                |_| ReportFacts { is_reached: false, is_confirmed: false },
-                &Config::default(),
-                due,
-            );
+            avoidance.handle_timeout(|_| false, &Config::default(), due);
         }
         let outputs = std::iter::from_fn(|| avoidance.poll());
         outputs.filter_map(|it| if let AvoidanceOutput::Ping(key) = it { Some(key) } else { None }).collect()
@@ -396,11 +294,11 @@ mod tests {
     fn member_that_was_heard_is_not_silent_until_it_misses_a_ping() {
         let (mut avoidance, config) = (Avoidance::new(), Config::default());
         avoidance.handle_report(KEY, ABOUT, &config, at(0));
-        assert_eq!(avoidance.silence(KEY), Some(Silence::Host));
+        assert!(avoidance.is_believed(KEY));
         avoidance.handle_heard(KEY, ABOUT.0, &config, at(10));
-        assert_eq!((run(&mut avoidance, 400), avoidance.silence(KEY)), (vec![KEY], None));
+        assert_eq!((run(&mut avoidance, 400), avoidance.is_believed(KEY)), (vec![KEY], false));
         run(&mut avoidance, 800);
-        assert_eq!(avoidance.silence(KEY), Some(Silence::Host));
+        assert!(avoidance.is_believed(KEY));
     }
 
     #[test]
@@ -412,12 +310,12 @@ mod tests {
         }
         assert_eq!(avoidance.next(), None, "an agent without reports is idle");
         avoidance.handle_report(KEY, ABOUT, &config, at(1_000));
-        assert_eq!(avoidance.silence(KEY), None);
+        assert!(!avoidance.is_believed(KEY));
         assert!(run(&mut avoidance, 1_500).contains(&KEY));
-        assert_eq!(avoidance.silence(KEY), Some(Silence::Host));
+        assert!(avoidance.is_believed(KEY));
         avoidance.handle_end(KEY, true, &config, at(3_000));
         avoidance.handle_report(KEY, ABOUT, &config, at(61_000));
-        assert_eq!(avoidance.silence(KEY), Some(Silence::Host));
+        assert!(avoidance.is_believed(KEY));
     }
 
     #[test]
@@ -427,18 +325,5 @@ mod tests {
         let pinged = run(&mut avoidance, 15_000);
         assert!(pinged.len() <= 16 + 8 * 15, "{}", pinged.len());
         assert_eq!(pinged.into_iter().collect::<BTreeSet<_>>().len(), 100);
-    }
-
-    #[test]
-    fn host_that_cannot_be_tried_follows_the_majority() {
-        for (is_reached, expected) in [(true, Silence::Agent), (false, Silence::Host)] {
-            let (mut avoidance, config) = (Avoidance::new(), Config::default());
-            (0..3).for_each(|n| avoidance.handle_report(NodeKey(n), ABOUT, &config, at(0)));
-            (0..3).for_each(|n| avoidance.handle_ports_tried(NodeKey(n), Some(n > 0), &config, at(0)));
-            assert_eq!(avoidance.silence(NodeKey(0)), Some(Silence::Agent));
-            (1..3).filter(|_| is_reached).for_each(|n| avoidance.handle_reached(NodeKey(n)));
-            run(&mut avoidance, 500);
-            assert_eq!([0, 1].map(|n| avoidance.silence(NodeKey(n))), [Some(expected); 2]);
-        }
     }
 }

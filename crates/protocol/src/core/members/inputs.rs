@@ -1,10 +1,9 @@
 //! What the member list is given: frames, commands and time. Most inputs only queue outputs, which
 //! [`MemberList::carry_out_next`] takes.
 
-use super::avoidance::ReportFacts;
 use super::pending_leaves::PendingLeaveStep;
-use super::restored::{self, RestoredMembers};
-use super::{Evidence, MemberList, Peers};
+use super::restored::RestoredMembers;
+use super::{Evidence, MemberList, Peer, Peers};
 use crate::core::context::Cx;
 use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::dissemination::NewRumour;
@@ -18,6 +17,7 @@ use crate::wire::frame::{
     Charge, CoordinateMessage, Epoch, Liveness, MemberUpdate, Nack, Restarting, Row, SilenceNotice,
     SwimFrame, SwimMessage,
 };
+use crate::wire::port_report::subject_of;
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -38,15 +38,6 @@ pub(crate) struct MemberFrames {
     pub(crate) swim: Option<SwimFrame>,
     pub(crate) updates: Vec<MemberUpdate>,
     pub(crate) location: Option<CoordinateMessage>,
-}
-
-/// Ports of a member that accepted a connection; see [`Event::PortCheckDue`].
-#[derive(Clone, Copy)]
-pub(crate) struct OpenPortsFound<'a> {
-    pub(crate) node: NodeKey,
-    pub(crate) number: u64,
-    pub(crate) open: &'a [Port],
-    pub(crate) is_last: bool,
 }
 
 impl MemberList {
@@ -76,12 +67,25 @@ impl MemberList {
         {
             cx.out.emit(Event::FailureAwaited { key: swim.from, is_silent: false });
         }
+        self.end_early_run(swim.from, cx);
+        if let SwimMessage::ForwardedAck(origin, _) = swim.message {
+            self.end_early_run(origin.key, cx);
+        }
         self.headcount.handle_heard(swim.from);
         self.avoidance.handle_heard(swim.from, swim.from_epoch, &cx.config, cx.now);
         self.swim.handle_frame(from, swim, &frames.updates, cx.now);
         self.ask_to_refute_silence(swim.from, cx);
         if let Some(message) = &frames.location {
             self.handle_location(swim, message, cx);
+        }
+    }
+
+    /// A member has answered. If it is reported as silent, only its refutation counts.
+    fn end_early_run(&mut self, key: NodeKey, cx: &Cx) {
+        let is_unreported =
+            |peer: &Peer| peer.state == Liveness::Alive && !self.is_reported_silent(key, peer, &cx.config);
+        if self.peers().get(key).is_some_and(is_unreported) && self.port_checks.end_run(key) {
+            self.note_changed(key);
         }
     }
 
@@ -132,17 +136,13 @@ impl MemberList {
             state: known.state,
             addr: known.addr,
         };
-        if let Some(table) = &row.table
-            && known.state.is_live()
-            && catalog.wants(row.key, table)
-        {
-            self.returns.note_vouched(row.key, table);
-        }
         if !self.is_about_the_forgotten(&update, catalog) {
             let (by, is_new) = (self.peers().live_at(from), self.peers().get(row.key).is_none());
             self.swim.handle_update(&update, false, by, cx.now);
-            if let Some(seconds) = absent_s.filter(|seconds| is_new && *seconds > 0) {
-                self.swim.backdate(row.key, seconds, cx.now);
+            match absent_s {
+                None | Some(0) => {}
+                Some(seconds) if is_new => self.swim.backdate(row.key, seconds, cx.now),
+                Some(seconds) => self.swim.handle_missed_verdict(&update, seconds, cx.now),
             }
         }
     }
@@ -195,7 +195,6 @@ impl MemberList {
         }
         if output.spread {
             cx.dissemination.spread(NewRumour::Restart(notice), cx.sender, cx.now);
-            self.check_ports(evidence, cx, |checks, cx| checks.handle_restart(notice.key, cx));
             self.show_change(notice.key, cx);
         }
     }
@@ -215,36 +214,32 @@ impl MemberList {
         if let Some(key) = self.peers().live_at(addr) {
             self.headcount.handle_heard(key);
         }
-        self.port_checks.handle_closed_port(addr);
+        let members = self.swim.peers().at(addr).map(|(key, _)| key);
+        self.changed.extend(members.filter(|key| self.port_checks.handle_refusal(*key, cx)));
         self.swim.handle_unreachable(addr, cx.now);
     }
 
-    pub(crate) fn handle_open_ports(
-        &mut self,
-        found: OpenPortsFound<'_>,
-        evidence: Evidence<'_>,
-        cx: &mut Cx,
-    ) {
-        let OpenPortsFound { node, number, open, is_last } = found;
-        if number == restored::CHECK_NUMBER {
-            return self.restored.handle_found(node, open, is_last, cx);
-        }
-        if self.check_ports(evidence, cx, |checks, cx| checks.handle_found(node, number, open, is_last, cx))
-            && !open.is_empty()
-        {
-            self.headcount.handle_heard(node);
-            self.avoidance.handle_reached(node);
+    /// Ports of a member have accepted a connection; see [`Event::PortCheckDue`].
+    pub(crate) fn handle_open_ports(&mut self, key: NodeKey, number: u64, open: &[Port], cx: &Cx) {
+        if self.port_checks.handle_open(key, Some(number), open, cx) {
+            self.headcount.handle_heard(key);
+            self.note_changed(key);
         }
     }
 
-    pub(crate) fn handle_port_report(
-        &mut self,
-        by: NodeKey,
-        entry: &EntryKey,
-        evidence: Evidence<'_>,
-        cx: &mut Cx,
-    ) {
-        self.check_ports(evidence, cx, |checks, cx| checks.handle_report(by, entry, cx));
+    pub(crate) fn handle_port_report(&mut self, by: NodeKey, entry: &EntryKey, catalog: &Catalog, cx: &Cx) {
+        if let Some(subject) = subject_of(entry)
+            && by != cx.own.key()
+        {
+            self.port_checks.handle_report(subject, by, self.availability(by, cx), catalog);
+            self.note_changed(subject);
+        }
+    }
+
+    /// A member has sent its own table.
+    pub(crate) fn handle_own_word(&mut self, key: NodeKey) {
+        self.returns.note_answer(key);
+        self.note_changed(key);
     }
 
     pub(crate) fn mark_left(&mut self, key: NodeKey, generation: Generation, now: Instant) {
@@ -261,16 +256,10 @@ impl MemberList {
         cx: &Cx,
     ) -> Result<(), ForceLeaveError> {
         let key = name.key();
-        let Some(member) = self.shown(key, cx) else { return Err(ForceLeaveError::Unknown(name.clone())) };
+        let Some(member) = self.get(key, cx) else { return Err(ForceLeaveError::Unknown(name.clone())) };
         if let Some(saved) = self.restored.get(key, cx.now) {
             // It has not responded to this run, and the operator's word is news.
-            let update = MemberUpdate {
-                key,
-                epoch: saved.epoch,
-                incarnation: saved.incarnation,
-                state: Liveness::Left,
-                addr: saved.addr,
-            };
+            let update = MemberUpdate { state: Liveness::Left, ..saved.as_update() };
             self.swim.handle_update(&update, true, None, cx.now);
         } else if key == cx.own.key() || member.status.is_live() {
             return Err(ForceLeaveError::NotFailed(name.clone(), member.status));
@@ -292,11 +281,11 @@ impl MemberList {
     }
 
     pub(crate) const fn shows_returns_at_once(&self) -> bool {
-        self.damping.never_holds
+        self.damping.never_quarantines
     }
 
     pub(crate) const fn show_returns_at_once(&mut self) {
-        self.damping.never_holds = true;
+        self.damping.never_quarantines = true;
     }
 
     /// Takes these members as if they had been known for long.
@@ -307,10 +296,13 @@ impl MemberList {
 
     // ---- commands of the lifecycle
 
-    pub(crate) fn restore(&mut self, saved: &RestoredCatalog, cx: &mut Cx) {
+    pub(crate) fn restore(&mut self, saved: &RestoredCatalog, catalog: &Catalog, cx: &mut Cx) {
         self.restored = RestoredMembers::new(saved, cx);
-        // Alias checks may follow them.
-        self.restored.iter().for_each(|member| cx.out.emit(Event::MemberChanged(member.key)));
+        self.port_checks.note_own_absence(cx.now);
+        for member in self.restored.iter() {
+            self.port_checks.restore(member, catalog);
+            cx.out.emit(Event::MemberChanged(member.key));
+        }
     }
 
     /// Forgets the members that only the saved catalog has.
@@ -364,12 +356,13 @@ impl MemberList {
     // ---- time
 
     pub(crate) fn poll_timeout(&self, cx: &Cx) -> Option<(Instant, AgentTimer)> {
-        let held = [self.damping.next(), self.returns.next()].into_iter().flatten().min();
-        let restored = self.restored.next().map(|at| (at, AgentTimer::RestoredMember));
-        let held = earliest(&[held.map(|at| (at, AgentTimer::HeldMember)), restored])
-            .filter(|_| cx.own.serves_host());
+        let for_readers = earliest(&[
+            earliest(&[self.damping.next(), self.returns.next()]).map(|at| (at, AgentTimer::ReturningMember)),
+            self.restored.next().map(|at| (at, AgentTimer::RestoredMember)),
+            self.port_checks.next().map(|at| (at, AgentTimer::PortCheck)),
+        ]);
         if !cx.own.is_running() {
-            return held;
+            return for_readers.filter(|_| cx.own.serves_host());
         }
         earliest(&[
             self.swim.next_deadline(),
@@ -377,13 +370,12 @@ impl MemberList {
             self.notices.next().map(|at| (at, AgentTimer::SilenceNotice)),
             self.pending_leaves.next().map(|at| (at, AgentTimer::AwaitedFailure)),
             self.restarts.next().map(|at| (at, AgentTimer::RestartOfAMember)),
-            self.port_checks.next().map(|at| (at, AgentTimer::PortCheck)),
             self.avoidance.next().map(|at| (at, AgentTimer::SilentMember)),
-            held,
+            for_readers,
         ])
     }
 
-    pub(crate) fn handle_timeout(&mut self, evidence: Evidence<'_>, cx: &mut Cx) {
+    pub(crate) fn handle_timeout(&mut self, cx: &mut Cx) {
         let now = cx.now;
         if cx.own.is_running() {
             self.swim.handle_timeout(now);
@@ -393,14 +385,15 @@ impl MemberList {
             }
             self.run_pending_leaves(cx);
             while let Some(key) = self.restarts.expire(now) {
-                self.check_ports(evidence, cx, |checks, cx| checks.handle_restart_overdue(key, cx));
                 self.show_change(key, cx);
             }
-            self.check_ports(evidence, cx, |checks, cx| checks.handle_timeout(cx));
             self.run_avoidance(cx);
         }
         if cx.own.serves_host() {
-            self.restored.handle_timeout(self.swim.peers(), evidence.catalog, cx);
+            self.restored.handle_timeout(self.swim.peers(), &self.port_checks, cx);
+        }
+        while let Some(key) = self.port_checks.take_due(now).or_else(|| self.returns.take_due(now)) {
+            self.note_changed(key);
         }
         while cx.own.serves_host()
             && let Some(key) = self.damping.release(now)
@@ -416,6 +409,9 @@ impl MemberList {
         }
         if cx.config.is_stall(late) {
             self.headcount.stop(cx.now);
+        }
+        if late >= cx.config.isolated_after() {
+            self.port_checks.note_own_absence(cx.now);
         }
     }
 
@@ -442,12 +438,9 @@ impl MemberList {
     }
 
     fn run_avoidance(&mut self, cx: &Cx) {
-        let Self { swim, port_checks, headcount, avoidance, .. } = self;
-        let facts = |key| ReportFacts {
-            is_reached: swim.was_refused(key)
-                || swim.peers().get(key).is_some_and(|peer| port_checks.is_reached(key, peer)),
-            is_confirmed: swim.is_confirmed(key) || (headcount.is_absent(key) && swim.accusers_of(key) == 0),
-        };
-        avoidance.handle_timeout(facts, &cx.config, cx.now);
+        let Self { swim, headcount, avoidance, .. } = self;
+        let is_confirmed =
+            |key| swim.is_confirmed(key) || (headcount.is_absent(key) && swim.accusers_of(key).is_empty());
+        avoidance.handle_timeout(is_confirmed, &cx.config, cx.now);
     }
 }

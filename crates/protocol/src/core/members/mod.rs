@@ -1,28 +1,27 @@
 //! The member list: who is alive, and what readers see of each member.
 //!
-//! [`swim`] decides the state of a member. The other modules refine it for readers, each with evidence of its own:
-//! announced [`restarts`], [`silence`] notices, a [`headcount`] after many failures, and [`port_checks`].
-//! [`avoidance`] decides which reports make callers avoid a host, and [`returns`] when they use it again.
-//! After a restart, [`restored`] has the members that only the last run knew.
-//! [`MemberList`] connects them: this file has what it answers, `inputs` what it is given, and `outputs` what follows from that.
+//! [`swim`] decides the state of a member, and [`availability`] whether lookups return its instances. The other modules supply
+//! evidence: announced [`restarts`], [`silence`] notices, a [`headcount`] after many failures, [`avoidance`] for which of these
+//! reports to believe, and the [`restored`] members that only the last run knew.
+//! [`MemberList`] connects them: `inputs` has what it is given, `outputs` what follows from that, and `review` what readers see.
 
+pub(crate) mod availability;
 mod avoidance;
 mod coordinates;
 mod headcount;
 mod inputs;
 mod outputs;
 mod pending_leaves;
-pub(crate) mod port_checks;
 pub(crate) mod restarts;
 mod restored;
-mod returns;
+mod review;
 mod silence;
 pub(crate) mod swim;
 #[cfg(test)]
 mod tests;
 
 pub use inputs::ForceLeaveError;
-pub(crate) use inputs::{MemberFrames, OpenPortsFound};
+pub(crate) use inputs::MemberFrames;
 pub(crate) use swim::Peers;
 
 use crate::core::config::{Config, Effective};
@@ -34,22 +33,21 @@ use crate::core::replica::catalog::Catalog;
 use crate::core::saved::{SavedMember, signed_ms};
 use crate::core::stats::Stats;
 use crate::core::transport::proof::Proofs;
-use crate::model::{Coordinate, Incarnation, Instant, Member, MemberStatus, NodeKey, Silence};
+use crate::model::{Coordinate, Incarnation, Instant, Member, MemberStatus, NodeKey};
 use crate::wire::Frame;
 use crate::wire::frame::{Epoch, Liveness, MemberUpdate, Restarting, SwimMessage};
+use availability::{PortChecks, Returns};
 use avoidance::Avoidance;
 use coordinates::Coordinates;
 use headcount::Headcount;
 use pending_leaves::PendingLeaves;
-use port_checks::PortChecks;
 use rand::RngExt as _;
 use rand::rngs::SmallRng;
 use restarts::Restarts;
 use restored::RestoredMembers;
-use returns::Returns;
 use silence::SilenceNotices;
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
-use std::sync::Arc;
 use std::time::Duration;
 use swim::{Peer, Swim};
 
@@ -66,6 +64,8 @@ pub(crate) struct MemberList {
     headcount: Headcount,
     avoidance: Avoidance,
     pending_leaves: PendingLeaves,
+    /// The members that the present input may have changed.
+    changed: BTreeSet<NodeKey>,
 }
 
 /// What the member list reads of other parts: the records of members, and at which addresses they have answered.
@@ -92,6 +92,7 @@ impl MemberList {
             notices: SilenceNotices::default(),
             avoidance: Avoidance::new(),
             pending_leaves: PendingLeaves::default(),
+            changed: BTreeSet::new(),
         }
     }
 
@@ -161,16 +162,9 @@ impl MemberList {
         })
     }
 
-    pub(crate) fn get(&self, key: NodeKey, cx: &Cx) -> Option<Member> {
-        if key == cx.own.key() {
-            return Some(self.own_member(cx));
-        }
-        self.actual(key, cx).map(|actual| self.returns.shown(actual))
-    }
-
-    /// Like [`Self::get`], but the member may come from the saved catalog.
-    pub(crate) fn shown(&self, key: NodeKey, cx: &Cx) -> Option<Member> {
-        self.restored.get(key, cx.now).map(|saved| saved.to_member()).or_else(|| self.get(key, cx))
+    /// The restored members whose instances may be in use.
+    pub(crate) fn serving_restored(&self) -> impl Iterator<Item = &SavedMember> {
+        self.restored.iter().filter(|saved| restored::serves(saved, &self.port_checks))
     }
 
     pub(crate) const fn restored(&self) -> &RestoredMembers {
@@ -193,14 +187,15 @@ impl MemberList {
         cx: &Cx,
         now: Instant,
     ) -> Option<SavedMember> {
-        if let Some(restored) = self.restored.get(key, now) {
-            return Some(restored);
+        let member = self.get(key, cx)?;
+        if let Some(SavedMember { epoch, is_proven, fails_in_ms, .. }) = self.restored.get(key, now) {
+            return Some(SavedMember { fails_in_ms, ..SavedMember::new(&member, epoch, is_proven) });
         }
-        let (peer, member) = (self.peers().get(key)?, self.get(key, cx)?);
-        let is_proven = self.port_checks.is_proven(key, self.peers(), proofs, now);
-        let mut saved = SavedMember::new(&member, peer.epoch, is_proven);
+        let known = self.peers().as_update(key)?;
+        let is_proven = self.port_checks.is_proven(&known, self.peers(), proofs, now);
+        let mut saved = SavedMember::new(&member, known.epoch, is_proven);
         if saved.status.is_gone() {
-            saved.fails_in_ms = Some(-signed_ms(peer.in_state_for(now)));
+            saved.fails_in_ms = Some(-signed_ms(self.failed_for(&known, now).unwrap_or_default()));
         } else if member.restarting {
             saved.fails_in_ms = self.restarts.notice(key, now).map(|notice| notice.grace_ms.into());
         }
@@ -209,43 +204,7 @@ impl MemberList {
 
     /// Whether readers see the member as absent only because its table may be outdated.
     pub(crate) fn awaits_table(&self, key: NodeKey) -> bool {
-        self.returns.awaits_table(key) || self.restored.is_disputed(key)
-    }
-
-    /// Another member, without regard to its table.
-    fn actual(&self, key: NodeKey, cx: &Cx) -> Option<Member> {
-        let peer = self.peers().get(key)?;
-        let replaced = self.swim.is_replaced(key);
-        let held = self.damping.is_held(key) && peer.state.is_live() && !replaced;
-        let has_announced = self.restarts.is_restarting(key, peer) && !replaced;
-        let is_off = has_announced && self.port_checks.is_switched_off(key, peer);
-        let restarting = has_announced && !is_off;
-        let is_hidden = held || replaced || is_off;
-        let status = match peer.state {
-            Liveness::Alive | Liveness::Suspect | Liveness::Down if restarting => MemberStatus::Suspect,
-            Liveness::Alive | Liveness::Suspect if is_hidden => MemberStatus::Failed,
-            Liveness::Alive => MemberStatus::Alive,
-            Liveness::Suspect => MemberStatus::Suspect,
-            Liveness::Down => MemberStatus::Failed,
-            Liveness::Left => MemberStatus::Left,
-        };
-        let is_reported = (status.is_live() || held) && self.is_reported_silent(key, peer, &cx.config);
-        let silence = is_reported.then(|| self.avoidance.silence(key)).flatten();
-        let silence = silence.map(|it| if self.is_host_reached(key, peer) { Silence::Agent } else { it });
-        Some(Member {
-            key,
-            generation: peer.epoch.generation(),
-            incarnation: peer.incarnation,
-            status,
-            addr: peer.addr,
-            rtt: self.peers().rtt(key),
-            coordinate: self.coordinates.of(key),
-            held,
-            flapping: self.damping.is_flapping(key),
-            restarting,
-            silence,
-            open_ports: if replaced { Some(Arc::default()) } else { self.port_checks.open(key).cloned() },
-        })
+        self.returns.awaits_table(key) || self.port_checks.awaits_table(key)
     }
 
     fn own_member(&self, cx: &Cx) -> Member {
@@ -266,11 +225,6 @@ impl MemberList {
                 || self.notices.is_silent(key, peer)
                 || self.headcount.is_absent(key))
             && !self.restarts.is_restarting(key, peer)
-    }
-
-    /// Whether the host of a member answers, although its agent may not.
-    fn is_host_reached(&self, key: NodeKey, peer: &Peer) -> bool {
-        self.swim.was_refused(key) || self.port_checks.is_reached(key, peer)
     }
 
     /// The current epoch and incarnation of a member, including this node.

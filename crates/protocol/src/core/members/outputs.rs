@@ -1,23 +1,19 @@
-//! Carries out what SWIM, the headcount, avoidance and port checks ask for: passes it between them, or puts it into the
-//! outbox.
+//! Carries out what SWIM, the headcount and avoidance ask for: passes it between them, or puts it into the outbox.
 
+use super::availability::{HostSign, RunPurpose};
 use super::avoidance::AvoidanceOutput;
 use super::headcount::HeadcountOutput;
-use super::port_checks::{PortCheckContext, PortCheckOutput, PortChecks};
-use super::returns::{ReturnFacts, ReturnStep};
+use super::review::saved_evidence;
 use super::swim::SwimOutput;
 use super::{Evidence, MemberList};
 use crate::core::context::Cx;
 use crate::core::dissemination::NewRumour;
 use crate::core::event::Event;
-use crate::core::replica::catalog::Catalog;
-use crate::core::saved::SavedStatus;
 use crate::core::signal::{OutgoingSwim, Signal};
 use crate::model::{NodeKey, NodeRecord};
 use crate::wire::Frame;
 use crate::wire::frame::{
-    Accusation, Charge, CoordinateMessage, Liveness, MemberUpdate, Restarting, SilenceNotice, SwimFrame,
-    SwimMessage,
+    Accusation, Charge, CoordinateMessage, Liveness, MemberUpdate, SilenceNotice, SwimFrame, SwimMessage,
 };
 use std::net::SocketAddr;
 
@@ -31,9 +27,9 @@ impl MemberList {
         if let Some(output) = self.swim.poll() {
             self.carry_out_swim(output, evidence, cx);
         } else if let Some(output) = self.headcount.poll() {
-            self.carry_out_headcount(output, evidence, cx);
+            self.carry_out_headcount(output, cx);
         } else if let Some(output) = self.avoidance.poll() {
-            self.carry_out_avoidance(output, evidence, cx);
+            self.carry_out_avoidance(output, cx);
         } else {
             return false;
         }
@@ -58,15 +54,13 @@ impl MemberList {
             SwimOutput::Tell(addr, update) => cx.out.send(addr, &[Frame::Members(vec![update])]),
             SwimOutput::Notice(addr, key, epoch) => cx.out.send(addr, &[Frame::DownNotice(key, epoch)]),
             SwimOutput::News(update) => cx.dissemination.spread(NewRumour::Member(update), cx.sender, cx.now),
-            SwimOutput::Accused(accusation) => self.spread_accusation(accusation, evidence, cx),
+            SwimOutput::Accused(accusation) => self.spread_accusation(accusation, cx),
             SwimOutput::Absolved(subject, accusers) => cx.dissemination.absolve(subject, &accusers),
             SwimOutput::TellAccusation(addr, own) => {
                 cx.out.send(addr, &[Frame::Accusations(Charge::group(&[own]))])
             }
             SwimOutput::Nack(addr, nack) => cx.out.send(addr, &[Frame::Nack(nack)]),
-            SwimOutput::Overdue(key) => {
-                self.check_ports(evidence, cx, |checks, cx| checks.handle_overdue(key, cx))
-            }
+            SwimOutput::Overdue(key) => self.check_early(key, RunPurpose::Vouch),
             SwimOutput::Silent(key) => self.announce_silence(key, cx),
             // The responses to a headcount would come too late.
             SwimOutput::SilentHelpers(_) if !cx.pace.affords_all(self.live_count(), &cx.config) => {}
@@ -83,16 +77,12 @@ impl MemberList {
                 self.follow_change(key, evidence, cx);
                 self.end_pending_leave(key, cx);
             }
-            SwimOutput::Neighbour(key) => {
-                self.check_ports(evidence, cx, |checks, cx| checks.handle_neighbour(key, cx));
-                cx.out.emit(Event::MemberChanged(key));
-            }
+            SwimOutput::Neighbour(key) => cx.out.emit(Event::MemberChanged(key)),
             SwimOutput::Removed(key, addr) => {
                 self.coordinates.forget(key);
                 self.damping.forget(key);
                 self.returns.forget(key);
                 self.restored.remove(key);
-                self.port_checks.forget(key);
                 self.restarts.remove(key);
                 self.avoidance.forget(key);
                 cx.out.signal(Signal::MemberRemoved { key, addr });
@@ -103,6 +93,7 @@ impl MemberList {
                     epoch = epoch.0,
                     "other members marked this node failed; it continues in a new epoch"
                 );
+                self.port_checks.note_own_absence(cx.now);
                 cx.out.signal(Signal::MemberChanged(cx.own.key()));
             }
             SwimOutput::Remembered(epoch) => cx.out.signal(Signal::Remembered(epoch)),
@@ -111,13 +102,13 @@ impl MemberList {
         }
     }
 
-    fn carry_out_headcount(&mut self, output: HeadcountOutput, evidence: Evidence<'_>, cx: &mut Cx) {
+    fn carry_out_headcount(&mut self, output: HeadcountOutput, cx: &mut Cx) {
         match output {
             HeadcountOutput::Changed(key) => {
                 self.show_change(key, cx);
                 // This agent has verified a headcount before it shows it.
                 if self.headcount.is_absent(key) {
-                    self.avoidance.handle_unanswered(key, cx.now);
+                    self.avoidance.handle_unanswered(key);
                 }
             }
             HeadcountOutput::Ping { to, is_of_all } => {
@@ -125,9 +116,7 @@ impl MemberList {
                 let frames = [ping, Frame::Absent(Vec::new())];
                 cx.out.send(addr, if is_of_all { &frames } else { &frames[..1] });
             }
-            HeadcountOutput::CheckPorts(key) => {
-                self.check_ports(evidence, cx, |checks, cx| checks.handle_overdue(key, cx))
-            }
+            HeadcountOutput::CheckPorts(key) => self.check_early(key, RunPurpose::Rank),
             HeadcountOutput::List(to, part) => {
                 let Some(peer) = self.peers().get(to) else { return };
                 cx.out.send(peer.addr, &[Frame::Absent(part.to_vec())]);
@@ -135,14 +124,9 @@ impl MemberList {
         }
     }
 
-    fn carry_out_avoidance(&mut self, output: AvoidanceOutput, evidence: Evidence<'_>, cx: &mut Cx) {
+    fn carry_out_avoidance(&mut self, output: AvoidanceOutput, cx: &mut Cx) {
         match output {
             AvoidanceOutput::Changed(key) => cx.out.emit(Event::MemberChanged(key)),
-            AvoidanceOutput::TryPorts(key) if self.avoidance.needs_ports(key) => {
-                let is_trying = self.check_ports(evidence, cx, |checks, cx| checks.try_host(key, cx));
-                self.avoidance.handle_ports_tried(key, is_trying, &cx.config, cx.now);
-            }
-            AvoidanceOutput::TryPorts(_) => {}
             AvoidanceOutput::Ping(key) if self.would_swamp(key, cx) => {}
             AvoidanceOutput::Ping(key) => {
                 let Some(((addr, ping), known)) = self.plain_ping(key).zip(self.peers().as_update(key))
@@ -158,42 +142,17 @@ impl MemberList {
     /// Whether a report would come true if all agents in this one's position pinged the member. Without a ping, a doubted
     /// report counts once the member has had time to refute it.
     fn would_swamp(&self, key: NodeKey, cx: &Cx) -> bool {
-        let is_doubted = self.avoidance.silence(key).is_none();
+        let is_doubted = !self.avoidance.is_believed(key);
         (is_doubted && self.live_count() > DOUBTERS_MAX)
             || !cx.pace.affords_all(self.live_count(), &cx.config)
     }
 
-    /// Gives an input to the port checks, and carries out their outputs.
-    pub(super) fn check_ports<T>(
-        &mut self,
-        evidence: Evidence<'_>,
-        cx: &mut Cx,
-        input: impl FnOnce(&mut PortChecks, &PortCheckContext<'_>) -> T,
-    ) -> T {
-        let context = PortCheckContext {
-            own: cx.own.key(),
-            is_running: cx.own.is_running(),
-            config: &cx.config,
-            swim: &self.swim,
-            catalog: evidence.catalog,
-            proofs: evidence.proofs,
-            restarts: &self.restarts,
-            now: cx.now,
-        };
-        let result = input(&mut self.port_checks, &context);
-        while let Some(output) = self.port_checks.poll() {
-            match output {
-                PortCheckOutput::Connect(check) => cx.out.emit(Event::PortCheckDue(check)),
-                PortCheckOutput::Changed(key) => cx.out.emit(Event::MemberChanged(key)),
-                PortCheckOutput::Ping(key) => {
-                    self.plain_ping(key).into_iter().for_each(|(addr, ping)| cx.out.send(addr, &[ping]))
-                }
-                PortCheckOutput::Report(subject, report) => {
-                    cx.out.signal(Signal::PortsChecked { subject, report })
-                }
-            }
+    /// Tries the ports of a member that is slow to answer, to know in time whether its host is silent or only its agent.
+    fn check_early(&mut self, key: NodeKey, purpose: RunPurpose) {
+        if !self.is_lossy() {
+            self.port_checks.request(key, purpose);
+            self.note_changed(key);
         }
-        result
     }
 
     // ---- probes
@@ -229,11 +188,11 @@ impl MemberList {
 
     // ---- members that do not answer
 
-    fn spread_accusation(&mut self, accusation: Accusation, evidence: Evidence<'_>, cx: &mut Cx) {
+    fn spread_accusation(&mut self, accusation: Accusation, cx: &mut Cx) {
         cx.dissemination.spread(NewRumour::Accusation(accusation), cx.sender, cx.now);
-        self.check_ports(evidence, cx, |checks, cx| checks.handle_accusation(&accusation, cx));
+        self.note_changed(accusation.subject);
         if accusation.accuser == cx.own.key() {
-            self.avoidance.handle_unanswered(accusation.subject, cx.now);
+            self.avoidance.handle_unanswered(accusation.subject);
         }
         if accusation.refused {
             cx.out.emit(Event::MemberChanged(accusation.subject));
@@ -243,10 +202,8 @@ impl MemberList {
     fn announce_silence(&mut self, key: NodeKey, cx: &mut Cx) {
         let Some(known) = self.peers().as_update(key) else { return };
         let notice = SilenceNotice { key, epoch: known.epoch, incarnation: known.incarnation };
-        if !self.port_checks.was_reached_early(key, &cx.config, cx.now)
-            && self.spread_silence(notice, None, cx)
-        {
-            self.avoidance.handle_unanswered(key, cx.now);
+        if self.port_checks.sign(key) != HostSign::Reached && self.spread_silence(notice, None, cx) {
+            self.avoidance.handle_unanswered(key);
             self.ask_to_refute_silence(key, cx);
         }
     }
@@ -285,38 +242,6 @@ impl MemberList {
         cx.out.emit(Event::MemberChanged(key));
     }
 
-    /// The member or its table has changed.
-    pub(crate) fn note_changed(&mut self, key: NodeKey, cx: &Cx) {
-        if cx.config.ties_returns_to_tables() {
-            self.returns.note_changed(key);
-        }
-    }
-
-    /// Call this at the end of each input: shows the members that are back and whose tables have arrived.
-    pub(crate) fn review_returns(&mut self, catalog: &Catalog, cx: &mut Cx) {
-        while let Some(key) = self.returns.take_due(cx.now) {
-            let (Some(actual), Some(peer)) = (self.actual(key, cx), self.swim.peers().get(key)) else {
-                continue;
-            };
-            let is_reported = self.is_reported_silent(key, peer, &cx.config);
-            let facts = ReturnFacts {
-                current: (peer.epoch, peer.incarnation),
-                is_reported,
-                is_lossy: self.is_lossy(),
-                is_behind_reports: self.port_checks.is_table_behind_reports(key, catalog),
-                catalog,
-            };
-            match self.returns.review(&actual, &facts, cx.now) {
-                Some(ReturnStep::Pull { from_member }) => {
-                    cx.out
-                        .signal(Signal::TableAwaited { owner: key, from: from_member.then_some(peer.addr) });
-                }
-                Some(ReturnStep::Show) => cx.out.emit(Event::MemberChanged(key)),
-                None => {}
-            }
-        }
-    }
-
     fn review_reports(&mut self, key: NodeKey, cx: &Cx) {
         let Some(peer) = self.swim.peers().get(key) else { return };
         if self.is_reported_silent(key, peer, &cx.config) {
@@ -350,33 +275,27 @@ impl MemberList {
         {
             cx.dissemination.spread(NewRumour::Restart(notice), None, cx.now);
         }
-        self.take_over_restored(key, evidence, cx);
-        self.check_ports(evidence, cx, |checks, cx| checks.handle_member(key, cx));
+        self.take_over_restored(key, cx);
         self.review_reports(key, cx);
         cx.out.signal(Signal::MemberChanged(key));
     }
 
-    /// A member that has failed by the saved catalog has proved to be live.
-    pub(crate) fn handle_restored_return(&mut self, key: NodeKey, evidence: Evidence<'_>, cx: &mut Cx) {
-        self.restored.end_dispute(key);
-        self.take_over_restored(key, evidence, cx);
-        cx.out.emit(Event::MemberChanged(key));
-    }
-
     /// If readers have seen the member from the saved catalog so far, the other parts continue from there.
-    fn take_over_restored(&mut self, key: NodeKey, evidence: Evidence<'_>, cx: &mut Cx) {
-        let Some(peer) = self.swim.peers().get(key).cloned() else { return };
-        let Some((saved, ports)) = self.restored.hand_over(key, &peer, cx) else { return };
-        self.returns.remember(&saved.to_member(), cx.now);
-        if saved.status == SavedStatus::Restarting {
-            let grace_ms = saved.fails_in_ms.and_then(|ms| u32::try_from(ms).ok()).unwrap_or(0);
-            let notice = Restarting { key, epoch: saved.epoch, grace_ms };
-            self.restarts.handle_notice(saved.addr, &notice, self.swim.peers(), cx.now);
+    fn take_over_restored(&mut self, key: NodeKey, cx: &mut Cx) {
+        let Some(peer) = self.swim.peers().get(key) else { return };
+        if let Some(saved) = self.restored.hand_over(key, peer, cx) {
+            let shown = saved_evidence(&saved, self.port_checks.sign(key)).availability();
+            self.returns.take_over(&saved, shown, cx.now);
+            if let Some(notice) = saved.restart_notice() {
+                self.restarts.handle_notice(saved.addr, &notice, self.swim.peers(), cx.now);
+            }
         }
-        if (peer.epoch, peer.state) == (saved.epoch, Liveness::Down) && peer.earlier().is_zero() {
-            self.swim.backdate(key, u32::try_from(saved.absent_for().as_secs()).unwrap_or(u32::MAX), cx.now);
+        if peer.state == Liveness::Down
+            && peer.in_state_for(cx.now).is_zero()
+            && let Some(age) = self.returns.verdict_age(&peer.as_update(key), cx.now)
+        {
+            self.swim.backdate(key, u32::try_from(age.as_secs()).unwrap_or(u32::MAX), cx.now);
         }
-        self.check_ports(evidence, cx, |checks, cx| checks.take_over(&saved, ports, cx));
     }
 
     /// The change of a member may be the failure that a caller waits for.

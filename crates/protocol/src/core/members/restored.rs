@@ -1,25 +1,20 @@
 //! The members of the [saved catalog](crate::core::saved) that the cluster has not mentioned since the restart.
 //!
-//! SWIM does not know them, so they are never passed on. For readers they age as the members of an agent that is cut off do.
-//! They are suspect, and silent if none of their ports is open. When the time for an isolation or a restart is over they
-//! count as failed, and keep their open ports until `verify_max`.
+//! SWIM does not know them, so they are never passed on. They are suspects, and count as failed when the time for an isolation or
+//! a restart is over. [`super::availability`] treats them like any other member in that state.
 //!
 //! Another restarted agent may have saved a later table of such a member. So this one keeps asking, and takes over the withdrawals.
 //!
-//! If a peer has a member as live that counts as failed here, either can be out of date. The member settles that dispute by sending
-//! its table. A notice that makes it begin a new epoch would do too, but would pass a saved verdict on.
-//!
 //! Lookups first wait a moment, because a peer's catalog is better and normally takes milliseconds.
 
-use super::port_checks::{PortCheck, PortChecks, REPEAT_AFTER};
+use super::availability::PortChecks;
 use super::swim::{Peer, Peers};
 use crate::core::context::Cx;
 use crate::core::deadline::earliest;
 use crate::core::event::Event;
-use crate::core::replica::catalog::Catalog;
 use crate::core::saved::{RestoredCatalog, SavedMember, SavedStatus, signed_ms};
 use crate::core::signal::Signal;
-use crate::model::{CatalogState, Generation, Instant, NodeKey, OnAgentFailure, OpenPorts, Port};
+use crate::model::{CatalogState, Generation, Instant, NodeKey, OpenPorts};
 use crate::wire::frame::Liveness;
 use rand::seq::{IndexedRandom as _, IteratorRandom as _};
 use std::collections::{BTreeMap, BTreeSet};
@@ -28,17 +23,10 @@ use std::time::Duration;
 /// How long lookups wait for a peer, and then for the first port checks.
 const STEP: Duration = Duration::from_millis(250);
 /// How long they wait in all, if members have expired while the agent was down. A port check takes less.
-const HOLD_MAX: Duration = Duration::from_secs(3);
-/// Hosts that are checked at once, and the time between further ones. All agents may be doing the same.
-const HOSTS_AT_ONCE: usize = 32;
-const HOST_GAP: Duration = Duration::from_millis(60);
+const LOOKUPS_WAIT_MAX: Duration = Duration::from_secs(3);
 /// Time between two questions to a peer, and the members that each is about.
 const COMPARE_EVERY: Duration = Duration::from_secs(1);
 const COMPARED_MAX: usize = 6;
-/// Probe intervals after which a disputed member that this agent does not reach counts as live, if nobody has suspected it.
-const DISPUTE_INTERVALS: u32 = 15;
-/// Distinguishes these checks from all others. A member has one at a time.
-pub(super) const CHECK_NUMBER: u64 = 1 << 62;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 enum RestorePhase {
@@ -52,27 +40,11 @@ enum RestorePhase {
     Answers,
 }
 
-/// Whether SWIM has a member as live in the epoch in which it has failed here.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum VerdictDispute {
-    None,
-    Open,
-    Overturned,
-}
-
 #[derive(Debug)]
 struct RestoredMember {
     saved: SavedMember,
     /// When it counts as failed, in milliseconds on the agent's clock. That can be before the start.
     fails_at_ms: i64,
-    /// How much later than others it is checked.
-    stagger: Duration,
-    /// What the running check has found, and whether the member's time was over when that began.
-    check: Option<(OpenPorts, bool)>,
-    /// The result of the last check.
-    open: Option<OpenPorts>,
-    review_at: Option<Instant>,
-    dispute: VerdictDispute,
 }
 
 impl RestoredMember {
@@ -85,43 +57,22 @@ impl RestoredMember {
         Instant::START + Duration::from_millis(ms.max(0).unsigned_abs())
     }
 
-    fn fail(&mut self, open_ports: Option<OpenPorts>) {
+    fn fail(&mut self) {
         if !self.saved.status.is_gone() {
             self.saved.status = SavedStatus::Failed;
         }
-        self.saved.is_host_silent = None;
-        self.saved.open_ports.clone_from(&open_ports);
-        self.open = open_ports;
     }
 
-    fn note_reached(&mut self, is_reached: bool) {
-        if self.saved.status == SavedStatus::Suspect && (!is_reached || self.saved.is_host_silent.is_some()) {
-            self.saved.is_host_silent = Some(!is_reached);
-        }
+    /// Another member has taken its address.
+    fn replace(&mut self) {
+        self.fail();
+        self.saved.open_ports = Some(OpenPorts::new());
     }
+}
 
-    fn ports_to_check(&self, is_overdue: bool, catalog: &Catalog, cx: &Cx) -> Vec<Port> {
-        match self.saved.status {
-            _ if !self.saved.is_proven || cx.config.on_agent_failure() != OnAgentFailure::Verify => {
-                Vec::new()
-            }
-            SavedStatus::Restarting if !is_overdue => Vec::new(),
-            SavedStatus::Held | SavedStatus::Failed | SavedStatus::Left => {
-                self.open.iter().flat_map(OpenPorts::keys).copied().collect()
-            }
-            _ => PortChecks::ports_to_check(self.saved.key, self.saved.addr.ip(), catalog),
-        }
-    }
-
-    /// Ends a review. Returns the time of the next one.
-    fn conclude(&mut self, is_overdue: bool, cx: &Cx) -> Instant {
-        if !is_overdue {
-            return self.after_failure(self.stagger);
-        }
-        self.fail(self.open.clone());
-        let end = self.after_failure(cx.config.verify_max);
-        if self.saved.serves() { end.min(cx.now + REPEAT_AFTER) } else { end }
-    }
+/// Whether the member is live or has open ports.
+pub(super) fn serves(member: &SavedMember, ports: &PortChecks) -> bool {
+    !member.status.is_gone() || ports.open(member.key).is_some()
 }
 
 /// See the [module documentation](self).
@@ -148,16 +99,11 @@ impl RestoredMembers {
             let mut restored = RestoredMember {
                 saved: member.clone(),
                 fails_at_ms: fails_in_ms.saturating_add(signed_ms(cx.now.since_start())),
-                stagger: Duration::ZERO,
-                check: None,
-                open: member.open_ports.clone(),
-                review_at: None,
-                dispute: VerdictDispute::None,
             };
             if member.addr == cx.own.addr() {
-                restored.fail(Some(OpenPorts::new()));
+                restored.replace();
             } else if restored.after_failure(cx.config.verify_max) <= cx.now {
-                restored.fail(None);
+                restored.fail();
             }
             members.insert(member.key, restored);
         }
@@ -182,8 +128,9 @@ impl RestoredMembers {
         self.members.values().map(|member| &member.saved)
     }
 
-    pub(crate) fn is_disputed(&self, key: NodeKey) -> bool {
-        self.members.get(&key).is_some_and(|member| member.dispute == VerdictDispute::Open)
+    /// Like [`Self::get`], but its time is not up to date.
+    pub(super) fn saved(&self, key: NodeKey) -> Option<&SavedMember> {
+        self.members.get(&key).map(|member| &member.saved)
     }
 
     /// The state for readers, if the search for the cluster's catalog is in the state `search`.
@@ -215,17 +162,12 @@ impl RestoredMembers {
 
     // ---- inputs
 
-    /// SWIM has news about a member. Unless that is older than what was saved, returns the saved member and its open ports.
-    pub(super) fn hand_over(
-        &mut self,
-        key: NodeKey,
-        peer: &Peer,
-        cx: &mut Cx,
-    ) -> Option<(SavedMember, Vec<Port>)> {
+    /// SWIM has news about a member. Unless that is older than what was saved, returns the saved member.
+    pub(super) fn hand_over(&mut self, key: NodeKey, peer: &Peer, cx: &mut Cx) -> Option<SavedMember> {
         let saved = self.get(key, cx.now);
         if peer.state == Liveness::Alive && saved.as_ref().is_none_or(|saved| saved.addr != peer.addr) {
             for replaced in self.members.values_mut().filter(|other| other.saved.addr == peer.addr) {
-                replaced.fail(Some(OpenPorts::new()));
+                replaced.replace();
                 cx.out.emit(Event::MemberChanged(replaced.saved.key));
             }
         }
@@ -233,27 +175,15 @@ impl RestoredMembers {
         if peer.epoch < saved.epoch {
             return None;
         }
-        let dispute = &mut self.members.get_mut(&key)?.dispute;
-        if saved.status.is_gone()
-            && peer.state.is_live()
-            && peer.epoch == saved.epoch
-            && *dispute != VerdictDispute::Overturned
-        {
-            *dispute = VerdictDispute::Open;
-            cx.out.signal(Signal::TableAwaited { owner: key, from: Some(peer.addr) });
-            self.phase_due.get_or_insert(cx.now + COMPARE_EVERY);
-            return None;
+        self.remove(key);
+        Some(saved)
+    }
+
+    pub(super) fn remove(&mut self, key: NodeKey) {
+        self.members.remove(&key);
+        if self.members.is_empty() {
+            self.reviews.clear();
         }
-        Some((saved, self.remove(key)?))
-    }
-
-    pub(super) fn end_dispute(&mut self, key: NodeKey) {
-        self.members.entry(key).and_modify(|member| member.dispute = VerdictDispute::Overturned);
-    }
-
-    pub(super) fn remove(&mut self, key: NodeKey) -> Option<Vec<Port>> {
-        self.schedule(key, None);
-        Some(self.members.remove(&key)?.open.unwrap_or_default().into_keys().collect())
     }
 
     /// With `is_vouched_for`, the agent has pulled from a complete member, so the cluster has forgotten whom that did not name.
@@ -279,7 +209,6 @@ impl RestoredMembers {
             self.members.get_mut(&key).filter(|member| member.saved.generation <= generation)
         {
             member.saved.status = SavedStatus::Left;
-            member.fail(None);
         }
     }
 
@@ -293,68 +222,35 @@ impl RestoredMembers {
         }
     }
 
-    /// Handles ports that accepted a connection. `is_last` ends the check.
-    pub(super) fn handle_found(&mut self, key: NodeKey, ports: &[Port], is_last: bool, cx: &mut Cx) {
-        let Some(member) = self.members.get_mut(&key) else { return };
-        let Some((mut open, is_overdue)) = member.check.take() else { return };
-        open.extend(ports.iter().map(|port| (*port, 1)));
-        member.note_reached(!open.is_empty());
-        cx.out.emit(Event::MemberChanged(key));
-        if !is_last {
-            member.check = Some((open, is_overdue));
-            return;
+    pub(super) fn handle_timeout(&mut self, peers: &Peers, ports: &PortChecks, cx: &mut Cx) {
+        while let Some(&(_, key)) = self.reviews.first().filter(|(at, _)| *at <= cx.now) {
+            self.reviews.pop_first();
+            let at = self.review(key, peers, ports, cx);
+            self.reviews.extend(at.map(|at| (at, key)));
         }
-        // Another member may have taken the address meanwhile.
-        if member.saved.serves() {
-            member.open = Some(open).filter(|open| !open.is_empty());
-        }
-        let at = member.conclude(is_overdue, cx);
-        self.schedule(key, Some(at.max(cx.now)));
-    }
-
-    pub(super) fn handle_timeout(&mut self, peers: &Peers, catalog: &Catalog, cx: &mut Cx) {
         if self.phase_due.take_if(|at| *at <= cx.now).is_some() {
             self.phase = self.next_phase(cx);
             self.phase_due = match self.phase {
-                RestorePhase::Answers => self
-                    .iter()
-                    .any(|member| member.serves() || self.is_disputed(member.key))
-                    .then(|| cx.now + COMPARE_EVERY),
+                RestorePhase::Answers => {
+                    self.iter().any(|member| serves(member, ports)).then(|| cx.now + COMPARE_EVERY)
+                }
                 _ => Some(cx.now + STEP),
             };
-            self.compare_with_peer(peers, cx);
-            self.pursue_disputes(peers, cx);
-        }
-        while let Some(&(_, key)) = self.reviews.first().filter(|(at, _)| *at <= cx.now) {
-            let at = self.review(key, peers, catalog, cx);
-            self.schedule(key, at);
+            self.compare_with_peer(peers, ports, cx);
         }
     }
 
-    fn compare_with_peer(&self, peers: &Peers, cx: &mut Cx) {
+    fn compare_with_peer(&self, peers: &Peers, ports: &PortChecks, cx: &mut Cx) {
         let Some(peer) = peers.live().choose(&mut cx.rng).and_then(|key| peers.get(*key)) else { return };
-        for member in self.iter().filter(|member| member.serves()).sample(&mut cx.rng, COMPARED_MAX) {
+        for member in self.iter().filter(|member| serves(member, ports)).sample(&mut cx.rng, COMPARED_MAX) {
             cx.out.signal(Signal::RestoredUnconfirmed { owner: member.key, ask: peer.addr });
         }
     }
 
-    fn pursue_disputes(&self, peers: &Peers, cx: &mut Cx) {
-        for key in self.members.keys().copied().filter(|key| self.is_disputed(*key)) {
-            let Some(peer) = peers.get(key) else { continue };
-            if peer.state == Liveness::Alive
-                && peer.in_state_for(cx.now) >= cx.config.probe_interval * DISPUTE_INTERVALS
-            {
-                cx.out.signal(Signal::RestoredReturned(key));
-            } else {
-                cx.out.signal(Signal::TableAwaited { owner: key, from: Some(peer.addr) });
-            }
-        }
-    }
-
     fn next_phase(&mut self, cx: &mut Cx) -> RestorePhase {
-        let awaits_verdict = |member: &RestoredMember| {
-            !member.saved.status.is_gone() && matches!(member.check, Some((_, true)))
-        };
+        let now = cx.now;
+        let awaits_verdict =
+            |member: &RestoredMember| !member.saved.status.is_gone() && member.fails_in_ms(now) <= 0;
         match self.phase {
             RestorePhase::Loaded => RestorePhase::AwaitsPeers(cx.now),
             RestorePhase::AwaitsPeers(began)
@@ -367,7 +263,7 @@ impl RestoredMembers {
                 RestorePhase::AwaitsPorts(began)
             }
             RestorePhase::AwaitsPorts(began)
-                if cx.now < began + HOLD_MAX && self.members.values().any(awaits_verdict) =>
+                if cx.now < began + LOOKUPS_WAIT_MAX && self.members.values().any(awaits_verdict) =>
             {
                 self.phase
             }
@@ -376,60 +272,34 @@ impl RestoredMembers {
     }
 
     fn begin_reviews(&mut self, cx: &mut Cx) {
-        let mut hosts = 0_usize;
         for (key, member) in &mut self.members {
             if member.saved.status == SavedStatus::Alive {
                 member.saved.status = SavedStatus::Suspect;
                 cx.out.emit(Event::MemberChanged(*key));
             }
-            if member.saved.serves() && member.saved.is_proven {
-                hosts += 1;
-                member.stagger =
-                    HOST_GAP * u32::try_from(hosts.saturating_sub(HOSTS_AT_ONCE)).unwrap_or(u32::MAX);
-            }
-            let at = *member.review_at.insert(cx.now + member.stagger);
-            self.reviews.insert((at, *key));
+            self.reviews.insert((member.after_failure(Duration::ZERO).max(cx.now + STEP), *key));
         }
     }
 
-    /// Returns the time of the member's next review.
-    fn review(&mut self, key: NodeKey, peers: &Peers, catalog: &Catalog, cx: &mut Cx) -> Option<Instant> {
+    /// Ages a member whose time is over. Returns the time of its next review.
+    fn review(&mut self, key: NodeKey, peers: &Peers, ports: &PortChecks, cx: &mut Cx) -> Option<Instant> {
         let member = self.members.get_mut(&key)?;
+        if ports.awaits_result(key) {
+            return Some(cx.now + STEP);
+        }
+        member.fail();
         cx.out.emit(Event::MemberChanged(key));
-        if let Some((open, _)) = &member.check {
-            member.note_reached(!open.is_empty());
-            return None;
+        let expiry = member.after_failure(cx.config.verify_max);
+        if cx.now < expiry {
+            return Some(expiry);
         }
-        if member.after_failure(cx.config.verify_max) <= cx.now {
-            member.fail(None);
-            if self.search.is_ready() {
-                self.forget(key, peers, cx);
-            }
-            return None;
+        if self.search.is_ready() {
+            self.forget(key, peers, cx);
         }
-        let is_overdue = member.fails_in_ms(cx.now) <= 0;
-        let ports = member.ports_to_check(is_overdue, catalog, cx);
-        if ports.is_empty() {
-            return Some(member.conclude(is_overdue, cx));
-        }
-        member.check = Some((OpenPorts::new(), is_overdue));
-        let addr = member.saved.addr.ip();
-        cx.out.emit(Event::PortCheckDue(PortCheck { node: key, number: CHECK_NUMBER, addr, ports }));
-        Some(cx.now + cx.config.probe_timeout / 2)
-    }
-
-    fn schedule(&mut self, key: NodeKey, at: Option<Instant>) {
-        let Some(member) = self.members.get_mut(&key) else { return };
-        if let Some(before) = std::mem::replace(&mut member.review_at, at) {
-            self.reviews.remove(&(before, key));
-        }
-        self.reviews.extend(at.map(|at| (at, key)));
+        None
     }
 
     fn forget(&mut self, key: NodeKey, peers: &Peers, cx: &mut Cx) {
-        if self.is_disputed(key) {
-            return;
-        }
         self.remove(key);
         match peers.get(key) {
             Some(_) => cx.out.emit(Event::MemberChanged(key)),

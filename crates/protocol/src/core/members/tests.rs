@@ -52,8 +52,7 @@ fn each_timeout_is_handled_until_a_silent_member_has_left() {
     while node.members.get(key(2), &node.cx).is_some_and(|it| it.status != MemberStatus::Left) {
         let (at, timer) = node.members.poll_timeout(&node.cx).expect("a live member is probed");
         assert!(at.since(Instant::START) < Duration::from_secs(60), "{timer:?}");
-        let evidence = Evidence { catalog: node.replica.catalog(), proofs: node.transport.proofs() };
-        node.members.handle_timeout(evidence, node.cx.at(at));
+        node.members.handle_timeout(node.cx.at(at));
         node.carry_out();
         assert_ne!(node.members.poll_timeout(&node.cx), Some((at, timer)));
         events.extend(node.events());

@@ -5,6 +5,7 @@
 //! those that follow from no registration.
 
 mod aliases;
+mod capacity;
 mod check_outputs;
 mod checks;
 pub(crate) mod limits;
@@ -12,7 +13,6 @@ mod other_entries;
 mod publication;
 mod registrations;
 mod remote_aliases;
-mod sole_instances;
 #[cfg(test)]
 mod tests;
 
@@ -101,7 +101,7 @@ impl LocalRegistry {
     }
 
     pub(crate) fn add_stats(&self, stats: &mut Stats) {
-        stats.checks_held = self.registrations.damping.held();
+        stats.checks_held = self.registrations.damping.delayed();
         stats.probes_scheduled = self.registrations.schedule.len();
         stats.probe_runs = self.registrations.schedule.begun;
     }
@@ -168,7 +168,7 @@ impl LocalRegistry {
     /// Updates the alias checks whose target nodes have changed.
     pub(crate) fn follow_others(&mut self, table: &mut OwnTable<'_>, cx: &mut Cx) {
         while let Some(node) = self.registrations.aliases.take_changed() {
-            let status = table.members().shown(node, cx).map(|member| member.status);
+            let status = table.members().get(node, cx).map(|member| member.status);
             let verdict = |alias: &_| remote_aliases::verdict(alias, node, status, table.catalog());
             if let Some(after) = self.registrations.followed_there(node, cx.now, verdict) {
                 self.set(after, table, cx);
@@ -190,7 +190,7 @@ impl LocalRegistry {
         while let Some(id) = self.registrations.damping.release(now) {
             self.publish(&EntryKey::Check(id), table, cx);
         }
-        self.end_needless_holds(table, cx);
+        self.end_needless_delays(table, cx);
         while let Some(id) = self.registrations.outdated_outputs.take_due(now) {
             if cx.dissemination.waiting() < RUMOURS_MAX {
                 self.publish_output(&id, table, cx);
@@ -213,20 +213,20 @@ impl LocalRegistry {
         self.set(after, table, cx);
     }
 
-    /// Reports the actual status of checks that are held, if no other instance in their role passes.
-    fn end_needless_holds(&mut self, table: &mut OwnTable<'_>, cx: &mut Cx) {
+    /// Reports the actual status of damped checks, if less than half of their role passes.
+    fn end_needless_delays(&mut self, table: &mut OwnTable<'_>, cx: &mut Cx) {
         if !self.registrations.damping.looks_for_others(cx.now) {
             return;
         }
-        let held = self.registrations.held();
-        let roles = held.iter().flat_map(|(_, roles)| roles).cloned().collect();
-        let missing = sole_instances::unfilled(roles, table.catalog(), table.members(), cx);
-        for (id, _) in held.into_iter().filter(|(_, roles)| roles.iter().any(|it| missing.contains(it))) {
+        let delayed = self.registrations.delayed();
+        let roles = delayed.iter().flat_map(|(_, roles)| roles).cloned();
+        let short = capacity::short_roles(roles, table.catalog(), table.members(), cx);
+        for (id, _) in delayed.into_iter().filter(|(_, roles)| roles.iter().any(|it| short.contains(it))) {
             tracing::info!(
                 target: "shoal::core::agent",
-                check = id.as_str(), "no other instance passes: the check is reported as it is"
+                check = id.as_str(), "too few other instances pass: the check is reported as it is"
             );
-            self.registrations.damping.end_hold(&id);
+            self.registrations.damping.end_delay(&id);
             self.publish(&EntryKey::Check(id), table, cx);
         }
     }

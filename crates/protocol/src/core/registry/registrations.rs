@@ -62,21 +62,21 @@ impl Registrations {
     pub(super) fn next_deadline(&self) -> Option<(Instant, AgentTimer)> {
         let expiry = self.expires_at.map(|at| (at, AgentTimer::CheckExpiry));
         let due = self.schedule.next().map(|at| (at, AgentTimer::CheckDue));
-        let held = self.damping.next().map(|at| (at, AgentTimer::HeldCheck));
+        let delayed = self.damping.next().map(|at| (at, AgentTimer::DelayedCheck));
         let look = self.damping.next_look().map(|at| (at, AgentTimer::OtherInstances));
         let output = self.outdated_outputs.next().map(|at| (at, AgentTimer::CheckOutput));
-        earliest(&[expiry, due, held, look, output])
+        earliest(&[expiry, due, delayed, look, output])
     }
 
     /// The checks that are reported as worse than they are, each with the roles of the instances here that it concerns.
-    pub(super) fn held(&self) -> Vec<(CheckId, Vec<InstanceRole>)> {
+    pub(super) fn delayed(&self) -> Vec<(CheckId, Vec<InstanceRole>)> {
         let concerned = |id: &CheckId| {
             let of = self.state.checks.get(id).and_then(|check| check.definition.service_id.as_ref());
             let services = self.state.services.values();
             let services = services.filter(|service| of.is_none_or(|of| service.id == *of));
             services.map(|service| InstanceRole::of(&ServiceText::of(service))).collect()
         };
-        self.damping.held_checks().map(|id| (id.clone(), concerned(id))).collect()
+        self.damping.delayed_checks().map(|id| (id.clone(), concerned(id))).collect()
     }
 
     // ---- changes
@@ -119,12 +119,14 @@ impl Registrations {
                     // A deployment is no flap: the history of a check is that of one process.
                     let owner = new.definition.service_id.as_ref();
                     let holder = |state: &LocalState| state.holdings().get(owner?.as_str())?.shown;
-                    if holder(&before) == holder(&self.state) {
+                    let starts_again = new.awaits_result() && old.status != CheckStatus::Critical;
+                    if holder(&before) == holder(&self.state) && !starts_again {
                         self.damping.note(id, old.status, new.status, config, now);
                     } else {
                         self.damping.forget(id);
                     }
-                    if self.schedule.put(new, now) {
+                    let had_run = starts_again && self.schedule.remove(id);
+                    if self.schedule.put(new, now) || had_run {
                         changes.ended_runs.push((*id).clone());
                     }
                 }

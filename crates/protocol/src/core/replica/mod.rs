@@ -289,6 +289,14 @@ impl Replica {
                 Liveness::Left if self.catalog.owner(key).is_none_or(|it| it.generation() <= generation) => {
                     report_entries(key, self.catalog.keep_only_node(key), cx);
                 }
+                // An owner's writes are true whoever has stored them, and the saved table may be the only copy of its last ones.
+                Liveness::Down if self.catalog.owner(key).is_some_and(Owner::is_whole) => {
+                    report_entries(
+                        key,
+                        self.catalog.confirm(key).into_iter().flat_map(|outcome| outcome.changed),
+                        cx,
+                    );
+                }
                 Liveness::Left | Liveness::Down => {}
             }
         }

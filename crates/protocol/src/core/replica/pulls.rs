@@ -387,9 +387,8 @@ impl Replica {
                 session.useful = true;
             }
         }
-        if has_ended && members.restored().is_disputed(owner) && members.peers().live_at(peer) == Some(owner)
-        {
-            cx.out.signal(Signal::RestoredReturned(owner));
+        if has_ended && members.awaits_table(owner) && members.peers().live_at(peer) == Some(owner) {
+            cx.out.signal(Signal::OwnerAnswered(owner));
         }
         // A peer that had nothing new may be waiting for the same table, so the pull of a returned member is repeated.
         let is_fruitless = outcome.changed.is_empty() && members.awaits_table(owner);

@@ -14,7 +14,7 @@ pub use changes::{UnsavedChanges, UnsavedEntry};
 
 use super::replica::catalog::Owner;
 use crate::model::{Generation, Member, MemberStatus, NodeKey, OpenPorts, Silence, Version};
-use crate::wire::frame::{Epoch, Item};
+use crate::wire::frame::{Epoch, Item, Liveness, MemberUpdate, Restarting};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -61,7 +61,7 @@ pub(super) enum SavedStatus {
     Suspect,
     Restarting,
     /// It is back, but flaps.
-    Held,
+    Quarantined,
     Failed,
     Left,
 }
@@ -76,7 +76,7 @@ impl SavedMember {
     pub(super) fn new(member: &Member, epoch: Epoch, is_proven: bool) -> Self {
         let status = match member.status {
             _ if member.restarting => SavedStatus::Restarting,
-            _ if member.held => SavedStatus::Held,
+            _ if member.held => SavedStatus::Quarantined,
             MemberStatus::Alive => SavedStatus::Alive,
             MemberStatus::Suspect => SavedStatus::Suspect,
             MemberStatus::Failed => SavedStatus::Failed,
@@ -98,23 +98,29 @@ impl SavedMember {
         }
     }
 
-    pub(super) fn to_member(&self) -> Member {
-        let status = match self.status {
-            SavedStatus::Alive => MemberStatus::Alive,
-            SavedStatus::Suspect | SavedStatus::Restarting => MemberStatus::Suspect,
-            SavedStatus::Held | SavedStatus::Failed => MemberStatus::Failed,
-            SavedStatus::Left => MemberStatus::Left,
+    pub(super) const fn as_update(&self) -> MemberUpdate {
+        let state = match self.status {
+            SavedStatus::Alive => Liveness::Alive,
+            SavedStatus::Suspect | SavedStatus::Restarting | SavedStatus::Quarantined => Liveness::Suspect,
+            SavedStatus::Failed => Liveness::Down,
+            SavedStatus::Left => Liveness::Left,
         };
-        Member {
+        MemberUpdate {
+            key: self.key,
+            epoch: self.epoch,
             incarnation: self.incarnation,
-            rtt: self.rtt,
-            held: self.status == SavedStatus::Held,
-            flapping: self.is_flapping,
-            restarting: self.status == SavedStatus::Restarting,
-            silence: self.is_host_silent.map(|is_host| if is_host { Silence::Host } else { Silence::Agent }),
-            open_ports: self.open_ports.clone().map(Arc::new),
-            ..Member::new(self.key, self.generation, status, self.addr)
+            state,
+            addr: self.addr,
         }
+    }
+
+    pub(super) fn restart_notice(&self) -> Option<Restarting> {
+        let grace_ms = u32::try_from(self.fails_in_ms?).ok()?;
+        (self.status == SavedStatus::Restarting).then_some(Restarting {
+            key: self.key,
+            epoch: self.epoch,
+            grace_ms,
+        })
     }
 
     /// For how long it has been failed or left.
@@ -125,9 +131,9 @@ impl SavedMember {
         }
     }
 
-    /// Whether it is live or has open ports.
-    pub(super) fn serves(&self) -> bool {
-        !self.status.is_gone() || self.open_ports.as_ref().is_some_and(|ports| !ports.is_empty())
+    /// Whether another member has taken its address.
+    pub(super) fn is_replaced(&self) -> bool {
+        self.open_ports.as_ref().is_some_and(OpenPorts::is_empty)
     }
 }
 

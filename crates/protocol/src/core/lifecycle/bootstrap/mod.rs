@@ -17,7 +17,7 @@ pub(super) use sources::PeerSource;
 use crate::core::context::Cx;
 use crate::core::members::{MemberList, Peers};
 use crate::core::replica::Replica;
-use crate::core::saved::{RestoredCatalog, SavedMember};
+use crate::core::saved::RestoredCatalog;
 use crate::model::{CatalogState, Instant, NodeKey, RememberedMember};
 use crate::wire::readiness::CatalogReadiness;
 use sources::PeerSources;
@@ -154,11 +154,7 @@ impl CatalogBootstrap {
             })
         };
         let serving = members.peers().iter().filter(|(key, peer)| peer.state.is_live() || is_in_use(*key));
-        let restored = members
-            .restored()
-            .iter()
-            .filter(|member| member.serves())
-            .map(|member| (member.key, member.addr));
+        let restored = members.serving_restored().map(|member| (member.key, member.addr));
         let all = serving.map(|(key, peer)| (key, peer.addr)).chain(restored);
         all.map(|(key, addr)| RememberedMember { key: Some(key), addr }).collect()
     }
@@ -170,7 +166,7 @@ impl CatalogBootstrap {
             Some(_) => CatalogReadiness::Waiting,
             None if self.is_presumed(now) => CatalogReadiness::Presumed,
             // Its readers use members that it does not pass on, so the node must not forget them on its word.
-            None if members.restored().iter().any(SavedMember::serves) => CatalogReadiness::Presumed,
+            None if members.serving_restored().next().is_some() => CatalogReadiness::Presumed,
             None => CatalogReadiness::Complete,
         }
     }

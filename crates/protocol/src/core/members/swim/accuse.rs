@@ -66,6 +66,7 @@ impl Swim {
     ) {
         let accuser = self.id.key;
         self.confirm(Accusation { subject, epoch, incarnation, accuser, refused }, now);
+        self.suspicions.note_failed_probe(subject, now);
         self.charge_health(subject, cost, now);
     }
 }

@@ -80,7 +80,7 @@ mod tests;
 pub use adapter::stock::{StockFoca, StockId};
 pub(crate) use output::{Counters, SwimOutput};
 use peers::UpdateOrder;
-pub(crate) use peers::{Peer, Peers};
+pub(crate) use peers::{Peer, Peers, rank_for};
 
 use crate::core::config::Config;
 use crate::core::deadline::{AgentTimer, earliest};

@@ -29,6 +29,16 @@ pub(crate) struct Peer {
 }
 
 impl Peer {
+    pub(crate) const fn as_update(&self, key: NodeKey) -> MemberUpdate {
+        MemberUpdate {
+            key,
+            epoch: self.epoch,
+            incarnation: self.incarnation,
+            state: self.state,
+            addr: self.addr,
+        }
+    }
+
     pub(crate) fn earlier(&self) -> Duration {
         Duration::from_secs(self.earlier_s.into())
     }
@@ -37,6 +47,11 @@ impl Peer {
     pub(crate) fn in_state_for(&self, now: Instant) -> Duration {
         now.since(self.since) + self.earlier()
     }
+}
+
+/// Orders the members that could act for `subject`, by rendezvous hashing. Higher is better.
+pub(crate) const fn rank_for(subject: NodeKey, member: NodeKey) -> u64 {
+    super::probing::mixed(subject.0, member.0, 0)
 }
 
 /// Result of comparing an update with the table.
@@ -151,6 +166,18 @@ impl Peers {
         self.rtts.contains_key(&key) || self.answered_late.contains(&key)
     }
 
+    /// Roughly the share of the members that [have answered](Self::has_answered).
+    pub(crate) fn answered_share(&self) -> f64 {
+        ((self.rtts.len() + self.answered_late.len()) as f64 / self.live.len().max(1) as f64).min(1.0)
+    }
+
+    /// How many alive members have a better [rank](rank_for) for `subject` than `member` has.
+    pub(crate) fn alive_before(&self, subject: NodeKey, member: NodeKey) -> usize {
+        let rank = rank_for(subject, member);
+        let alive = self.iter().filter(|(key, peer)| peer.state == Liveness::Alive && *key != subject);
+        alive.filter(|(key, _)| rank_for(subject, *key) > rank).count()
+    }
+
     pub(crate) fn note_late_answer(&mut self, key: NodeKey) {
         if self.table.contains_key(&key) && !self.has_answered(key) {
             self.answered_late.insert(key);
@@ -244,12 +271,6 @@ impl Peers {
 
     /// The member's entry as an update, to be sent to others.
     pub(crate) fn as_update(&self, key: NodeKey) -> Option<MemberUpdate> {
-        self.table.get(&key).map(|p| MemberUpdate {
-            key,
-            epoch: p.epoch,
-            incarnation: p.incarnation,
-            state: p.state,
-            addr: p.addr,
-        })
+        self.table.get(&key).map(|peer| peer.as_update(key))
     }
 }

@@ -3,6 +3,8 @@
 //! Foca's `Down` is final. So a reported `Down` of a member that is live here only makes it a suspect, with
 //! the reporting member as an accuser. This agent then probes the member itself, and [`super::suspicion`]
 //! decides. A `Down` is ignored if the member has refuted the suspicion behind it, as in memberlist.
+//!
+//! A verdict that only a repair brings is settled, so no further accuser will come. One failed probe is then enough.
 
 use super::Swim;
 use crate::model::{Instant, NodeKey};
@@ -36,6 +38,21 @@ impl Swim {
             by.filter(|_| self.config.verifies_reported_failures()).and_then(|by| self.peers.get(by));
         if let (Some(teller), Some(known)) = (teller, self.peers.as_update(key)) {
             self.output.push_back(super::SwimOutput::Tell(teller.addr, known));
+        }
+    }
+
+    /// The `Down` that was just handled is `seconds` old.
+    pub(crate) fn handle_missed_verdict(&mut self, u: &MemberUpdate, seconds: u32, now: Instant) {
+        if self.is_second_hand_down(u)
+            && self.peers.get(u.key).is_some_and(|peer| peer.incarnation <= u.incarnation)
+            && let Some(suspicion) = self.suspicions.get_mut(u.key)
+            && suspicion.missed_verdict_s.replace(seconds).is_none()
+        {
+            if suspicion.is_accused_by(self.id.key) {
+                return self.suspicions.note_failed_probe(u.key, now);
+            }
+            self.probing.forget_answer(u.key);
+            self.begin_extra_probe(u.key, false, now);
         }
     }
 

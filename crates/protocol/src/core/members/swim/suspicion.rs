@@ -67,6 +67,8 @@ pub(super) struct Suspicion {
     up_since: Option<Instant>,
     /// The suspect has published a longer `suspicion_min` than this agent's.
     asks_for_time: bool,
+    /// The age in seconds of a verdict that this agent has missed.
+    pub(super) missed_verdict_s: Option<u32>,
 }
 
 impl Suspicion {
@@ -169,6 +171,7 @@ impl Suspicions {
             cost: 0,
             up_since: None,
             asks_for_time: false,
+            missed_verdict_s: None,
         };
         self.table.insert(key, suspicion);
     }
@@ -215,6 +218,17 @@ impl Suspicions {
                 let due = (s.since + s.wait()).max(now);
                 self.set_due(key, due);
             }
+        }
+    }
+
+    /// A probe of the suspect has failed. That is enough to accept a verdict that this agent has missed, once the suspect has had
+    /// a moment to refute. The verdict may come from the other side of a healed partition.
+    pub(super) fn note_failed_probe(&mut self, key: NodeKey, now: Instant) {
+        if let Some(s) = self.table.get_mut(&key).filter(|s| s.missed_verdict_s.is_some()) {
+            s.up_since = s.up_since.or(Some(now));
+            s.patience.confirmations = 0;
+            let due = (s.since + s.patience.min / 2).max(now);
+            self.set_due(key, due);
         }
     }
 
@@ -306,9 +320,9 @@ impl Swim {
         self.suspicions.get(key).is_some_and(Suspicion::is_crowd)
     }
 
-    /// How many members accuse a suspect themselves.
-    pub(crate) fn accusers_of(&self, key: NodeKey) -> usize {
-        self.suspicions.get(key).map_or(0, |suspicion| suspicion.accusers.len())
+    /// The members that accuse a suspect themselves.
+    pub(crate) fn accusers_of(&self, key: NodeKey) -> &[NodeKey] {
+        self.suspicions.get(key).map_or(&[], |suspicion| &suspicion.accusers)
     }
 
     /// Adds an accuser to an existing suspicion, and spreads the accusation if it is new.
@@ -364,9 +378,13 @@ impl Swim {
     fn fail(&mut self, key: NodeKey, now: Instant) {
         let notifies =
             self.suspicions.get(key).is_some_and(|s| s.accusers.is_empty() || s.is_accused_by(self.id.key));
+        let missed_s = self.suspicions.get(key).and_then(|s| s.missed_verdict_s);
         self.end_suspicion(key);
         let Some(u) = self.peers.as_update(key).filter(|u| u.state.is_live()) else { return };
         self.apply(&MemberUpdate { state: Liveness::Down, ..u }, true, now);
+        if let Some(seconds) = missed_s {
+            self.backdate(key, seconds, now);
+        }
         // A notice from every member would bury an agent that is merely slow.
         if notifies {
             self.notice(u.key, u.addr, u.epoch, now);

@@ -155,18 +155,16 @@ impl Owner {
         !self.withheld.is_empty()
     }
 
-    /// Whether readers see what the owner had written when it began this epoch and incarnation, and up to this version.
+    /// Whether readers see what the owner had written when it began this epoch and incarnation.
     /// A table that is too large never gets there, so nobody waits for it.
-    pub(crate) fn is_as_new_as(&self, wanted: ReturnMark, version: (Generation, Version)) -> bool {
+    pub(crate) fn is_as_new_as(&self, wanted: ReturnMark) -> bool {
         let mark =
             self.entry(&return_mark::key()).and_then(|(.., entry)| return_mark::decode(entry.raw_body()?));
         let reached = mark.max(Some((Epoch::first_of(self.generation), 0)));
-        let is_settled =
-            self.withheld.has_settled() && (self.generation, self.withheld.settled_to()) >= version;
         // The write that replaced such an instance first may be older than the mark.
         let shows_replaced =
             || self.withheld.replaced().any(|(.., entry)| entry.kind() == record::SERVICE_KIND);
-        (is_settled && !self.is_unconfirmed && !shows_replaced() && reached >= Some(wanted))
+        (self.withheld.has_settled() && !self.is_unconfirmed && !shows_replaced() && reached >= Some(wanted))
             || self.refused == Some(MergeRefusal::Full)
     }
 

@@ -57,7 +57,6 @@ use ring::ProbeRing;
 use shoal_probes::ShoalProbes;
 use std::collections::BTreeSet;
 use std::time::Duration;
-#[cfg(test)]
 pub(super) use witnesses::mixed;
 
 /// The probes of this agent that are running, and what it owes to the probes of others.
@@ -101,6 +100,11 @@ impl Probing {
         self.foca = None;
         self.ring.stop();
         self.expected = ExpectedPing::default();
+    }
+
+    /// Makes room for a new probe of a member that answered the last one, perhaps before a long stall.
+    pub(super) fn forget_answer(&mut self, key: NodeKey) {
+        self.shoal.remove_answered(key);
     }
 
     /// Adds the counters of probing to `others`.

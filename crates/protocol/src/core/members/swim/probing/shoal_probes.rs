@@ -91,6 +91,10 @@ impl ShoalProbes {
         self.table.get_mut(&key).map(|running| &mut running.probe)
     }
 
+    pub(super) fn remove_answered(&mut self, key: NodeKey) {
+        self.table.retain(|target, running| *target != key || !running.probe.answered);
+    }
+
     /// Finds the probe that `answer` is the first one to. A forwarded answer does not count for an extra
     /// probe, which has no helpers.
     fn accept(&mut self, answer: &ProbeAck) -> Option<&ShoalProbe> {

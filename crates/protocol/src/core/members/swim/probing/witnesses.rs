@@ -33,12 +33,6 @@ impl Swim {
         };
         self.peers.live().iter().filter(before).take(self.config.witnesses).count() < self.config.witnesses
     }
-
-    /// This agent's place among `members` by rendezvous hash of `subject`.
-    pub(crate) fn rank(&self, subject: NodeKey, members: &[NodeKey]) -> usize {
-        let hash = |key: NodeKey| mixed(subject.0, key.0, 0);
-        members.iter().filter(|key| hash(**key) > hash(self.id.key)).count()
-    }
 }
 
 #[cfg(test)]

@@ -24,14 +24,21 @@ impl Owner {
         [EntryKey::Node].into_iter().chain(others).collect()
     }
 
-    pub(crate) fn saved_head(&self, owner: NodeKey) -> SavedHead {
-        let newest = self.newest().max(self.withheld.awaited_pages().unwrap_or_default());
-        let is_whole = newest == self.complete_to
+    fn newest_awaited(&self) -> Version {
+        self.newest().max(self.withheld.awaited_pages().unwrap_or_default())
+    }
+
+    /// Whether readers see exactly what the owner had at one version.
+    pub(crate) fn is_whole(&self) -> bool {
+        self.newest_awaited() == self.complete_to
             && self.withheld.has_settled()
             && !self.withholds()
             && self.refused.is_none()
-            && !self.is_trimmed;
-        let digest = is_whole.then_some(self.digest);
+            && !self.is_trimmed
+    }
+
+    pub(crate) fn saved_head(&self, owner: NodeKey) -> SavedHead {
+        let (newest, digest) = (self.newest_awaited(), self.is_whole().then_some(self.digest));
         SavedHead { owner, generation: self.generation, newest, digest, lists_all: false }
     }
 

@@ -1,0 +1,111 @@
+//! Decides whether lookups may return a member's instances.
+//!
+//! **1. An instance is usable while its owner has not withdrawn it and somebody vouches for it now.** The owner's agent vouches
+//! until it is marked as failed, or until its restart grace ends. While that agent is unresponsive, about three
+//! [deputies](deputy) connect to the instance's port every 10 s and publish their current result. A vouch counts while its
+//! author runs, and lingers briefly so that another deputy can take over. A member from the saved catalog is a suspect that is
+//! not gossiped, so each reader is its deputy.
+//!
+//! **2. Evidence names its subject and its age.** A [port report](reports) is about one epoch of a member. A check result
+//! belongs to one node, boot, address, port and target ([`crate::core::local`]). Restarting, saving and relaying make nothing
+//! younger: a verdict keeps its age, and an agent that missed one needs a single failed probe. A member [returns] only by its own
+//! word, and together with what it wrote meanwhile.
+//!
+//! **3. A port check only continues an unbroken [run].** A run begins with the owner's last answer. A failed connection is
+//! retried once and then *breaks* the deputy's run. That deputy may be cut off, so deputies whose own run stands connect again at
+//! once, and one success keeps the port open. Nobody else tries a broken port, because another machine may have taken the
+//! address. An agent that has just been away may have missed a break, so its run yields to any.
+//!
+//! **4. Doubt never takes away more than half.** Silence and flapping of a host only rank its instances. The owner of a
+//! flapping check delays its recovery only while half of the role's weight passes ([`crate::core::damping`]).
+//!
+//! [`MemberEvidence::availability`] combines the evidence about a member. Each piece sets a ceiling and the lowest one wins, so
+//! their order does not matter, and worse evidence cannot improve the result. The view applies last resorts, `withdraw_max` and
+//! `on_agent_failure` afterwards.
+
+mod deputy;
+mod port_checks;
+mod reports;
+mod returns;
+mod run;
+#[cfg(test)]
+mod tests;
+
+pub(super) use deputy::{CheckedMember, OwnerState};
+pub(super) use port_checks::{HostSign, PortChecks};
+pub(super) use returns::{ReturnFacts, ReturnStep, Returns};
+pub use run::PortCheck;
+pub(super) use run::RunPurpose;
+
+use crate::model::Silence;
+use crate::wire::frame::Liveness;
+
+/// What lookups may do with a member's instances, from worst to best.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Availability {
+    Left,
+    /// Another member has its address, so an open port says nothing about it.
+    Replaced,
+    /// Only the instances that deputies vouch for are usable.
+    Failed,
+    /// The same, and the others are last resorts: its agent is back, but keeps failing.
+    Quarantined,
+    /// Its instances rank behind all others.
+    HostSilent,
+    /// Only its instances without a port rank behind.
+    AgentSilent,
+    Restarting,
+    Responsive,
+}
+
+impl Availability {
+    /// Whether the member's own agent vouches for its instances.
+    pub(super) fn is_live(self) -> bool {
+        self >= Self::HostSilent
+    }
+
+    /// Whether the member's agent may be running, and so keeps its port reports current.
+    fn may_run(self) -> bool {
+        self >= Self::Quarantined && self != Self::Restarting
+    }
+}
+
+/// What has become of an announced restart.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RestartGrace {
+    /// Deputies report that the host was switched off instead.
+    HostOff,
+    None,
+    Running,
+}
+
+/// Everything that decides about a member.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct MemberEvidence {
+    pub(super) liveness: Liveness,
+    pub(super) grace: RestartGrace,
+    pub(super) silence: Option<Silence>,
+    pub(super) is_replaced: bool,
+    pub(super) is_quarantined: bool,
+    /// What readers saw of the member, until its return is complete.
+    pub(super) before_return: Option<Availability>,
+}
+
+impl MemberEvidence {
+    pub(super) fn availability(self) -> Availability {
+        let of_owner = match (self.liveness, self.grace, self.silence) {
+            (Liveness::Left, ..) => Availability::Left,
+            (_, RestartGrace::HostOff, _) | (Liveness::Down, RestartGrace::None, _) => Availability::Failed,
+            (_, RestartGrace::Running, _) => Availability::Restarting,
+            (.., Some(Silence::Host)) => Availability::HostSilent,
+            (.., Some(Silence::Agent)) => Availability::AgentSilent,
+            (.., None) => Availability::Responsive,
+        };
+        let ceilings = [
+            self.is_replaced.then_some(Availability::Replaced),
+            self.is_quarantined.then_some(Availability::Quarantined),
+            self.before_return,
+        ];
+        ceilings.into_iter().flatten().fold(of_owner, Ord::min)
+    }
+}

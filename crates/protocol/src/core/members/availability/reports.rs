@@ -1,0 +1,123 @@
+//! What other members currently report about the ports of one member.
+//!
+//! A report's round orders it without clocks. A deputy whose run breaks writes a round above all that it has seen, which voids
+//! the earlier vouches. A deputy that connects after seeing that round writes it too, and within a round a vouch wins. So a stale
+//! vouch from behind a partition revives nothing. Readers of all releases apply this rule.
+
+use super::Availability;
+use crate::model::{Generation, Incarnation, NodeKey, Port, Version};
+use crate::wire::frame::Epoch;
+use crate::wire::port_report::PortReport;
+use std::collections::BTreeMap;
+
+/// The round of reports that only say whether a restarting member's host is off.
+pub(super) const RESTART_ROUND: u16 = 0;
+/// The round of a deputy that has never reached a port. It may be behind a firewall, so it must void no vouch.
+pub(super) const UNREACHED_ROUND: u16 = 1;
+const FIRST_VOUCH_ROUND: u16 = 2;
+
+#[derive(Debug)]
+pub(super) struct AuthoredReport {
+    pub(super) report: PortReport,
+    /// How much of the member's table the author had.
+    pub(super) table: Option<(Generation, Version)>,
+    pub(super) author: Availability,
+}
+
+/// Each report is also an entry of the catalog, whose limits therefore bound this table.
+#[derive(Debug, Default)]
+pub(super) struct PortReports {
+    pub(super) by_author: BTreeMap<NodeKey, AuthoredReport>,
+    /// The member's last answer. Reports about an earlier one are void.
+    about: Option<(Epoch, Incarnation)>,
+    /// The round of each break that no vouch has answered. A deletion is no evidence, so a break outlives its report.
+    breaks: BTreeMap<Port, u16>,
+    is_host_off: bool,
+}
+
+impl PortReports {
+    fn current(&self) -> impl Iterator<Item = (NodeKey, &AuthoredReport)> {
+        let is_current = |report: &PortReport| {
+            self.about.is_some_and(|(epoch, incarnation)| {
+                report.epoch == epoch && report.incarnation >= incarnation
+            })
+        };
+        let all = self.by_author.iter().map(|(author, authored)| (*author, authored));
+        all.filter(move |(_, authored)| is_current(&authored.report))
+    }
+
+    /// Call this after a change of the reports or the member, with `None` if the member answers.
+    pub(super) fn update(&mut self, about: Option<(Epoch, Incarnation)>) {
+        if about.is_none() || about > self.about {
+            (self.breaks, self.is_host_off) = Default::default();
+        }
+        self.about = about;
+        let mut breaks = std::mem::take(&mut self.breaks);
+        let mut is_host_off = self.is_host_off;
+        for (_, AuthoredReport { report, .. }) in self.current() {
+            is_host_off |= says_off(report);
+            for port in &report.closed {
+                let round = breaks.entry(*port).or_default();
+                *round = report.round.max(*round);
+            }
+        }
+        for (_, AuthoredReport { report, .. }) in self.current() {
+            breaks.retain(|port, round| *round > report.round || !lists(&report.open, *port));
+        }
+        self.breaks = breaks;
+        self.is_host_off = is_host_off && !self.says_host_runs();
+    }
+
+    /// Adds breaks that an earlier run of this agent knew of.
+    pub(super) fn restore(&mut self, about: (Epoch, Incarnation), broken: impl Iterator<Item = Port>) {
+        self.about = Some(about);
+        self.breaks.extend(broken.map(|port| (port, FIRST_VOUCH_ROUND)));
+    }
+
+    /// The round in which the port's run was broken.
+    pub(super) fn break_of(&self, port: Port) -> Option<u16> {
+        self.breaks.get(&port).copied()
+    }
+
+    /// Whether an agent that joins now would learn of the port's break.
+    pub(super) fn is_break_published(&self, port: Port) -> bool {
+        self.breaks.contains_key(&port) && self.current().any(|(_, by)| lists(&by.report.closed, port))
+    }
+
+    /// The round for a connection that begins now.
+    pub(super) fn round(&self) -> u16 {
+        let rounds = self.current().map(|(_, authored)| authored.report.round);
+        rounds.chain(self.breaks.values().copied()).fold(FIRST_VOUCH_ROUND, Ord::max)
+    }
+
+    /// The reports that have the port as open, unless it is broken.
+    pub(super) fn vouches(&self, port: Port) -> impl Iterator<Item = (NodeKey, &AuthoredReport)> {
+        let stands = !self.breaks.contains_key(&port);
+        self.current().filter(move |(_, authored)| stands && lists(&authored.report.open, port))
+    }
+
+    /// The ports that any report has as open, with repetitions.
+    pub(super) fn open_ports(&self) -> impl Iterator<Item = Port> {
+        self.current().flat_map(|(_, authored)| authored.report.open.iter().copied())
+    }
+
+    pub(super) const fn is_host_off(&self) -> bool {
+        self.is_host_off
+    }
+
+    pub(super) fn says_host_runs(&self) -> bool {
+        self.current().any(|(_, by)| by.author.may_run() && says_on(&by.report))
+    }
+}
+
+pub(super) fn lists(ports: &[Port], port: Port) -> bool {
+    ports.binary_search(&port).is_ok()
+}
+
+pub(super) const fn says_off(report: &PortReport) -> bool {
+    report.round == RESTART_ROUND && !report.closed.is_empty()
+}
+
+pub(super) const fn says_on(report: &PortReport) -> bool {
+    report.closed.is_empty() || !report.open.is_empty()
+}

@@ -1,0 +1,170 @@
+use super::reports::{AuthoredReport, PortReports};
+use super::run::{CheckQueue, PortRun};
+use super::*;
+use crate::core::testing::alive;
+use crate::model::{Instant, NodeKey, Port};
+use crate::wire::frame::Epoch;
+use crate::wire::port_report::PortReport;
+use Availability::*;
+use rand::rngs::SmallRng;
+use rand::seq::SliceRandom as _;
+use rand::{RngExt as _, SeedableRng as _};
+use std::time::Duration;
+
+/// How many values each piece of evidence has.
+const VALUES: [usize; 6] = [4, 3, 3, 2, 2, 6];
+
+/// A higher level is worse evidence.
+fn evidence(levels: [usize; 6]) -> MemberEvidence {
+    MemberEvidence {
+        liveness: [Liveness::Alive, Liveness::Suspect, Liveness::Down, Liveness::Left][levels[0]],
+        grace: [RestartGrace::Running, RestartGrace::None, RestartGrace::HostOff][levels[1]],
+        silence: [None, Some(Silence::Agent), Some(Silence::Host)][levels[2]],
+        is_replaced: levels[3] > 0,
+        is_quarantined: levels[4] > 0,
+        before_return: [None, Some(AgentSilent), Some(HostSilent), Some(Failed), Some(Replaced), Some(Left)]
+            [levels[5]],
+    }
+}
+
+fn all_levels() -> impl Iterator<Item = [usize; 6]> {
+    (0..VALUES.iter().product()).map(|mut number: usize| {
+        VALUES.map(|count| {
+            let level = number % count;
+            number /= count;
+            level
+        })
+    })
+}
+
+#[test]
+fn worse_evidence_never_gives_a_better_result() {
+    // Callers use a restarting member like a responsive one.
+    let for_callers = |levels| evidence(levels).availability().min(Restarting);
+    for better in all_levels() {
+        for worse in all_levels().filter(|worse| worse.iter().zip(better).all(|(w, b)| *w >= b)) {
+            assert!(
+                for_callers(worse) <= for_callers(better),
+                "{:?} {:?}",
+                evidence(worse),
+                evidence(better)
+            );
+        }
+    }
+}
+
+#[test]
+fn member_is_live_exactly_while_its_owner_vouches_and_silence_only_ranks() {
+    for evidence in all_levels().map(evidence) {
+        let owner_vouches = match evidence.grace {
+            RestartGrace::Running => evidence.liveness != Liveness::Left,
+            RestartGrace::None => evidence.liveness.is_live(),
+            RestartGrace::HostOff => false,
+        };
+        let is_back =
+            !evidence.is_quarantined && !matches!(evidence.before_return, Some(Failed | Replaced | Left));
+        assert_eq!(
+            evidence.availability().is_live(),
+            owner_vouches && is_back && !evidence.is_replaced,
+            "{evidence:?}"
+        );
+    }
+}
+
+fn report(round: u16, open: &[Port], closed: &[Port]) -> PortReport {
+    PortReport { epoch: Epoch(7), incarnation: 3, round, open: open.to_vec(), closed: closed.to_vec() }
+}
+
+fn receive(reports: &mut PortReports, by: u64, report: Option<PortReport>) {
+    reports.by_author.remove(&NodeKey(by));
+    reports.by_author.extend(
+        report.map(|report| (NodeKey(by), AuthoredReport { report, table: None, author: Responsive })),
+    );
+    reports.update(Some((Epoch(7), 3)));
+}
+
+#[test]
+fn latest_round_decides_in_whatever_order_reports_arrive() {
+    let mut rng = SmallRng::seed_from_u64(1);
+    for _ in 0..2_000 {
+        let mut all = Vec::new();
+        for by in 0..rng.random_range(1..6) {
+            let (open, closed): (Vec<Port>, Vec<Port>) =
+                (80..rng.random_range(81..84)).partition(|_| rng.random());
+            let (epoch, incarnation) = (Epoch(rng.random_range(7..9)), rng.random_range(2..6));
+            all.push((
+                by,
+                PortReport { epoch, incarnation, ..report(rng.random_range(1..5), &open, &closed) },
+            ));
+        }
+        let is_open = |port| {
+            let current = all
+                .iter()
+                .map(|(_, report)| report)
+                .filter(|report| report.epoch == Epoch(7) && report.incarnation >= 3);
+            let naming =
+                current.filter(|report| report.open.contains(&port) || report.closed.contains(&port));
+            naming
+                .map(|report| (report.round, report.open.contains(&port)))
+                .max()
+                .is_some_and(|(_, is_open)| is_open)
+        };
+        let expected = [80, 81, 82].map(is_open);
+        for _ in 0..6 {
+            all.shuffle(&mut rng);
+            let mut reports = PortReports::default();
+            for (by, report) in &all {
+                receive(&mut reports, *by, Some(report.clone()));
+            }
+            assert_eq!([80, 81, 82].map(|port| reports.vouches(port).count() > 0), expected, "{all:?}");
+        }
+    }
+}
+
+#[test]
+fn break_outlives_its_report_until_the_owner_answers() {
+    let mut reports = PortReports::default();
+    receive(&mut reports, 1, Some(report(1, &[80], &[])));
+    receive(&mut reports, 2, Some(report(2, &[], &[80])));
+    receive(&mut reports, 2, None);
+    assert_eq!((reports.vouches(80).count(), reports.break_of(80)), (0, Some(2)));
+
+    reports.update(Some((Epoch(7), 4)));
+    assert_eq!((reports.vouches(80).count(), reports.break_of(80)), (0, None));
+}
+
+#[test]
+fn only_a_standing_run_answers_a_break_and_only_with_a_new_connection() {
+    let now = Instant::START;
+    for (had_reached, was_away) in [(true, false), (true, true), (false, false)] {
+        let (mut reports, mut queue) = (PortReports::default(), CheckQueue::default());
+        let mut run =
+            PortRun::new(RunPurpose::Vouch, alive(2), now + Duration::from_secs(was_away.into()), now);
+        run.begin_check(&[80], &reports, &mut queue, now);
+        assert_eq!(
+            run.handle_open(Some(1), if had_reached { &[22, 80] } else { &[22] }, &reports, now),
+            had_reached
+        );
+
+        receive(&mut reports, 3, Some(report(3, &[], &[80])));
+        run.follow_breaks(&reports, now);
+        run.begin_check(&[80], &reports, &mut queue, now);
+        assert!(!run.handle_open(Some(1), &[80], &reports, now), "this connection is older than the break");
+        run.handle_open(Some(2), &[80], &reports, now);
+
+        let vouches = run.report.is_some_and(|report| report.round == 3 && report.open == [80]);
+        assert_eq!(vouches, had_reached && !was_away);
+    }
+}
+
+#[test]
+fn checks_of_many_members_are_spaced() {
+    let (now, mut queue) = (Instant::START, CheckQueue::default());
+    let begin = |_| {
+        let mut run = PortRun::new(RunPurpose::Vouch, alive(2), now, now);
+        run.begin_check(&[80], &PortReports::default(), &mut queue, now);
+        run.due.since(now).as_millis()
+    };
+    let waits: Vec<u128> = (0..1_000).map(begin).collect();
+    assert_eq!([waits[63], waits[64], waits[63 + 250]], [0, 40, 10_000]);
+}

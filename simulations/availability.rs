@@ -1,0 +1,163 @@
+//! What callers get while a host's agent is down. With `--nocapture` the timed tests print their measurements.
+
+use crate::silence::time_until;
+use crate::{add, each_seed, ms, secs};
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom as _, SliceRandom as _};
+use rand::{RngExt as _, SeedableRng as _};
+use shoal::core::Config;
+use shoal::model::MemberStatus;
+use shoal::sim::scenario::cluster;
+use shoal::sim::{Conditions, HostId, World};
+use std::time::Duration;
+
+/// A cluster of random size, whose members have all probed each other.
+struct Site {
+    world: World,
+    owner: HostId,
+    readers: Vec<HostId>,
+    rng: SmallRng,
+}
+
+impl Site {
+    fn new(name: &str, seed: u64) -> Self {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let conditions = Conditions { unreachable_reports: rng.random(), ..Conditions::default() };
+        let mut world = World::new(&format!("availability::{name}"), seed, conditions);
+        let count = *[5, 8, 25].choose(&mut rng).unwrap();
+        let mut readers = add(&mut world, cluster(count, &Config::default()), 1);
+        world.settle(&readers);
+        world.run_for(secs(4 * count as u64) + ms(rng.random_range(0..3_000)));
+        readers[1..].shuffle(&mut rng);
+        Self { world, owner: readers.pop().unwrap(), readers, rng }
+    }
+
+    fn time(&mut self, seconds: std::ops::Range<u64>) -> Duration {
+        ms(self.rng.random_range(seconds.start * 1_000..seconds.end * 1_000))
+    }
+
+    /// The readers for which the owner's instance is usable.
+    fn returning(&self) -> Vec<HostId> {
+        let owner = self.world.name_of(self.owner).key();
+        let returns = |reader: &HostId| {
+            let member = self.world.agent(*reader).unwrap().member(owner).unwrap();
+            member.status.is_live() || member.open_ports.is_some()
+        };
+        self.readers.iter().copied().filter(returns).collect()
+    }
+
+    /// Runs for a random time, during which all readers must return the owner's instance, or none.
+    #[track_caller]
+    fn assert_stays(&mut self, is_returned: bool, seconds: std::ops::Range<u64>) {
+        let end = self.world.now() + self.time(seconds);
+        while self.world.now() < end {
+            self.world.run_for(ms(20));
+            let found = self.returning();
+            let expected = if is_returned { self.readers.len() } else { 0 };
+            assert_eq!(
+                found.len(),
+                expected,
+                "{found:?} at {:?}\nreplay: {}",
+                self.world.now(),
+                self.world.replay()
+            );
+        }
+    }
+
+    /// Takes one reader away for a while. The others must not change their minds, and afterwards it must agree.
+    #[track_caller]
+    fn disturb_a_reader(&mut self, is_returned: bool) {
+        let away = self.readers.swap_remove(self.rng.random_range(1..self.readers.len()));
+        match self.rng.random_range(0..4) {
+            0 => self.world.crash(away),
+            1 => self.world.end_for_restart(away),
+            2 => self.world.pause(away),
+            _ => drop(self.world.partition(&[&[away]])),
+        }
+        self.assert_stays(is_returned, 1..25);
+        self.world.heal();
+        self.world.resume(away);
+        if self.world.agent(away).is_none() {
+            self.world.start(away);
+        }
+        self.assert_stays(is_returned, 15..16);
+        self.readers.push(away);
+    }
+
+    fn time_to_withdraw(&mut self) -> Duration {
+        let began = self.world.now();
+        while !self.returning().is_empty() {
+            assert!(self.world.now().since(began) < secs(15), "replay: {}", self.world.replay());
+            self.world.run_for(ms(20));
+        }
+        self.world.now().since(began)
+    }
+}
+
+#[test]
+fn instance_of_a_crashed_agent_stays_until_its_host_dies_whatever_happens_to_deputies() {
+    each_seed(10, |seed| {
+        let mut site = Site::new("instance_of_a_crashed_agent", seed);
+        site.world.crash(site.owner);
+        site.assert_stays(true, 3..20);
+        for _ in 0..3 {
+            site.disturb_a_reader(true);
+        }
+
+        site.world.power_off(site.owner);
+
+        println!("withdrawn after {:?}", site.time_to_withdraw());
+    });
+}
+
+#[test]
+fn port_that_opens_after_a_break_is_never_returned() {
+    each_seed(10, |seed| {
+        let mut site = Site::new("port_that_opens_after_a_break", seed);
+        site.world.crash(site.owner);
+        if site.rng.random() {
+            let wait = site.time(0..20);
+            site.world.run_for(wait);
+        }
+        site.world.end_programs(site.owner, None);
+        site.time_to_withdraw();
+        site.world.run_for(secs(4));
+
+        site.world.start_programs(site.owner, None);
+
+        for _ in 0..3 {
+            site.disturb_a_reader(false);
+        }
+        site.assert_stays(false, 10..11);
+    });
+}
+
+#[test]
+fn restart_that_never_ends_leaves_no_gap() {
+    each_seed(5, |seed| {
+        let mut site = Site::new("restart_that_never_ends", seed);
+        site.world.end_for_restart(site.owner);
+        site.assert_stays(true, 35..36);
+    });
+}
+
+#[test]
+fn host_that_was_away_soon_agrees_about_a_dead_one() {
+    each_seed(10, |seed| {
+        let mut site = Site::new("host_that_was_away", seed);
+        let (away, dead, wait) = (site.readers[1], site.owner, site.time(10..30));
+        let world = &mut site.world;
+        world.partition(&[&[away]]);
+        world.pause(away);
+        world.run_for(secs(6));
+        world.power_off(dead);
+        world.run_for(wait);
+
+        world.heal();
+        world.resume(away);
+        let took = time_until(world, |world| world.status(away, dead) == Some(MemberStatus::Failed));
+
+        println!("agrees after {took:?}");
+        assert!(took <= secs(3), "{took:?}\nreplay: {}", world.replay());
+    });
+}
