@@ -160,6 +160,8 @@ pub(crate) struct SimNode {
     pub(crate) stage: ProcessStage,
     /// The host lost its power while its agent did not respond anyway, so only port checks can notice that.
     pub(crate) is_off_unnoticed: bool,
+    /// The end of the last restart grace that its agent has announced.
+    pub(crate) grace_until: Instant,
     /// The next agent was to start before the last one had ended. It starts right after that.
     pub(crate) start_next: bool,
     /// Milliseconds by which this host's wall clock is ahead of true time.

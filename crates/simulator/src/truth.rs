@@ -15,6 +15,8 @@ use std::time::Duration;
 /// This is what `withdraw_max` promises.
 const LAST_RESORT: Duration = Duration::from_secs(5 * 60);
 
+/// How long deputies have to notice a closed port.
+const UNATTENDED_MAX: Duration = Duration::from_secs(15);
 /// How soon agents return an instance that begins to serve, and one whose host was gone. That host may count as flapping.
 const KNOWN_AFTER: Duration = Duration::from_secs(2);
 const BACK_AFTER: Duration = Duration::from_secs(10);
@@ -40,7 +42,8 @@ pub enum GoneReason {
     Replaced,
     /// Its host is silent.
     Silent,
-    /// Its program has ended, and no check has noticed that. Its agent may be down.
+    /// Its program has ended, and no check has noticed that. That can take a restart grace and a TTL, but only [`UNATTENDED_MAX`]
+    /// once its agent no longer vouches for it.
     Unnoticed,
 }
 
@@ -51,7 +54,7 @@ impl GoneReason {
             Self::Withdrawn => 1,
             Self::Replaced => 5,
             Self::Silent => 8,
-            Self::Unnoticed => 70,
+            Self::Unnoticed => 45,
         })
     }
 }
@@ -160,6 +163,8 @@ pub struct TrueInstances {
     facts: BTreeMap<ServedAddress, BTreeMap<HostId, Fact>>,
     /// How often the instances of each service have changed.
     revisions: BTreeMap<String, u64>,
+    /// The hosts whose agent is down, and from when on no restart grace covers that.
+    pub unattended: BTreeMap<HostId, Instant>,
 }
 
 impl TrueInstances {
@@ -254,10 +259,14 @@ impl TrueInstances {
         now: Instant,
     ) -> Result<(), String> {
         let Some(hosts) = self.facts.get(place) else { return Err("which never existed".to_owned()) };
+        let deadline = |host, fact: &Fact| match self.unattended.get(&host) {
+            Some(from) => fact.tolerated_until.min(fact.since.max(*from) + UNATTENDED_MAX),
+            None => fact.tolerated_until,
+        };
         let tolerated = |(host, fact): (&HostId, &Fact)| match fact.standing {
             TrueStanding::Serves { .. } => true,
             TrueStanding::Gone(_)
-                if fact.tolerated_until > Instant::START && fact.tolerated_until + delay(*host) >= now =>
+                if fact.tolerated_until > Instant::START && deadline(*host, fact) + delay(*host) >= now =>
             {
                 true
             }
@@ -269,8 +278,8 @@ impl TrueInstances {
         if hosts.iter().any(tolerated) {
             return Ok(());
         }
-        let (_, last) = hosts.iter().max_by_key(|(_, fact)| fact.since).expect("a place has a host");
-        let (since, until) = (last.since.since_start(), last.tolerated_until.since_start());
+        let (host, last) = hosts.iter().max_by_key(|(_, fact)| fact.since).expect("a place has a host");
+        let (since, until) = (last.since.since_start(), deadline(*host, last).since_start());
         Err(if last.tolerated_until == Instant::START {
             format!("which {} and has never served", last.standing)
         } else {

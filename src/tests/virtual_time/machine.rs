@@ -53,6 +53,8 @@ pub(super) struct VirtualMachine {
     pub(super) proxy_config: Option<String>,
     /// Datagrams from or to this host that got lost, or went to a frozen agent.
     pub(super) lost: u64,
+    /// Port checks of this host that the network has lost or delayed since its agent last ran.
+    pub(super) failed_connections: u32,
 }
 
 /// Replaces this thread's hosts.
@@ -97,6 +99,7 @@ impl VirtualSite {
             failed_reloads: 0,
             proxy_config: None,
             lost: 0,
+            failed_connections: 0,
         };
         Self {
             machines: (0..hosts as u64).map(machine).collect(),

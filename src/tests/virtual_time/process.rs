@@ -9,6 +9,7 @@ use crate::api::access::Caller;
 use crate::core::Agent;
 use crate::edge::disk::HostDisk;
 use crate::sim::HostId;
+use crate::sim::parts::RecentFaults;
 use rand::RngExt as _;
 use rand::distr::{Distribution, StandardUniform};
 use std::cell::Cell;
@@ -225,6 +226,9 @@ impl SimulatedProcess {
             let within = Duration::from_secs(60);
             let takes = site(|site| {
                 site.network.connect(self.host, target, within, &mut site.machines[self.host.index()].rng)
+            });
+            machine(target, |machine| {
+                machine.failed_connections += u32::from(RecentFaults::is_failed_connection(takes))
             });
             sleep(takes.unwrap_or(within)).await;
             while !machine(target, |machine| machine.has_power) {

@@ -14,11 +14,7 @@ const CI_DAYS: u64 = 20;
 type KnownFailure = (u64, DayRule, &'static str);
 
 /// Days that fail because of a bug in the agent. Remove a row together with its bug.
-const KNOWN_FAILURES: &[KnownFailure] = &[
-    (21, DayRule::RefusedPort, "a port that closes during an agent's crash loop keeps getting traffic"),
-    (53, DayRule::GoneInstance, "after partitions, a dead agent's closed port gets traffic for over 70 s"),
-    (79, DayRule::RefusedPort, "restarts keep renewing a dead holder, so its closed port gets traffic"),
-];
+const KNOWN_FAILURES: &[KnownFailure] = &[];
 
 struct DaySweep {
     /// The rule that each seed broke, if any.

@@ -51,9 +51,11 @@ pub struct RecentFaults {
     lag: Duration,
     /// Whether any sample blocks a join, so that some hosts may not have met.
     pub(super) has_blocked_a_join: bool,
-    /// Hosts whose agent is down, and whose ports may have been unreachable or closed when they were checked. That is tried
-    /// only once.
+    /// Hosts whose agent is down, and whose ports may have been unreachable or closed when they were checked. That breaks
+    /// the run.
     pub unchecked: BTreeSet<HostId>,
+    /// Connections to each such host that the network has lost or delayed.
+    pub failed_connections: BTreeMap<HostId, u32>,
     /// Hosts that were cut off from everybody when their agent last ran, so that nobody knows its last changes.
     pub unheard: BTreeSet<HostId>,
 }
@@ -86,6 +88,16 @@ impl RecentFaults {
         self.separations.contains_key(&(host, owner))
     }
 
+    /// Whether a deputy may give up on a connection that takes this long.
+    pub fn is_failed_connection(takes: Option<Duration>) -> bool {
+        takes.is_none_or(|takes| takes > Duration::from_millis(240))
+    }
+
+    /// Whether the network may have failed both a connection to the host and its retry.
+    pub fn may_have_broken_run(&self, host: HostId) -> bool {
+        self.failed_connections.get(&host) >= Some(&2)
+    }
+
     /// How many datagrams from or to the host were lost recently.
     pub fn lost(&self, host: HostId) -> u64 {
         let count = |sample: Option<&NetworkSample>| sample?.lost.get(host.index()).copied();
@@ -94,7 +106,8 @@ impl RecentFaults {
 
     /// How much later than usual `host` may learn something about `owner`.
     pub fn delay(&self, host: HostId, owner: HostId) -> Duration {
-        let lost = u32::try_from(self.lost(host) + self.lost(owner)).unwrap_or(u32::MAX);
+        // Most lost datagrams are about something else, and each repair that fails as well is less likely.
+        let lost = (self.lost(host) + self.lost(owner) + 1).ilog2();
         (PER_LOST_DATAGRAM * lost + self.lag * HOPS_MAX).min(RECOVERY_MAX)
     }
 }

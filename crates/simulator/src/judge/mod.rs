@@ -122,7 +122,7 @@ pub(crate) struct JudgedHost<'a> {
 
 #[derive(Default)]
 pub(crate) struct Judge {
-    truth: TrueInstances,
+    pub(crate) truth: TrueInstances,
     history: TrueHistory,
     /// An agent has changed something about its own node since [`Self::learn`].
     is_outdated: bool,

@@ -64,6 +64,10 @@ impl World {
             let agents = self.hosts().filter_map(|host| self.agent(host));
             judge.learn(self.hosts().flat_map(|host| self.defined(host)).collect(), undefined, agents, now);
             self.note_faults(&asked, &mut judge.faults);
+            judge.truth.unattended.retain(|host, _| self.agent(*host).is_none());
+            for host in self.hosts().filter(|host| self.agent(*host).is_none()) {
+                judge.truth.unattended.entry(host).or_insert(now.max(self.node(host).grace_until));
+            }
         }
         let verdict = judge.look(&asked, all, now);
         self.judge = Some(judge);
@@ -113,11 +117,12 @@ impl World {
         let pairs = self.hosts().flat_map(|a| self.hosts().map(move |b| (a, b)));
         faults.note(sample, pairs.filter(|pair| is_unheard[pair.1.index()] || are_separated(pair)));
 
+        faults.failed_connections.retain(|host, _| self.agent(*host).is_none());
         faults.unchecked.retain(|host| self.agent(*host).is_none());
         for host in self.hosts() {
             let mut others = self.hosts().filter(|other| *other != host).map(|other| (other, host));
             if self.agent(host).is_none() {
-                if faults.lost(host) > 0
+                if faults.may_have_broken_run(host)
                     || applications::is_down(self.node(host))
                     || others.any(|pair| are_separated(&pair))
                 {

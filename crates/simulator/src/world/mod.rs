@@ -367,6 +367,7 @@ impl World {
             application: None,
             stage: ProcessStage::Down,
             is_off_unnoticed: false,
+            grace_until: Instant::START,
             start_next: false,
             clock_ahead_ms: 0,
             runs: 0,

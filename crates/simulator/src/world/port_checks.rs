@@ -5,6 +5,7 @@
 use super::{GOSSIP_PORT, PlannedEvent, World};
 use crate::calls::{Reach, Surroundings};
 use crate::core::PortCheck;
+use crate::judge::RecentFaults;
 use crate::model::{Instant, NodeKey, Port};
 use crate::{HostId, seed};
 use std::net::SocketAddr;
@@ -42,6 +43,11 @@ impl World {
             let answer = checked
                 .filter(|_| answers)
                 .and_then(|to| self.engine.network.connect(host, to, CONNECT_MAX, &mut rng));
+            if let (Some(judge), Some(to), Reach::Open(..)) = (&mut self.judge, checked, reach)
+                && RecentFaults::is_failed_connection(answer)
+            {
+                *judge.faults.failed_connections.entry(to).or_default() += 1;
+            }
             ends = ends.max(answer.unwrap_or(CONNECT_MAX));
             if let (Some(after), Reach::Open(..)) = (answer, reach) {
                 open.push((after, *port));

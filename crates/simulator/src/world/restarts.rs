@@ -19,6 +19,7 @@ impl World {
             return self.crash(host);
         }
         self.node_mut(host).stage = ProcessStage::Restarting;
+        self.node_mut(host).grace_until = self.now() + self.node(host).spec.config.restart_grace;
         self.engine.call(host, |program, now| program.announce_restart(now));
         self.handle_events();
     }

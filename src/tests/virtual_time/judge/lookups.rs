@@ -36,10 +36,12 @@ const REFUSED_MAX: Duration = Duration::from_secs(12);
 const LINK_DELAY: Duration = Duration::from_secs(4);
 /// An agent that is killed sooner after a change, or after its start, may have told nobody.
 const SENT_AFTER: Duration = Duration::from_millis(100);
-/// Each agent has probed all others after this time.
-const PROBED_AFTER: Duration = Duration::from_secs(5);
-/// A check that has changed this often may be damped.
+/// A check that has changed this often in one run may be damped, for this long after its last change.
 const FLAPS_MIN: u32 = 4;
+const DAMPED_MAX: Duration = Duration::from_secs(61);
+const RESTART_GRACE: Duration = Duration::from_secs(30);
+/// How long a closed port of a restored member may be returned: a restart grace, and one port check.
+const RESTORED_MAX: Duration = Duration::from_secs(45);
 /// How soon a failed check is on the disk, and how soon the lapse of a holder.
 const CHECK_SAVED_AFTER: Duration = Duration::from_millis(1_100);
 const LAPSE_SAVED_AFTER: Duration = Duration::from_millis(100);
@@ -101,20 +103,25 @@ struct JudgedRun {
     /// When it last had an excuse for not knowing each host.
     strangers: BTreeMap<HostId, Duration>,
     missing_since: [BTreeMap<SocketAddr, Duration>; 4],
+    /// Since when it has returned each closed port of a restored member.
+    closed_since: [BTreeMap<SocketAddr, Duration>; 4],
 }
 
 struct JudgedNode {
     name: NodeName,
     claims: OwnClaims,
     claimed_at: Duration,
-    flaps: [u32; 4],
+    /// How often each instance has changed, and when it last did.
+    flaps: [(u32, Duration); 4],
+    /// Whether a start has renewed the TTL of its dead holder.
+    has_renewed_holder: bool,
     /// The closed ports that the agent has seen fail, and when that is on its disk.
     seen_dead: BTreeMap<u16, Duration>,
     /// While the agent is down after a kill: the ports that it left as passing, and that have been closed ever since.
     refusing: Vec<u16>,
     run: Option<JudgedRun>,
-    /// When the last run began and ended.
-    last_run: (Duration, Duration),
+    ended_at: Duration,
+    grace_until: Duration,
 }
 
 pub(in crate::virtual_time) struct LookupJudge {
@@ -154,11 +161,13 @@ impl LookupJudge {
             name: NodeName::new(format!("h{number}")).expect("is valid"),
             claims: OwnClaims::default(),
             claimed_at: Duration::ZERO,
-            flaps: [0; 4],
+            flaps: Default::default(),
+            has_renewed_holder: false,
             seen_dead: BTreeMap::new(),
             refusing: Vec::new(),
             run: None,
-            last_run: Default::default(),
+            ended_at: Duration::ZERO,
+            grace_until: Duration::ZERO,
         };
         let (truth, history, faults) = Default::default();
         Self {
@@ -199,6 +208,8 @@ impl LookupJudge {
     pub(in crate::virtual_time) fn note_start(&mut self, host: HostId, view: ViewReader) {
         let Some(node) = self.nodes.get_mut(host.index()) else { return };
         node.refusing.clear();
+        node.flaps = Default::default();
+        self.truth.unattended.remove(&host);
         if node.seen_dead.keys().any(|port| !listens(host, *port)) {
             exercise(DayRule::DeadPort);
         }
@@ -214,10 +225,11 @@ impl LookupJudge {
             nodes: BTreeMap::new(),
             strangers: BTreeMap::new(),
             missing_since: Default::default(),
+            closed_since: Default::default(),
         });
-        // A holder that has died unnoticed gets a new TTL, and so its deadline begins again.
+        // The agent cannot know whether a holder has missed heartbeats only because it was down. That is an excuse once.
         if let Some(held) = &mut node.claims.instances[Workload::Api as usize] {
-            held.is_drained |= !listens(host, held.port);
+            held.is_drained |= !listens(host, held.port) && !node.has_renewed_holder;
         }
         self.learn(false);
     }
@@ -230,10 +242,19 @@ impl LookupJudge {
         {
             node.claims.instances = run.inherited;
         }
-        node.last_run = (host.started_at.get(), now());
+        node.ended_at = now();
         if matches!(kind, OutageKind::Kill | OutageKind::PowerCut) && now() < node.claimed_at + SENT_AFTER {
             self.faults.unheard.insert(host.id);
         }
+        // Only a run that others have heard of ends the grace of the one before.
+        node.grace_until = match kind {
+            OutageKind::Stop => now() + RESTART_GRACE,
+            _ if self.faults.unheard.contains(&host.id) || now() < host.started_at.get() + SENT_AFTER => {
+                node.grace_until.max(now())
+            }
+            _ => now(),
+        };
+        self.truth.unattended.insert(host.id, Instant::START + node.grace_until);
         node.seen_dead.retain(|_, saved_at| {
             *saved_at < now() && host.sound_from.get() + 2 * CHECK_SAVED_AFTER < *saved_at
         });
@@ -253,6 +274,7 @@ impl LookupJudge {
 
     /// An application is about to crash.
     pub(in crate::virtual_time) fn note_crash(&mut self, host: HostId) {
+        self.nodes[host.index()].has_renewed_holder = false;
         self.nodes[host.index()].seen_dead.retain(|port, _| !listens(host, *port));
     }
 
@@ -260,6 +282,7 @@ impl LookupJudge {
     pub(in crate::virtual_time) fn follow_turn(&mut self, host: &DayHost, agent: &Agent) {
         let Some(node) = self.nodes.get_mut(host.id.index()) else { return };
         let run = node.run.as_mut().expect("the agent has started");
+        node.has_renewed_holder |= run.local.is_none() && host.sound_from.get() < run.started_at;
         let mut instances = node.claims.instances;
         if !run.local.as_ref().is_some_and(|local| agent.local().is_clone_of(local)) {
             instances = OwnClaims::instances_of(agent.local());
@@ -318,9 +341,11 @@ impl LookupJudge {
                 } else if node.claims.has_left || !own.is_healthy || own.is_drained {
                     TrueStanding::Gone(GoneReason::Withdrawn)
                 } else if listens {
-                    TrueStanding::Serves {
-                        doubt: (node.flaps[workload as usize] >= FLAPS_MIN).then_some(DoubtReason::Flaps),
-                    }
+                    let (flaps, last) = node.flaps[workload as usize];
+                    // Only its own agent ends the delay.
+                    let may_be_damped =
+                        flaps >= FLAPS_MIN && (node.run.is_none() || now() < last + DAMPED_MAX);
+                    TrueStanding::Serves { doubt: may_be_damped.then_some(DoubtReason::Flaps) }
                 } else {
                     TrueStanding::Gone(GoneReason::Unnoticed)
                 };
@@ -366,10 +391,7 @@ impl LookupJudge {
             host != other && self.nodes[other.index()].run.is_some() && !are_separated(host, other)
         };
         let is_lone = |host: &HostId| self.nodes.len() > 2 && !hosts.clone().any(|other| hears(*host, other));
-        // Those that join it learn only what it knows.
-        let is_last =
-            hosts.clone().filter(|host| self.nodes[host.index()].run.is_some()).all(|host| is_lone(&host));
-        let lone: Vec<HostId> = hosts.clone().filter(|host| is_last || is_lone(host)).collect();
+        let lone: Vec<HostId> = hosts.clone().filter(is_lone).collect();
         let mut separated = Vec::new();
         let mut acquainted = Vec::new();
         for owner in hosts.clone() {
@@ -379,10 +401,14 @@ impl LookupJudge {
                 (node.name.clone(), node.claims.epoch.map(|(epoch, _)| epoch.generation()));
             let (is_running, has_left) = (node.run.is_some(), node.claims.has_left);
             let has_closed_port = node.claims.instances.iter().flatten().any(|own| !listens(owner, own.port));
-            // An agent checks only the ports of a member that has answered one of its probes.
-            let has_probed =
-                |run: &JudgedRun| run.started_at.max(node.last_run.0) + PROBED_AFTER < node.last_run.1;
-            let mut is_hidden = !self.nodes.iter().filter_map(|other| other.run.as_ref()).any(has_probed);
+            let failed = machine(owner, |machine| {
+                if is_running {
+                    machine.failed_connections = 0;
+                }
+                machine.failed_connections
+            });
+            self.faults.failed_connections.insert(owner, failed);
+            let mut is_hidden = false;
             let mut is_heard = false;
             for host in hosts.clone() {
                 let run = self.nodes[host.index()].run.as_mut();
@@ -414,7 +440,7 @@ impl LookupJudge {
                 } else if !has_left {
                     self.faults.unheard.remove(&owner);
                 }
-            } else if is_hidden || has_closed_port || self.faults.lost(owner) > 0 {
+            } else if is_hidden || has_closed_port || self.faults.may_have_broken_run(owner) {
                 self.faults.unchecked.insert(owner);
             }
         }
@@ -465,9 +491,9 @@ impl LookupJudge {
         }
         for (owner, node) in (0..).map(HostId).zip(nodes.iter()) {
             let Some(own) = node.claims.instances[workload as usize] else { continue };
-            let killed_at = node.last_run.1;
+            let killed_at = node.ended_at;
             if node.refusing.contains(&own.port)
-                && now() > killed_at.max(run.started_at) + REFUSED_MAX + delay(owner)
+                && now() > node.grace_until.max(run.started_at) + REFUSED_MAX + delay(owner)
             {
                 let addr = SocketAddr::new(ip_of(owner), own.port);
                 require(
@@ -476,6 +502,17 @@ impl LookupJudge {
                     !answer.contains(&addr),
                     format_args!("{through} has {addr}, which has been closed since {killed_at:?}"),
                 );
+            }
+        }
+        let before = std::mem::take(&mut run.closed_since[workload as usize]);
+        for addr in answer {
+            if host_at(addr.ip())
+                .is_some_and(|owner| run.restored.contains(&owner) && !listens(owner, addr.port()))
+            {
+                let since = before.get(addr).copied().unwrap_or(now());
+                let how = format_args!("{through} has {addr} from its saved catalog, closed since {since:?}");
+                require(host, DayRule::RefusedPort, now() <= since + RESTORED_MAX + delay(host), how);
+                run.closed_since[workload as usize].insert(*addr, since);
             }
         }
         let before = std::mem::take(&mut run.missing_since[workload as usize]);
@@ -561,7 +598,7 @@ impl JudgedNode {
                 continue;
             }
             host.on_change.notify_waiters();
-            self.flaps[workload as usize] += 1;
+            self.flaps[workload as usize] = (self.flaps[workload as usize].0 + 1, now());
             let has_failed = claims.instances[workload as usize].is_none_or(|own| !own.is_healthy);
             if let Some(port) = before.filter(|port| {
                 has_failed && !listens(host.id, *port) && host.writable_from.get() + CHECK_SAVED_AFTER < now()
