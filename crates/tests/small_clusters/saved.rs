@@ -8,8 +8,8 @@ use shoal_protocol::wire::codec;
 
 const SECOND: Duration = Duration::from_secs(1);
 
-/// The file of agent 1.
 struct SavedFile {
+    of: u16,
     changes: UnsavedChanges,
     records: Vec<Vec<u8>>,
 }
@@ -33,14 +33,14 @@ fn successor(net: &Net, n: u16) -> Agent {
 }
 
 impl SavedFile {
-    fn new(net: &Net) -> Self {
-        Self { changes: UnsavedChanges::new(net.agent(1).inspect(), false), records: Vec::new() }
+    fn new(net: &Net, of: u16) -> Self {
+        Self { of, changes: UnsavedChanges::new(net.agent(of).inspect(), false), records: Vec::new() }
     }
 
     fn save(&mut self, net: &mut Net) {
         let events = std::mem::take(&mut net.events);
-        let agent = net.agent(1).inspect();
-        for (_, event) in events.into_iter().filter(|(at, _)| *at == addr(1)) {
+        let agent = net.agent(self.of).inspect();
+        for (_, event) in events.into_iter().filter(|(at, _)| *at == addr(self.of)) {
             match event {
                 Event::MemberChanged(key) | Event::MemberRemoved(key) => self.changes.note(key, None, agent),
                 Event::EntryChanged(key, entry) => self.changes.note(key, Some(&entry), agent),
@@ -56,15 +56,15 @@ impl SavedFile {
             .iter()
             .for_each(|record| saved.replay(codec::decode(record).expect("decodes"), Duration::ZERO));
         saved.finish(Duration::ZERO);
-        let mut agent = successor(net, 1);
+        let mut agent = successor(net, self.of);
         let root = agent.root_digest();
-        let members = [2, 3].map(addr).map(RememberedMember::at);
+        let members = [1, 2, 3].map(addr).map(RememberedMember::at);
         agent.handle_search(SearchInput::Begin { members: &members, has_names: false }, net.now);
         agent.handle_search(SearchInput::Restore(&saved), net.now);
         assert_eq!(agent.root_digest(), root, "peers learn nothing of it");
         self.changes = UnsavedChanges::new(agent.inspect(), true);
-        net.agents.insert(addr(1), agent);
-        net.drain(addr(1));
+        net.agents.insert(addr(self.of), agent);
+        net.drain(addr(self.of));
     }
 }
 
@@ -73,7 +73,7 @@ fn next_run_shows_the_same_entries_and_then_catches_up() {
     for seed in shoal_testkit::seeds(0..40) {
         let (mut rng, mut net) = (SmallRng::seed_from_u64(seed), Net::of(3));
         net.run(SECOND);
-        let (mut file, mut network) = (SavedFile::new(&net), rng.clone());
+        let (mut file, mut network) = (SavedFile::new(&net, 1), rng.clone());
         net.router = Box::new(move |from, out, _| network.random_bool(0.7).then_some((from, out.to)));
         for step in 0..150 {
             let owner = rng.random_range(2..=3);
@@ -113,7 +113,7 @@ fn restart_pulls_only_what_has_changed_even_if_the_owner_has_restarted_too() {
         net.with(2, |agent, now| agent.apply(&service(&format!("web-{n}")), now)).unwrap();
     }
     net.run(10 * SECOND);
-    let (whole, mut file) = (net.agent(1).stats().bytes_received, SavedFile::new(&net));
+    let (whole, mut file) = (net.agent(1).stats().bytes_received, SavedFile::new(&net, 1));
     for round in 0..4 {
         file.save(&mut net);
         if round == 1 {
@@ -127,5 +127,35 @@ fn restart_pulls_only_what_has_changed_even_if_the_owner_has_restarted_too() {
         assert!(entries(net.agent(1)) == entries(net.agent(2)));
         let bytes = net.agent(1).stats().bytes_received;
         assert!(bytes < whole / 20, "round {round}: {bytes} of {whole} bytes");
+    }
+}
+
+#[test]
+fn withdrawal_of_a_dead_member_spreads_even_if_only_a_saved_catalog_has_it() {
+    for seed in shoal_testkit::seeds(0..40) {
+        let (mut rng, mut net) = (SmallRng::seed_from_u64(seed), Net::of(4));
+        net.with(4, |agent, now| agent.apply(&service("web"), now)).unwrap();
+        net.run(5 * SECOND);
+        let mut files: Vec<_> = (1..=3).map(|n| SavedFile::new(&net, n)).collect();
+        net.lost = Box::new(|_, to, _| to != addr(1));
+        let removal = LocalCommand::DeregisterService(InstanceId::new("web").unwrap());
+        net.with(4, |agent, now| agent.apply(&removal, now)).unwrap();
+        net.until(SECOND, |net| !Net::has_service(net.agent(1), 4, "web"));
+        net.agents.remove(&addr(4));
+
+        for file in &mut files[..rng.random_range(1..=3)] {
+            file.save(&mut net);
+            file.restart(&mut net);
+            net.flying.clear();
+        }
+        net.lost = Box::new(|_, _, _| false);
+        // Losing the large datagrams lets agents hear of the member without its table.
+        let (calm_at, share) = (net.now + rng.random_range(0..8) * SECOND, rng.random_range(0.0..1.0));
+        net.router = Box::new(move |from, out, now| {
+            (now >= calm_at || out.bytes.len() < 120 || !rng.random_bool(share)).then_some((from, out.to))
+        });
+        net.run(25 * SECOND);
+
+        assert!(net.all(|agent| !Net::has_service(agent, 4, "web")), "seed {seed}");
     }
 }

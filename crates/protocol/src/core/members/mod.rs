@@ -3,7 +3,7 @@
 //! [`swim`] decides the state of a member, and [`availability`] whether lookups return its instances. The other modules supply
 //! evidence: announced [`restarts`], [`silence`] notices, a [`headcount`] after many failures, [`avoidance`] for which of these
 //! reports to believe, and the [`restored`] members that only the last run knew.
-//! [`MemberList`] connects them: `inputs` has what it is given, `outputs` what follows from that, and `review` what readers see.
+//! [`MemberList`] connects them: this file has what it answers, `inputs` what it is given, and `outputs` what follows from that.
 
 pub(crate) mod availability;
 mod avoidance;
@@ -14,7 +14,6 @@ mod outputs;
 mod pending_leaves;
 pub(crate) mod restarts;
 mod restored;
-mod review;
 mod silence;
 pub(crate) mod swim;
 #[cfg(test)]
@@ -30,13 +29,13 @@ use crate::core::damping::Damping;
 use crate::core::dissemination::Need;
 use crate::core::lifecycle::Phase;
 use crate::core::replica::catalog::Catalog;
-use crate::core::saved::{SavedMember, signed_ms};
+use crate::core::saved::{SavedMember, SavedStatus, signed_ms};
 use crate::core::stats::Stats;
 use crate::core::transport::proof::Proofs;
-use crate::model::{Coordinate, Incarnation, Instant, Member, MemberStatus, NodeKey};
+use crate::model::{Coordinate, Incarnation, Instant, Member, MemberStatus, NodeKey, Silence};
 use crate::wire::Frame;
 use crate::wire::frame::{Epoch, Liveness, MemberUpdate, Restarting, SwimMessage};
-use availability::{PortChecks, Returns};
+use availability::{Availability, HostSign, MemberEvidence, PortChecks, RestartGrace, Returns};
 use avoidance::Avoidance;
 use coordinates::Coordinates;
 use headcount::Headcount;
@@ -48,6 +47,7 @@ use restored::RestoredMembers;
 use silence::SilenceNotices;
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::sync::Arc;
 use std::time::Duration;
 use swim::{Peer, Swim};
 
@@ -160,6 +160,83 @@ impl MemberList {
             }
             peers.next().and_then(|(key, _)| self.get(key, cx))
         })
+    }
+
+    /// What readers see of a member, which may come from the saved catalog.
+    pub(crate) fn get(&self, key: NodeKey, cx: &Cx) -> Option<Member> {
+        if key == cx.own.key() {
+            return Some(self.own_member(cx));
+        }
+        let (known, evidence) = self.evidence(key, cx)?;
+        let availability = evidence.availability();
+        let of_live =
+            if known.state == Liveness::Alive { MemberStatus::Alive } else { MemberStatus::Suspect };
+        let vouched = || self.port_checks.open(key).cloned();
+        let (status, silence, open_ports) = match availability {
+            Availability::Left => (MemberStatus::Left, None, None),
+            Availability::Replaced => (MemberStatus::Failed, None, Some(Arc::default())),
+            Availability::Failed => (MemberStatus::Failed, None, vouched()),
+            Availability::Quarantined => (MemberStatus::Failed, evidence.silence, vouched()),
+            Availability::HostSilent => (of_live, Some(Silence::Host), None),
+            Availability::AgentSilent => (of_live, Some(Silence::Agent), None),
+            Availability::Restarting => (MemberStatus::Suspect, None, None),
+            Availability::Responsive => (of_live, None, None),
+        };
+        let (generation, rtt, is_flapping) = match self.restored.saved(key) {
+            Some(saved) => (saved.generation, saved.rtt, saved.is_flapping),
+            None => {
+                let generation = self.returns.gone_in(key).unwrap_or(known.epoch.generation());
+                (generation, self.peers().rtt(key), self.damping.is_flapping(key))
+            }
+        };
+        Some(Member {
+            incarnation: known.incarnation,
+            rtt,
+            coordinate: self.coordinates.of(key),
+            held: availability == Availability::Quarantined,
+            flapping: is_flapping && availability > Availability::Failed,
+            restarting: evidence.grace == RestartGrace::Running && availability.is_live(),
+            silence,
+            open_ports,
+            ..Member::new(key, generation, status, known.addr)
+        })
+    }
+
+    /// A node that is no member counts as left.
+    fn availability(&self, key: NodeKey, cx: &Cx) -> Availability {
+        self.evidence(key, cx).map_or(Availability::Left, |(_, evidence)| evidence.availability())
+    }
+
+    fn evidence(&self, key: NodeKey, cx: &Cx) -> Option<(MemberUpdate, MemberEvidence)> {
+        let sign = self.port_checks.sign(key);
+        if let Some(saved) = self.restored.saved(key) {
+            return Some((saved.as_update(), saved_evidence(saved, sign)));
+        }
+        let peer = self.peers().get(key)?;
+        let mut silence = None;
+        if self.is_reported_silent(key, peer, &cx.config) && self.avoidance.is_believed(key) {
+            let host_runs =
+                self.swim.was_refused(key) || matches!(sign, HostSign::Reached | HostSign::Awaited);
+            silence = Some(if host_runs { Silence::Agent } else { Silence::Host });
+        }
+        let evidence = MemberEvidence {
+            liveness: peer.state,
+            grace: grace(self.restarts.is_restarting(key, peer), sign),
+            silence,
+            is_replaced: self.swim.is_replaced(key),
+            is_quarantined: self.damping.is_quarantined(key),
+            before_return: self.returns.shown(key),
+        };
+        Some((peer.as_update(key), evidence))
+    }
+
+    /// The age of the verdict on the member's present epoch.
+    fn failed_for(&self, known: &MemberUpdate, now: Instant) -> Option<Duration> {
+        match self.restored.get(known.key, now) {
+            Some(saved) => saved.status.is_gone().then(|| saved.absent_for()),
+            None if known.state.is_live() => self.returns.verdict_age(known, now),
+            None => self.peers().get(known.key).map(|peer| peer.in_state_for(now)),
+        }
     }
 
     /// The restored members whose instances may be in use.
@@ -276,5 +353,30 @@ impl MemberList {
         stats.coordinate_updates = self.coordinates.updates();
         stats.coordinate_resets = self.coordinates.resets();
         stats.coordinates_known = self.coordinates.known();
+    }
+}
+
+fn grace(has_announced: bool, sign: HostSign) -> RestartGrace {
+    match sign {
+        _ if !has_announced => RestartGrace::None,
+        HostSign::Off => RestartGrace::HostOff,
+        _ => RestartGrace::Running,
+    }
+}
+
+fn saved_evidence(saved: &SavedMember, sign: HostSign) -> MemberEvidence {
+    let silence = match (sign, saved.is_host_silent) {
+        (HostSign::Unreached, _) => Some(Silence::Host),
+        (_, None) => None,
+        (HostSign::Reached, _) | (_, Some(false)) => Some(Silence::Agent),
+        (_, Some(true)) => Some(Silence::Host),
+    };
+    MemberEvidence {
+        liveness: saved.as_update().state,
+        grace: grace(saved.status == SavedStatus::Restarting, sign),
+        silence,
+        is_replaced: saved.is_replaced(),
+        is_quarantined: saved.status == SavedStatus::Quarantined,
+        before_return: None,
     }
 }

@@ -1,24 +1,30 @@
 //! Carries out what SWIM, the headcount and avoidance ask for: passes it between them, or puts it into the outbox.
 
-use super::availability::{HostSign, RunPurpose};
+use super::availability::{
+    Availability, CheckedMember, HostSign, MemberEvidence, OwnerState, RestartGrace, ReturnFacts, ReturnStep,
+    RunPurpose,
+};
 use super::avoidance::AvoidanceOutput;
 use super::headcount::HeadcountOutput;
-use super::review::saved_evidence;
 use super::swim::SwimOutput;
-use super::{Evidence, MemberList};
+use super::{Evidence, MemberList, saved_evidence};
 use crate::core::context::Cx;
 use crate::core::dissemination::NewRumour;
 use crate::core::event::Event;
 use crate::core::signal::{OutgoingSwim, Signal};
-use crate::model::{NodeKey, NodeRecord};
+use crate::model::{Instant, NodeKey, NodeRecord, OnAgentFailure};
 use crate::wire::Frame;
 use crate::wire::frame::{
     Accusation, Charge, CoordinateMessage, Liveness, MemberUpdate, SilenceNotice, SwimFrame, SwimMessage,
 };
+use std::collections::BTreeSet;
 use std::net::SocketAddr;
+use std::time::Duration;
 
 /// The largest cluster in which agents ping a member whose report they doubt. They all doubt the same reports.
 const DOUBTERS_MAX: usize = 64;
+/// How long before the end of a restart grace deputies take over, so that callers see no gap.
+const HANDOVER: Duration = Duration::from_secs(2);
 
 impl MemberList {
     /// Carries out one output. Returns false if there is none. The next one may depend on the signals that this one
@@ -240,6 +246,121 @@ impl MemberList {
     pub(super) fn show_change(&mut self, key: NodeKey, cx: &mut Cx) {
         self.review_reports(key, cx);
         cx.out.emit(Event::MemberChanged(key));
+    }
+
+    /// The member, its table or other evidence about it has changed.
+    pub(crate) fn note_changed(&mut self, key: NodeKey) {
+        self.changed.insert(key);
+    }
+
+    /// Draws the conclusions from all changes. Call this at the end of each input, because readers never see the states in
+    /// between.
+    pub(crate) fn review(&mut self, sources: Evidence<'_>, cx: &mut Cx) {
+        let mut affected = BTreeSet::new();
+        while let Some(key) = self.changed.pop_first() {
+            self.review_ports(key, sources, cx);
+            self.review_return(key, sources, cx);
+            self.port_checks.follow_author(key, self.availability(key, cx), &mut affected);
+        }
+        for key in affected {
+            self.review_ports(key, sources, cx);
+        }
+    }
+
+    fn review_ports(&mut self, key: NodeKey, sources: Evidence<'_>, cx: &mut Cx) {
+        let Some((known, evidence)) = self.evidence(key, cx) else { return self.port_checks.forget(key, cx) };
+        let (state, until) = self.owner_state(&known, evidence, cx);
+        let is_restored = self.restored.saved(key).is_some();
+        let member = CheckedMember {
+            known,
+            state,
+            until,
+            shown: match evidence.before_return {
+                Some(shown) => shown,
+                None if is_restored || evidence.is_quarantined => evidence.availability(),
+                None => Availability::Responsive,
+            },
+            may_connect: cx.own.is_running()
+                && cx.config.checks_ports()
+                && cx.config.on_agent_failure() == OnAgentFailure::Verify
+                && self.port_checks.is_proven(&known, self.peers(), sources.proofs, cx.now),
+            is_restored,
+            is_own_job: is_restored
+                || self.swim.accusers_of(key).contains(&cx.own.key())
+                || self.swim.is_isolated(cx.now),
+            is_one_of_many: evidence.silence.is_some() && self.avoidance.are_many(),
+            deserves_patience: self.is_lossy() || self.swim.was_refused(key),
+            peers: self.swim.peers(),
+            catalog: sources.catalog,
+        };
+        if self.port_checks.review(&member, cx)
+            && let Some((addr, ping)) = self.plain_ping(key)
+        {
+            cx.out.send(addr, &[ping]);
+        }
+    }
+
+    /// Also returns when that state ends by itself.
+    fn owner_state(
+        &self,
+        known: &MemberUpdate,
+        evidence: MemberEvidence,
+        cx: &Cx,
+    ) -> (OwnerState, Option<Instant>) {
+        let (key, now) = (known.key, cx.now);
+        let lasting = |state, time: Duration, then| {
+            if time.is_zero() { (then, None) } else { (state, Some(now + time)) }
+        };
+        if known.state == Liveness::Left || evidence.is_replaced {
+            return (OwnerState::Gone, None);
+        }
+        let saved = self.restored.get(key, now);
+        if evidence.grace != RestartGrace::None {
+            let notice = saved.map_or_else(|| self.restarts.notice(key, now), |saved| saved.restart_notice());
+            let left = Duration::from_millis(notice.map_or(0, |notice| notice.grace_ms).into());
+            return lasting(OwnerState::Restarting, left.saturating_sub(HANDOVER), OwnerState::Unresponsive);
+        }
+        if let Some(failed_for) = self.failed_for(known, now) {
+            return lasting(
+                OwnerState::Unresponsive,
+                cx.config.verify_max.saturating_sub(failed_for),
+                OwnerState::Gone,
+            );
+        }
+        let state = match known.state {
+            Liveness::Suspect if saved.is_some() || self.swim.accusers_of(key).len() > 1 => {
+                OwnerState::Unresponsive
+            }
+            Liveness::Suspect => OwnerState::Reported,
+            _ if evidence.silence.is_some() => OwnerState::Reported,
+            _ => OwnerState::Answers,
+        };
+        (state, None)
+    }
+
+    fn review_return(&mut self, key: NodeKey, sources: Evidence<'_>, cx: &mut Cx) {
+        if !cx.config.ties_returns_to_tables() || self.restored.saved(key).is_some() {
+            return;
+        }
+        let (Some((known, evidence)), Some(peer)) = (self.evidence(key, cx), self.swim.peers().get(key))
+        else {
+            return;
+        };
+        let facts = ReturnFacts {
+            known,
+            availability: MemberEvidence { before_return: None, ..evidence }.availability(),
+            in_state_for: peer.in_state_for(cx.now),
+            is_reported: self.is_reported_silent(key, peer, &cx.config),
+            is_lossy: self.is_lossy(),
+            catalog: sources.catalog,
+        };
+        match self.returns.review(&facts, cx) {
+            Some(ReturnStep::Pull { from_member }) => {
+                cx.out.signal(Signal::TableAwaited { owner: key, from: from_member.then_some(known.addr) });
+            }
+            Some(ReturnStep::Show) => cx.out.emit(Event::MemberChanged(key)),
+            None => {}
+        }
     }
 
     fn review_reports(&mut self, key: NodeKey, cx: &Cx) {
