@@ -24,12 +24,12 @@ impl Site {
         let mut rng = SmallRng::seed_from_u64(seed);
         let conditions = Conditions { unreachable_reports: rng.random(), ..Conditions::default() };
         let mut world = World::new(&format!("availability::{name}"), seed, conditions);
-        let count = *[5, 8, 25].choose(&mut rng).unwrap();
+        let count = *[5, 8, 25].choose(&mut rng).expect("there are sizes");
         let mut readers = add(&mut world, cluster(count, &Config::default()), 1);
         world.settle(&readers);
         world.run_for(secs(4 * count as u64) + ms(rng.random_range(0..3_000)));
         readers[1..].shuffle(&mut rng);
-        Self { world, owner: readers.pop().unwrap(), readers, rng }
+        Self { world, owner: readers.pop().expect("there are hosts"), readers, rng }
     }
 
     fn time(&mut self, seconds: std::ops::Range<u64>) -> Duration {
@@ -40,7 +40,8 @@ impl Site {
     fn returning(&self) -> Vec<HostId> {
         let owner = self.world.name_of(self.owner).key();
         let returns = |reader: &HostId| {
-            let member = self.world.agent(*reader).unwrap().member(owner).unwrap();
+            let member =
+                self.world.agent(*reader).and_then(|agent| agent.member(owner)).expect("the reader runs");
             member.status.is_live() || member.open_ports.is_some()
         };
         self.readers.iter().copied().filter(returns).collect()

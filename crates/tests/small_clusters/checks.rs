@@ -352,7 +352,7 @@ fn result_counts_only_for_the_port_and_target_that_it_measured() {
 
 /// The status of the check `c` of a node, as agent 1 has it.
 fn published_status(net: &Net, of: u16) -> CheckStatus {
-    let entry = net.agent(1).entry(key(of), &EntryKey::Check(CheckId::new("c").unwrap()));
+    let entry = net.agent(1).entry(key(of), &EntryKey::Check(CheckId::new("c").expect("valid")));
     let Some((.., Entry::Check(check))) = entry else { panic!("{entry:?}") };
     check.status
 }

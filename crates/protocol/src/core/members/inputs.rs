@@ -67,9 +67,11 @@ impl MemberList {
         {
             cx.out.emit(Event::FailureAwaited { key: swim.from, is_silent: false });
         }
-        self.end_early_run(swim.from, cx);
-        if let SwimMessage::ForwardedAck(origin, _) = swim.message {
-            self.end_early_run(origin.key, cx);
+        // Its own pings do not count, because the probe still fails if a firewall blocks only one direction.
+        match swim.message {
+            SwimMessage::Ack(_) => self.end_early_run(swim.from, cx),
+            SwimMessage::ForwardedAck(origin, _) => self.end_early_run(origin.key, cx),
+            _ => {}
         }
         self.headcount.handle_heard(swim.from);
         self.avoidance.handle_heard(swim.from, swim.from_epoch, &cx.config, cx.now);
