@@ -11,8 +11,30 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The weight of a role's instances. Drained ones and those on dead hosts do not count, because they can stay for days.
 #[derive(Default)]
 struct RoleWeight {
-    total: u64,
-    passing: u64,
+    /// The weight of the primaries that pass, less that of the others.
+    primaries: i64,
+    /// The number of standbys that pass, less that of the others.
+    standbys: i64,
+    heaviest: i64,
+    has_passing: bool,
+}
+
+impl RoleWeight {
+    fn add(&mut self, weight: i64, is_standby: bool, passes: bool) {
+        let sign = if passes { 1 } else { -1 };
+        self.heaviest = self.heaviest.max(weight);
+        self.has_passing |= passes;
+        if is_standby {
+            self.standbys += sign;
+        } else {
+            self.primaries += sign * weight;
+        }
+    }
+
+    /// Weights only divide the traffic within a priority, so a standby can replace any instance.
+    const fn is_short(&self) -> bool {
+        !self.has_passing || self.primaries + self.standbys * self.heaviest < 0
+    }
 }
 
 /// Those of `roles` in which less than half of the weight passes, or nothing.
@@ -30,7 +52,7 @@ pub(super) fn short_roles(
             add_weights(owner, &member, &mut weights);
         }
     }
-    weights.retain(|_, weight| weight.passing * 2 < weight.total.max(1));
+    weights.retain(|_, weight| weight.is_short());
     weights.into_keys().collect()
 }
 
@@ -62,10 +84,8 @@ fn add_weights(owner: &Owner, member: &Member, weights: &mut BTreeMap<InstanceRo
         if !is_in(&drained)
             && let Some(weight) = weights.get_mut(&InstanceRole::of(&text))
         {
-            weight.total += u64::from(text.weights.passing);
-            if !is_in(&failing) && member.silence != Some(Silence::Host) {
-                weight.passing += u64::from(text.weights.passing);
-            }
+            let passes = !is_in(&failing) && member.silence != Some(Silence::Host);
+            weight.add(text.weights.passing.into(), service.priority() > 0, passes);
         }
     }
 }
@@ -74,5 +94,20 @@ fn is_vouched_for(member: &Member, port: PortToCheck) -> bool {
     match (&member.open_ports, port) {
         (Some(open), PortToCheck::Port(port)) => open.contains_key(&port),
         _ => member.status.is_live(),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RoleWeight;
+
+    #[test]
+    fn light_standby_replaces_a_heavy_primary_but_a_light_primary_does_not() {
+        for is_standby in [false, true] {
+            let mut role = RoleWeight::default();
+            role.add(10, false, false);
+            role.add(1, is_standby, true);
+            assert_eq!(role.is_short(), !is_standby);
+        }
     }
 }
