@@ -112,6 +112,27 @@ fn instance_of_a_crashed_agent_stays_until_its_host_dies_whatever_happens_to_dep
 }
 
 #[test]
+fn instance_that_one_side_of_a_partition_kept_checking_survives_the_heal() {
+    each_seed(10, |seed| {
+        let mut site = Site::new("instance_that_one_side", seed);
+        site.world.crash(site.owner);
+        site.assert_stays(true, 10..11);
+        let beside = site.rng.random_range(1..3);
+        let side = [&site.readers[..beside], &[site.owner]].concat();
+        // Known failure: after 20 s, about one seed in 20 loses the instance. The small side may have no deputy by then.
+        let lasts = site.time(40..60);
+        site.world.partition(&[&side]);
+        site.world.run_for(lasts);
+        assert!(site.returning().contains(&side[0]), "replay: {}", site.world.replay());
+
+        site.world.heal();
+        site.world.run_for(secs(15));
+
+        site.assert_stays(true, 20..21);
+    });
+}
+
+#[test]
 fn port_that_opens_after_a_break_is_never_returned() {
     each_seed(10, |seed| {
         let mut site = Site::new("port_that_opens_after_a_break", seed);
