@@ -159,6 +159,11 @@ impl ReserveFile {
         // Not zeros, which a file system may store as a hole.
         file.write_from(size, &vec![0xff; (2 * SLOT_BYTES as u64).saturating_sub(size) as usize])?;
         if !self.is_current {
+            // A copy on XFS shares the file's blocks, so the first write to each needs space. If there is none, the slot may
+            // still be writable.
+            if let Ok(Some(Ok(bytes))) = read_file(&dir.path.join(RESERVE)) {
+                file.write_from(0, &bytes).ok();
+            }
             // An earlier run may have been killed before it had synced the other slot, or the name.
             file.sync_content()?;
             disk().sync_dir(&dir.path)?;
