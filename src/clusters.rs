@@ -74,10 +74,12 @@ impl ClusterReader {
     pub(crate) async fn choose(&self, request: &LookupRequest) -> Result<Chosen, RequestError> {
         let own = self.view.load();
         // Another cluster is a standby too.
-        if !own.can_answer_lookup(request) {
-            return Err(RequestError::Busy("the agent is still catching up with its own cluster"));
+        let unknown = RequestError::Busy("the agent is still catching up with its own cluster");
+        let mut unread = (!own.can_answer_lookup(request)).then_some(unknown);
+        if let Some(error) = unread.take_if(|_| !own.catalog_state().is_ready()) {
+            return Err(error);
         }
-        let (mut failovers, mut unread) = (0, None);
+        let mut failovers = 0;
         let others = fallbacks(&own, &request.failover);
         if !others.is_empty() && !own.has_usable(request) {
             for cluster in others {
@@ -85,6 +87,10 @@ impl ClusterReader {
                 match self.read_for(&cluster, request).await.map(|reader| reader.load()) {
                     Ok(view) if view.has_usable(request) => {
                         return Ok(Chosen { cluster: Some(cluster), view, failovers });
+                    }
+                    Ok(view) if !view.can_answer_lookup(request) => {
+                        unread =
+                            Some(RequestError::Busy("the agent is still catching up with a linked cluster"));
                     }
                     Ok(_) | Err(RequestError::UnknownCluster(_)) => {}
                     Err(error) => unread = Some(error),

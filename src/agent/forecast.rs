@@ -3,21 +3,29 @@
 //! The agent does this itself, because only the agent has its flags, its environment, its user and its sandbox.
 
 use super::addresses::AgentAddresses;
-use super::config::AgentConfig;
+use super::config::{AgentConfig, SocketGroup};
 use super::program::Live;
 use super::reload::{self, CheckedDefinitions};
 use crate::core::{Agent, Keyring};
 use crate::edge::task;
 use crate::model::{Instant, RestartForecast};
 use crate::node::persist::DataDir;
+use crate::node::start_plan::StartPreview;
 use crate::node::{StepScope, Steps, files};
+use rustix::fs::{Access, access};
+use rustix::io::Errno;
+use rustix::process::{getegid, geteuid, getgroups};
 use std::io::ErrorKind;
 use std::net::{SocketAddr, TcpListener, UdpSocket};
+use std::os::unix::fs::FileTypeExt as _;
+use std::path::Path;
 use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::time::Duration;
 
 /// Time limit for reading the files, which may be on a file system that hangs.
 const READ_MAX: Duration = Duration::from_secs(3);
+/// Settings that only a real start can try.
+const DEPEND_ON_OTHER_HOSTS: [&str; 4] = ["bind", "advertise", "join", "link"];
 
 /// Makes forecasts, one at a time.
 #[derive(Clone)]
@@ -66,6 +74,7 @@ impl Forecaster {
         };
         let compare = move |scope: &mut StepScope<'_>, now| {
             let agent = scope.agent_mut();
+            compare_identity(&mut forecast, &new, agent);
             compare_definitions(&mut forecast, &new, agent, now);
             if let Some(ring) = agent.keyring() {
                 compare_keys(&mut forecast, &current, &new, ring, saved.as_ref());
@@ -84,10 +93,30 @@ fn compare_settings(current: &AgentConfig, new: &AgentConfig) -> RestartForecast
     let mut needs_reload = [current.differences(new), current.changed_files(new)].concat();
     needs_reload.retain(|change| !needs_restart.contains(change));
     let faults = new.remarks().iter().filter(|remark| remark.is_fault()).map(ToString::to_string).collect();
-    let failure = AgentAddresses::missing(new)
-        .map(|missing| missing.to_string())
-        .or_else(|| unavailable_port(current, new));
-    RestartForecast { unchecked: None, failure, faults, needs_reload, needs_restart }
+    let mut untested = needs_restart.clone();
+    untested.retain(|key| DEPEND_ON_OTHER_HOSTS.contains(&key.as_str()));
+    if std::env::current_exe().is_ok_and(|program| !program.exists()) {
+        untested.push("the shoal binary".to_owned());
+    }
+    let mut forecast =
+        RestartForecast { faults, needs_reload, needs_restart, untested, ..RestartForecast::default() };
+    match preview(new) {
+        Ok(StartPreview { summary, leaves }) => {
+            (forecast.plan, forecast.leaves_cluster) = (Some(summary), leaves);
+            forecast.failure = unavailable_port(current, new).or_else(|| unusable_path(current, new));
+        }
+        Err(why) => forecast.failure = Some(why),
+    }
+    forecast
+}
+
+/// Makes the plan that a start with `config` would make.
+pub(super) fn preview(config: &AgentConfig) -> Result<StartPreview, String> {
+    if let Some(missing) = AgentAddresses::missing(config) {
+        return Err(missing.to_string());
+    }
+    let addresses = AgentAddresses::find(config).map_err(|error| error.to_string())?;
+    StartPreview::new(&super::shell::setup(config, &addresses)).map_err(|error| error.to_string())
 }
 
 /// Tries the ports that the running agent does not hold.
@@ -113,7 +142,11 @@ fn unavailable_port(current: &AgentConfig, new: &AgentConfig) -> Option<String> 
     {
         return Some(format!("dns = {dns}: expected a port other than the gossip port"));
     }
-    wanted.retain(|(_, addr)| held.iter().all(|(_, own)| own.port() != addr.port()));
+    let overlaps = |own: &SocketAddr, addr: &SocketAddr| {
+        own.port() == addr.port()
+            && (own.ip() == addr.ip() || own.ip().is_unspecified() || addr.ip().is_unspecified())
+    };
+    wanted.retain(|(_, addr)| !held.iter().any(|(_, own)| overlaps(own, addr)));
     wanted.into_iter().find_map(|(key, addr)| {
         let error = match key {
             "bind" => UdpSocket::bind(addr).err(),
@@ -129,6 +162,66 @@ fn unavailable_port(current: &AgentConfig, new: &AgentConfig) -> Option<String> 
             _ => None,
         }
     })
+}
+
+/// Tries the socket and the data directory, without creating anything.
+fn unusable_path(current: &AgentConfig, new: &AgentConfig) -> Option<String> {
+    let socket = new.socket();
+    // The service manager may own the present socket and pass it in, and the agent then has no lock file for it.
+    let binds_socket = socket != current.socket() || super::unix_socket::lock_path(socket).exists();
+    if binds_socket && let Some(why) = unwritable(socket.parent()?) {
+        return Some(format!("socket = {}: {why}", socket.display()));
+    }
+    if std::fs::symlink_metadata(socket).is_ok_and(|found| !found.file_type().is_socket()) {
+        return Some(format!("socket = {}: the file is not a socket", socket.display()));
+    }
+    if socket != current.socket() && super::unix_socket::is_served(socket) {
+        return Some(format!("socket = {}: another process listens there", socket.display()));
+    }
+    if let Some(group) =
+        new.socket_group().filter(|group| current.socket_group().map(SocketGroup::gid) != Some(group.gid()))
+    {
+        let mut groups = getgroups().ok()?.into_iter().chain([getegid()]);
+        if !geteuid().is_root() && groups.all(|own| own.as_raw() != group.gid()) {
+            return Some(format!(
+                "socket_group: the agent is not in group {}: expected a group of its user",
+                group.gid()
+            ));
+        }
+    }
+    // With its present state the agent starts even on a read-only disk.
+    let dir = new.data_dir().filter(|dir| Some(*dir) != current.data_dir())?;
+    unwritable(dir).map(|why| format!("data_dir = {}: {why}", dir.display()))
+}
+
+/// Why the agent can neither write to nor create this directory.
+fn unwritable(dir: &Path) -> Option<String> {
+    let dir = std::path::absolute(dir).ok()?;
+    let existing = dir.ancestors().find(|dir| dir.exists())?;
+    let error = if existing.is_dir() {
+        access(existing, Access::WRITE_OK | Access::EXEC_OK).err()?
+    } else {
+        Errno::NOTDIR
+    };
+    Some(format!("{}: {error}: expected a directory to which the agent may write", existing.display()))
+}
+
+fn compare_identity(forecast: &mut RestartForecast, new: &AgentConfig, agent: &Agent) {
+    let own = agent.identity();
+    let former_name = new.transition().and_then(|plan| plan.settings().cluster);
+    if new.cluster() != own.cluster && former_name.as_ref() != Some(&own.cluster) {
+        // The agent knows better than its data directory, which it may not even have.
+        forecast.leaves_cluster = (agent.live_count() > 1).then(|| own.cluster.clone());
+    } else if let Some(holder) = agent.member(new.node().key())
+        && holder.key != own.name.key()
+        && holder.status.is_live()
+    {
+        forecast.failure = Some(format!(
+            "node = {}: the live member at {} has this name: expected a free name",
+            new.node(),
+            holder.addr
+        ));
+    }
 }
 
 fn compare_definitions(forecast: &mut RestartForecast, new: &AgentConfig, agent: &Agent, now: Instant) {

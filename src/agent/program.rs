@@ -30,7 +30,8 @@ pub(super) struct Live {
     /// The access rules of the API.
     pub(super) access: Arc<Access>,
     pub(super) templates: Templates,
-    pub(super) needs_restart: crate::api::ChangedKeys,
+    pub(super) reload_warnings: crate::api::ReloadWarnings,
+    pub(super) unrelated_keys: reload::UnrelatedKeys,
     pub(super) history: Option<History>,
 }
 
@@ -154,10 +155,19 @@ impl Reloader {
         let live = Arc::clone(&self.live);
         let apply = move |scope: &mut StepScope<'_>, now| {
             let live = &mut *live.lock().unwrap_or_else(PoisonError::into_inner);
-            let parts = LiveParts { log: live.log.as_ref(), access: &live.access };
-            let waiting =
-                reload::apply(&mut live.config, AgentConfig::clone(&new), scope.agent_mut(), &parts, now)?;
-            live.needs_restart.store(Arc::new(waiting));
+            let mut parts = LiveParts {
+                log: live.log.as_ref(),
+                access: &live.access,
+                unrelated_keys: &mut live.unrelated_keys,
+            };
+            let warnings = reload::apply(
+                &mut live.config,
+                AgentConfig::clone(&new),
+                scope.agent_mut(),
+                &mut parts,
+                now,
+            )?;
+            live.reload_warnings.store(Arc::new(warnings));
             scope.retry_join_programs(now);
             scope.set_file_keys(live.config.keys().to_vec());
             live.templates.keep(live.config.templates());

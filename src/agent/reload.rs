@@ -9,7 +9,10 @@ use super::logging::LogControl;
 use crate::api::access::Access;
 use crate::api::request::RequestError;
 use crate::core::{Agent, Keyring, local};
-use crate::model::{InstanceId, Instant, LocalCommand, LocalError, LocalState, PreparedQuery};
+use crate::model::{
+    InstanceId, Instant, KeyId, KeyMaterial, KeyringCommand, LocalCommand, LocalError, LocalState,
+    PreparedQuery,
+};
 use crate::node::{keys, warn_of_loopback};
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -37,6 +40,45 @@ pub(super) struct LiveParts<'a> {
     pub(super) log: Option<&'a LogControl>,
     /// The access rules of the API.
     pub(super) access: &'a Access,
+    pub(super) unrelated_keys: &'a mut UnrelatedKeys,
+}
+
+/// The keys that a reload has imported from an unrelated key file, each with the primary key of that time. The file may be another
+/// cluster's, so they stay only while it has them, or if the cluster has rotated since.
+#[derive(Default)]
+pub(super) struct UnrelatedKeys(Vec<(KeyId, KeyId)>);
+
+impl UnrelatedKeys {
+    /// Imports the keys of a reloaded file. Returns warnings for the operator.
+    fn follow_file(&mut self, file: &[KeyMaterial], agent: &mut Agent, now: Instant) -> Vec<String> {
+        let Some(before) = agent.keyring().cloned() else { return Vec::new() };
+        let (primary, mut warnings) = (before.primary().id(), Vec::new());
+        self.0.retain(|(_, then)| *then == primary);
+        for (id, _) in self.0.extract_if(.., |(id, _)| file.iter().all(|key| key.id() != *id)) {
+            if agent.change_keyring(&KeyringCommand::Remove { id, force: true }, now).is_ok() {
+                warnings.push(format!("the cluster no longer accepts key {id} of the previous key file"));
+            }
+        }
+        keys::log_left_out(&agent.add_file_keys(file, now));
+        if !before.is_related_to(file) {
+            let accepted = agent.keyring().map(Keyring::ids).unwrap_or_default();
+            for id in accepted.into_iter().filter(|id| !before.ids().contains(id)) {
+                self.0.push((id, primary));
+                warnings.push(format!(
+                    "the key file is unrelated to this cluster's keys, and now the whole cluster accepts its key {id}: if \
+                     this is the wrong file, put the right one back and reload before you restart the agent"
+                ));
+            }
+            if agent.live_count() == 1 && !self.0.is_empty() {
+                warnings.push(format!(
+                    "a cluster that this agent now joins will accept its previous key too: if that was the wrong one, run \
+                     `shoal keyring remove {primary}` afterwards"
+                ));
+            }
+        }
+        warnings.iter().for_each(|warning| tracing::warn!("{warning}"));
+        warnings
+    }
 }
 
 /// Checks all of `new`. Returns the change that must be made durable before [`apply`] is called, if there is
@@ -70,12 +112,12 @@ pub(super) fn prepare(
 
 /// Changes the running agent from `current` to `new` as far as possible, and updates `current` to the
 /// configuration in effect. The change that [`prepare`] returned must already be applied. After an error
-/// everything else is as before. Returns the changed keys that need a restart.
+/// everything else is as before. Returns warnings for the operator.
 pub(super) fn apply(
     current: &mut AgentConfig,
     new: AgentConfig,
     agent: &mut Agent,
-    live: &LiveParts<'_>,
+    live: &mut LiveParts<'_>,
     now: Instant,
 ) -> Result<Vec<String>, RequestError> {
     // A key that replaces a leaked one must not be announced under that one.
@@ -104,8 +146,9 @@ pub(super) fn apply(
     // The key of a cluster to which this host moves at its next start must not be announced in this one.
     let moves = differing.iter().any(|key| key == "cluster" || key == "join");
     let may_add = |ring: &Keyring| !moves || ring.is_related_to(new.keys());
+    let mut warnings = Vec::new();
     if !new.keys().is_empty() && !begins_transition && agent.keyring().is_some_and(may_add) {
-        keys::log_left_out(&agent.add_file_keys(new.keys(), now));
+        warnings = live.unrelated_keys.follow_file(new.keys(), agent, now);
     }
     warn_of_definitions(agent, new.definitions());
     take_queries(agent, new.queries(), now);
@@ -129,8 +172,9 @@ pub(super) fn apply(
             keys = waiting.join(", "),
             "these keys were changed and need a restart to take effect"
         );
+        warnings.push(format!("these changes need a restart of the agent: {}", waiting.join(", ")));
     }
-    Ok(waiting)
+    Ok(warnings)
 }
 
 /// Updates `current` with the settings of `new` that a reload changes. Returns the changed keys that need a restart.

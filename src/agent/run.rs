@@ -87,6 +87,25 @@ pub fn config_check(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) 
     for line in AgentAddresses::lines(&config).into_iter().chain(definitions.lines()) {
         let _ = writeln!(out, "# {line}");
     }
+    // The check may run as another user or on another host than the agent, so none of this is an error.
+    let plan = match super::forecast::preview(&config) {
+        Ok(preview) => {
+            if let Some(cluster) = preview.leaves {
+                let _ = writeln!(
+                    err,
+                    "shoal: warning: the next start leaves cluster {}, in which this host has peers",
+                    visible(&cluster)
+                );
+            }
+            preview.summary
+        }
+        Err(why) => format!("would fail here, as this user: {why}"),
+    };
+    let _ = writeln!(out, "# the next start {}", visible(&plan).replace('\n', " "));
+    let _ = writeln!(
+        out,
+        "# not checked: free ports, write permissions and name conflicts; `shoal doctor` checks those"
+    );
     ExitCode::SUCCESS
 }
 

@@ -129,7 +129,7 @@ impl Shell {
             logs: wiring.log.as_ref().map(LogControl::feed),
             access: Arc::clone(&access),
         });
-        let needs_restart = api.needs_restart();
+        let reload_warnings = api.reload_warnings();
         let (holders, reports) = (ready.holder_requests.clone(), ready.registrar_reports.clone());
         api.connect(holders, Arc::clone(&ready.key_status), ready.network_facts(), reports);
         let steps = ready.steps();
@@ -188,8 +188,15 @@ impl Shell {
         }
         callers.start(wiring.runtime);
         let history = history.map(|(history, _)| history);
-        let live =
-            Arc::new(Mutex::new(Live { config, log: wiring.log, access, templates, needs_restart, history }));
+        let live = Arc::new(Mutex::new(Live {
+            config,
+            log: wiring.log,
+            access,
+            templates,
+            reload_warnings,
+            unrelated_keys: Default::default(),
+            history,
+        }));
         let forecaster = Forecaster::new(&live, steps.clone());
         handlers.on_forecast_restart(Box::new(move || Box::pin(forecaster.clone().run())));
         let program = AgentProgram::new(
@@ -217,7 +224,7 @@ impl Shell {
     }
 }
 
-fn setup(config: &AgentConfig, addresses: &AgentAddresses) -> NodeSetup {
+pub(super) fn setup(config: &AgentConfig, addresses: &AgentAddresses) -> NodeSetup {
     NodeSetup {
         node: config.node().clone(),
         cluster: config.cluster().to_owned(),

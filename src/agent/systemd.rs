@@ -33,6 +33,11 @@ pub(super) async fn report_catalog_state(view: ViewReader) {
                 age_ms = view.load().age_ms(),
                 "the agent does not have its cluster's catalog yet, and answers from the saved catalog"
             );
+        } else if state == CatalogState::Partial {
+            has_warned = true;
+            tracing::warn!(
+                "the agent still does not have its cluster's catalog, and now serves what it knows"
+            );
         } else if state.is_ready() && std::mem::take(&mut has_warned) {
             tracing::info!(state = state.as_str(), "the agent has stopped waiting for the catalog");
         }

@@ -49,9 +49,7 @@ pub(super) fn claim(
     // Without the lock, two agents that start at the same time could both find a stale socket, and the later
     // one would remove the new socket of the earlier one. The lock file is never removed, because that would
     // cause the same race.
-    let mut lock_path = path.as_os_str().to_owned();
-    lock_path.push(".lock");
-    let lock_path = PathBuf::from(lock_path);
+    let lock_path = lock_path(path);
     let lock = OpenOptions::new()
         .write(true)
         .create(true)
@@ -81,6 +79,12 @@ pub(super) fn claim(
         _lock: lock,
     };
     Ok((socket.into(), file))
+}
+
+pub(super) fn lock_path(socket: &Path) -> PathBuf {
+    let mut path = socket.as_os_str().to_owned();
+    path.push(".lock");
+    path.into()
 }
 
 /// Sets who may use the socket.

@@ -139,8 +139,7 @@ pub(super) async fn force_leave(call: Call) -> HandlerResult {
 pub(super) async fn reload(call: Call) -> HandlerResult {
     call.app.consul_presence.rule_out(&call, "reload")?;
     call.ask(Request::Reload).await?.map_err(refused)?;
-    let keys = call.app.needs_restart.load().join(", ");
-    let warning = (!keys.is_empty()).then(|| format!("these changes need a restart of the agent: {keys}"));
+    let warning = Some(call.app.reload_warnings.load().join("; ")).filter(|text| !text.is_empty());
     Ok(super::reply::with_warning(done(), warning))
 }
 

@@ -266,7 +266,7 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
     let name = call.id_or("Missing service name")?;
     let request = lookups::of_catalog(name, &options)?;
     let read = call.read_with(options, IndexScope::Service(name)).await?;
-    call.expect_answer(&read.view, || ReadKind::returning(&read.view.lookup(&request).instances))?;
+    call.expect_answer(&read.view, || read.view.read_kind(&request, |_| true))?;
     let format = |found: &[FoundInstance<'_>], _| {
         JsonPiece::new(
             found.iter(),
@@ -294,9 +294,7 @@ async fn read_node(call: &Call) -> Result<(CatalogRead, Filter, &str), Failure> 
     let name = call.id_or("Missing node name")?;
     let filter = Filter::of_read(&options, filter::NODE_SERVICE)?;
     let read = call.read_with(options, IndexScope::NodeOrId(name)).await?;
-    call.expect_answer(&read.view, || ReadKind::Lookup {
-        has_primary: find_node(&read.view, name).is_some(),
-    })?;
+    call.expect_answer(&read.view, || ReadKind::finding(find_node(&read.view, name).is_some()))?;
     Ok((read, filter, name))
 }
 

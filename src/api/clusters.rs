@@ -224,7 +224,7 @@ impl App {
             callers: self.callers.clone(),
             holders: super::holders::Holders::default(),
             clusters: Clusters::default(),
-            needs_restart: self.needs_restart.clone(),
+            reload_warnings: self.reload_warnings.clone(),
             forecast_restart: Default::default(),
             xds: super::xds::XdsState::default(),
             jitter: std::sync::atomic::AtomicU64::new(self.info.started_unix_ms),

@@ -46,6 +46,9 @@ pub(super) async fn collect(call: Call) -> HandlerResult {
         }
         Some(forecast)
     };
+    if call.query.has("restart-only") {
+        return json(&serde_json::json!({ "restart": restart.await }), false);
+    }
     let (found, consul_servers, restart) =
         tokio::join!(call.ask(|reply| Request::Examine(nodes, reply)), consul_servers, restart);
     let found = found?.map_err(refused)?;

@@ -40,7 +40,7 @@ pub(super) async fn service(call: &Call) -> HandlerResult {
     let is_used = |found: &&FoundInstance<'_>| {
         is_listed(found) && (listing != HealthListing::Ranked || found.rank.is_some())
     };
-    call.expect_answer(view, || ReadKind::returning(view.lookup(&request).instances.iter().filter(is_used)))?;
+    call.expect_answer(view, || view.read_kind(&request, is_used))?;
     let format = |found: &[FoundInstance<'_>], uses_last_resorts: bool| {
         let mut piece = JsonPiece::new(
             found.iter().filter(is_listed),
@@ -86,7 +86,13 @@ pub(super) async fn checks(call: &Call) -> HandlerResult {
             .filter(|shape| filter.keeps(shape))
             .collect()
     };
-    call.expect_answer(&read.view, || ReadKind::Lookup { has_primary: !shapes().is_empty() })?;
+    call.expect_answer(&read.view, || {
+        if read.view.knows_service(name) {
+            ReadKind::Lookup { has_primary: !shapes().is_empty() }
+        } else {
+            ReadKind::Unknown
+        }
+    })?;
     let mut reply = read.share(call, shapes).await?;
     NothingFound::mark(&mut reply, read.view.service(name).is_none());
     Ok(reply)
@@ -97,7 +103,7 @@ pub(super) async fn node(call: &Call) -> HandlerResult {
     let name = call.id_or("Missing node name")?;
     let filter = Filter::of_read(&options, filter::HEALTH_CHECK)?;
     let read = call.read_with(options, IndexScope::Node(name)).await?;
-    call.expect_answer(&read.view, || ReadKind::Lookup { has_primary: read.view.node(name).is_some() })?;
+    call.expect_answer(&read.view, || ReadKind::finding(read.view.node(name).is_some()))?;
     let shapes = || -> Vec<HealthCheck<'_>> {
         read.view
             .node(name)

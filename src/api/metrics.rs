@@ -43,7 +43,7 @@ fn values(app: &App, view: &View) -> Vec<(String, u64)> {
     let mut list: Vec<(String, u64)> = own.into_iter().map(|(n, v)| (n.to_owned(), v as u64)).collect();
     for state in crate::model::CatalogState::ALL {
         let series = format!("shoal_catalog_state{{state=\"{}\"}}", state.as_str());
-        list.push((series, u64::from(state == view.catalog_state())));
+        list.push((series, u64::from(state.as_str() == view.catalog_state().as_str())));
     }
     if let Some(logs) = &app.logs {
         list.push(("shoal_log_lines_lost_total".to_owned(), logs.lost()));

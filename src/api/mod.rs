@@ -190,8 +190,8 @@ impl std::fmt::Debug for MoreMetrics {
     }
 }
 
-/// Keys of the configuration whose values in the files differ from those in effect.
-pub(crate) type ChangedKeys = Arc<arc_swap::ArcSwap<Vec<String>>>;
+/// What the operator should know about the last reload.
+pub(crate) type ReloadWarnings = Arc<arc_swap::ArcSwap<Vec<String>>>;
 
 /// The context, and the internal state of the API.
 struct App {
@@ -228,7 +228,7 @@ struct App {
     clusters: clusters::Clusters,
     /// The streams of gRPC clients and Envoy.
     xds: xds::XdsState,
-    needs_restart: ChangedKeys,
+    reload_warnings: ReloadWarnings,
     forecast_restart: OnceLock<diagnostics::ForecastRestart>,
     /// Spreads the ends of wait times.
     jitter: std::sync::atomic::AtomicU64,
@@ -306,15 +306,15 @@ impl Api {
             callers: OnceLock::new(),
             clusters: clusters::Clusters::default(),
             xds: xds::XdsState::default(),
-            needs_restart: ChangedKeys::default(),
+            reload_warnings: ReloadWarnings::default(),
             forecast_restart: OnceLock::new(),
             jitter,
         }))
     }
 
-    /// Where a reload notes what it could not apply.
-    pub(crate) fn needs_restart(&self) -> ChangedKeys {
-        Arc::clone(&self.0.needs_restart)
+    /// Where a reload notes its warnings.
+    pub(crate) fn reload_warnings(&self) -> ReloadWarnings {
+        Arc::clone(&self.0.reload_warnings)
     }
 
     /// Adds the connections to the loop for which [`Context`] cannot get fields.

@@ -72,7 +72,7 @@ pub(super) async fn queries(call: &Call) -> HandlerResult {
     } else {
         call.app.view.load()
     };
-    call.expect_answer(&view, || ReadKind::Lookup { has_primary: find(&view, name).is_some() })?;
+    call.expect_answer(&view, || ReadKind::finding(find(&view, name).is_some()))?;
     if call.id.is_empty() {
         let all: Vec<Value> = view.queries().map(|query| definition(query)).collect();
         return fresh(&view, json(&all, call.pretty())?);

@@ -253,7 +253,7 @@ impl App {
         let caller = Caller::of(request.extensions());
         let key = key_for(question, caller, &view);
         let answer = Arc::clone(self.rendered.lock().find(&key)?);
-        if has_tenancy(request.headers()) || !view.catalog_state().is_ready() {
+        if has_tenancy(request.headers()) || !view.catalog_state().is_confirmed() {
             return None;
         }
         let scope = if answer.is_ranked { IndexScope::Ranks } else { IndexScope::Service };

@@ -124,11 +124,11 @@ impl Call {
 /// Marks a response as coming from a view that may be incomplete, as Consul marks a stale one without a leader.
 pub(super) fn mark_incomplete(app: &App, reply: &mut HttpReply) {
     let view = app.view.load();
-    if view.catalog_state().is_ready() {
+    if view.catalog_state().is_confirmed() {
         return;
     }
     set_header(reply, "x-shoal-catalog", view.catalog_state().as_str());
-    if reply.headers().contains_key("x-consul-knownleader") {
+    if view.saved_age_ms().is_none() && reply.headers().contains_key("x-consul-knownleader") {
         let runs_for_ms = u64::try_from(app.started.elapsed().as_millis()).unwrap_or(u64::MAX);
         set_header(reply, "x-consul-knownleader", "false");
         set_header(

@@ -38,6 +38,7 @@ use crate::view::{
 use axum::body::Body;
 use axum::response::IntoResponse as _;
 use axum::response::sse::{Event, KeepAlive, Sse};
+use futures_util::FutureExt as _;
 use futures_util::{StreamExt as _, stream};
 use serde_json::{Value, json as object};
 use std::collections::VecDeque;
@@ -85,24 +86,46 @@ pub(super) async fn stream(call: Call) -> HandlerResult {
             return Err(Failure::bad(format!("snapshot={other}: expected members, or no such parameter")));
         }
     };
-    let view = call.app.view.load();
-    let kind = || match &service {
-        Some(name) if !call.headers.contains_key("last-event-id") => {
-            ReadKind::returning(&view.lookup(&LookupRequest::new(name, None)).instances)
-        }
-        _ => ReadKind::Listing,
+    let is_resumed = call.headers.contains_key("last-event-id");
+    let request = service.as_ref().map(|name| LookupRequest::new(name, None));
+    let kind = move |view: &View| match request.as_ref().map(|request| view.read_kind(request, |_| true)) {
+        Some(kind) if kind == ReadKind::Unknown || !is_resumed => kind,
+        Some(_) | None => ReadKind::Listing,
     };
-    if call.expect_answer(&view, kind).is_ok() {
+    let view = call.app.view.load();
+    if call.expect_answer(&view, || kind(&view)).is_ok() {
         return Ok(open(&call, service, instances, permit).await);
     }
-    // An error would end clients that have just started, so the stream opens now, and begins when the catalog is there.
-    let comments = stream::unfold(call.app.view.clone(), |view| async move {
-        let is_waiting = tokio::time::timeout(KEEP_ALIVE, view.ready()).await.is_err();
-        is_waiting.then(|| (Ok::<Event, Infallible>(Event::default().comment("alive")), view))
+    // An error would end clients that have just started, so the stream opens now, and begins when the agent can answer.
+    let app = Arc::clone(&call.app);
+    let answerable = Box::pin(async move {
+        app.view.ready().await;
+        let seat = app.topics.register(IndexScope::Changes, &app.view);
+        loop {
+            let mut woken = std::pin::pin!(seat.woken());
+            woken.as_mut().enable();
+            let view = app.view.load();
+            if view.can_answer(|| kind(&view)) {
+                return true;
+            }
+            if seat.is_closed() {
+                return false;
+            }
+            drop(view);
+            crate::edge::task::select! {
+                () = woken => {}
+                () = app.view.confirmed() => return app.view.load().catalog_state().is_confirmed(),
+            }
+        }
+    })
+    .shared();
+    let comments = stream::unfold(answerable.clone(), |answerable| async move {
+        let is_waiting = tokio::time::timeout(KEEP_ALIVE, answerable.clone()).await.is_err();
+        is_waiting.then(|| (Ok::<Event, Infallible>(Event::default().comment("alive")), answerable))
     });
     let (head, comments) = Sse::new(comments).into_response().into_parts();
     let events = stream::once(async move {
-        let has_ended = call.app.view.has_ended_early();
+        let has_ended = !answerable.await || call.app.view.has_ended_early();
         if has_ended { Body::empty() } else { open(&call, service, instances, permit).await.into_body() }
     });
     let body = comments.into_data_stream().chain(events.flat_map(Body::into_data_stream));

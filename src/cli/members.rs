@@ -119,7 +119,7 @@ pub(super) async fn join(args: Join, output: &mut Output<'_>) -> Result<Exit, Cl
     let client = args.common.client(output)?;
     if args.stop_waiting {
         let status = client.status().await?;
-        if !status.catching_up && !super::status::is_restored(status.all["catalog_state"].as_str()) {
+        if !status.catching_up && !super::status::is_incomplete(status.all["catalog_state"].as_str()) {
             output.done("the agent is not waiting for any host")?;
             return Ok(Exit::Done);
         }
@@ -187,7 +187,21 @@ pub struct Stop {
 }
 
 pub(super) async fn stop(args: Stop, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    args.common.client(output)?.stop().await?;
+    let client = args.common.client(output)?;
+    // Nothing may keep an operator from stopping the agent, so errors are ignored and the wait is short.
+    let forecast = client.get_with_index::<serde_json::Value>("/v1/shoal/doctor?restart-only");
+    if let Ok(Ok((found, _))) = tokio::time::timeout(std::time::Duration::from_secs(3), forecast).await {
+        if let Some(failure) = found["restart"]["failure"].as_str() {
+            output.note(format_args!(
+                "warning: the agent will not come back with its present files: {failure}"
+            ));
+        } else if let Some(cluster) = found["restart"]["leaves_cluster"].as_str() {
+            output.note(format_args!(
+                "warning: with its present files the agent will not rejoin cluster {cluster}"
+            ));
+        }
+    }
+    client.stop().await?;
     output.done("the agent has ended; start it again within its restart_grace")?;
     Ok(Exit::Done)
 }

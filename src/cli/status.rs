@@ -105,7 +105,7 @@ impl AgentSummary {
         let age = short_age(Duration::from_millis(unix_ms.saturating_sub(self.started_unix_ms)));
         let state = match &self.name_held_by {
             Some(other) => format!("; the agent at {other} has its name"),
-            None if self.catching_up || is_restored(self.catalog_state.as_deref()) => {
+            None if self.catching_up || is_incomplete(self.catalog_state.as_deref()) => {
                 format!("; it {}", catching_up(self.catalog_state.as_deref()))
             }
             None => String::new(),
@@ -139,8 +139,8 @@ impl AgentSummary {
     }
 }
 
-pub(super) fn is_restored(state: Option<&str>) -> bool {
-    state == Some(CatalogState::Restored.as_str())
+pub(super) fn is_incomplete(state: Option<&str>) -> bool {
+    state.and_then(CatalogState::from_name).is_some_and(|state| !state.is_confirmed())
 }
 
 /// What an agent does that is catching up, to follow "the agent".
@@ -197,7 +197,7 @@ async fn expect_ready(client: &Client) -> Result<Exit, CliFailure> {
             return no("the agent has not reached any member; `shoal doctor` says why");
         }
     }
-    if status.catching_up || is_restored(state) {
+    if status.catching_up || is_incomplete(state) {
         no(&format!("the agent {}", catching_up(state)))
     } else {
         Ok(Exit::Done)

@@ -13,7 +13,7 @@ use super::query::{self, DnsQuery, InvalidQuery, Rcode, rtype};
 use super::reverse::Reverse;
 use super::zone;
 use crate::model::{ClusterPart, PreparedQuery};
-use crate::view::{LookupRequest, PreferenceScope, View};
+use crate::view::{LookupRequest, PreferenceScope, ReadKind, View};
 use domain::base::Message;
 use domain::base::iana;
 use rand::SeedableRng;
@@ -354,8 +354,21 @@ impl Responder {
                 None => Resolution::Reply(Reply::Forward { rtype: query.rtype }),
             },
         };
+        let kind_of_denial = || match self
+            .prepared
+            .as_ref()
+            .map(|(request, _)| request.clone())
+            .or_else(|| self.request_in(asked.message))
+        {
+            Some(request) if request.services().any(|name| asked.view.knows_service(name)) => {
+                ReadKind::Lookup { has_primary: false }
+            }
+            Some(_) | None => ReadKind::Unknown,
+        };
         match resolution {
-            Resolution::Plan(plan) if plan.rcode == Rcode::NxDomain && !state.is_ready() => {
+            Resolution::Plan(plan)
+                if plan.rcode == Rcode::NxDomain && !asked.view.can_answer(kind_of_denial) =>
+            {
                 self.code(&query, Rcode::ServFail, asked.transport, out)
             }
             Resolution::Plan(plan) => {

@@ -45,6 +45,7 @@ mod publish;
 mod reply_source;
 pub(crate) mod rules;
 mod send_refusals;
+pub(crate) mod start_plan;
 mod subprocess;
 pub(crate) mod transition;
 mod udp;

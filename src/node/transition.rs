@@ -30,7 +30,7 @@ impl TransitionPlan {
         u64::try_from(self.until.as_millisecond()).unwrap_or(0)
     }
 
-    pub(super) fn settings(&self) -> FormerSettings {
+    pub(crate) fn settings(&self) -> FormerSettings {
         FormerSettings {
             cluster: self.cluster.clone(),
             keys: self.keys.clone(),

@@ -1,6 +1,6 @@
 //! `shoal doctor` predicts the next start. A real restart is the oracle.
 
-use crate::support::{Agent, Place, finish};
+use crate::support::{Agent, Place, finish, shoal};
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
 use serde_json::{Value, json};
@@ -102,4 +102,77 @@ fn doctor_notices_that_the_next_start_would_lack_the_current_key() {
     fs::copy(new, old).unwrap();
     let found = findings(&agent);
     assert!(!found.contains("restart_would_fail") && !found.contains("config_"), "{found}");
+}
+
+#[test]
+fn stop_warns_if_the_agent_would_not_come_back() {
+    let place = Place::new();
+    let config = place.path("agent.toml");
+    fs::write(&config, "").unwrap();
+    let agent = place.start("one", &["--config", &config.display().to_string()]);
+    fs::write(&config, "gossip_fanout = 'many'").unwrap();
+
+    let stop = finish(&["stop", "--socket", &agent.socket().display().to_string()].map(str::to_owned));
+
+    assert!(stop.code == Some(0) && stop.err.contains("gossip_fanout"), "{}", stop.err);
+}
+
+#[test]
+fn putting_the_right_key_file_back_removes_the_wrong_key() {
+    let place = Place::new();
+    let [right, wrong, file] = ["right", "wrong", "key"].map(|name| place.path(name).display().to_string());
+    for file in [&right, &wrong] {
+        finish(&["keygen", file].map(str::to_owned));
+    }
+    fs::copy(&right, &file).unwrap();
+    let agent = place.start("one", &["--key-file", &file]);
+    let socket = agent.socket().display().to_string();
+
+    for (source, warning, keys) in
+        [(&wrong, "unrelated", 2), (&wrong, "", 2), (&right, "no longer accepts", 1)]
+    {
+        fs::copy(source, &file).unwrap();
+        let reload = finish(&["reload", "--socket", &socket].map(str::to_owned));
+
+        assert!(reload.err.contains(warning), "{}", reload.err);
+        let list = finish(&["keyring", "list", "--socket", &socket].map(str::to_owned)).out;
+        assert_eq!(list.lines().count(), 1 + keys, "{list}");
+    }
+}
+
+#[test]
+fn forecast_of_random_changes_to_settings_and_directories_agrees_with_a_real_start() {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").unwrap();
+    for seed in shoal_testkit::seeds(0..24) {
+        let (place, mut rng) = (Place::new(), SmallRng::seed_from_u64(seed));
+        let path = |name: &str| place.path(name).display().to_string();
+        let flags = ["--bind", "127.0.0.1:0", "--config", &path("agent.toml")].map(str::to_owned);
+        let write = |socket: &str, data: &str, more: &str| {
+            let text = format!("socket = {:?}\ndata_dir = {:?}\n{more}", path(socket), path(data));
+            fs::write(path("agent.toml"), text).unwrap();
+        };
+        write("agent.sock", "data", "");
+        let agent = Agent::start(shoal(), &flags, place.path("log"));
+        fs::write(path("file"), "").unwrap();
+        let http = format!("http = '{}'", taken.local_addr().unwrap());
+        let mut pick = |choices: &[&str]| choices[rng.random_range(0..choices.len())].to_owned();
+        let socket = pick(&["agent.sock", "agent.sock", "agent.sock", "new/s", "new/s", "file/s", "file"]);
+        let data = pick(&["data", "data", "data", "new/data", "file/data"]);
+        let more = pick(&["", "node = 'other'", "cluster = 'other'", "http = '127.0.0.1:0'", &http]);
+        let damaged = pick(&["unused", "state", "cluster", "members"]);
+        write(&socket, &data, &more);
+        fs::write(place.path("data").join(&damaged), "damaged").unwrap();
+
+        let forecast = agent.get("/v1/shoal/doctor?restart-only").json()["restart"].take();
+        agent.kill();
+
+        println!("{socket} {data} {more} {damaged}: {forecast}");
+        if forecast["failure"].is_null() {
+            let status = Agent::start(shoal(), &flags, place.path("log")).get("/v1/shoal/status").json();
+            let identity = format!("as {} in cluster {}", status["node"], status["cluster"]).replace('"', "");
+            assert!(forecast["plan"].as_str().unwrap().contains(&identity));
+        } else {
+            assert_ne!(finish(&[&["agent".to_owned()], &flags[..]].concat()).code, Some(0));
+        }
+    }
 }

@@ -138,7 +138,7 @@ pub(crate) struct Agent {
 }
 
 impl Agent {
-    fn start(mut command: Command, flags: &[String], log: PathBuf) -> Self {
+    pub(crate) fn start(mut command: Command, flags: &[String], log: PathBuf) -> Self {
         let stderr = std::fs::OpenOptions::new().create(true).append(true).open(&log).expect("a log file");
         let mut child = command
             .arg("agent")

@@ -54,7 +54,7 @@ impl Hosts {
         let seen = Rc::clone(&ready);
         net.observer = Box::new(move |agent, now| {
             let (own, mut seen) = (agent.identity().addr.port(), seen.borrow_mut());
-            let is_ready = agent.inspect().catalog_state().is_ready();
+            let is_ready = agent.inspect().catalog_state().is_confirmed();
             assert!(is_ready || !seen.contains_key(&own), "n{own} was ready before");
             if is_ready && !seen.contains_key(&own) {
                 let has_all =
@@ -122,7 +122,7 @@ impl Hosts {
     }
 
     fn are_ready(&self) -> bool {
-        self.boots.keys().all(|n| self.state(*n).is_ready())
+        self.boots.keys().all(|n| self.state(*n).is_confirmed())
     }
 
     fn are_unreached(&self) -> bool {
@@ -149,7 +149,7 @@ fn join_address_that_leads_to_this_agent_is_no_other_host() {
 }
 
 #[test]
-fn agent_that_reaches_nobody_waits_until_an_operator_ends_it() {
+fn agent_that_reaches_nobody_serves_what_it_knows_but_only_an_operator_completes_it() {
     for is_returning in [false, true] {
         let mut hosts = Hosts::established(2, 1);
         let (_, boot) = (hosts.kill(1), hosts.kill(2));
@@ -157,8 +157,12 @@ fn agent_that_reaches_nobody_waits_until_an_operator_ends_it() {
         assert_eq!(hosts.state(2), CatalogState::Searching);
         hosts.run(SECOND);
         assert!(hosts.are_unreached());
-        hosts.run(2 * Config::default().verify_max);
+        hosts.run(Config::default().verify_max - 2 * SECOND);
         assert!(hosts.are_unreached());
+        for time in [SECOND, Config::default().verify_max] {
+            hosts.run(time);
+            assert_eq!(hosts.state(2), CatalogState::Partial);
+        }
         let remembered = hosts.net.agent(2).inspect().members_to_remember();
         assert_eq!(remembered.len(), usize::from(is_returning), "the next run waits too");
         hosts.net.with(2, |agent, now| agent.handle_search(SearchInput::StopWaiting, now));
@@ -191,7 +195,7 @@ fn missing_members_count_as_failed_sooner_if_most_have_responded() {
         let boots = Vec::from_iter((1..=5).map(|n| hosts.kill(n)));
         (1..=back).zip(boots).for_each(|(n, boot)| hosts.start(n, boot));
         hosts.run(wait - SECOND);
-        assert!((1..=back).all(|n| !hosts.state(n).is_ready()), "{back}");
+        assert!((1..=back).all(|n| !hosts.state(n).is_confirmed()), "{back}");
         assert_eq!(hosts.net.agent(1).inspect().missing_members().count(), usize::from(5 - back));
         hosts.run(3 * SECOND);
         assert!(hosts.are_ready(), "{back}");
@@ -294,7 +298,7 @@ fn new_host_with_mostly_dead_addresses_does_not_wait_long_for_a_first_host() {
     hosts.start(1, Boot { program: Some((vec![1], SECOND)), ..Boot::default() });
     hosts.start(2, Boot::joining(&[1, DEAD, DEAD + 1, DEAD + 2]));
     hosts.run(SECOND + 200 * MS);
-    assert!(hosts.state(1).is_ready(), "it does not wait for the host that has joined it");
+    assert!(hosts.state(1).is_confirmed(), "it does not wait for the host that has joined it");
     hosts.run(2 * SECOND);
     assert!(hosts.are_ready());
 }
@@ -319,7 +323,7 @@ fn contact_that_fails_while_it_waits_holds_nobody_back() {
     hosts.start(1, Boot { program: Some((Vec::new(), 1_000 * SECOND)), ..Boot::default() });
     (2..=3).for_each(|n| hosts.start(n, Boot::joining(&[1, 2, 3])));
     hosts.run(5 * SECOND);
-    assert!(!hosts.state(2).is_ready() && !hosts.state(3).is_ready());
+    assert!(!hosts.state(2).is_confirmed() && !hosts.state(3).is_confirmed());
     hosts.kill(1);
     hosts.run(20 * SECOND);
     assert!(hosts.are_ready());
@@ -350,7 +354,81 @@ fn host_whose_pull_keeps_failing_vouches_for_nothing() {
         hosts.start(3, Boot::joining(&[1, 4]));
         hosts.start(4, Boot::joining(&[3]));
         hosts.run(60 * SECOND);
-        assert!(!hosts.state(3).is_ready() && !hosts.state(4).is_ready(), "{bytes_max}");
+        assert!(!hosts.state(3).is_confirmed() && !hosts.state(4).is_confirmed(), "{bytes_max}");
+    }
+}
+
+#[test]
+fn host_that_ran_alone_serves_what_it_knows_after_half_a_minute() {
+    let mut hosts = Hosts::new(1);
+    hosts.start(1, Boot::joining(&[DEAD]));
+    let input = SearchInput::Resume { generation: Generation(1), waits_briefly: true };
+    hosts.net.with(1, |agent, now| agent.handle_search(input, now));
+    hosts.run(29 * SECOND);
+    assert!(hosts.are_unreached());
+    hosts.run(SECOND);
+    assert_eq!(hosts.state(1), CatalogState::Partial);
+}
+
+#[test]
+fn host_that_expects_nobody_still_asks_the_addresses_that_it_knows() {
+    let mut hosts = Hosts::established(2, 1);
+    hosts.start(3, Boot { book: vec![addr(2)], ..Boot::default() });
+    hosts.start(4, Boot { book: vec![addr(DEAD)], ..Boot::default() });
+    hosts.run(SECOND);
+    assert!(hosts.ready.borrow()[&3].1.contains(&1));
+    assert_eq!(hosts.state(4), CatalogState::FirstHost);
+}
+
+#[test]
+fn member_that_cannot_return_is_not_waited_for() {
+    let mut net = Net::of(2);
+    let config = Config::default().with_transient(true);
+    let agent = Agent::new(identity(3, 1_000), config, LocalState::default(), vec![addr(1)], 3, net.now);
+    net.agents.insert(addr(3), agent);
+    net.run(2 * SECOND);
+    assert!(net.see_each_other());
+    assert_eq!(
+        net.agent(1).inspect().members_to_remember(),
+        [RememberedMember { key: Some(key(2)), addr: addr(2) }]
+    );
+}
+
+#[test]
+fn drain_survives_a_saved_state_only_if_that_is_from_an_earlier_run() {
+    let (id, reason) = (InstanceId::new("web").unwrap(), "demoted".to_owned());
+    let drains = [
+        LocalCommand::ServiceMaintenance { id, enable: true, reason: reason.clone() },
+        LocalCommand::NodeMaintenance { enable: true, reason },
+    ];
+    let is_drained =
+        |agent: &Agent| agent.entry_keys(key(3)).any(|entry| matches!(entry, EntryKey::Check(_)));
+    for (drain, saved_in) in drains.iter().flat_map(|drain| [(drain, 999), (drain, 1_000)]) {
+        let mut net = Net::of(3);
+        net.with(3, |agent, now| agent.apply(&service("web"), now)).unwrap();
+        let backup = net.agent(3).local().clone();
+        net.with(3, |agent, now| agent.apply(drain, now)).unwrap();
+        net.run(SECOND);
+        net.agents.remove(&addr(3));
+        net.run(20 * SECOND);
+
+        let mut agent = Agent::new(identity(3, 2_000), Config::default(), backup, vec![addr(1)], 3, net.now);
+        agent.handle_search(
+            SearchInput::Resume { generation: Generation(saved_in), waits_briefly: false },
+            net.now,
+        );
+        net.agents.insert(addr(3), agent);
+        net.observer = Box::new(move |agent, _| {
+            let is_used =
+                agent.member(key(3)).is_some_and(|member| member.status.is_live()) && !is_drained(agent);
+            assert!(!is_used || saved_in == 1_000 || agent.identity().addr == addr(3));
+        });
+        net.run(5 * SECOND);
+
+        assert!(
+            net.see_each_other() && net.all(|agent| is_drained(agent) == (saved_in == 999)),
+            "{drain:?} {saved_in}"
+        );
     }
 }
 

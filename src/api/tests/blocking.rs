@@ -450,3 +450,30 @@ async fn list_of_prepared_queries_waits_for_a_change_of_them() {
     let ((answer, took), ()) = tokio::join!(timed(&world, &path), changes);
     assert_eq!((answer.json()[0]["Name"].as_str(), took / 1_000), (Some("near"), 5));
 }
+
+#[tokio::test(start_paused = true)]
+async fn partial_agent_serves_what_it_knows_and_denies_nothing_else() {
+    for state in [crate::model::CatalogState::Restored, crate::model::CatalogState::Partial] {
+        let world = World::new();
+        let mut standby = service_record("s1", "standby", &[], 80);
+        standby.meta.insert(crate::model::PRIORITY_KEY.to_owned(), "1".to_owned());
+        world.service("n1", standby);
+        world.service("n1", service_record("w1", "former", &[], 80));
+        world.service("n1", service_record("w1", "web", &[], 80));
+        world.edit(|builder| builder.set_catalog_state(state, Vec::new()));
+
+        for route in ["health/service", "health/checks", "catalog/service"] {
+            for (name, status) in [("standby", 200), ("former", 200), ("unknown", 500)] {
+                assert_eq!(
+                    world.get(&format!("/v1/{route}/{name}")).await.status,
+                    status,
+                    "{state:?} {route} {name}"
+                );
+            }
+        }
+        assert_eq!(world.get("/v1/catalog/node/unknown").await.status, 500);
+        let list = world.get("/v1/catalog/services").await;
+        assert_eq!(list.status, 200);
+        assert_eq!(list.header("x-shoal-catalog"), state.as_str());
+    }
+}

@@ -178,7 +178,8 @@ async fn follow(app: Arc<App>, name: Arc<str>) {
         let Assignment { resource, unusable, has_endpoints } =
             app.lanes.run(size, || Assignment::new(&name, &view, further.iter().map(|it| &**it))).await;
         let state = view.catalog_state();
-        let resource = view.can_answer_lookup(&request).then_some(resource);
+        let is_known = view.can_answer_lookup(&request) || (state.is_ready() && has_endpoints);
+        let resource = is_known.then_some(resource);
         drop((view, further));
         if unusable != warned && unusable > 0 {
             tracing::warn!(

@@ -14,6 +14,10 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             Severity::Warning,
             "lookups use the catalog from before the restart, which misses changes on those hosts and expires after `verify_max`",
         ),
+        CatalogState::Partial => (
+            Severity::Critical,
+            "lists and rendered files have only what this agent knows, and lookups of other names fail",
+        ),
         _ => return,
     };
     let seen = if !facts.missing_members.is_empty() {

@@ -35,6 +35,27 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 .remedy("do not restart the agent; correct the cause, and run `shoal doctor` again"),
         );
     }
+    if let Some(cluster) = &forecast.leaves_cluster {
+        report.add(
+            DoctorFinding::new("restart_would_leave", Severity::Warning, node)
+                .seen(format!("the next start would leave the live cluster {cluster}"))
+                .means("callers there would lose this host's services, even if the restart is not planned")
+                .remedy("unless you are moving this host, correct `cluster`, `bind` or the former_ settings"),
+        );
+    }
+    if !forecast.untested.is_empty() {
+        report.add(
+            DoctorFinding::new("config_unchecked", Severity::Note, node)
+                .seen(format!("the agent cannot try the change of {}", listed(&forecast.untested)))
+                .means("it is unknown whether the agent would start and rejoin")
+                .remedy(
+                    "run `shoal config check`, restart one host first, and wait for `shoal status --ready`",
+                ),
+        );
+    }
+    if let (Some(plan), None) = (&forecast.plan, &forecast.failure) {
+        report.pass_since(report.findings.len(), "start", format!("the next start {plan}"));
+    }
     if !forecast.faults.is_empty() {
         report.add(
             DoctorFinding::new("config_faulty", Severity::Warning, node)

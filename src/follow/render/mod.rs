@@ -436,7 +436,13 @@ impl Work {
         }
         let whole = !failed && ended.is_none();
         self.table.keep_used(if whole { BTreeSet::new() } else { before });
-        let warnings: BTreeSet<String> = self.table.warnings().collect();
+        let mut warnings: BTreeSet<String> = self.table.warnings().collect();
+        if whole && self.client.incomplete_catalog().is_some() {
+            warnings.insert(
+                "the agent has only a part of the catalog, so services that it does not know are empty"
+                    .to_owned(),
+            );
+        }
         warnings.difference(&self.warned).for_each(|problem| report.warn(problem));
         self.warned = warnings;
         self.is_rendered = whole;
@@ -651,7 +657,8 @@ impl Work {
 
 /// Whether the agent lacks its cluster's catalog although hosts that booted with it have had the time to start.
 pub(crate) fn stays_unreached(status: &Status) -> bool {
-    status.all["catalog_state"] == CatalogState::Unreached.as_str()
+    status.catching_up
+        && status.all["catalog_state"] == CatalogState::Unreached.as_str()
         && status.all["uptime_s"].as_f64() >= Some(CatalogState::BOOT_TIME.as_secs_f64())
 }
 

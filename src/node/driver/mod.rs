@@ -16,6 +16,7 @@ mod discovery;
 mod forcing;
 mod gateway;
 mod health_checks;
+mod initial_state;
 mod inputs;
 mod jobs;
 mod join_programs;

@@ -2,8 +2,8 @@
 //!
 //! The start has three steps, so that the agent can open its own sockets and build its API in between:
 //!
-//! 1. [`BoundNode::new`] takes the lock of the data directory, reads the saved state and binds the gossip socket.
-//! 2. [`BoundNode::restore`] chooses the generation, saves it, and builds the loop with the protocol's state and the view.
+//! 1. [`BoundNode::new`] takes the lock of the data directory, loads it, makes a [`StartPlan`] and binds the gossip socket.
+//! 2. [`BoundNode::restore`] [commits](InitialState::commit) the new run to disk, and assembles the loop.
 //! 3. [`ReadyNode::start`] starts the loop on a thread of its own.
 //!
 //! A failure in any step leaves nothing behind except directories.
@@ -14,6 +14,7 @@ use super::discovery::Discovery;
 use super::forcing::ForceLeaves;
 use super::gateway::Gateway;
 use super::health_checks::HealthChecks;
+use super::initial_state::InitialState;
 use super::jobs::BackgroundJobs;
 use super::join_programs::JoinPrograms;
 use super::keys::KeyWatch;
@@ -23,20 +24,13 @@ use super::requesters::Requesters;
 use super::storage::StateKeeper;
 use super::termination::{ShutdownHandle, ShutdownSignal, Termination};
 use super::{CheckRules, Driver, Ended, Steps};
-use crate::core::start::{AgentParts, SavedMembership, StartDecision, WantedMembership};
 use crate::core::{Agent, Config, Identity, SearchInput};
-use crate::edge;
 use crate::edge::task::TaskThread;
-use crate::model::{
-    CatalogState, CheckId, CheckStatus, Generation, KeyMaterial, LocalState, NodeId, NodeName,
-    RememberedMember,
-};
+use crate::model::{CatalogState, CheckId, CheckStatus, KeyMaterial, NodeName};
 use crate::node::StartError;
 use crate::node::address::JoinAddress;
 use crate::node::clock::{self, Clock};
-use crate::node::commit_queue::{CommitQueue, INDEXES_AHEAD};
-use crate::node::farewell::Farewell;
-use crate::node::former::{self, FormerName};
+use crate::node::commit_queue::CommitQueue;
 use crate::node::host::{GossipAddresses, WatchedAddress};
 use crate::node::inherited::take_when_released;
 use crate::node::interference::Interference;
@@ -46,11 +40,10 @@ use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
 use crate::node::observer::ViewObserver;
 use crate::node::persist::catalog::{self, CatalogHeir};
-use crate::node::persist::{
-    DataDir, HoldersFile, ReserveFile, Saved, SavedHoldings, StateAuthor, StateLease, StateWriter,
-};
+use crate::node::persist::{DataDir, Saved, StateLease, StateWriter};
 use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
+use crate::node::start_plan::{DataDirContents, StartPlan};
 use crate::node::transition::TransitionPlan;
 use crate::node::udp::{GatewaySocket, without_zone};
 use crate::request::{HolderRequest, RegistrarReport, Request, SharedKeyStatus, SharedNetworkFacts};
@@ -95,50 +88,21 @@ pub(crate) struct BoundNode {
     setup: NodeSetup,
     clock: Clock,
     data_dir: Option<DataDir>,
-    saved: Option<Saved>,
-    holdings: Option<SavedHoldings>,
-    former: Vec<FormerName>,
-    on_disk: SavedMembership,
-    decision: StartDecision,
+    contents: DataDirContents,
+    plan: StartPlan,
     socket: GatewaySocket,
     protocol: TaskThread,
     addr: SocketAddr,
 }
 
 impl BoundNode {
-    pub(crate) fn new(mut setup: NodeSetup) -> Result<Self, StartError> {
+    pub(crate) fn new(setup: NodeSetup) -> Result<Self, StartError> {
         let clock = Clock::start();
         let data_dir = setup.data_dir.as_deref().map(DataDir::open).transpose()?;
-        let saved = data_dir.as_ref().map(DataDir::load).transpose()?.flatten();
-        let holdings = data_dir.as_ref().map(DataDir::load_holdings).transpose()?.flatten();
-        // Asked before a damaged keyring is set aside.
-        let was_plain = saved.as_ref().is_some_and(|saved| !saved.address_book.is_empty())
-            && !setup.data_dir.as_deref().is_some_and(DataDir::has_keyring);
-        let on_disk = data_dir.as_ref().map(DataDir::load_membership).transpose()?.unwrap_or_default();
-        let has_same_name = on_disk.cluster.as_ref().is_none_or(|name| *name == setup.cluster);
-        // With links, `allow_plaintext` may be meant for them alone.
-        if was_plain
-            && has_same_name
-            && setup.allow_plaintext
-            && !setup.keys.is_empty()
-            && setup.links.links.is_empty()
-        {
-            setup.transition.get_or_insert_with(TransitionPlan::for_first_key);
-        }
-        let former = setup.transition.as_ref().map(TransitionPlan::settings);
+        let contents = data_dir.as_ref().map(DataDirContents::load).transpose()?.unwrap_or_default();
+        let plan = StartPlan::new(&contents, &setup, clock::unix_millis())?;
+        keys::log_start(&plan.decision, &setup.keys, setup.data_dir.as_deref());
         let bind = setup.addresses.bind;
-        let allows_plaintext = bind.ip().is_loopback() || setup.allow_plaintext;
-        let wanted = WantedMembership {
-            cluster: setup.cluster.clone(),
-            keys: setup.keys.clone(),
-            allows_plaintext,
-            former,
-        };
-        let decision = StartDecision::new(&on_disk, &wanted, clock::unix_millis());
-        keys::log_start(&decision, &setup.keys, setup.data_dir.as_deref());
-        if decision.keyring.is_none() && !allows_plaintext {
-            return Err(StartError::Plaintext(bind));
-        }
         let protocol = TaskThread::with_sockets("shoal-protocol")?;
         let open = || {
             let _inside = protocol.enter();
@@ -146,122 +110,47 @@ impl BoundNode {
         };
         let socket = take_when_released(open, |error| matches!(error, StartError::InUse(_)))?;
         let addr = socket.addr().unwrap_or(bind);
-        let former = data_dir.as_ref().map(DataDir::load_former_names).transpose()?.unwrap_or_default();
-        Ok(Self {
-            setup,
-            clock,
-            data_dir,
-            saved,
-            holdings,
-            former,
-            on_disk,
-            decision,
-            socket,
-            protocol,
-            addr,
-        })
+        Ok(Self { setup, clock, data_dir, contents, plan, socket, protocol, addr })
     }
 
     /// Builds the loop from the saved state. `runtime` runs health checks.
     pub(crate) fn restore(self, runtime: &Handle) -> Result<ReadyNode, StartError> {
-        let Self { setup, clock, data_dir, saved, former, on_disk: mut kept, decision, socket, addr, .. } =
-            self;
-        let former_node = saved.as_ref().map(|saved| (saved.node.clone(), saved.node_id));
-        let running_ttls = saved.as_ref().map(Saved::running_ttls).unwrap_or_default();
-        let last_generation = saved.as_ref().map(|saved| saved.generation);
-        let load_reserve = |dir| ReserveFile::load(dir, last_generation);
-        let mut reserve = data_dir.as_ref().map(load_reserve).unwrap_or_default();
-        // The view's index keeps rising across restarts: by the clock's microseconds, or by the saved limit if that is higher.
-        let index_seed = clock::unix_micros().max(reserve.index_limit());
-        let mut run = InitialState::new(setup.node.clone(), saved, self.holdings, former.clone(), clock);
-        reserve.restore(&mut run.local, clock.now());
+        let Self { setup, clock, data_dir, contents, plan, socket, addr, .. } = self;
+        let advertise = without_zone(advertised(setup.addresses.advertise, addr));
+        let running_ttls = contents.saved.as_ref().map(Saved::running_ttls).unwrap_or_default();
+        let mut run = InitialState::new(contents, &plan, &setup, advertise, clock);
         // Before the state is saved and the lease renewed, so that a second crash cannot bring old states back.
         let lease = setup.data_dir.as_deref().map(StateLease::new);
         let (registrars, registrar_reports) =
             RegistrarWatch::new(&mut run.local, lease, runtime.clone(), clock.now());
-        let advertise = without_zone(advertised(setup.addresses.advertise, addr));
-        let has_moved = decision.has_moved;
-        // Members of the former cluster do not answer in this one.
-        let former_book =
-            if decision.keeps_address_book { Vec::new() } else { std::mem::take(&mut run.address_book) };
-        let farewell = kept.cluster.clone().filter(|_| !former_book.is_empty()).and_then(|cluster| {
-            let (name, id) = former_node?;
-            let name = NodeName::new(&name).ok()?;
-            let (generation, tags) = (run.generation, BTreeMap::new());
-            let identity = Identity { cluster, name, id, addr: advertise, generation, tags };
-            Some(Farewell::new(identity, setup.core.clone(), former_book, kept.keyring.clone(), clock.now()))
-        });
-        let moved_from = kept.cluster.clone().filter(|_| has_moved);
-        // Earlier releases saved only the address book.
-        let members = kept.members.clone().filter(|_| decision.keeps_address_book);
-        let members =
-            members.unwrap_or_else(|| run.address_book.iter().copied().map(RememberedMember::at).collect());
         if let Some(dir) = &data_dir {
-            // Save the state before the first datagram is sent. If peers knew a generation that is not on
-            // disk, the next run could choose the same one.
-            let (keyring, passed_deadline) = (decision.keyring.clone(), decision.passed_deadline());
-            let membership = SavedMembership {
-                keyring,
-                cluster: Some(setup.cluster.clone()),
-                passed_deadline,
-                members: Some(members.clone()),
-            };
-            // Write former names first: the state file is the only place that holds the latest one.
-            let names = || if run.former == former { Ok(()) } else { dir.save_former_names(&run.former) };
-            let (state, holdings) = (run.saved(clock), (run.local.holdings(), run.generation));
-            let written = names()
-                .and_then(|()| run.holders.around(dir, holdings, || dir.save(&state)))
-                .and_then(|()| dir.save_membership(&mut kept, &membership));
-            match reserve.follow(dir, written, Vec::new(), (run.generation, index_seed + INDEXES_AHEAD)) {
-                Ok(()) => {}
-                // A returning node starts anyway, because its registrations are needed now.
-                Err(error) if run.is_return => {
-                    tracing::error!(
-                        %error,
-                        "cannot write the state file; continuing with the saved state and refusing changes"
-                    );
-                    run.leave_generation_to_next_run();
-                }
-                Err(error) => return Err(error.into()),
-            }
+            run.commit(dir, &plan, clock)?;
         }
-        let identity = Identity {
-            cluster: setup.cluster,
-            name: setup.node,
-            id: run.node_id,
-            addr: advertise,
-            generation: run.generation,
-            tags: setup.tags,
-        };
+
+        let (identity, index_seed) = (run.identity.clone(), run.index_seed);
         let catalog_dir = catalog::directory(setup.data_dir.as_deref(), setup.saves_catalog);
-        let heir =
-            CatalogHeir { identity: &identity, config: &setup.core, decision: &decision, last_generation };
+        let heir = CatalogHeir {
+            identity: &identity,
+            config: &setup.core,
+            decision: &plan.decision,
+            lineage: plan.lineage,
+            last_generation: run.last_generation,
+        };
         let loaded = catalog_dir.and_then(|dir| heir.load(dir));
         let extent = loaded.as_ref().map(|loaded| loaded.extent);
-        let started_unix_ms = clock::unix_millis();
+        let (started_unix_ms, now) = (clock::unix_millis(), clock.now());
         let (mut builder, view) = ViewBuilder::new(identity.cluster.clone(), identity.name.key(), index_seed);
         builder.set_preference(setup.preference);
-        let (local, book) = (run.local, run.address_book);
-        let on_disk = book.clone();
-        let (id, now) = (identity.clone(), clock.now());
-        let core = setup.core.with_agent_version(&run.version).with_relay(run.is_relay);
-        let core = core.with_join_program(!setup.join_programs.is_empty());
-        let parts =
-            AgentParts { identity: id, config: core, local, address_book: book, secret: edge::random() };
-        let unreached = if setup.transition.is_some() { on_disk.clone() } else { Vec::new() };
-        let key_watch = KeyWatch::new(decision.notes.clone(), unreached);
-        let key_status = key_watch.status();
-        let mut agent = decision.build(parts, clock::unix_millis(), now);
-        agent.handle_search(SearchInput::Begin { members: &members, has_names: !setup.join.is_empty() }, now);
+        let mut agent = run.build_agent(&plan, &setup, now);
         if let Some(loaded) = loaded {
             agent.handle_search(SearchInput::Restore(&loaded.catalog), now);
             builder.restore_last_resorts(loaded.last_resorts);
         }
-        let plan = setup.transition.as_ref();
-        if let Some(plan) = plan.filter(|_| agent.accepts_former_until().is_some()) {
-            tracing::warn!(former = plan.describe(), until = %plan.until, "datagrams of the former kind are accepted");
-        }
-        let diagnostics = DiagnosticQueue::new(moved_from, plan, runtime.clone());
+
+        let unreached = if plan.transition.is_some() { run.address_book.clone() } else { Vec::new() };
+        let key_watch = KeyWatch::new(plan.decision.notes, unreached);
+        let key_status = key_watch.status();
+        let diagnostics = DiagnosticQueue::new(plan.moved_from, plan.transition.as_ref(), runtime.clone());
         let publisher = Publisher::new(builder, setup.withdraw_max);
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
         reporter.set_clock(started_unix_ms);
@@ -276,13 +165,14 @@ impl BoundNode {
             reporter.set_saver(CatalogSaver::start(dir.to_owned(), extent, &agent)?);
         }
         let (requesters, requests, holder_requests) = Requesters::new();
-        let start_writer = |dir| StateWriter::start(dir, kept, run.former.clone(), run.holders, reserve);
+        let start_writer =
+            |dir| StateWriter::start(dir, run.membership, run.former.clone(), run.holders, run.reserve);
         let writer = data_dir.map(start_writer).transpose()?;
         let mut links = NodeLinks::new(setup.links, &identity, view.clone(), now);
         links.links.set_first_index(index_seed);
         links.links.restore(&agent);
         links.links.set_preference(setup.preference);
-        let mut commits = CommitQueue::new(writer, &on_disk, run.former.clone());
+        let mut commits = CommitQueue::new(writer, &run.address_book, run.former.clone());
         commits.follow_index(index_seed, now);
         let joiner = Joiner::new(identity.addr, setup.join, now);
         let programs = JoinPrograms::new(setup.join_programs, runtime.clone());
@@ -291,7 +181,7 @@ impl BoundNode {
         let driver = Driver {
             agent,
             clock,
-            gateway: Gateway::new(socket, links, farewell),
+            gateway: Gateway::new(socket, links, run.farewell),
             reporter,
             storage,
             discovery: Discovery::new(joiner, programs, setup.addresses.advertise.is_some()),
@@ -456,107 +346,6 @@ impl RunningNode {
 impl Drop for RunningNode {
     fn drop(&mut self) {
         self.abort();
-    }
-}
-
-/// The state with which a run starts.
-struct InitialState {
-    node: NodeName,
-    /// True if an earlier run saved its state.
-    is_return: bool,
-    generation: Generation,
-    node_id: NodeId,
-    /// The version in the node's first record: that of the last run, which other members know.
-    version: String,
-    /// Whether that record says that the node relays along trees, for the same reason.
-    is_relay: bool,
-    local: LocalState,
-    holders: HoldersFile,
-    address_book: Vec<SocketAddr>,
-    former: Vec<FormerName>,
-}
-
-impl InitialState {
-    fn new(
-        node: NodeName,
-        saved: Option<Saved>,
-        holdings: Option<SavedHoldings>,
-        former: Vec<FormerName>,
-        clock: Clock,
-    ) -> Self {
-        let moment = clock.moment();
-        // The host was cloned or renamed. Two nodes must not share an identifier.
-        let stranger =
-            saved.as_ref().filter(|s| !s.node.is_empty() && !s.node.eq_ignore_ascii_case(node.as_str()));
-        if let Some(saved) = stranger {
-            tracing::warn!(
-                written_by = saved.node,
-                node = node.as_str(),
-                services = saved.services(),
-                "the data directory belongs to another node, as after a clone or a change of name: this node \
-                 takes a new identifier and keeps the registrations; deregister services that do not run here"
-            );
-        }
-        if saved.as_ref().is_some_and(Saved::predates_boot) {
-            tracing::info!(
-                "the host was rebooted, so checks of its processes are critical until their next result"
-            );
-        }
-        let renamed = stranger.is_some();
-        let former = former::with_last(former, stranger.map(|s| (s.node.as_str(), s.generation)), &node);
-        let last = saved.as_ref().map(|s| s.generation);
-        let generation = Generation::plausible_for_new_run(last, moment.unix_ms);
-        let restore = |saved| HoldersFile::restore(saved, holdings.as_ref(), moment);
-        let (mut local, holders) = saved.as_ref().map(restore).unwrap_or_default();
-        if renamed {
-            crate::core::local::forget_results(&mut local, moment.now);
-        }
-        match saved {
-            Some(saved) => Self {
-                node,
-                is_return: true,
-                generation,
-                node_id: if renamed { NodeId::from_random(edge::random()) } else { saved.node_id },
-                version: if renamed { crate::VERSION } else { saved.agent_version() }.to_owned(),
-                is_relay: renamed || saved.is_relay(),
-                local,
-                holders,
-                address_book: saved.address_book,
-                former,
-            },
-            None => Self {
-                node,
-                is_return: false,
-                generation,
-                node_id: NodeId::from_random(edge::random()),
-                version: crate::VERSION.to_owned(),
-                is_relay: true,
-                local,
-                holders,
-                address_book: Vec::new(),
-                former,
-            },
-        }
-    }
-
-    /// The generation could not be saved. If it does not follow the clock, the next run will choose it too, and members would
-    /// mix the tables of both. With a random one they can tell them apart, and the next run moves past it.
-    fn leave_generation_to_next_run(&mut self) {
-        if self.generation.0 > clock::unix_millis() {
-            self.generation.0 += 1 + u64::from(edge::random::<u16>());
-        }
-    }
-
-    fn saved(&self, clock: Clock) -> Saved {
-        let author = StateAuthor {
-            node: self.node.clone(),
-            node_id: self.node_id,
-            generation: self.generation,
-            version: self.version.clone(),
-            is_relay: self.is_relay,
-            boot_id: edge::boot_id(),
-        };
-        Saved::new(author, &self.local, self.address_book.clone(), clock.moment())
     }
 }
 

@@ -331,6 +331,14 @@ impl Node {
         members::endpoints(&self.view(), service, false)
     }
 
+    /// Like [`Self::resolve`], but `None` if the node cannot tell, because it does not have its cluster's catalog. Keep the
+    /// endpoints that you have then. An empty list means that the service has no usable instance.
+    pub fn try_resolve(&self, service: &str) -> Option<Vec<Endpoint>> {
+        let view = self.view();
+        let request = crate::view::LookupRequest::new(service, Some(view.scope_for(None)));
+        view.can_answer_lookup(&request).then(|| members::endpoints(&view, service, false))
+    }
+
     /// Chooses one of the preferred instances at random by weight, as [`Client::choose`](crate::client::Client::choose) does.
     pub fn choose(&self, service: &str) -> Option<Endpoint> {
         members::choice(&self.view(), service)

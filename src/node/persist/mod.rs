@@ -30,6 +30,7 @@ pub(crate) use writer::{StateWriter, WriteRequest};
 use super::clock;
 use super::former::FormerName;
 use crate::core::Keyring;
+use crate::core::start::SavedMembership;
 use crate::edge::disk::{DiskFile, OpenMode, disk};
 use crate::node::inherited::take_when_released;
 use crate::os;
@@ -169,6 +170,10 @@ impl DataDir {
         })
     }
 
+    pub(crate) fn path(&self) -> &Path {
+        &self.path
+    }
+
     /// Whether the directory contains a keyring. Does not need the lock.
     pub(crate) fn has_keyring(path: &Path) -> bool {
         disk().exists(&path.join(KEYRING))
@@ -215,6 +220,19 @@ impl DataDir {
         let path = path.join(KEYRING);
         let file = read_file(&path).map_err(io_error("read", &path))?;
         Ok(file.and_then(|file| Keyring::from_shared(&format::decode(&file.ok()?).ok()?)))
+    }
+
+    /// Like [`Self::peek_keyring`], with the other files about the cluster.
+    pub(crate) fn peek_membership(path: &Path) -> Result<SavedMembership, DataDirError> {
+        fn peek<T: serde::de::DeserializeOwned>(file: &Path) -> Option<T> {
+            format::decode(&read_file(file).ok()??.ok()?).ok()
+        }
+        Ok(SavedMembership {
+            keyring: Self::peek_keyring(path)?,
+            cluster: peek(&path.join(CLUSTER)),
+            passed_deadline: peek(&path.join(DEADLINE)).unwrap_or(0),
+            members: peek(&path.join(MEMBERS)),
+        })
     }
 
     /// Reads the saved state. Returns `None` if there is none, or if it is damaged and was set aside.

@@ -154,6 +154,16 @@ impl Saved {
         self.boot_id().zip(edge::boot_id()).is_some_and(|(saved, present)| saved != present)
     }
 
+    /// Whether a release before 0.3.0 wrote this state. Without boot IDs on this system, that is unknown.
+    pub(crate) fn predates_boot_ids(&self) -> bool {
+        self.boot_id().is_none() && edge::boot_id().is_some()
+    }
+
+    /// The first format has no name.
+    pub(crate) fn is_of(&self, node: &NodeName) -> bool {
+        self.node.is_empty() || self.node.eq_ignore_ascii_case(node.as_str())
+    }
+
     fn boot_id(&self) -> Option<&str> {
         self.services_from_files.iter().find_map(|item| item.strip_prefix(BOOT_MARK))
     }

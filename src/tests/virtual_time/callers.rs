@@ -7,6 +7,7 @@ use super::plan::{JoinStyle, Workload};
 use super::process::SimulatedProcess;
 use super::requests::{Addresses, ApiResponse, LookupResult, dig, get};
 use super::timeline::{excuse, exercise, fail, now, require, tell};
+use crate::model::CatalogState;
 use crate::sim::HostId;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -113,7 +114,10 @@ fn is_uninformed(day: &Day, process: SimulatedProcess) -> bool {
     let host = process.host;
     // The rules for restarts judge answers from the saved catalog.
     let is_restored = day.host(host).may_remember.get() && day.judge.borrow().has_restored(host);
-    let has_to_wait = !is_restored && (host != HostId(0) || day.plan.join != JoinStyle::FirstName);
+    let has_waited = now() >= day.host(host).started_at.get() + CatalogState::BOOT_TIME
+        && day.judge.borrow().is_partial(host);
+    let has_to_wait =
+        !is_restored && !has_waited && (host != HostId(0) || day.plan.join != JoinStyle::FirstName);
     has_to_wait && !has_heard_peer(day, process)
 }
 
@@ -171,7 +175,7 @@ async fn follow(day: &Day, process: SimulatedProcess, workload: Workload) {
             continue;
         };
         index = response.index().expect("has an index");
-        let is_complete = response.header("x-shoal-catalog").is_none();
+        let is_complete = response.header("x-shoal-catalog").is_none() || day.judge.borrow().is_partial(host);
         let mut callers = day.callers.borrow_mut();
         callers.judge_index(day, process, &path, &response);
         callers.judge_update(day, process, workload, &addresses, is_complete);
@@ -275,7 +279,7 @@ fn judge_result(
     if !is_serving(day, process) {
         return;
     }
-    if day.is_calm() || day.judge.borrow().was_ready(host) {
+    if day.is_calm() || (day.judge.borrow().was_ready(host) && day.judge.borrow().can_tell(host, workload)) {
         require(
             host,
             DayRule::Availability,

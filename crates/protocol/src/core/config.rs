@@ -133,6 +133,7 @@ pub struct Config {
     sealed: bool,
     on_agent_failure: OnAgentFailure,
     has_join_program: bool,
+    is_transient: bool,
     predates_trees: bool,
     /// `None` stands for [`FIRST_VERSION`].
     agent_version: Option<Arc<str>>,
@@ -203,6 +204,7 @@ impl Config {
             sealed: false,
             on_agent_failure: Default::default(),
             has_join_program: false,
+            is_transient: false,
             predates_trees: false,
             agent_version: None,
         })
@@ -232,6 +234,17 @@ impl Config {
     #[doc(hidden)]
     pub fn with_join_program(self, has_join_program: bool) -> Self {
         Self { has_join_program, ..self }
+    }
+
+    /// The same configuration for a node that cannot come back as it is, so that nobody waits for it after a restart.
+    #[must_use]
+    #[doc(hidden)]
+    pub fn with_transient(self, is_transient: bool) -> Self {
+        Self { is_transient, ..self }
+    }
+
+    pub(crate) const fn is_transient(&self) -> bool {
+        self.is_transient
     }
 
     /// Whether the node has a join program.

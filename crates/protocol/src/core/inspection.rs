@@ -32,7 +32,7 @@ impl<'a> Inspection<'a> {
 
     /// Whether the agent has its cluster's catalog. No event reports a change, so read it after each input.
     pub const fn catalog_state(self) -> CatalogState {
-        self.members.restored().shown_state(self.bootstrap.state())
+        self.bootstrap.state()
     }
 
     /// A member as readers see it. It may be known only from the saved catalog.
@@ -62,7 +62,7 @@ impl<'a> Inspection<'a> {
 
     /// The members that the next run has to wait for. Save them with the address book.
     pub fn members_to_remember(self) -> Vec<RememberedMember> {
-        self.bootstrap.to_remember(self.members, self.cx)
+        self.bootstrap.to_remember(self.members, self.replica, self.cx)
     }
 
     /// For how long a member has had its state.

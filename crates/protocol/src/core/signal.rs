@@ -4,7 +4,7 @@
 //! [`Signal`] in the outbox, and the agent delivers it before the input is over.
 
 use crate::model::{EntryKey, Generation, NodeKey};
-use crate::wire::frame::{CoordinateMessage, Epoch, Head, MemberUpdate, SwimFrame};
+use crate::wire::frame::{CoordinateMessage, Epoch, Head, MemberUpdate, Record, SwimFrame};
 use crate::wire::readiness::CatalogReadiness;
 use bytes::Bytes;
 use std::net::SocketAddr;
@@ -48,6 +48,8 @@ pub(crate) enum Signal {
     // ---- for the lifecycle
     /// Another member has this version of this node's table.
     OwnTableSeen(Head),
+    /// Another member has this record of this node.
+    OwnRecordSeen(Box<Record>),
     /// Other members know this epoch of this node, which is later than the present one.
     Remembered(Epoch),
     /// The node at this address uses this node's name.

@@ -1,6 +1,8 @@
 //! Whether an agent has its cluster's catalog, and the times that go with that question.
 //!
-//! `core::lifecycle::bootstrap` decides the state. `view::startup` says what readers get in each.
+//! There are two questions. "May I serve what I know?" always becomes yes. "May I say that a name does not exist?" can stay no
+//! for ever. So an agent is *waiting*, *partial* or *complete*, and never goes back; [`CatalogState::after`] has the transitions.
+//! `core::lifecycle::bootstrap` supplies the events, and `view::startup` says what readers get in each state.
 
 use super::NodeKey;
 use serde::{Deserialize, Serialize};
@@ -19,6 +21,8 @@ pub enum CatalogState {
     Unreached,
     /// As for [`Self::Unreached`], but the agent answers from the catalog that it had before its restart.
     Restored,
+    /// The same without a saved catalog: the agent has waited long enough, and serves what it knows. Its name is `unreached`.
+    Partial,
     /// The agent has the catalog.
     #[default]
     Complete,
@@ -26,8 +30,28 @@ pub enum CatalogState {
     FirstHost,
 }
 
+/// What moves a [`CatalogState`].
+#[derive(Debug, Clone, Copy)]
+#[non_exhaustive]
+pub enum CatalogEvent {
+    /// The first requests are under way.
+    Searches,
+    /// A catalog is arriving.
+    Pulls,
+    /// Neither is the case.
+    FindsTooFew,
+    /// The saved catalog has been checked.
+    SavedCatalogIsReady,
+    /// What the agent knows is better than an error by now.
+    WaitIsOver,
+    /// A complete peer or a majority has sent its catalog, or the search has ended after any pull.
+    HasPulledEnough,
+    /// The search has ended without a pull.
+    HasNobodyToAsk,
+}
+
 impl CatalogState {
-    /// All states.
+    /// A state for each name.
     pub const ALL: [Self; 6] =
         [Self::Searching, Self::Pulling, Self::Unreached, Self::Restored, Self::Complete, Self::FirstHost];
 
@@ -38,12 +62,28 @@ impl CatalogState {
     /// The time within which hosts that boot together have normally found each other.
     pub const BOOT_TIME: Duration = Duration::from_secs(30);
 
-    /// Whether a service that the agent does not know does not exist.
-    pub const fn is_ready(self) -> bool {
-        self.is_confirmed() || matches!(self, Self::Restored)
+    /// The next state.
+    #[must_use]
+    pub const fn after(self, event: CatalogEvent) -> Self {
+        match (self, event) {
+            (Self::Complete | Self::FirstHost, _) => self,
+            (_, CatalogEvent::HasPulledEnough) => Self::Complete,
+            (_, CatalogEvent::HasNobodyToAsk) => Self::FirstHost,
+            (Self::Restored | Self::Partial, _) => self,
+            (_, CatalogEvent::SavedCatalogIsReady) => Self::Restored,
+            (_, CatalogEvent::WaitIsOver) => Self::Partial,
+            (_, CatalogEvent::Searches) => Self::Searching,
+            (_, CatalogEvent::Pulls) => Self::Pulling,
+            (_, CatalogEvent::FindsTooFew) => Self::Unreached,
+        }
     }
 
-    /// Whether this run has got its catalog from the cluster, so that it may speak for it.
+    /// Whether the agent serves everything that it knows.
+    pub const fn is_ready(self) -> bool {
+        self.is_confirmed() || matches!(self, Self::Restored | Self::Partial)
+    }
+
+    /// Whether this run has got its catalog from the cluster, so that a name that it does not know does not exist.
     pub const fn is_confirmed(self) -> bool {
         matches!(self, Self::Complete | Self::FirstHost)
     }
@@ -58,7 +98,7 @@ impl CatalogState {
         match self {
             Self::Searching => "searching",
             Self::Pulling => "pulling",
-            Self::Unreached => "unreached",
+            Self::Unreached | Self::Partial => "unreached",
             Self::Restored => "restored",
             Self::Complete => "complete",
             Self::FirstHost => "first_host",
@@ -70,6 +110,14 @@ impl CatalogState {
         Self::ALL.into_iter().find(|state| state.as_str() == name)
     }
 
+    /// The state of an agent whose status has this name and this value of `catching_up`.
+    pub fn from_status(name: &str, is_catching_up: bool) -> Option<Self> {
+        match Self::from_name(name)? {
+            Self::Unreached if !is_catching_up => Some(Self::Partial),
+            state => Some(state),
+        }
+    }
+
     /// What the agent does or has, to follow "the agent".
     pub const fn describe(self) -> &'static str {
         match self {
@@ -79,6 +127,7 @@ impl CatalogState {
             Self::Restored => {
                 "answers from its saved catalog: it has not reached its cluster, or waits for members"
             }
+            Self::Partial => "serves what it knows: it has not reached its cluster, or waits for members",
             Self::Complete => "has the catalog of its cluster",
             Self::FirstHost => "is the first host of its cluster",
         }

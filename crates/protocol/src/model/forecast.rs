@@ -15,6 +15,15 @@ pub struct RestartForecast {
     pub needs_reload: Vec<String>,
     /// The other differences.
     pub needs_restart: Vec<String>,
+    /// What the next start would do.
+    #[serde(default)]
+    pub plan: Option<String>,
+    /// The live cluster that it would leave.
+    #[serde(default)]
+    pub leaves_cluster: Option<String>,
+    /// The changes whose effect is unknown.
+    #[serde(default)]
+    pub untested: Vec<String>,
 }
 
 impl RestartForecast {

@@ -43,7 +43,7 @@ mod user_event;
 
 pub use active_check::{ActiveCheck, CheckTarget, CheckTls, HttpCheck};
 #[doc(hidden)]
-pub use catalog_state::{CatalogState, RememberedMember};
+pub use catalog_state::{CatalogEvent, CatalogState, RememberedMember};
 pub use check::{Alias, CheckDefinition, CheckKind, CheckRecord};
 pub use cluster_part::ClusterPart;
 #[doc(hidden)]

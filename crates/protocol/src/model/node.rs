@@ -32,6 +32,8 @@ const JOIN_PROGRAM_FIELD: u16 = 5;
 const RELAY_FIELD: u16 = 6;
 /// The extension field of a node that marks its returns in its table.
 const RETURN_MARKS_FIELD: u16 = 7;
+/// The extension field of a node that has neither a data directory nor a fixed port.
+const TRANSIENT_FIELD: u16 = 8;
 /// The `suspicion_min` of nodes whose record has no such field.
 const SUSPICION_MIN: Duration = Duration::from_secs(2);
 
@@ -102,6 +104,15 @@ impl NodeRecord {
         } else {
             self.extensions.remove(&RELAY_FIELD);
         }
+    }
+
+    /// Whether the node cannot come back as it is.
+    pub(crate) fn is_transient(&self) -> bool {
+        self.extensions.contains_key(&TRANSIENT_FIELD)
+    }
+
+    pub(crate) fn mark_transient(&mut self) {
+        self.extensions.insert(TRANSIENT_FIELD, Vec::new());
     }
 
     /// Whether the node marks its returns in its table.

@@ -150,6 +150,11 @@ impl LinkEntries {
         self.held.get(key)?.last()?.body()
     }
 
+    /// The content under `key` in the tables of all owners.
+    pub(super) fn all(&self, key: &LinkedKey) -> impl Iterator<Item = &[u8]> {
+        self.held.get(key).into_iter().flatten().filter_map(|held| held.body())
+    }
+
     /// The content under `key` in the table of one owner.
     pub(super) fn get_of(&self, owner: NodeKey, key: &LinkedKey) -> Option<&[u8]> {
         self.held.get(key)?.iter().find(|held| held.owner == owner)?.body()

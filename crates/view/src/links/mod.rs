@@ -32,6 +32,7 @@
 //! Everything here is a state machine like [`crate::core`]: no sockets, clocks or files.
 
 mod board;
+mod completeness;
 mod export;
 mod pool;
 mod remote;
@@ -389,7 +390,9 @@ impl Links {
             remote.publish(unix_ms);
             self.remotes.insert(Arc::clone(&cluster), remote);
         }
+        let state = self.catalog_state(name, now);
         let remote = self.remotes.get_mut(&cluster).expect("it was just added");
+        remote.set_state(state, unix_ms);
         remote.used_at = now;
         let mut is_whole = true;
         if let Some(part) = part {
@@ -400,31 +403,7 @@ impl Links {
             }
         }
         let reader = remote.reader();
-        Some((reader, is_whole && self.catalog_state(name, now).is_ready()))
-    }
-
-    /// Whether this agent has the services of the linked `cluster`, as far as it was read.
-    #[doc(hidden)]
-    pub fn catalog_state(&self, cluster: &str, now: Instant) -> CatalogState {
-        let runs_for = now.since(self.started);
-        let is_unheard =
-            |linked: &LinkedCluster| linked.name == cluster && linked.silent_since_unix_ms.is_some();
-        if self.remotes.get(cluster).is_some_and(|remote| !remote.is_empty()) {
-            CatalogState::Complete
-        } else if !self.clusters.iter().any(is_unheard) {
-            // A speaker hears the other cluster a moment before it has its services.
-            let heard_since = self.silent_at.get(cluster).copied().unwrap_or(self.started);
-            if now.since(heard_since) < CatalogState::BOOT_TIME {
-                CatalogState::Pulling
-            } else {
-                CatalogState::Complete
-            }
-        } else if runs_for < CatalogState::LOOKUP_WAIT_MAX {
-            // A gateway host first has to take up its role, and the other side to notice that it has restarted.
-            CatalogState::Searching
-        } else {
-            CatalogState::Unreached
-        }
+        Some((reader, is_whole && state.is_ready()))
     }
 
     // ---- keeping everything in step
@@ -460,6 +439,11 @@ impl Links {
         }
         self.import(agent, now);
         agent.send_entries(now);
+        let incomplete = self.remotes.iter().filter(|(_, remote)| !remote.state.is_confirmed());
+        for cluster in incomplete.map(|(cluster, _)| Arc::clone(cluster)).collect::<Vec<_>>() {
+            let state = self.catalog_state(&cluster, now);
+            self.remotes.entry(cluster).and_modify(|remote| remote.set_state(state, unix_ms));
+        }
         for remote in self.remotes.values_mut() {
             remote.publish(unix_ms);
         }

@@ -5,6 +5,7 @@
 //! by the same protocol core, and write what they have to say into its table. Only this module knows that.
 
 use super::board::{LinkEntries, own_body};
+use super::completeness::ExportCount;
 use super::export;
 use super::speakers::rank;
 use super::{LinkSpec, ORPHAN_LIFETIME};
@@ -103,6 +104,7 @@ pub(super) struct Pool {
     export_at: Instant,
     /// Whether this host describes its cluster to the other one.
     pub(super) is_writer: bool,
+    exported: ExportCount,
     /// Entries of the other side that were malformed, or about something else than it.
     pub(super) refused: u64,
     was_up_to_date: bool,
@@ -139,6 +141,7 @@ impl Pool {
             sequence: 0,
             export_at: now,
             is_writer: false,
+            exported: ExportCount::Pending,
             refused: 0,
             was_up_to_date: false,
             newcomer: None,
@@ -193,8 +196,7 @@ impl Pool {
     /// How the other side describes itself.
     pub(super) fn remote_state(&self) -> Option<LinkState> {
         let key = LinkedKey::State(Arc::clone(&self.remote));
-        let live = self.board.owners(&key).filter_map(|owner| self.board.get_of(owner, &key));
-        live.filter_map(|body| decode::<LinkState>(body).ok()).max_by_key(|state| state.live)
+        self.board.all(&key).filter_map(|body| decode::<LinkState>(body).ok()).max_by_key(|state| state.live)
     }
 
     /// The parts of this cluster that the other side reads as a whole.
@@ -253,10 +255,14 @@ impl Pool {
         self.board.content(&self.remote)
     }
 
-    /// The number of services that the other cluster shows this one.
-    pub(super) fn remote_services(&self) -> u32 {
-        let keys = self.board.keys_from(LinkedKey::Service(Arc::clone(&self.remote), Arc::from("")));
-        let services = keys.take_while(|key| matches!(key, LinkedKey::Service(of, _) if *of == self.remote));
+    pub(super) fn remote_count(&self) -> ExportCount {
+        ExportCount::of_all(self.board.all(&LinkedKey::State(Arc::clone(&self.remote))))
+    }
+
+    /// The number of services that one side has written.
+    pub(super) fn services_of(&self, cluster: &Arc<str>) -> u32 {
+        let keys = self.board.keys_from(LinkedKey::Service(Arc::clone(cluster), Arc::from("")));
+        let services = keys.take_while(|key| matches!(key, LinkedKey::Service(of, _) if of == cluster));
         u32::try_from(services.filter(|key| self.board.get(key).is_some()).count()).unwrap_or(u32::MAX)
     }
 
@@ -495,6 +501,7 @@ impl Pool {
                 self.ask(&mut agent, wants, now);
                 if self.has_changes() && self.export_at <= now {
                     self.export(&mut agent, view, now);
+                    self.introduce(&mut agent, view, host, now);
                 }
             }
             agent.send_entries(now);
@@ -513,7 +520,8 @@ impl Pool {
             return;
         }
         // The number decides who writes. Small changes would only cost datagrams.
-        if known.is_some_and(|known| known.live.abs_diff(host.live) * 10 <= host.live) {
+        let has_count = self.board.get_of(own, &key).map(ExportCount::of) == Some(self.exported);
+        if has_count && known.is_some_and(|known| known.live.abs_diff(host.live) * 10 <= host.live) {
             return;
         }
         let state = LinkState {
@@ -526,7 +534,7 @@ impl Pool {
             stale_after_ms: 0,
         };
         if let Some(entry) = key.to_entry() {
-            agent.put_entry(entry, Some(own_body(&encode(&state))), now);
+            agent.put_entry(entry, Some(own_body(&self.exported.encode_after(&state))), now);
         }
     }
 
@@ -559,7 +567,7 @@ impl Pool {
         let last = view.log().last();
         let since = std::mem::replace(&mut self.sequence, last);
         if !self.is_writer {
-            self.changed = None;
+            (self.changed, self.exported) = (None, ExportCount::Pending);
         }
         let Some(names) = &mut self.changed else { return };
         let Some(changes) = view.log().after(since) else {
@@ -601,8 +609,8 @@ impl Pool {
         let wanted = self.wanted();
         let all = self.changed.is_none();
         let bounds = self.spec.bounds;
-        let exported = self.board.content(&self.own).filter(|key| matches!(key, LinkedKey::Service(..)));
-        let mut room = bounds.services.saturating_sub(exported.count());
+        // The board does not show these writes until the next turn.
+        let mut count = self.services_of(&self.own);
         let names: BTreeSet<Arc<str>> = match self.changed.replace(BTreeSet::new()) {
             Some(names) => names,
             None => {
@@ -617,12 +625,14 @@ impl Pool {
         for name in names {
             let key = LinkedKey::Service(Arc::clone(&self.own), Arc::clone(&name));
             let is_known = self.board.get(&key).is_some();
-            let is_allowed = self.spec.exports.allows(&name) && (is_known || room > 0);
+            let is_allowed =
+                self.spec.exports.allows(&name) && (is_known || (count as usize) < bounds.services);
             let service = is_allowed.then(|| export::service(view, &name)).flatten();
-            room -= usize::from(service.is_some() && !is_known);
             let total = service.as_ref().map_or(0, |service| service.total());
             let is_whole = service.as_ref().is_some_and(|service| service.instances.len() == total);
-            self.board.set(agent, own, &key, service.map(|service| encode(&service)).as_deref(), now);
+            if self.board.set(agent, own, &key, service.as_ref().map(encode).as_deref(), now) {
+                count = count + u32::from(service.is_some()) - u32::from(is_known);
+            }
             let mut each = BTreeMap::new();
             if is_allowed && !is_whole && wanted.contains(&ClusterPart::Service(Arc::clone(&name))) {
                 let instances = export::instances(view, &name).take(bounds.instances);
@@ -630,6 +640,7 @@ impl Pool {
             }
             self.set_instances(agent, own, &name, &each, now);
         }
+        self.exported = ExportCount::Services(count);
         if all || wanted.contains(&ClusterPart::Nodes) {
             let nodes =
                 wanted.contains(&ClusterPart::Nodes).then(|| export::nodes(view).take(bounds.instances));

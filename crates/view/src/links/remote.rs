@@ -5,8 +5,8 @@
 //! the entries that every agent has, and dropped when nobody has asked for a while.
 
 use crate::model::{
-    CheckId, CheckRecord, ClusterPart, Generation, InstanceId, Instant, Member, MemberStatus, NodeKey,
-    NodeRecord, PackedCheck, Version,
+    CatalogState, CheckId, CheckRecord, ClusterPart, Generation, InstanceId, Instant, Member, MemberStatus,
+    NodeKey, NodeRecord, PackedCheck, Version,
 };
 use crate::view::{AgentStatus, PreferenceSettings, View, ViewBuilder, ViewReader};
 use crate::wire::linked::{LinkedCheck, LinkedInstance, LinkedKey, LinkedNode, LinkedService, decode};
@@ -38,6 +38,7 @@ pub(super) struct Remote {
     totals: BTreeMap<Arc<str>, usize>,
     /// Whether nothing counts as passing, because the cluster has been silent for too long.
     is_stale: bool,
+    pub(super) state: CatalogState,
     pub(super) used_at: Instant,
 }
 
@@ -57,6 +58,7 @@ impl Remote {
             instances: BTreeMap::new(),
             totals: BTreeMap::new(),
             is_stale: false,
+            state: CatalogState::Searching,
             used_at: now,
         }
     }
@@ -80,6 +82,18 @@ impl Remote {
     pub(super) fn publish(&mut self, unix_ms: u64) {
         self.builder.set_clock(unix_ms);
         self.builder.publish();
+    }
+
+    /// Readers do not get the view before it is partial or complete, so it shows only these two states.
+    pub(super) fn set_state(&mut self, state: CatalogState, unix_ms: u64) {
+        if std::mem::replace(&mut self.state, state) != state && state.is_ready() {
+            self.builder.set_catalog_state(state, Vec::new());
+            self.publish(unix_ms);
+        }
+    }
+
+    pub(super) fn service_count(&self) -> usize {
+        self.totals.len()
     }
 
     /// Whether nothing about the cluster has arrived.

@@ -1,12 +1,13 @@
 //! The state of each link: what a speaker reports to its own cluster, and what every host makes of the reports.
 
 use super::board::own_body;
+use super::completeness::ExportCount;
 use super::silence::SilenceClock;
 use super::{Links, RunningLink, TICK, is_alive, speakers};
 use crate::core::Agent;
 use crate::model::{Instant, NodeKey};
 use crate::view::LinkedCluster;
-use crate::wire::linked::{LinkState, LinkedKey, decode, encode};
+use crate::wire::linked::{LinkState, LinkedKey, decode};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -78,12 +79,16 @@ impl Links {
                 silent_ms: silent.map_or(0, millis),
                 rtt_us: link.pool.rtt().map_or(0, |rtt| u32::try_from(rtt.as_micros()).unwrap_or(u32::MAX)),
                 live: remote.as_ref().map_or(0, |remote| remote.live),
-                services: link.pool.remote_services(),
+                services: link.pool.services_of(cluster),
                 speakers: speakers.cloned().unwrap_or_default(),
                 stale_after_ms: millis(stale_after),
             };
-            if link.reported.as_ref().is_none_or(|(last, at)| is_news(last, &state, now.since(*at))) {
-                agent.put_entry(entry, Some(own_body(&encode(&state))), now);
+            let count = link.pool.remote_count();
+            let told = self.board.get_of(own, &LinkedKey::State(Arc::clone(cluster))).map(ExportCount::of);
+            if told != Some(count)
+                || link.reported.as_ref().is_none_or(|(last, at)| is_news(last, &state, now.since(*at)))
+            {
+                agent.put_entry(entry, Some(own_body(&count.encode_after(&state))), now);
                 link.reported = Some((state, now));
             }
         }

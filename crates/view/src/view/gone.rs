@@ -38,6 +38,10 @@ impl Gone {
         self.marks.get(name).copied().unwrap_or(self.floor)
     }
 
+    pub(super) fn contains(&self, name: &str) -> bool {
+        self.marks.contains_key(name)
+    }
+
     /// Removes the mark of a name that exists again, and returns it.
     pub(super) fn take(&mut self, name: &str) -> RemovalMark {
         self.marks.remove(name).unwrap_or(self.floor)

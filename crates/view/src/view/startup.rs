@@ -3,16 +3,16 @@
 //! "I don't know" must never look like "there is none", because callers drop the addresses that they have, or move to a
 //! standby. After an error they keep both.
 //!
-//! | read                   | searching, pulling | unreached                                    | complete, first host |
-//! |------------------------|--------------------|----------------------------------------------|----------------------|
-//! | [`ReadKind::Lookup`]   | waits, then fails  | returns what is known, if that has a primary | returns              |
-//! | [`ReadKind::Listing`]  | waits, then fails  | fails                                        | returns              |
-//! | [`ReadKind::Overview`] | waits, then returns what is known | returns what is known         | returns              |
+//! | read                   | searching, pulling  | unreached                    | restored, partial | complete, first host |
+//! |------------------------|---------------------|------------------------------|-------------------|----------------------|
+//! | [`ReadKind::Unknown`]  | waits, then fails   | fails                        | fails             | returns nothing      |
+//! | [`ReadKind::Lookup`]   | waits, then fails   | returns, if it has a primary | returns           | returns              |
+//! | [`ReadKind::Listing`]  | waits, then fails   | fails                        | returns           | returns              |
+//! | [`ReadKind::Overview`] | waits, then returns | returns                      | returns           | returns              |
 //!
-//! An agent that answers from its saved catalog counts as complete here.
 //! [`ViewReader::settled`](super::ViewReader::settled) is the wait, and [`View::can_answer`] decides afterwards.
 
-use super::{FoundInstance, LookupRequest, View};
+use super::{FoundInstance, LookupRequest, View, fold};
 use crate::model::CatalogState;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -30,9 +30,16 @@ pub enum ReadKind {
     Listing,
     /// Nothing: it shows the agent's view to people.
     Overview,
+    /// That the name does not exist, because the agent does not know it.
+    Unknown,
 }
 
 impl ReadKind {
+    /// The kind of a lookup of a node or a query.
+    pub const fn finding(is_found: bool) -> Self {
+        if is_found { Self::Lookup { has_primary: true } } else { Self::Unknown }
+    }
+
     /// The kind of a lookup that returns these instances.
     pub fn returning<'a, 'v: 'a>(instances: impl IntoIterator<Item = &'a FoundInstance<'v>>) -> Self {
         Self::Lookup { has_primary: instances.into_iter().any(|found| found.instance.record.priority() == 0) }
@@ -80,24 +87,45 @@ impl View {
         &self.progress.missing
     }
 
-    /// Whether a read gets an answer from this view, instead of an error. `kind` is not called once the agent is ready.
+    /// Whether a read gets an answer from this view, instead of an error. `kind` is not called once the agent is complete.
     #[doc(hidden)]
     pub fn can_answer(&self, kind: impl FnOnce() -> ReadKind) -> bool {
         let state = self.progress.state;
-        state.is_ready()
+        state.is_confirmed()
             || match kind() {
-                ReadKind::Lookup { has_primary } => has_primary && !state.holds_lookups(),
-                ReadKind::Listing => false,
+                ReadKind::Unknown => false,
+                ReadKind::Lookup { has_primary } => {
+                    state.is_ready() || (has_primary && !state.holds_lookups())
+                }
+                ReadKind::Listing => state.is_ready(),
                 ReadKind::Overview => true,
             }
+    }
+
+    /// The kind of a lookup whose reader uses these of its instances.
+    #[doc(hidden)]
+    pub fn read_kind(
+        &self,
+        request: &LookupRequest,
+        is_used: impl Fn(&&FoundInstance<'_>) -> bool,
+    ) -> ReadKind {
+        if request.services().any(|name| self.knows_service(name)) {
+            ReadKind::returning(self.lookup(request).instances.iter().filter(is_used))
+        } else {
+            ReadKind::Unknown
+        }
+    }
+
+    /// Whether the service has an instance here, or has lately lost its last one, which callers would keep after an error.
+    #[doc(hidden)]
+    pub fn knows_service(&self, name: &str) -> bool {
+        self.service(name).is_some() || self.services_gone.contains(&fold(name))
     }
 
     /// Like [`Self::can_answer`], for the usable instances of `request`.
     #[doc(hidden)]
     pub fn can_answer_lookup(&self, request: &LookupRequest) -> bool {
-        self.can_answer(|| {
-            ReadKind::returning(self.lookup(request).instances.iter().filter(|it| it.rank.is_some()))
-        })
+        self.can_answer(|| self.read_kind(request, |found| found.rank.is_some()))
     }
 
     /// Whether a reader that has an answer with this index may know more than this view does.

@@ -21,6 +21,7 @@ use crate::core::{Agent, Config, Identity, Keyring};
 use crate::edge;
 use crate::edge::disk::{OpenMode, disk};
 use crate::model::{Generation, Instant, KeyId};
+use crate::node::start_plan::Lineage;
 use crate::view::LastResorts;
 use serde::{Deserialize, Serialize};
 use std::io;
@@ -110,6 +111,7 @@ pub(in crate::node) struct CatalogHeir<'a> {
     pub(in crate::node) identity: &'a Identity,
     pub(in crate::node) config: &'a Config,
     pub(in crate::node) decision: &'a StartDecision,
+    pub(in crate::node) lineage: Lineage,
     /// The generation in the state file.
     pub(in crate::node) last_generation: Option<Generation>,
 }
@@ -189,7 +191,7 @@ impl CatalogHeir<'_> {
         else {
             return Err(CatalogRefusal::Rebooted);
         };
-        if Some(stamp.generation) < self.last_generation {
+        if self.lineage != Lineage::Continues || Some(stamp.generation) < self.last_generation {
             return Err(CatalogRefusal::Outdated);
         }
         // The monotonic clock stands still while a host is suspended, and the wall clock can be set back.

@@ -192,6 +192,19 @@ impl LookupJudge {
         self.nodes[host.index()].run.as_ref().is_some_and(|run| !run.restored.is_empty())
     }
 
+    /// Whether the agent serves what it knows without its cluster's catalog.
+    pub(in crate::virtual_time) fn is_partial(&self, host: HostId) -> bool {
+        let run = self.nodes.get(host.index()).and_then(|node| node.run.as_ref());
+        run.map(|run| run.view.load().catalog_state())
+            .is_some_and(|state| state.is_ready() && !state.is_confirmed())
+    }
+
+    /// Whether the agent knows the service, or that it does not exist.
+    pub(in crate::virtual_time) fn can_tell(&self, host: HostId, workload: Workload) -> bool {
+        let run = self.nodes[host.index()].run.as_ref();
+        !self.is_partial(host) || run.is_some_and(|run| run.view.load().knows_service(workload.name()))
+    }
+
     /// Whether the agent had a catalog before this instant. It then keeps one for the rest of its run.
     pub(in crate::virtual_time) fn was_ready(&self, host: HostId) -> bool {
         self.nodes[host.index()].run.as_ref().and_then(|run| run.ready_at).is_some_and(|at| at < now())

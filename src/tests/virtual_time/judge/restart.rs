@@ -35,7 +35,12 @@ async fn ask(host: HostId) -> Option<RemoteInstances> {
     let mut found = RemoteInstances::default();
     for workload in Workload::ALL {
         let all = get(host, &format!("/v1/health/service/{}", workload.name())).await?;
-        if all.status != 200 || all.header("x-shoal-catalog").is_some() {
+        let state = all.header("x-shoal-catalog");
+        // The caller notices if the saved catalog should have had this service.
+        if all.status == 500 && state == Some("restored") {
+            continue;
+        }
+        if all.status != 200 || state.is_some_and(|state| state != "restored") {
             return None;
         }
         found.age = Duration::from_millis(all.header("x-consul-lastcontact")?.parse().ok()?);

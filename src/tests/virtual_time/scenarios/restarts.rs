@@ -8,6 +8,9 @@ use crate::virtual_time::machine::{ip_of, machine};
 use crate::virtual_time::process::SimulatedProcess;
 use crate::virtual_time::requests::command;
 use futures_util::future::join_all;
+use rand::RngExt as _;
+use std::collections::BTreeSet;
+use std::net::SocketAddr;
 
 const SECOND: HostId = HostId(1);
 
@@ -231,7 +234,8 @@ fn agents_that_have_saved_different_tables_share_only_the_withdrawals() {
             outage.await.unwrap();
             for _ in 0..2 {
                 assert!(!uses_primary(1).await, "{withdrawal}");
-                assert_eq!(get_json(SECOND, PASSING).await, Some(json!([])));
+                let services = get_json(SECOND, "/v1/catalog/services").await.unwrap();
+                assert!(services.get("cart").is_none(), "{services}");
                 restart(day, 1, 0).await;
             }
         });
@@ -291,4 +295,48 @@ fn key_is_not_used_until_every_member_has_saved_it() {
         sleep(seconds(5)).await;
         assert_eq!(try_new_key(FIRST).await, 200);
     });
+}
+
+/// Lives a random day, after which a random part of the other hosts is lost for good. Returns the services and hosts that the
+/// second host returns or renders once `verify_max` has passed.
+fn served_after_a_loss(seed: u64, restarts: bool) -> BTreeSet<String> {
+    let (plan, mut served) = (DayPlan::random(seed), BTreeSet::new());
+    let timeline = run_with(&plan, async |day| {
+        let mut rng = crate::sim::seed::stream(seed, "loss", 0);
+        let kind = [Kill, PowerCut, Leave][seed as usize % 3];
+        let mut outages = vec![(rng.random_range(0..60), 1, kind, rng.random_range(0..20))];
+        let lost: Vec<HostId> = plan.east().filter(|host| *host != SECOND && rng.random_bool(0.8)).collect();
+        outages.extend(lost.iter().map(|host| (rng.random_range(0..30), host.index(), PowerCut, 9_999)));
+        for (at, host, kind, lasts) in outages.into_iter().skip(usize::from(!restarts)) {
+            day.spawn(async move |day| {
+                sleep(seconds(at)).await;
+                begin(day, host, Outage(kind, AtOnce), lasts);
+            });
+        }
+        sleep(seconds(700)).await;
+
+        let file = machine(SECOND, |machine| machine.disk.text(&day.host(SECOND).proxy_file())).unwrap();
+        // The thousands tell the service. The rest of the port can change when the host reboots.
+        let place = |addr: SocketAddr| (addr.ip(), addr.port() / 1_000);
+        let rendered = file.split([';', ' ', '\n']).filter_map(|word| word.parse().ok());
+        served.extend(rendered.map(|addr| format!("file {:?}", place(addr))));
+        for name in ["web", "db", "api", "job"] {
+            let found = dig(SECOND, &format!("{name}.service.consul")).await.unwrap();
+            served.extend(found.into_iter().flatten().map(|addr| format!("DNS {:?}", place(addr))));
+        }
+        served.extend(get_json(SECOND, "/v1/catalog/services").await.map(|_| "a list".to_owned()));
+    });
+    assert_eq!(timeline.broken, None, "seed {seed}, restarts: {restarts}");
+    served
+}
+
+#[test]
+fn restarted_agent_serves_whatever_one_that_kept_running_does() {
+    for seed in shoal_testkit::seeds(1..4) {
+        let [running, restarted] = [false, true].map(|restarts| served_after_a_loss(seed, restarts));
+        assert!(
+            running.contains("a list") && restarted.is_superset(&running),
+            "seed {seed}: {running:?} {restarted:?}"
+        );
+    }
 }

@@ -351,6 +351,11 @@ impl Agent {
             Signal::OwnTableSeen(head) => {
                 self.with_lifecycle(|it, lower, cx| it.handle_own_head(&head, lower, cx))
             }
+            Signal::OwnRecordSeen(record) => {
+                if let Some(drain) = lifecycle.missed_drain(&record, cx) {
+                    registry.repeat_drain(&drain, &mut replica.own_table(members), cx);
+                }
+            }
             Signal::Remembered(epoch) => {
                 self.with_lifecycle(|it, lower, cx| it.renew_after(epoch, lower, cx))
             }

@@ -48,7 +48,14 @@ impl Lifecycle {
         let (before, after) = peers.live().split_at(peers.live().partition_point(|key| *key < cx.own.key()));
         let live = after.iter().chain(before).filter_map(|key| peers.get(*key)).map(|peer| peer.addr);
         let mut seen = BTreeSet::new();
-        live.take(ADDRESSES_MAX / 2)
+        // The last host of an orderly shutdown has only seen the others leave, and they may be back before it is.
+        let is_last = cx.own.phase() == super::Phase::Leaving && peers.live().is_empty();
+        let left = is_last.then(|| peers.iter()).into_iter().flatten();
+        let left = left.filter(|(_, peer)| {
+            peer.state == Liveness::Left && peer.in_state_for(cx.now) < cx.config.verify_max
+        });
+        live.chain(left.map(|(_, peer)| peer.addr))
+            .take(ADDRESSES_MAX / 2)
             .chain(self.join.addresses())
             .chain(healing::failed_by_recency(peers, cx.now))
             .chain(self.join.forgotten())
@@ -84,7 +91,14 @@ impl Lifecycle {
                 lower.keys.note_fellows(
                     members.iter().filter(|member| member.key.is_some()).map(|member| member.addr),
                 );
-                self.bootstrap = CatalogBootstrap::begin(members, has_names, cx)
+                let has_addresses = self.join.addresses().next().is_some();
+                self.bootstrap = CatalogBootstrap::begin(members, has_names, has_addresses, cx)
+            }
+            SearchInput::Resume { generation, waits_briefly } => {
+                self.saved_generation = Some(generation);
+                if waits_briefly {
+                    self.bootstrap.wait_briefly();
+                }
             }
             SearchInput::Restore(saved) => {
                 lower.replica.restore(saved);
@@ -183,7 +197,7 @@ impl Lifecycle {
             self.send_request(member, lower, cx);
         }
         if let Some(program) = &mut self.program {
-            program.set_awaited(!self.bootstrap.state().is_ready());
+            program.set_awaited(!self.bootstrap.state().is_confirmed());
         }
         lower.members.follow_search(self.bootstrap.state(), !self.bootstrap.is_presumed(cx.now), cx);
     }
@@ -321,6 +335,9 @@ impl Lifecycle {
         if let JoinReply::Welcome { from } = reply {
             self.bootstrap.handle_welcome(from, readiness, cx.now);
             lower.transport.note_admission(asked, sender.token);
+            if lower.members.peers().get(from).is_some_and(|peer| !peer.state.is_live()) {
+                super::drains::remind(from, asked, lower.replica.catalog(), cx);
+            }
         }
         if !self.join.is_joined() && self.printed.contains(asked) {
             // Joining takes more steps, and each can be lost.
@@ -423,6 +440,12 @@ impl Lifecycle {
             self.hand_on(sender, lower, cx);
         } else if lower.transport.admits_join(sender, request.addr, lower.members.peers(), cx) {
             let reply = judge(request, lower, cx);
+            let catalog = lower.replica.catalog();
+            if matches!(reply, JoinReply::Welcome { .. })
+                && catalog.owner(key).is_some_and(|table| table.generation() < request.epoch.generation())
+            {
+                super::drains::remind(key, sender.addr, catalog, cx);
+            }
             sender.answer_as(self.bootstrap.readiness(lower.members, cx.now), Frame::JoinReply(reply), cx);
             if matches!(reply, JoinReply::Welcome { .. }) {
                 self.crowding.note_admission(cx.now);

@@ -7,6 +7,7 @@
 mod admission;
 mod bootstrap;
 mod crowding;
+mod drains;
 mod healing;
 mod join_schedule;
 mod leave;
@@ -29,7 +30,9 @@ use crate::core::members::{MemberList, Peers};
 use crate::core::registry::limits::validate_size;
 use crate::core::replica::{OwnTable, Replica};
 use crate::core::transport::PeerTransport;
-use crate::model::{Entry, EntryKey, Extensions, Generation, Instant, LocalError, NodeKey, NodeRecord};
+use crate::model::{
+    Entry, EntryKey, Extensions, Generation, Instant, LocalCommand, LocalError, NodeKey, NodeRecord,
+};
 use crate::wire::frame::{Record, Restarting};
 use crate::wire::{Frame, record};
 use bytes::Bytes;
@@ -57,6 +60,8 @@ enum Ending {
 pub(crate) struct Lifecycle {
     join: JoinSchedule,
     bootstrap: CatalogBootstrap,
+    /// The run that saved the state with which this one began.
+    saved_generation: Option<Generation>,
     /// `None` if the node has no join program.
     program: Option<ProgramSchedule>,
     printed: PrintedAddresses,
@@ -114,6 +119,9 @@ fn own_record(keys: &Keys, cx: &Cx) -> NodeRecord {
     node.set_on_agent_failure(cx.config.on_agent_failure());
     node.set_suspicion_min(cx.config.suspicion_min);
     node.set_join_program(cx.config.has_join_program().then(|| cx.own.join_program()));
+    if cx.config.is_transient() {
+        node.mark_transient();
+    }
     node.set_relay(cx.config.is_relay());
     if cx.config.marks_returns() {
         node.promise_return_marks();
@@ -136,6 +144,7 @@ impl Lifecycle {
         Self {
             join: JoinSchedule::new(seed, cx.now),
             bootstrap: CatalogBootstrap::complete(),
+            saved_generation: None,
             program,
             printed,
             crowding: JoinCrowding::new(cx.now),
@@ -203,6 +212,13 @@ impl Lifecycle {
         lower.own_table().announce(cx);
         cx.out.emit(Event::MemberChanged(cx.own.key()));
         self.ask_contacts(lower, cx);
+    }
+
+    /// The command that repeats this record of an earlier run, if it is a [drain](drains) that the saved state has missed.
+    pub(crate) fn missed_drain(&self, record: &Record, cx: &Cx) -> Option<LocalCommand> {
+        let is_missed =
+            self.saved_generation? < record.head.generation && record.head.generation < cx.own.generation();
+        if is_missed && !self.is_joined() { drains::command_of(record) } else { None }
     }
 
     // ---- the end

@@ -133,21 +133,20 @@ impl RestoredMembers {
         self.members.get(&key).map(|member| &member.saved)
     }
 
-    /// The state for readers, if the search for the cluster's catalog is in the state `search`.
-    pub(crate) const fn shown_state(&self, search: CatalogState) -> CatalogState {
-        match (self.phase, search) {
-            _ if search.is_ready() => search,
-            (RestorePhase::NothingSaved, _) => search,
-            (RestorePhase::Answers, _) => CatalogState::Restored,
-            (_, CatalogState::Unreached) => CatalogState::Searching,
-            _ => search,
-        }
+    /// Whether lookups can use the saved catalog.
+    pub(crate) fn is_ready(&self) -> bool {
+        self.phase == RestorePhase::Answers
+    }
+
+    /// Whether they can in a moment.
+    pub(crate) fn is_preparing(&self) -> bool {
+        self.phase != RestorePhase::NothingSaved && !self.is_ready()
     }
 
     /// The age of the saved catalog, until the agent has the cluster's. One that stops waiting may never have heard anybody.
     pub(crate) fn age(&self, has_heard: bool, now: Instant) -> Option<Duration> {
         let (age, at) = self.age;
-        let is_in_use = !self.search.is_ready() || !(has_heard || self.members.is_empty());
+        let is_in_use = !self.search.is_confirmed() || !(has_heard || self.members.is_empty());
         is_in_use.then(|| age.saturating_add(now.since(at)))
     }
 
@@ -194,11 +193,11 @@ impl RestoredMembers {
         peers: &Peers,
         cx: &mut Cx,
     ) {
-        if self.search.is_ready() {
+        if self.search.is_confirmed() {
             return;
         }
         self.search = search;
-        if search.is_ready() {
+        if search.is_confirmed() {
             self.prune(is_vouched_for, peers, cx);
         }
     }
@@ -293,7 +292,7 @@ impl RestoredMembers {
         if cx.now < expiry {
             return Some(expiry);
         }
-        if self.search.is_ready() {
+        if self.search.is_confirmed() {
             self.forget(key, peers, cx);
         }
         None

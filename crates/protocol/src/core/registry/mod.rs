@@ -146,6 +146,19 @@ impl LocalRegistry {
         }
     }
 
+    /// Applies a drain that other members know and the saved state lacks, unless its instance is gone too.
+    pub(crate) fn repeat_drain(&mut self, drain: &LocalCommand, table: &mut OwnTable<'_>, cx: &mut Cx) {
+        if let Ok(after) = dry_run(self.state(), drain, table.catalog(), cx, cx.now)
+            && after != *self.state()
+        {
+            tracing::warn!(
+                target: "shoal::core::agent",
+                "the data directory is older than a drain that other members know: the drain stays until `shoal maintenance off`"
+            );
+            self.set(after, table, cx);
+        }
+    }
+
     pub(crate) fn handle_result(&mut self, result: RunResult<'_>, table: &mut OwnTable<'_>, cx: &mut Cx) {
         let RunResult { id, number, status, output } = result;
         if cx.own.serves_host()

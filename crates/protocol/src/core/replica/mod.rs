@@ -225,6 +225,9 @@ impl Replica {
         let head = record.head;
         if head.owner == cx.own.key() {
             cx.out.signal(Signal::OwnTableSeen(head));
+            if head.generation < cx.own.generation() {
+                cx.out.signal(Signal::OwnRecordSeen(Box::new(record.clone())));
+            }
             return false;
         }
         if !admits(members.peers(), head.owner, head.generation, Some(&record.item)) {

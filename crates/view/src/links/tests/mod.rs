@@ -257,6 +257,24 @@ fn every_host_sees_the_services_of_the_other_cluster() {
 }
 
 #[test]
+fn link_is_complete_as_soon_as_the_last_service_has_arrived() {
+    for services in [0, 1, 40, 300] {
+        let (mut world, reader) = (World::new(5), addr(1, 4));
+        let names: Vec<String> = (0..services).map(|n| format!("web-{n}")).collect();
+        names.iter().for_each(|name| world.register(addr(2, 4), name, name));
+        let deadline = world.now + Duration::from_secs(20);
+
+        while !world.hosts[&reader].links.catalog_state("eu", world.now).is_confirmed() {
+            assert!(world.now < deadline, "{services} services");
+            world.run(Duration::from_millis(10));
+            world.read(reader, "eu", "web-0");
+        }
+
+        assert!(names.iter().all(|name| world.ids(reader, "eu", name).len() == 1), "{services} services");
+    }
+}
+
+#[test]
 fn host_that_all_others_have_joined_describes_its_cluster() {
     // The hash of their names decides which of the two hosts writes. Each of them is the first host once.
     for (first, second) in [(1, 2), (2, 1)] {

@@ -8,7 +8,8 @@
 //! contacts have finished their searches too, because they may yet find more. What it has by then is only *presumed* complete,
 //! so for a while its word ends nobody else's search.
 //!
-//! Time alone does not make an agent ready while it has reached nobody and a join address is silent.
+//! Time alone does not make an agent complete while it has reached nobody and a join address is silent. It does make it partial,
+//! when a running agent would have given up its peers' instances too.
 
 mod sources;
 
@@ -18,7 +19,7 @@ use crate::core::context::Cx;
 use crate::core::members::{MemberList, Peers};
 use crate::core::replica::Replica;
 use crate::core::saved::RestoredCatalog;
-use crate::model::{CatalogState, Instant, NodeKey, RememberedMember};
+use crate::model::{CatalogEvent, CatalogState, Generation, Instant, NodeKey, RememberedMember};
 use crate::wire::readiness::CatalogReadiness;
 use sources::PeerSources;
 use std::collections::BTreeSet;
@@ -42,6 +43,13 @@ pub enum SearchInput<'a> {
         members: &'a [RememberedMember],
         /// Whether [`Self::Resolved`] will follow.
         has_names: bool,
+    },
+    /// The agent has a saved state. It follows [`Self::Begin`] at once.
+    Resume {
+        /// The run that saved it.
+        generation: Generation,
+        /// Whether to serve what it knows after [`CatalogState::BOOT_TIME`] already.
+        waits_briefly: bool,
     },
     /// Shows what the last run has saved until the cluster tells better. It follows [`Self::Begin`] at once, and no event
     /// reports its entries.
@@ -70,7 +78,7 @@ pub enum SearchInput<'a> {
 #[derive(Debug)]
 pub(crate) struct CatalogBootstrap {
     state: CatalogState,
-    /// `None` once the agent is ready.
+    /// `None` once the agent is complete.
     search: Option<Box<PeerSearch>>,
     presumed_until: Instant,
 }
@@ -78,6 +86,10 @@ pub(crate) struct CatalogBootstrap {
 #[derive(Debug)]
 struct PeerSearch {
     began: Instant,
+    /// When the agent begins to serve what it knows.
+    serves_at: Instant,
+    /// Whether it has addresses from its last run, even if nobody is expected there.
+    has_addresses: bool,
     remembered: Vec<RememberedMember>,
     /// The remembered members of which nothing is known in this run.
     missing: BTreeSet<RememberedMember>,
@@ -107,7 +119,7 @@ impl CatalogBootstrap {
         Self { state: CatalogState::Complete, search: None, presumed_until: Instant::START }
     }
 
-    pub(super) fn begin(members: &[RememberedMember], has_names: bool, cx: &Cx) -> Self {
+    pub(super) fn begin(members: &[RememberedMember], has_names: bool, has_addresses: bool, cx: &Cx) -> Self {
         let is_other = |member: &&RememberedMember| match member.key {
             Some(key) => key != cx.own.key(),
             None => member.addr != cx.own.addr(),
@@ -115,6 +127,8 @@ impl CatalogBootstrap {
         let missing: BTreeSet<RememberedMember> = members.iter().filter(is_other).copied().collect();
         let search = PeerSearch {
             began: cx.now,
+            serves_at: cx.now + longest_wait(cx),
+            has_addresses,
             remembered: missing.iter().copied().collect(),
             missing,
             most_known_since: None,
@@ -144,7 +158,12 @@ impl CatalogBootstrap {
     }
 
     /// What the next run has to wait for. An agent that is not ready knows no better than the last run did.
-    pub(crate) fn to_remember(&self, members: &MemberList, cx: &Cx) -> Vec<RememberedMember> {
+    pub(crate) fn to_remember(
+        &self,
+        members: &MemberList,
+        replica: &Replica,
+        cx: &Cx,
+    ) -> Vec<RememberedMember> {
         if let Some(search) = &self.search {
             return search.remembered.clone();
         }
@@ -156,7 +175,10 @@ impl CatalogBootstrap {
         let serving = members.peers().iter().filter(|(key, peer)| peer.state.is_live() || is_in_use(*key));
         let restored = members.serving_restored().map(|member| (member.key, member.addr));
         let all = serving.map(|(key, peer)| (key, peer.addr)).chain(restored);
-        all.map(|(key, addr)| RememberedMember { key: Some(key), addr }).collect()
+        let can_return = |key| !replica.catalog().node_record(key).is_some_and(|node| node.is_transient());
+        all.filter(|(key, _)| can_return(*key))
+            .map(|(key, addr)| RememberedMember { key: Some(key), addr })
+            .collect()
     }
 
     /// What to tell a node that this agent admits.
@@ -197,6 +219,12 @@ impl CatalogBootstrap {
     ) {
         if let Some(search) = &mut self.search {
             search.sources.report(source, addrs, failures, peers, now);
+        }
+    }
+
+    pub(super) fn wait_briefly(&mut self) {
+        if let Some(search) = &mut self.search {
+            search.serves_at = search.serves_at.min(search.began + CatalogState::BOOT_TIME);
         }
     }
 
@@ -261,20 +289,27 @@ impl CatalogBootstrap {
             (search.poll_at, search.poll_pause) = (now, POLL_FIRST);
         }
         search.is_over = is_over;
+        if members.restored().is_ready() {
+            self.state = self.state.after(CatalogEvent::SavedCatalogIsReady);
+        } else if search.serves_at <= now {
+            self.state = self.state.after(CatalogEvent::WaitIsOver);
+        }
 
         if search.has_heard_enough(peers, running, now) {
             // A live member without a table is about to be marked failed, or has one that this agent refuses.
             let tables_by = *search.tables_since.get_or_insert(now) + CatalogState::BOOT_TIME;
             if replica.is_fetching() || (now < tables_by && !replica.has_all_tables(peers)) {
-                self.state = CatalogState::Pulling;
-                search.wake_at = Some(tables_by).filter(|at| *at > now);
+                self.state = self.state.after(CatalogEvent::Pulls);
+                search.wake_at = [tables_by, search.serves_at].into_iter().filter(|at| *at > now).min();
                 return Vec::new();
             }
             if search.pulled != Some(CatalogReadiness::Complete) {
                 self.presumed_until = now + CatalogState::BOOT_TIME;
             }
-            self.state =
-                if search.pulled.is_none() { CatalogState::FirstHost } else { CatalogState::Complete };
+            self.state = self.state.after(match search.pulled {
+                Some(_) => CatalogEvent::HasPulledEnough,
+                None => CatalogEvent::HasNobodyToAsk,
+            });
             self.search = None;
             return Vec::new();
         }
@@ -284,16 +319,17 @@ impl CatalogBootstrap {
         // Further pulls from agents that are starting too bring little, so lookups do not wait for them.
         let is_pulling = running > search.pulled
             && (search.pulled.is_none() || running >= Some(CatalogReadiness::Presumed));
-        self.state = if is_pulling {
-            CatalogState::Pulling
-        } else if now < searching_until {
-            CatalogState::Searching
+        self.state = self.state.after(if is_pulling {
+            CatalogEvent::Pulls
+        } else if now < searching_until || members.restored().is_preparing() {
+            CatalogEvent::Searches
         } else {
-            CatalogState::Unreached
-        };
+            CatalogEvent::FindsTooFew
+        });
         let may_poll = !is_alone && running.is_none() && cx.own.is_running();
         let polled = if may_poll && search.poll_at <= now { search.poll(members, cx) } else { Vec::new() };
-        let deadlines = [over_at, Some(searching_until), may_poll.then_some(search.poll_at)];
+        let deadlines =
+            [over_at, Some(searching_until), Some(search.serves_at), may_poll.then_some(search.poll_at)];
         search.wake_at = deadlines.into_iter().flatten().filter(|at| *at > now).min();
         polled
     }
@@ -303,7 +339,7 @@ impl PeerSearch {
     /// When this agent stops waiting for the hosts that it knows of, if nothing else happens.
     fn over_at(&mut self, is_alone: bool, cx: &Cx) -> Option<Instant> {
         let grace = cx.config.restart_grace.max(ADDRESS_WAIT);
-        let longest = self.began + cx.config.verify_max.max(grace);
+        let longest = self.began + longest_wait(cx);
         if self.is_stopped {
             return Some(self.began);
         }
@@ -312,7 +348,10 @@ impl PeerSearch {
         }
         if self.remembered.is_empty() {
             let (met, unmet) = self.sources.counts()?;
-            return Some(if unmet == 0 {
+            return Some(if unmet == 0 && self.has_addresses && self.pulled.is_none() {
+                // The host that stopped last expects nobody, but the others may be running again.
+                self.began + CatalogState::SEARCH_TIME
+            } else if unmet == 0 {
                 self.began
             } else if is_most(met, unmet) || self.pulled >= Some(CatalogReadiness::Presumed) {
                 self.sources.extended_at() + ADDRESS_WAIT
@@ -377,6 +416,10 @@ impl PeerSearch {
         addrs.extend(members.random_addrs(1, &mut cx.rng));
         addrs.into_iter().collect()
     }
+}
+
+fn longest_wait(cx: &Cx) -> Duration {
+    cx.config.verify_max.max(cx.config.restart_grace).max(ADDRESS_WAIT)
 }
 
 /// Whether this host and `present` others are more than the `absent` ones.

@@ -35,7 +35,7 @@ const TTL: Duration = Duration::from_secs(10);
 /// The default of [`Holder::removed_after`].
 const REMOVED_AFTER: Duration = Duration::from_secs(3_600);
 /// The maintenance reason of an instance whose holder drains. Clients of earlier releases recognise a drain by it.
-const DRAIN_REASON: &str = "the command is being stopped";
+pub(in crate::core) const DRAIN_REASON: &str = "the command is being stopped";
 /// Begins the id of the check that is critical until a holder is ready: `_start:ID:PORT`.
 const START_PREFIX: &str = "_start:";
 
