@@ -3,7 +3,7 @@
 
 use super::*;
 use shoal_protocol::core::start::{
-    FormerSettings, SavedMembership, StartDecision, StartNote, WantedMembership,
+    AgentParts, FormerSettings, SavedMembership, StartDecision, StartNote, WantedMembership,
 };
 
 const SECOND: Duration = Duration::from_secs(1);
@@ -94,4 +94,35 @@ fn absurd_generation_does_not_block_a_name() {
         assert!(net.see_each_other() && net.all(|it| Net::has_service(it, 3, "web")), "after {absurd}");
     }
     assert!(Generation::plausible_for_new_run(Some(Generation::MAX), u64::MAX).0 < ceiling);
+}
+
+#[test]
+fn drain_survives_a_backup_from_before_a_key_rotation() {
+    let [old, new] = [1, 2].map(|byte| KeyMaterial::from_bytes([byte; 32]));
+    let start = |net: &mut Net, n: u16, generation, saved_key: &KeyMaterial| {
+        let keyring = Keyring::new(std::slice::from_ref(saved_key));
+        let saved = SavedMembership { keyring, ..SavedMembership::default() };
+        let parts = AgentParts {
+            identity: identity(n, generation),
+            config: Config::default(),
+            local: LocalState::default(),
+            address_book: vec![addr(1)],
+            secret: [n as u8; 32],
+        };
+        let wanted = WantedMembership { former: None, ..wanted(&new, &old, 0) };
+        net.agents.insert(addr(n), StartDecision::new(&saved, &wanted, 0).build(parts, 0, net.now));
+    };
+    let mut net = Net::of(0);
+    (1..=2).for_each(|n| start(&mut net, n, 1_000, &new));
+    let drain = LocalCommand::NodeMaintenance { enable: true, reason: "demoted".to_owned() };
+    net.with(2, |agent, now| agent.apply(&drain, now)).unwrap();
+    net.run(3 * SECOND);
+
+    start(&mut net, 2, 2_000, &old);
+    let backup = SearchInput::Resume { generation: Generation(999), waits_briefly: false };
+    net.with(2, |agent, now| agent.handle_search(backup, now));
+    net.run(10 * SECOND);
+
+    assert!(net.see_each_other());
+    assert!(net.all(|agent| agent.entry_keys(key(2)).any(|entry| matches!(entry, EntryKey::Check(_)))));
 }

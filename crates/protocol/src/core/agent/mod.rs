@@ -175,6 +175,7 @@ impl Agent {
             keys.set_migration(old.keys.migration().cloned(), old.keys.passed_deadline(), cx)
         });
         self.set_generation_max(former.generation_max);
+        self.lifecycle.carry_over(&old.lifecycle);
         if old.members.shows_returns_at_once() {
             self.members.show_returns_at_once();
         }

@@ -214,6 +214,11 @@ impl Lifecycle {
         self.ask_contacts(lower, cx);
     }
 
+    /// After a switch of keys, the registrations are still those of the saved state.
+    pub(crate) const fn carry_over(&mut self, old: &Self) {
+        self.saved_generation = old.saved_generation;
+    }
+
     /// The command that repeats this record of an earlier run, if it is a [drain](drains) that the saved state has missed.
     pub(crate) fn missed_drain(&self, record: &Record, cx: &Cx) -> Option<LocalCommand> {
         let is_missed =
