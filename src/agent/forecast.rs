@@ -25,7 +25,7 @@ use std::time::Duration;
 /// Time limit for reading the files, which may be on a file system that hangs.
 const READ_MAX: Duration = Duration::from_secs(3);
 /// Settings that only a real start can try.
-const DEPEND_ON_OTHER_HOSTS: [&str; 4] = ["bind", "advertise", "join", "link"];
+const UNTESTABLE: [&str; 5] = ["bind", "advertise", "join", "link", "enable_script_checks"];
 
 /// Makes forecasts, one at a time.
 #[derive(Clone)]
@@ -92,9 +92,10 @@ fn compare_settings(current: &AgentConfig, new: &AgentConfig) -> RestartForecast
     needs_restart.extend(reloaded.changed_files(new));
     let mut needs_reload = [current.differences(new), current.changed_files(new)].concat();
     needs_reload.retain(|change| !needs_restart.contains(change));
-    let faults = new.remarks().iter().filter(|remark| remark.is_fault()).map(ToString::to_string).collect();
+    let faults = new.remarks().iter().filter(|remark| remark.is_fault()).map(ToString::to_string);
+    let faults = faults.chain(missing_templates(new)).collect();
     let mut untested = needs_restart.clone();
-    untested.retain(|key| DEPEND_ON_OTHER_HOSTS.contains(&key.as_str()));
+    untested.retain(|key| UNTESTABLE.contains(&key.as_str()));
     if std::env::current_exe().is_ok_and(|program| !program.exists()) {
         untested.push("the shoal binary".to_owned());
     }
@@ -108,6 +109,14 @@ fn compare_settings(current: &AgentConfig, new: &AgentConfig) -> RestartForecast
         Err(why) => forecast.failure = Some(why),
     }
     forecast
+}
+
+/// The agent starts without them, and leaves their output files as they are.
+pub(super) fn missing_templates(config: &AgentConfig) -> impl Iterator<Item = String> {
+    config.templates().iter().flat_map(|plan| &plan.files).filter_map(|file| {
+        let error = std::fs::metadata(&file.template).err()?;
+        Some(format!("template {}: {error}: expected a readable file", file.template.display()))
+    })
 }
 
 /// Makes the plan that a start with `config` would make.

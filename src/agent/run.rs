@@ -70,6 +70,7 @@ pub fn config_check(args: &AgentArgs, out: &mut dyn Write, err: &mut dyn Write) 
     let tried = trial::run(&config);
     let left_out = tried.iter().flat_map(|(_, left_out)| left_out.iter().cloned());
     let warnings = warnings.into_iter().map(ToString::to_string).chain(left_out);
+    let warnings = warnings.chain(super::forecast::missing_templates(&config));
     for warning in warnings.chain(config.unusable_join_programs()).chain(config.lack_of_files()) {
         let _ = writeln!(err, "shoal: warning: {}", visible(&warning));
     }

@@ -118,6 +118,26 @@ fn stop_warns_if_the_agent_would_not_come_back() {
 }
 
 #[test]
+fn config_check_names_a_missing_template_and_a_damaged_state() {
+    let place = Place::new();
+    let path = |name: &str| place.path(name).display().to_string();
+    let text = format!(
+        "data_dir = {:?}\n[[template]]\ntemplate = {:?}\nout = {:?}",
+        path("data"),
+        path("gone.j2"),
+        path("out")
+    );
+    fs::write(path("agent.toml"), text).unwrap();
+    fs::create_dir(path("data")).unwrap();
+    fs::write(path("data/state"), "damaged").unwrap();
+
+    let check = finish(&["config", "check", &path("agent.toml")].map(str::to_owned));
+
+    assert!(check.code == Some(0) && check.err.contains("gone.j2"), "{}", check.err);
+    assert!(check.out.contains("unreadable"), "{}", check.out);
+}
+
+#[test]
 fn putting_the_right_key_file_back_removes_the_wrong_key() {
     let place = Place::new();
     let [right, wrong, file] = ["right", "wrong", "key"].map(|name| place.path(name).display().to_string());

@@ -47,7 +47,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         report.add(
             DoctorFinding::new("config_unchecked", Severity::Note, node)
                 .seen(format!("the agent cannot try the change of {}", listed(&forecast.untested)))
-                .means("it is unknown whether the agent would start and rejoin")
+                .means("it is unknown whether the agent would start, rejoin and keep its services healthy")
                 .remedy(
                     "run `shoal config check`, restart one host first, and wait for `shoal status --ready`",
                 ),
