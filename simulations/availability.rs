@@ -117,8 +117,8 @@ fn instance_that_one_side_of_a_partition_kept_checking_survives_the_heal() {
         let mut site = Site::new("instance_that_one_side", seed);
         site.world.crash(site.owner);
         site.assert_stays(true, 10..11);
-        let beside = site.rng.random_range(1..3);
-        let side = [&site.readers[..beside], &[site.owner]].concat();
+        let count = site.rng.random_range(1..3);
+        let side = [&site.readers[..count], &[site.owner]].concat();
         // Known failure: after 20 s, about one seed in 20 loses the instance. The small side may have no deputy by then.
         let lasts = site.time(40..60);
         site.world.partition(&[&side]);

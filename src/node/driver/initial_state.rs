@@ -21,7 +21,7 @@ pub(super) struct InitialState {
     pub(super) identity: Identity,
     /// `None` unless an earlier run saved its state.
     pub(super) last_generation: Option<Generation>,
-    /// The version in the node's first record: that of the last run, which other members know.
+    /// The version in the node's first record. It is the last run's version, which other members know.
     version: String,
     /// Whether that record says that the node relays along trees, for the same reason.
     is_relay: bool,

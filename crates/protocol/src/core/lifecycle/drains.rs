@@ -14,7 +14,7 @@ use crate::wire::frame::{Body, Record};
 use crate::wire::record;
 use std::net::SocketAddr;
 
-/// Each takes a datagram. That of the whole node comes first.
+/// Each takes a datagram. The node's own drain comes first.
 const DRAINS_MAX: usize = 64;
 
 fn is_drain(key: &EntryKey) -> bool {

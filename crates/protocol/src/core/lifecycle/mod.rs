@@ -214,7 +214,7 @@ impl Lifecycle {
         self.ask_contacts(lower, cx);
     }
 
-    /// After a switch of keys, the registrations are still those of the saved state.
+    /// After a switch of keys, the registrations still come from the saved state.
     pub(crate) const fn carry_over(&mut self, old: &Self) {
         self.saved_generation = old.saved_generation;
     }

@@ -1,7 +1,7 @@
 //! Carries out what SWIM, the headcount and avoidance ask for: passes it between them, or puts it into the outbox.
 
 use super::availability::{
-    Availability, CheckedMember, HostSign, MemberEvidence, OwnerState, RestartGrace, ReturnFacts, ReturnStep,
+    Availability, CheckedMember, HostSign, MemberEvidence, OwnerVouch, RestartGrace, ReturnFacts, ReturnStep,
     RunPurpose,
 };
 use super::avoidance::AvoidanceOutput;
@@ -306,34 +306,34 @@ impl MemberList {
         known: &MemberUpdate,
         evidence: MemberEvidence,
         cx: &Cx,
-    ) -> (OwnerState, Option<Instant>) {
+    ) -> (OwnerVouch, Option<Instant>) {
         let (key, now) = (known.key, cx.now);
         let lasting = |state, time: Duration, then| {
             if time.is_zero() { (then, None) } else { (state, Some(now + time)) }
         };
         if known.state == Liveness::Left || evidence.is_replaced {
-            return (OwnerState::Gone, None);
+            return (OwnerVouch::Gone, None);
         }
         let saved = self.restored.get(key, now);
         if evidence.grace != RestartGrace::None {
             let notice = saved.map_or_else(|| self.restarts.notice(key, now), |saved| saved.restart_notice());
             let left = Duration::from_millis(notice.map_or(0, |notice| notice.grace_ms).into());
-            return lasting(OwnerState::Restarting, left.saturating_sub(HANDOVER), OwnerState::Unresponsive);
+            return lasting(OwnerVouch::Restarting, left.saturating_sub(HANDOVER), OwnerVouch::Unresponsive);
         }
         if let Some(failed_for) = self.failed_for(known, now) {
             return lasting(
-                OwnerState::Unresponsive,
+                OwnerVouch::Unresponsive,
                 cx.config.verify_max.saturating_sub(failed_for),
-                OwnerState::Gone,
+                OwnerVouch::Gone,
             );
         }
         let state = match known.state {
             Liveness::Suspect if saved.is_some() || self.swim.accusers_of(key).len() > 1 => {
-                OwnerState::Unresponsive
+                OwnerVouch::Unresponsive
             }
-            Liveness::Suspect => OwnerState::Reported,
-            _ if evidence.silence.is_some() => OwnerState::Reported,
-            _ => OwnerState::Answers,
+            Liveness::Suspect => OwnerVouch::Reported,
+            _ if evidence.silence.is_some() => OwnerVouch::Reported,
+            _ => OwnerVouch::Answers,
         };
         (state, None)
     }

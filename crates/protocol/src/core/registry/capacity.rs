@@ -11,9 +11,9 @@ use std::collections::{BTreeMap, BTreeSet};
 /// The weight of a role's instances. Drained ones and those on dead hosts do not count, because they can stay for days.
 #[derive(Default)]
 struct RoleWeight {
-    /// The weight of the primaries that pass, less that of the others.
+    /// Passing minus failing primaries, by weight.
     primaries: i64,
-    /// The number of standbys that pass, less that of the others.
+    /// Passing minus failing standbys, by count.
     standbys: i64,
     heaviest: i64,
     has_passing: bool,
@@ -37,7 +37,7 @@ impl RoleWeight {
     }
 }
 
-/// Those of `roles` in which less than half of the weight passes, or nothing.
+/// The `roles` in which less than half of the weight passes, or no instance does.
 ///
 /// This reads the whole catalog, so [`CheckDamping`](crate::core::damping::CheckDamping) limits how often that happens.
 pub(super) fn short_roles(

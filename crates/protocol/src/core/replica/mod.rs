@@ -292,7 +292,7 @@ impl Replica {
                 Liveness::Left if self.catalog.owner(key).is_none_or(|it| it.generation() <= generation) => {
                     report_entries(key, self.catalog.keep_only_node(key), cx);
                 }
-                // An owner's writes are true whoever has stored them, and the saved table may be the only copy of its last ones.
+                // An owner's writes are valid in any copy, and the saved table may be the only copy of its last ones.
                 Liveness::Down if self.catalog.owner(key).is_some_and(Owner::is_whole) => {
                     report_entries(
                         key,

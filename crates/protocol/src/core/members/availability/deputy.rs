@@ -32,7 +32,7 @@ const WATCH_AFTER: Duration = Duration::from_secs(1);
 
 /// Whether the member's own agent vouches for its instances.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum OwnerState {
+pub(crate) enum OwnerVouch {
     Answers,
     Restarting,
     /// A single member reports it as silent.
@@ -46,7 +46,7 @@ pub(crate) enum OwnerState {
 /// What port checks need to know of a member.
 pub(crate) struct CheckedMember<'a> {
     pub(crate) known: MemberUpdate,
-    pub(crate) state: OwnerState,
+    pub(crate) state: OwnerVouch,
     /// When `state` ends by itself.
     pub(crate) until: Option<Instant>,
     /// What readers have seen of it so far.
@@ -147,7 +147,7 @@ impl Deputy {
         let now = cx.now;
         self.run.take_if(|run| !is_still_needed(run, self.published.is_some(), member, reports, cx));
         self.was_one_of_many =
-            member.is_one_of_many || (self.was_one_of_many && member.state != OwnerState::Answers);
+            member.is_one_of_many || (self.was_one_of_many && member.state != OwnerVouch::Answers);
         let may_succeed = |run: &PortRun| {
             run.purpose == RunPurpose::Rank
                 && (!is_finished(run) || run.is_reached() || reports.open_ports().next().is_some())
@@ -197,23 +197,23 @@ impl Deputy {
         let (key, now) = (member.known.key, cx.now);
         let ports = || ports_to_check(&member.known, RunPurpose::Vouch, member.catalog);
         let (purpose, delay) = match member.state {
-            OwnerState::Answers => {
+            OwnerVouch::Answers => {
                 return requested.filter(|_| !ports().is_empty() && limits.take_early(key, now));
             }
-            OwnerState::Restarting
+            OwnerVouch::Restarting
                 if !member.is_restored && member.has_pods() && member.place(cx) < DEPUTIES as f64 =>
             {
                 (RunPurpose::WatchRestart, Some(WATCH_AFTER))
             }
-            OwnerState::Gone | OwnerState::Restarting => return None,
-            OwnerState::Reported | OwnerState::Unresponsive => {
+            OwnerVouch::Gone | OwnerVouch::Restarting => return None,
+            OwnerVouch::Reported | OwnerVouch::Unresponsive => {
                 let is_vacant =
                     |port| reports.break_of(port).is_none() && deputies(port, reports).count() < DEPUTIES;
                 if reports.is_host_off() || !ports().into_iter().any(is_vacant) {
                     return None;
                 }
                 let place = if member.is_own_job { 0.0 } else { member.place(cx) };
-                let is_early = member.state == OwnerState::Reported;
+                let is_early = member.state == OwnerVouch::Reported;
                 if place < DEPUTIES as f64 && (!is_early || limits.take_early(key, now)) {
                     return Some(RunPurpose::Vouch);
                 }
@@ -240,8 +240,8 @@ impl Deputy {
         reports: &PortReports,
         now: Instant,
     ) -> Option<&PortReport> {
-        let run = self.run.as_ref().filter(|_| member.state != OwnerState::Answers && !member.is_restored)?;
-        let is_sure = member.state != OwnerState::Reported && now >= run.yields_until;
+        let run = self.run.as_ref().filter(|_| member.state != OwnerVouch::Answers && !member.is_restored)?;
+        let is_sure = member.state != OwnerVouch::Reported && now >= run.yields_until;
         let Some(report) = run.report.as_ref().filter(|_| is_sure || now >= run.began + UNCONFIRMED_FOR)
         else {
             return self.published.as_ref();
@@ -283,9 +283,9 @@ fn is_still_needed(
         return false;
     }
     match (member.state, run.purpose) {
-        (OwnerState::Gone, _) => false,
-        (OwnerState::Answers, _) => cx.now < run.began + cx.config.probe_interval * PROBE_INTERVALS,
-        (OwnerState::Restarting, purpose) => purpose == RunPurpose::WatchRestart,
+        (OwnerVouch::Gone, _) => false,
+        (OwnerVouch::Answers, _) => cx.now < run.began + cx.config.probe_interval * PROBE_INTERVALS,
+        (OwnerVouch::Restarting, purpose) => purpose == RunPurpose::WatchRestart,
         (_, RunPurpose::WatchRestart) => is_finished(run),
         (_, RunPurpose::Rank) => true,
         (_, RunPurpose::Vouch) if run.attempts().is_some() || cx.now < run.due || !run.is_reached() => true,

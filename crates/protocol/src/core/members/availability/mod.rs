@@ -31,7 +31,7 @@ mod run;
 #[cfg(test)]
 mod tests;
 
-pub(super) use deputy::{CheckedMember, OwnerState};
+pub(super) use deputy::{CheckedMember, OwnerVouch};
 pub(super) use port_checks::{HostSign, PortChecks};
 pub(super) use returns::{ReturnFacts, ReturnStep, Returns};
 pub use run::PortCheck;

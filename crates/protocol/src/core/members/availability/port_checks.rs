@@ -4,7 +4,7 @@
 //! order of the inputs does not matter.
 
 use super::Availability;
-use super::deputy::{CheckedMember, Deputy, DeputyLimits, OwnerState, ports_to_check};
+use super::deputy::{CheckedMember, Deputy, DeputyLimits, OwnerVouch, ports_to_check};
 use super::reports::{AuthoredReport, PortReports, says_off, says_on};
 use super::run::{CHECK_EVERY, HOST_PORT, PortRun, PortState, RunPurpose};
 use crate::core::context::Cx;
@@ -56,7 +56,7 @@ impl MemberPorts {
     fn update_open(&mut self, member: &CheckedMember<'_>, now: Instant) {
         let (reports, lapses) = (&self.reports, std::mem::take(&mut self.lapses));
         self.awaits_table = false;
-        if member.state == OwnerState::Gone || (member.state == OwnerState::Answers && member.shown.is_live())
+        if member.state == OwnerVouch::Gone || (member.state == OwnerVouch::Answers && member.shown.is_live())
         {
             self.open = Arc::default();
             return;
@@ -257,7 +257,7 @@ impl PortChecks {
     /// Connects, publishes and tells readers as the evidence demands. Returns whether to ping the member.
     pub(crate) fn review(&mut self, member: &CheckedMember<'_>, cx: &mut Cx) -> bool {
         let MemberUpdate { key, epoch, incarnation, addr, .. } = member.known;
-        let is_settled = matches!(member.state, OwnerState::Answers | OwnerState::Gone);
+        let is_settled = matches!(member.state, OwnerVouch::Answers | OwnerVouch::Gone);
         if is_settled && !self.members.contains_key(&key) {
             return false;
         }
