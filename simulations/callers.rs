@@ -65,6 +65,20 @@ fn thousand_members_answer_within_five_seconds_also_with_loss() {
 }
 
 #[test]
+fn repeated_request_asks_for_the_same_period() {
+    each_seed(10, |seed| {
+        let name = "repeated_request_asks_for_the_same_period";
+        let (mut world, hosts) = sealed_world(name, seed, 25, Conditions::default());
+        hosts.iter().for_each(|host| look_up(&mut world, *host, 1));
+        world.set_conditions(Conditions { loss: 0.3, ..Conditions::default() });
+        let (_, members) =
+            survey(&mut world, hosts[0], CallerQuery { within_ms: 20, ..ALL }).expect("it runs");
+        let rows = members.iter().filter(|it| it.outcome == SurveyOutcome::Complete).map(|it| it.rows.len());
+        assert_eq!(rows.min(), Some(1), "replay: {}", world.replay());
+    });
+}
+
+#[test]
 fn member_that_counts_as_complete_has_sent_exactly_its_callers() {
     each_seed(20, |seed| {
         let mut rng = SmallRng::seed_from_u64(seed);

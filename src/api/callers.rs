@@ -8,6 +8,7 @@ use crate::callers::{CallerSelection, REMEMBERED_FOR, is_defined};
 use crate::edge::task;
 use crate::history::when;
 use std::time::Duration;
+use tokio::time::Instant;
 
 /// What a request wants to know.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,13 +37,13 @@ pub(super) async fn list(call: &Call, listing: CallerListing) -> HandlerResult {
         CallerListing::Unused | CallerListing::Graph => true,
         CallerListing::Missing => false,
     };
-    let (since_unix_ms, within) = period(call)?;
+    let (since_unix_ms, since) = period(call)?;
     let survey = async {
         match listing {
-            CallerListing::OfService => surveyor.survey_service(&service, within).await,
-            CallerListing::Unused => surveyor.survey_usage(within).await,
-            CallerListing::Missing => surveyor.survey(CallerSelection::InVain, within).await,
-            CallerListing::Graph => surveyor.survey(CallerSelection::All, within).await,
+            CallerListing::OfService => surveyor.survey_service(&service, since).await,
+            CallerListing::Unused => surveyor.survey_usage(since).await,
+            CallerListing::Missing => surveyor.survey(CallerSelection::InVain, since).await,
+            CallerListing::Graph => surveyor.survey(CallerSelection::All, since).await,
         }
     };
     let members = call.app.within_timeout(survey).await?.map_err(refused)?;
@@ -69,14 +70,16 @@ pub(super) async fn list(call: &Call, listing: CallerListing) -> HandlerResult {
     Ok(with_json(body.into()))
 }
 
-/// The start of the period that the request is about, and its length.
-fn period(call: &Call) -> Result<(u64, Duration), Failure> {
-    let now = when::now();
+/// The start of the period that the request is about, by the wall clock and by the monotonic clock.
+fn period(call: &Call) -> Result<(u64, Instant), Failure> {
+    // In this order, a delay between the two makes the period longer and not shorter.
+    let (instant, now) = (Instant::now(), when::now());
     let now_ms = when::unix_ms_of(&now);
     let since_ms = call.when("since")?.map_or(0, |since| since.start_ms(&now));
     let within_ms = now_ms.checked_sub(since_ms).ok_or_else(|| {
         Failure::bad(format!("since is {}: expected a time in the past", when::rfc_3339(since_ms)))
     })?;
     let within = Duration::from_millis(within_ms).min(REMEMBERED_FOR);
-    Ok((now_ms - u64::try_from(within.as_millis()).unwrap_or(0), within))
+    // `now_ms` is rounded down.
+    Ok((now_ms - u64::try_from(within.as_millis()).unwrap_or(0), instant - within - Duration::from_millis(1)))
 }

@@ -12,8 +12,8 @@ use crate::node::{StepScope, Steps};
 use crate::request::RequestError;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex};
-use std::time::Duration;
 use tokio::sync::oneshot;
+use tokio::time::Instant;
 
 /// This host's table is read in pieces of this many bytes, so that lookups do not wait for all of it.
 const OWN_PAGE_BYTES: usize = 16 << 10;
@@ -51,21 +51,19 @@ impl CallerSurveyor {
         Ok(UnlistedMembers { are_unreached: self.steps.run(are_unreached).await?, last_leave })
     }
 
-    /// What each live member has recorded in the time `within`, this host included.
+    /// What each live member has recorded from `since` on, this host included.
     pub(crate) async fn survey(
         &self,
         selection: CallerSelection,
-        within: Duration,
+        since: Instant,
     ) -> Result<Vec<MemberCallers>, RequestError> {
-        let query =
-            CallerQuery { selection, within_ms: u64::try_from(within.as_millis()).unwrap_or(u64::MAX) };
         let ((reply, result), awaited) = (oneshot::channel(), Arc::clone(&self.awaited));
         let begin = move |scope: &mut StepScope<'_>, now| {
+            let query = query_since(selection, since);
             scope.agent_mut().callers(now).begin(query).map(|number| lock(&awaited).push((number, reply)))
         };
         self.steps.run(begin).await?.ok_or(RequestError::Busy("this agent is already asking for callers"))?;
-        // Now, because `within` counts from the start.
-        let (mut own, began) = (self.own_callers(query), tokio::time::Instant::now());
+        let (mut own, began) = (self.own_callers(selection, since), Instant::now());
         let mut members = result.await.map_err(|_| RequestError::Busy("the agent has switched its keys"))?;
         let took_ms = u64::try_from(began.elapsed().as_millis()).unwrap_or(0);
         own.rows.iter_mut().filter(|row| !row.is_open).for_each(|row| row.age_ms += took_ms);
@@ -77,9 +75,9 @@ impl CallerSurveyor {
     pub(crate) async fn survey_service(
         &self,
         service: &str,
-        within: Duration,
+        since: Instant,
     ) -> Result<Vec<MemberCallers>, RequestError> {
-        let of = |name| self.survey(CallerSelection::Service(ServiceHash::of(name)), within);
+        let of = |name| self.survey(CallerSelection::Service(ServiceHash::of(name)), since);
         let mut members = of(service).await?;
         let mut of_any: BTreeMap<_, _> =
             of(ANY_SERVICE).await?.into_iter().map(|member| (member.node, member)).collect();
@@ -94,16 +92,16 @@ impl CallerSurveyor {
     }
 
     /// All callers or, if those are too many, the services that each host has looked up.
-    pub(crate) async fn survey_usage(&self, within: Duration) -> Result<Vec<MemberCallers>, RequestError> {
-        let members = self.survey(CallerSelection::All, within).await?;
+    pub(crate) async fn survey_usage(&self, since: Instant) -> Result<Vec<MemberCallers>, RequestError> {
+        let members = self.survey(CallerSelection::All, since).await?;
         if members.iter().all(|member| member.outcome != SurveyOutcome::Truncated) {
             return Ok(members);
         }
         drop(members);
-        self.survey(CallerSelection::ServiceNames, within).await
+        self.survey(CallerSelection::ServiceNames, since).await
     }
 
-    fn own_callers(&self, query: CallerQuery) -> MemberCallers {
+    fn own_callers(&self, selection: CallerSelection, since: Instant) -> MemberCallers {
         let mut own = MemberCallers {
             node: self.own,
             outcome: SurveyOutcome::NotRecording,
@@ -114,7 +112,8 @@ impl CallerSurveyor {
         recorder.record_aliases();
         let mut after = None;
         while own.outcome != SurveyOutcome::Complete {
-            let page = recorder.table().page(query, after, OWN_PAGE_BYTES, recorder.now());
+            let now = recorder.now();
+            let page = recorder.table().page(query_since(selection, since), after, OWN_PAGE_BYTES, now);
             own.rows.extend(page.rows);
             (own.coverage, after) = (page.coverage, page.next);
             if after.is_none() {
@@ -141,4 +140,9 @@ impl CallerSurveyor {
             }
         }
     }
+}
+
+/// The query for a table that is read now. Ages are differences of whole milliseconds, so the period is rounded up.
+fn query_since(selection: CallerSelection, since: Instant) -> CallerQuery {
+    CallerQuery { selection, within_ms: u64::try_from(since.elapsed().as_millis() + 1).unwrap_or(u64::MAX) }
 }

@@ -143,10 +143,12 @@ impl Survey {
         let retry_at = cx.now + (2 * peers.rtt(key).unwrap_or_default()).clamp(RETRY_MIN, RETRY_MAX);
         member.retry_at = Some(retry_at);
         self.retries.insert((retry_at, key));
+        // The member counts back from the arrival of the request, but the period must keep its start.
+        let running_ms = millis(SURVEY_MAX.saturating_sub(self.deadline.since(cx.now)));
         let request = CallerFrame::Request(CallerRequest {
             survey: self.number,
             asker: cx.own.key(),
-            query: self.query,
+            query: CallerQuery { within_ms: self.query.within_ms.saturating_add(running_ms), ..self.query },
             after: member.after,
             wants_small: member.attempts > FULL_SIZE_ATTEMPTS,
         });
