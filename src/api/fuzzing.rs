@@ -1,6 +1,6 @@
 //! Properties that hold for any request body and any filter. See [`crate::fuzzing`].
 
-use super::filter::{self, Filter};
+use crate::api::reads::filter::{self, Filter};
 use crate::definition::{check_registration, check_update, service_registration};
 use crate::model::LocalCommand;
 use serde_json::{Value, json};

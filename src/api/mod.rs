@@ -10,67 +10,24 @@
 //! and streams ([`Limits::waiters_max`]).
 
 pub mod access;
-mod agent;
-mod blocking;
-mod callers;
-mod catalog;
-mod catalog_writes;
-mod claims;
-mod clusters;
-mod consul_agent;
-mod coordinate;
-mod counts;
-mod diagnostics;
-mod event;
-mod filter;
-mod forward;
+mod call;
+mod consul;
 pub(crate) mod fuzzing;
-mod health;
-mod history;
-mod holders;
-mod keyring;
-mod local_reads;
-mod local_writes;
-mod lookups;
-mod metrics;
-mod migration;
-mod monitor;
-mod openapi;
-mod origin;
-mod pieces;
-mod queries;
-mod query;
-mod rank_watch;
-mod recording;
-mod registrars;
-mod rendered;
-mod reply;
-mod route;
-mod routing;
-mod service_metrics;
-mod shapes;
+mod pipeline;
+mod reads;
 mod shoal;
-mod snapshot;
-mod startup;
-mod subjects;
-mod targets;
 #[cfg(test)]
 pub(crate) mod testing;
 #[cfg(test)]
 mod tests;
-pub(crate) mod tokens;
-mod topics;
 mod ui;
-mod unread;
-mod unsupported;
-mod watch;
 mod xds;
 
 pub use crate::request;
-pub(crate) use forward::{ConsulServers, is_forwarded};
-pub use monitor::{LogFeed, LogStyle};
-pub(crate) use pieces::SharedBuffers;
-pub(crate) use service_metrics::ServiceMetrics;
+pub(crate) use consul::forward::{ConsulServers, is_forwarded};
+pub use consul::monitor::{LogFeed, LogStyle};
+pub(crate) use reads::pieces::SharedBuffers;
+pub(crate) use shoal::service_metrics::ServiceMetrics;
 #[cfg(test)]
 pub(crate) use xds::tests::first_priority;
 
@@ -79,11 +36,15 @@ use crate::clusters::ClusterReader;
 use crate::history::History;
 use crate::model::{NodeId, NodeName};
 use crate::view::{Exposition, ViewReader};
-use access::{Access, Caller};
+use access::{Access, Caller, tokens};
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
+use consul::{health, holders, relay};
 use futures_util::future::{Either, Ready, ready};
+use pipeline::{counts, route};
+use reads::{clusters, rendered, startup, topics};
 use request::{HolderRequest, KeyStatus, RegistrarReport, Request, SharedKeyStatus, SharedNetworkFacts};
+use shoal::{diagnostics, history};
 use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
@@ -194,7 +155,7 @@ impl std::fmt::Debug for MoreMetrics {
 pub(crate) type ReloadWarnings = Arc<arc_swap::ArcSwap<Vec<String>>>;
 
 /// The context, and the internal state of the API.
-struct App {
+pub(crate) struct App {
     view: ViewReader,
     requests: mpsc::Sender<Request>,
     info: StaticInfo,
@@ -219,7 +180,7 @@ struct App {
     network_facts: OnceLock<SharedNetworkFacts>,
     registrar_reports: OnceLock<mpsc::Sender<RegistrarReport>>,
     stop_waiting: OnceLock<startup::StopWaiting>,
-    consul_presence: consul_agent::ConsulPresence,
+    consul_presence: relay::ConsulPresence,
     /// Unset if the history is off.
     history: OnceLock<history::HistoryReader>,
     service_metrics: OnceLock<ServiceMetrics>,
@@ -300,7 +261,7 @@ impl Api {
             network_facts: OnceLock::new(),
             registrar_reports: OnceLock::new(),
             stop_waiting: OnceLock::new(),
-            consul_presence: consul_agent::ConsulPresence::default(),
+            consul_presence: relay::ConsulPresence::default(),
             history: OnceLock::new(),
             service_metrics: OnceLock::new(),
             callers: OnceLock::new(),

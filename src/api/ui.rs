@@ -11,8 +11,8 @@
 //! on view), 500 live events, 5,000 events for each query of the history, 150 readings, and 100 rows of a table.
 //! `.ci/ui` tests it in Chromium.
 
-use super::reply::{Failure, HandlerResult, HttpReply, set_header};
-use super::route::Call;
+use crate::api::call::Call;
+use crate::api::call::reply::{Failure, HandlerResult, HttpReply, set_header};
 use axum::body::Body;
 use http::header::{ACCEPT, CONTENT_LENGTH, IF_NONE_MATCH};
 use http::{HeaderMap, StatusCode};
@@ -146,7 +146,8 @@ fn with_policy(mut reply: HttpReply) -> HttpReply {
 
 /// Redirects the caller to the dashboard.
 pub(super) fn redirect() -> HttpReply {
-    let mut reply = super::reply::text(StatusCode::FOUND, format!("the dashboard is at {BASE_PATH}\n"));
+    let mut reply =
+        crate::api::call::reply::text(StatusCode::FOUND, format!("the dashboard is at {BASE_PATH}\n"));
     set_header(&mut reply, "location", BASE_PATH);
     set_header(&mut reply, "vary", "accept");
     set_header(&mut reply, "cache-control", "no-cache");

@@ -166,7 +166,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
     ("prost", &["api/xds/"]),
     ("tonic_health", &["node/checks/grpc.rs"]),
     ("tower", &["node/checks/grpc.rs", "outbound/pool.rs", "api/xds/"]),
-    ("base64", &["node/checks/http/", "api/event.rs", "types/key.rs"]),
+    ("base64", &["node/checks/http/", "api/consul/event.rs", "types/key.rs"]),
     (
         "aws_lc_rs",
         &[
@@ -179,7 +179,7 @@ const ONLY_IN: &[(&str, &[&str])] = &[
         ],
     ),
     ("shoal_client", &["client/"]),
-    ("subtle", &["api/access.rs"]),
+    ("subtle", &["api/access/"]),
 ];
 
 fn sources(dir: &Path, out: &mut Vec<PathBuf>) {

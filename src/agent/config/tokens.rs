@@ -3,7 +3,7 @@
 use super::access::read_secrets;
 use super::{ConfigFault, RawConfig};
 use crate::api::access::Token;
-use crate::api::tokens::{NamedTokens, TokenName};
+use crate::api::access::tokens::{NamedTokens, TokenName};
 use crate::node::files;
 use std::path::{Path, PathBuf};
 

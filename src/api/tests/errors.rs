@@ -482,7 +482,7 @@ async fn exceeded_limits_are_400_and_shutdown_is_503() {
     assert_eq!(answer.status, 400, "{answer:?}");
     assert!(answer.body.contains("max_entries_per_node"), "{answer:?}");
 
-    use crate::api::local_writes::refused;
+    use crate::api::call::exchange::refused;
     use crate::api::request::RequestError;
     use crate::model::LocalError;
     let statuses = [

@@ -1,7 +1,7 @@
 //! Compares the OpenAPI document with the routes and with answers.
 
-use crate::api::openapi::DOCUMENT;
-use crate::api::route::routes;
+use crate::api::pipeline::route::routes;
+use crate::api::shoal::openapi::DOCUMENT;
 use crate::api::testing::{World, service_record};
 use crate::model::MemberStatus;
 use serde_json::Value;

@@ -1,10 +1,10 @@
 //! Every route with every kind of caller. [`RULES`] states a second time who may do what, and must list each route.
 
 use crate::api::Limits;
+use crate::api::access::tokens::{NamedTokens, TokenName};
 use crate::api::access::{Access, AccessPolicy, Allowed, Caller, Principal, Rules, Terms, Token};
-use crate::api::route::routes;
+use crate::api::pipeline::route::routes;
 use crate::api::testing::World;
-use crate::api::tokens::{NamedTokens, TokenName};
 use http::Method;
 use std::sync::Arc;
 use tower::ServiceExt as _;

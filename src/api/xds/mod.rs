@@ -16,9 +16,10 @@ mod table;
 pub(super) mod tests;
 
 use super::access::{Caller, Permission};
-use super::recording::RecordedCaller;
-use super::reply::{Failure, HttpReply, text};
-use super::{App, origin};
+use crate::api::App;
+use crate::api::call::recording::RecordedCaller;
+use crate::api::call::reply::{Failure, HttpReply, text};
+use crate::api::pipeline::origin;
 use crate::callers::{CallerRecorder, LookupInterface, WatchRecord};
 use crate::view::Exposition;
 use axum::body::Body;

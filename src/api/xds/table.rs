@@ -9,7 +9,7 @@
 use super::endpoints::{Assignment, request_for};
 use super::resource::Resource;
 use crate::api::App;
-use crate::api::topics::{IndexScope, TopicSubscription};
+use crate::api::reads::topics::{IndexScope, TopicSubscription};
 use crate::edge::task;
 use crate::view::LookupRequest;
 use futures_util::future::{join_all, select_all};

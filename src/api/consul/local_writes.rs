@@ -1,0 +1,332 @@
+//! Changes of this host's registrations: services, checks, heartbeats and maintenance.
+//!
+//! Each request becomes a command for the agent's loop. The answer follows the reply of the loop. At that
+//! time the change is durable, and visible on this host.
+
+use super::holders::InstanceHolder;
+use super::relay::{copy_of, relay, relay_check_removal, relay_heartbeat, shortened};
+use crate::api::access::{self, Permission};
+use crate::api::call::Call;
+use crate::api::call::exchange::{refused, unknown_check, unknown_service};
+use crate::api::call::query::{check_tenancy, parse_bool};
+use crate::api::call::reply::{Failure, HandlerResult, done, with_warning};
+use crate::definition::file::is_script;
+use crate::definition::relayed::RelayedChange;
+use crate::definition::{check_registration, check_update, make_ids_unique, service_registration};
+use crate::model::{
+    CheckDefinition, CheckId, CheckStatus, HolderCommand, InstanceId, LocalCommand, LocalError,
+    ServiceDefinition, ServiceRecord, fault_in_dns,
+};
+use crate::request::{Request, RequestError};
+use http::StatusCode;
+use std::str::FromStr;
+
+/// The warning for a withdrawal that was applied without the disk.
+pub(crate) fn not_saved(reason: &str) -> String {
+    format!("not saved yet, so a restart of the agent may undo it: {reason}")
+}
+
+impl Call {
+    async fn command(&self, command: LocalCommand) -> HandlerResult {
+        self.note_provider_of(&command);
+        if self.app.holder_requests.get().is_some() && self.holder()?.is_some() {
+            let response = self.ask_for_holder(HolderCommand::Earlier(command)).await?;
+            return Ok(with_warning(done(), response.unsaved.as_deref().map(not_saved)));
+        }
+        match self.ask(|reply| Request::Local(command, reply)).await? {
+            Ok(()) => Ok(done()),
+            Err(RequestError::NotKept(reason)) => Ok(with_warning(done(), Some(not_saved(&reason)))),
+            Err(error) => Err(refused(error)),
+        }
+    }
+
+    /// Like [`Self::command`], and logs who made the change.
+    async fn change(&self, what: &str, id: &str, command: LocalCommand) -> HandlerResult {
+        let outcome = self.command(command).await?;
+        access::changed(self.caller, what, id);
+        Ok(outcome)
+    }
+
+    fn permits(&self, permission: Permission<'_>) -> Result<(), Failure> {
+        self.app.permits(self.caller, permission)
+    }
+
+    /// Checks that the caller may change the instance with this id, if there is one.
+    pub(crate) fn may_change(&self, id: &InstanceId) -> Result<(), Failure> {
+        let view = self.app.view.load();
+        match view.local().service_of(id.as_str()) {
+            Some(name) => self.permits(Permission::Register(name.as_str())),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the caller may change this check. It belongs to an instance or to the node.
+    pub(crate) fn may_change_check(&self, id: &CheckId) -> Result<(), Failure> {
+        let view = self.app.view.load();
+        match view.local().checks.get(id) {
+            Some(check) if !view.local().is_listed(check) => self.permits(Permission::Administer),
+            Some(check) => self.may_change_checks_of(check.definition.service_id.as_ref()),
+            None => Ok(()),
+        }
+    }
+
+    /// Checks that the caller may register this instance. The caller must also be allowed to change what it
+    /// replaces, because that may belong to another caller.
+    pub(crate) fn may_register(&self, definition: &ServiceDefinition) -> Result<(), Failure> {
+        self.permits(Permission::Register(definition.service.name.as_str()))?;
+        self.may_change(&definition.service.id)?;
+        definition.checks.iter().try_for_each(|check| self.may_take_id(check))
+    }
+
+    /// Checks that the caller may give a check its id. Programs compute the id `service:ID` to send heartbeats and cannot
+    /// choose another one. So it is kept for that instance, and for callers who may register a service of that name.
+    fn may_take_id(&self, check: &CheckDefinition) -> Result<(), Failure> {
+        self.may_change_check(&check.id)?;
+        let (Some(rest), Some(own)) = (check.id.as_str().strip_prefix("service:"), &check.service_id) else {
+            return Ok(());
+        };
+        if rest.strip_prefix(own.as_str()).is_some_and(|end| end.is_empty() || end.starts_with([':', '~'])) {
+            return Ok(());
+        }
+        let other = rest.split(':').next().unwrap_or(rest);
+        self.permits(Permission::Register(other)).map_err(|failure| {
+            let text = format!(
+                "{}, because the CheckID {:?} is kept for that service",
+                failure.text,
+                check.id.as_str()
+            );
+            Failure { text, ..failure }
+        })
+    }
+
+    /// Logs that DNS cannot find a new instance by its name, if this agent serves DNS.
+    pub(crate) fn warn_of_dns(&self, service: &ServiceRecord) {
+        let view = self.app.view.load();
+        let known = view.local().services.get(&service.id);
+        if self.app.info.config.get("dns").is_some()
+            && known.is_none_or(|known| known.name != service.name)
+            && let Some(fault) = fault_in_dns(service.name.as_str())
+        {
+            tracing::warn!(target: "shoal::api::local_writes", id = %service.id, "{fault}");
+        }
+    }
+
+    /// Like [`Self::may_register`], for a check.
+    pub(crate) fn may_register_check(&self, definition: &CheckDefinition) -> Result<(), Failure> {
+        self.may_change_checks_of(definition.service_id.as_ref())?;
+        self.may_take_id(definition)
+    }
+
+    fn may_change_checks_of(&self, service: Option<&InstanceId>) -> Result<(), Failure> {
+        service.map_or_else(|| self.permits(Permission::Administer), |id| self.may_change(id))
+    }
+
+    fn service_id(&self) -> Result<InstanceId, Failure> {
+        // An invalid id is treated like an unknown one.
+        let id = InstanceId::new(&self.id).map_err(|_| unknown_service(&self.id))?;
+        self.may_change(&id)?;
+        // With rules for service names, check here whether the instance exists. Otherwise another caller
+        // could register it before the loop executes the command, and this caller's permission would not be
+        // checked.
+        let guarded = self.app.access.has_name_rules() || self.caller.token.is_some();
+        if guarded && self.app.view.load().local().service_of(id.as_str()).is_none() {
+            return Err(unknown_service(&self.id));
+        }
+        Ok(id)
+    }
+
+    fn check_id(&self) -> Result<CheckId, Failure> {
+        let id = CheckId::new(&self.id).map_err(|_| unknown_check(&self.id))?;
+        self.may_change_check(&id)?;
+        let guarded = self.app.access.has_name_rules() || self.caller.token.is_some();
+        if guarded && self.app.view.load().local().checks.get(&id).is_none() {
+            return Err(unknown_check(&self.id));
+        }
+        Ok(id)
+    }
+
+    fn enable(&self) -> Result<bool, Failure> {
+        match self.query.get("enable") {
+            "" => Err(Failure::bad("Missing value for enable")),
+            text => {
+                parse_bool(text).ok_or_else(|| Failure::bad(format!("Invalid value for enable: {text:?}")))
+            }
+        }
+    }
+
+    /// The command that keeps an instance alive. See `holders`.
+    fn holder(&self) -> Result<Option<InstanceHolder>, Failure> {
+        let port = self.number("holder-port", "a port")?;
+        Ok(self.number("holder", "a whole number")?.map(|number| InstanceHolder { number, port }))
+    }
+
+    fn number<T: FromStr>(&self, name: &str, expected: &str) -> Result<Option<T>, Failure> {
+        match self.query.get(name) {
+            "" => Ok(None),
+            text => text.parse().map(Some).map_err(|_| {
+                Failure::bad(format!("Invalid value for {name}: {text:?}: expected {expected}"))
+            }),
+        }
+    }
+
+    fn port_of(&self, id: &InstanceId) -> Option<u16> {
+        self.app.view.load().local().services.get(id).map(|service| service.port)
+    }
+
+    fn tenancy(&self) -> Result<(), Failure> {
+        check_tenancy(&self.query, &self.headers)
+    }
+}
+
+impl Call {
+    /// Rejects script checks unless the configuration enables them. A caller that may register a script can
+    /// run any program as the agent's user.
+    pub(crate) fn admits(&self, check: &CheckDefinition) -> Result<(), Failure> {
+        if is_script(check) && !self.app.info.script_checks {
+            return Err(Failure::internal(
+                "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' \
+                 to true",
+            ));
+        }
+        Ok(())
+    }
+}
+
+fn held_by_others(id: &str) -> Failure {
+    let text = format!("Another command keeps service {id:?} alive, so nothing was changed");
+    Failure::new(StatusCode::CONFLICT, text)
+}
+
+pub(crate) async fn register_service(mut call: Call) -> HandlerResult {
+    call.tenancy()?;
+    let body = call.body().await?;
+    let mut definition = Box::new(service_registration(&body)?);
+    make_ids_unique(&mut definition, call.app.view.load().local());
+    definition.checks.iter().try_for_each(|check| call.admits(check))?;
+    call.may_register(&definition)?;
+    let is_set = |name| call.query.has(name) && parse_bool(call.query.get(name)).unwrap_or(true);
+    let replace_existing_checks = is_set("replace-existing-checks");
+    let id = definition.service.id.clone();
+    let held = call.holder()?.map(|holder| (holder, definition.checks.clone()));
+    if let Some((holder, checks)) = &held {
+        if is_set("take-over") {
+            call.app.holders.forget(&id);
+        }
+        // The instance does not have the holder's port yet, and its former holder must not remove it meanwhile.
+        let holder = InstanceHolder { port: None, ..*holder };
+        checks.iter().for_each(|check| call.app.holders.record_heartbeat(holder, check));
+    }
+    call.warn_of_dns(&definition.service);
+    let command = LocalCommand::RegisterService { definition, replace_existing_checks };
+    let outcome = call.change("register service", id.as_str(), command).await;
+    if let Some((holder, checks)) = &held {
+        checks.iter().for_each(|check| call.app.holders.record_heartbeat(*holder, check));
+    }
+    outcome
+}
+
+pub(crate) async fn deregister_service(call: Call) -> HandlerResult {
+    call.tenancy()?;
+    if call.holder()?.is_none()
+        && let Some(relayed) = relay(&call, RelayedChange::Deregister).await
+    {
+        return relayed;
+    }
+    let id = call.service_id()?;
+    if let Some(holder) = call.holder()?
+        && call.app.holders.leave(&id, call.port_of(&id), holder)
+    {
+        return Err(held_by_others(&call.id));
+    }
+    call.change("deregister service", &call.id, LocalCommand::DeregisterService(id)).await
+}
+
+pub(crate) async fn register_check(mut call: Call) -> HandlerResult {
+    call.tenancy()?;
+    let body = call.body().await?;
+    let definition = Box::new(check_registration(&body)?);
+    call.admits(&definition)?;
+    call.may_register_check(&definition)?;
+    let id = definition.id.clone();
+    let reply = call.ask(|reply| Request::Local(LocalCommand::RegisterCheck(definition), reply));
+    match reply.await? {
+        Ok(()) => {
+            access::changed(call.caller, "register check", id.as_str());
+            Ok(done())
+        }
+        Err(RequestError::Local(LocalError::UnknownService(id))) => {
+            let advice = copy_of(call.app.view.load().local(), &id).map(|_| {
+                ". It is registered with Consul's agent: register the service again, or send the check to Consul's address"
+            });
+            Err(Failure::not_found(format!("ServiceID {id:?} does not exist{}", advice.unwrap_or_default())))
+        }
+        Err(error) => Err(refused(error)),
+    }
+}
+
+pub(crate) async fn deregister_check(call: Call) -> HandlerResult {
+    call.tenancy()?;
+    if call.holder()?.is_none()
+        && let Some(relayed) = relay_check_removal(&call).await
+    {
+        return relayed;
+    }
+    let id = call.check_id()?;
+    call.change("deregister check", &call.id, LocalCommand::DeregisterCheck(id)).await
+}
+
+/// Handles `pass`, `warn` and `fail`. The parameter `note` becomes the output.
+pub(crate) async fn heartbeat(call: Call, status: CheckStatus) -> HandlerResult {
+    call.tenancy()?;
+    let output = call.query.get("note").to_owned();
+    relay_heartbeat(&call, status, &output)?;
+    let id = call.check_id()?;
+    call.command(LocalCommand::UpdateCheck { id, status, output }).await
+}
+
+pub(crate) async fn update_check(mut call: Call) -> HandlerResult {
+    call.tenancy()?;
+    let body = call.body().await?;
+    let command = check_update(&call.id, &body)?;
+    if let LocalCommand::UpdateCheck { status, output, .. } = &command {
+        relay_heartbeat(&call, *status, output)?;
+    }
+    let id = call.check_id()?;
+    if let Some(holder) = call.holder()?
+        && let Some(check) = call.app.view.load().local().checks.get(&id)
+    {
+        call.app.holders.record_heartbeat(holder, &check.definition);
+    }
+    call.command(command).await
+}
+
+pub(crate) async fn service_maintenance(call: Call) -> HandlerResult {
+    call.tenancy()?;
+    if call.id.is_empty() {
+        return Err(Failure::bad("Missing service ID"));
+    }
+    let enable = call.enable()?;
+    let change = RelayedChange::Maintenance { enable, reason: shortened(call.query.get("reason")) };
+    if call.holder()?.is_none()
+        && let Some(relayed) = relay(&call, change).await
+    {
+        return relayed;
+    }
+    let id = call.service_id()?;
+    if enable
+        && let Some(holder) = call.holder()?
+        && call.app.holders.has_others(&id, call.port_of(&id), holder)
+    {
+        return Err(held_by_others(&call.id));
+    }
+    let reason = call.query.get("reason").to_owned();
+    let what = if enable { "drain service" } else { "end draining service" };
+    call.change(what, &call.id, LocalCommand::ServiceMaintenance { id, enable, reason }).await
+}
+
+pub(crate) async fn node_maintenance(call: Call) -> HandlerResult {
+    call.tenancy()?;
+    let enable = call.enable()?;
+    let reason = call.query.get("reason").to_owned();
+    call.command(LocalCommand::NodeMaintenance { enable, reason }).await
+}

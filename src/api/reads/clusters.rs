@@ -1,0 +1,281 @@
+//! Linked clusters: reads with `?dc=NAME`, and the list of links.
+//!
+//! A linked cluster has a view like this one. Its reads are answered by an [`App`] of its own around that view, so
+//! every endpoint, blocking query and event stream works for it without knowing.
+
+use super::lookups::{self, HealthListing};
+use super::topics::{IndexScope, TopicSubscription};
+use crate::api::App;
+use crate::api::StaticInfo;
+use crate::api::call::Call;
+use crate::api::call::exchange::refused;
+use crate::api::call::query::wanted_cluster;
+use crate::api::call::query::{QueryString, ReadOptions, WaitLimits, check_datacenter};
+use crate::api::call::reply::{Failure, HandlerResult, json};
+use crate::api::pipeline::route::ApiEndpoint;
+use crate::clusters::ANY;
+use crate::model::{ClusterLink, ClusterPart, ClusterSpeaker};
+use crate::request::{Request, RequestError};
+use crate::view::{ClusterFailover, View};
+use futures_util::future::{select, select_all};
+use http::HeaderMap;
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, PoisonError};
+use std::time::Duration;
+use tokio::sync::oneshot;
+use tokio::time::{Instant, timeout_at};
+
+/// How often a waiting request chooses its cluster again even if nothing has changed. That keeps the other clusters
+/// sending its service.
+const CHOOSE_EVERY: Duration = Duration::from_secs(5);
+/// How often those who wait look whether a link has come or gone. Time alone makes a silent cluster unusable.
+const LINKS_EVERY: Duration = Duration::from_millis(500);
+
+/// What answers for each linked cluster that was read.
+#[derive(Default)]
+pub(crate) struct Clusters(Mutex<BTreeMap<String, Arc<App>>>);
+
+/// The part of a cluster that the answer of an endpoint needs as a whole. `None` if the endpoint reads only its own
+/// cluster.
+fn part_of(endpoint: ApiEndpoint, id: &str) -> Option<Option<ClusterPart>> {
+    match endpoint {
+        ApiEndpoint::CatalogService | ApiEndpoint::HealthService | ApiEndpoint::HealthChecks => {
+            Some(Some(ClusterPart::service(id)))
+        }
+        ApiEndpoint::CatalogNodes
+        | ApiEndpoint::CatalogNode
+        | ApiEndpoint::CatalogNodeServices
+        | ApiEndpoint::HealthNode
+        | ApiEndpoint::Coordinates
+        | ApiEndpoint::CoordinatesOfNode
+        | ApiEndpoint::Peers
+        | ApiEndpoint::ShoalMembers => Some(Some(ClusterPart::Nodes)),
+        ApiEndpoint::CatalogServices
+        | ApiEndpoint::HealthState
+        | ApiEndpoint::ShoalTroubles
+        | ApiEndpoint::ShoalChanges => Some(None),
+        _ => None,
+    }
+}
+
+const fn is_shoals_own(endpoint: ApiEndpoint) -> bool {
+    use ApiEndpoint::{ShoalChanges, ShoalMembers, ShoalRouting, ShoalTroubles, ShoalWatch};
+    matches!(endpoint, ShoalChanges | ShoalMembers | ShoalRouting | ShoalTroubles | ShoalWatch)
+}
+
+/// What answers a request.
+pub(crate) struct AskedCluster {
+    pub(crate) app: Arc<App>,
+    pub(crate) query: QueryString,
+    /// Whether the request leaves the choice of the cluster to the agent. The next one may get another cluster.
+    pub(crate) is_anywhere: bool,
+}
+
+impl App {
+    /// What answers this request, and its parameters: this value, unless the request names a linked cluster.
+    pub(crate) async fn where_asked(
+        self: Arc<Self>,
+        endpoint: ApiEndpoint,
+        id: &str,
+        query: QueryString,
+    ) -> Result<AskedCluster, Failure> {
+        let here = |app, query| Ok(AskedCluster { app, query, is_anywhere: false });
+        let Some(name) = wanted_cluster(&query, &self.info.datacenter) else { return here(self, query) };
+        let part = match part_of(endpoint, id) {
+            Some(part) => part,
+            None if matches!(endpoint, ApiEndpoint::ShoalWatch | ApiEndpoint::ShoalRouting) => {
+                let service = query.get("service");
+                (!service.is_empty()).then(|| ClusterPart::service(service))
+            }
+            None => return here(self, query),
+        };
+        let is_linked = self.view.load().cluster(name).is_some();
+        if name == ANY
+            && !is_linked
+            && let Some(ClusterPart::Service(service)) = &part
+        {
+            let app = self.nearest(endpoint, service, &query).await?;
+            // The wait is over, and the index that it was for may be that of another cluster.
+            let query = query.with("datacenter", &app.info.datacenter).with("index", "0");
+            return Ok(AskedCluster { app, query, is_anywhere: true });
+        }
+        if !is_linked {
+            // Consul's endpoints refuse unknown clusters themselves, after their other parameters.
+            if name != ANY && is_shoals_own(endpoint) {
+                check_datacenter(&query, &self.info.datacenter)?;
+            }
+            return here(self, query);
+        }
+        here(self.of_cluster(name, part).await?, query)
+    }
+
+    /// What answers for the nearest cluster with usable instances that match the request. A blocking query waits until its index
+    /// is no longer that of the answer: the service changed in that cluster, or another cluster is chosen.
+    async fn nearest(
+        self: &Arc<Self>,
+        endpoint: ApiEndpoint,
+        service: &str,
+        query: &QueryString,
+    ) -> Result<Arc<Self>, Failure> {
+        let limits = &self.info.limits;
+        let limits = WaitLimits { default: limits.wait_default, max: limits.wait_max };
+        // The handler checks the headers.
+        let options = ReadOptions::parse(query, &HeaderMap::new(), ANY, limits)?;
+        let (mut request, question) = match endpoint {
+            ApiEndpoint::HealthService => {
+                (lookups::of_health(service, query, &options)?, HealthListing::of(query).index_scope(service))
+            }
+            ApiEndpoint::CatalogService => {
+                (lookups::of_catalog(service, &options)?, IndexScope::Service(service))
+            }
+            _ => (lookups::of_options(service, &options), IndexScope::Service(service)),
+        };
+        request.failover = ClusterFailover::ANY;
+        let (known, wait) = (options.index, options.wait);
+        let part = Some(ClusterPart::service(service));
+        let deadline = Instant::now() + self.shorten(wait);
+        let mut permit = None;
+        loop {
+            let mut all = vec![Arc::clone(self)];
+            let linked = self.usable_clusters();
+            for name in linked.iter().filter(|_| known != 0) {
+                // A cluster that was silent until now is asked again later.
+                all.extend(self.of_cluster(name, part.clone()).await);
+            }
+            let seats: Vec<TopicSubscription> =
+                all.iter().map(|app| app.topics.register(question, &app.view)).collect();
+            // Register for the wake-ups before choosing. Otherwise a change between the two steps would be missed.
+            let mut woken: Vec<_> = seats.iter().map(|seat| Box::pin(seat.woken())).collect();
+            for woken in &mut woken {
+                woken.as_mut().enable();
+            }
+            let chosen = self.reader().choose(&request).await.map_err(refused)?;
+            let is_over = Instant::now() >= deadline || seats.iter().any(TopicSubscription::is_closed);
+            if known == 0 || question.index(&chosen.view) != known || is_over {
+                return match &chosen.cluster {
+                    Some(name) => self.of_cluster(name, part).await,
+                    None => Ok(Arc::clone(self)),
+                };
+            }
+            if permit.is_none() {
+                permit = Some(self.waiter_permit()?);
+            }
+            // An error means that the time is over.
+            let changed = select(select_all(woken), Box::pin(self.links_differ_from(linked)));
+            drop(timeout_at(deadline.min(Instant::now() + CHOOSE_EVERY), changed).await);
+        }
+    }
+
+    /// The linked clusters that can be chosen now, the nearest first.
+    pub(crate) fn usable_clusters(&self) -> Vec<String> {
+        self.view.load().usable_clusters()
+    }
+
+    /// Returns when [`Self::usable_clusters`] are others than `known`. Without any links it never does.
+    pub(crate) async fn links_differ_from(&self, mut known: Vec<String>) {
+        if self.view.load().clusters().is_empty() {
+            return std::future::pending().await;
+        }
+        known.sort();
+        loop {
+            tokio::time::sleep(LINKS_EVERY).await;
+            let mut current = self.usable_clusters();
+            current.sort();
+            if current != known {
+                return;
+            }
+        }
+    }
+
+    /// What answers for a linked cluster, once all of `part` has arrived.
+    pub(crate) async fn of_cluster(
+        &self,
+        name: &str,
+        part: Option<ClusterPart>,
+    ) -> Result<Arc<Self>, Failure> {
+        let view = self.reader().read(name, part).await.map_err(refused)?;
+        let mut known = self.clusters.0.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(app) = known.get(name).filter(|app| app.view.is_same(&view)) {
+            return Ok(Arc::clone(app));
+        }
+        let app = Arc::new(Self {
+            view,
+            requests: self.requests.clone(),
+            topics: super::topics::Topics::new(self.info.limits.coalesce),
+            info: StaticInfo { datacenter: name.to_owned(), ..self.info.clone() },
+            more_metrics: self.more_metrics.clone(),
+            logs: None,
+            access: Arc::clone(&self.access),
+            counts: crate::api::pipeline::counts::RequestCounts::default(),
+            started: self.started,
+            waiters: Arc::clone(&self.waiters),
+            rendered: super::rendered::Rendered::default(),
+            lanes: Arc::clone(&self.lanes),
+            holder_requests: Default::default(),
+            key_status: Default::default(),
+            network_facts: Default::default(),
+            registrar_reports: Default::default(),
+            stop_waiting: Default::default(),
+            consul_presence: Default::default(),
+            history: std::sync::OnceLock::new(),
+            service_metrics: std::sync::OnceLock::new(),
+            callers: self.callers.clone(),
+            holders: crate::api::consul::holders::Holders::default(),
+            clusters: Clusters::default(),
+            reload_warnings: self.reload_warnings.clone(),
+            forecast_restart: Default::default(),
+            xds: crate::api::xds::XdsState::default(),
+            jitter: std::sync::atomic::AtomicU64::new(self.info.started_unix_ms),
+        });
+        // Forget clusters that are no longer linked.
+        let linked = self.view.load();
+        known.retain(|name, _| linked.cluster(name).is_some());
+        known.insert(name.to_owned(), Arc::clone(&app));
+        Ok(app)
+    }
+}
+
+/// The names of this cluster and of the linked ones, the nearest first.
+pub(crate) fn names(call: &Call) -> HandlerResult {
+    let view = call.app.view.load();
+    let linked = view.nearest_clusters().into_iter().map(|cluster| cluster.name.as_str());
+    let all: Vec<&str> = std::iter::once(call.app.info.datacenter.as_str()).chain(linked).collect();
+    json(&all, call.pretty())
+}
+
+/// The linked clusters, with the traffic of this host's own links.
+pub(crate) async fn links(call: &Call) -> HandlerResult {
+    let (reply, counts) = oneshot::channel();
+    let gone = || refused(RequestError::ShuttingDown);
+    call.app.requests.send(Request::Links(reply)).await.map_err(|_| gone())?;
+    let counts = counts.await.map_err(|_| gone())?.map_err(refused)?;
+    let view: Arc<View> = call.app.view.load();
+    let mut links: BTreeMap<String, ClusterLink> = BTreeMap::new();
+    for cluster in view.clusters() {
+        let speakers = cluster.speakers.iter();
+        let link = ClusterLink {
+            cluster: cluster.name.clone(),
+            is_heard: cluster.silent_since_unix_ms.is_none(),
+            // Speakers are known from the first contact on.
+            silent_since_unix_ms: cluster
+                .silent_since_unix_ms
+                .filter(|_| cluster.live > 0 || !cluster.speakers.is_empty()),
+            is_stale: cluster.is_stale,
+            rtt_ms: cluster.rtt.map(|rtt| rtt.as_secs_f64() * 1_000.0),
+            members: cluster.live,
+            services: cluster.services,
+            speakers: speakers
+                .map(|(node, addr)| ClusterSpeaker { node: node.clone(), address: addr.to_string() })
+                .collect(),
+            through: cluster.through.clone(),
+            here: None,
+        };
+        links.insert(cluster.name.clone(), link);
+    }
+    for counts in counts {
+        let link = links.entry(counts.cluster.clone()).or_default();
+        link.cluster.clone_from(&counts.cluster);
+        link.here = Some(counts);
+    }
+    json(&links.into_values().collect::<Vec<_>>(), call.pretty())
+}

@@ -1,0 +1,142 @@
+//! Applies the table in `view::startup` to requests: which of them wait for the catalog, and which fail without it.
+//!
+//! The handlers of lookups decide for themselves with [`Call::expect_answer`], because that depends on what they find.
+
+use crate::api::App;
+use crate::api::call::Call;
+use crate::api::call::exchange::refused;
+use crate::api::call::query::wanted_cluster;
+use crate::api::call::query::{QueryString, ReadOptions, WaitLimits};
+use crate::api::call::recording::PURPOSE_HEADER;
+use crate::api::call::reply::{Failure, HttpReply, set_header};
+use crate::api::pipeline::route::ApiEndpoint;
+use crate::api::reads::catalog::last_contact_ms;
+use crate::clusters::ANY;
+use crate::request::RequestError;
+use crate::view::{ReadKind, View};
+use futures_util::future::BoxFuture;
+use http::HeaderMap;
+
+/// Tells the agent's loop to stop waiting for other hosts.
+pub(crate) type StopWaiting = Box<dyn Fn() -> BoxFuture<'static, Result<(), RequestError>> + Send + Sync>;
+
+/// How an endpoint reads the catalog; `None` if it does not. Each lookup counts as having a primary until its handler
+/// knows better, and a stream holds its events back instead of failing.
+const fn read_kind(endpoint: ApiEndpoint) -> Option<ReadKind> {
+    match endpoint {
+        ApiEndpoint::CatalogService
+        | ApiEndpoint::HealthService
+        | ApiEndpoint::HealthChecks
+        | ApiEndpoint::CatalogNode
+        | ApiEndpoint::CatalogNodeServices
+        | ApiEndpoint::HealthNode
+        | ApiEndpoint::Queries => Some(ReadKind::Lookup { has_primary: true }),
+        ApiEndpoint::CatalogNodes
+        | ApiEndpoint::CatalogServices
+        | ApiEndpoint::HealthState
+        | ApiEndpoint::Coordinates
+        | ApiEndpoint::CoordinatesOfNode
+        | ApiEndpoint::Datacenters
+        | ApiEndpoint::CoordinatesOfDatacenters => Some(ReadKind::Listing),
+        ApiEndpoint::Members
+        | ApiEndpoint::Peers
+        | ApiEndpoint::ShoalMembers
+        | ApiEndpoint::ShoalTroubles
+        | ApiEndpoint::ShoalCallers(_)
+        | ApiEndpoint::ShoalChanges
+        | ApiEndpoint::ShoalRouting
+        | ApiEndpoint::ShoalRtt
+        | ApiEndpoint::ShoalWatch
+        | ApiEndpoint::ShoalLinks => Some(ReadKind::Overview),
+        _ => None,
+    }
+}
+
+/// What the sender says about its purpose outranks the endpoint.
+fn stated_kind(headers: &HeaderMap) -> Option<ReadKind> {
+    let purpose = headers.get(&PURPOSE_HEADER)?.as_bytes();
+    if purpose.eq_ignore_ascii_case(b"monitor") {
+        Some(ReadKind::Overview)
+    } else if purpose.eq_ignore_ascii_case(b"template") {
+        Some(ReadKind::Listing)
+    } else {
+        None
+    }
+}
+
+/// 500, which Consul returns without a leader, and its clients retry.
+fn incomplete(view: &View) -> Failure {
+    Failure::internal(format!(
+        "No complete catalog: the agent {}; see `shoal doctor`",
+        view.catalog_state().describe()
+    ))
+}
+
+impl App {
+    /// Holds a read of the catalog while that is expected, and fails if the read cannot be answered then.
+    pub(crate) async fn await_catalog(
+        &self,
+        endpoint: ApiEndpoint,
+        query: &QueryString,
+        headers: &HeaderMap,
+    ) -> Result<(), Failure> {
+        let Some(kind) = read_kind(endpoint) else { return Ok(()) };
+        let view = self.view.load();
+        let mut kind =
+            if endpoint == ApiEndpoint::ShoalWatch { kind } else { stated_kind(headers).unwrap_or(kind) };
+        let cluster = wanted_cluster(query, &self.info.datacenter);
+        let has_earlier_answer =
+            query.get("index").parse().is_ok_and(|index| index != 0 && view.is_behind_index(index));
+        drop(view);
+        if kind == ReadKind::Overview {
+            self.view.settled_after_start().await;
+        } else if has_earlier_answer && cluster.is_none_or(|name| name == ANY) {
+            kind = ReadKind::Listing;
+            let limits =
+                WaitLimits { default: self.info.limits.wait_default, max: self.info.limits.wait_max };
+            let options =
+                ReadOptions::parse(query, headers, cluster.unwrap_or(&self.info.datacenter), limits)?;
+            let _permit = self.waiter_permit()?;
+            // If the time is over, the check below fails.
+            drop(tokio::time::timeout(self.shorten(options.wait), self.view.ready()).await);
+        } else {
+            self.view.settled().await;
+        }
+        if self.view.has_ended_early() {
+            return Err(refused(RequestError::ShuttingDown));
+        }
+        let view = self.view.load();
+        // A linked cluster has a state of its own.
+        let is_linked = cluster.is_some_and(|name| view.cluster(name).is_some());
+        if is_linked || view.can_answer(|| kind) { Ok(()) } else { Err(incomplete(&view)) }
+    }
+}
+
+impl Call {
+    /// Fails unless `view` can answer a read of this `kind`.
+    pub(crate) fn expect_answer(&self, view: &View, kind: impl FnOnce() -> ReadKind) -> Result<(), Failure> {
+        if view.can_answer(|| stated_kind(&self.headers).unwrap_or_else(kind)) {
+            Ok(())
+        } else {
+            Err(incomplete(view))
+        }
+    }
+}
+
+/// Marks a response as coming from a view that may be incomplete, as Consul marks a stale one without a leader.
+pub(crate) fn mark_incomplete(app: &App, reply: &mut HttpReply) {
+    let view = app.view.load();
+    if view.catalog_state().is_confirmed() {
+        return;
+    }
+    set_header(reply, "x-shoal-catalog", view.catalog_state().as_str());
+    if view.saved_age_ms().is_none() && reply.headers().contains_key("x-consul-knownleader") {
+        let runs_for_ms = u64::try_from(app.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        set_header(reply, "x-consul-knownleader", "false");
+        set_header(
+            reply,
+            "x-consul-lastcontact",
+            &runs_for_ms.max(last_contact_ms(&view)).max(1).to_string(),
+        );
+    }
+}

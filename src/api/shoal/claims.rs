@@ -1,0 +1,277 @@
+//! `/v1/shoal/holders`: processes claim an instance of this host, repeat the claim as their heartbeat, and release it.
+//!
+//! The rules are in `core::local::holders`. A client takes 404 to mean that the agent is too old for these endpoints, so
+//! nothing else here may respond with that status.
+
+use crate::api::access;
+use crate::api::call::Call;
+use crate::api::call::exchange::refused;
+use crate::api::call::reply::{Failure, HandlerResult, done, json, with_warning};
+use crate::api::consul::local_writes::not_saved;
+use crate::api::consul::relay::copy_of;
+use crate::definition::service_registration;
+use crate::history::{ChangeTarget, PendingChange};
+use crate::model::{
+    CheckStatus, Holder, HolderClaim, HolderCommand, HolderError, HolderPhase, HolderReceipt, HolderRole,
+    HolderStanding, Holding, InstanceId, LocalState, ServiceDefinition, ServiceRecord,
+};
+use crate::request::{HolderRefusal, HolderRequest, HolderResponse, RequestError};
+use http::StatusCode;
+use serde::{Deserialize, Serialize};
+use tokio::sync::oneshot;
+
+/// The body of a claim; see [`HolderClaim`].
+#[derive(Deserialize)]
+#[serde(rename_all = "PascalCase")]
+struct ClaimBody {
+    service: serde_json::Value,
+    #[serde(default, rename = "ChooseID")]
+    choose_id: bool,
+    #[serde(default)]
+    attach: bool,
+    phase: Option<HolderPhase>,
+    status: Option<String>,
+    #[serde(default)]
+    note: String,
+    #[serde(default)]
+    owns_port: bool,
+    #[serde(default)]
+    port_closed: bool,
+    #[serde(default)]
+    port_foreign: bool,
+    #[serde(default, rename = "PID")]
+    pid: u32,
+    receipt: Option<HolderReceipt>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct StandingJson<'a> {
+    receipt: &'a HolderReceipt,
+    role: HolderRole,
+    #[serde(rename = "TTLSeconds")]
+    ttl_seconds: f64,
+    address: &'a str,
+    port: u16,
+    port_taken: bool,
+    maintenance: Option<&'a str>,
+}
+
+impl<'a> From<&'a HolderStanding> for StandingJson<'a> {
+    fn from(standing: &'a HolderStanding) -> Self {
+        Self {
+            receipt: &standing.receipt,
+            role: standing.role,
+            ttl_seconds: standing.ttl.as_secs_f64(),
+            address: &standing.address,
+            port: standing.port,
+            port_taken: standing.is_port_taken,
+            maintenance: standing.maintenance.as_deref(),
+        }
+    }
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HoldingJson<'a> {
+    #[serde(rename = "ID")]
+    id: &'a str,
+    name: &'a str,
+    defined: bool,
+    maintenance: Option<&'a str>,
+    holders: Vec<HolderJson<'a>>,
+}
+
+#[derive(Serialize)]
+#[serde(rename_all = "PascalCase")]
+struct HolderJson<'a> {
+    address: &'a str,
+    port: u16,
+    phase: HolderPhase,
+    role: HolderRole,
+    live: bool,
+    port_foreign: bool,
+    #[serde(rename = "PID")]
+    pid: u32,
+}
+
+impl Call {
+    /// Sends a holder's command to the agent's loop, and waits for the reply.
+    pub(crate) async fn ask_for_holder(&self, command: HolderCommand) -> Result<HolderResponse, Failure> {
+        let requests = self.app.holder_requests.get().ok_or_else(not_supported)?;
+        let (reply, answer) = oneshot::channel();
+        let held = |number| Some(self.app.view.load().local().holdings().of_holder(number)?.0.to_string());
+        let reason = matches!(command, HolderCommand::Release(_)).then(|| match self.query.get("reason") {
+            "" => "its holder ended",
+            given => given,
+        });
+        let pending = self.expect_change(|| ChangeTarget::of_holder(&command, held), reason);
+        let exchange = async {
+            requests.send(HolderRequest { command, reply }).await.ok()?;
+            answer.await.ok()
+        };
+        let response = self.app.within_timeout(exchange).await?;
+        pending.into_iter().for_each(PendingChange::answered);
+        match response {
+            Some(Ok(response)) => Ok(response),
+            None => Err(refused(RequestError::ShuttingDown)),
+            Some(Err(HolderRefusal::Request(error))) => Err(refused(error)),
+            Some(Err(HolderRefusal::Rules(HolderError::Local(error)))) => Err(refused(error.into())),
+            Some(Err(HolderRefusal::Rules(error))) => Err(conflict(&error)),
+        }
+    }
+
+    /// The number in the path, and the instance of the holder with that number if the agent knows one.
+    fn named_holder(&self) -> Result<(u64, Option<InstanceId>), Failure> {
+        self.app.access.permits_some_registration(self.caller)?;
+        self.app.holder_requests.get().ok_or_else(not_supported)?;
+        let invalid =
+            || Failure::bad(format!("Invalid holder {:?}: expected a whole number above 0", self.id));
+        let number = self.id.parse().ok().filter(|number| *number != 0).ok_or_else(invalid)?;
+        let id = self.app.view.load().local().holdings().of_holder(number).map(|(id, _)| id.clone());
+        id.iter().try_for_each(|id| self.may_change(id))?;
+        Ok((number, id))
+    }
+
+    fn may_claim(&self, claim: &HolderClaim) -> Result<(), Failure> {
+        claim.service.checks.iter().try_for_each(|check| self.admits(check))?;
+        claim.receipt.iter().try_for_each(|receipt| self.may_change(&receipt.id))?;
+        self.may_register(&claim.service)
+    }
+}
+
+fn not_supported() -> Failure {
+    Failure::not_found("This agent does not keep track of holders")
+}
+
+fn conflict(error: &HolderError) -> Failure {
+    Failure::new(StatusCode::CONFLICT, error.to_string())
+}
+
+pub(crate) async fn claim(mut call: Call) -> HandlerResult {
+    let (number, known) = call.named_holder()?;
+    let body = call.body().await?;
+    let unix_us = u64::try_from(call.app.wall_clock().as_microsecond()).unwrap_or(0);
+    let claim = parse(number, &body, call.app.view.load().local(), unix_us)?;
+    call.may_claim(&claim)?;
+    call.note_provider(claim.service.service.name.as_str(), true);
+    if known.is_none() && claim.receipt.is_none() {
+        refuse_copy(&claim, call.app.view.load().local())?;
+        call.warn_of_dns(&claim.service.service);
+    }
+    let response = call.ask_for_holder(HolderCommand::Claim(Box::new(claim))).await?;
+    let standing = response.standing.ok_or_else(|| conflict(&HolderError::Released(number)))?;
+    if known.is_none() && standing.role != HolderRole::Dismissed {
+        access::changed(call.caller, "register service", standing.receipt.id.as_str());
+    }
+    let reply = json(&StandingJson::from(&standing), call.pretty())?;
+    Ok(with_warning(reply, response.unsaved.as_deref().map(not_saved)))
+}
+
+fn parse(number: u64, body: &[u8], local: &LocalState, unix_us: u64) -> Result<HolderClaim, Failure> {
+    let body: ClaimBody = serde_json::from_slice(body)
+        .map_err(|error| Failure::bad(format!("Request decode failed: {error}")))?;
+    let status = body.status.as_deref().unwrap_or("passing");
+    let statuses = [CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical];
+    let Some(status) = statuses.into_iter().find(|known| known.as_str() == status) else {
+        return Err(Failure::bad(format!(
+            "Invalid Status {status:?}: expected passing, warning or critical"
+        )));
+    };
+    let mut claim = HolderClaim {
+        number,
+        service: service_registration(body.service.to_string().as_bytes())?,
+        chooses_id: body.choose_id,
+        attaches: body.attach,
+        phase: body.phase.unwrap_or(HolderPhase::Ready),
+        status,
+        note: body.note,
+        owns_port: body.owns_port,
+        has_foreign_port: body.port_foreign,
+        pid: body.pid,
+        found_port_closed: body.port_closed,
+        receipt: body.receipt,
+        unix_us,
+    };
+    resolve_target(&mut claim, local);
+    Ok(claim)
+}
+
+/// `shoal heartbeat` accepts an id in place of a name. The holder then belongs to that instance's service.
+fn resolve_target(claim: &mut HolderClaim, local: &LocalState) {
+    let ServiceDefinition { service, .. } = &mut claim.service;
+    let may_be_id = claim.attaches || claim.chooses_id;
+    let name = match &claim.receipt {
+        Some(receipt) => Some(&receipt.name),
+        None => local.service_of(service.id.as_str()).filter(|_| may_be_id),
+    };
+    if let Some(name) = name.filter(|name| !name.as_str().eq_ignore_ascii_case(service.name.as_str())) {
+        service.name = name.clone();
+        claim.chooses_id = false;
+    }
+}
+
+/// A holder cannot serve a copy of Consul's instance, which `shoal consul` keeps equal to its original. If the claim
+/// describes no instance, it would create one without a port, which then replaces the original.
+fn refuse_copy(claim: &HolderClaim, local: &LocalState) -> Result<(), Failure> {
+    let wanted = &claim.service.service;
+    let all = || local.services.values().map(|it| &**it);
+    let is_named =
+        |it: &&ServiceRecord| claim.chooses_id && it.name.as_str().eq_ignore_ascii_case(wanted.name.as_str());
+    let has_own = local.service_of(wanted.id.as_str()).is_some()
+        || all().filter(is_named).any(|it| it.id_in_consul().is_none());
+    let meant = copy_of(local, wanted.id.as_str()).into_iter().chain(all().filter(is_named));
+    let meant = meant.filter(|it| claim.attaches && !has_own && it.port != 0);
+    let Some((copy, id)) =
+        all().filter(|it| it.id == wanted.id).chain(meant).find_map(|it| Some((it, it.id_in_consul()?)))
+    else {
+        return Ok(());
+    };
+    let port = if copy.port == 0 { String::new() } else { format!(" --port {}", copy.port) };
+    let text = format!(
+        "{id:?} is registered with Consul's agent, and its copy {:?} cannot be held: expected a description of the \
+         instance, such as `shoal heartbeat {} --id {id}{port} -- CMD`",
+        copy.id.as_str(),
+        copy.name
+    );
+    Err(Failure::new(StatusCode::CONFLICT, text))
+}
+
+pub(crate) async fn release(call: Call) -> HandlerResult {
+    let (number, id) = call.named_holder()?;
+    let response = call.ask_for_holder(HolderCommand::Release(number)).await?;
+    if let Some(id) = id {
+        access::changed(call.caller, "deregister service", id.as_str());
+    }
+    Ok(with_warning(done(), response.unsaved.as_deref().map(not_saved)))
+}
+
+pub(crate) fn list(call: &Call) -> HandlerResult {
+    let view = call.app.view.load();
+    let all: Vec<_> = view.local().holdings().iter().map(|(id, holding)| shape(id, holding)).collect();
+    json(&all, call.pretty())
+}
+
+fn shape<'a>(id: &'a InstanceId, holding: &'a Holding) -> HoldingJson<'a> {
+    let mut holders: Vec<&Holder> = holding.holders.iter().collect();
+    holders.sort_by_key(|holder| holder.order);
+    let holders = holders.into_iter().map(|holder| {
+        let (address, port) = holding.place_of(holder);
+        HolderJson {
+            address,
+            port,
+            phase: holder.phase,
+            role: holding.role_of(holder),
+            live: holder.is_live(),
+            port_foreign: holder.traits.has_foreign_port,
+            pid: holder.traits.pid,
+        }
+    });
+    HoldingJson {
+        id: id.as_str(),
+        name: holding.last.name.as_str(),
+        defined: holding.definition.is_some(),
+        maintenance: holding.maintenance.as_deref(),
+        holders: holders.collect(),
+    }
+}

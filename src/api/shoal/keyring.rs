@@ -1,0 +1,147 @@
+//! The cluster's keyring: lists the keys and the members that have them, and changes the keyring. Answers
+//! never contain a key.
+//!
+//! These endpoints are available on the Unix socket only. Only root and the agent's user may change anything.
+//! Members publish the ids of their keys in their own records.
+
+use crate::api::access::Caller;
+use crate::api::call::Call;
+use crate::api::call::exchange::refused;
+use crate::api::call::reply::{Failure, HandlerResult, done, json};
+use crate::model::{KEY_WANT, KeyId, KeyMaterial, KeyringCommand, MemberStatus, MigrationNotice};
+use crate::request::Request;
+use crate::view::View;
+use http::StatusCode;
+use serde_json::{Value, json as object};
+
+/// Maximum number of member names in an answer.
+const NAMES_MAX: usize = 20;
+
+/// Rejects calls over TCP. Otherwise every host that can connect could list keys or install its own.
+fn require_socket(call: &Call) -> Result<(), Failure> {
+    match call.caller.peer {
+        Caller::Unix { .. } => Ok(()),
+        Caller::Tcp(_) | Caller::Unknown => {
+            let text = "The keyring is served on the agent's Unix socket only";
+            Err(Failure::new(StatusCode::FORBIDDEN, text))
+        }
+    }
+}
+
+fn require_owner(call: &Call) -> Result<(), Failure> {
+    require_socket(call)?;
+    if !call.app.access.owns(call.caller) {
+        let text = "Only root and the user that the agent runs as can change the keyring";
+        return Err(Failure::new(StatusCode::FORBIDDEN, text));
+    }
+    Ok(())
+}
+
+/// The part of the status about encryption.
+pub(crate) fn summary(view: &View) -> Value {
+    let keys = view.own_keys();
+    object!({
+        "sealed": !keys.is_empty(),
+        "primary": keys.first().map(ToString::to_string),
+        "keys": keys.len(),
+        "advice": view.status().key_advice,
+    })
+}
+
+/// Lists the keys of this agent. Shows for each how many live members have it, how many encrypt with it, and
+/// which members lack it. Failed members are listed with their last known keys.
+pub(crate) fn list(call: &Call) -> HandlerResult {
+    require_socket(call)?;
+    let view = call.app.view.load();
+    let own = view.own_keys();
+    let live: Vec<(&str, Vec<KeyId>)> = view
+        .members()
+        .filter(|m| m.member.status.is_live())
+        .map(|m| (m.record.name.as_str(), m.record.keys().unwrap_or_default()))
+        .collect();
+    let keys: Vec<Value> = own
+        .iter()
+        .map(|id| {
+            let have = live.iter().filter(|(_, keys)| keys.contains(id)).count();
+            let used = live.iter().filter(|(_, keys)| keys.first() == Some(id)).count();
+            let lack = live.iter().filter(|(_, keys)| !keys.contains(id));
+            let missing: Vec<&str> = lack.map(|(name, _)| *name).take(NAMES_MAX).collect();
+            object!({
+                "id": id.to_string(),
+                "primary": own.first() == Some(id),
+                "have": have,
+                "use": used,
+                "missing": missing,
+            })
+        })
+        .collect();
+    let failed = view.members().filter(|m| m.member.status == MemberStatus::Failed).map(|m| {
+        let keys: Vec<String> = m.record.keys().iter().flatten().map(ToString::to_string).collect();
+        object!({ "node": m.record.name.as_str(), "keys": keys })
+    });
+    let census = object!({
+        "sealed": !own.is_empty(),
+        "alive": live.len(),
+        "keys": keys,
+        "failed": failed.collect::<Vec<_>>(),
+        "may_miss_members": !view.is_agent_ready(),
+    });
+    json(&census, call.pretty())
+}
+
+pub(crate) async fn install(mut call: Call) -> HandlerResult {
+    require_owner(&call)?;
+    let body = call.body().await?;
+    let value: Value = serde_json::from_slice(&body)
+        .map_err(|_| Failure::bad("Request decode failed: expected {\"Key\": \"...\"}"))?;
+    let text = value.get("Key").and_then(Value::as_str);
+    let text = text.ok_or_else(|| Failure::bad("Missing Key: expected {\"Key\": \"...\"}"))?;
+    // The error does not repeat the text, because it may contain most of a key.
+    let key =
+        KeyMaterial::parse(text).ok_or_else(|| Failure::bad(format!("Invalid Key: expected {KEY_WANT}")))?;
+    let id = key.id();
+    if call.app.key_status().leaked.contains(&id) {
+        let text =
+            format!("key {id} was replaced because it had leaked: expected a new key from `shoal keygen`");
+        return Err(Failure::new(StatusCode::CONFLICT, text));
+    }
+    if let Some(member) = member_that_migrated_to(&call.app.view.load(), id) {
+        let text = format!(
+            "key {id} has replaced this host's key on {member}, and installing it would send the new key \
+             encrypted with the old key: expected a restart with key_file and the former_ settings \
+             (docs/transitions.md)"
+        );
+        return Err(Failure::new(StatusCode::CONFLICT, text));
+    }
+    change(&call, KeyringCommand::Install(key)).await?;
+    json(&object!({ "id": id.to_string() }), call.pretty())
+}
+
+fn member_that_migrated_to(view: &View, key: KeyId) -> Option<String> {
+    let (own, mut live) = (view.own_keys(), view.members().filter(|it| it.member.status.is_live()));
+    live.find(|it| MigrationNotice::is_replacement(&it.record, &own, key))
+        .map(|it| it.record.name.to_string())
+}
+
+pub(crate) async fn use_key(call: Call) -> HandlerResult {
+    require_owner(&call)?;
+    let (id, force) = (key_id(&call)?, call.query.has("force"));
+    change(&call, KeyringCommand::Use { id, force }).await?;
+    Ok(done())
+}
+
+pub(crate) async fn remove(call: Call) -> HandlerResult {
+    require_owner(&call)?;
+    let (id, force) = (key_id(&call)?, call.query.has("force"));
+    change(&call, KeyringCommand::Remove { id, force }).await?;
+    Ok(done())
+}
+
+fn key_id(call: &Call) -> Result<KeyId, Failure> {
+    KeyId::parse(&call.id)
+        .ok_or_else(|| Failure::bad("Invalid key id: expected eight hex digits, as the list shows"))
+}
+
+async fn change(call: &Call, command: KeyringCommand) -> Result<(), Failure> {
+    call.ask(|reply| Request::Keyring(command, reply)).await?.map_err(refused)
+}

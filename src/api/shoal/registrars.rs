@@ -1,0 +1,49 @@
+//! `PUT /v1/shoal/registrars/:id`: the report of `shoal pods` or `shoal containers` that it runs. The report
+//! of `shoal consul` goes to [`crate::api::consul::relay`].
+
+use crate::api::access::Permission;
+use crate::api::call::Call;
+use crate::api::call::query::parse_bool;
+use crate::api::call::reply::{Failure, HandlerResult, json};
+use crate::model::{RegistrarFacts, RegistrarKind};
+use crate::request::RegistrarReport;
+use crate::view::View;
+use serde_json::json as object;
+
+pub(crate) fn report(call: &Call) -> HandlerResult {
+    let (kind, view) =
+        (RegistrarKind::ALL.into_iter().find(|kind| kind.as_str() == call.id), call.app.view.load());
+    let origin = call.query.get("origin");
+    let states = || kind.into_iter().flat_map(|kind| kind.states(view.local()));
+    // A report vouches for the states, so it needs the permission to change them.
+    match states().next() {
+        Some((_, check)) => call.may_change_check(&check.definition.id)?,
+        None => call.app.permits(call.caller, Permission::Administer)?,
+    }
+    let kind = kind.ok_or_else(|| {
+        Failure::not_found(format!("Unknown registrar {:?}: expected pods, containers or consul", call.id))
+    })?;
+    let text = call.query.get("following");
+    let is_following = parse_bool(text).ok_or_else(|| {
+        Failure::bad(format!("Invalid value for following: {text:?}: expected true or false"))
+    })?;
+    if let Some(reports) = call.app.registrar_reports.get() {
+        // A loop that does not take reports has a gap in them, which is what it should see.
+        reports.try_send(RegistrarReport { kind, origin: origin.to_owned(), is_following }).ok();
+    }
+    let unconfirmed =
+        states().filter(|(of, check)| *of == origin && kind.is_withdrawal(&check.output)).count();
+    json(&object!({ "unconfirmed": unconfirmed }), call.pretty())
+}
+
+/// The registrars in the cluster that are in trouble.
+pub(crate) fn troubles(view: &View) -> Vec<RegistrarFacts> {
+    let of_kind = |kind: RegistrarKind| {
+        view.values(kind.value_key()).map(move |(member, value)| RegistrarFacts {
+            node: member.record.name.to_string(),
+            registrar: kind.as_str().to_owned(),
+            trouble: String::from_utf8_lossy(value.bytes()).into_owned(),
+        })
+    };
+    RegistrarKind::ALL.into_iter().flat_map(of_kind).collect()
+}

@@ -1,0 +1,96 @@
+//! The metrics of single services. Anybody who registers chooses their labels, so their number is limited.
+
+use crate::view::{Exposition, Folded, Health, View, fold};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// Services with metrics of their own.
+const SERVICES_MAX: usize = 1_000;
+const HEALTHS: [Health; 4] = [Health::Passing, Health::Warning, Health::Critical, Health::Maintenance];
+
+/// The services that have metrics.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum ServiceMetrics {
+    None,
+    /// Those with an instance on this host.
+    #[default]
+    Local,
+    All,
+}
+
+/// Instances by health, in the order of [`HEALTHS`].
+type HealthCounts = [usize; HEALTHS.len()];
+
+fn count(counts: &mut HealthCounts, health: Health) {
+    counts.iter_mut().zip(HEALTHS).for_each(|(count, of)| *count += usize::from(of == health));
+}
+
+impl ServiceMetrics {
+    pub(crate) fn expose(self, view: &View, out: &mut Exposition) {
+        let own = view.own_member().and_then(|own| view.node(own.record.name.as_str()));
+        let instances = own.iter().flat_map(|node| node.instances.values());
+        let mut local: BTreeMap<Folded, HealthCounts> =
+            instances.map(|it| (fold(it.record.name()), HealthCounts::default())).collect();
+        let names: Vec<Folded> = match self {
+            Self::None => return,
+            Self::Local => local.keys().cloned().collect(),
+            Self::All => view.services().map(|service| fold(service.name.as_str())).collect(),
+        };
+        let in_cluster = |name: Folded| {
+            let mut counts = HealthCounts::default();
+            for routed in view.routing(&name) {
+                count(&mut counts, routed.health);
+                if own.is_some_and(|own| Arc::ptr_eq(own, &routed.node)) {
+                    count(local.entry(Folded::clone(&name)).or_default(), routed.health);
+                }
+            }
+            (name, counts)
+        };
+        let mut services: Vec<(Folded, HealthCounts)> = names.into_iter().map(in_cluster).collect();
+        let omitted = services.len().saturating_sub(SERVICES_MAX);
+        if omitted > 0 {
+            // The alert needs those without a healthy instance.
+            services.sort_by_key(|(name, [passing, warning, ..])| {
+                (passing + warning > 0, !local.contains_key(name))
+            });
+            services.truncate(SERVICES_MAX);
+        }
+        let mut write = |metric: &str, service: &str, counts: &HealthCounts| {
+            for (health, count) in HEALTHS.iter().zip(counts) {
+                out.labelled(metric, &[("service", service), ("status", health.as_str())], count);
+            }
+        };
+        services.iter().for_each(|(name, counts)| write("shoal_service_instances", name, counts));
+        for (name, counts) in services.iter().filter_map(|(name, _)| local.get_key_value(name)) {
+            write("shoal_local_service_instances", name, counts);
+        }
+        out.value("shoal_service_metrics_omitted", omitted);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::api::testing::{World, service_record};
+    use crate::model::MemberStatus;
+
+    #[tokio::test]
+    async fn keeps_the_services_without_a_healthy_instance_if_there_are_too_many() {
+        let world = World::new();
+        world.node("n2", 2, MemberStatus::Alive);
+        world.node("n3", 3, MemberStatus::Failed);
+        (0..SERVICES_MAX)
+            .for_each(|n| world.service("n2", service_record(&n.to_string(), &format!("s{n}"), &[], 1)));
+        world.service("n3", service_record("last", "Z\"z", &[], 1));
+        let mut out = Exposition::default();
+        ServiceMetrics::All.expose(&world.context.view.load(), &mut out);
+
+        let text = out.into_text();
+        assert_eq!(
+            text.lines().filter(|line| line.starts_with("shoal_service_instances{")).count(),
+            4 * SERVICES_MAX
+        );
+        assert!(text.contains(r#"{service="z\"z",status="critical"} 1"#));
+        assert!(text.ends_with("shoal_service_metrics_omitted 1\n"));
+    }
+}

@@ -1,0 +1,145 @@
+//! Shoal's own endpoints `shoal/status`, `shoal/members` and `shoal/troubles`.
+
+use crate::api::call::Call;
+use crate::api::call::exchange::refused;
+use crate::api::call::reply::done;
+use crate::api::call::reply::{HandlerResult, json};
+use crate::model::CheckStatus;
+use crate::view::{Check, MemberCounts, MemberView, Node, View};
+use serde_json::{Value, json as object};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+fn counts(counts: MemberCounts) -> Value {
+    let MemberCounts { alive, suspect, failed, left } = counts;
+    object!({ "alive": alive, "suspect": suspect, "failed": failed, "left": left })
+}
+
+/// The status of this agent and its view. Times are in seconds; `null` means that the event has never
+/// happened.
+pub(crate) fn status(call: &Call) -> HandlerResult {
+    let view = call.app.view.load();
+    let info = &call.app.info;
+    let status = view.status();
+    let seconds = |ms: Option<u64>| ms.map(|ms| ms as f64 / 1_000.0);
+    let own = view.own_member();
+    let ages = &status.propagation;
+    let buckets = ages.buckets.iter().map(|(us, n)| object!({ "le_s": *us as f64 / 1e6, "count": n }));
+    let buckets: Vec<Value> = buckets.collect();
+    let counters = status.counters();
+    let answer = object!({
+        "node": info.node.as_str(),
+        "node_id": info.node_id.to_string(),
+        "cluster": info.datacenter,
+        "gossip_addr": status.gossip_addr,
+        "generation": own.map(|own| own.member.generation.0),
+        "incarnation": own.map(|own| own.member.incarnation),
+        "tags": own.map(|own| &own.record.tags),
+        "ready": view.is_agent_ready(),
+        "name_held_by": status.name_held_by,
+        "leaving": status.leaving,
+        "catching_up": status.catching_up,
+        "catalog_state": view.catalog_state().as_str(),
+        "missing_members": view.missing_members(),
+        "gossip_only_members": Vec::from_iter(view.gossip_only_members()),
+        "uptime_s": call.app.started.elapsed().as_secs_f64(),
+        "encryption": super::keyring::summary(&view),
+        "started_unix_ms": info.started_unix_ms,
+        "members": counts(view.member_counts()),
+        "catalog": {
+            "nodes": view.node_count(),
+            "services": view.service_count(),
+            "instances": view.instance_count(),
+            "checks": view.check_count(),
+        },
+        "local": {
+            "services": view.local().services.len(),
+            "checks": view.local().listed_checks().count(),
+        },
+        "convergence": {
+            "root_digest": format!("{:016x}", status.root_digest),
+            "since_difference_s": seconds(status.since_difference_ms),
+        },
+        "view": {
+            "index": view.index(),
+            "change": view.log().last(),
+            "age_s": seconds(view.age_ms()),
+        },
+        "settings": info.settings,
+        "effective": status.effective,
+        "propagation": { "buckets": buckets, "count": ages.count, "sum_s": ages.sum_us as f64 / 1e6 },
+        "local_health": counters.get("shoal_local_health").copied().unwrap_or(0),
+        "counters": counters,
+        "versions": { "shoal": info.agent_version, "consul_api": crate::api::CONSUL_VERSION },
+    });
+    json(&answer, call.pretty())
+}
+
+/// A member in Shoal's own format, which the event stream uses as well.
+pub(crate) fn member(view: &View, member: &MemberView) -> Value {
+    let node = view.node(member.record.name.as_str()).filter(|_| !member.member.status.is_live());
+    let in_use: BTreeMap<&str, String> =
+        node.into_iter().flat_map(|node| in_use_without_agent(node)).collect();
+    object!({
+        "name": member.record.name.as_str(),
+        "id": member.record.id.to_string(),
+        "status": member.member.status.as_str(),
+        "address": member.member.addr.to_string(),
+        "tags": member.record.tags,
+        "generation": member.member.generation.0,
+        "incarnation": member.member.incarnation,
+        "rtt_ms": member.member.rtt.map(|rtt| rtt.as_secs_f64() * 1_000.0),
+        "version": member.record.agent_version,
+        "held": member.member.held,
+        "flapping": member.member.flapping,
+        "restarting": member.member.restarting,
+        "silent": member.member.silence.is_some(),
+        "in_use": in_use,
+        "since_unix_ms": member.since_unix_ms,
+    })
+}
+
+/// The instances of a failed node that stay in use, by id, with the reason.
+fn in_use_without_agent(node: &Node) -> impl Iterator<Item = (&str, String)> {
+    node.instances.values().filter_map(|instance| {
+        let check = &node.substitute(instance)?.check;
+        Some((instance.record.id(), check.record.read().output.to_owned()))
+    })
+}
+
+pub(crate) fn members(call: &Call) -> HandlerResult {
+    let view = call.app.view.load();
+    let list: Vec<Value> = view.members().map(|m| member(&view, m)).collect();
+    json(&list, call.pretty())
+}
+
+/// Lists the checks that are not passing, with the time since when they have had that status.
+pub(crate) fn troubles(call: &Call) -> HandlerResult {
+    let view = call.app.view.load();
+    let of_nodes = view.nodes().flat_map(|node| node.node_checks().map(move |check| (node, check)));
+    let of_instances = view.nodes().flat_map(|node| {
+        node.instances.values().flat_map(move |i| i.checks.values().map(move |check| (node, check)))
+    });
+    let bad = of_nodes.chain(of_instances).filter(|(_, c)| c.record.status() != CheckStatus::Passing);
+    let shape = |(node, check): (&Arc<Node>, &Check)| {
+        object!({
+            "node": node.record.name.as_str(),
+            "id": check.record.id(),
+            "status": check.record.status().as_str(),
+            "since_unix_ms": view.trouble_since(node, check),
+        })
+    };
+    json(&bad.map(shape).collect::<Vec<_>>(), call.pretty())
+}
+
+/// `shoal/stop-waiting`: responds once the agent is ready, or has been pulling for as long as a lookup would wait.
+pub(crate) async fn stop_waiting(call: &Call) -> HandlerResult {
+    if let Some(stop) = call.app.stop_waiting.get() {
+        stop().await.map_err(refused)?;
+        drop(
+            tokio::time::timeout(crate::model::CatalogState::LOOKUP_WAIT_MAX, call.app.view.confirmed())
+                .await,
+        );
+    }
+    Ok(done())
+}
