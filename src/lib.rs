@@ -135,6 +135,8 @@ pub mod request;
 #[cfg(feature = "agent")]
 mod screen;
 #[cfg(feature = "node")]
+mod subnet;
+#[cfg(feature = "node")]
 pub mod testing;
 #[cfg(test)]
 #[path = "tests/virtual_time/mod.rs"]

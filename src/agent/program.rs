@@ -30,7 +30,7 @@ pub(super) struct Live {
     /// The access rules of the API.
     pub(super) access: Arc<Access>,
     pub(super) templates: Templates,
-    pub(super) reload_warnings: crate::api::ReloadWarnings,
+    pub(super) reloaded: Arc<crate::api::ReloadedParts>,
     pub(super) unrelated_keys: reload::UnrelatedKeys,
     pub(super) history: Option<History>,
 }
@@ -97,7 +97,10 @@ impl NodeProgram for AgentProgram {
     fn reload(&mut self, reply: Reply<()>) {
         let reloader = self.reloader.clone();
         self.runtime.spawn(task::inherit(async move {
-            let result = reloader.run().await;
+            let result = match reloader.run().await {
+                Err(error) => Err(reloader.revoke_despite(error).await),
+                Ok(()) => Ok(()),
+            };
             match &result {
                 Ok(()) => tracing::info!("the configuration was read again"),
                 Err(error) => tracing::error!(%error, "the configuration was not changed"),
@@ -137,8 +140,22 @@ impl Reloader {
         self.live.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
+    /// Revokes the tokens that the files no longer have, after a reload has failed. Adds them to its error.
+    async fn revoke_despite(&self, error: RequestError) -> RequestError {
+        let config = self.live().config.clone();
+        let Ok(removed) = task::spawn_blocking(move || config.removed_tokens()).await else { return error };
+        if removed.is_empty() {
+            return error;
+        }
+        let live = &mut *self.live();
+        live.config.revoke(&removed);
+        live.access.set_policy(live.config.access().policy());
+        let cause = if let RequestError::Reload(cause) = error { cause } else { error.to_string() };
+        RequestError::Reload(format!("{cause}; the only change is that {removed}"))
+    }
+
     /// The definitions are made durable first, then the other settings are applied.
-    async fn run(self) -> Result<(), RequestError> {
+    async fn run(&self) -> Result<(), RequestError> {
         let config = self.live().config.clone();
         let read = task::spawn_blocking(move || config.reread()).await;
         let read = read.map_err(|died| RequestError::Reload(died.to_string()))?;
@@ -158,6 +175,7 @@ impl Reloader {
             let mut parts = LiveParts {
                 log: live.log.as_ref(),
                 access: &live.access,
+                api: &live.reloaded,
                 unrelated_keys: &mut live.unrelated_keys,
             };
             let warnings = reload::apply(
@@ -167,7 +185,7 @@ impl Reloader {
                 &mut parts,
                 now,
             )?;
-            live.reload_warnings.store(Arc::new(warnings));
+            live.reloaded.warnings.store(Arc::new(warnings));
             scope.retry_join_programs(now);
             scope.set_file_keys(live.config.keys().to_vec());
             live.templates.keep(live.config.templates());

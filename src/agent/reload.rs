@@ -2,10 +2,12 @@
 //!
 //! The following can change while the agent runs: the services and checks of definition files, templates, prepared
 //! queries, tags, the log level, the keys in the key file, and the access rules of the API. Other changed keys are
-//! logged and need a restart. The whole configuration is checked before any of it is applied.
+//! logged and need a restart. The whole configuration is checked before any of it is applied. Only a revocation
+//! of a token applies even if that check fails.
 
-use super::config::{AgentConfig, Definitions, Remark};
+use super::config::{AgentConfig, Definitions, REQUIRE_TOKEN, Remark};
 use super::logging::LogControl;
+use crate::api::ReloadedParts;
 use crate::api::access::Access;
 use crate::api::request::RequestError;
 use crate::core::{Agent, Keyring, local};
@@ -24,6 +26,8 @@ const LIVE: &[&str] = &[
     "access",
     "http_hosts",
     "http_token_file",
+    REQUIRE_TOKEN,
+    "http_trusted_networks",
     "tokens",
     "allow_scripts_by_all_users",
     "template",
@@ -40,6 +44,7 @@ pub(super) struct LiveParts<'a> {
     pub(super) log: Option<&'a LogControl>,
     /// The access rules of the API.
     pub(super) access: &'a Access,
+    pub(super) api: &'a ReloadedParts,
     pub(super) unrelated_keys: &'a mut UnrelatedKeys,
 }
 
@@ -154,19 +159,25 @@ pub(super) fn apply(
     take_queries(agent, new.queries(), now);
     new.remarks().iter().filter(|remark| !current.remarks().contains(remark)).for_each(Remark::log);
     let before = current.access().policy();
-    let waiting = take_settings(current, new);
+    let mut waiting = take_settings(current, new);
     let policy = current.access().policy();
     if policy != before {
         tracing::info!(
-            rules = policy.terms.rules != before.terms.rules || policy.callers != before.callers,
-            token = policy.terms.token != before.terms.token || policy.named != before.named,
+            rules = (&policy.terms.rules, &policy.callers, &policy.consul, &policy.trusted)
+                != (&before.terms.rules, &before.callers, &before.consul, &before.trusted),
+            token = (&policy.terms.token, &policy.named, policy.mode)
+                != (&before.terms.token, &before.named, before.mode),
             http_hosts = policy.terms.hosts != before.terms.hosts,
             "changed the access rules of the API"
         );
-        live.access.set_policy(policy);
     }
-    live.access.set_consul(current.access().consul_servers());
-    live.access.set_certificates(current.access().own_certificates());
+    current.access().apply_to(live.access, live.api);
+    if waiting.extract_if(.., |key| key == REQUIRE_TOKEN).count() > 0 {
+        let warning = "the files no longer require tokens, so the next restart opens the API to every caller over TCP: \
+                       to prevent that, set http_require_token = true";
+        tracing::warn!("{warning}");
+        warnings.push(warning.to_owned());
+    }
     if !waiting.is_empty() {
         tracing::warn!(
             keys = waiting.join(", "),
@@ -178,13 +189,17 @@ pub(super) fn apply(
 }
 
 /// Updates `current` with the settings of `new` that a reload changes. Returns the changed keys that need a restart.
+/// They include [`REQUIRE_TOKEN`] exactly if a restart would stop requiring tokens.
 pub(super) fn take_settings(current: &mut AgentConfig, new: AgentConfig) -> Vec<String> {
     let differing = current.differences(&new);
     let changes_gateway = current.links().speaks != new.links().speaks;
-    let kept = current.take_live_parts(new);
-    let waits =
-        |key: &&str| !(LIVE.contains(key) || super::config::consul::KEYS.contains(key)) || kept.contains(key);
+    let opens_api = new.access().would_open(current.access());
+    current.take_live_parts(new);
+    let waits = |key: &&str| !LIVE.contains(key) && !super::config::consul::KEYS.contains(key);
     let mut waiting: Vec<&str> = differing.iter().map(String::as_str).filter(waits).collect();
+    if opens_api {
+        waiting.push(REQUIRE_TOKEN);
+    }
     if changes_gateway && !waiting.contains(&"link") {
         waiting.push("tag (for the speakers of a link)");
     }

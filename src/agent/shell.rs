@@ -20,6 +20,7 @@ use super::program::{AgentProgram, Live};
 use super::reload;
 use super::servers::{Dns, Servers};
 use super::templates::{TemplateStats, Templates};
+use crate::api::access::Access;
 use crate::api::{Api, MoreMetrics};
 use crate::clusters::ClusterReader;
 use crate::dns::Metrics as DnsMetrics;
@@ -114,7 +115,7 @@ impl Shell {
 
         let mut templates = Templates::new(config.socket());
         let dns_metrics = listeners.dns.is_some().then(|| Arc::new(DnsMetrics::default()));
-        let access = Arc::new(config.access().build());
+        let access = Arc::new(Access::default());
         let api = (wiring.api)(ApiParts {
             view: ready.view.clone(),
             requests: ready.requests.clone(),
@@ -129,7 +130,8 @@ impl Shell {
             logs: wiring.log.as_ref().map(LogControl::feed),
             access: Arc::clone(&access),
         });
-        let reload_warnings = api.reload_warnings();
+        let reloaded = api.reloaded_parts();
+        config.access().apply_to(&access, &reloaded);
         let (holders, reports) = (ready.holder_requests.clone(), ready.registrar_reports.clone());
         api.connect(holders, Arc::clone(&ready.key_status), ready.network_facts(), reports);
         let steps = ready.steps();
@@ -193,7 +195,7 @@ impl Shell {
             log: wiring.log,
             access,
             templates,
-            reload_warnings,
+            reloaded,
             unrelated_keys: Default::default(),
             history,
         }));

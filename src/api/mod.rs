@@ -5,9 +5,16 @@
 //! caller after the loop has replied. The agent owns the sockets and serves [`Api`] on them. The core decides
 //! everything about membership and the catalog.
 //!
-//! The table in `route` lists all paths and the methods that they accept. The resources that callers can use
-//! are limited: the size of request bodies ([`Limits::body_bytes_max`]), and the number of waiting requests
-//! and streams ([`Limits::waiters_max`]).
+//! The resources that callers can use are limited: the size of request bodies ([`Limits::body_bytes_max`]), and the number
+//! of waiting requests and streams ([`Limits::waiters_max`]).
+//!
+//! A request passes the folders in one direction, and none uses an earlier one:
+//!
+//! ```text
+//! pipeline ─► { xds, ui, shoal ─► consul } ─► reads ─► call ─► access
+//! ```
+//!
+//! `pipeline::routes` has one row for each endpoint.
 
 pub mod access;
 mod call;
@@ -24,8 +31,9 @@ mod ui;
 mod xds;
 
 pub use crate::request;
-pub(crate) use consul::forward::{ConsulServers, is_forwarded};
+pub(crate) use consul::forward::ConsulServers;
 pub use consul::monitor::{LogFeed, LogStyle};
+pub(crate) use pipeline::routes::is_forwarded;
 pub(crate) use reads::pieces::SharedBuffers;
 pub(crate) use shoal::service_metrics::ServiceMetrics;
 #[cfg(test)]
@@ -35,13 +43,16 @@ use crate::callers::CallerSurveyor;
 use crate::clusters::ClusterReader;
 use crate::history::History;
 use crate::model::{NodeId, NodeName};
+use crate::outbound::OwnCertificate;
 use crate::view::{Exposition, ViewReader};
-use access::{Access, Caller, tokens};
+use access::Access;
+use arc_swap::ArcSwap;
 use axum::body::{Body, HttpBody};
 use bytes::Bytes;
-use consul::{health, holders, relay};
-use futures_util::future::{Either, Ready, ready};
-use pipeline::{counts, route};
+use call::refusals::RefusalRecord;
+use consul::{forward, holders, relay};
+use futures_util::future::{Either, Ready};
+use pipeline::counts;
 use reads::{clusters, rendered, startup, topics};
 use request::{HolderRequest, KeyStatus, RegistrarReport, Request, SharedKeyStatus, SharedNetworkFacts};
 use shoal::{diagnostics, history};
@@ -151,8 +162,15 @@ impl std::fmt::Debug for MoreMetrics {
     }
 }
 
-/// What the operator should know about the last reload.
-pub(crate) type ReloadWarnings = Arc<arc_swap::ArcSwap<Vec<String>>>;
+/// What a reload changes in the API, besides its [`Access`].
+#[derive(Default)]
+pub(crate) struct ReloadedParts {
+    /// What the operator should know about the last reload.
+    pub(crate) warnings: ArcSwap<Vec<String>>,
+    pub(crate) consul: forward::ConsulSetting,
+    /// The certificates that the agent shows to others, for diagnostics.
+    pub(crate) certificates: ArcSwap<Vec<OwnCertificate>>,
+}
 
 /// The context, and the internal state of the API.
 pub(crate) struct App {
@@ -189,60 +207,19 @@ pub(crate) struct App {
     clusters: clusters::Clusters,
     /// The streams of gRPC clients and Envoy.
     xds: xds::XdsState,
-    reload_warnings: ReloadWarnings,
+    reloaded: Arc<ReloadedParts>,
+    refusals: RefusalRecord,
     forecast_restart: OnceLock<diagnostics::ForecastRestart>,
     /// Spreads the ends of wait times.
     jitter: std::sync::atomic::AtomicU64,
 }
 
 impl App {
-    fn reader(&self) -> ClusterReader {
-        ClusterReader::new(self.view.clone(), self.requests.clone())
-    }
-
-    /// Runs `work`, which reads the instances of a service or of all, without delaying other requests.
-    async fn read_instances<T>(&self, service: Option<&str>, work: impl FnOnce() -> T) -> T {
-        let instances = match service {
-            None | Some("") => self.view.load().instance_count(),
-            Some(service) => self.view.load().size_of(service),
-        };
-        self.lanes.run(instances, work).await
-    }
-
-    fn key_status(&self) -> Arc<KeyStatus> {
-        self.key_status.get().map(|status| status.load_full()).unwrap_or_default()
-    }
-
-    /// The current time, computed from the wall clock at the start.
-    fn wall_clock(&self) -> jiff::Timestamp {
-        let ms = u128::from(self.info.started_unix_ms) + self.started.elapsed().as_millis();
-        let ms = i64::try_from(ms).unwrap_or(i64::MAX);
-        jiff::Timestamp::from_millisecond(ms).unwrap_or(jiff::Timestamp::MAX)
-    }
-}
-
-/// The API as a service for all listeners. Cheap to clone.
-#[derive(Clone)]
-pub struct Api(Arc<App>);
-
-impl std::fmt::Debug for Api {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Api").field("node", &self.0.info.node).finish_non_exhaustive()
-    }
-}
-
-/// The future of an answer. It is ready at once if the answer was cached.
-pub type Answering = Either<Ready<ApiResponse>, Pin<Box<dyn Future<Output = ApiResponse> + Send>>>;
-
-type ApiResponse = Result<http::Response<Body>, Infallible>;
-
-impl Api {
-    /// Creates the API.
-    pub fn new(context: Context) -> Self {
+    fn new(context: Context) -> Self {
         let Context { view, requests, info, more_metrics, logs, access } = context;
         let waiters = Arc::new(Semaphore::new(info.limits.waiters_max.min(Semaphore::MAX_PERMITS)));
         let jitter = std::sync::atomic::AtomicU64::new(info.started_unix_ms);
-        Self(Arc::new(App {
+        Self {
             view,
             requests,
             topics: topics::Topics::new(info.limits.coalesce),
@@ -267,15 +244,84 @@ impl Api {
             callers: OnceLock::new(),
             clusters: clusters::Clusters::default(),
             xds: xds::XdsState::default(),
-            reload_warnings: ReloadWarnings::default(),
+            reloaded: Arc::default(),
+            refusals: RefusalRecord::default(),
             forecast_restart: OnceLock::new(),
             jitter,
-        }))
+        }
     }
 
-    /// Where a reload notes its warnings.
-    pub(crate) fn reload_warnings(&self) -> ReloadWarnings {
-        Arc::clone(&self.0.reload_warnings)
+    /// What answers the reads of a linked cluster. It shares this value's limits, access rules and record of callers.
+    fn for_cluster(&self, name: &str, view: ViewReader) -> Self {
+        let context = Context {
+            view,
+            requests: self.requests.clone(),
+            info: StaticInfo { datacenter: name.to_owned(), ..self.info.clone() },
+            more_metrics: self.more_metrics.clone(),
+            logs: None,
+            access: Arc::clone(&self.access),
+        };
+        Self {
+            started: self.started,
+            waiters: Arc::clone(&self.waiters),
+            lanes: Arc::clone(&self.lanes),
+            callers: self.callers.clone(),
+            ..Self::new(context)
+        }
+    }
+
+    fn reader(&self) -> ClusterReader {
+        ClusterReader::new(self.view.clone(), self.requests.clone())
+    }
+
+    /// Runs `work`, which reads the instances of a service or of all, without delaying other requests.
+    async fn read_instances<T>(&self, service: Option<&str>, work: impl FnOnce() -> T) -> T {
+        let instances = match service {
+            None | Some("") => self.view.load().instance_count(),
+            Some(service) => self.view.load().size_of(service),
+        };
+        self.lanes.run(instances, work).await
+    }
+
+    fn key_status(&self) -> Arc<KeyStatus> {
+        self.key_status.get().map(|status| status.load_full()).unwrap_or_default()
+    }
+
+    /// The current time, computed from the wall clock at the start.
+    fn unix_ms(&self) -> u64 {
+        let elapsed_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        self.info.started_unix_ms.saturating_add(elapsed_ms)
+    }
+
+    fn wall_clock(&self) -> jiff::Timestamp {
+        let ms = i64::try_from(self.unix_ms()).unwrap_or(i64::MAX);
+        jiff::Timestamp::from_millisecond(ms).unwrap_or(jiff::Timestamp::MAX)
+    }
+}
+
+/// The API as a service for all listeners. Cheap to clone.
+#[derive(Clone)]
+pub struct Api(Arc<App>);
+
+impl std::fmt::Debug for Api {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Api").field("node", &self.0.info.node).finish_non_exhaustive()
+    }
+}
+
+/// The future of an answer. It is ready at once if the answer was cached.
+pub type Answering = Either<Ready<ApiResponse>, Pin<Box<dyn Future<Output = ApiResponse> + Send>>>;
+
+type ApiResponse = Result<http::Response<Body>, Infallible>;
+
+impl Api {
+    /// Creates the API.
+    pub fn new(context: Context) -> Self {
+        Self(Arc::new(App::new(context)))
+    }
+
+    pub(crate) fn reloaded_parts(&self) -> Arc<ReloadedParts> {
+        Arc::clone(&self.0.reloaded)
     }
 
     /// Adds the connections to the loop for which [`Context`] cannot get fields.
@@ -323,35 +369,17 @@ impl Api {
         path: &str,
         port: u16,
     ) -> http::Response<Body> {
-        route::dispatch_metrics(Arc::clone(&self.0), method, path, port).await
+        pipeline::answer_metrics(Arc::clone(&self.0), method, path, port).await
     }
 
     /// Answers a request.
-    pub fn answer<B>(&self, mut request: http::Request<B>) -> Answering
+    pub fn answer<B>(&self, request: http::Request<B>) -> Answering
     where
         B: HttpBody<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        if request.version() == http::Version::HTTP_2 {
-            let app = Arc::clone(&self.0);
-            let revocation = app.access.revocation(Caller::of(request.extensions()), request.headers());
-            return Either::Right(Box::pin(async move {
-                Ok(tokens::until_revoked(xds::answer(app, request.map(Body::new)).await, revocation))
-            }));
-        }
-        if let Some(uri) = health::below_preferred(request.uri()) {
-            *request.uri_mut() = uri;
-        }
-        // A caller without read permission takes the normal path, which rejects and counts the request.
-        let caller = Caller::of(request.extensions());
-        if self.0.access.may_read(caller, request.uri(), request.headers())
-            && let Some(reply) = self.0.rendered(&request)
-        {
-            return Either::Left(ready(Ok(reply)));
-        }
-        let app = Arc::clone(&self.0);
-        let answer = async move { Ok(route::dispatch(app, request.map(Body::new)).await) };
-        Either::Right(Box::pin(answer))
+        let (parts, body) = request.into_parts();
+        pipeline::answer(&self.0, parts, || Body::new(body))
     }
 }
 

@@ -13,6 +13,7 @@ mod events;
 mod large;
 mod openapi;
 mod preference;
+mod refusals;
 mod rights;
 mod shapes;
 mod ui;

@@ -218,3 +218,8 @@ impl ProviderProcess {
         self.started == started && (started.is_some() || now < self.seen + HIDDEN_PROVIDES_FOR)
     }
 }
+
+/// The name of the program that a process runs.
+pub(crate) fn program_name(pid: i32) -> Option<String> {
+    Some(process_origin(pid)?.name)
+}

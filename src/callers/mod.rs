@@ -22,7 +22,7 @@ mod surveyor;
 mod tests;
 
 pub(crate) use crate::core::callers::{ANY_CLUSTER, CallerSelection, LookupInterface, REMEMBERED_FOR};
-pub(crate) use identities::CallerSource;
+pub(crate) use identities::{CallerSource, program_name};
 pub(crate) use queries::{is_defined, query_row_name};
 pub(crate) use recorder::{CallerRecorder, ObservedLookup, RestoredCallers, WatchRecord};
 pub(crate) use store::{CallerFile, CallerStore};

@@ -10,7 +10,7 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::table::on_one_line;
 use crate::doctor::finding::{DoctorFinding, DoctorReport, Severity};
-use crate::doctor::judge::{self, ConsulServerFacts, Facts, SocketPermissions, XdsFacts};
+use crate::doctor::judge::{self, ConsulServerFacts, Facts, RefusalFacts, SocketPermissions, XdsFacts};
 use crate::doctor::key_census::KeyCensus;
 use crate::doctor::offline;
 use crate::model::{Examination, NetworkFacts, RestartForecast};
@@ -62,6 +62,8 @@ struct ReceivedDiagnostic {
     #[serde(default)]
     consul_servers: Vec<ConsulServerFacts>,
     restart: Option<RestartForecast>,
+    #[serde(default)]
+    refusals: Vec<RefusalFacts>,
 }
 
 #[derive(serde::Deserialize)]
@@ -85,7 +87,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     let query: String = url::form_urlencoded::Serializer::new(String::new())
         .extend_pairs(args.node.iter().map(|node| ("node", node)))
         .finish();
-    let ReceivedDiagnostic { examination, network, certificate_defects, consul_servers, restart } =
+    let ReceivedDiagnostic { examination, network, certificate_defects, consul_servers, restart, refusals } =
         match client.get_with_index(&format!("/v1/shoal/doctor?{query}")).await {
             Ok((diagnostic, _)) => diagnostic,
             Err(error) if is_absent(&error) => {
@@ -114,6 +116,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         locked_out: census.failed_without(|id| census.accepts(id)).into_iter().map(str::to_owned).collect(),
         keys: census.keys,
         restart,
+        refusals,
         // An agent of an earlier version has neither of these.
         key_report: crate::doctor::key_report::KeyReport::fetch(&client).await.unwrap_or_default(),
         links: client.links().await.unwrap_or_default(),

@@ -5,6 +5,7 @@
 //! the only way to tell whether a rule can replace a template is to evaluate both.
 
 use crate::node::place::Which;
+use crate::subnet::Subnet;
 use regex::Regex;
 use std::cmp::Ordering;
 use std::net::IpAddr;
@@ -30,9 +31,10 @@ pub(super) struct HostAddress {
 impl HostAddress {
     /// Whether its whole subnet is in one of these networks, which spaces or `|` separate.
     pub(super) fn is_in(&self, networks: &str) -> bool {
-        networks.split([' ', '|']).filter_map(parse_network).any(|(network, bits)| {
-            self.prefix_bits >= bits && Which::Network(network, bits).covers(&self.interface, self.ip)
-        })
+        networks
+            .split([' ', '|'])
+            .filter_map(parse_network)
+            .any(|(network, bits)| self.prefix_bits >= bits && Subnet { ip: network, bits }.contains(self.ip))
     }
 
     fn is_special(&self) -> bool {

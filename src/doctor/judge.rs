@@ -17,6 +17,7 @@ mod loss;
 mod names;
 mod reach;
 mod records;
+mod refusals;
 mod registrars;
 mod sending;
 mod size;
@@ -31,6 +32,7 @@ use super::finding::DoctorReport;
 use crate::client::{Key, Member};
 use crate::model::{ClusterLink, Examination, MemberStatus, NetworkFacts, RestartForecast};
 pub(crate) use consul::ConsulServerFacts;
+pub(crate) use refusals::RefusalFacts;
 use std::collections::BTreeMap;
 pub(crate) use xds::XdsFacts;
 
@@ -72,6 +74,8 @@ pub(crate) struct Facts {
     pub(crate) certificate_defects: Vec<String>,
     /// The servers in the setting `consul`.
     pub(crate) consul_servers: Vec<ConsulServerFacts>,
+    /// The newest first. Empty if the user may not list callers.
+    pub(crate) refusals: Vec<RefusalFacts>,
     /// Clients of xDS.
     pub(crate) xds: XdsFacts,
     /// The time of the examination, in milliseconds since 1970.
@@ -121,6 +125,7 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         // After its possible causes.
         catalog::judge,
         consul::judge,
+        refusals::judge,
     ] {
         examine(facts, &mut report);
     }

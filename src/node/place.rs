@@ -4,6 +4,7 @@
 //! configuration file. [`Host`](crate::node::host::HostNetwork) determines the current address.
 
 use super::address;
+use crate::subnet::Subnet;
 use nix::net::if_::if_nametoindex;
 use std::fmt;
 use std::net::{IpAddr, SocketAddr};
@@ -26,7 +27,7 @@ pub(crate) enum Which {
     /// The address of this interface.
     Interface(String),
     /// The address in this network.
-    Network(IpAddr, u8),
+    Network(Subnet),
     /// The address in a private network (RFC 1918, RFC 4193).
     Private,
 }
@@ -73,8 +74,8 @@ impl Place {
     pub fn is_loopback(&self) -> bool {
         match self.host {
             Which::Fixed(ip, _) => ip.is_loopback(),
-            Which::Network(IpAddr::V4(ip), bits) => ip.is_loopback() && bits >= 8,
-            Which::Network(IpAddr::V6(ip), bits) => ip.is_loopback() && bits == 128,
+            Which::Network(Subnet { ip: IpAddr::V4(ip), bits }) => ip.is_loopback() && bits >= 8,
+            Which::Network(Subnet { ip: IpAddr::V6(ip), bits }) => ip.is_loopback() && bits == 128,
             Which::Interface(_) | Which::Private => false,
         }
     }
@@ -106,10 +107,8 @@ impl Which {
         if text == "private" {
             return Some(Self::Private);
         }
-        if let Some((ip, bits)) = text.split_once('/') {
-            let (ip, bits): (IpAddr, u8) = (ip.parse().ok()?, bits.parse().ok()?);
-            let most = if ip.is_ipv4() { 32 } else { 128 };
-            return (bits <= most).then_some(Self::Network(ip, bits));
+        if text.contains('/') {
+            return Subnet::parse(text).map(Self::Network);
         }
         if let Some((ip, zone)) = text.split_once('%') {
             let ip: IpAddr = ip.parse().ok()?;
@@ -124,25 +123,13 @@ impl Which {
         match self {
             Self::Fixed(fixed, _) => *fixed == ip,
             Self::Interface(name) => name == interface,
-            Self::Network(network, bits) => is_in(ip, *network, *bits),
+            Self::Network(network) => network.contains(ip),
             Self::Private => match ip {
                 IpAddr::V4(ip) => ip.is_private(),
                 IpAddr::V6(ip) => ip.is_unique_local(),
             },
         }
     }
-}
-
-/// Whether the first `bits` bits of both addresses are equal.
-fn is_in(ip: IpAddr, network: IpAddr, bits: u8) -> bool {
-    let (ip, network, length) = match (ip, network) {
-        (IpAddr::V4(ip), IpAddr::V4(network)) => {
-            (u128::from(ip.to_bits()), u128::from(network.to_bits()), 32)
-        }
-        (IpAddr::V6(ip), IpAddr::V6(network)) => (ip.to_bits(), network.to_bits(), 128),
-        _ => return false,
-    };
-    (ip ^ network).checked_shr(length - u32::from(bits)).unwrap_or(0) == 0
 }
 
 pub(crate) fn is_link_local(ip: IpAddr) -> bool {
@@ -174,7 +161,7 @@ impl fmt::Display for Which {
             Self::Fixed(ip, None) => write!(f, "{ip}"),
             Self::Fixed(ip, Some(zone)) => write!(f, "{ip}%{zone}"),
             Self::Interface(name) => f.write_str(name),
-            Self::Network(ip, bits) => write!(f, "{ip}/{bits}"),
+            Self::Network(network) => network.fmt(f),
             Self::Private => f.write_str("private"),
         }
     }
@@ -183,7 +170,7 @@ impl fmt::Display for Which {
 impl fmt::Display for Place {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self.host {
-            Which::Fixed(IpAddr::V6(_), _) | Which::Network(IpAddr::V6(_), _) => {
+            Which::Fixed(IpAddr::V6(_), _) | Which::Network(Subnet { ip: IpAddr::V6(_), .. }) => {
                 write!(f, "[{}]:{}", self.host, self.port)
             }
             _ => write!(f, "{}:{}", self.host, self.port),

@@ -171,10 +171,126 @@ fn reloaded_token_applies_to_the_next_request() {
     for secret in [TOKEN, other, "a-third-token-of-this-test"] {
         assert!(known.iter().all(|text| !text.contains(secret)), "{secret} is shown");
     }
-    // Only this host reaches the address, so the token may be removed.
-    configured("");
-    assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
-    assert_eq!(ask_over_tcp(&addr, &addr, "").status, 200);
+}
+
+fn doctor_findings(agent: &Agent) -> String {
+    let socket = agent.socket().display().to_string();
+    support::finish(&["doctor", "--format", "json", "--socket", &socket].map(str::to_owned)).out
+}
+
+#[test]
+fn only_a_restart_ends_the_need_for_a_token_and_both_reload_and_doctor_warn() {
+    let place = Place::new();
+    let (token, config) = (place.path("token"), place.path("agent.toml"));
+    keep_secret(&token, TOKEN);
+    let configured =
+        |more: &str| std::fs::write(&config, format!("http = '127.0.0.1:0'\n{more}")).expect("writes");
+    configured(&format!("http_token_file = {token:?}"));
+    let start = || place.start("a", &["--config", &config.display().to_string()]);
+    let statuses =
+        |agent: &Agent| ["", &bearer(TOKEN)].map(|more| ask_over_tcp(&tcp(agent), "localhost", more).status);
+    let mut agent = start();
+    for (setting, warns) in
+        [("", true), ("http_require_token = true", false), ("http_require_token = false", true)]
+    {
+        configured(setting);
+        assert_eq!(doctor_findings(&agent).contains("restart_would_open"), warns, "{setting}");
+        let socket = agent.socket().display().to_string();
+        let reload = support::finish(&["reload", "--socket", &socket].map(str::to_owned));
+        assert_eq!(
+            (reload.code, reload.err.contains("restart opens the API")),
+            (Some(0), warns),
+            "{}",
+            reload.err
+        );
+        assert_eq!(doctor_findings(&agent).contains("restart_would_open"), warns, "{setting}");
+        assert_eq!(statuses(&agent), [403, 403]);
+    }
+    for (setting, status) in
+        [("http_require_token = true", 403), ("access.read = ['*', 'token:gone']", 403), ("", 200)]
+    {
+        configured(setting);
+        drop(agent);
+        agent = start();
+        assert_eq!(statuses(&agent), [status; 2], "{setting}");
+    }
+}
+
+/// Each way to remove a secret, together with each kind of mistake elsewhere.
+#[test]
+fn revocation_applies_despite_other_mistakes_and_ends_blocking_queries() {
+    let place = Place::new();
+    let dir = place.path("config");
+    std::fs::create_dir(&dir).expect("is created");
+    let (leaked, kept) = (place.path("leaked"), place.path("kept"));
+    let write = |name: &str, text: &str| std::fs::write(dir.join(name), text).expect("writes");
+    let rule = "access.read = ['*', 'token:leaked', 'token:kept']";
+    write("20-rules.toml", rule);
+    keep_secret(&kept, "the-token-that-is-kept");
+    let agent = place.start("a", &["--config-dir", &dir.display().to_string(), "--http", "127.0.0.1:0"]);
+    let addr = tcp(&agent);
+    let others = format!("[tokens]\nkept = {kept:?}\n");
+    let mistakes = [
+        ("10-early.toml", ""),
+        ("10-early.toml", "this is no TOML"),
+        ("90-late.toml", "unknown_key = 1"),
+        ("90-late.toml", "[service]\nport = 'many'"),
+        ("20-rules.toml", "access.read = ['no-such-user']"),
+    ];
+    for listing in [format!("{others}leaked = {leaked:?}"), format!("http_token_file = {leaked:?}\n{others}")]
+    {
+        for (file, mistake) in mistakes {
+            for removal in ["unlisted", "emptied", "replaced", "deleted"] {
+                keep_secret(&leaked, TOKEN);
+                ["10-early.toml", "90-late.toml"].into_iter().for_each(|name| write(name, ""));
+                write("20-rules.toml", rule);
+                write("50-tokens.toml", &listing);
+                assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+                let index = agent.get("/v1/catalog/services").index.expect("a read has one");
+                let mut waiting = TcpStream::connect(&addr).expect("connects");
+                waiting.set_read_timeout(Some(PATIENCE)).expect("is set");
+                let headers = format!("host: localhost\r\nconnection: close\r\n{}", bearer(TOKEN));
+                write!(waiting, "GET /v1/catalog/services?index={index} HTTP/1.1\r\n{headers}\r\n")
+                    .expect("is sent");
+
+                write(file, mistake);
+                agent.put("/v1/agent/reload", "");
+                assert_eq!(ask_over_tcp(&addr, &addr, &bearer(TOKEN)).status, 200, "{mistake}");
+                match removal {
+                    "unlisted" => write("50-tokens.toml", &others),
+                    "emptied" => keep_secret(&leaked, ""),
+                    "replaced" => keep_secret(&leaked, "the-successor-of-the-token"),
+                    _ => std::fs::remove_file(&leaked).expect("is removed"),
+                }
+                let reload = agent.put("/v1/agent/reload", "");
+                let case = format!("{removal}, {mistake:?}: {reload:?}");
+                assert!(reload.status == 200 || reload.body.contains("were revoked"), "{case}");
+                assert_eq!(Answer::read(waiting).status, 403, "{case}");
+                let status = |token| ask_over_tcp(&addr, &addr, &bearer(token)).status;
+                assert_eq!([TOKEN, "", "the-token-that-is-kept"].map(status), [403, 403, 200], "{case}");
+            }
+        }
+    }
+}
+
+#[test]
+fn doctor_and_log_report_unsupported_requests_and_rejected_registrations() {
+    let place = Place::new();
+    let agent = place.start("a", &[]);
+    assert!(!doctor_findings(&agent).contains("requests_"));
+    for _ in 0..3 {
+        assert_eq!(agent.put("/v1/session/create", "{}").status, 501);
+    }
+    assert_eq!(agent.put("/v1/agent/service/register", r#"{"Name":"web","Port":-1}"#).status, 400);
+    let found = doctor_findings(&agent);
+    for part in
+        ["requests_unsupported", "PUT /v1/session/:id 3 times", "requests_refused", "register for web once"]
+    {
+        assert!(found.contains(part), "no {part} in {found}");
+    }
+    let warnings =
+        || agent.log().lines().filter(|line| line.contains("WARN") && line.contains("/v1/session/")).count();
+    assert_eq!(poll(PATIENCE, || Some(warnings()).filter(|count| *count > 0)), Some(1));
 }
 
 #[test]
@@ -195,13 +311,14 @@ fn api_reference_states_the_status_without_a_token() {
 #[test]
 fn reload_does_not_open_scripts_to_all_users() {
     let place = Place::new();
-    let (token, config) = (place.path("token"), place.path("agent.toml"));
-    keep_secret(&token, TOKEN);
+    let config = place.path("agent.toml");
     let configured = |more: &str| {
         std::fs::write(&config, format!("enable_script_checks = true\n{more}")).expect("writes");
     };
-    let with_token = format!("http = \"127.0.0.1:0\"\nhttp_token_file = {:?}\n", token.display().to_string());
-    configured(&with_token);
+    let uid = nix::unistd::getuid();
+    configured(&format!(
+        "http = '127.0.0.1:0'\naccess = {{ read = [{uid}], administer = [{uid}], register = {{}} }}"
+    ));
     let agent = place.start("a", &["--config", &config.display().to_string()]);
     // An agent would start with the second configuration. But the old address is served until a restart.
     for open in ["http = \"127.0.0.1:0\"\n", ""] {

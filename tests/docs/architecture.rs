@@ -11,8 +11,9 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("core", &["model", "wire"]),
     ("view", &["model"]),
     ("definition", &["model"]),
-    ("consul_config", &["model", "definition", "node", "os", "outbound"]),
+    ("consul_config", &["model", "definition", "node", "os", "outbound", "subnet"]),
     ("os", &[]),
+    ("subnet", &[]),
     ("edge", &["os"]),
     ("outbound", &["os"]),
     ("request", &["model", "view"]),
@@ -20,7 +21,18 @@ const LAYERS: &[(&str, &[&str])] = &[
     ("links", &["model", "wire", "core", "view"]),
     (
         "api",
-        &["edge", "model", "view", "definition", "request", "clusters", "outbound", "history", "callers"],
+        &[
+            "edge",
+            "model",
+            "view",
+            "definition",
+            "request",
+            "clusters",
+            "outbound",
+            "history",
+            "callers",
+            "subnet",
+        ],
     ),
     ("callers", &["edge", "model", "core", "view", "request", "node", "os", "console"]),
     ("history", &["edge", "model", "view", "request", "client", "node", "os"]),
@@ -67,6 +79,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "client",
             "follow",
             "os",
+            "subnet",
         ],
     ),
     ("testing", &["core", "node"]),
@@ -90,6 +103,7 @@ const LAYERS: &[(&str, &[&str])] = &[
             "outbound",
             "history",
             "callers",
+            "subnet",
         ],
     ),
     ("demo", &["model", "api", "client", "agent", "screen", "testing"]),
@@ -260,6 +274,26 @@ fn modules_use_only_the_modules_below_them() {
         }
     }
     assert!(wrong.is_empty(), "modules that use a module above them:\n{}", wrong.join("\n"));
+}
+
+/// The folders of `api`, in the order in which a request passes them.
+const API_FOLDERS: [&str; 8] = ["pipeline", "xds", "ui", "shoal", "consul", "reads", "call", "access"];
+
+#[test]
+fn api_folders_use_only_later_ones() {
+    let mut wrong = Vec::new();
+    for (file, code) in code_in("src/api") {
+        let Some(position) = API_FOLDERS.iter().position(|folder| *folder == module_of(&file)) else {
+            assert!(["mod.rs", "fuzzing.rs"].contains(&file.as_str()), "{file} is in no folder");
+            continue;
+        };
+        for earlier in &API_FOLDERS[..position] {
+            if ["api", "super"].iter().any(|parent| names(&code, &format!("{parent}::{earlier}"))) {
+                wrong.push(format!("{file} names {earlier}"));
+            }
+        }
+    }
+    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
 }
 
 #[test]

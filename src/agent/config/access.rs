@@ -6,38 +6,32 @@ use super::consul::ConsulConfig;
 use super::https::HttpsConfig;
 use super::tokens::TokenConfig;
 use super::{ConfigFault, Origin, Place, RawConfig, Remark};
-use crate::api::ConsulServers;
+use crate::api::ReloadedParts;
+use crate::api::access::policy::{AccessPolicy, TokenMode};
 use crate::api::access::tokens::TokenName;
-use crate::api::access::{Access, AccessPolicy, Allowed, Principal, Rules, Terms, Token};
+use crate::api::access::{Access, Allowed, Principal, Rules, Terms};
 use crate::model::NodeName;
-use crate::node::files;
 use crate::outbound::OwnCertificate;
 use nix::unistd::{Group, User};
 use std::collections::BTreeSet;
-use std::os::unix::fs::PermissionsExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
+use std::sync::Arc;
 
 /// The keys of this section.
-pub(super) const KEYS: &[&str] =
-    &["http", "xds", "metrics", "http_allow_remote", "http_token_file", "tokens", "http_hosts", "access"];
+pub(super) const KEYS: &[&str] = &["http", "xds", "metrics", "http_allow_remote", "http_hosts", "access"];
 
 const HTTP_WANT: &str = "a loopback address with a port, such as 127.0.0.1:8500; another address needs \
-                         http_allow_remote (--http-allow-remote) and http_token_file (--http-token-file) or \
-                         [tokens]";
+                         http_allow_remote (--http-allow-remote), and http_token_file (--http-token-file), [tokens], \
+                         http_require_token or http_trusted_networks";
 const XDS_WANT: &str = "a loopback address with a port, such as 127.0.0.1:8502; another address needs \
-                        http_allow_remote (--http-allow-remote) and http_token_file (--http-token-file) or \
-                        [tokens]";
-const TOKEN_WANT: &str =
-    "a file that others cannot read, with a token of 16 to 512 visible ASCII characters on one line";
+                        http_allow_remote (--http-allow-remote), and http_token_file (--http-token-file), [tokens], \
+                         http_require_token or http_trusted_networks";
 const HOSTS_WANT: &str = "a host name of this agent, or \".example.com\" for all names below a domain, without \
                           a port (or a list of them)";
 const ACCESS_WANT: &str = "a table with read, register, administer, callers and consul";
 const ALLOWED_WANT: &str =
     "a list of users of this host (names or numbers), \"@GROUP\", \"token:NAME\", \"tcp\" or \"*\"";
 const PATTERN_WANT: &str = r#"a table of service names or prefixes such as "web-*", each with "#;
-
-/// Maximum size of a token file in bytes: a token and white space around it.
-const TOKEN_FILE_BYTES_MAX: usize = 4_096;
 
 /// The configured access.
 #[derive(Debug, Clone, Default)]
@@ -46,9 +40,7 @@ pub(in crate::agent) struct AccessConfig {
     https: Option<HttpsConfig>,
     xds: Option<Place>,
     allow_remote: bool,
-    token_file: Option<PathBuf>,
-    token: Option<Token>,
-    named: TokenConfig,
+    pub(super) tokens: TokenConfig,
     hosts: Vec<String>,
     /// Names of this agent that are always accepted as `Host`.
     own_names: Vec<String>,
@@ -61,27 +53,22 @@ pub(in crate::agent) struct AccessConfig {
 impl AccessConfig {
     pub(super) fn from_raw(raw: &RawConfig) -> Result<Self, ConfigFault> {
         let allow_remote = raw.flag("http_allow_remote")?;
-        let token_file =
-            raw.parsed("http_token_file", "a path", |s| (!s.is_empty()).then(|| PathBuf::from(s)))?;
-        let token = token_file.as_deref().map(|path| read_token(raw, "http_token_file", path)).transpose()?;
-        let named = TokenConfig::from_raw(raw, token.as_ref())?;
-        let has_token = token.is_some() || named.names().next().is_some();
+        let (rules, [consul_rule, callers_rule]) = rules(raw)?;
+        let tokens = TokenConfig::from_raw(raw, &granted_tokens(&rules, [&consul_rule, &callers_rule]))?;
+        let has_token = tokens.mode == TokenMode::Required;
         let safe = |place: &Place| place.is_loopback() || (allow_remote && has_token);
         let http = raw.parsed("http", HTTP_WANT, |s| Place::parse(s, None).filter(safe))?;
         let xds = raw.parsed("xds", XDS_WANT, |s| Place::parse(s, None).filter(safe))?;
         let hosts = raw.texts("http_hosts", HOSTS_WANT)?;
         let hosts = hosts.iter().map(|h| host(h).ok_or_else(|| raw.fault("http_hosts", HOSTS_WANT)));
         let hosts = hosts.collect::<Result<_, _>>()?;
-        let (rules, [consul_rule, callers_rule]) = rules(raw)?;
         let consul = ConsulConfig::from_raw(raw)?;
         Ok(Self {
             http,
             https: HttpsConfig::from_raw(raw, allow_remote, has_token)?,
             xds,
             allow_remote,
-            token_file,
-            token,
-            named,
+            tokens,
             hosts,
             own_names: Vec::new(),
             rules,
@@ -130,34 +117,19 @@ impl AccessConfig {
 
     /// The same without the certificates of `https`, which the server renews by itself.
     pub(super) fn reloaded_files(&self) -> impl Iterator<Item = &Path> {
-        self.token_file.as_deref().into_iter().chain(self.named.paths()).chain(self.consul.used_files())
+        self.tokens.paths().chain(self.consul.used_files())
     }
 
     pub(super) fn remarks(&self) -> impl Iterator<Item = Remark> {
-        self.lent_token().into_iter().chain(self.consul.unused_tls()).chain(self.unmatched_tokens())
-    }
-
-    /// Tokens without a rule, and the reverse. Neither is an error, so that revoking a token cannot fail.
-    fn unmatched_tokens(&self) -> Vec<Remark> {
-        let Rules { read, register, administer } = &self.rules;
-        let mut rules: Vec<&Allowed> =
-            [read, administer, &self.consul_rule, &self.callers_rule].into_iter().flatten().collect();
-        rules.extend(register.iter().flatten().map(|(_, rule)| rule));
-        let words = rules.iter().flat_map(|rule| &rule.words);
-        let granted: BTreeSet<&str> = words.filter_map(|word| word.strip_prefix(TokenName::PREFIX)).collect();
-        let defined: BTreeSet<&str> = self.named.names().map(TokenName::as_str).collect();
-        let unused = defined.difference(&granted).map(|name| {
-            format!("tokens.{name} may do nothing: expected a rule in [access] such as read = [\"*\", \"token:{name}\"]")
-        });
-        let unknown = granted
-            .difference(&defined)
-            .map(|name| format!("[access] names \"token:{name}\", which is not in [tokens]"));
-        unused.chain(unknown).map(|text| Remark::new(text, false)).collect()
+        self.lent_token()
+            .into_iter()
+            .chain(self.consul.unused_tls())
+            .chain(self.tokens.remarks.iter().cloned())
     }
 
     /// Says who gets the agent's Consul token, unless that needs a secret.
     fn lent_token(&self) -> Option<Remark> {
-        if !self.consul.lends_token() || self.token.is_some() {
+        if !self.consul.lends_token() || self.tokens.shared().is_some() {
             return None;
         }
         let callers = match &self.consul_rule {
@@ -171,58 +143,45 @@ impl AccessConfig {
         Some(Remark::new(text, false))
     }
 
-    pub(in crate::agent) fn consul_servers(&self) -> Option<ConsulServers> {
-        self.consul.servers(self.consul_rule.clone())
-    }
-
     /// The certificates that the agent shows to others.
     pub(in crate::agent) fn own_certificates(&self) -> Vec<OwnCertificate> {
         self.https.iter().map(|https| https.files.own()).chain(self.consul.own_certificate()).collect()
     }
 
-    /// Builds the object that applies the rules.
-    pub(in crate::agent) fn build(&self) -> Access {
-        let access = Access::default().owned_by(nix::unistd::geteuid().as_raw());
+    /// Makes a running API follow this configuration.
+    pub(in crate::agent) fn apply_to(&self, access: &Access, api: &ReloadedParts) {
         access.set_policy(self.policy());
-        access.set_consul(self.consul_servers());
-        access.set_certificates(self.own_certificates());
-        access
+        api.consul.set(self.consul.servers());
+        api.certificates.store(Arc::new(self.own_certificates()));
     }
 
     /// The rules, the tokens and the accepted host names.
     pub(in crate::agent) fn policy(&self) -> AccessPolicy {
         let hosts = self.hosts.iter().chain(&self.own_names).cloned().collect();
-        let terms = Terms { rules: self.rules.clone(), token: self.token.clone(), hosts };
-        AccessPolicy { terms, named: self.named.secrets.clone(), callers: self.callers_rule.clone() }
+        AccessPolicy {
+            terms: Terms { rules: self.rules.clone(), token: self.tokens.shared().cloned(), hosts },
+            mode: self.tokens.mode,
+            named: self.tokens.named(),
+            trusted: self.tokens.trusted.clone(),
+            callers: self.callers_rule.clone(),
+            consul: self.consul_rule.clone(),
+            owner: Some(nix::unistd::geteuid().as_raw()),
+        }
     }
 
-    /// Takes over everything except the TCP addresses, which need a restart. If other hosts can reach one of
-    /// them, the last token cannot be removed either. Returns the keys that need a restart.
-    pub(in crate::agent) fn take_live_parts(&mut self, new: Self) -> &'static [&'static str] {
-        let Self {
-            http: _,
-            https: _,
-            xds: _,
-            allow_remote: _,
-            token_file,
-            token,
-            named,
-            hosts,
-            own_names,
-            rules,
-            consul,
-            consul_rule,
-            callers_rule,
-        } = new;
-        (self.consul, self.consul_rule, self.callers_rule) = (consul, consul_rule, callers_rule);
-        (self.hosts, self.own_names, self.rules) = (hosts, own_names, rules);
-        let remote =
-            self.open_places().map(|(_, place)| place).chain(&self.xds).any(|place| !place.is_loopback());
-        if remote && token.is_none() && named.names().next().is_none() {
-            return &["http_token_file", "tokens"];
+    /// Whether a restart with this configuration would admit callers over TCP that need a token in the `running` one.
+    pub(in crate::agent) fn would_open(&self, running: &Self) -> bool {
+        let listens = self.http.is_some() || self.https.is_some() || self.xds.is_some();
+        listens && self.tokens.mode == TokenMode::Ignored && running.tokens.mode == TokenMode::Required
+    }
+
+    /// Takes over everything except the TCP addresses and the end of the need for tokens, which need a restart.
+    pub(in crate::agent) fn take_live_parts(&mut self, mut new: Self) {
+        if self.tokens.mode == TokenMode::Required {
+            new.tokens.mode = TokenMode::Required;
         }
-        (self.token_file, self.token, self.named) = (token_file, token, named);
-        &[]
+        let (http, https, xds) = (self.http.take(), self.https.take(), self.xds.take());
+        *self = Self { http, https, xds, allow_remote: self.allow_remote, ..new };
     }
 
     /// Writes the configuration to `table`. The token itself is not included.
@@ -237,9 +196,6 @@ impl AccessConfig {
             put("xds", xds.to_string().into());
         }
         put("http_allow_remote", self.allow_remote.into());
-        if let Some(file) = &self.token_file {
-            put("http_token_file", file.to_string_lossy().into_owned().into());
-        }
         put("http_hosts", self.hosts.clone().into());
         let Rules { read, register, administer } = &self.rules;
         let mut rules = toml::Table::new();
@@ -261,27 +217,18 @@ impl AccessConfig {
         if !rules.is_empty() {
             put("access", rules.into());
         }
-        self.named.show(table);
+        self.tokens.show(table);
         self.consul.show(table);
         self.https.iter().for_each(|https| https.show(table));
     }
 }
 
-/// Reads the token. A file that every user of the host can read is rejected.
-pub(super) fn read_token(raw: &RawConfig, key: &str, path: &Path) -> Result<Token, ConfigFault> {
-    read_secrets(key, path)?
-        .and_then(|text| Token::new(text.trim_end()))
-        .ok_or_else(|| raw.fault(key, TOKEN_WANT))
-}
-
-/// The text of a token file, or `None` if every user of the host can read it.
-pub(super) fn read_secrets(key: &str, path: &Path) -> Result<Option<String>, ConfigFault> {
-    let unreadable = |error: std::io::Error| ConfigFault::Unreadable {
-        path: files::path_of_secret(path),
-        error: format!("{error} ({key})"),
-    };
-    let (about, text) = files::read_input(path, TOKEN_FILE_BYTES_MAX).map_err(unreadable)?;
-    Ok((about.permissions().mode() & 0o007 == 0).then_some(text))
+/// The names of the tokens that any rule mentions.
+fn granted_tokens<'a>(rules: &'a Rules, others: [&'a Option<Allowed>; 2]) -> BTreeSet<&'a str> {
+    let Rules { read, register, administer } = rules;
+    let of_services = register.iter().flatten().map(|(_, rule)| rule);
+    let all = [read, administer].into_iter().chain(others).flatten().chain(of_services);
+    all.flat_map(|rule| &rule.words).filter_map(|word| word.strip_prefix(TokenName::PREFIX)).collect()
 }
 
 fn host(text: &str) -> Option<String> {

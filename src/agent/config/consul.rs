@@ -1,9 +1,9 @@
 //! The settings for Consul's servers, which get requests for keys, sessions and ACLs; see `docs/consul-forwarding.md`.
 
-use super::access::read_token;
+use super::tokens::read_token;
 use super::{ConfigFault, RawConfig, Remark};
 use crate::api::ConsulServers;
-use crate::api::access::{Allowed, Token};
+use crate::api::access::Token;
 use crate::outbound::{CertificateRole, OwnCertificate, ServerUrl, TlsFiles, TlsSettings};
 use std::path::{Path, PathBuf};
 
@@ -55,10 +55,10 @@ impl ConsulConfig {
         })
     }
 
-    /// `None` without servers. `allowed` is the rule `access.consul`.
-    pub(super) fn servers(&self, allowed: Option<Allowed>) -> Option<ConsulServers> {
+    /// `None` without servers.
+    pub(super) fn servers(&self) -> Option<ConsulServers> {
         let Self { urls, tls, token, .. } = self.clone();
-        (!urls.is_empty()).then(|| ConsulServers::new(urls, &tls, token, allowed))
+        (!urls.is_empty()).then(|| ConsulServers::new(urls, &tls, token))
     }
 
     pub(super) fn own_certificate(&self) -> Option<OwnCertificate> {

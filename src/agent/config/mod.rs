@@ -65,6 +65,8 @@ use scripts::ScriptConfig;
 use std::collections::BTreeMap;
 use std::net::Ipv4Addr;
 use std::path::{Path, PathBuf};
+pub(super) use tokens::REQUIRE_TOKEN;
+use tokens::RemovedTokens;
 use transition::TransitionConfig;
 
 /// Expected values when gossip would leave the host unencrypted.
@@ -220,9 +222,17 @@ impl AgentConfig {
         }
     }
 
-    /// Takes over the values that may change while the agent runs. Returns the keys that can usually be
-    /// changed, but this time need a restart.
-    pub(super) fn take_live_parts(&mut self, new: Self) -> &'static [&'static str] {
+    /// The secrets that the files no longer have, as far as they can be read.
+    pub(super) fn removed_tokens(&self) -> RemovedTokens {
+        self.access.tokens.removed(&RawConfig::load_despite_faults(&self.args).0)
+    }
+
+    pub(super) fn revoke(&mut self, removed: &RemovedTokens) {
+        self.access.tokens.revoke(removed);
+    }
+
+    /// Takes over the values that may change while the agent runs.
+    pub(super) fn take_live_parts(&mut self, new: Self) {
         self.tags = new.tags;
         self.log_level = new.log_level;
         self.definitions = new.definitions;
@@ -232,7 +242,7 @@ impl AgentConfig {
         self.keys = new.keys;
         self.live_files = new.live_files;
         self.scripts.take_live_parts(&new.scripts);
-        self.access.take_live_parts(new.access)
+        self.access.take_live_parts(new.access);
     }
 
     fn from_raw(raw: &RawConfig, args: &AgentArgs) -> Result<Self, ConfigFault> {

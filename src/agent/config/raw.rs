@@ -94,6 +94,8 @@ pub(super) struct RawConfig {
     remarks: Vec<Remark>,
     /// Files in configuration directories with an unsupported extension.
     unread: Vec<PathBuf>,
+    /// The files that were read to their end.
+    whole_files: Vec<PathBuf>,
     /// Whether a file or directory was named, and whether a file was read.
     pub(super) has_sources: bool,
     pub(super) has_files: bool,
@@ -102,29 +104,57 @@ pub(super) struct RawConfig {
 impl RawConfig {
     /// Reads the files that `args` names, and applies environment variables and flags on top.
     pub(super) fn load(args: &AgentArgs) -> Result<Self, ConfigFault> {
-        let mut raw = Self::default();
+        let (raw, faults) = Self::load_despite_faults(args);
+        faults.into_iter().next().map_or(Ok(raw), Err)
+    }
+
+    /// Like [`Self::load`], with everything that can be read.
+    pub(super) fn load_despite_faults(args: &AgentArgs) -> (Self, Vec<ConfigFault>) {
+        let (mut raw, mut faults) = (Self::default(), Vec::new());
         let or_variable = |given: &[PathBuf], key: &str| {
             if given.is_empty() { environment::paths(args, key) } else { given.to_vec() }
         };
-        for path in &or_variable(&args.config_files, "config") {
-            raw.add_file(&ConfigFile::named(path))?;
-        }
+        let mut sources: Vec<_> = or_variable(&args.config_files, "config")
+            .iter()
+            .map(|path| Ok(ConfigFile::named(path)))
+            .collect();
         for dir in &or_variable(&args.config_dirs, "config_dir") {
-            let found = ConfigDirectory::read(dir)?;
-            raw.has_sources = true;
-            raw.unread.extend(found.others);
-            for source in found.sources {
-                match raw.add_file(&source) {
-                    Err(fault) if source.is_optional => {
-                        raw.remarks.push(Remark::new(format!("{fault}; the file is left out"), true))
-                    }
-                    done => done?,
+            match ConfigDirectory::read(dir) {
+                Ok(found) => {
+                    raw.has_sources = true;
+                    raw.unread.extend(found.others);
+                    sources.extend(found.sources.into_iter().map(Ok));
                 }
+                Err(fault) => sources.push(Err(fault)),
             }
         }
-        environment::add(&mut raw, args)?;
-        raw.add_flags(args)?;
-        Ok(raw)
+        for source in sources {
+            match source.map(|source| (raw.add_file(&source), source)) {
+                Ok((Ok(()), source)) => raw.whole_files.push(source.path),
+                Ok((Err(fault), source)) if source.is_optional => {
+                    raw.remarks.push(Remark::new(format!("{fault}; the file is left out"), true));
+                }
+                Ok((Err(fault), _)) | Err(fault) => faults.push(fault),
+            }
+        }
+        faults.extend(environment::add(&mut raw, args).err());
+        faults.extend(raw.add_flags(args).err());
+        (raw, faults)
+    }
+
+    /// Whether a value that came from `origin` may still be there, although it was not read this time.
+    pub(super) fn may_have_missed(&self, origin: &Origin) -> bool {
+        match origin {
+            Origin::File(path, _) => {
+                !self.whole_files.iter().any(|whole| **whole == **path)
+                    && !matches!(path.try_exists(), Ok(false))
+            }
+            Origin::Default | Origin::Flag | Origin::Variable(_) => false,
+        }
+    }
+
+    pub(super) fn value(&self, key: &str) -> Option<&toml::Value> {
+        self.values.get(key).map(|(value, _)| value)
     }
 
     pub(super) fn origin(&self, key: &str) -> Origin {
@@ -494,6 +524,7 @@ pub(super) fn all_keys() -> impl Iterator<Item = &'static str> {
     let parts = [
         KEYS,
         access::KEYS,
+        super::tokens::KEYS,
         super::consul::KEYS,
         super::https::KEYS,
         super::on_call::KEYS,

@@ -5,6 +5,7 @@
 
 use super::{AccessConfig, AgentConfig, ConfigFault, Origin, RawConfig};
 use crate::api::access::Caller;
+use crate::api::access::policy::TokenMode;
 use crate::node::CheckRules;
 use std::net::{Ipv4Addr, SocketAddr};
 
@@ -56,7 +57,9 @@ impl ScriptConfig {
         let terms = &policy.terms;
         let tcp = Caller::Tcp(SocketAddr::from((Ipv4Addr::LOCALHOST, 0)));
         let way = match access.open_places().next() {
-            Some((key, place)) if !policy.requires_token() && terms.rules.let_register_checks(tcp) => {
+            Some((key, place))
+                if policy.mode == TokenMode::Ignored && terms.rules.let_register_checks(tcp) =>
+            {
                 format!(
                     "http_token_file (--http-token-file FILE), since {key} = {place} accepts every user of this host"
                 )
@@ -101,7 +104,7 @@ impl AgentConfig {
     }
 
     /// Checks that `new` is still safe with the current listeners. Listeners and the switch for scripts only
-    /// change at a restart, but rules and token change at once.
+    /// change at a restart, but rules change at once.
     pub(super) fn stays_closed_with(&self, new: &Self) -> Result<(), ConfigFault> {
         let (mut access, mut scripts) = (self.access.clone(), self.scripts.clone());
         access.take_live_parts(new.access.clone());

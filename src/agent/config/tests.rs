@@ -194,27 +194,52 @@ fn shown_configuration_can_be_read_back() {
 }
 
 #[test]
-fn token_of_a_remote_address_stays_until_a_restart() {
+fn tokens_stay_required_until_a_restart() {
+    let remote = "http = '0.0.0.0:8500'\nhttp_allow_remote = true\n";
+    for reason in
+        ["http_require_token = true", "access.read = ['token:a']", "http_trusted_networks = ['10.0.0.0/8']"]
+    {
+        let mut current = file(&format!("{remote}{reason}")).expect("valid");
+        let local = file("http = '127.0.0.1:8500'\nhttp_hosts = ['a.example']").expect("valid");
+        assert!(local.access().would_open(current.access()), "{reason}");
+        current.take_live_parts(local);
+        let policy = current.access().policy();
+        assert_eq!(
+            (policy.mode, policy.trusted.len()),
+            (crate::api::access::policy::TokenMode::Required, 0),
+            "{reason}"
+        );
+        let hosts = policy.terms.hosts;
+        assert_eq!(hosts.first().map(String::as_str), Some("a.example"));
+        assert!(["consul", ".consul"].iter().all(|own| hosts.iter().any(|host| host == own)), "{hosts:?}");
+        assert_eq!(current.http().map(|a| a.to_string()).as_deref(), Some("0.0.0.0:8500"));
+    }
+}
+
+#[test]
+fn doubtful_tokens_and_networks_cause_warnings() {
+    use std::os::unix::fs::PermissionsExt as _;
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("token");
-    std::fs::write(&path, "0123456789abcdef\n").expect("writes");
-    std::fs::set_permissions(&path, std::os::unix::fs::PermissionsExt::from_mode(0o600))
-        .expect("the file is ours");
-    let token = format!("http_token_file = {:?}\n", path.display().to_string());
-    let remote = format!("http = \"0.0.0.0:8500\"\nhttp_allow_remote = true\n{token}");
-    let mut current = file(&remote).expect("valid");
-    let with_token = current.access().policy().terms;
-    // The listener keeps its address, so it must keep its token.
-    let local = file("http = \"127.0.0.1:8500\"\nhttp_hosts = [\"a.example\"]").expect("valid");
-    assert_eq!(current.take_live_parts(local), ["http_token_file", "tokens"]);
-    assert_eq!(current.access().policy().terms.token, with_token.token);
-    let hosts = current.access().policy().terms.hosts;
-    assert_eq!(hosts.first().map(String::as_str), Some("a.example"));
-    assert!(["consul", ".consul"].iter().all(|own| hosts.iter().any(|host| host == own)), "{hosts:?}");
-    assert_eq!(current.http().map(|a| a.to_string()).as_deref(), Some("0.0.0.0:8500"));
-    let mut current = file(&format!("http = \"127.0.0.1:8500\"\n{token}")).expect("valid");
-    assert_eq!(current.take_live_parts(file("").expect("valid")), [""; 0]);
-    assert_eq!(current.access().policy().terms.token, None);
+    let remarks = |text: &str| {
+        Vec::from_iter(file(text).expect("valid").remarks().iter().map(ToString::to_string)).join("\n")
+    };
+    for (secrets, warning) in [
+        ("# rotated in May by the operators\n################\n0123456789abcdef\n", ""),
+        ("0123456789abcdef\n#q7Lw2-Zp9xT4vB8nK1d\n", "tokens.a: line 2 of"),
+        ("\n", "tokens.a admits nobody"),
+    ] {
+        std::fs::write(&path, secrets).expect("writes");
+        std::fs::set_permissions(&path, std::fs::Permissions::from_mode(0o600)).expect("is set");
+        let said = remarks(&format!("tokens.a = {path:?}\naccess.read = ['token:a']"));
+        assert!(
+            said.starts_with(warning) && said.is_empty() == warning.is_empty() && !said.contains("q7Lw2"),
+            "{said}"
+        );
+    }
+    assert_eq!(remarks("http_trusted_networks = ['172.18.0.0/16', '10.0.0.5', 'fd00::/8']"), "");
+    assert!(remarks("http_trusted_networks = ['172.0.0.0/8']").contains("172.0.0.0/8 has public addresses"));
+    assert!(file("http_trusted_networks = ['10.0.0.0/33']").is_err());
 }
 
 #[test]
@@ -280,7 +305,7 @@ fn remote_address_needs_a_token_which_is_never_shown() {
     set("0123456789abcdef\n", 0o600);
     let config = file(&text).expect("valid");
     assert_eq!(config.http().map(|a| a.to_string()).as_deref(), Some("0.0.0.0:8500"));
-    let shown = format!("{} {config:?} {:?}", config.to_toml(), config.access().build());
+    let shown = format!("{} {config:?} {:?}", config.to_toml(), config.access().policy());
     assert!(!shown.contains("0123456789abcdef"), "{shown}");
     file("http = \"0.0.0.0:8500\"\nhttp_allow_remote = true").expect_err("no token");
 }
@@ -319,7 +344,7 @@ fn configuration_page_lists_every_key_with_its_default() {
     let (access_rows, rows): (Vec<&str>, Vec<&str>) =
         rows.into_iter().partition(|row| of_access.iter().any(|start| row.starts_with(start)));
     assert_eq!(dns_rows.len(), dns::KEYS.len(), "one row a key");
-    let other_keys = [access::KEYS, preference::KEYS, consul::KEYS, https::KEYS].concat();
+    let other_keys = [access::KEYS, tokens::KEYS, preference::KEYS, consul::KEYS, https::KEYS].concat();
     assert_eq!(access_rows.len(), other_keys.len(), "one row a key");
     let dns_rows = [dns_rows, access_rows].concat();
     let mut defaults = dns::defaults();

@@ -1,13 +1,12 @@
-//! Named tokens, which give a caller over TCP an identity that access rules can refer to.
+//! Tokens, and the identity that they give a caller over TCP.
 //!
-//! A rule names one as `token:NAME`. Unlike every other caller, a named token gets nothing from an omitted rule or from `*`, so
-//! handing one out never grants more than the configuration says.
+//! A rule refers to a named token as `token:NAME`. Unlike every other caller, a named token gets nothing from an omitted
+//! rule or from `*`, so handing one out never grants more than the configuration says.
 
-use crate::api::access::{Allowed, Caller, Token};
-use crate::api::call::reply::HttpReply;
-use axum::body::{Body, HttpBody as _};
-use futures_util::StreamExt as _;
-use http_body_util::{BodyStream, StreamBody};
+use super::{Allowed, Caller, Token};
+use http::HeaderMap;
+use http::header::AUTHORIZATION;
+use http::request::Parts;
 use std::fmt;
 
 /// The name of a token. It is stored inline, because every request copies its [`Requester`].
@@ -55,41 +54,97 @@ impl NamedTokens {
     }
 }
 
-/// The other end of a connection, with the named token that its request carries.
+/// What a caller has shown.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Credential {
+    /// It is on the Unix socket, or the agent requires no tokens.
+    NotRequired,
+    /// The token of `http_token_file`.
+    Shared,
+    Named(TokenName),
+    /// It has sent no token, from a network in `http_trusted_networks`.
+    TrustedNetwork,
+    /// Like [`Self::Invalid`], but the request is forwarded if Consul has issued its token.
+    ForConsul,
+    /// No valid token, although one is required.
+    Invalid,
+}
+
+/// The other end of a connection, with the credential of its request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Requester {
     pub(crate) peer: Caller,
-    pub(crate) token: Option<TokenName>,
+    pub(crate) credential: Credential,
 }
 
 impl Requester {
+    /// The named token.
+    pub(crate) const fn token(self) -> Option<TokenName> {
+        if let Credential::Named(name) = self.credential { Some(name) } else { None }
+    }
+
+    /// Whether an omitted rule gives it less than it gives other callers.
+    pub(crate) const fn is_restricted(self) -> bool {
+        matches!(self.credential, Credential::Named(_) | Credential::TrustedNetwork)
+    }
+
     /// Whether a rule allows this requester. `None` is an omitted rule.
-    pub(crate) fn passes(self, rule: Option<&Allowed>) -> bool {
-        match self.token {
-            Some(token) => rule.is_some_and(|rule| token.is_in(rule)),
-            None => rule.is_none_or(|rule| rule.allows(self.peer)),
+    pub(super) fn passes(self, rule: Option<&Allowed>) -> bool {
+        match self.credential {
+            Credential::Named(token) => rule.is_some_and(|rule| token.is_in(rule)),
+            Credential::NotRequired
+            | Credential::Shared
+            | Credential::TrustedNetwork
+            | Credential::ForConsul => rule.is_none_or(|rule| rule.allows(self.peer)),
+            Credential::Invalid => false,
         }
     }
 }
 
 impl fmt::Display for Requester {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        if let Some(token) = self.token {
+        if let Some(token) = self.token() {
             write!(f, "token {} from ", token.as_str())?;
         }
         self.peer.fmt(f)
     }
 }
 
-/// Ends a stream when its token is revoked. It could otherwise stay open for months.
-pub(crate) fn until_revoked(
-    reply: HttpReply,
-    revocation: Option<impl Future<Output = ()> + Send + 'static>,
-) -> HttpReply {
-    match revocation {
-        Some(revocation) if reply.body().size_hint().exact().is_none() => {
-            reply.map(|body| Body::new(StreamBody::new(BodyStream::new(body).take_until(revocation))))
+/// The tokens of a request, copied out of the connection's buffer.
+pub(crate) struct SentTokens {
+    in_headers: Vec<Box<[u8]>>,
+    pub(super) is_in_query: bool,
+}
+
+impl SentTokens {
+    /// Tokens count only over TCP.
+    pub(crate) fn of(peer: Caller, parts: &Parts) -> Self {
+        match peer {
+            Caller::Tcp(_) => Self {
+                in_headers: in_headers(&parts.headers).map(Box::from).collect(),
+                is_in_query: is_in_query(parts),
+            },
+            Caller::Unix { .. } | Caller::Unknown => Self { in_headers: Vec::new(), is_in_query: false },
         }
-        _ => reply,
     }
+
+    pub(super) fn in_headers(&self) -> impl Iterator<Item = &[u8]> {
+        self.in_headers.iter().map(|token| &**token)
+    }
+}
+
+/// The tokens in the headers of a request. Some clients send an empty header if they have no token.
+pub(super) fn in_headers(headers: &HeaderMap) -> impl Iterator<Item = &[u8]> {
+    let bearer = headers.get_all(AUTHORIZATION).iter().filter_map(|value| {
+        let (scheme, token) = value.as_bytes().split_at_checked("Bearer ".len())?;
+        scheme.eq_ignore_ascii_case(b"Bearer ").then(|| token.trim_ascii())
+    });
+    let all = bearer.chain(headers.get_all("x-consul-token").iter().map(|value| value.as_bytes()));
+    all.filter(|token| !token.is_empty())
+}
+
+/// Whether a request has Consul's parameter `token`. Proxies log URLs, so the agent accepts none of its own tokens there.
+pub(super) fn is_in_query(parts: &Parts) -> bool {
+    let mut pairs = parts.uri.query().unwrap_or_default().split('&');
+    pairs.any(|pair| pair.strip_prefix("token=").is_some_and(|token| !token.is_empty()))
 }

@@ -88,7 +88,7 @@ impl Call {
         let author = match self.caller.peer {
             Caller::Unix { uid, pid, .. } => ChangeAuthor::Process { uid, pid, program: None },
             Caller::Tcp(addr) => {
-                ChangeAuthor::Remote(addr.ip(), self.caller.token.map(|name| name.as_str().to_owned()))
+                ChangeAuthor::Remote(addr.ip(), self.caller.token().map(|name| name.as_str().to_owned()))
             }
             Caller::Unknown => return None,
         };

@@ -3,10 +3,12 @@
 pub(super) mod exchange;
 pub(super) mod query;
 pub(super) mod recording;
+pub(super) mod refusals;
 pub(super) mod reply;
 pub(super) mod unread;
 
 use crate::api::App;
+use crate::api::access::policy::Permission;
 use crate::api::access::tokens::Requester;
 use crate::view::View;
 use http::{HeaderMap, Method, StatusCode};
@@ -26,6 +28,8 @@ pub(crate) struct Call {
     pub(crate) query: QueryString,
     /// Whether the request leaves the choice of the cluster to the agent.
     pub(crate) is_anywhere: bool,
+    /// Whether the setting `consul` would send this request to Consul's servers.
+    pub(crate) is_forwardable: bool,
     pub(crate) headers: HeaderMap,
     /// The sender of the request.
     pub(crate) caller: Requester,
@@ -49,6 +53,16 @@ impl Call {
         self.app.lanes.run(size, || handler(self)).await
     }
 
+    /// Checks a permission that depends on the content of the request.
+    pub(crate) fn permits(&self, permission: Permission<'_>) -> Result<(), Failure> {
+        Ok(self.app.access.permits(self.caller, permission)?)
+    }
+
+    /// Whether the caller has a permission that adds to the response.
+    pub(crate) fn may(&self, permission: Permission<'_>) -> bool {
+        self.app.access.has(self.caller, permission)
+    }
+
     /// Whether the caller asked for indented JSON.
     pub(crate) fn pretty(&self) -> bool {
         self.query.has("pretty")
@@ -65,7 +79,7 @@ impl Call {
             self.body.put_back(body);
         }
         match read {
-            Ok(Ok(body)) => Ok(body.to_bytes().to_vec()),
+            Ok(Ok(body)) => Ok(self.body.keep(body.to_bytes()).to_vec()),
             Ok(Err(e)) if e.is::<http_body_util::LengthLimitError>() => {
                 let text = format!("Request body too large: expected at most {most} bytes");
                 Err(Failure::new(StatusCode::PAYLOAD_TOO_LARGE, text))

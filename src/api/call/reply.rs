@@ -1,5 +1,7 @@
 //! Builds answers: JSON with the headers that clients need, and errors as plain text.
 
+use super::refusals::RefusalNote;
+use crate::api::access::AccessDenial;
 use crate::definition::{Invalid, InvalidKind};
 use axum::body::Body;
 use http::header::{self, HeaderName, HeaderValue};
@@ -45,9 +47,26 @@ impl Failure {
     }
 
     pub(crate) fn into_reply(self) -> HttpReply {
-        text(self.status, self.text)
+        let note = self.note();
+        let mut reply = text(self.status, self.text);
+        reply.extensions_mut().insert(note);
+        reply
+    }
+
+    pub(crate) fn note(&self) -> RefusalNote {
+        RefusalNote { reason: self.text.clone(), is_unsupported: false }
     }
 }
+
+impl From<AccessDenial> for Failure {
+    fn from(denial: AccessDenial) -> Self {
+        Self::new(StatusCode::FORBIDDEN, denial.text)
+    }
+}
+
+/// Marks a response whose status is the health of an instance, and so no error of the agent.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct StatusIsHealth;
 
 impl From<Invalid> for Failure {
     fn from(Invalid { text, kind }: Invalid) -> Self {

@@ -177,7 +177,7 @@ fn permits(call: &Call, commands: &[LocalCommand]) -> Result<(), Failure> {
             call.may_change(id)
         }
         LocalCommand::NodeMaintenance { .. } | LocalCommand::TakeFiles(_) => {
-            call.app.permits(call.caller, access::Permission::Administer)
+            call.permits(access::policy::Permission::Administer)
         }
     })
 }
@@ -302,7 +302,7 @@ pub(crate) async fn deregister(mut call: Call) -> HandlerResult {
         LocalCommand::DeregisterService(id) => view.local().services.contains_key(id),
         _ => true,
     };
-    let command = command.filter(|command| !call.app.access.has_name_rules() || is_there(command));
+    let command = command.filter(|command| !call.is_checked_by_name() || is_there(command));
     drop(view);
     execute(&call, "catalog/deregister", command.into_iter().collect()).await
 }

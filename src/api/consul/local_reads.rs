@@ -4,7 +4,7 @@
 use super::relay::copy_of;
 use crate::api::call::Call;
 use crate::api::call::query::{check_tenancy, parse_blocking};
-use crate::api::call::reply::{Failure, HandlerResult, HttpReply, json, set_header, text};
+use crate::api::call::reply::{Failure, HandlerResult, HttpReply, StatusIsHealth, json, set_header, text};
 use crate::api::reads::filter::{self, Filter};
 use crate::api::reads::shapes::{AgentService, HealthCheck};
 use crate::api::reads::topics::IndexScope;
@@ -146,6 +146,7 @@ fn health_reply<T: Serialize>(call: &Call, status: StatusCode, reason: &str, val
     let mut reply: HttpReply =
         if wants_text(call) { text(status, reason) } else { json(value, call.pretty())? };
     *reply.status_mut() = status;
+    reply.extensions_mut().insert(StatusIsHealth);
     set_header(&mut reply, "x-consul-reason", reason);
     Ok(reply)
 }

@@ -5,7 +5,8 @@
 
 use super::holders::InstanceHolder;
 use super::relay::{copy_of, relay, relay_check_removal, relay_heartbeat, shortened};
-use crate::api::access::{self, Permission};
+use crate::api::access;
+use crate::api::access::policy::Permission;
 use crate::api::call::Call;
 use crate::api::call::exchange::{refused, unknown_check, unknown_service};
 use crate::api::call::query::{check_tenancy, parse_bool};
@@ -47,15 +48,11 @@ impl Call {
         Ok(outcome)
     }
 
-    fn permits(&self, permission: Permission<'_>) -> Result<(), Failure> {
-        self.app.permits(self.caller, permission)
-    }
-
     /// Checks that the caller may change the instance with this id, if there is one.
     pub(crate) fn may_change(&self, id: &InstanceId) -> Result<(), Failure> {
         let view = self.app.view.load();
         match view.local().service_of(id.as_str()) {
-            Some(name) => self.permits(Permission::Register(name.as_str())),
+            Some(name) => self.permits(Permission::Service(name.as_str())),
             None => Ok(()),
         }
     }
@@ -73,7 +70,7 @@ impl Call {
     /// Checks that the caller may register this instance. The caller must also be allowed to change what it
     /// replaces, because that may belong to another caller.
     pub(crate) fn may_register(&self, definition: &ServiceDefinition) -> Result<(), Failure> {
-        self.permits(Permission::Register(definition.service.name.as_str()))?;
+        self.permits(Permission::Service(definition.service.name.as_str()))?;
         self.may_change(&definition.service.id)?;
         definition.checks.iter().try_for_each(|check| self.may_take_id(check))
     }
@@ -89,7 +86,7 @@ impl Call {
             return Ok(());
         }
         let other = rest.split(':').next().unwrap_or(rest);
-        self.permits(Permission::Register(other)).map_err(|failure| {
+        self.permits(Permission::Service(other)).map_err(|failure| {
             let text = format!(
                 "{}, because the CheckID {:?} is kept for that service",
                 failure.text,
@@ -121,6 +118,11 @@ impl Call {
         service.map_or_else(|| self.permits(Permission::Administer), |id| self.may_change(id))
     }
 
+    /// Whether the caller's permission depends on what an id belongs to.
+    pub(crate) fn is_checked_by_name(&self) -> bool {
+        self.app.access.has_name_rules() || self.caller.is_restricted()
+    }
+
     fn service_id(&self) -> Result<InstanceId, Failure> {
         // An invalid id is treated like an unknown one.
         let id = InstanceId::new(&self.id).map_err(|_| unknown_service(&self.id))?;
@@ -128,8 +130,7 @@ impl Call {
         // With rules for service names, check here whether the instance exists. Otherwise another caller
         // could register it before the loop executes the command, and this caller's permission would not be
         // checked.
-        let guarded = self.app.access.has_name_rules() || self.caller.token.is_some();
-        if guarded && self.app.view.load().local().service_of(id.as_str()).is_none() {
+        if self.is_checked_by_name() && self.app.view.load().local().service_of(id.as_str()).is_none() {
             return Err(unknown_service(&self.id));
         }
         Ok(id)
@@ -138,8 +139,7 @@ impl Call {
     fn check_id(&self) -> Result<CheckId, Failure> {
         let id = CheckId::new(&self.id).map_err(|_| unknown_check(&self.id))?;
         self.may_change_check(&id)?;
-        let guarded = self.app.access.has_name_rules() || self.caller.token.is_some();
-        if guarded && self.app.view.load().local().checks.get(&id).is_none() {
+        if self.is_checked_by_name() && self.app.view.load().local().checks.get(&id).is_none() {
             return Err(unknown_check(&self.id));
         }
         Ok(id)
@@ -182,7 +182,11 @@ impl Call {
     /// Rejects script checks unless the configuration enables them. A caller that may register a script can
     /// run any program as the agent's user.
     pub(crate) fn admits(&self, check: &CheckDefinition) -> Result<(), Failure> {
-        if is_script(check) && !self.app.info.script_checks {
+        if !is_script(check) {
+            return Ok(());
+        }
+        self.permits(Permission::Scripts)?;
+        if !self.app.info.script_checks {
             return Err(Failure::internal(
                 "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' \
                  to true",

@@ -5,7 +5,8 @@
 //! Changes of an instance that it knows only as a copy, or of a check that it does not know, go into a queue, from which
 //! `shoal consul` takes them with its next report. The report after that brings the results.
 
-use crate::api::access::{self, Caller, Permission};
+use crate::api::access::policy::Permission;
+use crate::api::access::{self, Caller};
 use crate::api::call::Call;
 use crate::api::call::exchange::{unknown_check, unknown_service};
 use crate::api::call::reply::{Failure, HandlerResult, done, json};
@@ -110,10 +111,10 @@ impl ConsulPresence {
 
 /// `PUT /v1/shoal/registrars/consul`. With a body, the caller takes requests.
 pub(crate) async fn report(mut call: Call) -> HandlerResult {
-    call.app.access.permits_some_registration(call.caller)?;
-    if call.caller.token.is_some() {
+    call.permits(Permission::SomeService)?;
+    if call.caller.is_restricted() {
         // A report changes how the agent treats the requests of others.
-        call.app.permits(call.caller, Permission::Register("*"))?;
+        call.permits(Permission::Service("*"))?;
     }
     call.app.consul_presence.state().reported_at = Some(Instant::now());
     call.note_consul();
@@ -121,7 +122,7 @@ pub(crate) async fn report(mut call: Call) -> HandlerResult {
     let mut requests = Vec::new();
     if !body.is_empty() {
         // The requests concern any service.
-        call.app.permits(call.caller, Permission::Register("*"))?;
+        call.permits(Permission::Service("*"))?;
         let results: Vec<RelayedResult> = serde_json::from_slice(&body)
             .map_err(|e| Failure::bad(format!("Request decode failed: expected a list of results: {e}")))?;
         let relay = &call.app.consul_presence;
@@ -232,7 +233,7 @@ fn rights_for_check(call: &Call) -> Result<Option<RelayedRights>, Failure> {
     let has_check = |copy: &&ServiceRecord| {
         copy.id_in_consul().is_some() && local.checks.get(format!("{}:{check}", copy.id).as_str()).is_some()
     };
-    let node_checks = call.app.access.administers(call.caller);
+    let node_checks = call.may(Permission::Administer);
     let Some(copy) = local.services.values().map(|it| &**it).find(has_check) else {
         let may_exist = node_checks && call.app.consul_presence.is_running();
         return Ok(may_exist.then_some(RelayedRights { instance: None, node_checks }));

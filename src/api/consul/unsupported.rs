@@ -2,24 +2,22 @@
 //!
 //! If Consul defines an answer for a disabled feature, clients know it, and this module gives the same one.
 
-use super::forward::is_forwarded;
 use crate::api::call::Call;
 use crate::api::call::query::ReadOptions;
+use crate::api::call::refusals::RefusalNote;
 use crate::api::call::reply::{Failure, Freshness, HandlerResult, done, json};
 use crate::api::reads::topics::{EMPTY_INDEX, IndexScope};
 use http::{Method, StatusCode};
 
-fn is_forwardable(call: &Call) -> bool {
-    is_forwarded(call.question.split('?').next().unwrap_or_default())
-}
+const FORWARDING_ADVICE: &str = "To forward such requests, name Consul's servers in the setting `consul`";
 
 /// The 501 for a feature. It names the setting if Consul's servers could provide the feature.
-pub(crate) fn refusal(call: &Call, thing: &str) -> Failure {
+pub(crate) fn refuse(call: &Call, thing: &str) -> HandlerResult {
     let mut failure = Failure::unsupported(thing);
-    if is_forwardable(call) {
-        failure.text.push_str(". To forward such requests, name Consul's servers in the setting `consul`");
+    if call.is_forwardable {
+        failure.text = format!("{}. {FORWARDING_ADVICE}", failure.text);
     }
-    failure
+    Err(failure)
 }
 
 /// Holds a blocking query for an empty result. It returns early when a reload turns forwarding on, so that the client's next
@@ -27,7 +25,7 @@ pub(crate) fn refusal(call: &Call, thing: &str) -> Failure {
 async fn block(call: &Call, options: &ReadOptions) -> Result<(), Failure> {
     tokio::select! {
         view = call.app.view_after(options.index, options.wait, IndexScope::Nothing) => view.map(drop),
-        () = call.app.access.until_forwarding(), if is_forwardable(call) => Ok(()),
+        () = call.app.reloaded.consul.until_set(), if call.is_forwardable => Ok(()),
     }
 }
 
@@ -35,7 +33,7 @@ async fn block(call: &Call, options: &ReadOptions) -> Result<(), Failure> {
 /// settings there continue without them and do not poll in a tight loop. Writes are rejected.
 pub(crate) async fn key_value(call: &Call) -> HandlerResult {
     if call.method != Method::GET {
-        return Err(refusal(call, "the key/value store is"));
+        return refuse(call, "the key/value store is");
     }
     let options: ReadOptions = call.read_options()?;
     block(call, &options).await?;
@@ -44,30 +42,41 @@ pub(crate) async fn key_value(call: &Call) -> HandlerResult {
     } else {
         let mut reply = done();
         *reply.status_mut() = StatusCode::NOT_FOUND;
+        let reason = format!(
+            "this agent has no key/value store, so {:?} reads as absent. {FORWARDING_ADVICE}",
+            call.id
+        );
+        reply.extensions_mut().insert(RefusalNote { reason, is_unsupported: true });
         reply
     };
     Freshness { index: EMPTY_INDEX, last_contact_ms: 0, cached: options.cached }.apply(&mut reply);
     Ok(reply)
 }
 
-/// Whether a path lists things of which Shoal has none. Consul without a mesh and without sessions has none either.
-pub(crate) fn is_list(path: &str) -> bool {
-    const LISTS: [&str; 5] = [
-        "/v1/session/list",
-        "/v1/connect/intentions",
-        "/v1/peerings",
-        "/v1/exported-services",
-        "/v1/imported-services",
-    ];
-    const WITH_ID: [&str; 5] = [
-        "/v1/session/node/",
-        "/v1/session/info/",
-        "/v1/config/",
-        "/v1/catalog/gateway-services/",
-        "/v1/health/ingress/",
-    ];
-    let id = WITH_ID.iter().find_map(|prefix| path.strip_prefix(prefix));
-    LISTS.contains(&path) || id.is_some_and(|id| !id.is_empty() && !id.contains('/'))
+/// Consul without a mesh and without sessions has empty lists of these too.
+async fn list_or_refuse(call: &Call, is_list: bool, thing: &str) -> HandlerResult {
+    if is_list && call.method == Method::GET { empty_list(call).await } else { refuse(call, thing) }
+}
+
+fn is_name(id: &str) -> bool {
+    !id.is_empty() && !id.contains('/')
+}
+
+/// For a path that lists things if a single name follows it.
+pub(crate) async fn list_for_name(call: &Call, thing: &str) -> HandlerResult {
+    list_or_refuse(call, is_name(&call.id), thing).await
+}
+
+pub(crate) async fn sessions(call: &Call) -> HandlerResult {
+    let is_list = match call.id.split_once('/') {
+        Some((verb, name)) => ["node", "info"].contains(&verb) && is_name(name),
+        None => call.id == "list",
+    };
+    list_or_refuse(call, is_list, "sessions are").await
+}
+
+pub(crate) async fn connect(call: &Call) -> HandlerResult {
+    list_or_refuse(call, call.id == "intentions", "Connect is").await
 }
 
 /// A list that is always empty, but supports blocking queries.

@@ -1,7 +1,6 @@
 //! Records a request as a lookup of its subject, for the record of callers.
 
-use super::route::ApiEndpoint;
-use super::subjects::LookupSubject;
+use super::subjects::RequestSubject;
 use crate::api::App;
 use crate::api::access::Caller;
 use crate::api::call::query::QueryString;
@@ -22,18 +21,18 @@ impl PendingLookup {
     /// `None` unless the request is a recorded lookup.
     pub(crate) fn begin(
         app: &Arc<App>,
-        (endpoint, id): (ApiEndpoint, &str),
+        (subject, id): (RequestSubject, &str),
         query: &QueryString,
         (caller, headers): (Caller, &HeaderMap),
     ) -> Option<Self> {
         let caller = app.recorded(caller, headers)?;
-        let (subject, view) = (LookupSubject::of(endpoint), app.view.load());
+        let view = app.view.load();
         let names = subject.names(id, query, &view);
         if names.is_empty() {
             return None;
         }
         let mut cluster = wanted_cluster(query, &app.info.datacenter).unwrap_or_default();
-        if subject == LookupSubject::Query {
+        if subject == RequestSubject::Query {
             if ["", ANY_CLUSTER].contains(&cluster) {
                 let found = crate::api::consul::queries::find(&view, id.strip_suffix("/execute")?);
                 cluster = if found.is_some_and(|it| it.fails_over()) { ANY_CLUSTER } else { "" };

@@ -1,20 +1,24 @@
-//! Which services a request depends on, for the record of callers.
+//! Which services a request is about, for the records of callers and of refusals.
 
-use super::route::ApiEndpoint;
 use crate::api::call::query::QueryString;
 use crate::api::consul::local_reads;
 use crate::api::consul::queries;
 use crate::api::reads::filter;
 use crate::callers::{ANY_SERVICE, query_row_name};
 use crate::view::View;
+use serde_json::Value;
 
-/// Whose current addresses or health an endpoint returns.
+/// Whose current addresses or health an endpoint returns, or whose registration it changes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum LookupSubject {
+pub(crate) enum RequestSubject {
     /// The service in the path.
     Service,
     /// The local instance in the path.
     Instance,
+    /// The local check in the path.
+    Check,
+    /// The registration in the body.
+    Body,
     /// The service of the prepared query in the path.
     Query,
     /// The service in the parameter `service`, or any.
@@ -26,88 +30,8 @@ pub(crate) enum LookupSubject {
     Nothing,
 }
 
-impl LookupSubject {
-    /// There is no wildcard, so that a new route does not compile until it is classified here.
-    pub(crate) const fn of(endpoint: ApiEndpoint) -> Self {
-        use ApiEndpoint as E;
-        match endpoint {
-            E::HealthService | E::CatalogService | E::HealthChecks | E::LocalHealthByName => Self::Service,
-            E::LocalService | E::LocalHealthById => Self::Instance,
-            E::Queries => Self::Query,
-            E::ShoalRouting | E::ShoalChanges => Self::Parameter,
-            E::LocalServices
-            | E::LocalChecks
-            | E::CatalogNode
-            | E::CatalogNodeServices
-            | E::HealthNode
-            | E::HealthState
-            | E::ShoalTroubles
-            | E::ShoalHolders => Self::List,
-            E::ShoalWatch => Self::Stream,
-            E::Greeting
-            | E::RegisterService
-            | E::DeregisterService
-            | E::ServiceMaintenance
-            | E::NodeMaintenance
-            | E::RegisterCheck
-            | E::DeregisterCheck
-            | E::PassCheck
-            | E::WarnCheck
-            | E::FailCheck
-            | E::UpdateCheck
-            | E::Own
-            | E::Members
-            | E::Version
-            | E::Join
-            | E::Leave
-            | E::Stop
-            | E::StopWaiting
-            | E::ForceLeave
-            | E::Reload
-            | E::AgentMetrics
-            | E::Monitor
-            | E::Host
-            | E::Datacenters
-            | E::CatalogNodes
-            | E::CatalogServices
-            | E::Leader
-            | E::Peers
-            | E::ShoalStatus
-            | E::ShoalMembers
-            | E::ShoalCallers(_)
-            | E::TemplateServices
-            | E::ShoalHistory
-            | E::ShoalPastInstances
-            | E::ShoalRtt
-            | E::ShoalLinks
-            | E::ShoalDoctor
-            | E::ShoalMigration
-            | E::Holder
-            | E::Registrar
-            | E::Keyring
-            | E::InstallKey
-            | E::UseKey
-            | E::RemoveKey
-            | E::OpenApi
-            | E::Metrics
-            | E::Dashboard
-            | E::RedirectToDashboard
-            | E::KeyValue
-            | E::EmptyList
-            | E::Acl
-            | E::Coordinates
-            | E::CoordinatesOfNode
-            | E::CoordinatesOfDatacenters
-            | E::UpdateCoordinate
-            | E::FireEvent
-            | E::EventList
-            | E::CatalogRegister
-            | E::CatalogDeregister
-            | E::Unsupported(_) => Self::Nothing,
-        }
-    }
-
-    /// The names under which the router records a request.
+impl RequestSubject {
+    /// The names under which a read is recorded as a lookup.
     pub(crate) fn names(self, id: &str, query: &QueryString, view: &View) -> Vec<String> {
         let of_instance = |id: &str| Some(local_reads::instance(view.local(), id)?.name.to_string());
         let mut names: Vec<String> = match self {
@@ -120,7 +44,7 @@ impl LookupSubject {
             },
             Self::Parameter => vec![query.get("service").to_owned()],
             Self::List => filter::selected_services(query.get("filter"), &of_instance).unwrap_or_default(),
-            Self::Stream | Self::Nothing => Vec::new(),
+            Self::Check | Self::Body | Self::Stream | Self::Nothing => Vec::new(),
         };
         names.retain(|name| !name.is_empty());
         if names.is_empty() && matches!(self, Self::Parameter | Self::List) {
@@ -128,4 +52,33 @@ impl LookupSubject {
         }
         names
     }
+
+    /// The service of a refused request. An id stands in for the name if the instance is unknown.
+    pub(crate) fn service(self, id: &str, query: &QueryString, body: &[u8], view: &View) -> Option<String> {
+        let of_instance = |id: &str| view.local().service_of(id).map_or(id, |name| name.as_str()).to_owned();
+        match self {
+            Self::Instance => Some(of_instance(id)),
+            Self::Check => match view.local().checks.get(id) {
+                Some(check) => check.definition.service_id.as_ref().map(|id| of_instance(id.as_str())),
+                None => id.strip_prefix("service:").map(of_instance),
+            },
+            Self::Body => {
+                let body: Value = serde_json::from_slice(body).ok()?;
+                let service = field(&body, "Service").unwrap_or(&body);
+                match field(&body, "ServiceID").and_then(Value::as_str) {
+                    Some(id) => Some(of_instance(id)),
+                    None => Some(field(service, "Name").or(field(service, "Service"))?.as_str()?.to_owned()),
+                }
+            }
+            Self::Stream => Some(query.get("service").to_owned()),
+            Self::Service | Self::Query | Self::Parameter | Self::List | Self::Nothing => {
+                self.names(id, query, view).into_iter().find(|name| name != ANY_SERVICE)
+            }
+        }
+    }
+}
+
+/// Like Consul, this ignores case.
+fn field<'a>(object: &'a Value, name: &str) -> Option<&'a Value> {
+    object.as_object()?.iter().find(|(key, _)| key.eq_ignore_ascii_case(name)).map(|(_, value)| value)
 }

@@ -6,13 +6,11 @@
 use super::lookups::{self, HealthListing};
 use super::topics::{IndexScope, TopicSubscription};
 use crate::api::App;
-use crate::api::StaticInfo;
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
 use crate::api::call::query::wanted_cluster;
 use crate::api::call::query::{QueryString, ReadOptions, WaitLimits, check_datacenter};
 use crate::api::call::reply::{Failure, HandlerResult, json};
-use crate::api::pipeline::route::ApiEndpoint;
 use crate::clusters::ANY;
 use crate::model::{ClusterLink, ClusterPart, ClusterSpeaker};
 use crate::request::{Request, RequestError};
@@ -35,32 +33,22 @@ const LINKS_EVERY: Duration = Duration::from_millis(500);
 #[derive(Default)]
 pub(crate) struct Clusters(Mutex<BTreeMap<String, Arc<App>>>);
 
-/// The part of a cluster that the answer of an endpoint needs as a whole. `None` if the endpoint reads only its own
-/// cluster.
-fn part_of(endpoint: ApiEndpoint, id: &str) -> Option<Option<ClusterPart>> {
-    match endpoint {
-        ApiEndpoint::CatalogService | ApiEndpoint::HealthService | ApiEndpoint::HealthChecks => {
-            Some(Some(ClusterPart::service(id)))
-        }
-        ApiEndpoint::CatalogNodes
-        | ApiEndpoint::CatalogNode
-        | ApiEndpoint::CatalogNodeServices
-        | ApiEndpoint::HealthNode
-        | ApiEndpoint::Coordinates
-        | ApiEndpoint::CoordinatesOfNode
-        | ApiEndpoint::Peers
-        | ApiEndpoint::ShoalMembers => Some(Some(ClusterPart::Nodes)),
-        ApiEndpoint::CatalogServices
-        | ApiEndpoint::HealthState
-        | ApiEndpoint::ShoalTroubles
-        | ApiEndpoint::ShoalChanges => Some(None),
-        _ => None,
-    }
-}
-
-const fn is_shoals_own(endpoint: ApiEndpoint) -> bool {
-    use ApiEndpoint::{ShoalChanges, ShoalMembers, ShoalRouting, ShoalTroubles, ShoalWatch};
-    matches!(endpoint, ShoalChanges | ShoalMembers | ShoalRouting | ShoalTroubles | ShoalWatch)
+/// Whether an endpoint can read a linked cluster, and which part of that cluster it then needs as a whole.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum ClusterScope {
+    /// It reads only its own cluster.
+    Own,
+    /// The service in the path, with the parameters of `health/service`.
+    Health,
+    /// The same with the parameters of `catalog/service`.
+    Catalog,
+    /// The same with the parameters that all reads have.
+    Checks,
+    /// The service in the parameter `service`, if there is one.
+    Parameter,
+    Nodes,
+    /// Whatever has arrived.
+    All,
 }
 
 /// What answers a request.
@@ -75,33 +63,37 @@ impl App {
     /// What answers this request, and its parameters: this value, unless the request names a linked cluster.
     pub(crate) async fn where_asked(
         self: Arc<Self>,
-        endpoint: ApiEndpoint,
+        scope: ClusterScope,
+        is_consuls: bool,
         id: &str,
         query: QueryString,
     ) -> Result<AskedCluster, Failure> {
         let here = |app, query| Ok(AskedCluster { app, query, is_anywhere: false });
         let Some(name) = wanted_cluster(&query, &self.info.datacenter) else { return here(self, query) };
-        let part = match part_of(endpoint, id) {
-            Some(part) => part,
-            None if matches!(endpoint, ApiEndpoint::ShoalWatch | ApiEndpoint::ShoalRouting) => {
-                let service = query.get("service");
-                (!service.is_empty()).then(|| ClusterPart::service(service))
+        let part = match scope {
+            ClusterScope::Own => return here(self, query),
+            ClusterScope::Health | ClusterScope::Catalog | ClusterScope::Checks => {
+                Some(ClusterPart::service(id))
             }
-            None => return here(self, query),
+            ClusterScope::Parameter => {
+                Some(query.get("service")).filter(|name| !name.is_empty()).map(ClusterPart::service)
+            }
+            ClusterScope::Nodes => Some(ClusterPart::Nodes),
+            ClusterScope::All => None,
         };
         let is_linked = self.view.load().cluster(name).is_some();
         if name == ANY
             && !is_linked
             && let Some(ClusterPart::Service(service)) = &part
         {
-            let app = self.nearest(endpoint, service, &query).await?;
+            let app = self.nearest(scope, service, &query).await?;
             // The wait is over, and the index that it was for may be that of another cluster.
             let query = query.with("datacenter", &app.info.datacenter).with("index", "0");
             return Ok(AskedCluster { app, query, is_anywhere: true });
         }
         if !is_linked {
             // Consul's endpoints refuse unknown clusters themselves, after their other parameters.
-            if name != ANY && is_shoals_own(endpoint) {
+            if name != ANY && !is_consuls {
                 check_datacenter(&query, &self.info.datacenter)?;
             }
             return here(self, query);
@@ -113,7 +105,7 @@ impl App {
     /// is no longer that of the answer: the service changed in that cluster, or another cluster is chosen.
     async fn nearest(
         self: &Arc<Self>,
-        endpoint: ApiEndpoint,
+        scope: ClusterScope,
         service: &str,
         query: &QueryString,
     ) -> Result<Arc<Self>, Failure> {
@@ -121,14 +113,16 @@ impl App {
         let limits = WaitLimits { default: limits.wait_default, max: limits.wait_max };
         // The handler checks the headers.
         let options = ReadOptions::parse(query, &HeaderMap::new(), ANY, limits)?;
-        let (mut request, question) = match endpoint {
-            ApiEndpoint::HealthService => {
+        let (mut request, question) = match scope {
+            ClusterScope::Health => {
                 (lookups::of_health(service, query, &options)?, HealthListing::of(query).index_scope(service))
             }
-            ApiEndpoint::CatalogService => {
-                (lookups::of_catalog(service, &options)?, IndexScope::Service(service))
-            }
-            _ => (lookups::of_options(service, &options), IndexScope::Service(service)),
+            ClusterScope::Catalog => (lookups::of_catalog(service, &options)?, IndexScope::Service(service)),
+            ClusterScope::Checks
+            | ClusterScope::Parameter
+            | ClusterScope::Own
+            | ClusterScope::Nodes
+            | ClusterScope::All => (lookups::of_options(service, &options), IndexScope::Service(service)),
         };
         request.failover = ClusterFailover::ANY;
         let (known, wait) = (options.index, options.wait);
@@ -198,35 +192,7 @@ impl App {
         if let Some(app) = known.get(name).filter(|app| app.view.is_same(&view)) {
             return Ok(Arc::clone(app));
         }
-        let app = Arc::new(Self {
-            view,
-            requests: self.requests.clone(),
-            topics: super::topics::Topics::new(self.info.limits.coalesce),
-            info: StaticInfo { datacenter: name.to_owned(), ..self.info.clone() },
-            more_metrics: self.more_metrics.clone(),
-            logs: None,
-            access: Arc::clone(&self.access),
-            counts: crate::api::pipeline::counts::RequestCounts::default(),
-            started: self.started,
-            waiters: Arc::clone(&self.waiters),
-            rendered: super::rendered::Rendered::default(),
-            lanes: Arc::clone(&self.lanes),
-            holder_requests: Default::default(),
-            key_status: Default::default(),
-            network_facts: Default::default(),
-            registrar_reports: Default::default(),
-            stop_waiting: Default::default(),
-            consul_presence: Default::default(),
-            history: std::sync::OnceLock::new(),
-            service_metrics: std::sync::OnceLock::new(),
-            callers: self.callers.clone(),
-            holders: crate::api::consul::holders::Holders::default(),
-            clusters: Clusters::default(),
-            reload_warnings: self.reload_warnings.clone(),
-            forecast_restart: Default::default(),
-            xds: crate::api::xds::XdsState::default(),
-            jitter: std::sync::atomic::AtomicU64::new(self.info.started_unix_ms),
-        });
+        let app = Arc::new(self.for_cluster(name, view));
         // Forget clusters that are no longer linked.
         let linked = self.view.load();
         known.retain(|name, _| linked.cluster(name).is_some());

@@ -18,12 +18,11 @@ use super::topics::{IndexScope, Revision};
 use crate::api::App;
 use crate::api::access::Caller;
 use crate::api::call::reply::{Failure, Freshness, HttpReply, with_json};
-use crate::api::pipeline::route::position;
 use crate::api::reads::catalog::last_contact_ms;
 use crate::view::{KeptLookup, PreferenceScope, View};
 use axum::body::Body;
 use http::header::{HeaderMap, HeaderValue};
-use http::{Method, Request};
+use http::request::Parts;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -38,8 +37,6 @@ const KEPT_BYTES: usize = 16;
 /// Longer questions are not cached.
 const QUESTION_BYTES_MAX: usize = 1_024;
 
-/// Only questions with these prefixes are answered before they are parsed.
-const PREFIXES: [&str; 2] = ["/v1/health/service/", "/v1/catalog/service/"];
 /// Parameters that have no effect on the answer.
 const WAITING: [&str; 2] = ["index", "wait"];
 
@@ -222,16 +219,6 @@ fn without_waiting(question: &str) -> Cow<'_, str> {
     Cow::Owned(if rest.is_empty() { path.to_owned() } else { format!("{path}?{}", rest.join("&")) })
 }
 
-/// The text of a request that may be answered before it is parsed. Without a namespace or partition in the
-/// headers, path and query determine the answer.
-fn question<B>(request: &Request<B>) -> Option<&str> {
-    if request.method() != Method::GET {
-        return None;
-    }
-    let text = request.uri().path_and_query()?.as_str();
-    PREFIXES.iter().any(|prefix| text.starts_with(prefix)).then_some(text)
-}
-
 /// The key of a question in the cache. Callers for whom zones do not count get other answers to the same text.
 pub(crate) fn key_for<'a>(question: &'a str, caller: Caller, view: &View) -> Cow<'a, str> {
     if view.scope_for(caller.ip()) == PreferenceScope::Zone {
@@ -246,14 +233,15 @@ fn has_tenancy(headers: &HeaderMap) -> bool {
 }
 
 impl App {
-    /// The cached answer to this request, if it is still valid.
-    pub(crate) fn rendered<B>(&self, request: &Request<B>) -> Option<HttpReply> {
-        let question = question(request)?;
+    /// The cached answer to a GET, if it is still valid. Without a namespace or partition in the headers, path and query
+    /// determine the answer.
+    pub(crate) fn rendered(&self, request: &Parts) -> Option<HttpReply> {
+        let question = request.uri.path_and_query()?.as_str();
         let view: Arc<View> = self.view.load();
-        let caller = Caller::of(request.extensions());
+        let caller = Caller::of(&request.extensions);
         let key = key_for(question, caller, &view);
         let answer = Arc::clone(self.rendered.lock().find(&key)?);
-        if has_tenancy(request.headers()) || !view.catalog_state().is_confirmed() {
+        if has_tenancy(&request.headers) || !view.catalog_state().is_confirmed() {
             return None;
         }
         let scope = if answer.is_ranked { IndexScope::Ranks } else { IndexScope::Service };
@@ -261,12 +249,10 @@ impl App {
         if scope(service).revision(&view) != answer.revision {
             return None;
         }
-        if let Some(recorded) = self.recorded(caller, request.headers()) {
+        if let Some(recorded) = self.recorded(caller, &request.headers) {
             recorded.record_cached(&view, service, !answer.is_empty);
         }
-        let reply = answer.reply(&view);
-        self.counts.answered(position(request.uri().path()), reply.status());
-        Some(reply)
+        Some(answer.reply(&view))
     }
 }
 

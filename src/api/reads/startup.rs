@@ -9,7 +9,6 @@ use crate::api::call::query::wanted_cluster;
 use crate::api::call::query::{QueryString, ReadOptions, WaitLimits};
 use crate::api::call::recording::PURPOSE_HEADER;
 use crate::api::call::reply::{Failure, HttpReply, set_header};
-use crate::api::pipeline::route::ApiEndpoint;
 use crate::api::reads::catalog::last_contact_ms;
 use crate::clusters::ANY;
 use crate::request::RequestError;
@@ -20,36 +19,17 @@ use http::HeaderMap;
 /// Tells the agent's loop to stop waiting for other hosts.
 pub(crate) type StopWaiting = Box<dyn Fn() -> BoxFuture<'static, Result<(), RequestError>> + Send + Sync>;
 
-/// How an endpoint reads the catalog; `None` if it does not. Each lookup counts as having a primary until its handler
-/// knows better, and a stream holds its events back instead of failing.
-const fn read_kind(endpoint: ApiEndpoint) -> Option<ReadKind> {
-    match endpoint {
-        ApiEndpoint::CatalogService
-        | ApiEndpoint::HealthService
-        | ApiEndpoint::HealthChecks
-        | ApiEndpoint::CatalogNode
-        | ApiEndpoint::CatalogNodeServices
-        | ApiEndpoint::HealthNode
-        | ApiEndpoint::Queries => Some(ReadKind::Lookup { has_primary: true }),
-        ApiEndpoint::CatalogNodes
-        | ApiEndpoint::CatalogServices
-        | ApiEndpoint::HealthState
-        | ApiEndpoint::Coordinates
-        | ApiEndpoint::CoordinatesOfNode
-        | ApiEndpoint::Datacenters
-        | ApiEndpoint::CoordinatesOfDatacenters => Some(ReadKind::Listing),
-        ApiEndpoint::Members
-        | ApiEndpoint::Peers
-        | ApiEndpoint::ShoalMembers
-        | ApiEndpoint::ShoalTroubles
-        | ApiEndpoint::ShoalCallers(_)
-        | ApiEndpoint::ShoalChanges
-        | ApiEndpoint::ShoalRouting
-        | ApiEndpoint::ShoalRtt
-        | ApiEndpoint::ShoalWatch
-        | ApiEndpoint::ShoalLinks => Some(ReadKind::Overview),
-        _ => None,
-    }
+/// What an endpoint needs of a catalog that has not arrived yet.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CatalogUse {
+    /// It reads only this host's state.
+    Nothing,
+    /// It counts as having a primary until its handler knows better.
+    Lookup,
+    Listing,
+    Overview,
+    /// It holds its events back instead of failing, whatever the purpose of its sender.
+    Stream,
 }
 
 /// What the sender says about its purpose outranks the endpoint.
@@ -76,14 +56,18 @@ impl App {
     /// Holds a read of the catalog while that is expected, and fails if the read cannot be answered then.
     pub(crate) async fn await_catalog(
         &self,
-        endpoint: ApiEndpoint,
+        needs: CatalogUse,
         query: &QueryString,
         headers: &HeaderMap,
     ) -> Result<(), Failure> {
-        let Some(kind) = read_kind(endpoint) else { return Ok(()) };
+        let mut kind = match needs {
+            CatalogUse::Nothing => return Ok(()),
+            CatalogUse::Lookup => stated_kind(headers).unwrap_or(ReadKind::Lookup { has_primary: true }),
+            CatalogUse::Listing => stated_kind(headers).unwrap_or(ReadKind::Listing),
+            CatalogUse::Overview => stated_kind(headers).unwrap_or(ReadKind::Overview),
+            CatalogUse::Stream => ReadKind::Overview,
+        };
         let view = self.view.load();
-        let mut kind =
-            if endpoint == ApiEndpoint::ShoalWatch { kind } else { stated_kind(headers).unwrap_or(kind) };
         let cluster = wanted_cluster(query, &self.info.datacenter);
         let has_earlier_answer =
             query.get("index").parse().is_ok_and(|index| index != 0 && view.is_behind_index(index));

@@ -4,6 +4,7 @@
 //! nothing else here may respond with that status.
 
 use crate::api::access;
+use crate::api::access::policy::Permission;
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
 use crate::api::call::reply::{Failure, HandlerResult, done, json, with_warning};
@@ -123,7 +124,7 @@ impl Call {
 
     /// The number in the path, and the instance of the holder with that number if the agent knows one.
     fn named_holder(&self) -> Result<(u64, Option<InstanceId>), Failure> {
-        self.app.access.permits_some_registration(self.caller)?;
+        self.permits(Permission::SomeService)?;
         self.app.holder_requests.get().ok_or_else(not_supported)?;
         let invalid =
             || Failure::bad(format!("Invalid holder {:?}: expected a whole number above 0", self.id));
@@ -148,7 +149,11 @@ fn conflict(error: &HolderError) -> Failure {
     Failure::new(StatusCode::CONFLICT, error.to_string())
 }
 
-pub(crate) async fn claim(mut call: Call) -> HandlerResult {
+pub(crate) async fn claim_or_release(call: Call) -> HandlerResult {
+    if call.method == http::Method::DELETE { release(call).await } else { claim(call).await }
+}
+
+async fn claim(mut call: Call) -> HandlerResult {
     let (number, known) = call.named_holder()?;
     let body = call.body().await?;
     let unix_us = u64::try_from(call.app.wall_clock().as_microsecond()).unwrap_or(0);
@@ -237,7 +242,7 @@ fn refuse_copy(claim: &HolderClaim, local: &LocalState) -> Result<(), Failure> {
     Err(Failure::new(StatusCode::CONFLICT, text))
 }
 
-pub(crate) async fn release(call: Call) -> HandlerResult {
+async fn release(call: Call) -> HandlerResult {
     let (number, id) = call.named_holder()?;
     let response = call.ask_for_holder(HolderCommand::Release(number)).await?;
     if let Some(id) = id {

@@ -1,11 +1,15 @@
 //! `shoal/doctor`: collects a diagnostic of this agent, its host and the network paths to other members on
 //! request.
 
+use crate::api::access::policy::Permission;
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
+use crate::api::call::refusals::RefusalEntry;
 use crate::api::call::reply::{Failure, HandlerResult, json};
 use crate::api::consul::forward::ServerDiagnosis;
+use crate::edge::task;
 use crate::model::{Examination, NetworkFacts, RestartForecast};
+use crate::outbound::OwnCertificate;
 use crate::request::Request;
 use futures_util::future::BoxFuture;
 
@@ -20,6 +24,7 @@ struct WholeDiagnostic<'a> {
     certificate_defects: Vec<String>,
     consul_servers: Vec<ServerDiagnosis>,
     restart: Option<RestartForecast>,
+    refusals: Vec<RefusalEntry>,
 }
 
 /// Tests the path to the member in the parameter `node`, or to a sample of members.
@@ -34,14 +39,14 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
         vec![member.ok_or_else(unknown)?.record.name.clone()]
     };
     let consul_servers = async {
-        match call.app.access.consul_servers() {
+        match call.app.reloaded.consul.servers() {
             Some(servers) => Box::pin(servers.diagnose()).await,
             None => Vec::new(),
         }
     };
     let restart = async {
         let mut forecast = call.app.forecast_restart.get()?().await;
-        if !call.app.access.administers(call.caller) {
+        if !call.may(Permission::Administer) {
             forecast.hide_errors();
         }
         Some(forecast)
@@ -55,7 +60,9 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
     let network = call.app.network_facts.get().map(|facts| facts.load_full()).unwrap_or_default();
     let registrars = super::registrars::troubles(&call.app.view.load());
     let network = NetworkFacts { registrars, ..NetworkFacts::clone(&network) };
-    let certificate_defects = call.app.access.certificate_defects().await;
+    let certificate_defects = certificate_defects(&call).await;
+    let refusals =
+        if call.may(Permission::Callers) { call.app.refusals.list(call.app.unix_ms()) } else { Vec::new() };
     json(
         &WholeDiagnostic {
             examination: &found,
@@ -63,7 +70,21 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
             certificate_defects,
             consul_servers,
             restart,
+            refusals,
         },
         call.pretty(),
     )
+}
+
+/// `shoal/refusals`.
+pub(crate) fn refusals(call: &Call) -> HandlerResult {
+    json(&call.app.refusals.list(call.app.unix_ms()), call.pretty())
+}
+
+/// Why peers refuse certificates of this agent, as their files are now.
+async fn certificate_defects(call: &Call) -> Vec<String> {
+    let certificates = call.app.reloaded.certificates.load_full();
+    let read = move || certificates.iter().filter_map(OwnCertificate::defect).collect();
+    // That fails only while the runtime shuts down.
+    task::spawn_blocking(read).await.unwrap_or_default()
 }

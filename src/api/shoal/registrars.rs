@@ -1,16 +1,20 @@
 //! `PUT /v1/shoal/registrars/:id`: the report of `shoal pods` or `shoal containers` that it runs. The report
 //! of `shoal consul` goes to [`crate::api::consul::relay`].
 
-use crate::api::access::Permission;
+use crate::api::access::policy::Permission;
 use crate::api::call::Call;
 use crate::api::call::query::parse_bool;
 use crate::api::call::reply::{Failure, HandlerResult, json};
+use crate::api::consul::relay;
 use crate::model::{RegistrarFacts, RegistrarKind};
 use crate::request::RegistrarReport;
 use crate::view::View;
 use serde_json::json as object;
 
-pub(crate) fn report(call: &Call) -> HandlerResult {
+pub(crate) async fn report(call: Call) -> HandlerResult {
+    if call.id == "consul" {
+        return relay::report(call).await;
+    }
     let (kind, view) =
         (RegistrarKind::ALL.into_iter().find(|kind| kind.as_str() == call.id), call.app.view.load());
     let origin = call.query.get("origin");
@@ -18,7 +22,7 @@ pub(crate) fn report(call: &Call) -> HandlerResult {
     // A report vouches for the states, so it needs the permission to change them.
     match states().next() {
         Some((_, check)) => call.may_change_check(&check.definition.id)?,
-        None => call.app.permits(call.caller, Permission::Administer)?,
+        None => call.permits(Permission::Administer)?,
     }
     let kind = kind.ok_or_else(|| {
         Failure::not_found(format!("Unknown registrar {:?}: expected pods, containers or consul", call.id))

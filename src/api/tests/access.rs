@@ -2,7 +2,7 @@
 
 use crate::api::Limits;
 use crate::api::access::{Access, Allowed, Caller, Principal, Rules, Token};
-use crate::api::pipeline::route::routes;
+use crate::api::pipeline::routes::routes;
 use crate::api::testing::World;
 use std::sync::Arc;
 

@@ -1,6 +1,6 @@
 //! Compares the OpenAPI document with the routes and with answers.
 
-use crate::api::pipeline::route::routes;
+use crate::api::pipeline::routes::routes;
 use crate::api::shoal::openapi::DOCUMENT;
 use crate::api::testing::{World, service_record};
 use crate::model::MemberStatus;

@@ -15,18 +15,16 @@ mod table;
 #[cfg(test)]
 pub(super) mod tests;
 
-use super::access::{Caller, Permission};
+use super::access::{Caller, DenialCause};
 use crate::api::App;
 use crate::api::call::recording::RecordedCaller;
-use crate::api::call::reply::{Failure, HttpReply, text};
-use crate::api::pipeline::origin;
+use crate::api::call::refusals::one_line;
+use crate::api::call::reply::HttpReply;
 use crate::callers::{CallerRecorder, LookupInterface, WatchRecord};
 use crate::view::Exposition;
 use axum::body::Body;
 use futures_util::{Stream, stream};
-use http::header::CONTENT_TYPE;
-use http::request::Parts;
-use http::{Request, StatusCode};
+use http::Request;
 use resource::ResourceKind;
 use session::{Incremental, NAMES_MAX, RequestMeaning, StateOfTheWorld, XdsSession};
 use std::collections::BTreeMap;
@@ -35,8 +33,8 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use table::{Inbox, Seat, XdsTable};
 use tokio::sync::OwnedSemaphorePermit;
+use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, Streaming};
-use tonic::{Code, Status};
 use tonic_prost::{ProstDecoder, ProstEncoder};
 
 /// Maximum size of a request in bytes.
@@ -71,20 +69,9 @@ impl XdsState {
     }
 }
 
-/// Answers a request over HTTP/2, which has to be a call of xDS.
-pub(super) async fn answer(app: Arc<App>, request: Request<Body>) -> HttpReply {
-    let kind = request.headers().get(CONTENT_TYPE);
-    if !kind.is_some_and(|kind| kind.as_bytes().starts_with(b"application/grpc")) {
-        let why = "Over HTTP/2 this agent answers only xDS (gRPC): expected content-type application/grpc, or HTTP/1.1\n";
-        return text(StatusCode::UNSUPPORTED_MEDIA_TYPE, why);
-    }
-    let (parts, body) = request.into_parts();
-    let permit = match admit(&app, &parts) {
-        Ok(permit) => permit,
-        Err(status) => return status.into_http(),
-    };
-    let path = parts.uri.path().to_owned();
-    let request = Request::from_parts(parts, body);
+/// Answers an admitted call.
+pub(super) async fn answer(app: Arc<App>, permit: OwnedSemaphorePermit, request: Request<Body>) -> HttpReply {
+    let path = request.uri().path().to_owned();
     let (only, method) = match (path.strip_prefix(AGGREGATED), path.strip_prefix(ENDPOINTS)) {
         (Some(method), _) => (None, method),
         (_, Some(method)) => (Some(ResourceKind::Endpoints), method),
@@ -105,14 +92,13 @@ pub(super) async fn answer(app: Arc<App>, request: Request<Body>) -> HttpReply {
     }
 }
 
-/// Checks that the caller may read, as for other requests.
-fn admit(app: &App, parts: &Parts) -> Result<OwnedSemaphorePermit, Status> {
-    let refused = |code: Code| move |failure: Failure| Status::new(code, failure.text);
-    let caller = app.access.identify(parts);
-    app.access.admits(caller, parts, None).map_err(refused(Code::Unauthenticated))?;
-    origin::admits(parts).map_err(refused(Code::PermissionDenied))?;
-    app.permits(caller, Permission::Read).map_err(refused(Code::PermissionDenied))?;
-    app.waiter_permit().map_err(refused(Code::ResourceExhausted))
+/// The response to a call that access control has denied for this `cause`, or else to one too many.
+pub(super) fn refusal(cause: Option<DenialCause>, text: String) -> HttpReply {
+    match cause {
+        Some(DenialCause::Host | DenialCause::Token) => Status::unauthenticated(text).into_http(),
+        Some(DenialCause::Rule) => Status::permission_denied(text).into_http(),
+        None => Status::resource_exhausted(text).into_http(),
+    }
 }
 
 async fn serve<S: XdsSession>(
@@ -235,19 +221,19 @@ impl<S: XdsSession> XdsClient<S> {
 
     fn take(&mut self, request: S::Request) -> Result<(), Status> {
         if let Some(node) = S::client(&request) {
-            self.name = shorten(&format!("{} {}", node.id, node.user_agent_name));
+            self.name = one_line(&format!("{} {}", node.id, node.user_agent_name), LOGGED_CHARS_MAX);
         }
         self.has_resumed |= S::resumes(&request);
         match self.session.take(request) {
             RequestMeaning::Accepted => {}
             RequestMeaning::Rejected(kind, reason) => {
                 self.app.xds.rejected.fetch_add(1, Ordering::Relaxed);
-                let (client, reason) = (&self.name, shorten(&reason));
+                let (client, reason) = (&self.name, one_line(&reason, LOGGED_CHARS_MAX));
                 tracing::warn!(client, kind = kind.label(), reason, "a client of xDS rejected a resource");
             }
             RequestMeaning::UnknownType(type_url) => {
                 if !std::mem::replace(&mut self.has_warned, true) {
-                    let (client, type_url) = (&self.name, shorten(&type_url));
+                    let (client, type_url) = (&self.name, one_line(&type_url, LOGGED_CHARS_MAX));
                     tracing::warn!(
                         client,
                         type_url,
@@ -296,10 +282,4 @@ impl<S: XdsSession> XdsClient<S> {
         }
         Ok(())
     }
-}
-
-/// Text of a client for the log: one line of limited length.
-fn shorten(text: &str) -> String {
-    let text = text.trim();
-    text.chars().take(LOGGED_CHARS_MAX).map(|c| if c.is_control() { ' ' } else { c }).collect()
 }

@@ -43,6 +43,16 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 .remedy("unless you are moving this host, correct `cluster`, `bind` or the former_ settings"),
         );
     }
+    // The agent lists this setting only if the next start would lift the requirement.
+    let mut needs_restart = forecast.needs_restart.clone();
+    if needs_restart.extract_if(.., |key| key == "http_require_token").count() > 0 {
+        report.add(
+            DoctorFinding::new("restart_would_open", Severity::Warning, node)
+                .seen("the running agent requires tokens over TCP, but its files no longer do")
+                .means("after the next restart, even an unplanned one, revoked tokens and callers without one are admitted")
+                .remedy("set http_require_token = true and run `shoal reload`; to open the API, restart the agent"),
+        );
+    }
     if !forecast.untested.is_empty() {
         report.add(
             DoctorFinding::new("config_unchecked", Severity::Note, node)
@@ -65,7 +75,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         );
     }
     for (changes, step) in
-        [(&forecast.needs_reload, "run `shoal reload`"), (&forecast.needs_restart, "restart the agent")]
+        [(&forecast.needs_reload, "run `shoal reload`"), (&needs_restart, "restart the agent")]
     {
         if !changes.is_empty() {
             report.add(

@@ -82,6 +82,7 @@ pub(super) fn healthy() -> Facts {
         certificate_defects: Vec::new(),
         xds: super::XdsFacts::default(),
         consul_servers: Vec::new(),
+        refusals: Vec::new(),
         unix_ms: 1_800_000_000_000,
         socket: Some(super::SocketPermissions { path: "/run/shoal/agent.sock".to_owned(), mode: 0o600 }),
     }

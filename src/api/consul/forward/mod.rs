@@ -13,12 +13,14 @@ mod token;
 
 pub(crate) use server::ServerDiagnosis;
 
-use crate::api::access::{Allowed, Token};
+use crate::api::access::Token;
+use crate::api::access::tokens::Credential;
 use crate::api::call::Call;
 use crate::api::call::query::{WaitLimits, parse_blocking};
 use crate::api::call::reply::{Failure, HandlerResult, HttpReply, set_header};
 use crate::edge::task;
 use crate::outbound::{OutboundError, ServerUrl, TlsSettings, read_body, read_reason};
+use arc_swap::ArcSwapOption;
 use axum::body::Body;
 use http::header::{CONNECTION, HeaderValue, TRANSFER_ENCODING};
 use http::{Response, StatusCode};
@@ -30,7 +32,7 @@ use server::{ConsulServer, REQUESTS_MAX, RequestPermit, WATCHES_MAX};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use tokio::sync::Mutex;
+use tokio::sync::{Mutex, Notify};
 use tokio::time::{Instant, timeout};
 
 /// Maximum time for the response to a read, apart from the wait of a blocking query: Consul's `limits.rpc_client_timeout`.
@@ -46,9 +48,34 @@ const PICK_INTERVAL: Duration = Duration::from_secs(150);
 /// Consul accepts the secret `anonymous` from everybody, for the token with this accessor.
 const ANONYMOUS_ACCESSOR: &str = "00000000-0000-0000-0000-000000000002";
 
-/// Whether requests for this path go to the servers, if there are any.
-pub(crate) fn is_forwarded(path: &str) -> bool {
-    path == "/v1/txn" || ["/v1/kv/", "/v1/session/", "/v1/acl/"].iter().any(|prefix| path.starts_with(prefix))
+/// The servers in the setting `consul`, which a reload may replace.
+#[derive(Debug, Default)]
+pub(crate) struct ConsulSetting {
+    servers: ArcSwapOption<ConsulServers>,
+    changed: Notify,
+}
+
+impl ConsulSetting {
+    pub(crate) fn set(&self, servers: Option<ConsulServers>) {
+        self.servers.store(servers.map(Arc::new));
+        self.changed.notify_waiters();
+    }
+
+    pub(crate) fn servers(&self) -> Option<Arc<ConsulServers>> {
+        self.servers.load_full()
+    }
+
+    /// Returns once there are servers.
+    pub(crate) async fn until_set(&self) {
+        loop {
+            // Created first, so that it sees a change right after the check.
+            let changed = self.changed.notified();
+            if self.servers.load().is_some() {
+                return;
+            }
+            changed.await;
+        }
+    }
 }
 
 /// The configured servers.
@@ -57,8 +84,6 @@ pub(crate) struct ConsulServers {
     servers: Vec<Arc<ConsulServer>>,
     /// For callers without a token of Consul.
     token: Option<Token>,
-    /// The rule `access.consul`.
-    pub(crate) allowed: Option<Allowed>,
     /// The position of the server to ask first.
     first: AtomicUsize,
     picked_at: Mutex<Instant>,
@@ -70,17 +95,11 @@ impl ConsulServers {
     /// # Panics
     ///
     /// Without `urls`.
-    pub(crate) fn new(
-        urls: Vec<ServerUrl>,
-        tls: &TlsSettings,
-        token: Option<Token>,
-        allowed: Option<Allowed>,
-    ) -> Self {
+    pub(crate) fn new(urls: Vec<ServerUrl>, tls: &TlsSettings, token: Option<Token>) -> Self {
         Self {
             first: AtomicUsize::new(rand::random_range(0..urls.len())),
             servers: urls.into_iter().map(|url| Arc::new(ConsulServer::new(url, tls.clone()))).collect(),
             token,
-            allowed,
             picked_at: Mutex::new(Instant::now()),
             via: rand::random(),
         }
@@ -89,10 +108,9 @@ impl ConsulServers {
     /// `call` must have all headers that the caller has sent.
     pub(crate) async fn forward(self: Arc<Self>, mut call: Call) -> HandlerResult {
         self.pick_again_if_due();
-        let access = Arc::clone(&call.app.access);
         let token = token::choose(&call, self.token.as_ref());
-        if access.lacks_token(call.caller, &call.headers) && !self.is_issued(&call, token.as_ref()).await? {
-            return Err(access.refuse_token(call.caller, ", or a token that Consul has issued"));
+        if call.caller.credential == Credential::ForConsul && !self.is_issued(&call, token.as_ref()).await? {
+            return Err(call.app.access.deny_unknown_token(call.caller).into());
         }
         if let Some(redirect) = redirect::to_clean_path(&call.method, &call.question) {
             return Ok(redirect);

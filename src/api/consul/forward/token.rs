@@ -4,6 +4,7 @@
 //! replaces an empty token with its own `acl.tokens.default`. So every request carries a token, also if the caller has none.
 
 use crate::api::access::Token;
+use crate::api::access::tokens::Credential;
 use crate::api::call::Call;
 use http::header::{AUTHORIZATION, HeaderValue};
 
@@ -32,8 +33,8 @@ pub(super) fn choose(call: &Call, default: Option<&Token>) -> Option<HeaderValue
         return Some(header_value(token));
     }
     let is_stranger = match own {
-        Some(_) => caller.token.is_none() && !sources.iter().flatten().any(|token| is_own(token)),
-        None => call.app.access.lacks_token(*caller, headers),
+        Some(_) => caller.token().is_none() && !sources.iter().flatten().any(|token| is_own(token)),
+        None => caller.credential == Credential::ForConsul,
     };
     if is_stranger {
         return None;

@@ -1,0 +1,228 @@
+//! Who a caller is, and what it may do. These decisions depend only on the configuration and the request.
+
+use super::tokens::{Credential, NamedTokens, Requester, TokenName};
+use super::{AccessDenial, Allowed, Caller, DenialCause, Terms};
+use crate::subnet::Subnet;
+
+/// What a request needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Permission<'a> {
+    /// Not even a token. The request only checks whether the agent runs, or gets the dashboard's files, which contain no
+    /// data.
+    Nothing,
+    /// A token if one is required, but no rule.
+    Connect,
+    Read,
+    /// To list callers and their refused requests. Administrators may too.
+    Callers,
+    /// To change registrations. The handler then asks for [`Self::Service`], or for [`Self::Administer`] if the change is
+    /// about the node.
+    Register,
+    /// To change at least one service.
+    SomeService,
+    /// To change the service with this name, or its checks.
+    Service(&'a str),
+    /// To have the agent run a program as a check, besides the permission to register that check.
+    Scripts,
+    /// To change the node or its place in the cluster.
+    Administer,
+    /// Like [`Self::Administer`], on the Unix socket.
+    ListKeys,
+    /// Like [`Self::ListKeys`], as root or the agent's user.
+    ChangeKeys,
+    /// To have the request forwarded to Consul's servers.
+    Consul {
+        is_read: bool,
+    },
+}
+
+impl Permission<'_> {
+    pub(crate) const fn is_read(self) -> bool {
+        matches!(self, Self::Read | Self::Callers | Self::Consul { is_read: true })
+    }
+}
+
+/// Whether callers over TCP need a token.
+///
+/// This is no property of the list of tokens, because revoking the last one would then admit everybody.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum TokenMode {
+    #[default]
+    Ignored,
+    /// Of everybody outside the trusted networks, even if no token is valid.
+    Required,
+}
+
+/// The [`Terms`], and what that released type has no fields for. A reload replaces all of it at once.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct AccessPolicy {
+    pub(crate) terms: Terms,
+    pub(crate) mode: TokenMode,
+    pub(crate) named: NamedTokens,
+    pub(crate) trusted: Vec<Subnet>,
+    /// Who may list callers, besides administrators.
+    pub(crate) callers: Option<Allowed>,
+    /// Who may use Consul's servers.
+    pub(crate) consul: Option<Allowed>,
+    /// The user id of the agent's process.
+    pub(crate) owner: Option<u32>,
+}
+
+impl AccessPolicy {
+    /// `has_other_token` says that the request has a token in a place where this agent accepts none.
+    pub(super) fn identify<'a>(
+        &self,
+        peer: Caller,
+        tokens: impl Iterator<Item = &'a [u8]>,
+        has_other_token: impl FnOnce() -> bool,
+    ) -> Requester {
+        let (Caller::Tcp(addr), TokenMode::Required) = (peer, self.mode) else {
+            return Requester { peer, credential: Credential::NotRequired };
+        };
+        let (mut has_token, mut is_shared) = (false, false);
+        for token in tokens {
+            if let Some(name) = self.named.name_of(token) {
+                return Requester { peer, credential: Credential::Named(name) };
+            }
+            has_token = true;
+            is_shared |= self.terms.token.as_ref().is_some_and(|shared| shared.is(token));
+        }
+        let is_trusted = || self.trusted.iter().any(|network| network.contains(addr.ip().to_canonical()));
+        let credential = if is_shared {
+            Credential::Shared
+        } else if !has_token && is_trusted() && !has_other_token() {
+            Credential::TrustedNetwork
+        } else {
+            Credential::Invalid
+        };
+        Requester { peer, credential }
+    }
+
+    pub(super) fn check(&self, caller: Requester, permission: Permission<'_>) -> Result<(), AccessDenial> {
+        let rules = &self.terms.rules;
+        let is_trusted = caller.credential == Credential::TrustedNetwork;
+        let needs_token = |wanted: &str| {
+            let why = "http_trusted_networks lets callers without a token only read and register";
+            Err(AccessDenial::by_rule(format!("{why}; {caller} wanted {wanted}")))
+        };
+        match permission {
+            Permission::Nothing => Ok(()),
+            _ if caller.credential == Credential::Invalid => Err(self.token_denial("")),
+            Permission::Connect => Ok(()),
+            Permission::Read => require("access.read", rules.read.as_ref(), caller, "to read"),
+            Permission::Callers if self.administers(caller) => Ok(()),
+            Permission::Callers if self.callers.is_some() || caller.token().is_some() => {
+                require("access.callers", self.callers.as_ref(), caller, "to list callers")
+            }
+            Permission::Callers if is_trusted => needs_token("to list callers"),
+            Permission::Callers => {
+                require("access.administer", rules.administer.as_ref(), caller, "to list callers")
+            }
+            // A handler has nothing to check if the request names something that does not exist.
+            Permission::Register if caller.is_restricted() && !self.administers(caller) => {
+                self.check(caller, Permission::SomeService)
+            }
+            Permission::Register => Ok(()),
+            Permission::SomeService => {
+                let is_named = match &rules.register {
+                    Some(patterns) => patterns.iter().any(|(_, rule)| caller.passes(Some(rule))),
+                    None => caller.passes(None),
+                };
+                if is_named {
+                    return Ok(());
+                }
+                Err(AccessDenial::by_rule(format!("no rule of access.register names {caller}")))
+            }
+            Permission::Service(name) => self.check_service(caller, name),
+            Permission::Scripts if is_trusted => needs_token("to register a script check"),
+            Permission::Scripts => Ok(()),
+            Permission::Administer if is_trusted => needs_token("to administer this agent"),
+            Permission::Administer => {
+                require("access.administer", rules.administer.as_ref(), caller, "to administer this agent")
+            }
+            Permission::ListKeys | Permission::ChangeKeys => {
+                self.check(caller, Permission::Administer)?;
+                self.check_keyring(caller, permission == Permission::ChangeKeys)
+            }
+            Permission::Consul { .. } if is_trusted => needs_token("to use Consul's servers"),
+            Permission::Consul { .. } if self.consul.is_some() || caller.token().is_some() => {
+                require("access.consul", self.consul.as_ref(), caller, "to use Consul's servers")
+            }
+            Permission::Consul { is_read: true } => self.check(caller, Permission::Read),
+            Permission::Consul { is_read: false } => self.check(caller, Permission::Administer),
+        }
+    }
+
+    fn administers(&self, caller: Requester) -> bool {
+        self.check(caller, Permission::Administer).is_ok()
+    }
+
+    fn check_service(&self, caller: Requester, name: &str) -> Result<(), AccessDenial> {
+        let wanted = format_args!("to change service {name:?}");
+        let Some(patterns) = &self.terms.rules.register else {
+            return require("access.register", None, caller, wanted);
+        };
+        match rule_for(patterns, name) {
+            Some((pattern, rule)) => {
+                require(format_args!("access.register.{pattern:?}"), Some(rule), caller, wanted)
+            }
+            None => Err(AccessDenial::by_rule(format!(
+                "no rule of access.register covers it; {caller} wanted {wanted}"
+            ))),
+        }
+    }
+
+    /// Over TCP, every host that can connect could list keys or install its own.
+    fn check_keyring(&self, caller: Requester, is_change: bool) -> Result<(), AccessDenial> {
+        let text = match caller.peer {
+            Caller::Unix { uid, .. } if !is_change || uid == 0 || Some(uid) == self.owner => return Ok(()),
+            Caller::Unix { .. } => "Only root and the user that the agent runs as can change the keyring",
+            Caller::Tcp(_) | Caller::Unknown => "The keyring is served on the agent's Unix socket only",
+        };
+        Err(AccessDenial { cause: DenialCause::Rule, text: text.to_owned() })
+    }
+
+    /// `or_else` continues the sentence.
+    pub(super) fn token_denial(&self, or_else: &str) -> AccessDenial {
+        let named = if self.named.0.is_empty() { "" } else { " or one from [tokens]" };
+        let trusted = match self.trusted.is_empty() || !or_else.is_empty() {
+            true => "",
+            false => "; or no token at all, from an address in http_trusted_networks",
+        };
+        let text = format!(
+            "Permission denied: expected the token of http_token_file{named}, as \"Authorization: Bearer TOKEN\" or \
+             \"X-Consul-Token: TOKEN\"{or_else}{trusted}"
+        );
+        AccessDenial { cause: DenialCause::Token, text }
+    }
+}
+
+fn require(
+    key: impl std::fmt::Display,
+    rule: Option<&Allowed>,
+    caller: Requester,
+    wanted: impl std::fmt::Display,
+) -> Result<(), AccessDenial> {
+    if caller.passes(rule) {
+        return Ok(());
+    }
+    let words = rule.map(|rule| rule.words.join(", ")).unwrap_or_default();
+    let verdict = match caller.token() {
+        Some(token) => format!("does not name \"{}{}\"", TokenName::PREFIX, token.as_str()),
+        None if words.is_empty() => "allows nobody".to_owned(),
+        None => format!("allows {words}"),
+    };
+    Err(AccessDenial::by_rule(format!("{key} {verdict}; {caller} wanted {wanted}")))
+}
+
+/// Finds the rule for a service: the exact name, or else the longest prefix. Service names ignore case.
+fn rule_for<'a>(patterns: &'a [(String, Allowed)], name: &str) -> Option<(&'a str, &'a Allowed)> {
+    let name = name.to_lowercase();
+    let fits = |pattern: &str| match pattern.strip_suffix('*') {
+        Some(prefix) => name.starts_with(prefix),
+        None => name == pattern,
+    };
+    let matching = patterns.iter().filter(|(pattern, _)| fits(pattern));
+    let best = matching.max_by_key(|(pattern, _)| (!pattern.ends_with('*'), pattern.len()));
+    best.map(|(pattern, allowed)| (pattern.as_str(), allowed))
+}

@@ -1,0 +1,97 @@
+//! Requests that the agent has refused or does not support. Their senders often carry on without telling anybody.
+
+use super::super::finding::{DoctorFinding, DoctorReport, Severity};
+use super::{Facts, count, show_span, times};
+
+/// An older refusal is only a note, so that the warning ends soon after its cause.
+const RECENT_MS: u64 = 15 * 60_000;
+/// Fewer refused reads are probably somebody trying a command.
+const READS_MIN: u64 = 10;
+/// Entries that a finding lists.
+const LISTED_MAX: usize = 5;
+
+/// Equal refusals of one caller.
+#[derive(Debug, Clone, serde::Deserialize)]
+pub(crate) struct RefusalFacts {
+    kind: String,
+    caller: String,
+    method: String,
+    endpoint: String,
+    service: String,
+    status: u16,
+    reason: String,
+    count: u64,
+    last_unix_ms: u64,
+}
+
+impl RefusalFacts {
+    fn needs_action(&self, unix_ms: u64) -> bool {
+        let is_casual = self.method == "GET" && self.kind != "unsupported" && self.count < READS_MIN;
+        !is_casual && unix_ms.saturating_sub(self.last_unix_ms) < RECENT_MS
+    }
+
+    fn describe(&self, unix_ms: u64) -> String {
+        let Self { caller, method, endpoint, status, reason, .. } = self;
+        let service = if self.service.is_empty() { String::new() } else { format!(" for {}", self.service) };
+        let (times, age) = (times(self.count), show_span(unix_ms.saturating_sub(self.last_unix_ms)));
+        format!(
+            "{caller} sent {method} {endpoint}{service} {times}, last {age} ago, and got {status}: {reason}"
+        )
+    }
+}
+
+pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
+    let (unsupported, refused): (Vec<_>, Vec<_>) =
+        facts.refusals.iter().partition(|entry| entry.kind == "unsupported");
+    for (finding, mut entries) in [
+        (
+            DoctorFinding::new("requests_unsupported", Severity::Note, &facts.examination.node)
+                .means("a program that needs keys, sessions or another missing feature of Consul may run without it unnoticed")
+                .remedy(
+                    "to forward keys, sessions and ACLs, name Consul's servers in the setting consul; otherwise point the \
+                     program at Consul, or turn the feature off there",
+                ),
+            unsupported,
+        ),
+        (
+            DoctorFinding::new("requests_refused", Severity::Note, &facts.examination.node)
+                .means("a service may be missing from the catalog, or a caller may have no addresses or outdated ones")
+                .remedy("correct the request, its token or the access rules, as the reason says"),
+            refused,
+        ),
+    ] {
+        entries.sort_by_key(|entry| (!entry.needs_action(facts.unix_ms), entry.method == "GET"));
+        let Some(first) = entries.first() else { continue };
+        let severity = if first.needs_action(facts.unix_ms) { Severity::Warning } else { Severity::Note };
+        let mut seen: Vec<String> = entries.iter().take(LISTED_MAX).map(|entry| entry.describe(facts.unix_ms)).collect();
+        if entries.len() > LISTED_MAX {
+            seen.push(format!("/v1/shoal/refusals lists {}", count(entries.len() - LISTED_MAX, "other")));
+        }
+        report.add(DoctorFinding { severity, ..finding.seen(seen.join(" | ")) });
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn findings(kind: &str, method: &str, count: u64, age_ms: u64) -> Vec<(&'static str, Severity)> {
+        let entry = serde_json::json!({
+            "kind": kind, "caller": "uid 7", "method": method, "endpoint": "/", "service": "web", "status": 400,
+            "reason": "why", "count": count, "last_unix_ms": 0,
+        });
+        let refusals = vec![serde_json::from_value(entry).expect("is valid")];
+        let mut report = DoctorReport::default();
+        judge(&Facts { refusals, unix_ms: age_ms, ..Facts::default() }, &mut report);
+        report.findings.iter().map(|finding| (finding.name, finding.severity)).collect()
+    }
+
+    #[test]
+    fn recent_changes_missing_features_and_repeated_reads_are_warnings() {
+        assert_eq!(findings("invalid", "PUT", 1, 0), [("requests_refused", Severity::Warning)]);
+        assert_eq!(findings("invalid", "PUT", 1, RECENT_MS), [("requests_refused", Severity::Note)]);
+        assert_eq!(findings("unsupported", "GET", 1, 0), [("requests_unsupported", Severity::Warning)]);
+        assert_eq!(findings("denied", "GET", 1, 0), [("requests_refused", Severity::Note)]);
+        assert_eq!(findings("denied", "GET", READS_MIN, 0), [("requests_refused", Severity::Warning)]);
+    }
+}
