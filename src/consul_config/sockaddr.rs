@@ -4,7 +4,6 @@
 //! differently: `private` has fewer networks, and prefers an interface's first address to the one in its largest network. So
 //! the only way to tell whether a rule can replace a template is to evaluate both.
 
-use crate::node::place::Which;
 use crate::subnet::Subnet;
 use regex::Regex;
 use std::cmp::Ordering;
