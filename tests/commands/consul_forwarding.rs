@@ -54,6 +54,20 @@ fn server_never_gets_a_request_to_which_it_would_add_its_default_token() {
 }
 
 #[test]
+fn revoking_the_agents_token_lends_consuls_token_to_nobody() {
+    let place = Place::new();
+    let lent = write_token(&place, "consul_token_file", "default-token-of-consul");
+    let own = write_token(&place, "http_token_file", "token-of-the-agent");
+    let (agent, consul) = agent_and_server(&place, &format!("{lent}\n{own}"));
+    exchange(&agent, "GET /v1/kv/a", &["X-Consul-Token: token-of-the-agent"]);
+    assert_eq!(last_token(&consul).as_deref(), Some("default-token-of-consul"));
+    std::fs::write(place.path("http_token_file"), "").unwrap();
+    assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+    exchange(&agent, "GET /v1/kv/a", &[]);
+    assert_eq!(last_token(&consul).as_deref(), Some("anonymous"));
+}
+
+#[test]
 fn of_several_tokens_the_one_that_consul_would_use_is_forwarded() {
     let place = Place::new();
     let settings = write_token(&place, "http_token_file", "token-of-the-agent");

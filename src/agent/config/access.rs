@@ -129,7 +129,7 @@ impl AccessConfig {
 
     /// Says who gets the agent's Consul token, unless that needs a secret.
     fn lent_token(&self) -> Option<Remark> {
-        if !self.consul.lends_token() || self.tokens.shared().is_some() {
+        if !self.consul.lends_token() || self.tokens.has_token_file {
             return None;
         }
         let callers = match &self.consul_rule {
@@ -161,6 +161,7 @@ impl AccessConfig {
         AccessPolicy {
             terms: Terms { rules: self.rules.clone(), token: self.tokens.shared().cloned(), hosts },
             mode: self.tokens.mode,
+            has_token_file: self.tokens.has_token_file,
             named: self.tokens.named(),
             trusted: self.tokens.trusted.clone(),
             callers: self.callers_rule.clone(),
@@ -177,9 +178,7 @@ impl AccessConfig {
 
     /// Takes over everything except the TCP addresses and the end of the need for tokens, which need a restart.
     pub(in crate::agent) fn take_live_parts(&mut self, mut new: Self) {
-        if self.tokens.mode == TokenMode::Required {
-            new.tokens.mode = TokenMode::Required;
-        }
+        new.tokens.keep_requirements(&self.tokens);
         let (http, https, xds) = (self.http.take(), self.https.take(), self.xds.take());
         *self = Self { http, https, xds, allow_remote: self.allow_remote, ..new };
     }

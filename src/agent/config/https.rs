@@ -7,8 +7,8 @@ use std::path::PathBuf;
 pub(super) const KEYS: &[&str] = &["https", "https_cert_file", "https_key_file", "https_client_ca_file"];
 
 const WANT: &str = "a loopback address with a port, such as 127.0.0.1:8501; another address needs \
-                    http_allow_remote, and http_token_file, [tokens], http_require_token, \
-                    http_trusted_networks or https_client_ca_file";
+                    http_allow_remote, and http_token_file or https_client_ca_file ([tokens], \
+                    http_require_token or http_trusted_networks can replace http_token_file)";
 
 #[derive(Debug, Clone)]
 pub(in crate::agent) struct HttpsConfig {

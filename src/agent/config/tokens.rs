@@ -46,6 +46,8 @@ pub(super) struct TokenConfig {
     pub(super) mode: TokenMode,
     /// The setting, as opposed to the mode in effect.
     is_always_required: bool,
+    /// Whether `http_token_file` is set, or was since the start. It also guards the token of `consul_token_file`.
+    pub(super) has_token_file: bool,
     files: Vec<TokenFile>,
     pub(super) trusted: Vec<Subnet>,
     pub(super) remarks: Vec<Remark>,
@@ -79,6 +81,7 @@ impl TokenConfig {
                 }
             };
             let secrets = secret.into_iter().collect();
+            config.has_token_file = true;
             config.files.push(TokenFile { name: None, origin: raw.origin(SHARED), path, secrets });
         }
         for (name, path) in raw.table(NAMED, TABLE_WANT)?.into_iter().flatten() {
@@ -164,6 +167,14 @@ impl TokenConfig {
             ));
         }
         warnings
+    }
+
+    /// Keeps the requirements of the running agent, so that a revocation admits nobody.
+    pub(super) fn keep_requirements(&mut self, running: &Self) {
+        if running.mode == TokenMode::Required {
+            self.mode = TokenMode::Required;
+        }
+        self.has_token_file |= running.has_token_file;
     }
 
     /// The token of `http_token_file`.

@@ -58,6 +58,8 @@ pub(crate) enum TokenMode {
 pub(crate) struct AccessPolicy {
     pub(crate) terms: Terms,
     pub(crate) mode: TokenMode,
+    /// Whether `http_token_file` is set, or was since the start. Its token may have been revoked.
+    pub(crate) has_token_file: bool,
     pub(crate) named: NamedTokens,
     pub(crate) trusted: Vec<Subnet>,
     /// Who may list callers, besides administrators.

@@ -6,6 +6,7 @@
 //! `shoal consul` takes them with its next report. The report after that brings the results.
 
 use crate::api::access::policy::Permission;
+use crate::api::access::tokens::Credential;
 use crate::api::access::{self, Caller};
 use crate::api::call::Call;
 use crate::api::call::exchange::{unknown_check, unknown_service};
@@ -112,9 +113,11 @@ impl ConsulPresence {
 /// `PUT /v1/shoal/registrars/consul`. With a body, the caller takes requests.
 pub(crate) async fn report(mut call: Call) -> HandlerResult {
     call.permits(Permission::SomeService)?;
-    if call.caller.is_restricted() {
-        // A report changes how the agent treats the requests of others.
-        call.permits(Permission::Service("*"))?;
+    // A report changes how the agent treats the requests of others.
+    match call.caller.credential {
+        Credential::Named(_) => call.permits(Permission::Service("*"))?,
+        Credential::TrustedNetwork => call.permits(Permission::Administer)?,
+        Credential::NotRequired | Credential::Shared | Credential::ForConsul | Credential::Invalid => {}
     }
     call.app.consul_presence.state().reported_at = Some(Instant::now());
     call.note_consul();

@@ -26,7 +26,12 @@ pub(crate) struct RefusalFacts {
 
 impl RefusalFacts {
     fn needs_action(&self, unix_ms: u64) -> bool {
-        let is_casual = self.method == "GET" && self.kind != "unsupported" && self.count < READS_MIN;
+        let is_casual = match (self.method.as_str(), self.kind.as_str()) {
+            // Programs test for features that way, and a Consul without ACLs or namespaces responds the same.
+            ("GET", "unsupported") => self.endpoint == "other" || self.status == 401,
+            ("GET", _) => self.count < READS_MIN,
+            _ => false,
+        };
         !is_casual && unix_ms.saturating_sub(self.last_unix_ms) < RECENT_MS
     }
 

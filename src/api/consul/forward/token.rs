@@ -32,9 +32,10 @@ pub(super) fn choose(call: &Call, default: Option<&Token>) -> Option<HeaderValue
     if let Some(token) = first_values.find(|token| !token.is_empty()) {
         return Some(header_value(token));
     }
-    let is_stranger = match own {
-        Some(_) => caller.token().is_none() && !sources.iter().flatten().any(|token| is_own(token)),
-        None => caller.credential == Credential::ForConsul,
+    let is_stranger = if own.is_some() || policy.has_token_file {
+        caller.token().is_none() && !sources.iter().flatten().any(|token| is_own(token))
+    } else {
+        caller.credential == Credential::ForConsul
     };
     if is_stranger {
         return None;
