@@ -7,11 +7,15 @@ use crate::registrar::instance::ReportedState;
 use crate::registrar::read_token;
 use crate::registrar::registrations::Registry;
 use bytes::Bytes;
+use http::response::Parts;
 use http::{Method, Request};
+use http_body_util::{BodyExt as _, LengthLimitError, Limited};
+use hyper::body::Incoming;
 use percent_encoding::{NON_ALPHANUMERIC, PercentEncode, utf8_percent_encode};
 use serde::de::DeserializeOwned;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use std::fmt::Display;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -34,6 +38,18 @@ pub(crate) struct ConsulAgent {
     pub(crate) was_filtered: AtomicBool,
 }
 
+/// The result of [`ConsulAgent::read_list`].
+pub(super) struct BoundedList {
+    /// `None` if the response is too long.
+    pub(super) entries: Option<Vec<Value>>,
+    /// Whether Consul says that ACLs hide some entries.
+    pub(super) is_filtered: bool,
+}
+
+fn is_filtered(head: &Parts) -> bool {
+    head.headers.get("x-consul-results-filtered-by-acls").is_some_and(|value| value == "true")
+}
+
 impl ConsulAgent {
     pub(super) async fn token(&self) -> Result<Option<String>, String> {
         match &self.token_file {
@@ -44,34 +60,61 @@ impl ConsulAgent {
 
     /// Returns the body of the answer, and its index.
     async fn call(&self, method: Method, path: &str, body: Bytes) -> Result<(Bytes, u64), Error> {
-        let failed = |problem: String| Error::Io {
-            request: self.describe(path),
-            source: std::io::Error::other(problem),
-        };
-        let call = async {
-            let mut request = Request::builder().method(method).uri(path);
-            if let Some(token) = self.token().await.map_err(failed)? {
-                request = request.header("x-consul-token", token);
-            }
-            let request = request.body(body).map_err(|e| failed(e.to_string()))?;
-            let (head, body) =
-                self.url.send(&self.tls, request).await.map_err(|e| failed(e.to_string()))?.into_parts();
-            if !head.status.is_success() {
-                let message =
-                    format!("{}: {}: {}", self.describe(path), head.status, read_reason(body).await);
-                return Err(Error::Api { status: head.status.as_u16(), message });
-            }
-            let is_filtered =
-                head.headers.get("x-consul-results-filtered-by-acls").is_some_and(|it| it == "true");
-            self.was_filtered.fetch_or(is_filtered, Ordering::Relaxed);
+        self.with_timeout(path, async {
+            let (head, body) = self.send(method, path, body).await?;
+            self.was_filtered.fetch_or(is_filtered(&head), Ordering::Relaxed);
             let index = head.headers.get("x-consul-index").and_then(|it| it.to_str().ok()?.parse().ok());
-            Ok((
-                read_body(body, ANSWER_BYTES_MAX).await.map_err(|e| failed(e.to_string()))?,
-                index.unwrap_or(0),
-            ))
-        };
-        let late = || failed(format!("no answer within {} s", CALL_TIMEOUT.as_secs()));
-        tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(|_| late())?
+            let body = read_body(body, ANSWER_BYTES_MAX).await.map_err(|e| self.failure(path, e))?;
+            Ok((body, index.unwrap_or(0)))
+        })
+        .await
+    }
+
+    /// Reads a JSON array, but stops the download after `bytes_max`.
+    pub(super) async fn read_list(&self, path: &str, bytes_max: usize) -> Result<BoundedList, Error> {
+        self.with_timeout(path, async {
+            let (head, body) = self.send(Method::GET, path, Bytes::new()).await?;
+            let entries = match Limited::new(body, bytes_max).collect().await {
+                Ok(body) => {
+                    let entries: Option<Vec<Value>> =
+                        serde_json::from_slice(&body.to_bytes()).map_err(|e| self.failure(path, e))?;
+                    Some(entries.unwrap_or_default())
+                }
+                Err(error) if error.is::<LengthLimitError>() => None,
+                Err(error) => return Err(self.failure(path, error)),
+            };
+            Ok(BoundedList { entries, is_filtered: is_filtered(&head) })
+        })
+        .await
+    }
+
+    /// Returns a successful response, whose body is still unread.
+    async fn send(&self, method: Method, path: &str, body: Bytes) -> Result<(Parts, Incoming), Error> {
+        let mut request = Request::builder().method(method).uri(path);
+        if let Some(token) = self.token().await.map_err(|e| self.failure(path, e))? {
+            request = request.header("x-consul-token", token);
+        }
+        let request = request.body(body).map_err(|e| self.failure(path, e))?;
+        let response = self.url.send(&self.tls, request).await.map_err(|e| self.failure(path, e))?;
+        let (head, body) = response.into_parts();
+        if !head.status.is_success() {
+            let message = format!("{}: {}: {}", self.describe(path), head.status, read_reason(body).await);
+            return Err(Error::Api { status: head.status.as_u16(), message });
+        }
+        Ok((head, body))
+    }
+
+    async fn with_timeout<T>(
+        &self,
+        path: &str,
+        call: impl Future<Output = Result<T, Error>>,
+    ) -> Result<T, Error> {
+        let late = |_| self.failure(path, format_args!("no answer within {} s", CALL_TIMEOUT.as_secs()));
+        tokio::time::timeout(CALL_TIMEOUT, call).await.map_err(late)?
+    }
+
+    fn failure(&self, path: &str, problem: impl Display) -> Error {
+        Error::Io { request: self.describe(path), source: std::io::Error::other(problem.to_string()) }
     }
 
     fn describe(&self, path: &str) -> String {

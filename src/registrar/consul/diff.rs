@@ -7,6 +7,7 @@ use super::handover::PrimaryAgent;
 use super::original::{Directory, HostListing};
 use super::preflight::{self, ACLS_END, SERVERS_END, listed};
 use super::same_host::HostMatcher;
+use super::stored;
 use crate::client::{Client, Endpoint, Error, Health, Instance};
 use crate::console::Exit;
 use crate::console::failure::CliFailure;
@@ -84,7 +85,8 @@ pub(crate) async fn diff(
         format!("no difference in addresses or health; instances in Consul: {}", in_consul.instances.len());
     output.list(&rows, &["SERVICE", "ADDRESS", "NODE", "CONSUL", "SHOAL"], cells, &same)?;
     obstacles.iter().for_each(|obstacle| output.error(obstacle));
-    let mut warnings = Vec::from_iter(preflight::sessions(consul, &node).await);
+    let mut warnings = Vec::from_iter(stored::unforwarded(consul, &node, shoal).await);
+    warnings.extend(preflight::sessions(consul, &node).await);
     let (at_consul, at_shoal) =
         tokio::try_join!(HostListing::read_once(consul), HostListing::read_once(shoal))?;
     let mismatch = HostMatcher::default().mismatch(&at_consul, shoal, &at_shoal.node).await?;

@@ -3,8 +3,8 @@
 //! Each host copies only its own services, so no process writes for the whole cluster, and a copy fails with its host in
 //! both directories. [`agent`] speaks with Consul, [`original`] reads what an agent has, [`copies`] derives what the other one
 //! should have, and [`sync`] connects them. Once programs talk to Shoal, [`handover`], [`drains`] and [`relay`] make their old
-//! registrations follow them, and [`alias_targets`] keeps their ids. [`diff()`] compares the results, and [`preflight`] everything else that callers
-//! would miss. [`same_host`] keeps all of this away from other hosts' agents.
+//! registrations follow them, and [`alias_targets`] keeps their ids. [`diff()`] compares the results, and [`preflight`] and [`stored`]
+//! everything else that callers would miss. [`same_host`] keeps all of this away from other hosts' agents.
 
 mod agent;
 mod alias_targets;
@@ -17,6 +17,7 @@ mod original;
 mod preflight;
 mod relay;
 mod same_host;
+mod stored;
 mod sync;
 
 pub(crate) use agent::ConsulAgent;

@@ -26,6 +26,11 @@ pub(super) fn listed(names: impl IntoIterator<Item = impl Into<String>>) -> Opti
     (!names.is_empty()).then(|| format!("{}{more}", shown.join(", ")))
 }
 
+/// Identifies a session or a prepared query, whose names are optional.
+pub(super) fn name_or_id(entry: &Value) -> Option<&str> {
+    ["Name", "ID"].into_iter().filter_map(|field| entry[field].as_str()).find(|name| !name.is_empty())
+}
+
 /// What Consul answers and Shoal does not, or what the token hides. Call this after all other reads.
 pub(super) async fn obstacles(
     consul: &ConsulAgent,
@@ -68,11 +73,7 @@ pub(super) async fn hidden_node(consul: &ConsulAgent, name: &str) -> Option<Stri
 async fn queries(consul: &ConsulAgent, shoal: &Client) -> Result<Option<String>, Error> {
     async fn names(agent: &impl Directory) -> Result<BTreeSet<String>, Error> {
         let (queries, _): (Option<Vec<Value>>, _) = agent.read("/v1/query").await?;
-        let name = |query: &Value| {
-            let mut names = ["Name", "ID"].into_iter().filter_map(|field| query[field].as_str());
-            names.find(|name| !name.is_empty()).map(str::to_lowercase)
-        };
-        Ok(queries.iter().flatten().filter_map(name).collect())
+        Ok(queries.iter().flatten().filter_map(name_or_id).map(str::to_lowercase).collect())
     }
     let (in_consul, in_shoal) = tokio::try_join!(names(consul), names(shoal))?;
     let missing = listed(in_consul.difference(&in_shoal));
@@ -151,12 +152,8 @@ pub(super) fn node_heartbeats(consul: &HostListing) -> Option<String> {
 
 /// A warning about the sessions that end when this host's Consul agent leaves.
 pub(super) async fn sessions(consul: &ConsulAgent, node: &AgentNode) -> Option<String> {
-    let name = |session: &Value| {
-        let mut names = ["Name", "ID"].into_iter().filter_map(|field| session[field].as_str());
-        names.find(|name| !name.is_empty()).map(str::to_owned)
-    };
     match consul.read::<Option<Vec<Value>>>(&format!("/v1/session/node/{}", encode(&node.name))).await {
-        Ok((sessions, _)) => listed(sessions.iter().flatten().filter_map(name)).map(|names| {
+        Ok((sessions, _)) => listed(sessions.iter().flatten().filter_map(name_or_id)).map(|names| {
             format!(
                 "the sessions {names} belong to the node {}, so `consul leave` releases their locks: first let their \
                  applications hand over and acquire new locks through Shoal",
