@@ -140,7 +140,7 @@ fn unclean_path_is_redirected_with_its_token() {
         ("/v1/kv/../../../%5Cexample.com", "/%5Cexample.com"),
     ] {
         let response = exchange(&agent, &format!("GET {target}"), &[]);
-        assert!(response.contains(" 301 ") && response.contains(&format!(": {location}\r\n")), "{response}");
+        assert!(response.contains(" 307 ") && response.contains(&format!(": {location}\r\n")), "{response}");
     }
     assert!(consul.seen().is_empty());
 }

@@ -436,7 +436,8 @@ fn only_sessions_with_a_ttl_and_transactions_of_keys_are_passed_on() {
         ("/v1/session/%63reate", r#"{"TTL": "0s"}"#, 400),
         ("/v1/session/create", r#"{"TTL": "10s", "checks": ["disk"]}"#, 400),
         ("/v1/txn", r#"[{"KV": {}}, {"Service": {}}]"#, 501),
-        ("/v1/kv/%2e%2e/agent/leave", "", 301),
+        ("/v1/kv/%2e%2e/agent/leave", "", 400),
+        ("/v1/kv/app//mode", "new", 307),
         ("/v1/agent/token/default", "{}", 401),
     ] {
         assert_eq!(agent.put(path, body).status, status, "{path} {body}");

@@ -2,6 +2,9 @@
 //!
 //! The servers cannot be left to do that. Their redirect would lack the parameter `token`, and a proxy in front of them might
 //! resolve `..` to an endpoint that is not forwarded.
+//!
+//! The status is 307, as since Go 1.26. After the 301 of older versions, Go's client repeats a write as a GET, and reports
+//! success although nothing was written.
 
 use crate::api::call::reply::{HttpReply, set_header, text};
 use http::{Method, StatusCode};
@@ -39,14 +42,22 @@ pub(super) fn to_clean_path(method: &Method, target: &str) -> Option<HttpReply> 
     if decoded.ends_with(b"/") {
         clean.push(String::new());
     }
-    let location = format!("/{}{query}", clean.join("/"));
+    let clean_path = format!("/{}", clean.join("/"));
+    // The client would repeat its method, so a write to the key `../agent/leave` would stop the agent.
+    let family: String = path.split_inclusive('/').take(3).collect();
+    if !method.is_safe() && !clean_path.starts_with(&family) {
+        let reason =
+            format!("Invalid path {path:?}: it resolves to {clean_path}, expected a path below {family}");
+        return Some(text(StatusCode::BAD_REQUEST, reason));
+    }
+    let location = format!("{clean_path}{query}");
     let body = if method == Method::GET {
-        format!("<a href=\"{}\">Moved Permanently</a>.\n\n", location.replace('&', "&amp;"))
+        format!("<a href=\"{}\">Temporary Redirect</a>.\n\n", location.replace('&', "&amp;"))
     } else {
         String::new()
     };
     // As plain text, so a browser runs nothing that the query string contains.
-    let mut reply = text(StatusCode::MOVED_PERMANENTLY, body);
+    let mut reply = text(StatusCode::TEMPORARY_REDIRECT, body);
     set_header(&mut reply, "location", &location);
     Some(reply)
 }

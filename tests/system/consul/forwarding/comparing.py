@@ -5,6 +5,7 @@ from __future__ import annotations
 import json
 import re
 from contextlib import suppress
+from dataclasses import replace
 from typing import Any
 
 from .cluster import ACCESSORS, SECRETS
@@ -13,6 +14,13 @@ from .exchange import Request, Response
 FIXED_IDS = {*SECRETS.values(), *ACCESSORS.values()}
 HEADERS = ("allow", "location", "x-consul-knownleader", "x-consul-effective-consistency")
 SESSION_HINT = ". The session would belong to a Consul server"
+
+
+def with_current_redirect(response: Response) -> Response:
+    """Consul's response as it is since Go 1.26, which redirects with 307. The Consul of these tests is older."""
+    if response.status != 301:
+        return response
+    return replace(response, status=307, body=response.body.replace("Moved Permanently", "Temporary Redirect"))
 
 
 def outcome(response: Response, changed: dict[str, Any]) -> dict[str, Any]:

@@ -16,7 +16,7 @@ from random import Random
 
 from ..common import collection_setting, install_consul
 from .cluster import ACCESSORS, ACL_MODES, CLIENT, SHOAL, TLS_MODES, Cluster, Tokens
-from .comparing import outcome, refusal_of_body
+from .comparing import outcome, refusal_of_body, with_current_redirect
 from .drawing import draw_request, with_shoal_token
 from .exchange import Request, send
 
@@ -38,6 +38,7 @@ def compare(cluster: Cluster, request: Request, for_shoal: Request, lacks_http_t
     # Shoal answers HEAD like GET on every path.
     is_head = request.method == "HEAD"
     response, changed = cluster.observe(CLIENT, replace(request, method="GET") if is_head else request)
+    response = with_current_redirect(response)
     expected = outcome(replace(response, body="") if is_head else response, changed)
     actual = outcome(*cluster.observe(SHOAL, for_shoal))
     if actual == expected:
@@ -62,6 +63,8 @@ def compare(cluster: Cluster, request: Request, for_shoal: Request, lacks_http_t
 
 
 def pytest_generate_tests(metafunc):
+    if "number" not in metafunc.fixturenames:
+        return
     numbers = range(collection_setting(metafunc, "clusters", CLUSTERS))
     cases = [(number, ACL_MODES[number % 3], TLS_MODES[(number + number // 3) % 3]) for number in numbers]
     metafunc.parametrize(("number", "acl", "tls"), cases, ids=[f"acl_{acl}-tls_{tls}" for _, acl, tls in cases])
@@ -91,3 +94,12 @@ def test_requests_have_the_same_results_as_through_a_client_agent(sandbox, setti
     for kind, count in sorted(results.items()):
         print(f"{count:6} {kind}")
     assert not differences, "\n".join(differences)
+
+
+def test_consuls_cli_writes_a_key_with_a_double_slash(sandbox):
+    install_consul(sandbox)
+    Cluster(sandbox, "off", "off").start()
+
+    sandbox.run("consul", "kv", "put", f"-http-addr={SHOAL}:8500", "app//a", "new")
+
+    assert send(CLIENT, Request("GET", "/v1/kv/app/a", ("raw",))).body == "new"
