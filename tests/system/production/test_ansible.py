@@ -15,6 +15,8 @@ from .playbooks import Fleet, prepare_hosts
 pytestmark = pytest.mark.release
 
 SSH_SERVICE = {"port": 22, "check": {"tcp": "127.0.0.1:22", "interval": "5s"}}
+SERVICES = "curl -fsS http://127.0.0.1:8500/v1/agent/services"
+STATUS = "curl -sS -o /dev/null -w '%{http_code}' http://127.0.0.1:8500/v1/agent/services"
 
 
 @pytest.fixture(scope="module")
@@ -45,6 +47,12 @@ def fleet(released):
     return fleet
 
 
+def with_token_file(fleet, token):
+    """The variables for a token in `http_token_file`."""
+    settings = fleet.settings | {"http_token_file": "/etc/shoal/ansible/api.token"}
+    return {"shoal_settings": settings, "shoal_secret_files": {"api.token": token}}
+
+
 def test_check_mode_reports_changes_on_fresh_hosts_and_makes_none(fresh):
     with fresh.unchanged():
         assert fresh.play("site.yml --check") > 0
@@ -56,6 +64,15 @@ def test_role_forms_a_cluster_and_a_second_run_changes_nothing(released):
     assert released.on_all("stat -c '%U %a' /etc/shoal/gossip.key") == ["shoal 600"] * 3
     with released.unchanged():
         assert released.play("site.yml") == 0
+
+
+def test_older_package_gets_tokens_and_keeps_its_last_one(released):
+    released.play("site.yml", **with_token_file(released, released.new_secret()))
+    assert released.on_all(STATUS) == ["403"] * 3
+    with released.unchanged():
+        released.play("site.yml", fails_with="its API would be open")
+    released.play("site.yml", shoal_settings=released.settings | {"http_require_token": False})
+    assert released.on_all(STATUS) == ["200"] * 3
 
 
 def test_upgrade_applies_the_new_build_and_its_settings(fleet):
@@ -98,14 +115,32 @@ def test_services_and_tokens_change_by_reloads_and_foreign_files_stay(fleet):
         shoal_secret_files={"link.key": fleet.new_secret()},
         shoal_settings=fleet.settings | {"access": {"read": ["*", "token:dashboard"]}},
     )
-    services = "curl -fsS http://127.0.0.1:8500/v1/agent/services"
-    assert not first.succeeds(services)
+    assert not first.succeeds(SERVICES)
     for token in tokens:
-        assert set(json.loads(first.output(f"{services} -H 'X-Consul-Token: {token}'"))) == {"db", "other", "ssh"}
+        assert set(json.loads(first.output(f"{SERVICES} -H 'X-Consul-Token: {token}'"))) == {"db", "other", "ssh"}
     fleet.play("site.yml")
-    assert set(json.loads(first.output(services))) == {"other", "ssh"}
+    assert set(json.loads(first.output(f"{SERVICES} --unix-socket /run/shoal/agent.sock"))) == {"other", "ssh"}
+    assert fleet.on_all(f"{STATUS} -H 'X-Consul-Token: {tokens[0]}'") == ["403"] * 3
     assert fleet.on_all("ls -A /etc/shoal/ansible") == [""] * 3
     assert fleet.processes() == processes
+
+
+def test_api_stays_closed_after_the_last_token_until_the_inventory_opens_it(fleet):
+    token = fleet.new_secret()
+    fleet.play("site.yml", **with_token_file(fleet, token))
+    assert fleet.on_all(f"{STATUS} -H 'X-Consul-Token: {token}'") == ["200"] * 3
+
+    fleet.play("site.yml")
+    fleet.on_all("systemctl restart shoal")
+    poll_slowly("all agents are ready", lambda: all(host.succeeds("shoal status --ready") for host in fleet.hosts))
+    assert fleet.play("site.yml") == 0
+    assert fleet.on_all(STATUS) == ["403"] * 3
+
+    fleet.play("site.yml", shoal_settings=fleet.settings | {"http_require_token": False})
+    assert fleet.on_all(STATUS) == ["200"] * 3
+    fleet.play("site.yml")
+    assert fleet.on_all(STATUS) == ["200"] * 3
+    assert not any("http_require_token" in text for text in fleet.on_all("cat /etc/shoal/site.toml"))
 
 
 def test_invalid_variables_and_taken_ports_change_no_host(fleet):

@@ -33,6 +33,7 @@ shoal_settings: {}
 shoal_services: {}
 
 # Named tokens for `access`. Each is a secret, or a list of secrets that overlap during a rotation.
+# A host that has had a token keeps requiring one, until you set `http_require_token: false` in shoal_settings.
 #
 #   shoal_tokens:
 #     dashboard: "{{ vault_dashboard_token }}"

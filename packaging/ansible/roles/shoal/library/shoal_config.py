@@ -21,6 +21,11 @@ from ansible.module_utils import basic, shoal  # type: ignore[import-not-found]
 
 SETTINGS_FILE = shoal.CONFIG_DIR / "site.toml"
 SECRETS_DIR = shoal.CONFIG_DIR / "ansible"
+REQUIRE_TOKEN = "http_require_token"
+# Matches a settings file that closes the API. Files for older packages do that with tokens alone.
+CLOSED_API = re.compile(
+    rf"^({REQUIRE_TOKEN} *= *true|http_token_file *=|tokens *= *\{{ *[^ }}]|\[tokens])", re.MULTILINE
+)
 
 
 def toml_pairs(table: dict[str, Any]) -> list[str]:
@@ -41,14 +46,59 @@ def toml_value(value: Any) -> str:
     return json.dumps(value, ensure_ascii=False)
 
 
-def wanted_files(module: Any) -> dict[Path, bytes]:
+def names_token(rule: Any) -> bool:
+    """Whether `access`, or a part of it, contains a `token:NAME`."""
+    if isinstance(rule, dict):
+        return any(map(names_token, rule.values()))
+    if isinstance(rule, list):
+        return any(map(names_token, rule))
+    return str(rule).startswith("token:")
+
+
+def knows_require_token(module: Any, binary: Path, directory: Path) -> bool:
+    """Whether a binary accepts the setting. Version numbers cannot tell, because builds between releases share them."""
+    file = directory / "trial.toml"
+    file.write_text(f"{REQUIRE_TOKEN} = true\n")
+    error = module.run_command([str(binary), "config", "check", "--config", str(file)], cwd="/")[2]
+    return f"unknown key {REQUIRE_TOKEN}" not in error
+
+
+def token_requirement(module: Any, is_supported: bool) -> bool | None:
+    """The value of `http_require_token`, or None to omit it. Only an explicit false reopens a closed API."""
+    settings = module.params["settings"]
+    explicit = settings.get(REQUIRE_TOKEN)
+    if explicit is not None and not isinstance(explicit, bool):
+        module.fail_json(msg=f"shoal_settings.{REQUIRE_TOKEN} is {explicit!r}: expected true or false")
+    has_token = bool(module.params["tokens"] or settings.get("tokens") or settings.get("http_token_file"))
+    was_closed = SETTINGS_FILE.exists() and bool(CLOSED_API.search(SETTINGS_FILE.read_text(errors="replace")))
+    if not is_supported:
+        if not has_token and (was_closed if explicit is None else explicit):
+            module.fail_json(
+                msg=f"this package does not support {REQUIRE_TOKEN}, so without a token its API would be open: keep a "
+                f"token, or set {REQUIRE_TOKEN} to false in shoal_settings"
+            )
+        return None
+    if explicit is not None:
+        return bool(explicit)
+    if has_token or names_token(settings.get("access")):
+        return True
+    if was_closed:
+        module.warn(
+            f"the inventory has no tokens, but this host still requires one: set {REQUIRE_TOKEN} in shoal_settings to "
+            "true, so that new hosts do too, or to false, to open the API"
+        )
+        return True
+    return None
+
+
+def wanted_files(module: Any, require_token: bool | None) -> dict[Path, bytes]:
     """The contents of all managed files."""
     params = module.params
     services = json.loads(base64.b64decode(params["services"]))
     for name in [*services, *params["tokens"], *params["secret_files"]]:
         if not re.fullmatch(r"\w[\w.:@-]*", name):
             module.fail_json(msg=f"{name!r}: expected only letters, digits and _.:@-, because it is a file name")
-    settings = {**params["settings"], "key_file": str(shoal.KEY_FILE)}
+    settings = {**params["settings"], "key_file": str(shoal.KEY_FILE), REQUIRE_TOKEN: require_token}
     files = {SECRETS_DIR / name: str(text) for name, text in params["secret_files"].items()}
     files[shoal.KEY_FILE] = params["key"].strip() + "\n"
     for name, value in params["tokens"].items():
@@ -67,9 +117,16 @@ def wanted_files(module: Any) -> dict[Path, bytes]:
     return {path: text.encode() for path, text in files.items()}
 
 
-def stage(copy: Path, wanted: dict[Path, bytes], stale: list[Path]) -> None:
+def stale_files(wanted: dict[Path, bytes]) -> list[Path]:
+    """The managed files that the inventory no longer has."""
+    existing = [*shoal.CONFIG_DIR.glob("ansible-service-*.json"), *SECRETS_DIR.glob("*")]
+    return [path for path in existing if path not in wanted]
+
+
+def stage(copy: Path, wanted: dict[Path, bytes]) -> None:
     """Builds the future directory in `copy`. Other people's files are linked, so their permissions still apply."""
     (copy / SECRETS_DIR.name).mkdir(parents=True)
+    stale = stale_files(wanted)
     for path in shoal.CONFIG_DIR.glob("*"):
         # Settings refer to all other files by their real paths, so a link would be reported as unread.
         if path not in [*wanted, *stale] and path.suffix.lower() in (".toml", ".json", ".hcl"):
@@ -82,30 +139,32 @@ def stage(copy: Path, wanted: dict[Path, bytes], stale: list[Path]) -> None:
         staged.write_bytes(content)
 
 
-def validate(module: Any, package: Any, wanted: dict[Path, bytes], stale: list[Path]) -> None:
-    """Fails the module unless `shoal config check` accepts the future directory."""
-    # Hardened hosts cannot run a binary in /tmp.
-    with tempfile.TemporaryDirectory(dir=shoal.CACHE) as name:
-        directory = Path(name)
-        copy = directory / "config"
-        stage(copy, wanted, stale)
-        binary = shoal.BINARY if package.is_installed else package.unpack_binary(directory)
-        command = [str(binary), "config", "check", "--config-dir", str(copy), "--data-dir", "/var/lib/shoal"]
-        if package.installed_version is not None:
-            for path in [
-                copy,
-                copy / SECRETS_DIR.name,
-                *(copy / file.relative_to(shoal.CONFIG_DIR) for file in wanted),
-            ]:
-                shutil.chown(path, "shoal", "shoal")
-            directory.chmod(0o711)
-            command = [module.get_bin_path("runuser", required=True), "-u", "shoal", "--", *command]
-        code, _, error = module.run_command(command, cwd="/", environ_update=shoal.unit_environment())
+def validate(module: Any, package: Any, binary: Path, copy: Path, wanted: dict[Path, bytes]) -> None:
+    """Fails the module unless `shoal config check` accepts the future directory, which is staged in `copy`."""
+    command = [str(binary), "config", "check", "--config-dir", str(copy), "--data-dir", "/var/lib/shoal"]
+    if package.installed_version is not None:
+        for path in [copy, copy / SECRETS_DIR.name, *(copy / file.relative_to(shoal.CONFIG_DIR) for file in wanted)]:
+            shutil.chown(path, "shoal", "shoal")
+        copy.parent.chmod(0o711)
+        command = [module.get_bin_path("runuser", required=True), "-u", "shoal", "--", *command]
+    code, _, error = module.run_command(command, cwd="/", environ_update=shoal.unit_environment())
     error = error.replace(str(copy), str(shoal.CONFIG_DIR)).strip()
     if code != 0:
         module.fail_json(msg=f"the configuration is invalid, and was not written: {error}")
     if error:
         module.warn(error)
+
+
+def validated_files(module: Any, package: Any) -> dict[Path, bytes]:
+    """The contents of all managed files, in a form that the package's binary accepts."""
+    # Hardened hosts cannot run a binary in /tmp.
+    with tempfile.TemporaryDirectory(dir=shoal.CACHE) as name:
+        directory = Path(name)
+        binary = shoal.BINARY if package.is_installed else package.unpack_binary(directory)
+        wanted = wanted_files(module, token_requirement(module, knows_require_token(module, binary, directory)))
+        stage(directory / "config", wanted)
+        validate(module, package, binary, directory / "config", wanted)
+    return wanted
 
 
 def write(module: Any, package: Any, before: dict[Path, bytes | None], wanted: dict[Path, bytes]) -> None:
@@ -150,19 +209,18 @@ def main() -> None:
         "package": {"type": "path"},
     }
     module = basic.AnsibleModule(arguments, supports_check_mode=True)
-    wanted = wanted_files(module)
-    existing = [*shoal.CONFIG_DIR.glob("ansible-service-*.json"), *SECRETS_DIR.glob("*")]
-    stale = [path for path in existing if path not in wanted]
-    # In this order, the settings never refer to a missing secret.
-    changing = [path for path, content in wanted.items() if not shoal.is_current(path, content)] + stale
-    before = {path: path.read_bytes() if path.exists() else None for path in changing}
     if module.params["package"] is None:
         module.warn("the configuration was not validated, because check mode does not transfer the package")
+        package = None
+        wanted = wanted_files(module, token_requirement(module, is_supported=True))
     else:
         package = shoal.PackageFile(module, module.params["package"])
-        validate(module, package, wanted, stale)
-        if changing and not module.check_mode:
-            write(module, package, before, wanted)
+        wanted = validated_files(module, package)
+    # In this order, the settings never refer to a missing secret.
+    changing = [path for path, content in wanted.items() if not shoal.is_current(path, content)] + stale_files(wanted)
+    before = {path: path.read_bytes() if path.exists() else None for path in changing}
+    if package and changing and not module.check_mode:
+        write(module, package, before, wanted)
     diff = [describe(path, content, wanted.get(path)) for path, content in before.items()]
     module.exit_json(changed=bool(changing), files=[str(path) for path in changing], diff=diff)
 
