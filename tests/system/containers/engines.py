@@ -6,7 +6,7 @@ import tarfile
 from functools import partial
 from pathlib import Path
 
-from system.harness import Api, Process, Sandbox, UnixConnection, programs
+from system.harness import ROOT, Api, Process, Sandbox, UnixConnection, programs
 
 DOCKER_SOCKET = Path("/run/docker.sock")
 PODMAN_SOCKET = Path("/run/podman/podman.sock")
@@ -14,6 +14,10 @@ PODMAN_SOCKET = Path("/run/podman/podman.sock")
 ENVIRONMENT = {"PATH": "/usr/sbin:/usr/bin:/sbin:/bin"}
 # Enough to build an image on a busy machine.
 COMMAND_TIMEOUT_S = 600
+
+CONTAINERFILE = ROOT / "packaging/Containerfile"
+# The image on which it builds.
+BASE = "debian:bookworm-slim"
 
 IMAGE = "example.org/shop/web:1"
 # Serves $PAGE or its host name on each of $PORTS. After the signal to stop, it serves for $LINGER seconds.

@@ -6,29 +6,16 @@ import re
 import shutil
 from pathlib import Path
 
-import pytest
-
 from system.harness import ROOT, poll, programs
 
 from .cluster import Instance
+from .engines import CONTAINERFILE
 
-CONTAINERFILE = ROOT / "packaging/Containerfile"
-BASE = "debian:bookworm-slim"
 # What the image changes in its base: users, and empty logs of apt.
 CHANGES_BYTES_MAX = 16 << 10
 # The user of the image, which has to own the directory of the socket.
 USER = 7946
 RUN = Path("/run/shoal")
-
-
-@pytest.fixture(scope="module")
-def image(module_sandbox, docker, shoal):
-    docker("import", programs.outside("tests/system/containers/base-image"), BASE)
-    context = module_sandbox.home / "program"
-    context.mkdir()
-    shutil.copy(shoal, context / "shoal")
-    docker("build", "--file", CONTAINERFILE, "--target=prebuilt", "--build-arg=PROGRAM=shoal", "--tag=shoal", context)
-    return "shoal"
 
 
 def test_image_adds_only_the_binary_to_its_base(docker, image):
