@@ -9,6 +9,7 @@ from agents import Cluster, free_port, poll
 from browser import Browser
 from incidents import Incidents
 from page_checks import CONTRAST, FOCUSED, NAMELESS, SHAPE, UNITS, withholds_all_clear
+from refusals import Refusals
 
 ROUTES = ["#/services", "#/members", "#/callers", "#/latency", "#/events", "#/metrics"]
 HOSTILE = "<img src=x onerror=\"window.pwned=1;alert(1)\">'\"><script>window.pwned=2</script>"
@@ -545,6 +546,7 @@ class Checks:
             self.hosts_that_vanished_are_folded_after_five_minutes,
             self.a_token_is_asked_for_and_sent_and_nowhere_else,
             self.who_may_not_read_is_told_why,
+            *Refusals(self, free_port).stories(),
             self.an_agent_that_cannot_be_reached_is_said_and_found_again,
             self.an_agent_that_stands_still_or_hears_nobody_is_said,
             self.hostile_names_are_text,

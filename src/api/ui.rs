@@ -65,6 +65,7 @@ const FILES: &[File] = files![
     "viewport.js",
     "dagre.min.js",
     "links.js",
+    "refusals.js",
     "members.js",
     "latency.js",
     "projection.js",

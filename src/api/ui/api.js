@@ -68,8 +68,24 @@ export class Refused extends Error {
   }
 }
 
+/** Paths that need the right to list callers. All others need the right to read. */
+const ABOUT_CALLERS = /^\/v1\/shoal\/(callers|refusals)/;
+/**
+ * The latest 403 for each right. The agent logs and counts denials for its operator, so the page does not repeat a request
+ * that would be denied again.
+ */
+const denials = new Map();
+
+/** Allows new attempts, after the user has entered a token or asked for one more try. */
+export function forgetDenials() {
+  denials.clear();
+}
+
 /** Sends a request. Returns the response, or throws `Refused` if it is not a success. */
 export async function ask(path, { headers = {}, signal } = {}) {
+  const right = ABOUT_CALLERS.test(path) ? "callers" : "read";
+  const denial = denials.get("read") ?? denials.get(right);
+  if (denial) throw denial;
   const told = token();
   // The page only shows services, so it is not one of their callers.
   headers = { ...headers, "X-Shoal-Purpose": "monitor" };
@@ -81,7 +97,10 @@ export async function ask(path, { headers = {}, signal } = {}) {
   });
   if (!response.ok) {
     const text = (await response.text().catch(() => "")).trim().slice(0, 500);
-    throw new Refused(response.status, text);
+    const refused = new Refused(response.status, text);
+    // A late response says nothing about a token that was entered meanwhile.
+    if (response.status === 403 && told === token()) denials.set(refused.wantsToken ? "read" : right, refused);
+    throw refused;
   }
   return response;
 }

@@ -1,7 +1,7 @@
 // Who looks up a service: the list on a service's page, and the request that the map of dependencies shares with it.
 // Each request asks all members, so nothing here polls.
 
-import { cluster, getJson, Refused } from "./api.js";
+import { cluster, forgetDenials, getJson, Refused } from "./api.js";
 import { h, icon, refill, setText } from "./dom.js";
 import { byName, count, since } from "./format.js";
 import { link } from "./instances.js";
@@ -87,13 +87,17 @@ export class CallerSurvey {
       this.#range = event.target.value;
       this.#ask();
     };
+    const askAgain = () => {
+      forgetDenials();
+      this.#ask();
+    };
     const options = RANGES.map(([value, text]) => h("option", { value, selected: value === this.#range }, text));
     /** @type {HTMLElement} */
     this.controls = h(
       "div",
       { class: "caller-controls" },
       h("select", { "aria-label": "Period of the lookups", onchange: change }, options),
-      h("button", { type: "button", onclick: () => this.#ask() }, "Ask again"),
+      h("button", { type: "button", onclick: askAgain }, "Ask again"),
     );
     /** @type {HTMLElement} */
     this.coverage = h("div", { class: "caller-coverage" }, this.#status, this.#notes);

@@ -171,7 +171,7 @@ export class Header {
       const why = link.error?.status ? `The agent rejected the request: ${link.error.message}` : "The agent cannot be reached.";
       told = ["bad", "broken", `${why} This page shows the state of ${clock(link.since).slice(0, 8)} and tries again.`];
     } else if (link.state === "refused") {
-      told = ["bad", "refused", `The agent rejected the request: ${link.error?.message ?? "no reason given"}`];
+      told = ["bad", "refused", `The agent rejected the request: ${link.error?.message ?? "no reason given"}${link.error?.status === 403 ? ". Reload the page to try again." : ""}`];
     } else if (link.state === "live" && status && !this.#isAlone() && age !== null && age > deaf) {
       told = ["warn", "deaf", `${status.node} has received nothing from other agents for ${duration(age)}, so this page may be out of date. Check the network of this host.`];
     } else if (status?.leaving) {

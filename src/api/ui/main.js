@@ -1,7 +1,7 @@
 // The entry point: requests data, follows the stream of changes, and shows the view that the address names.
 
 import { Access } from "./access.js";
-import { cluster, getIndexed, getJson, Refused } from "./api.js";
+import { cluster, forgetDenials, getIndexed, getJson, Refused } from "./api.js";
 import { Dependencies } from "./dependencies.js";
 import { setAttribute } from "./dom.js";
 import { Events } from "./events.js";
@@ -10,13 +10,14 @@ import { Header } from "./header.js";
 import { isLinkSilent, Links, offerClusters } from "./links.js";
 import { NetworkMap } from "./latency.js";
 import { Members } from "./members.js";
+import { Refusals } from "./refusals.js";
 import { Services } from "./services.js";
 import { INSTANCES_MAX, Store } from "./store.js";
 import { Stream } from "./stream.js";
 
 const STATUS_EVERY_MS = 2000;
 const PATIENCE_MS = 5000;
-/** Interval for round-trip times, coordinates and outputs of checks. They are not part of the stream of changes. */
+/** Interval for round-trip times, coordinates, outputs of checks and refusals. They are not part of the stream of changes. */
 const PLACES_EVERY_MS = 10000;
 /**
  * Time after which a hidden tab closes its connection. Browsers allow six connections to an agent for all tabs
@@ -41,8 +42,12 @@ const views = {
   links: new Links(),
   events: new Events(store),
   metrics: new Metrics(store),
+  refusals: new Refusals(),
 };
-const access = new Access(() => start());
+const access = new Access(() => {
+  forgetDenials();
+  start();
+});
 const main = document.getElementById("main");
 
 let stream = null;
@@ -160,6 +165,7 @@ async function start() {
     return;
   }
   pollStatus(run);
+  views.refusals.refresh();
   if (needsMembers()) refreshPlaces();
 }
 
@@ -332,6 +338,7 @@ setInterval(() => {
   if (document.hidden) return;
   if (needsMembers()) refreshPlaces();
   if (shown === "services" || shown === "members") refreshOutputs();
+  if (store.link.state === "live") views.refusals.refresh();
 }, PLACES_EVERY_MS);
 
 setInterval(() => {
