@@ -129,6 +129,8 @@ mod os;
 #[cfg(feature = "agent")]
 mod outbound;
 #[cfg(feature = "agent")]
+mod pools;
+#[cfg(feature = "agent")]
 mod registrar;
 #[cfg(feature = "node")]
 pub mod request;

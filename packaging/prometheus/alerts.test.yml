@@ -486,6 +486,43 @@ tests:
               summary: "The agent at n1:8500 is failing 1 requests per second for /v1/agent/service/register"
               description: "The requests were valid, but the agent could not process them, for example because it cannot write its state or is shutting down."
               runbook_url: "docs/alerts.md#shoalapierrors"
+  - name: ShoalPoolFull
+    interval: 1m
+    input_series:
+      - series: 'shoal_pool_used{instance="n1:8500", job="shoal", pool="api_connections"}'
+        values: '10x5 480x20'
+      - series: 'shoal_pool_limit{instance="n1:8500", job="shoal", pool="api_connections"}'
+        values: '512x30'
+      - series: 'shoal_pool_refusals_total{instance="n1:8500", job="shoal", pool="dns_slow_queries", action="refused"}'
+        values: '0x5 10+10x20'
+      # A single burst.
+      - series: 'shoal_pool_refusals_total{instance="n1:8500", job="shoal", pool="dns_connections", action="evicted"}'
+        values: '0x5 40x20'
+    alert_rule_test:
+      - eval_time: 8m
+        alertname: ShoalPoolFull
+        exp_alerts: []
+      - eval_time: 11m
+        alertname: ShoalPoolFull
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              instance: "n1:8500"
+              job: "shoal"
+              pool: "api_connections"
+            exp_annotations:
+              summary: "The pool api_connections of the agent at n1:8500 is full or nearly full"
+              description: "Clients are being refused or evicted, or soon will be. Usually one client is leaking connections or blocking queries. The agent's log names it."
+              runbook_url: "docs/alerts.md#shoalpoolfull"
+          - exp_labels:
+              severity: warning
+              instance: "n1:8500"
+              job: "shoal"
+              pool: "dns_slow_queries"
+            exp_annotations:
+              summary: "The pool dns_slow_queries of the agent at n1:8500 is full or nearly full"
+              description: "Clients are being refused or evicted, or soon will be. Usually one client is leaking connections or blocking queries. The agent's log names it."
+              runbook_url: "docs/alerts.md#shoalpoolfull"
   - name: ShoalFilesRunOut
     interval: 1m
     input_series:

@@ -209,6 +209,18 @@ groups:
           summary: "The agent at {{ $labels.instance }} is failing {{ $value | humanize }} requests per second for {{ $labels.endpoint }}"
           description: "The requests were valid, but the agent could not process them, for example because it cannot write its state or is shutting down."
           runbook_url: "docs/alerts.md#shoalapierrors"
+      - alert: ShoalPoolFull
+        # The window is shorter than `for`, so a single burst does not fire the alert.
+        expr: |
+          shoal_pool_used / shoal_pool_limit > 0.9
+          or sum without (action) (increase(shoal_pool_refusals_total[4m])) > 0
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The pool {{ $labels.pool }} of the agent at {{ $labels.instance }} is full or nearly full"
+          description: "Clients are being refused or evicted, or soon will be. Usually one client is leaking connections or blocking queries. The agent's log names it."
+          runbook_url: "docs/alerts.md#shoalpoolfull"
       - alert: ShoalFilesRunOut
         expr: process_open_fds{job="shoal"} / process_max_fds{job="shoal"} > 0.8
         for: 5m

@@ -1,17 +1,17 @@
-//! Limits the number of API connections.
+//! Sizes the pool of API connections, which all listeners share.
 //!
-//! At the limit a new connection is closed at once and counted. Otherwise callers could use up the memory and
-//! the file descriptors that the agent needs to save registrations.
+//! Without a limit, callers could use up the memory and the file descriptors that the agent needs to save registrations.
 
+use crate::pools::{FairPool, PoolMeters, PoolName};
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
-use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 
 /// The limit if enough file descriptors are available: the maximum number of blocking queries, and some more.
 const CONNECTIONS_MAX: usize = 16_384 + 1_024;
 /// The limit if hardly any file descriptors are available.
 const CONNECTIONS_MIN: usize = 16;
+/// The most that is reserved for the Unix socket. TCP clients keep enough for the maximum number of blocking queries.
+const RESERVED_MAX: usize = 256;
 
 /// Raises the limit of open files if necessary and possible. Returns the maximum number of API connections,
 /// which leaves half of the descriptors for other uses.
@@ -28,39 +28,9 @@ pub(super) fn allowed() -> usize {
     usize::try_from(limit / 2).unwrap_or(usize::MAX).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX)
 }
 
-/// The slots for connections, shared by all listeners.
-#[derive(Debug, Clone)]
-pub(super) struct ConnectionSlots {
-    free: Arc<Semaphore>,
-    refused: Arc<AtomicU64>,
-}
-
-impl ConnectionSlots {
-    pub(super) fn new(most: usize) -> Self {
-        Self { free: Arc::new(Semaphore::new(most)), refused: Arc::default() }
-    }
-
-    /// Returns a slot for another connection, which becomes free when it is dropped. Returns `None` at the
-    /// limit.
-    pub(super) fn take(&self) -> Option<OwnedSemaphorePermit> {
-        let place = Arc::clone(&self.free).try_acquire_owned().ok();
-        if place.is_none() {
-            let refused = self.refused.fetch_add(1, Ordering::Relaxed) + 1;
-            if refused.is_power_of_two() {
-                tracing::warn!(
-                    refused,
-                    "the API has reached its limit of connections; further ones are closed"
-                );
-            }
-        }
-        place
-    }
-
-    /// The number of rejected connections.
-    #[cfg(test)]
-    pub(super) fn refused(&self) -> u64 {
-        self.refused.load(Ordering::Relaxed)
-    }
+/// A pool of `limit` connections, of which a sixteenth is reserved for the Unix socket.
+pub(super) fn connection_pool(meters: &PoolMeters, limit: usize) -> Arc<FairPool> {
+    FairPool::of_connections(meters.get(PoolName::ApiConnections), limit, RESERVED_MAX.min(limit / 16))
 }
 
 #[cfg(test)]

@@ -5,6 +5,7 @@ use super::{dns, http};
 use crate::callers::CallerRecorder;
 use crate::clusters::ClusterReader;
 use crate::dns::{Metrics, Options};
+use crate::pools::PoolMeters;
 use std::net::SocketAddr;
 use std::sync::Arc;
 use tokio::runtime::Handle;
@@ -27,6 +28,7 @@ pub(super) struct Dns {
     options: Options,
     clusters: ClusterReader,
     metrics: Arc<Metrics>,
+    pools: PoolMeters,
     recorder: Option<CallerRecorder>,
 }
 
@@ -37,6 +39,7 @@ impl Dns {
         options: Options,
         clusters: ClusterReader,
         metrics: Arc<Metrics>,
+        pools: PoolMeters,
         recorder: Option<CallerRecorder>,
     ) -> std::io::Result<Self> {
         let server = dns::DnsServer::start(
@@ -45,9 +48,10 @@ impl Dns {
             options.clone(),
             clusters.clone(),
             Arc::clone(&metrics),
+            &pools,
             recorder.clone(),
         )?;
-        Ok(Self { server, runtime: runtime.clone(), options, clusters, metrics, recorder })
+        Ok(Self { server, runtime: runtime.clone(), options, clusters, metrics, pools, recorder })
     }
 }
 
@@ -84,6 +88,7 @@ impl Servers {
             options,
             clusters,
             Arc::clone(&dns.metrics),
+            &dns.pools,
             dns.recorder.clone(),
         )?;
         Ok(())

@@ -148,7 +148,7 @@ impl Shell {
             on_call.service_metrics,
         );
         let handlers = api.clone();
-        let mut api = ApiServer::start(wiring.runtime, api, listeners.api, listeners.http)?;
+        let mut api = ApiServer::start(wiring.runtime, api, listeners.api, listeners.http, handlers.pools())?;
         if let Some((https, tls)) = listeners.https.zip(tls.clone()) {
             api.move_https(https, tls)?;
         }
@@ -164,7 +164,15 @@ impl Shell {
                 let options = config.dns().options().clone();
                 let clusters = ClusterReader::new(ready.view.clone(), ready.requests.clone());
                 let recorder = callers.surveyor.recorder().cloned();
-                Some(Dns::start(wiring.runtime, bound, options, clusters, metrics, recorder)?)
+                Some(Dns::start(
+                    wiring.runtime,
+                    bound,
+                    options,
+                    clusters,
+                    metrics,
+                    handlers.pools().clone(),
+                    recorder,
+                )?)
             }
             _ => None,
         };

@@ -44,6 +44,7 @@ use crate::clusters::ClusterReader;
 use crate::history::History;
 use crate::model::{NodeId, NodeName};
 use crate::outbound::OwnCertificate;
+use crate::pools::{FairPool, PoolMeters, PoolName};
 use crate::view::{Exposition, ViewReader};
 use access::Access;
 use arc_swap::ArcSwap;
@@ -60,7 +61,7 @@ use std::convert::Infallible;
 use std::pin::Pin;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use tokio::sync::{Semaphore, mpsc};
+use tokio::sync::mpsc;
 
 /// The version of Consul whose API this is. Some clients evaluate it.
 pub const CONSUL_VERSION: &str = "1.21.4";
@@ -71,7 +72,7 @@ pub struct Limits {
     /// Maximum size of a request body in bytes. Larger bodies are answered with 413.
     pub body_bytes_max: usize,
     /// Maximum number of requests that wait for a change at the same time, including event streams. Further
-    /// ones are answered with 429.
+    /// ones are answered with 429, unless they displace a request of a client that has more.
     pub waiters_max: usize,
     /// Wait time of a blocking query that does not specify one.
     pub wait_default: Duration,
@@ -183,8 +184,10 @@ pub(crate) struct App {
     started: tokio::time::Instant,
     access: Arc<Access>,
     counts: counts::RequestCounts,
-    /// One permit per request that waits for a change.
-    waiters: Arc<Semaphore>,
+    pools: PoolMeters,
+    /// One lease per request that waits for a change.
+    waiters: Arc<FairPool>,
+    log_streams: Arc<FairPool>,
     /// Wakes waiting requests after a change.
     topics: topics::Topics,
     /// Cache of rendered answers.
@@ -217,7 +220,10 @@ pub(crate) struct App {
 impl App {
     fn new(context: Context) -> Self {
         let Context { view, requests, info, more_metrics, logs, access } = context;
-        let waiters = Arc::new(Semaphore::new(info.limits.waiters_max.min(Semaphore::MAX_PERMITS)));
+        let pools = PoolMeters::default();
+        let waiters = FairPool::of_requests(pools.get(PoolName::WaitingRequests), info.limits.waiters_max);
+        let log_streams =
+            FairPool::of_requests(pools.get(PoolName::LogStreams), consul::monitor::READERS_MAX);
         let jitter = std::sync::atomic::AtomicU64::new(info.started_unix_ms);
         Self {
             view,
@@ -229,7 +235,9 @@ impl App {
             access,
             counts: counts::RequestCounts::default(),
             started: tokio::time::Instant::now(),
+            pools,
             waiters,
+            log_streams,
             rendered: rendered::Rendered::default(),
             lanes: Arc::default(),
             holders: holders::Holders::default(),
@@ -263,6 +271,7 @@ impl App {
         };
         Self {
             started: self.started,
+            pools: self.pools.clone(),
             waiters: Arc::clone(&self.waiters),
             lanes: Arc::clone(&self.lanes),
             callers: self.callers.clone(),
@@ -322,6 +331,11 @@ impl Api {
 
     pub(crate) fn reloaded_parts(&self) -> Arc<ReloadedParts> {
         Arc::clone(&self.0.reloaded)
+    }
+
+    /// The meters that `/metrics` reports, also for the pools of the agent's servers.
+    pub(crate) fn pools(&self) -> &PoolMeters {
+        &self.0.pools
     }
 
     /// Adds the connections to the loop for which [`Context`] cannot get fields.

@@ -5,7 +5,7 @@
 //! records the requests, and replaces event streams by scripts for what the API sends only by chance: streams
 //! that break, repeat events or contain invalid ones.
 
-use crate::agent::http::ApiServer;
+use crate::agent::http::{ApiServer, HttpHandler, RequestBody};
 use crate::api::Api;
 use crate::api::testing::World;
 use crate::model::LocalState;
@@ -13,7 +13,6 @@ use axum::body::Body;
 use futures_util::StreamExt as _;
 use futures_util::stream;
 use http::{Request, Response};
-use hyper::body::Incoming;
 use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::os::unix::net::UnixListener;
@@ -68,7 +67,7 @@ impl Recorder {
     }
 
     /// Returns the script for this request, if it opens an event stream and there is one.
-    fn script(&self, request: &Request<Incoming>) -> Option<Script> {
+    fn script(&self, request: &Request<RequestBody>) -> Option<Script> {
         if request.uri().path() != "/v1/shoal/watch" {
             return None;
         }
@@ -78,7 +77,7 @@ impl Recorder {
         record.scripts.pop_front()
     }
 
-    async fn answer(self, request: Request<Incoming>) -> Result<Response<Body>, Infallible> {
+    async fn answer(self, request: Request<RequestBody>) -> Result<Response<Body>, Infallible> {
         let target = request.uri().to_string();
         let target = percent_encoding::percent_decode_str(&target).decode_utf8_lossy();
         let asked = format!("{} {target}", request.method());
@@ -91,12 +90,10 @@ impl Recorder {
     }
 }
 
-impl hyper::service::Service<Request<Incoming>> for Recorder {
-    type Response = Response<Body>;
-    type Error = Infallible;
+impl HttpHandler for Recorder {
     type Future = Pin<Box<dyn Future<Output = Result<Response<Body>, Infallible>> + Send>>;
 
-    fn call(&self, request: Request<Incoming>) -> Self::Future {
+    fn call(&self, request: Request<RequestBody>) -> Self::Future {
         Box::pin(self.clone().answer(request))
     }
 }
@@ -139,7 +136,8 @@ impl TestAgent {
         listener.set_nonblocking(true).expect("is set");
         let recorder = Recorder { api: Api::new(self.world().context), record: Arc::clone(&self.record) };
         let server =
-            ApiServer::start(self.runtime().handle(), recorder, Some(listener), None).expect("starts");
+            ApiServer::start(self.runtime().handle(), recorder, Some(listener), None, &Default::default())
+                .expect("starts");
         *self.server.lock().expect("not poisoned") = Some(server);
     }
 

@@ -98,6 +98,15 @@ fn is_served(mut connection: Connection) -> bool {
 }
 
 #[test]
+fn unfinished_handshakes_do_not_lock_out_other_clients() {
+    let (place, server) = (Place::new(), identity());
+    let config = configure(&place, &server, "https = '127.0.0.1:0'");
+    let agent = crate::pools::start_with_few_files(&place, &["--config", &config]);
+    let _silent: Vec<Connection> = (0..120).map(|_| connect(&agent, &server, None)).collect();
+    assert!(is_served(connect(&agent, &server, None)));
+}
+
+#[test]
 fn renewed_certificate_is_used_once_both_files_fit() {
     let (place, old, new) = (Place::new(), identity(), identity());
     let agent = place.start("one", &["--config", &configure(&place, &old, "https = '127.0.0.1:0'")]);

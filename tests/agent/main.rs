@@ -22,6 +22,7 @@ mod log_lines;
 mod metrics;
 mod mistakes;
 mod passed_sockets;
+mod pools;
 mod process;
 mod service_manager;
 mod templates;

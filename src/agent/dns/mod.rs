@@ -5,7 +5,7 @@
 //!
 //! All resources that clients can use are limited: [`tcp::CONNECTIONS_MAX`] connections with
 //! [`tcp::IN_FLIGHT_MAX`] pending queries each, and [`SLOW_MAX`] queries that wait for a recursor or for a
-//! reverse lookup.
+//! reverse lookup. Connections and waiting queries are shared fairly between addresses ([`FairPool`]).
 
 mod forward;
 mod reverse;
@@ -22,6 +22,7 @@ use crate::clusters::ClusterReader;
 use crate::dns::{Asked, AskedService, DnsCache, Metrics, Options, Outcome, OverBudget, Reply, Responder};
 use crate::edge::lanes::{IN_PLACE_MAX, WorkLanes};
 use crate::edge::task;
+use crate::pools::{FairPool, PoolMeters, PoolName};
 use crate::view::{View, ViewReader};
 use reverse::Names;
 use socket2::{Domain, Protocol, Socket, Type};
@@ -31,7 +32,6 @@ use std::os::fd::{AsFd, BorrowedFd};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::runtime::Handle;
-use tokio::sync::Semaphore;
 use tokio_util::sync::CancellationToken;
 use tokio_util::task::TaskTracker;
 
@@ -116,8 +116,9 @@ struct DnsServerState {
     names: Names,
     cache: DnsCache,
     lanes: WorkLanes,
-    slow: Arc<Semaphore>,
-    held: Arc<Semaphore>,
+    connections: Arc<FairPool>,
+    slow: Arc<FairPool>,
+    held: Arc<FairPool>,
     tasks: TaskTracker,
     stop: CancellationToken,
 }
@@ -131,7 +132,7 @@ impl DnsServerState {
         out: &mut Vec<u8>,
     ) -> QuickOutcome {
         // A delay for everybody is better than a failure.
-        let budget = if self.held.available_permits() > 0 { IN_PLACE_MAX } else { usize::MAX };
+        let budget = if self.held.used() < HELD_MAX { IN_PLACE_MAX } else { usize::MAX };
         match responder.answer_within(budget, Some(from), asked, out) {
             Err(OverBudget(_)) => QuickOutcome::Slow { is_held: true },
             Ok(Reply::Answer { outcome: Outcome::ServFail, .. })
@@ -207,6 +208,7 @@ impl DnsServer {
         options: Options,
         clusters: ClusterReader,
         metrics: Arc<Metrics>,
+        pools: &PoolMeters,
         recorder: Option<CallerRecorder>,
     ) -> io::Result<Self> {
         let _inside = runtime.enter();
@@ -223,8 +225,13 @@ impl DnsServer {
             metrics,
             recorder,
             names: Names::default(),
-            slow: Arc::new(Semaphore::new(SLOW_MAX)),
-            held: Arc::new(Semaphore::new(HELD_MAX)),
+            connections: FairPool::of_connections(
+                pools.get(PoolName::DnsConnections),
+                tcp::CONNECTIONS_MAX,
+                0,
+            ),
+            slow: FairPool::of_requests(pools.get(PoolName::DnsSlowQueries), SLOW_MAX),
+            held: FairPool::of_requests(pools.get(PoolName::DnsHeldQueries), HELD_MAX),
             tasks: TaskTracker::new(),
             stop: CancellationToken::new(),
         });

@@ -9,10 +9,11 @@ use crate::dns::{
 use crate::edge;
 use crate::edge::lanes::IN_PLACE_MAX;
 use crate::node::clock;
+use crate::pools::{Lease, PoolClient};
 use crate::view::{ClusterFailover, LookupRequest, View};
 use std::net::IpAddr;
+use std::pin::pin;
 use std::sync::Arc;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// Maximum number of attempts to answer a query: the reverse index, another cluster, an alias (CNAME) and the
 /// final answer each need one.
@@ -32,10 +33,10 @@ pub(super) struct SlowQuery {
     transport: Transport,
     /// Whether it waits for the catalog first.
     is_held: bool,
-    _place: OwnedSemaphorePermit,
+    lease: Lease,
 }
 
-/// Answers a query for which no slot is free with SERVFAIL.
+/// Answers a query that got no slot, or has lost it, with SERVFAIL.
 pub(super) fn refuse(shared: &DnsServerState, message: &[u8], transport: Transport, out: &mut Vec<u8>) {
     shared.metrics.recursion_refused();
     let rtype = shared.responder().fail(message, transport, out);
@@ -56,7 +57,7 @@ fn refine(asked: &mut Vec<AskedService>, elsewhere: &[AskedService]) {
 }
 
 impl SlowQuery {
-    /// Returns `None` if all slots are in use.
+    /// Returns `None` if the pool refuses the query.
     pub(super) fn new(
         shared: &Arc<DnsServerState>,
         from: IpAddr,
@@ -65,19 +66,21 @@ impl SlowQuery {
         is_held: bool,
     ) -> Option<Self> {
         let slots = if is_held { &shared.held } else { &shared.slow };
-        let place = Arc::clone(slots).try_acquire_owned().ok()?;
-        Some(Self {
-            shared: Arc::clone(shared),
-            from,
-            message: message.to_vec(),
-            transport,
-            is_held,
-            _place: place,
-        })
+        let lease = slots.take(PoolClient::Address(from))?;
+        Some(Self { shared: Arc::clone(shared), from, message: message.to_vec(), transport, is_held, lease })
     }
 
     /// Returns the answer, or `None` if the agent ends or the query gets no answer.
     pub(super) async fn answer(self) -> Option<Vec<u8>> {
+        if let Some(answer) = self.lease.unless_evicted(pin!(self.wait_for_answer())).await {
+            return answer;
+        }
+        let mut out = Vec::new();
+        refuse(&self.shared, &self.message, self.transport, &mut out);
+        Some(out)
+    }
+
+    async fn wait_for_answer(&self) -> Option<Vec<u8>> {
         let stop = self.shared.stop.clone();
         if self.is_held {
             stop.run_until_cancelled(self.shared.view.settled()).await;

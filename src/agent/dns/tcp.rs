@@ -6,6 +6,7 @@ use crate::dns::{Asked, Dropped, Transport};
 use crate::edge;
 use crate::edge::task;
 use crate::node::clock;
+use crate::pools::{LeaseActivity, PoolClient};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
@@ -14,7 +15,7 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 
-/// Maximum number of connections. Further ones are closed at once.
+/// Maximum number of connections.
 pub(super) const CONNECTIONS_MAX: usize = 256;
 /// Maximum number of pending queries per connection. At this limit nothing more is read from the connection.
 pub(super) const IN_FLIGHT_MAX: usize = 32;
@@ -29,39 +30,38 @@ const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// Accepts connections until the agent ends.
 pub(super) async fn serve(shared: Arc<DnsServerState>, listener: TcpListener) {
-    let places = Arc::new(Semaphore::new(CONNECTIONS_MAX));
     loop {
         let accepted = tokio::select! {
             () = shared.stop.cancelled() => return,
             accepted = listener.accept() => accepted,
         };
-        let stream = match accepted {
-            Ok((stream, _)) => stream,
+        let (stream, from) = match accepted {
+            Ok(accepted) => accepted,
             Err(error) => {
                 tracing::debug!(%error, "cannot accept a DNS connection");
                 tokio::time::sleep(ACCEPT_PAUSE).await;
                 continue;
             }
         };
-        let Ok(place) = Arc::clone(&places).try_acquire_owned() else {
+        let Some(lease) = shared.connections.take(PoolClient::Address(from.ip())) else {
             shared.metrics.dropped(Dropped::Connection);
             continue;
         };
-        let shared = Arc::clone(&shared);
-        let tasks = shared.tasks.clone();
-        tasks.spawn(task::inherit(async move {
-            let _place = place;
-            shared.metrics.connected();
+        let state = Arc::clone(&shared);
+        shared.tasks.spawn(task::inherit(async move {
+            state.metrics.connected();
             tokio::select! {
-                () = shared.stop.cancelled() => {}
-                () = connection(&shared, stream) => {}
+                () = state.stop.cancelled() => {}
+                () = lease.evicted() => state.metrics.dropped(Dropped::Connection),
+                () = connection(&state, stream, lease.activity()) => {}
             }
-            shared.metrics.disconnected();
+            state.metrics.disconnected();
         }));
+        shared.connections.let_evicted_close().await;
     }
 }
 
-async fn connection(shared: &Arc<DnsServerState>, stream: TcpStream) {
+async fn connection(shared: &Arc<DnsServerState>, stream: TcpStream, activity: &Arc<LeaseActivity>) {
     // Answers are small and clients wait for them, so do not delay them.
     if let Err(error) = stream.set_nodelay(true) {
         tracing::trace!(%error, "cannot disable Nagle's algorithm for a DNS connection");
@@ -71,7 +71,7 @@ async fn connection(shared: &Arc<DnsServerState>, stream: TcpStream) {
     let (answers, to_send) = mpsc::channel(IN_FLIGHT_MAX);
     // When reading or writing ends, the connection ends. Answers that are ready are still sent.
     let write = write(writer, to_send);
-    let read = read(shared, from.ip(), BufReader::new(reader), answers);
+    let read = read(shared, from.ip(), BufReader::new(reader), answers, activity);
     tokio::pin!(write);
     let result = tokio::select! {
         result = &mut write => result,
@@ -94,6 +94,7 @@ async fn read(
     from: std::net::IpAddr,
     mut reader: impl AsyncReadExt + Unpin,
     answers: mpsc::Sender<Vec<u8>>,
+    activity: &Arc<LeaseActivity>,
 ) -> io::Result<()> {
     let waiting = Arc::new(Semaphore::new(IN_FLIGHT_MAX));
     let mut responder = shared.responder();
@@ -108,6 +109,7 @@ async fn read(
         };
         message.resize(length, 0);
         within(reader.read_exact(&mut message)).await?;
+        let open = activity.begin_read();
         let mut out = Vec::new();
         let outcome = {
             let view = shared.view.load();
@@ -139,7 +141,7 @@ async fn read(
                     Some(job) => {
                         let answers = answers.clone();
                         shared.tasks.spawn(task::inherit(async move {
-                            let _place = place;
+                            let _held_until_the_answer = (place, open);
                             if let Some(out) = job.answer().await {
                                 // Ignore a connection that is closed.
                                 let _ = answers.send(out).await;
@@ -151,6 +153,8 @@ async fn read(
                 }
             }
         }
+        // A client that does not read its answers counts as idle.
+        drop(open);
         unsent += out.len();
         if answers.send(out).await.is_err() {
             return Ok(());

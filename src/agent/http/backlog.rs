@@ -5,11 +5,12 @@
 //! and a client that reads at once never appears here.
 
 use crate::api::SharedBuffers;
+use crate::pools::{PoolClient, PoolMeter};
 use axum::body::{Body, HttpBody as _};
 use http::Response;
 use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::task::Waker;
 
 /// The limit, besides the largest response.
@@ -93,8 +94,22 @@ impl BacklogLedger {
 }
 
 /// The unread responses of all connections.
-#[derive(Default)]
-pub(super) struct ResponseBacklog(Mutex<BacklogLedger>);
+pub(super) struct ResponseBacklog {
+    ledger: Mutex<BacklogLedger>,
+    meter: Arc<PoolMeter>,
+}
+
+impl ResponseBacklog {
+    pub(super) fn new(meter: &Arc<PoolMeter>) -> Self {
+        meter.set(0, BYTES_MAX);
+        Self { ledger: Mutex::default(), meter: Arc::clone(meter) }
+    }
+
+    /// Counts a connection that was closed because it could not stay.
+    pub(super) fn count_eviction(&self, client: PoolClient) {
+        self.meter.count_eviction(client);
+    }
+}
 
 fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
@@ -142,7 +157,7 @@ impl<'a> BacklogShare<'a> {
             self.leave(&mut unsent);
             return true;
         }
-        let mut ledger = lock(&self.backlog.0);
+        let mut ledger = lock(&self.backlog.ledger);
         let (ticket, entered) = unsent.entered.unwrap_or_else(|| {
             let ticket = ledger.last_ticket + 1;
             ledger.last_ticket = ticket;
@@ -155,13 +170,16 @@ impl<'a> BacklogShare<'a> {
             ledger.add(ticket, memory.clone());
             ledger.shed();
         }
+        self.backlog.meter.set(ledger.bytes, BYTES_MAX);
         unsent.entered = Some((ticket, unsent.list.len()));
         ledger.readers.contains_key(&ticket)
     }
 
     fn leave(&self, unsent: &mut UnsentResponses) {
         if let Some((ticket, _)) = unsent.entered.take() {
-            lock(&self.backlog.0).remove(ticket);
+            let mut ledger = lock(&self.backlog.ledger);
+            ledger.remove(ticket);
+            self.backlog.meter.set(ledger.bytes, BYTES_MAX);
         }
     }
 }
@@ -178,7 +196,7 @@ mod tests {
 
     /// Readers that each stall on buffers of 1 MiB with these addresses. Returns which of them may stay.
     fn survivors(lists: impl Iterator<Item = Vec<usize>>) -> Vec<usize> {
-        let backlog = ResponseBacklog::default();
+        let backlog = ResponseBacklog::new(&Arc::default());
         let stall = |addresses: Vec<usize>| {
             let mut response = Response::new(Body::empty());
             response
@@ -192,7 +210,7 @@ mod tests {
         let shares: Vec<_> = lists.map(stall).collect();
         let staying = (0..shares.len()).filter(|at| shares[*at].may_stay(true, Waker::noop())).collect();
         drop(shares);
-        let ledger = lock(&backlog.0);
+        let ledger = lock(&backlog.ledger);
         assert_eq!((ledger.bytes, ledger.buffers.len(), ledger.readers.len()), (0, 0, 0));
         staying
     }

@@ -3,9 +3,12 @@
 //! Such a client opens the connection without an upgrade, on the same addresses as the API. hyper recognises that when
 //! it reads the first request, so ordinary connections pay nothing for it.
 
+use super::activity::TrackedRequest;
 use super::authority::Readable;
 use super::parking::BufferedSocket;
 use super::{ApiStream, Caller, HttpHandler};
+use crate::pools::LeaseActivity;
+use futures_util::TryFutureExt as _;
 use http::Request;
 use hyper::body::Incoming;
 use hyper::server::conn::http2;
@@ -30,11 +33,14 @@ pub(super) async fn serve(
     socket: BufferedSocket<Box<dyn ApiStream>>,
     caller: Caller,
     api: impl HttpHandler,
+    activity: &Arc<LeaseActivity>,
     stop: Arc<CancellationToken>,
 ) {
     let service = service_fn(move |mut request: Request<Incoming>| {
         request.extensions_mut().insert(caller);
-        api.call(request)
+        let (tracked, request) =
+            TrackedRequest::begin(activity, request).expect("only a change can fail to begin");
+        api.call(request).map_ok(|response| tracked.end(response))
     });
     let mut builder = http2::Builder::new(TokioExecutor::new());
     builder

@@ -1,19 +1,22 @@
 //! The listener for metrics alone.
 //!
-//! Any host that reaches it can connect, so it shares no limit with the API, and a new connection displaces the oldest one.
-//! Idle connections therefore block neither local applications nor Prometheus.
+//! Any host that reaches it can connect, so it has a pool of its own. Idle connections therefore block neither local
+//! applications nor Prometheus.
 
 use super::not_accepted;
 use crate::api::Api;
 use crate::edge::task;
+use crate::pools::{FairPool, LeaseActivity, PoolClient, PoolName};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
-use std::collections::VecDeque;
 use std::convert::Infallible;
+use std::pin::pin;
+use std::sync::Arc;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::runtime::Handle;
+use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
 const CONNECTIONS_MAX: usize = 32;
@@ -48,26 +51,29 @@ impl std::fmt::Debug for MetricsServer {
 }
 
 async fn accept(listener: TcpListener, api: Api, port: u16) {
-    let mut connections: VecDeque<AbortOnDropHandle<()>> = VecDeque::new();
+    let pool = FairPool::of_connections(api.pools().get(PoolName::MetricsConnections), CONNECTIONS_MAX, 0);
+    // Ends the connections together with the listener.
+    let mut connections = JoinSet::new();
     loop {
         match listener.accept().await {
-            Ok((stream, _)) => {
-                connections.retain(|connection| !connection.is_finished());
-                connections.truncate(CONNECTIONS_MAX - 1);
-                connections.push_front(AbortOnDropHandle::new(tokio::spawn(task::inherit(respond(
-                    stream,
-                    api.clone(),
-                    port,
-                )))));
+            Ok((stream, from)) => {
+                while connections.try_join_next().is_some() {}
+                let Some(lease) = pool.take(PoolClient::Address(from.ip())) else { continue };
+                let api = api.clone();
+                connections.spawn(task::inherit(async move {
+                    lease.unless_evicted(pin!(respond(stream, api, port, lease.activity()))).await;
+                }));
+                pool.let_evicted_close().await;
             }
             Err(error) => not_accepted(&error).await,
         }
     }
 }
 
-async fn respond(stream: TcpStream, api: Api, port: u16) {
+async fn respond(stream: TcpStream, api: Api, port: u16, activity: &Arc<LeaseActivity>) {
     let api = &api;
     let service = service_fn(|request: http::Request<Incoming>| async move {
+        let _open = activity.begin_read();
         Ok::<_, Infallible>(api.answer_metrics(request.method().clone(), request.uri().path(), port).await)
     });
     let connection = http1::Builder::new()

@@ -4,7 +4,10 @@
 //! [`http2`] takes over the connections of xDS clients. Each request carries its caller: the peer credentials of the Unix socket or the TCP address. When the
 //! agent ends, waiting requests get an answer, streams are closed, and requests that do not finish shortly
 //! afterwards are abandoned. The routes are defined in [`crate::api`].
+//!
+//! Each connection holds a lease of one [`FairPool`], and is closed when the pool evicts it.
 
+mod activity;
 mod authority;
 mod backlog;
 mod http2;
@@ -12,26 +15,30 @@ mod metrics;
 mod parking;
 mod tls;
 
+pub(crate) use activity::RequestBody;
 pub(super) use metrics::MetricsServer;
 pub(super) use tls::{CertificateFiles, TlsTerminator};
 
-use super::connections::{ConnectionSlots, allowed};
+use super::connections::{allowed, connection_pool};
 use super::error::StartError;
 use crate::api::access::Caller;
+use crate::api::{Answering, Api};
 use crate::edge::task;
+use crate::pools::{FairPool, LeaseActivity, PoolMeters, PoolName};
+use activity::TrackedRequest;
 use axum::body::{Body, HttpBody as _};
 use backlog::{BacklogShare, ResponseBacklog};
 use futures_util::{StreamExt, stream};
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
-use hyper::service::{Service, service_fn};
+use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use parking::{BufferedSocket, Flight, may_be_parked};
 use std::convert::Infallible;
 use std::net::SocketAddr;
 use std::os::unix::net::UnixListener;
-use std::pin::Pin;
+use std::pin::{Pin, pin};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::task::Poll;
@@ -109,22 +116,18 @@ pub(crate) struct ApiServer {
 }
 
 /// A service that answers requests.
-pub(crate) trait HttpHandler:
-    Service<Request<Incoming>, Response = Response<Body>, Error = Infallible, Future: Send>
-    + Clone
-    + Send
-    + Sync
-    + 'static
-{
+pub(crate) trait HttpHandler: Clone + Send + Sync + 'static {
+    type Future: Future<Output = Result<Response<Body>, Infallible>> + Send + 'static;
+
+    fn call(&self, request: Request<RequestBody>) -> Self::Future;
 }
 
-impl<S> HttpHandler for S where
-    S: Service<Request<Incoming>, Response = Response<Body>, Error = Infallible, Future: Send>
-        + Clone
-        + Send
-        + Sync
-        + 'static
-{
+impl HttpHandler for Api {
+    type Future = Answering;
+
+    fn call(&self, request: Request<RequestBody>) -> Answering {
+        self.answer(request)
+    }
 }
 
 impl ApiServer {
@@ -134,23 +137,26 @@ impl ApiServer {
         api: impl HttpHandler,
         unix: Option<UnixListener>,
         tcp: Option<std::net::TcpListener>,
+        meters: &PoolMeters,
     ) -> std::io::Result<Self> {
-        Self::with_places(runtime, api, unix, tcp, ConnectionSlots::new(allowed()))
+        Self::with_limit(runtime, api, unix, tcp, meters, allowed())
     }
 
     /// Like [`Self::start`], with the given limit of connections for both listeners together.
-    fn with_places(
+    fn with_limit(
         runtime: &Handle,
         api: impl HttpHandler,
         unix: Option<UnixListener>,
         tcp: Option<std::net::TcpListener>,
-        places: ConnectionSlots,
+        meters: &PoolMeters,
+        limit: usize,
     ) -> std::io::Result<Self> {
         let _inside = runtime.enter();
         let stop = CancellationToken::new();
         let tasks = TaskTracker::new();
-        let serving =
-            ListenerState { api, places, backlog: Arc::default(), stop: stop.clone(), tasks: tasks.clone() };
+        let pool = connection_pool(meters, limit);
+        let backlog = Arc::new(ResponseBacklog::new(meters.get(PoolName::UnreadBytes)));
+        let serving = ListenerState { api, pool, backlog, stop: stop.clone(), tasks: tasks.clone() };
         if let Some(unix) = unix {
             tasks.spawn_on(serving.clone().unix(tokio::net::UnixListener::from_std(unix)?), runtime);
         }
@@ -229,41 +235,33 @@ impl Drop for ApiServer {
 struct ListenerState<A> {
     api: A,
     backlog: Arc<ResponseBacklog>,
-    places: ConnectionSlots,
+    pool: Arc<FairPool>,
     stop: CancellationToken,
     tasks: TaskTracker,
 }
 
 impl<A: HttpHandler> ListenerState<A> {
-    /// Serves a connection unless the limit is reached.
-    fn take<S>(&self, stream: S, caller: Caller, offer: Offer)
-    where
-        S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-    {
-        let Some(place) = self.places.take() else { return };
-        let served = connection(
-            Box::new(stream),
-            caller,
-            offer,
-            self.api.clone(),
-            Arc::clone(&self.backlog),
-            self.stop.clone(),
-        );
+    /// Serves a connection unless the pool refuses it.
+    fn take(&self, stream: impl ApiStream + 'static, caller: Caller, offer: Offer) {
+        let Some(lease) = self.pool.take(caller.pool_client()) else { return };
+        let (state, stream) = (self.clone(), Box::new(stream));
         drop(self.tasks.spawn(task::inherit(async move {
-            served.await;
-            drop(place);
+            lease.unless_evicted(pin!(connection(stream, caller, offer, state, lease.activity()))).await;
         })));
     }
 
     /// Like [`Self::take`], after a handshake.
     fn take_tls(&self, stream: tokio::net::TcpStream, caller: Caller, tls: Arc<TlsTerminator>) {
-        let Some(place) = self.places.take() else { return };
-        let (api, backlog, stop) = (self.api.clone(), Arc::clone(&self.backlog), self.stop.clone());
+        let Some(lease) = self.pool.take(caller.pool_client()) else { return };
+        let state = self.clone();
         drop(self.tasks.spawn(task::inherit(async move {
-            if let Some(stream) = tls.accept(stream, caller).await {
-                connection(Box::new(stream), caller, Offer::Everything, api, backlog, stop).await;
-            }
-            drop(place);
+            let Some(Some(stream)) = lease.unless_evicted(pin!(tls.accept(stream, caller))).await else {
+                return;
+            };
+            let stream = Box::new(stream);
+            lease
+                .unless_evicted(pin!(connection(stream, caller, Offer::Everything, state, lease.activity())))
+                .await;
         })));
     }
 
@@ -273,6 +271,7 @@ impl<A: HttpHandler> ListenerState<A> {
                 Ok((stream, _)) => {
                     let caller = who_calls(&stream);
                     self.take(stream, caller, Offer::Everything);
+                    self.pool.let_evicted_close().await;
                 }
                 Err(error) => not_accepted(&error).await,
             }
@@ -291,6 +290,7 @@ impl<A: HttpHandler> ListenerState<A> {
                         Some(tls) => self.take_tls(stream, Caller::Tcp(from), Arc::clone(tls)),
                         None => self.take(stream, Caller::Tcp(from), offer),
                     }
+                    self.pool.let_evicted_close().await;
                 }
                 Err(error) => not_accepted(&error).await,
             }
@@ -332,9 +332,8 @@ async fn connection(
     stream: Box<dyn ApiStream>,
     caller: Caller,
     offer: Offer,
-    api: impl HttpHandler,
-    backlog: Arc<ResponseBacklog>,
-    stop: CancellationToken,
+    ListenerState { api, backlog, stop, .. }: ListenerState<impl HttpHandler>,
+    activity: &Arc<LeaseActivity>,
 ) {
     let mut socket = BufferedSocket::new(stream);
     let full = &socket.full();
@@ -353,22 +352,25 @@ async fn connection(
             let parkable = may_be_parked(&request);
             // The answer of a parked request is ready. This request is only its stand-in.
             let status = status_at_stop(request.uri().path());
-            let answer =
-                waited.is_none().then(|| cut_when_stopped(api.call(request), status, Arc::clone(&stop)));
+            let begun = if waited.is_none() { TrackedRequest::begin(activity, request) } else { None };
+            let answer = begun.map(|(tracked, request)| {
+                cut_when_stopped(api.call(request), tracked, status, Arc::clone(&stop))
+            });
             let flight = flight.clone();
             async move {
                 let response = match (waited, answer) {
                     (Some(response), _) => Ok(response),
                     (None, Some(answer)) if parkable => flight.answer(answer).await,
                     (None, Some(answer)) => answer.await,
-                    (None, None) => Ok(Response::new(Body::empty())),
+                    // The connection is evicted, and is about to be closed.
+                    (None, None) => std::future::pending().await,
                 };
                 response.inspect(|response| share.begin(response, full.load(Ordering::Relaxed)))
             }
         });
         let mut connection = http1::Builder::new().serve_connection(TokioIo::new(socket), service);
         let mut timer = None;
-        let mut stopping = std::pin::pin!(async {
+        let mut stopping = pin!(async {
             stop.cancelled().await;
             if !has_asked.load(Ordering::Relaxed) {
                 // hyper would close the connection, although a request may be on its way.
@@ -388,10 +390,7 @@ async fn connection(
                 });
             }
             if !share.may_stay(full.load(Ordering::Relaxed), cx.waker()) {
-                tracing::warn!(
-                    ?caller,
-                    "closed the connection of a slow reader, because unread responses take too much memory"
-                );
+                backlog.count_eviction(caller.pool_client());
                 return Poll::Ready(After::Ended);
             }
             if !stopped && stopping.as_mut().poll(cx).is_ready() {
@@ -410,7 +409,7 @@ async fn connection(
         socket.unread(&parts.read_buf);
         let After::Waits(mut answer) = after else {
             // Boxed, so that ordinary connections take no memory for it.
-            return Box::pin(http2::serve(socket, caller, api.clone(), Arc::clone(&stop))).await;
+            return Box::pin(http2::serve(socket, caller, api.clone(), activity, Arc::clone(&stop))).await;
         };
         // Drop the read buffer: even an empty remainder keeps the whole allocation.
         drop((parts.service, parts.read_buf, timer));
@@ -446,6 +445,7 @@ fn status_at_stop(path: &str) -> StatusCode {
 /// itself.
 async fn cut_when_stopped(
     answer: impl Future<Output = Result<Response<Body>, Infallible>>,
+    tracked: TrackedRequest,
     status: StatusCode,
     stop: Arc<CancellationToken>,
 ) -> Result<Response<Body>, Infallible> {
@@ -460,7 +460,7 @@ async fn cut_when_stopped(
     };
     // Only streams have no known length.
     if response.body().size_hint().exact().is_some() {
-        return Ok(response);
+        return Ok(tracked.end(response));
     }
     let streamed = |body: Body| {
         let mut data = body.into_data_stream();
@@ -471,7 +471,7 @@ async fn cut_when_stopped(
             ready => ready,
         }))
     };
-    Ok(response.map(streamed))
+    Ok(tracked.end(response.map(streamed)))
 }
 
 #[cfg(test)]
@@ -480,10 +480,18 @@ mod tests {
     use axum::Router;
     use axum::routing::get;
     use http::header;
-    use hyper_util::service::TowerToHyperService;
-    use std::io::{Read, Write};
+    use hyper_util::service::{TowerToHyperService, TowerToHyperServiceFuture};
+    use std::io::{ErrorKind, Read, Write};
     use std::os::unix::net::UnixStream;
     use std::path::PathBuf;
+
+    impl HttpHandler for Router {
+        type Future = TowerToHyperServiceFuture<Self, Request<RequestBody>>;
+
+        fn call(&self, request: Request<RequestBody>) -> Self::Future {
+            hyper::service::Service::call(&TowerToHyperService::new(self.clone()), request)
+        }
+    }
 
     /// A running server.
     struct Served {
@@ -494,10 +502,10 @@ mod tests {
     }
 
     fn serve(router: Router) -> Served {
-        serve_with(router, ConnectionSlots::new(allowed()))
+        serve_with(router, allowed())
     }
 
-    fn serve_with(router: Router, places: ConnectionSlots) -> Served {
+    fn serve_with(router: Router, limit: usize) -> Served {
         let dir = tempfile::tempdir().expect("a directory");
         let path = dir.path().join("s");
         let runtime = tokio::runtime::Builder::new_multi_thread()
@@ -507,9 +515,15 @@ mod tests {
             .expect("builds");
         let listener = UnixListener::bind(&path).expect("binds");
         listener.set_nonblocking(true).expect("is set");
-        let router = TowerToHyperService::new(router);
-        let server =
-            ApiServer::with_places(runtime.handle(), router, Some(listener), None, places).expect("starts");
+        let server = ApiServer::with_limit(
+            runtime.handle(),
+            router,
+            Some(listener),
+            None,
+            &PoolMeters::default(),
+            limit,
+        )
+        .expect("starts");
         Served { server, runtime, path, _dir: dir }
     }
 
@@ -585,7 +599,9 @@ mod tests {
         let lines = stream::iter(["a line\n", "the last\n"].map(Ok::<_, Infallible>));
         let body = Body::from_stream(lines.chain(stream::pending()));
         let answer = std::future::ready(Ok(Response::new(body)));
-        let Ok(response) = cut_when_stopped(answer, status_at_stop("/"), Arc::new(stop.clone())).await;
+        let Ok(response) =
+            cut_when_stopped(answer, TrackedRequest::Untracked, status_at_stop("/"), Arc::new(stop.clone()))
+                .await;
         stop.cancel();
         let body = axum::body::to_bytes(response.into_body(), 100).await.expect("ends well");
         assert_eq!(body, "a line\nthe last\n");
@@ -606,22 +622,47 @@ mod tests {
     }
 
     #[test]
-    fn closes_connections_over_the_limit_and_reuses_free_slots() {
-        let router = Router::new().route("/quick", get(async || "quick"));
-        let places = ConnectionSlots::new(1);
-        let served = serve_with(router, places.clone());
-        let mut held = UnixStream::connect(&served.path).expect("listens");
-        write!(held, "GET /quick HTTP/1.1\r\nhost: x\r\n\r\n").expect("writes");
-        held.read_exact(&mut [0]).expect("is served");
-        let mut second = UnixStream::connect(&served.path).expect("listens");
-        second.set_read_timeout(Some(Duration::from_secs(10))).expect("is set");
-        assert_eq!(second.read(&mut [0]).expect("is closed"), 0);
-        assert_eq!(places.refused(), 1);
-        drop(held);
-        while places.take().is_none() {
-            std::thread::park_timeout(Duration::from_millis(1));
+    fn full_pool_closes_unfinished_requests_and_then_reads_but_no_change() {
+        let (reached, reaches) = std::sync::mpsc::channel();
+        let finish = CancellationToken::new();
+        let finished = finish.clone();
+        let slow = move |_body: bytes::Bytes| {
+            reached.send(()).expect("the test waits");
+            finished.clone().cancelled_owned()
+        };
+        let served = serve_with(Router::new().route("/slow", get(slow.clone()).put(slow)), 4);
+        let send = |text: &str| {
+            let mut stream = UnixStream::connect(&served.path).expect("listens");
+            stream.set_read_timeout(Some(Duration::from_secs(30))).expect("is set");
+            stream.write_all(text.as_bytes()).expect("writes");
+            stream
+        };
+        let begin = |method: &str, body: &str| {
+            let length = body.len();
+            let stream = send(&format!(
+                "{method} /slow HTTP/1.1\r\nconnection: close\r\ncontent-length: {length}\r\n\r\n{body}"
+            ));
+            reaches.recv_timeout(Duration::from_secs(30)).expect("is being handled");
+            stream
+        };
+        let (first_change, read) = (begin("PUT", "body"), begin("GET", ""));
+        let mut half_body = send("PUT /slow HTTP/1.1\r\nexpect: 100-continue\r\ncontent-length: 9\r\n\r\n");
+        half_body.read_exact(&mut [0; "HTTP/1.1 100 Continue\r\n\r\n".len()]).expect("the handler waits");
+        let mut half_head = send("GET /slow HT");
+
+        let second_change = begin("PUT", "");
+        assert_eq!(answer(half_body), "");
+        let third_change = begin("PUT", "");
+        assert_eq!(answer(read), "", "the last idle connection may be about to carry a heartbeat");
+        let fourth_change = begin("PUT", "");
+        // Closing a socket with unread data resets it.
+        assert!(half_head.read(&mut [0]).map_or_else(|e| e.kind() == ErrorKind::ConnectionReset, |n| n == 0));
+        assert_eq!(answer(send("")), "", "only changes are left");
+
+        finish.cancel();
+        for change in [first_change, second_change, third_change, fourth_change] {
+            assert!(answer(change).starts_with("HTTP/1.1 200"));
         }
-        assert!(answer(ask(&served.path, "/quick")).ends_with("quick"));
     }
 
     /// Sends a message when it is dropped.

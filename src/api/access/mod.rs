@@ -15,6 +15,7 @@ mod browsers;
 pub(crate) mod policy;
 pub(crate) mod tokens;
 
+use crate::pools::PoolClient;
 use crate::view::Exposition;
 use arc_swap::ArcSwap;
 use http::Extensions;
@@ -51,6 +52,15 @@ impl Caller {
         match self {
             Self::Tcp(addr) => Some(addr.ip()),
             Self::Unix { .. } | Self::Unknown => None,
+        }
+    }
+
+    /// Whose share of a pool this caller uses.
+    pub(crate) const fn pool_client(self) -> PoolClient {
+        match self {
+            Self::Unix { uid, pid, .. } => PoolClient::User { uid, pid },
+            Self::Tcp(addr) => PoolClient::Address(addr.ip()),
+            Self::Unknown => PoolClient::Unknown,
         }
     }
 

@@ -87,7 +87,10 @@ pub(crate) async fn list(call: &Call) -> HandlerResult {
     let name = call.query.get("name");
     let mut view = call.app.view.load();
     if known != 0 && event_index(&view, name) == known {
-        view = call.app.view_when(wait, IndexScope::Events, |view| event_index(view, name) != known).await?;
+        view = call
+            .app
+            .view_when(call.caller.peer, wait, IndexScope::Events, |view| event_index(view, name) != known)
+            .await?;
     }
     let shapes: Vec<EventObject<'_>> = listed_events(&view, name).map(EventObject::new).collect();
     let mut reply = json(&shapes, call.pretty())?;

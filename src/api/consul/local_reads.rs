@@ -64,7 +64,10 @@ pub(crate) async fn service(call: &Call) -> HandlerResult {
     };
     if !hash.is_empty() && same(&view) {
         let id = instance(view.local(), &call.id).expect("it has the hash").id.clone();
-        view = call.app.view_when(wait, IndexScope::Local(id.as_str()), |view| !same(view)).await?;
+        view = call
+            .app
+            .view_when(call.caller.peer, wait, IndexScope::Local(id.as_str()), |view| !same(view))
+            .await?;
     }
     let Some(record) = instance(view.local(), &call.id) else {
         return Err(Failure::not_found(format!("unknown service ID: {}", call.id)));

@@ -9,7 +9,7 @@ use crate::api::call::Call;
 use crate::api::call::reply::{Failure, HandlerResult, HttpReply, text};
 use axum::body::Body;
 use bytes::Bytes;
-use futures_util::stream;
+use futures_util::{StreamExt as _, stream};
 use http::StatusCode;
 use http::header::{CONTENT_TYPE, HeaderValue};
 use std::convert::Infallible;
@@ -21,8 +21,8 @@ use tracing::Level;
 
 /// Maximum number of lines in the queue of a reader. Beyond that, the reader loses lines.
 const LINES_MAX: usize = 512;
-/// Maximum number of readers. Further ones are answered with 429.
-const READERS_MAX: usize = 16;
+/// Maximum number of readers.
+pub(crate) const READERS_MAX: usize = 16;
 
 /// The format of a log line.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -124,21 +124,14 @@ impl LogFeed {
         tracing::callsite::rebuild_interest_cache();
     }
 
-    /// Adds a reader for this level and all more important ones. Returns `None` if there are too many
-    /// readers.
-    fn read(&self, level: Level, style: LogStyle) -> Option<Reading> {
+    /// Adds a reader for this level and all more important ones.
+    fn read(&self, level: Level, style: LogStyle) -> Reading {
         let (lines, received) = mpsc::channel(LINES_MAX);
         let lost = Arc::new(AtomicU64::new(0));
         let number = self.0.numbers.fetch_add(1, Ordering::Relaxed);
         let reader = LogReader { number, level, style, lines, lost: Arc::clone(&lost) };
-        let mut admitted = false;
-        self.change(|readers| {
-            if readers.len() < READERS_MAX {
-                readers.push(reader);
-                admitted = true;
-            }
-        });
-        admitted.then(|| Reading { feed: self.clone(), number, style, lines: received, lost })
+        self.change(|readers| readers.push(reader));
+        Reading { feed: self.clone(), number, style, lines: received, lost }
     }
 }
 
@@ -191,14 +184,15 @@ pub(crate) fn stream(call: &Call) -> HandlerResult {
         let text = "agent/monitor is not supported: this agent is part of a program with a log of its own";
         return Err(Failure::new(StatusCode::NOT_IMPLEMENTED, text));
     };
-    let reading = feed.read(level, style).ok_or_else(|| {
+    let lease = call.app.log_streams.take(call.caller.peer.pool_client()).ok_or_else(|| {
         let text = format!("Too many readers of the log: expected at most {READERS_MAX}");
         Failure::new(StatusCode::TOO_MANY_REQUESTS, text)
     })?;
-    let lines = stream::unfold(reading, |mut reading| async move {
+    let lines = stream::unfold(feed.read(level, style), |mut reading| async move {
         let line = reading.next().await?;
         Some((Ok::<Bytes, Infallible>(line), reading))
     });
+    let lines = lines.take_until(lease.into_evicted());
     let mut reply: HttpReply = text(StatusCode::OK, "").map(|_: Body| Body::from_stream(lines));
     if wants_json {
         reply.headers_mut().insert(CONTENT_TYPE, HeaderValue::from_static("application/x-ndjson"));
@@ -216,8 +210,8 @@ mod tests {
         let feed = LogFeed::default();
         assert_eq!(feed.wanted(LogStyle::Text), None);
         feed.publish(Level::ERROR, LogStyle::Text, b"nobody reads\n");
-        let mut info = feed.read(Level::INFO, LogStyle::Text).expect("there is room");
-        let mut json = feed.read(Level::TRACE, LogStyle::Json).expect("there is room");
+        let mut info = feed.read(Level::INFO, LogStyle::Text);
+        let mut json = feed.read(Level::TRACE, LogStyle::Json);
         assert_eq!(feed.wanted(LogStyle::Text), Some(Level::INFO));
         feed.publish(Level::WARN, LogStyle::Text, b"warned\n");
         feed.publish(Level::DEBUG, LogStyle::Text, b"too detailed\n");
@@ -237,14 +231,28 @@ mod tests {
         assert_eq!((feed.wanted(LogStyle::Text), feed.wanted(LogStyle::Json)), (None, Some(Level::TRACE)));
     }
 
-    #[test]
-    fn limits_the_number_of_log_readers() {
-        let feed = LogFeed::default();
-        let readers: Vec<Reading> = (0..READERS_MAX)
-            .map(|_| feed.read(Level::INFO, LogStyle::Text).expect("there is room"))
-            .collect();
-        assert!(feed.read(Level::INFO, LogStyle::Text).is_none());
-        drop(readers);
-        assert!(feed.read(Level::INFO, LogStyle::Text).is_some());
+    #[tokio::test]
+    async fn limits_the_number_of_log_readers() {
+        let world = crate::api::testing::World::new();
+        let api = crate::api::Api::new(world.context.clone());
+        let open = async |pid| {
+            let mut request = http::Request::get("/v1/agent/monitor").body(Body::empty()).expect("is valid");
+            request.extensions_mut().insert(crate::api::access::Caller::Unix {
+                uid: 0,
+                gid: 0,
+                pid: Some(pid),
+            });
+            let Ok(response) = api.answer(request).await;
+            response
+        };
+        let mut readers = Vec::new();
+        for _ in 0..READERS_MAX {
+            readers.push(open(1).await);
+        }
+        assert!(readers.iter().all(|reader| reader.status() == 200));
+        assert_eq!(open(1).await.status(), 429);
+        assert_eq!(open(2).await.status(), 200, "another process displaces the oldest reader");
+        axum::body::to_bytes(readers.remove(0).into_body(), 1 << 20).await.expect("ends");
+        assert_eq!(open(1).await.status(), 200, "the other process has left");
     }
 }

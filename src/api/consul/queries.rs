@@ -69,7 +69,7 @@ pub(crate) async fn queries(call: &Call) -> HandlerResult {
     };
     let view = if verb.is_empty() {
         let options = call.read_options()?;
-        call.app.view_after(options.index, options.wait, IndexScope::Queries).await?
+        call.app.view_after(call.caller.peer, options.index, options.wait, IndexScope::Queries).await?
     } else {
         call.app.view.load()
     };

@@ -13,6 +13,7 @@ use crate::api::call::exchange::{unknown_check, unknown_service};
 use crate::api::call::reply::{Failure, HandlerResult, done, json};
 use crate::definition::relayed::{RelayedChange, RelayedRequest, RelayedResult, RelayedRights};
 use crate::model::{CheckStatus, LocalState, ServiceRecord};
+use crate::pools::{PoolMeters, PoolName};
 use http::StatusCode;
 use http::header::USER_AGENT;
 use serde_json::json as object;
@@ -45,6 +46,15 @@ struct RelayState {
     callers: BTreeMap<u64, oneshot::Sender<RelayedResult>>,
 }
 
+impl RelayState {
+    /// Drops the requests that nobody waits for any more, and counts the rest.
+    fn count_pending(&mut self) -> usize {
+        self.queued.retain(|(at, _)| at.elapsed() < TAKEN_WITHIN * 2);
+        self.callers.retain(|_, caller| !caller.is_closed());
+        self.queued.len().max(self.callers.len())
+    }
+}
+
 #[derive(Debug, Default)]
 pub(crate) struct ConsulPresence {
     state: Mutex<RelayState>,
@@ -73,6 +83,10 @@ impl ConsulPresence {
         Err(Failure::new(StatusCode::CONFLICT, text))
     }
 
+    pub(crate) fn measure_pool(&self, pools: &PoolMeters) {
+        pools.get(PoolName::RelayedRequests).set(self.state().count_pending(), QUEUED_MAX);
+    }
+
     fn is_running(&self) -> bool {
         self.state().reported_at.is_some_and(|at| at.elapsed() < TAKEN_WITHIN)
     }
@@ -80,13 +94,13 @@ impl ConsulPresence {
     /// Returns the request's number and its result, or `None` if the queue is full.
     fn queue(
         &self,
+        call: &Call,
         rights: RelayedRights,
         change: RelayedChange,
     ) -> Option<(u64, oneshot::Receiver<RelayedResult>)> {
         let mut state = self.state();
-        state.queued.retain(|(at, _)| at.elapsed() < TAKEN_WITHIN * 2);
-        state.callers.retain(|_, caller| !caller.is_closed());
-        if state.queued.len().max(state.callers.len()) >= QUEUED_MAX {
+        if state.count_pending() >= QUEUED_MAX {
+            call.app.pools.get(PoolName::RelayedRequests).count_refusal(call.caller.peer.pool_client());
             return None;
         }
         state.last_number += 1;
@@ -196,7 +210,7 @@ async fn exchange(call: &Call, rights: RelayedRights, change: RelayedChange) -> 
         }
     };
     let (number, mut pending) =
-        relay.queue(rights, change).ok_or_else(|| unavailable("for which too many requests wait"))?;
+        relay.queue(call, rights, change).ok_or_else(|| unavailable("for which too many requests wait"))?;
     let result = match timeout(TAKEN_WITHIN, &mut pending).await {
         Ok(result) => Ok(result),
         Err(_) if relay.withdraw(number) => {
@@ -264,6 +278,6 @@ pub(crate) async fn relay_check_removal(call: &Call) -> Option<HandlerResult> {
 pub(crate) fn relay_heartbeat(call: &Call, status: CheckStatus, output: &str) -> Result<(), Failure> {
     let Some(rights) = rights_for_check(call)? else { return Ok(()) };
     let (check, status, output) = (call.id.clone(), status.as_str().to_owned(), shortened(output));
-    call.app.consul_presence.queue(rights, RelayedChange::Heartbeat { check, status, output });
+    call.app.consul_presence.queue(call, rights, RelayedChange::Heartbeat { check, status, output });
     Err(unknown_check(&call.id))
 }

@@ -121,11 +121,11 @@ async fn run(
     drop((uri, headers));
     let handle = async {
         if !app.view.load().catalog_state().is_ready() {
-            Box::pin(app.await_catalog(route.catalog, &query, &copies)).await?;
+            Box::pin(app.await_catalog(caller.peer, route.catalog, &query, &copies)).await?;
         }
         let is_consuls = !route.path.starts_with("/v1/shoal/");
         let AskedCluster { app, query, is_anywhere } =
-            app.where_asked(route.clusters, is_consuls, &id, query).await?;
+            app.where_asked(caller.peer, route.clusters, is_consuls, &id, query).await?;
         (route.handler)(call(app, id, query, is_anywhere, copies)).await
     };
     let outcome = watch.guard(Box::pin(handle)).await;
@@ -144,7 +144,7 @@ async fn answer_xds(app: Arc<App>, parts: Parts, body: Body) -> HttpReply {
     }
     let Admission { caller, permission, verdict, .. } = Admission::new(&app, &parts, Permission::Read);
     let (cause, permit) = match verdict {
-        Ok(()) => (None, app.waiter_permit()),
+        Ok(()) => (None, app.waiter_permit(caller.peer)),
         Err(denial) => (Some(denial.cause), Err(denial.into())),
     };
     match permit {

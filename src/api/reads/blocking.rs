@@ -10,29 +10,43 @@
 
 use super::topics::IndexScope;
 use crate::api::App;
+use crate::api::access::Caller;
 use crate::api::call::reply::Failure;
+use crate::pools::Lease;
 use crate::view::View;
 use http::StatusCode;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 use tokio::time::Instant;
 
 impl App {
-    /// Acquires the permit to wait. Fails with 429 if there are too many waiting requests.
-    pub(crate) fn waiter_permit(&self) -> Result<OwnedSemaphorePermit, Failure> {
-        Arc::clone(&self.waiters).try_acquire_owned().map_err(|_| {
-            let most = self.info.limits.waiters_max;
-            let text = format!("Too many requests wait for changes: expected at most {most}");
-            Failure::new(StatusCode::TOO_MANY_REQUESTS, text)
-        })
+    /// Acquires the permit to wait, which a client with fewer waiting requests can take away. Fails with 429 if there are too
+    /// many.
+    pub(crate) fn waiter_permit(&self, caller: Caller) -> Result<Lease, Failure> {
+        self.waiters.take(caller.pool_client()).ok_or_else(|| self.too_many_waiters())
+    }
+
+    /// Waits for `event`. Fails with 429 if the request loses its `permit` first.
+    pub(crate) async fn wait_with<T>(
+        &self,
+        permit: &Lease,
+        event: impl Future<Output = T> + Unpin,
+    ) -> Result<T, Failure> {
+        permit.unless_evicted(event).await.ok_or_else(|| self.too_many_waiters())
+    }
+
+    pub(crate) fn too_many_waiters(&self) -> Failure {
+        let most = self.info.limits.waiters_max;
+        let text = format!("Too many requests wait for changes: expected at most {most}");
+        Failure::new(StatusCode::TOO_MANY_REQUESTS, text)
     }
 
     /// Returns the view when the index of `question` is no longer `known`, or when `wait` is over. Returns at
     /// once if `known` is 0.
     pub(crate) async fn view_after(
         &self,
+        caller: Caller,
         known: u64,
         wait: Duration,
         question: IndexScope<'_>,
@@ -42,18 +56,19 @@ impl App {
             return Ok(view);
         }
         drop(view);
-        self.view_when(wait, question, |view| question.index(view) != known).await
+        self.view_when(caller, wait, question, |view| question.index(view) != known).await
     }
 
     /// Returns the view when `ready` accepts it, or when `wait` is over. The result of `ready` may only change with the
     /// index of `question`.
     pub(crate) async fn view_when(
         &self,
+        caller: Caller,
         wait: Duration,
         question: IndexScope<'_>,
         ready: impl Fn(&View) -> bool,
     ) -> Result<Arc<View>, Failure> {
-        let _permit = self.waiter_permit()?;
+        let permit = self.waiter_permit(caller)?;
         let deadline = Instant::now() + self.shorten(wait);
         let seat = self.topics.register(question, &self.view);
         loop {
@@ -67,7 +82,11 @@ impl App {
                 return Ok(view);
             }
             drop(view);
-            if tokio::time::timeout_at(deadline, woken).await.is_err() {
+            if self
+                .wait_with(&permit, std::pin::pin!(tokio::time::timeout_at(deadline, woken)))
+                .await?
+                .is_err()
+            {
                 return Ok(self.view.load());
             }
         }

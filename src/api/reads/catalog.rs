@@ -49,7 +49,7 @@ impl Call {
         options: ReadOptions,
         question: IndexScope<'_>,
     ) -> Result<CatalogRead, Failure> {
-        let mut view = self.app.view_after(options.index, options.wait, question).await?;
+        let mut view = self.app.view_after(self.caller.peer, options.index, options.wait, question).await?;
         // The first entries of an arriving catalog have woken the request.
         if options.index != 0 && view.catalog_state().holds_lookups() {
             self.app.view.settled().await;

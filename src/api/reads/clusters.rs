@@ -6,6 +6,7 @@
 use super::lookups::{self, HealthListing};
 use super::topics::{IndexScope, TopicSubscription};
 use crate::api::App;
+use crate::api::access::Caller;
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
 use crate::api::call::query::wanted_cluster;
@@ -63,6 +64,7 @@ impl App {
     /// What answers this request, and its parameters: this value, unless the request names a linked cluster.
     pub(crate) async fn where_asked(
         self: Arc<Self>,
+        caller: Caller,
         scope: ClusterScope,
         is_consuls: bool,
         id: &str,
@@ -86,7 +88,7 @@ impl App {
             && !is_linked
             && let Some(ClusterPart::Service(service)) = &part
         {
-            let app = self.nearest(scope, service, &query).await?;
+            let app = self.nearest(caller, scope, service, &query).await?;
             // The wait is over, and the index that it was for may be that of another cluster.
             let query = query.with("datacenter", &app.info.datacenter).with("index", "0");
             return Ok(AskedCluster { app, query, is_anywhere: true });
@@ -105,6 +107,7 @@ impl App {
     /// is no longer that of the answer: the service changed in that cluster, or another cluster is chosen.
     async fn nearest(
         self: &Arc<Self>,
+        caller: Caller,
         scope: ClusterScope,
         service: &str,
         query: &QueryString,
@@ -151,12 +154,14 @@ impl App {
                     None => Ok(Arc::clone(self)),
                 };
             }
-            if permit.is_none() {
-                permit = Some(self.waiter_permit()?);
-            }
+            let permit = match &mut permit {
+                Some(permit) => permit,
+                None => permit.insert(self.waiter_permit(caller)?),
+            };
             // An error means that the time is over.
             let changed = select(select_all(woken), Box::pin(self.links_differ_from(linked)));
-            drop(timeout_at(deadline.min(Instant::now() + CHOOSE_EVERY), changed).await);
+            let changed = std::pin::pin!(timeout_at(deadline.min(Instant::now() + CHOOSE_EVERY), changed));
+            drop(self.wait_with(permit, changed).await?);
         }
     }
 

@@ -3,6 +3,7 @@
 //! The handlers of lookups decide for themselves with [`Call::expect_answer`], because that depends on what they find.
 
 use crate::api::App;
+use crate::api::access::Caller;
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
 use crate::api::call::query::wanted_cluster;
@@ -56,6 +57,7 @@ impl App {
     /// Holds a read of the catalog while that is expected, and fails if the read cannot be answered then.
     pub(crate) async fn await_catalog(
         &self,
+        caller: Caller,
         needs: CatalogUse,
         query: &QueryString,
         headers: &HeaderMap,
@@ -80,9 +82,10 @@ impl App {
                 WaitLimits { default: self.info.limits.wait_default, max: self.info.limits.wait_max };
             let options =
                 ReadOptions::parse(query, headers, cluster.unwrap_or(&self.info.datacenter), limits)?;
-            let _permit = self.waiter_permit()?;
+            let permit = self.waiter_permit(caller)?;
             // If the time is over, the check below fails.
-            drop(tokio::time::timeout(self.shorten(options.wait), self.view.ready()).await);
+            let ready = std::pin::pin!(tokio::time::timeout(self.shorten(options.wait), self.view.ready()));
+            drop(self.wait_with(&permit, ready).await?);
         } else {
             self.view.settled().await;
         }

@@ -107,13 +107,13 @@ pub(crate) async fn keep_template_current(mut call: Call) -> HandlerResult {
         Failure::new(StatusCode::CONFLICT, "this agent records no callers: expected record_callers = true")
     };
     let recorder = call.app.callers.get().and_then(|callers| callers.recorder()).ok_or_else(off)?;
-    let _permit = call.app.waiter_permit()?;
+    let permit = call.app.waiter_permit(call.caller.peer)?;
     let cluster = wanted_cluster(&call.query, &call.app.info.datacenter).unwrap_or_default();
     let (interface, source) = (LookupInterface::Template, call.caller.peer.source());
     let keep = |service: String| {
         recorder.keep_current(ObservedLookup { service: &service, cluster, interface, source })
     };
     let _watches: Vec<WatchRecord> = services.into_iter().filter(|name| !name.is_empty()).map(keep).collect();
-    tokio::time::sleep(TEMPLATE_WAIT).await;
+    call.app.wait_with(&permit, std::pin::pin!(tokio::time::sleep(TEMPLATE_WAIT))).await?;
     Ok(done())
 }

@@ -3,6 +3,7 @@
 //! Both are based on the same list of values. The names of counters end in `_total`.
 
 use crate::api::App;
+use crate::api::ConsulServers;
 use crate::api::call::Call;
 use crate::api::call::reply::{HandlerResult, json, text};
 use crate::model::CheckStatus;
@@ -14,8 +15,6 @@ use std::collections::BTreeMap;
 
 /// Name (with labels, in the notation of Prometheus) and value of all metrics that are collected here.
 fn values(app: &App, view: &View) -> Vec<(String, u64)> {
-    let limits = &app.info.limits;
-    let waiting = limits.waiters_max.saturating_sub(app.waiters.available_permits());
     let MemberCounts { alive, suspect, failed, left } = view.member_counts();
     let checks = |status| view.local().listed_checks().filter(|check| check.status == status).count();
     let (verified, held) = view.substitute_counts();
@@ -38,7 +37,7 @@ fn values(app: &App, view: &View) -> Vec<(String, u64)> {
         ("shoal_catalog_checks", view.check_count()),
         ("shoal_linked_clusters{state=\"heard\"}", heard),
         ("shoal_linked_clusters{state=\"silent\"}", view.clusters().len() - heard),
-        ("shoal_api_waiting_requests", waiting),
+        ("shoal_api_waiting_requests", app.waiters.used()),
     ];
     let mut list: Vec<(String, u64)> = own.into_iter().map(|(n, v)| (n.to_owned(), v as u64)).collect();
     for state in crate::model::CatalogState::ALL {
@@ -87,6 +86,10 @@ pub(crate) fn prometheus(app: &App) -> HandlerResult {
     app.counts.expose(&mut out);
     app.access.expose(&mut out);
     app.xds.expose(&mut out);
+    app.xds.measure_pool(&app.pools);
+    app.consul_presence.measure_pool(&app.pools);
+    ConsulServers::measure_pools(app.reloaded.consul.servers().as_deref(), &app.pools);
+    app.pools.expose(&mut out);
     app.more_metrics.append(&mut out);
     let body = out.into_text();
     let mut reply = text(StatusCode::OK, body);

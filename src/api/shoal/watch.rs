@@ -45,7 +45,6 @@ use std::collections::VecDeque;
 use std::convert::Infallible;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OwnedSemaphorePermit;
 
 /// Time after which a silent stream sends a comment to show that it is alive.
 const KEEP_ALIVE: Duration = Duration::from_secs(15);
@@ -73,11 +72,15 @@ struct Watcher {
     ended: bool,
     /// Keeps the caller of that service current.
     record: Option<WatchRecord>,
-    _permit: OwnedSemaphorePermit,
 }
 
 pub(crate) async fn stream(call: Call) -> HandlerResult {
-    let permit = call.app.waiter_permit()?;
+    let permit = call.app.waiter_permit(call.caller.peer)?;
+    let reply = stream_events(call).await?;
+    Ok(reply.map(|body| Body::from_stream(body.into_data_stream().take_until(permit.into_evicted()))))
+}
+
+async fn stream_events(call: Call) -> HandlerResult {
     let service = Some(call.query.get("service")).filter(|name| !name.is_empty()).map(fold);
     let instances = match call.query.get("snapshot") {
         "" => true,
@@ -94,7 +97,7 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
     };
     let view = call.app.view.load();
     if call.expect_answer(&view, || kind(&view)).is_ok() {
-        return Ok(open(&call, service, instances, permit).await);
+        return Ok(open(&call, service, instances).await);
     }
     // An error would end clients that have just started, so the stream opens now, and begins when the agent can answer.
     let app = Arc::clone(&call.app);
@@ -126,7 +129,7 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
     let (head, comments) = Sse::new(comments).into_response().into_parts();
     let events = stream::once(async move {
         let has_ended = !answerable.await || call.app.view.has_ended_early();
-        if has_ended { Body::empty() } else { open(&call, service, instances, permit).await.into_body() }
+        if has_ended { Body::empty() } else { open(&call, service, instances).await.into_body() }
     });
     let body = comments.into_data_stream().chain(events.flat_map(Body::into_data_stream));
     let mut reply = HttpReply::from_parts(head, Body::from_stream(body));
@@ -135,12 +138,7 @@ pub(crate) async fn stream(call: Call) -> HandlerResult {
 }
 
 /// Begins the stream with a snapshot, which has `instances` or only members, or with the changes that the client has missed.
-async fn open(
-    call: &Call,
-    service: Option<Folded>,
-    instances: bool,
-    permit: OwnedSemaphorePermit,
-) -> HttpReply {
+async fn open(call: &Call, service: Option<Folded>, instances: bool) -> HttpReply {
     let topic = service.as_deref().map_or(IndexScope::Changes, IndexScope::ChangesOf);
     let seat = call.app.topics.register(topic, &call.app.view);
     let ranked = service.as_deref().filter(|_| call.query.has("ranks"));
@@ -169,7 +167,6 @@ async fn open(
         seen: view.log().last(),
         ready: VecDeque::new(),
         ended: false,
-        _permit: permit,
     };
     let snapshot = match (&resume, &watcher.service) {
         (Some(_), _) => None,

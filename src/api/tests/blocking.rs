@@ -271,6 +271,31 @@ async fn limits_waiting_requests_and_frees_their_permits() {
     assert!(took >= 15_000, "{took}");
 }
 
+#[tokio::test(start_paused = true)]
+async fn client_with_the_most_waiting_requests_makes_room_for_others() {
+    use crate::api::access::Caller;
+    let world = World::with_limits(Limits { waiters_max: 3, ..Limits::default() });
+    let api = crate::api::Api::new(world.context.clone());
+    let query = format!("/v1/catalog/nodes?index={}&wait=60s", world.get("/v1/catalog/nodes").await.index());
+    let send = async |uid, target: &str| {
+        let mut request = http::Request::get(target).body(axum::body::Body::empty()).expect("is valid");
+        request.extensions_mut().insert(Caller::Unix { uid, gid: uid, pid: None });
+        let response = tokio::spawn(api.answer(request));
+        sleep(Duration::from_secs(1)).await;
+        async move {
+            let Ok(response) = response.await.expect("does not panic");
+            let status = response.status();
+            axum::body::to_bytes(response.into_body(), 1 << 20).await.expect("ends");
+            status
+        }
+    };
+    let leaked = [send(1, "/v1/shoal/watch").await, send(1, &query).await, send(1, &query).await];
+    let others = [send(2, &query).await, send(3, &query).await];
+    assert_eq!(send(1, &query).await.await, 429, "everybody has the same share now");
+    assert_eq!(futures_util::future::join_all(leaked).await, [200, 429, 200]);
+    assert_eq!(futures_util::future::join_all(others).await, [200, 200]);
+}
+
 /// Uses a real Unix socket and real time, because only a connection can show this behaviour.
 #[tokio::test]
 async fn closed_connection_frees_its_permit() {

@@ -21,6 +21,7 @@ use crate::api::call::recording::RecordedCaller;
 use crate::api::call::refusals::one_line;
 use crate::api::call::reply::HttpReply;
 use crate::callers::{CallerRecorder, LookupInterface, WatchRecord};
+use crate::pools::{Lease, PoolMeters, PoolName};
 use crate::view::Exposition;
 use axum::body::Body;
 use futures_util::{Stream, stream};
@@ -32,7 +33,6 @@ use std::marker::PhantomData;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use table::{Inbox, Seat, XdsTable};
-use tokio::sync::OwnedSemaphorePermit;
 use tonic::Status;
 use tonic::codec::{BufferSettings, Codec, Streaming};
 use tonic_prost::{ProstDecoder, ProstEncoder};
@@ -57,6 +57,10 @@ pub(super) struct XdsState {
 }
 
 impl XdsState {
+    pub(super) fn measure_pool(&self, pools: &PoolMeters) {
+        pools.get(PoolName::XdsNames).set(self.table.len(), table::NAMES_MAX);
+    }
+
     /// Appends the metrics.
     pub(super) fn expose(&self, out: &mut Exposition) {
         out.value("shoal_xds_streams", self.streams.load(Ordering::Relaxed));
@@ -70,7 +74,7 @@ impl XdsState {
 }
 
 /// Answers an admitted call.
-pub(super) async fn answer(app: Arc<App>, permit: OwnedSemaphorePermit, request: Request<Body>) -> HttpReply {
+pub(super) async fn answer(app: Arc<App>, permit: Lease, request: Request<Body>) -> HttpReply {
     let path = request.uri().path().to_owned();
     let (only, method) = match (path.strip_prefix(AGGREGATED), path.strip_prefix(ENDPOINTS)) {
         (Some(method), _) => (None, method),
@@ -103,14 +107,15 @@ pub(super) fn refusal(cause: Option<DenialCause>, text: String) -> HttpReply {
 
 async fn serve<S: XdsSession>(
     app: Arc<App>,
-    permit: OwnedSemaphorePermit,
+    permit: Lease,
     only: Option<ResourceKind>,
     request: Request<Body>,
 ) -> HttpReply {
     let mut permit = Some(permit);
     let caller = app.recorded(Caller::of(request.extensions()), request.headers()).map(|it| it.owned());
     let open = tower::service_fn(move |request: tonic::Request<Streaming<S::Request>>| {
-        let mut client = XdsClient::<S>::new(Arc::clone(&app), permit.take(), only, request.into_inner());
+        let permit = permit.take().expect("a request opens one stream");
+        let mut client = XdsClient::<S>::new(Arc::clone(&app), permit, only, request.into_inner());
         client.caller.clone_from(&caller);
         std::future::ready(Ok::<_, Status>(tonic::Response::new(client.responses())))
     });
@@ -153,7 +158,7 @@ struct XdsClient<S: XdsSession> {
     has_warned: bool,
     /// Whether it has resources from an earlier stream.
     has_resumed: bool,
-    _permit: Option<OwnedSemaphorePermit>,
+    permit: Lease,
 }
 
 impl<S: XdsSession> Drop for XdsClient<S> {
@@ -165,7 +170,7 @@ impl<S: XdsSession> Drop for XdsClient<S> {
 impl<S: XdsSession> XdsClient<S> {
     fn new(
         app: Arc<App>,
-        permit: Option<OwnedSemaphorePermit>,
+        permit: Lease,
         only: Option<ResourceKind>,
         requests: Streaming<S::Request>,
     ) -> Self {
@@ -181,7 +186,7 @@ impl<S: XdsSession> XdsClient<S> {
             name: String::new(),
             has_warned: false,
             has_resumed: false,
-            _permit: permit,
+            permit,
         }
     }
 
@@ -215,6 +220,7 @@ impl<S: XdsSession> XdsClient<S> {
                     None => return Ok(None),
                 },
                 () = self.inbox.filled() => {}
+                () = self.permit.evicted() => return Err(Status::resource_exhausted(self.app.too_many_waiters().text)),
             }
         }
     }
@@ -269,6 +275,7 @@ impl<S: XdsSession> XdsClient<S> {
                 let seat =
                     before.remove(&name).or_else(|| XdsTable::subscribe(&self.app, &name, &self.inbox));
                 let full = || {
+                    self.app.pools.get(PoolName::XdsNames).count_refusal(self.permit.client());
                     Status::resource_exhausted(
                         "too many names: the limit for all streams combined is reached",
                     )

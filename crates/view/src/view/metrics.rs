@@ -169,6 +169,10 @@ pub const METRICS: &[Metric] = &[
     counter("shoal_dns_recursor_failures_total", "failures", "Times that a DNS recursor returned no usable response."),
     counter("shoal_dns_recursions_refused_total", "queries", "DNS queries not forwarded to a recursor because too many were already pending."),
     gauge("shoal_dns_tcp_connections", "connections", "Open DNS connections over TCP."),
+    // The pools that clients share.
+    gauge("shoal_pool_used", "slots", "How much of a pool that clients share is in use: connections, requests, names or bytes.").by(&["pool"]),
+    gauge("shoal_pool_limit", "slots", "Size of a pool that clients share.").by(&["pool"]),
+    counter("shoal_pool_refusals_total", "refusals", "Times that a full pool `refused` a client, or `evicted` one to make room.").by(&["pool", "action"]),
     // The process, under the names that the client libraries of Prometheus use.
     counter("process_cpu_seconds_total", "seconds", "CPU time used by this process."),
     gauge("process_resident_memory_bytes", "bytes", "Resident memory of this process."),

@@ -205,7 +205,16 @@ impl ServingAgent {
         let clusters = ClusterReader::new(world.context.view.clone(), world.context.requests.clone());
         let dns = (
             sockets.addr().unwrap(),
-            DnsServer::start(runtime.handle(), sockets, options, clusters, Arc::default(), None).unwrap(),
+            DnsServer::start(
+                runtime.handle(),
+                sockets,
+                options,
+                clusters,
+                Arc::default(),
+                &Default::default(),
+                None,
+            )
+            .unwrap(),
         );
         let client = Client::connect(agent.socket()).unwrap();
         let follower = runtime.block_on(client.follow("web")).unwrap();

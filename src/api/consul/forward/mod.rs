@@ -20,6 +20,7 @@ use crate::api::call::query::{WaitLimits, parse_blocking};
 use crate::api::call::reply::{Failure, HandlerResult, HttpReply, set_header};
 use crate::edge::task;
 use crate::outbound::{OutboundError, ServerUrl, TlsSettings, read_body, read_reason};
+use crate::pools::{PoolMeters, PoolName};
 use arc_swap::ArcSwapOption;
 use axum::body::Body;
 use http::header::{CONNECTION, HeaderValue, TRANSFER_ENCODING};
@@ -124,7 +125,7 @@ impl ConsulServers {
             Ok((index, wait)) if index != 0 && effect == RequestEffect::Read => Some(wait + wait / 16),
             _ => None,
         };
-        let (mut response, permit) = self.send(request, wait).await?;
+        let (mut response, permit) = self.send(&call, request, wait).await?;
         if effect == RequestEffect::CreateSession && response.status() == StatusCode::FORBIDDEN {
             return Err(session_refusal(response.into_body()).await);
         }
@@ -138,7 +139,8 @@ impl ConsulServers {
     /// Whether Consul has issued this token. Without ACLs it has issued none.
     async fn is_issued(&self, call: &Call, token: Option<&HeaderValue>) -> Result<bool, Failure> {
         let Some(token) = token else { return Ok(false) };
-        let (response, _permit) = self.send(ForwardedRequest::of_token(call, token, self.via)?, None).await?;
+        let (response, _permit) =
+            self.send(call, ForwardedRequest::of_token(call, token, self.via)?, None).await?;
         let status = response.status();
         if status.is_server_error() || status == StatusCode::TOO_MANY_REQUESTS {
             return Err(Failure::new(status, "Consul's servers cannot check the token now"));
@@ -152,16 +154,27 @@ impl ConsulServers {
     /// Tries the servers in turn. `wait` is the wait time of a blocking query.
     async fn send(
         &self,
+        call: &Call,
         mut request: ForwardedRequest,
         mut wait: Option<Duration>,
     ) -> Result<(Response<Incoming>, RequestPermit), Failure> {
         let (first, count) = (self.first.load(Ordering::Relaxed), self.servers.len());
         let (mut problems, mut refusal) = (Vec::new(), None);
+        let (pools, client) = (&call.app.pools, call.caller.peer.pool_client());
+        // A blocking query displaces another one only if no server has room.
+        let must_displace = wait.is_some() && !self.servers.iter().any(|server| server.has_room_for_watch());
         for at in (first..first + count).map(|at| at % count) {
             let server = &self.servers[at];
-            let Some(permit) = server.permit(wait.is_some()) else { continue };
+            if wait.is_some() && !must_displace && !server.has_room_for_watch() {
+                continue;
+            }
+            let Some(permit) = server.permit(pools, wait.map(|_| client)) else { continue };
             let response = if request.effect == RequestEffect::Read {
-                server.send_unless_frozen(request.http.clone(), READ_TIMEOUT + wait.unwrap_or_default()).await
+                let patience = READ_TIMEOUT + wait.unwrap_or_default();
+                tokio::select! {
+                    response = server.send_unless_frozen(request.http.clone(), patience) => response,
+                    () = permit.evicted() => return Err(too_many_requests()),
+                }
             } else {
                 server.send(request.http.clone(), CHANGE_TIMEOUT).await
             };
@@ -194,15 +207,23 @@ impl ConsulServers {
         }
         refusal.ok_or_else(|| {
             if problems.is_empty() {
-                let text = format!(
-                    "Too many requests wait for Consul's servers: expected at most {REQUESTS_MAX} for each, of which \
-                     {WATCHES_MAX} may be blocking queries"
-                );
-                return Failure::new(StatusCode::TOO_MANY_REQUESTS, text);
+                // The pools of blocking queries have counted their own refusals.
+                if !must_displace {
+                    pools.get(PoolName::ConsulRequests).count_refusal(client);
+                }
+                return too_many_requests();
             }
             let text = format!("No server of the setting consul answers: {}", problems.join("; "));
             Failure::new(StatusCode::BAD_GATEWAY, text)
         })
+    }
+
+    /// Reports the pools of all servers combined. `None` means that forwarding is off.
+    pub(crate) fn measure_pools(this: Option<&Self>, pools: &PoolMeters) {
+        let servers = this.map_or(&[][..], |this| &this.servers);
+        let in_flight = servers.iter().map(|server| server.requests_in_flight()).sum();
+        pools.get(PoolName::ConsulRequests).set(in_flight, servers.len() * REQUESTS_MAX);
+        pools.get(PoolName::ConsulWatches).set_limit(servers.len() * WATCHES_MAX);
     }
 
     /// Tests all servers concurrently.
@@ -225,6 +246,14 @@ impl ConsulServers {
             }
         }));
     }
+}
+
+fn too_many_requests() -> Failure {
+    let text = format!(
+        "Too many requests wait for Consul's servers: expected at most {REQUESTS_MAX} for each, of which \
+         {WATCHES_MAX} may be blocking queries"
+    );
+    Failure::new(StatusCode::TOO_MANY_REQUESTS, text)
 }
 
 /// Consul's reason, and the likely cause if the token is valid.

@@ -2,11 +2,12 @@
 
 use crate::edge::task;
 use crate::outbound::{ConnectionPool, OutboundError, ServerUrl, TlsSettings, read_body, read_reason};
+use crate::pools::{FairPool, Lease, PoolClient, PoolMeters, PoolName};
 use bytes::Bytes;
 use http::{Request, Response, StatusCode};
 use hyper::body::Incoming;
 use std::convert::Infallible;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use std::time::Duration;
 use tokio::sync::{Notify, OwnedSemaphorePermit, Semaphore};
 use tokio::time::{Instant, sleep, sleep_until, timeout};
@@ -26,7 +27,8 @@ pub(super) struct ConsulServer {
     pub(super) url: ServerUrl,
     pool: ConnectionPool,
     requests: Arc<Semaphore>,
-    watches: Arc<Semaphore>,
+    /// Created by the first blocking query, because the configuration that builds the server has no meters.
+    watches: OnceLock<Arc<FairPool>>,
     /// The earliest time for the next probe.
     probe_due: Mutex<Instant>,
     has_frozen: Notify,
@@ -35,7 +37,17 @@ pub(super) struct ConsulServer {
 /// Room for one request, which is to be kept until the end of its response.
 pub(super) struct RequestPermit {
     _request: OwnedSemaphorePermit,
-    _watch: Option<OwnedSemaphorePermit>,
+    watch: Option<Lease>,
+}
+
+impl RequestPermit {
+    /// Returns when a blocking query has lost its slot to another client.
+    pub(super) async fn evicted(&self) {
+        match &self.watch {
+            Some(watch) => watch.evicted().await,
+            None => std::future::pending().await,
+        }
+    }
 }
 
 /// The result of testing a server, for `shoal doctor`.
@@ -53,16 +65,29 @@ impl ConsulServer {
             pool: ConnectionPool::new(url.clone(), tls),
             url,
             requests: Arc::new(Semaphore::new(REQUESTS_MAX)),
-            watches: Arc::new(Semaphore::new(WATCHES_MAX)),
+            watches: OnceLock::new(),
             probe_due: Mutex::new(Instant::now()),
             has_frozen: Notify::new(),
         }
     }
 
-    pub(super) fn permit(&self, is_watch: bool) -> Option<RequestPermit> {
-        let acquire = |from: &Arc<Semaphore>| Arc::clone(from).try_acquire_owned().ok();
-        let watch = if is_watch { Some(acquire(&self.watches)?) } else { None };
-        Some(RequestPermit { _request: acquire(&self.requests)?, _watch: watch })
+    pub(super) fn requests_in_flight(&self) -> usize {
+        REQUESTS_MAX - self.requests.available_permits()
+    }
+
+    pub(super) fn has_room_for_watch(&self) -> bool {
+        self.watches.get().is_none_or(|watches| !watches.is_full())
+    }
+
+    /// `watcher` is the client of a blocking query, which may displace one of a client that has more.
+    pub(super) fn permit(&self, pools: &PoolMeters, watcher: Option<PoolClient>) -> Option<RequestPermit> {
+        let request = Arc::clone(&self.requests).try_acquire_owned().ok()?;
+        let new_pool = || FairPool::of_requests(pools.get(PoolName::ConsulWatches), WATCHES_MAX);
+        let watch = match watcher {
+            Some(client) => Some(self.watches.get_or_init(new_pool).take(client)?),
+            None => None,
+        };
+        Some(RequestPermit { _request: request, watch })
     }
 
     pub(super) async fn send(
