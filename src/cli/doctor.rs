@@ -10,7 +10,9 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::table::on_one_line;
 use crate::doctor::finding::{DoctorFinding, DoctorReport, Severity};
-use crate::doctor::judge::{self, ConsulServerFacts, Facts, RefusalFacts, SocketPermissions, XdsFacts};
+use crate::doctor::judge::{
+    self, ConsulServerFacts, Facts, PoolFacts, RefusalFacts, SocketPermissions, XdsFacts,
+};
 use crate::doctor::key_census::KeyCensus;
 use crate::doctor::offline;
 use crate::model::{Examination, NetworkFacts, RestartForecast};
@@ -64,6 +66,8 @@ struct ReceivedDiagnostic {
     restart: Option<RestartForecast>,
     #[serde(default)]
     refusals: Vec<RefusalFacts>,
+    #[serde(default)]
+    restricts_changes: bool,
 }
 
 #[derive(serde::Deserialize)]
@@ -87,14 +91,21 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     let query: String = url::form_urlencoded::Serializer::new(String::new())
         .extend_pairs(args.node.iter().map(|node| ("node", node)))
         .finish();
-    let ReceivedDiagnostic { examination, network, certificate_defects, consul_servers, restart, refusals } =
-        match client.get_with_index(&format!("/v1/shoal/doctor?{query}")).await {
-            Ok((diagnostic, _)) => diagnostic,
-            Err(error) if is_absent(&error) => {
-                return without_agent(&args, &client, Some(&error), output).await;
-            }
-            Err(error) => return Err(error.into()),
-        };
+    let ReceivedDiagnostic {
+        examination,
+        network,
+        certificate_defects,
+        consul_servers,
+        restart,
+        refusals,
+        restricts_changes,
+    } = match client.get_with_index(&format!("/v1/shoal/doctor?{query}")).await {
+        Ok((diagnostic, _)) => diagnostic,
+        Err(error) if is_absent(&error) => {
+            return without_agent(&args, &client, Some(&error), output).await;
+        }
+        Err(error) => return Err(error.into()),
+    };
     let (generations, _) = client.get_with_index::<Vec<MemberGeneration>>("/v1/shoal/members").await?;
     let status = client.status().await?.all;
     // The agent does not send the keys over TCP or to users without administrator rights. The other facts
@@ -117,6 +128,8 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         keys: census.keys,
         restart,
         refusals,
+        restricts_changes,
+        pools: PoolFacts::all(&metrics),
         // An agent of an earlier version has neither of these.
         key_report: crate::doctor::key_report::KeyReport::fetch(&client).await.unwrap_or_default(),
         links: client.links().await.unwrap_or_default(),

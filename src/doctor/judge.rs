@@ -15,6 +15,7 @@ mod links;
 mod load;
 mod loss;
 mod names;
+mod pools;
 mod reach;
 mod records;
 mod refusals;
@@ -32,6 +33,7 @@ use super::finding::DoctorReport;
 use crate::client::{Key, Member};
 use crate::model::{ClusterLink, Examination, MemberStatus, NetworkFacts, RestartForecast};
 pub(crate) use consul::ConsulServerFacts;
+pub(crate) use pools::PoolFacts;
 pub(crate) use refusals::RefusalFacts;
 use std::collections::BTreeMap;
 pub(crate) use xds::XdsFacts;
@@ -76,6 +78,9 @@ pub(crate) struct Facts {
     pub(crate) consul_servers: Vec<ConsulServerFacts>,
     /// The newest first. Empty if the user may not list callers.
     pub(crate) refusals: Vec<RefusalFacts>,
+    pub(crate) pools: Vec<PoolFacts>,
+    /// Whether the access rules keep an arbitrary user from changing anything.
+    pub(crate) restricts_changes: bool,
     /// Clients of xDS.
     pub(crate) xds: XdsFacts,
     /// The time of the examination, in milliseconds since 1970.
@@ -125,6 +130,7 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         // After its possible causes.
         catalog::judge,
         consul::judge,
+        pools::judge,
         refusals::judge,
     ] {
         examine(facts, &mut report);

@@ -234,6 +234,7 @@ fn revocation_applies_despite_other_mistakes_and_ends_blocking_queries() {
         ("10-early.toml", ""),
         ("10-early.toml", "this is no TOML"),
         ("90-late.toml", "unknown_key = 1"),
+        ("50-tokens.toml", "a_mistyped_key = 1"),
         ("90-late.toml", "[service]\nport = 'many'"),
         ("20-rules.toml", "access.read = ['no-such-user']"),
     ];
@@ -253,11 +254,13 @@ fn revocation_applies_despite_other_mistakes_and_ends_blocking_queries() {
                 write!(waiting, "GET /v1/catalog/services?index={index} HTTP/1.1\r\n{headers}\r\n")
                     .expect("is sent");
 
+                let own_mistake = if file == "50-tokens.toml" { mistake } else { "" };
                 write(file, mistake);
+                write("50-tokens.toml", &format!("{own_mistake}\n{listing}"));
                 agent.put("/v1/agent/reload", "");
                 assert_eq!(ask_over_tcp(&addr, &addr, &bearer(TOKEN)).status, 200, "{mistake}");
                 match removal {
-                    "unlisted" => write("50-tokens.toml", &others),
+                    "unlisted" => write("50-tokens.toml", &format!("{own_mistake}\n{others}")),
                     "emptied" => keep_secret(&leaked, ""),
                     "replaced" => keep_secret(&leaked, "the-successor-of-the-token"),
                     _ => std::fs::remove_file(&leaked).expect("is removed"),

@@ -94,8 +94,8 @@ pub(super) struct RawConfig {
     remarks: Vec<Remark>,
     /// Files in configuration directories with an unsupported extension.
     unread: Vec<PathBuf>,
-    /// The files that were read to their end.
-    whole_files: Vec<PathBuf>,
+    /// The files that are valid TOML. Their keys were read even if some are wrong.
+    parsed_files: Vec<Arc<Path>>,
     /// Whether a file or directory was named, and whether a file was read.
     pub(super) has_sources: bool,
     pub(super) has_files: bool,
@@ -130,7 +130,7 @@ impl RawConfig {
         }
         for source in sources {
             match source.map(|source| (raw.add_file(&source), source)) {
-                Ok((Ok(()), source)) => raw.whole_files.push(source.path),
+                Ok((Ok(()), _)) => {}
                 Ok((Err(fault), source)) if source.is_optional => {
                     raw.remarks.push(Remark::new(format!("{fault}; the file is left out"), true));
                 }
@@ -146,8 +146,7 @@ impl RawConfig {
     pub(super) fn may_have_missed(&self, origin: &Origin) -> bool {
         match origin {
             Origin::File(path, _) => {
-                !self.whole_files.iter().any(|whole| **whole == **path)
-                    && !matches!(path.try_exists(), Ok(false))
+                !self.parsed_files.contains(path) && !matches!(path.try_exists(), Ok(false))
             }
             Origin::Default | Origin::Flag | Origin::Variable(_) => false,
         }
@@ -370,7 +369,9 @@ impl RawConfig {
             return Ok(());
         }
         let path: Arc<Path> = Arc::from(path);
+        self.parsed_files.push(Arc::clone(&path));
         let lines = LineIndex::new(text);
+        let mut fault = None;
         for (key, value) in table.get_ref() {
             let origin = Origin::File(Arc::clone(&path), lines.at(key.span().start));
             let name: &str = key.get_ref();
@@ -394,11 +395,14 @@ impl RawConfig {
                     (toml::Value::Table(table), Some(lines)) => {
                         self.tags.extend(table.into_iter().map(|(k, v)| (k.clone(), (v, lines.origin(&k)))));
                     }
-                    (value, _) => self.add_tags(value, &origin)?,
+                    (value, _) => fault = fault.or(self.add_tags(value, &origin).err()),
                 }
                 continue;
             }
-            let Some(known) = known(name) else { return Err(unknown(origin, name, &value)) };
+            let Some(known) = known(name) else {
+                fault.get_or_insert_with(|| unknown(origin, name, &value));
+                continue;
+            };
             if (known == links::KEY || known == queries::KEY)
                 && let toml::Value::Array(more) = &value
                 && let Some((toml::Value::Array(list), _)) = self.values.get_mut(known)
@@ -409,11 +413,30 @@ impl RawConfig {
                 continue;
             }
             if !is_empty(&value) {
+                self.warn_of_discarded_keys(known, &value, &origin);
                 self.values.insert(known, (value, origin));
                 self.key_lines.insert(known, key_lines);
             }
         }
-        Ok(())
+        fault.map_or(Ok(()), Err)
+    }
+
+    /// A table replaces an earlier file's table as a whole. In `[access]`, each rule that it lacks then allows everybody.
+    fn warn_of_discarded_keys(&mut self, key: &str, value: &toml::Value, origin: &Origin) {
+        let (Some((toml::Value::Table(earlier), earlier_origin)), toml::Value::Table(table)) =
+            (self.values.get(key), value)
+        else {
+            return;
+        };
+        let discarded: Vec<&str> =
+            earlier.keys().filter(|name| !table.contains_key(*name)).map(String::as_str).collect();
+        if !discarded.is_empty() {
+            self.note(format!(
+                "{origin}: [{key}] replaces the whole table at {earlier_origin}, and so discards {}: expected the table in \
+                 one file",
+                shortened(&discarded.join(", "))
+            ));
+        }
     }
 
     /// Warns about settings under `[tag]`. A line that was added at the end of a file belongs to the last

@@ -217,6 +217,22 @@ fn tokens_stay_required_until_a_restart() {
 }
 
 #[test]
+fn table_that_discards_entries_of_an_earlier_file_causes_a_warning() {
+    let mut raw = RawConfig::default();
+    for (name, text) in
+        [("a", "access.administer = [0]"), ("b", "access.administer = [1]"), ("c", "access.callers = [1]")]
+    {
+        raw.add_text(Path::new(name), text).expect("valid");
+    }
+    let [remark] = &raw.remarks(&[])[..] else { panic!("expected one remark") };
+    assert!(
+        remark
+            .to_string()
+            .starts_with("c:1: [access] replaces the whole table at b:1, and so discards administer")
+    );
+}
+
+#[test]
 fn doubtful_tokens_and_networks_cause_warnings() {
     use std::os::unix::fs::PermissionsExt as _;
     let dir = tempfile::tempdir().expect("a directory");

@@ -10,6 +10,8 @@ use std::collections::BTreeMap;
 use std::sync::{Mutex, MutexGuard, PoisonError};
 
 const ENTRIES_MAX: usize = 128;
+/// For each caller and kind.
+const WARNINGS_MAX: usize = 5;
 const KEPT_FOR_MS: u64 = 24 * 3_600_000;
 const NAME_CHARS_MAX: usize = 128;
 const REASON_CHARS_MAX: usize = 400;
@@ -70,7 +72,7 @@ impl RefusalRecord {
         entries
     }
 
-    /// Logs a warning for a new entry. A full record logs none, so that no caller can flood the log.
+    /// Logs a warning for a new entry. A caller gets only a few, so that it does not bury those of the others.
     pub(crate) fn add(&self, mut source: RefusalSource, reason: &str, unix_ms: u64) {
         for name in [&mut source.caller, &mut source.method, &mut source.service] {
             *name = one_line(name, NAME_CHARS_MAX);
@@ -78,12 +80,15 @@ impl RefusalRecord {
         let reason = one_line(reason, REASON_CHARS_MAX);
         let mut entries = self.current(unix_ms);
         let earlier = entries.iter().position(|entry| entry.source == source).map(|at| entries.remove(at));
-        if entries.len() >= ENTRIES_MAX {
-            make_room(&mut entries);
-        } else if earlier.is_none() {
+        let is_similar =
+            |entry: &&RefusalEntry| entry.source.kind == source.kind && entry.source.caller == source.caller;
+        if earlier.is_none() && entries.iter().filter(is_similar).count() < WARNINGS_MAX {
             let RefusalSource { caller, method, endpoint, service, status, .. } = &source;
             let message = "a request was refused or is not supported; `shoal doctor` counts further ones";
             tracing::warn!(target: "shoal::api", caller, method, endpoint, service, status, reason, "{message}");
+        }
+        if entries.len() >= ENTRIES_MAX {
+            make_room(&mut entries);
         }
         let (count, first_unix_ms) = earlier.map_or((0, unix_ms), |entry| (entry.count, entry.first_unix_ms));
         entries.push(RefusalEntry { source, reason, count: count + 1, first_unix_ms, last_unix_ms: unix_ms });

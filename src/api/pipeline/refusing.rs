@@ -97,9 +97,9 @@ impl RequestSummary {
         let has_body = self.route.is_some_and(|route| route.subject == RequestSubject::Body);
         match status.as_u16() {
             403 => Some(RefusalKind::Denied),
-            401 | 405 | 501 => Some(RefusalKind::Unsupported),
+            401 | 501 => Some(RefusalKind::Unsupported),
             404 if note.is_unsupported || self.route.is_none() => Some(RefusalKind::Unsupported),
-            400 | 408 | 413 => Some(RefusalKind::Invalid),
+            400 | 405 | 408 | 413 => Some(RefusalKind::Invalid),
             404 if has_body => Some(RefusalKind::Invalid),
             429 => Some(RefusalKind::Limited),
             500.. if is_registration => Some(RefusalKind::Failed),

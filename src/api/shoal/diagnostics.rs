@@ -1,6 +1,7 @@
 //! `shoal/doctor`: collects a diagnostic of this agent, its host and the network paths to other members on
 //! request.
 
+use crate::api::access::Caller;
 use crate::api::access::policy::Permission;
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;
@@ -25,6 +26,7 @@ struct WholeDiagnostic<'a> {
     consul_servers: Vec<ServerDiagnosis>,
     restart: Option<RestartForecast>,
     refusals: Vec<RefusalEntry>,
+    restricts_changes: bool,
 }
 
 /// Tests the path to the member in the parameter `node`, or to a sample of members.
@@ -71,6 +73,8 @@ pub(crate) async fn collect(call: Call) -> HandlerResult {
             consul_servers,
             restart,
             refusals,
+            // An unknown caller stands for any user.
+            restricts_changes: !call.app.access.policy().terms.rules.let_register_checks(Caller::Unknown),
         },
         call.pretty(),
     )

@@ -7,7 +7,7 @@ use super::{Facts, count, show_span, times};
 const RECENT_MS: u64 = 15 * 60_000;
 /// Fewer refused reads are probably somebody trying a command.
 const READS_MIN: u64 = 10;
-/// Entries that a finding lists.
+/// Findings of each name.
 const LISTED_MAX: usize = 5;
 
 /// Equal refusals of one caller.
@@ -50,7 +50,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         facts.refusals.iter().partition(|entry| entry.kind == "unsupported");
     for (finding, mut entries) in [
         (
-            DoctorFinding::new("requests_unsupported", Severity::Note, &facts.examination.node)
+            DoctorFinding::new("requests_unsupported", Severity::Note, "")
                 .means("a program that needs keys, sessions or another missing feature of Consul may run without it unnoticed")
                 .remedy(
                     "to forward keys, sessions and ACLs, name Consul's servers in the setting consul; otherwise point the \
@@ -59,20 +59,29 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             unsupported,
         ),
         (
-            DoctorFinding::new("requests_refused", Severity::Note, &facts.examination.node)
+            DoctorFinding::new("requests_refused", Severity::Note, "")
                 .means("a service may be missing from the catalog, or a caller may have no addresses or outdated ones")
                 .remedy("correct the request, its token or the access rules, as the reason says"),
             refused,
         ),
     ] {
-        entries.sort_by_key(|entry| (!entry.needs_action(facts.unix_ms), entry.method == "GET"));
-        let Some(first) = entries.first() else { continue };
-        let severity = if first.needs_action(facts.unix_ms) { Severity::Warning } else { Severity::Note };
-        let mut seen: Vec<String> = entries.iter().take(LISTED_MAX).map(|entry| entry.describe(facts.unix_ms)).collect();
-        if entries.len() > LISTED_MAX {
-            seen.push(format!("/v1/shoal/refusals lists {}", count(entries.len() - LISTED_MAX, "other")));
+        // Each caller's most urgent entry comes before any caller's second, so that a noisy one hides no other.
+        let urgency = |entry: &RefusalFacts| (!entry.needs_action(facts.unix_ms), entry.method == "GET");
+        entries.sort_by_key(|entry| urgency(entry));
+        let mut ranked = Vec::new();
+        for (at, entry) in entries.iter().enumerate() {
+            let turn = entries[..at].iter().filter(|earlier| earlier.caller == entry.caller).count();
+            ranked.push((!entry.needs_action(facts.unix_ms), turn, at));
         }
-        report.add(DoctorFinding { severity, ..finding.seen(seen.join(" | ")) });
+        ranked.sort_unstable();
+        for (position, (is_note, _, at)) in ranked.into_iter().take(LISTED_MAX).enumerate() {
+            let mut seen = entries[at].describe(facts.unix_ms);
+            if position + 1 == LISTED_MAX && entries.len() > LISTED_MAX {
+                seen += &format!(" (/v1/shoal/refusals lists {})", count(entries.len() - LISTED_MAX, "other"));
+            }
+            let severity = if is_note { Severity::Note } else { Severity::Warning };
+            report.add(DoctorFinding { severity, about: entries[at].caller.clone(), ..finding.clone().seen(seen) });
+        }
     }
 }
 
@@ -80,15 +89,29 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
 mod tests {
     use super::*;
 
-    fn findings(kind: &str, method: &str, count: u64, age_ms: u64) -> Vec<(&'static str, Severity)> {
+    fn refusal(kind: &str, method: &str, count: u64) -> RefusalFacts {
         let entry = serde_json::json!({
             "kind": kind, "caller": "uid 7", "method": method, "endpoint": "/", "service": "web", "status": 400,
             "reason": "why", "count": count, "last_unix_ms": 0,
         });
-        let refusals = vec![serde_json::from_value(entry).expect("is valid")];
+        serde_json::from_value(entry).expect("is valid")
+    }
+
+    fn findings(kind: &str, method: &str, count: u64, age_ms: u64) -> Vec<(&'static str, Severity)> {
+        let refusals = vec![refusal(kind, method, count)];
         let mut report = DoctorReport::default();
         judge(&Facts { refusals, unix_ms: age_ms, ..Facts::default() }, &mut report);
         report.findings.iter().map(|finding| (finding.name, finding.severity)).collect()
+    }
+
+    #[test]
+    fn noisy_caller_hides_no_other() {
+        let entry = |caller: &str| RefusalFacts { caller: caller.to_owned(), ..refusal("denied", "PUT", 1) };
+        let refusals = [vec![entry("noisy"); 100], vec![entry("quiet")]].concat();
+        let mut report = DoctorReport::default();
+        judge(&Facts { refusals, ..Facts::default() }, &mut report);
+        let callers: Vec<&str> = report.findings.iter().map(|finding| finding.about.as_str()).collect();
+        assert_eq!(callers, ["noisy", "quiet", "noisy", "noisy", "noisy"]);
     }
 
     #[test]

@@ -83,6 +83,8 @@ pub(super) fn healthy() -> Facts {
         xds: super::XdsFacts::default(),
         consul_servers: Vec::new(),
         refusals: Vec::new(),
+        pools: Vec::new(),
+        restricts_changes: false,
         unix_ms: 1_800_000_000_000,
         socket: Some(super::SocketPermissions { path: "/run/shoal/agent.sock".to_owned(), mode: 0o600 }),
     }
