@@ -1,4 +1,4 @@
-//! Sizes the pool of API connections, which all listeners share.
+//! Divides the file descriptors among the pools of connections: half for the API, a quarter for DNS, and a few for metrics.
 //!
 //! Without a limit, callers could use up the memory and the file descriptors that the agent needs to save registrations.
 
@@ -12,6 +12,8 @@ const CONNECTIONS_MAX: usize = 16_384 + 1_024;
 const CONNECTIONS_MIN: usize = 16;
 /// The most that is reserved for the Unix socket. TCP clients keep enough for the maximum number of blocking queries.
 const RESERVED_MAX: usize = 256;
+const DNS_MAX: usize = 256;
+const METRICS_MAX: usize = 32;
 
 /// Raises the limit of open files if necessary and possible. Returns the maximum number of API connections,
 /// which leaves half of the descriptors for other uses.
@@ -26,6 +28,16 @@ pub(super) fn allowed() -> usize {
         0
     });
     usize::try_from(limit / 2).unwrap_or(usize::MAX).clamp(CONNECTIONS_MIN, CONNECTIONS_MAX)
+}
+
+/// The maximum number of DNS connections.
+pub(super) fn allowed_for_dns() -> usize {
+    (allowed() / 2).min(DNS_MAX)
+}
+
+/// The maximum number of connections to the address for metrics.
+pub(super) fn allowed_for_metrics() -> usize {
+    (allowed() / 16).min(METRICS_MAX)
 }
 
 /// A pool of `limit` connections, of which a sixteenth is reserved for the Unix socket.

@@ -37,5 +37,9 @@ pub(super) async fn monitor(args: Monitor, output: &mut Output<'_>) -> Result<Ex
         output.raw(&lines?)?;
         output.flush()?;
     }
-    Ok(Exit::Done)
+    // The agent also ends the stream if its caller loses the right to read.
+    match client.status().await {
+        Err(error @ Error::Api { status: 403, .. }) => Err(error.into()),
+        _ => Ok(Exit::Done),
+    }
 }

@@ -277,6 +277,28 @@ fn revocation_applies_despite_other_mistakes_and_ends_blocking_queries() {
 }
 
 #[test]
+fn monitor_fails_when_it_loses_the_right_to_read() {
+    let place = Place::new();
+    let (config, printed) = (place.path("rules.toml"), place.path("printed"));
+    std::fs::write(&config, "").expect("writes");
+    let agent = place.start("a", &["--config", &config.display().to_string()]);
+    let mut command = support::shoal();
+    command.arg("monitor").env("SHOAL_SOCKET", agent.socket()).stderr(std::process::Stdio::piped());
+    let monitor =
+        command.stdout(std::fs::File::create(&printed).expect("is created")).spawn().expect("starts");
+    let is_following = || {
+        agent.put("/v1/agent/reload", "");
+        std::fs::read_to_string(&printed).ok().filter(|text| !text.is_empty())
+    };
+    assert!(poll(PATIENCE, is_following).is_some());
+    std::fs::write(&config, "access.read = []").expect("writes");
+    assert_eq!(agent.put("/v1/agent/reload", "").status, 200);
+    let ended = monitor.wait_with_output().expect("exits");
+    assert_eq!(ended.status.code(), Some(1));
+    assert!(String::from_utf8_lossy(&ended.stderr).contains("access.read allows nobody"));
+}
+
+#[test]
 fn doctor_and_log_report_unsupported_requests_and_rejected_registrations() {
     let place = Place::new();
     let agent = place.start("a", &[]);

@@ -28,7 +28,13 @@ pub(crate) fn start_with_few_files(place: &Place, more: &[&str]) -> Agent {
 
 fn address(agent: &Agent, name: &str) -> SocketAddr {
     let printed = agent.printed.iter().find_map(|line| line.strip_prefix(&format!("{name} ")));
-    printed.expect("is printed").trim().trim_start_matches("http://").parse().expect("an address")
+    printed
+        .expect("is printed")
+        .trim()
+        .trim_start_matches("http://")
+        .trim_end_matches("/metrics")
+        .parse()
+        .expect("an address")
 }
 
 fn send(addr: SocketAddr, bytes: &[u8]) -> TcpStream {
@@ -58,6 +64,22 @@ fn get(target: &str) -> String {
 
 fn blocking_query(agent: &Agent) -> String {
     format!("/v1/catalog/services?index={}", agent.get_index("/v1/catalog/services"))
+}
+
+#[test]
+fn leaks_on_all_listeners_together_leave_descriptors_for_registrations() {
+    let place = Place::new();
+    std::fs::write(place.path("metrics.toml"), "metrics = '127.0.0.1:0'").expect("writes");
+    let config = place.path("metrics.toml").display().to_string();
+    let agent = start_with_few_files(&place, &["--dns", "127.0.0.1:0", "--config", &config]);
+    let mut leaked = Vec::new();
+    for (listener, pool) in
+        [("http", "api_connections"), ("dns", "dns_connections"), ("metrics", "metrics_connections")]
+    {
+        leaked.extend((0..LEAKS).map(|_| send(address(&agent, listener), b"")));
+        wait_for_metric(&agent, &evictions(pool), |count| count > 0);
+    }
+    assert_eq!(agent.put("/v1/agent/service/register", r#"{"Name": "web"}"#).status, 200);
 }
 
 #[test]

@@ -253,7 +253,10 @@ fn doubtful_tokens_and_networks_cause_warnings() {
             "{said}"
         );
     }
-    assert_eq!(remarks("http_trusted_networks = ['172.18.0.0/16', '10.0.0.5', 'fd00::/8']"), "");
+    assert_eq!(
+        remarks("http_trusted_networks = ['172.18.0.0/16', '10.0.0.5', 'fd00::/8', '::ffff:10.8.0.0/112']"),
+        ""
+    );
     assert!(remarks("http_trusted_networks = ['172.0.0.0/8']").contains("172.0.0.0/8 has public addresses"));
     assert!(file("http_trusted_networks = ['10.0.0.0/33']").is_err());
 }

@@ -268,11 +268,14 @@ impl fmt::Display for RemovedTokens {
     }
 }
 
+/// Callers' addresses are compared in their canonical form, so `::ffff:10.0.0.0/104` becomes `10.0.0.0/8`.
 fn network(text: &str) -> Option<Subnet> {
-    match text.parse::<IpAddr>() {
-        Ok(ip) => Some(Subnet { ip, bits: if ip.is_ipv4() { 32 } else { 128 } }),
-        Err(_) => Subnet::parse(text),
-    }
+    let Subnet { ip, bits } = match text.parse::<IpAddr>() {
+        Ok(ip) => Subnet { ip, bits: if ip.is_ipv4() { 32 } else { 128 } },
+        Err(_) => Subnet::parse(text)?,
+    };
+    let prefix_bits = if ip.to_canonical() == ip { 0 } else { 96 };
+    Some(Subnet { ip: ip.to_canonical(), bits: bits.checked_sub(prefix_bits)? })
 }
 
 fn is_private(network: Subnet) -> bool {

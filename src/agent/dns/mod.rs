@@ -3,7 +3,7 @@
 //! This module serves UDP and TCP and forwards queries to recursors. [`crate::dns`] computes the answers from
 //! the view. The DNS server and the driver loop never wait for each other.
 //!
-//! All resources that clients can use are limited: [`tcp::CONNECTIONS_MAX`] connections with
+//! All resources that clients can use are limited: [`allowed_for_dns`] connections with
 //! [`tcp::IN_FLIGHT_MAX`] pending queries each, and [`SLOW_MAX`] queries that wait for a recursor or for a
 //! reverse lookup. Connections and waiting queries are shared fairly between addresses ([`FairPool`]).
 
@@ -14,6 +14,7 @@ mod system;
 mod tcp;
 mod udp;
 
+use super::connections::allowed_for_dns;
 use super::error::StartError;
 use crate::callers::{
     CallerRecorder, CallerSource, LookupInterface, ObservedLookup, is_defined, query_row_name,
@@ -225,11 +226,7 @@ impl DnsServer {
             metrics,
             recorder,
             names: Names::default(),
-            connections: FairPool::of_connections(
-                pools.get(PoolName::DnsConnections),
-                tcp::CONNECTIONS_MAX,
-                0,
-            ),
+            connections: FairPool::of_connections(pools.get(PoolName::DnsConnections), allowed_for_dns(), 0),
             slow: FairPool::of_requests(pools.get(PoolName::DnsSlowQueries), SLOW_MAX),
             held: FairPool::of_requests(pools.get(PoolName::DnsHeldQueries), HELD_MAX),
             tasks: TaskTracker::new(),

@@ -15,8 +15,6 @@ use tokio::net::tcp::OwnedWriteHalf;
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Semaphore, mpsc};
 
-/// Maximum number of connections.
-pub(super) const CONNECTIONS_MAX: usize = 256;
 /// Maximum number of pending queries per connection. At this limit nothing more is read from the connection.
 pub(super) const IN_FLIGHT_MAX: usize = 32;
 /// The same for answers that are ready. Each can have 64 KiB, so the kernel's buffer is the better place for them.

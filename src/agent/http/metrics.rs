@@ -4,6 +4,7 @@
 //! applications nor Prometheus.
 
 use super::not_accepted;
+use crate::agent::connections::allowed_for_metrics;
 use crate::api::Api;
 use crate::edge::task;
 use crate::pools::{FairPool, LeaseActivity, PoolClient, PoolName};
@@ -19,7 +20,6 @@ use tokio::runtime::Handle;
 use tokio::task::JoinSet;
 use tokio_util::task::AbortOnDropHandle;
 
-const CONNECTIONS_MAX: usize = 32;
 const HEAD_BYTES_MAX: usize = 16 << 10;
 
 /// Serves until it is dropped.
@@ -51,7 +51,8 @@ impl std::fmt::Debug for MetricsServer {
 }
 
 async fn accept(listener: TcpListener, api: Api, port: u16) {
-    let pool = FairPool::of_connections(api.pools().get(PoolName::MetricsConnections), CONNECTIONS_MAX, 0);
+    let pool =
+        FairPool::of_connections(api.pools().get(PoolName::MetricsConnections), allowed_for_metrics(), 0);
     // Ends the connections together with the listener.
     let mut connections = JoinSet::new();
     loop {

@@ -186,13 +186,18 @@ impl AccessPolicy {
 
     /// `or_else` continues the sentence.
     pub(super) fn token_denial(&self, or_else: &str) -> AccessDenial {
-        let named = if self.named.0.is_empty() { "" } else { " or one from [tokens]" };
+        let source = match (self.has_token_file || self.terms.token.is_some(), self.named.0.is_empty()) {
+            (true, true) => "http_token_file",
+            (true, false) => "http_token_file or one from [tokens]",
+            (false, false) => "an entry in [tokens]",
+            (false, true) => "http_token_file or [tokens] (this agent has none)",
+        };
         let trusted = match self.trusted.is_empty() || !or_else.is_empty() {
             true => "",
             false => "; or no token at all, from an address in http_trusted_networks",
         };
         let text = format!(
-            "Permission denied: expected the token of http_token_file{named}, as \"Authorization: Bearer TOKEN\" or \
+            "Permission denied: expected the token of {source}, as \"Authorization: Bearer TOKEN\" or \
              \"X-Consul-Token: TOKEN\"{or_else}{trusted}"
         );
         AccessDenial { cause: DenialCause::Token, text }

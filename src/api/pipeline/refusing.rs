@@ -94,13 +94,16 @@ impl RequestSummary {
     /// not arrived.
     fn kind(&self, status: StatusCode, note: &RefusalNote) -> Option<RefusalKind> {
         let is_registration = self.route.is_some_and(|route| route.permission == Permission::Register);
-        let has_body = self.route.is_some_and(|route| route.subject == RequestSubject::Body);
+        // An application that sends heartbeats for an unknown check believes that it is registered.
+        let needs_entry = self
+            .route
+            .is_some_and(|route| matches!(route.subject, RequestSubject::Body | RequestSubject::Check));
         match status.as_u16() {
             403 => Some(RefusalKind::Denied),
             401 | 501 => Some(RefusalKind::Unsupported),
             404 if note.is_unsupported || self.route.is_none() => Some(RefusalKind::Unsupported),
             400 | 405 | 408 | 413 => Some(RefusalKind::Invalid),
-            404 if has_body => Some(RefusalKind::Invalid),
+            404 if needs_entry => Some(RefusalKind::Invalid),
             429 => Some(RefusalKind::Limited),
             500.. if is_registration => Some(RefusalKind::Failed),
             _ => None,

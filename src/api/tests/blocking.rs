@@ -277,6 +277,10 @@ async fn client_with_the_most_waiting_requests_makes_room_for_others() {
     let world = World::with_limits(Limits { waiters_max: 3, ..Limits::default() });
     let api = crate::api::Api::new(world.context.clone());
     let query = format!("/v1/catalog/nodes?index={}&wait=60s", world.get("/v1/catalog/nodes").await.index());
+    #[allow(
+        clippy::async_yields_async,
+        reason = "the request is sent now, and its response is awaited later"
+    )]
     let send = async |uid, target: &str| {
         let mut request = http::Request::get(target).body(axum::body::Body::empty()).expect("is valid");
         request.extensions_mut().insert(Caller::Unix { uid, gid: uid, pid: None });

@@ -45,6 +45,7 @@ async fn refusals_name_their_caller_and_service() {
         (172, "PUT", register, r#"{"name":"web","Port":"many"}"#),
         (172, "PUT", register, r#"{"Name":"job","Check":{"Args":["true"],"Interval":"1s"}}"#),
         (172, "PUT", "/v1/agent/check/register", r#"{"Name":"x","ServiceID":"absent","TTL":"1m"}"#),
+        (172, "PUT", "/v1/agent/check/pass/service:lost", ""),
         (172, "GET", "/v1/health/service/cache?token=some-token", ""),
         (172, "PUT", "/v1/shoal/registrars/consul", ""),
         (10, "PUT", register, r#"{"Name":"db"}"#),
@@ -61,6 +62,7 @@ async fn refusals_name_their_caller_and_service() {
             "invalid|172.18.0.4 (app/1)|/v1/agent/service/register|web|400|1",
             "denied|172.18.0.4 (app/1)|/v1/agent/service/register|job|403|1",
             "invalid|172.18.0.4 (app/1)|/v1/agent/check/register|absent|404|1",
+            "invalid|172.18.0.4 (app/1)|/v1/agent/check/pass/:id|lost|404|1",
             "denied|172.18.0.4 (app/1)|/v1/health/service/:id|cache|403|1",
             "denied|172.18.0.4 (app/1)|/v1/shoal/registrars/:id||403|1",
             "denied|10.18.0.4 (app/1)|/v1/agent/service/register|db|403|1",
@@ -69,7 +71,7 @@ async fn refusals_name_their_caller_and_service() {
     );
     assert!(!world.get("/v1/shoal/refusals").await.body.contains("some-token"));
     let refusals_for = async |answer: Answer| answer.json()["refusals"].as_array().expect("is a list").len();
-    assert_eq!(refusals_for(world.get("/v1/shoal/doctor").await).await, 10);
+    assert_eq!(refusals_for(world.get("/v1/shoal/doctor").await).await, 11);
     assert_eq!(refusals_for(send(&world, 172, "GET", "/v1/shoal/doctor", "").await).await, 0);
 }
 
@@ -81,7 +83,6 @@ async fn errors_of_normal_operation_are_no_refusals() {
         ("GET", "/v1/agent/health/service/name/web", 503),
         ("GET", "/v1/agent/service/absent", 404),
         ("PUT", "/v1/agent/service/deregister/absent", 404),
-        ("PUT", "/v1/agent/check/pass/absent", 404),
         ("GET", "/v1/session/list", 200),
         ("GET", "/favicon.ico", 404),
     ] {

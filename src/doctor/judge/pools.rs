@@ -48,7 +48,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 ))
                 .means("a client that holds too much loses connections or requests")
                 .remedy(
-                    "look for \"a pool that clients share is full\" in the agent's log: it names the client",
+                    "look for \"a pool that clients share is full\" in the agent's log: it names an affected client",
                 ),
         );
     }

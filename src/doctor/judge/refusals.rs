@@ -6,7 +6,7 @@ use super::{Facts, count, show_span, times};
 /// An older refusal is only a note, so that the warning ends soon after its cause.
 const RECENT_MS: u64 = 15 * 60_000;
 /// Fewer refused reads are probably somebody trying a command.
-const READS_MIN: u64 = 10;
+const REPEATS_MIN: u64 = 10;
 /// Findings of each name.
 const LISTED_MAX: usize = 5;
 
@@ -29,8 +29,9 @@ impl RefusalFacts {
         let is_casual = match (self.method.as_str(), self.kind.as_str()) {
             // Programs test for features that way, and a Consul without ACLs or namespaces responds the same.
             ("GET", "unsupported") => self.endpoint == "other" || self.status == 401,
-            ("GET", _) => self.count < READS_MIN,
-            _ => false,
+            ("GET", _) => self.count < REPEATS_MIN,
+            // Many clients register again after such a heartbeat.
+            _ => self.status == 404 && self.count < REPEATS_MIN,
         };
         !is_casual && unix_ms.saturating_sub(self.last_unix_ms) < RECENT_MS
     }
@@ -61,7 +62,7 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
         (
             DoctorFinding::new("requests_refused", Severity::Note, "")
                 .means("a service may be missing from the catalog, or a caller may have no addresses or outdated ones")
-                .remedy("correct the request, its token or the access rules, as the reason says"),
+                .remedy("correct what the reason names: the request, its token, an access rule or a limit"),
             refused,
         ),
     ] {
@@ -120,6 +121,6 @@ mod tests {
         assert_eq!(findings("invalid", "PUT", 1, RECENT_MS), [("requests_refused", Severity::Note)]);
         assert_eq!(findings("unsupported", "GET", 1, 0), [("requests_unsupported", Severity::Warning)]);
         assert_eq!(findings("denied", "GET", 1, 0), [("requests_refused", Severity::Note)]);
-        assert_eq!(findings("denied", "GET", READS_MIN, 0), [("requests_refused", Severity::Warning)]);
+        assert_eq!(findings("denied", "GET", REPEATS_MIN, 0), [("requests_refused", Severity::Warning)]);
     }
 }
