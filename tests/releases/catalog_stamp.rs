@@ -55,7 +55,7 @@ pub(crate) fn renew(path: &Path) {
 }
 
 /// A frame is the payload's length, the complement of the length, the payload and a checksum.
-fn frame(payload: &[u8]) -> Vec<u8> {
+pub(crate) fn frame(payload: &[u8]) -> Vec<u8> {
     let length = payload.len() as u32;
     let mut bytes = [&length.to_le_bytes(), &(!length).to_le_bytes(), payload].concat();
     bytes.extend(xxh3_128(&bytes).to_le_bytes());
@@ -63,7 +63,7 @@ fn frame(payload: &[u8]) -> Vec<u8> {
 }
 
 /// Returns the payload of the first frame, and the bytes after that frame.
-fn split_frame(bytes: &[u8]) -> (&[u8], &[u8]) {
+pub(crate) fn split_frame(bytes: &[u8]) -> (&[u8], &[u8]) {
     let length = u32::from_le_bytes(*bytes.first_chunk().expect("has a length"));
     let payload = &bytes[8..][..length as usize];
     (payload, bytes.strip_prefix(frame(payload).as_slice()).expect("the frame is intact"))

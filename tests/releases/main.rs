@@ -16,5 +16,6 @@ mod programs;
 mod routes;
 mod samples;
 mod settings;
+mod state_stamp;
 #[path = "../vectors/mod.rs"]
 mod vectors;

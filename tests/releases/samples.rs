@@ -132,6 +132,9 @@ impl Sample {
             let this_boot = fs::read_to_string("/proc/sys/kernel/random/boot_id").unwrap_or_default();
             assert!(this_boot.is_empty() || this_boot.len() == recorded.len(), "the lease is a boot ID");
             copy.renew_lease(&this_boot);
+            if !this_boot.is_empty() {
+                crate::state_stamp::renew(&data, &recorded, &this_boot);
+            }
         }
         if present.contains(&"callers") {
             postdate_callers(&data.join("callers"));
