@@ -2,7 +2,7 @@
 //!
 //! Each pool has a [`PoolMeter`], so all pools appear in the same metrics and one alert covers them. A pool that a single
 //! client could hold for long is a [`FairPool`]: when it is full, it evicts from the client that holds the most instead of
-//! refusing whoever comes next. A quota per client would be simpler, but most hosts have one large client, such as a proxy,
+//! refusing the next one. A quota per client would be simpler, but most hosts have one large client, such as a proxy,
 //! which needs nearly the whole pool.
 
 mod fair;

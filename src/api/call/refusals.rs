@@ -72,7 +72,7 @@ impl RefusalRecord {
         entries
     }
 
-    /// Logs a warning for a new entry. A caller gets only a few, so that it does not bury those of the others.
+    /// Logs a warning for a new entry. A caller gets only a few, so that it does not bury other callers' warnings.
     pub(crate) fn add(&self, mut source: RefusalSource, reason: &str, unix_ms: u64) {
         for name in [&mut source.caller, &mut source.method, &mut source.service] {
             *name = one_line(name, NAME_CHARS_MAX);

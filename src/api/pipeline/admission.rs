@@ -2,7 +2,7 @@
 //!
 //! A handler checks only what the row cannot know: the name of the service that a change is about.
 
-use super::routes::{ANY, Forwarding, Route};
+use super::routes::{ANY, ApiRoute, Forwarding};
 use crate::api::App;
 use crate::api::access::policy::Permission;
 use crate::api::access::tokens::{Credential, Requester, SentTokens};
@@ -32,7 +32,7 @@ impl Admission {
     }
 
     /// `route` is `None` for an unknown path.
-    pub(super) fn for_route(app: &App, parts: &Parts, route: Option<&Route>) -> Self {
+    pub(super) fn for_route(app: &App, parts: &Parts, route: Option<&ApiRoute>) -> Self {
         let Some(route) = route else { return Self::new(app, parts, Permission::Connect) };
         let method = if parts.method == Method::HEAD { &Method::GET } else { &parts.method };
         if route.forwarding == Forwarding::Consul

@@ -37,7 +37,7 @@ use http::request::Parts;
 use http::{HeaderMap, Method, StatusCode, Uri, Version};
 use recording::PendingLookup;
 use refusing::RequestSummary;
-use routes::{Forwarding, Route};
+use routes::{ApiRoute, Forwarding};
 use std::sync::Arc;
 use subjects::RequestSubject;
 
@@ -52,7 +52,7 @@ pub(super) fn answer(app: &Arc<App>, mut parts: Parts, body: impl FnOnce() -> Bo
     } else if parts.uri.path() == "/" && ui::wants_page(&parts.headers) {
         parts.uri = Uri::from_static("/ui");
     }
-    let (position, route) = Route::find(parts.uri.path()).unzip();
+    let (position, route) = ApiRoute::find(parts.uri.path()).unzip();
     let admission = Admission::for_route(app, &parts, route);
     if admission.verdict.is_ok()
         && parts.method == Method::GET
@@ -81,7 +81,7 @@ pub(super) fn answer(app: &Arc<App>, mut parts: Parts, body: impl FnOnce() -> Bo
 
 async fn run(
     app: Arc<App>,
-    route: Option<&'static Route>,
+    route: Option<&'static ApiRoute>,
     admission: Admission,
     parts: Parts,
     body: Arc<UnreadBody>,

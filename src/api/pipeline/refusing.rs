@@ -1,6 +1,6 @@
 //! Decides which responses are refusals, and enters them in the [record](crate::api::call::refusals).
 
-use super::routes::Route;
+use super::routes::ApiRoute;
 use super::subjects::RequestSubject;
 use crate::api::App;
 use crate::api::access::Caller;
@@ -25,13 +25,13 @@ pub(super) struct RequestSummary {
     method: Method,
     /// `None` if the request is not to be recorded.
     endpoint: Option<&'static str>,
-    route: Option<&'static Route>,
+    route: Option<&'static ApiRoute>,
     /// The path and the query.
     target: Box<str>,
 }
 
 impl RequestSummary {
-    pub(super) fn new(parts: &Parts, route: Option<&'static Route>, caller: Requester) -> Self {
+    pub(super) fn new(parts: &Parts, route: Option<&'static ApiRoute>, caller: Requester) -> Self {
         // Shoal's commands and the dashboard ask for more than their user may see, and show their errors themselves.
         let is_monitor = parts.method == Method::GET
             && parts.headers.get(PURPOSE_HEADER).is_some_and(|purpose| purpose == "monitor");

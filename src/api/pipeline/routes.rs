@@ -24,7 +24,7 @@ use futures_util::future::BoxFuture;
 use http::{Method, StatusCode};
 
 /// One endpoint.
-pub(crate) struct Route {
+pub(crate) struct ApiRoute {
     /// The path, and the label in metrics. `:id` at its end stands for the rest of a path, slashes included.
     pub(crate) path: &'static str,
     /// The path without `:id`.
@@ -63,7 +63,7 @@ pub(super) const ANY: &[Method] = &[Method::GET, Method::PUT, Method::POST, Meth
 macro_rules! routes {
     ($($path:literal $methods:ident $permission:ident $catalog:ident $clusters:ident $subject:ident $forwarding:ident
        |$call:pat_param| $handler:expr;)*) => {
-        &[$(Route {
+        &[$(ApiRoute {
             path: $path,
             prefix: without_id($path),
             methods: $methods,
@@ -78,7 +78,7 @@ macro_rules! routes {
 }
 
 /// The first matching row counts, so the most frequent lookups come first.
-pub(crate) static ROUTES: &[Route] = routes! {
+pub(crate) static ROUTES: &[ApiRoute] = routes! {
 //  path                                methods        permission catalog  clusters  subject   forwarding, handler
     "/v1/health/service/:id"            GET            Read       Lookup   Health    Service   Local  |call| health::service(&call).await;
     "/v1/catalog/service/:id"           GET            Read       Lookup   Catalog   Service   Local  |call| catalog::service(&call).await;
@@ -201,7 +201,7 @@ const fn without_id(path: &str) -> &str {
     }
 }
 
-impl Route {
+impl ApiRoute {
     /// The route of a path, and its position in [`ROUTES`].
     pub(super) fn find(path: &str) -> Option<(usize, &'static Self)> {
         let matches = |route: &Self| match route.has_id() {
@@ -223,7 +223,7 @@ impl Route {
 
 /// Whether requests for this path go to Consul's servers, if there are any.
 pub(crate) fn is_forwarded(path: &str) -> bool {
-    Route::find(path).is_some_and(|(_, route)| route.forwarding == Forwarding::Consul)
+    ApiRoute::find(path).is_some_and(|(_, route)| route.forwarding == Forwarding::Consul)
 }
 
 /// All paths and prefixes, with whether an id follows and their methods.
@@ -239,7 +239,7 @@ mod tests {
     #[test]
     fn no_route_hides_a_later_one() {
         for (position, route) in ROUTES.iter().enumerate() {
-            let found = Route::find(route.prefix).map(|(position, _)| position);
+            let found = ApiRoute::find(route.prefix).map(|(position, _)| position);
             assert_eq!(found, Some(position), "{} is never reached", route.path);
         }
     }
@@ -256,7 +256,7 @@ mod tests {
             ("/v2", None),
         ];
         for (path, want) in cases {
-            assert_eq!(Route::find(path).map(|(_, route)| (route.path, route.id(path))), want, "{path}");
+            assert_eq!(ApiRoute::find(path).map(|(_, route)| (route.path, route.id(path))), want, "{path}");
         }
     }
 
