@@ -122,6 +122,13 @@ impl Service {
         self.meta(shoal_types::ALL_INSTANCES_KEY, "true")
     }
 
+    /// Gives callers an instance of this service only while it is the only one that passes, as the primary of a database
+    /// needs. It implies [`OnAgentFailure::Critical`].
+    #[must_use]
+    pub fn single_writer(self) -> Self {
+        self.meta(shoal_types::SINGLE_WRITER_KEY, "true")
+    }
+
     /// Adds a TTL check: it turns critical if no heartbeat arrives for this long.
     #[must_use]
     pub fn ttl(mut self, ttl: impl IntoTtl) -> Self {

@@ -34,5 +34,5 @@ pub use health::{Health, NODE_MAINTENANCE, SERVICE_MAINTENANCE_PREFIX};
 pub use key::{KEY_BYTES, KEY_WANT, KeyId, KeyMaterial};
 pub use member_status::MemberStatus;
 pub use on_agent_failure::OnAgentFailure;
-pub use preference::{ALL_INSTANCES_KEY, PRIORITY_KEY};
+pub use preference::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
 pub use text::unquoted;

@@ -5,3 +5,5 @@
 pub const PRIORITY_KEY: &str = "shoal-priority";
 /// `true` if callers of the service need every instance, whatever its zone and priority.
 pub const ALL_INSTANCES_KEY: &str = "shoal-all-instances";
+/// `true` if lookups of the service return an instance only while it is the only one that passes.
+pub const SINGLE_WRITER_KEY: &str = "shoal-single-writer";

@@ -53,6 +53,7 @@ class Client:
         weight: int = 1,
         priority: int = 0,
         all_instances: bool = False,
+        single_writer: bool = False,
         ttl: float = 10.0,
         checks: Iterable[Mapping[str, object]] = (),
     ) -> Registration:
@@ -63,6 +64,7 @@ class Client:
         - `weight`: share of traffic, relative to other instances.
         - `priority`: above 0 for a standby, which is returned only if no instance with a lower number is usable.
         - `all_instances`: callers get every instance of the service, whatever its zone and priority.
+        - `single_writer`: callers get an instance of the service only while it is the only one that passes.
         - `ttl`: the instance is critical after this time without a heartbeat, in seconds.
         - `checks`: further checks, which the agent runs, with the fields of `RegisterCheck` in docs/api.md:
           `{"HTTP": "http://127.0.0.1:8080/health", "Interval": "5s"}`.
@@ -76,6 +78,8 @@ class Client:
             meta["shoal-priority"] = str(priority)
         if all_instances:
             meta["shoal-all-instances"] = "true"
+        if single_writer:
+            meta["shoal-single-writer"] = "true"
         definition = {
             "ID": id or name,
             "Name": name,

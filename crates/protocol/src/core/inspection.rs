@@ -8,7 +8,7 @@ use super::lifecycle::CatalogBootstrap;
 use super::members::MemberList;
 use super::replica::Replica;
 use super::transport::proof::Proofs;
-use crate::model::{CatalogState, Instant, KeyId, Member, NodeKey, RememberedMember};
+use crate::model::{CatalogState, EntryKey, Generation, Instant, KeyId, Member, NodeKey, RememberedMember};
 use std::net::SocketAddr;
 use std::time::Duration;
 
@@ -38,6 +38,13 @@ impl<'a> Inspection<'a> {
     /// A member as readers see it. It may be known only from the saved catalog.
     pub fn shown_member(self, key: NodeKey) -> Option<Member> {
         self.members.get(key, self.cx)
+    }
+
+    /// The generation of a table that lacks an entry without having a deletion of it. Normally the owner has begun that
+    /// generation without the entry, but a pull can also skip a deletion.
+    pub fn generation_without(self, owner: NodeKey, key: &EntryKey) -> Option<Generation> {
+        let table = self.replica.catalog().owner(owner)?;
+        (!table.may_have_deleted(key)).then(|| table.generation())
     }
 
     /// The members that readers see as they were saved.

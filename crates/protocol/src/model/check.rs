@@ -2,6 +2,9 @@ use super::{ActiveCheck, CheckId, CheckStatus, Extensions, InstanceId, NodeName,
 use std::sync::Arc;
 use std::time::Duration;
 
+/// The extension field of a check that removes its instance after being critical for this many seconds.
+pub(super) const REMOVAL_DELAY_FIELD: u16 = 1;
+
 /// A check as the catalog has it, known to every agent.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CheckRecord {
@@ -43,6 +46,14 @@ impl CheckRecord {
             timeout: String::new(),
             extensions: Extensions::new(),
         }
+    }
+
+    /// Sets the time after which the check, if it stays critical, makes its agent remove the instance. Other agents need it to
+    /// tell such a removal from a deregistration.
+    #[doc(hidden)]
+    pub fn set_removal_delay(&mut self, delay: Duration) {
+        let seconds = u32::try_from(delay.as_secs()).unwrap_or(u32::MAX);
+        self.extensions.insert(REMOVAL_DELAY_FIELD, seconds.to_le_bytes().to_vec());
     }
 }
 

@@ -35,6 +35,7 @@ mod reach;
 mod registrars;
 mod secrets;
 mod service;
+mod service_health;
 mod tagged_urls;
 mod text;
 mod text_rules;
@@ -91,7 +92,9 @@ pub use reach::HostPort;
 pub use registrars::{REPLACED_OUTPUT, RegistrarKind, RegistrarTrouble, STATE_TTL};
 pub use secrets::{names_secret, without_keys, without_passwords};
 pub use service::{Port, ServiceDefinition, ServiceRecord, TaggedAddress, Weights};
-pub use shoal_types::{ALL_INSTANCES_KEY, PRIORITY_KEY};
+#[doc(hidden)]
+pub use service_health::{HealthReport, ServiceHealth};
+pub use shoal_types::{ALL_INSTANCES_KEY, PRIORITY_KEY, SINGLE_WRITER_KEY};
 #[doc(hidden)]
 pub use tagged_urls::{is_url, tagged_urls};
 pub use text::{is_hidden, visible, visible_json, visible_line};

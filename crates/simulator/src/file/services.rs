@@ -4,8 +4,8 @@ use super::error::ScenarioFault;
 use super::reader::{TableReader, value_fault};
 use super::tree::{LocatedValue, TomlValue};
 use crate::model::{
-    ALL_INSTANCES_KEY, CheckId, InstanceId, OnAgentFailure, PRIORITY_KEY, ServiceDefinition, ServiceLocality,
-    ServiceName, is_line,
+    ALL_INSTANCES_KEY, CheckId, InstanceId, OnAgentFailure, PRIORITY_KEY, SINGLE_WRITER_KEY,
+    ServiceDefinition, ServiceLocality, ServiceName, is_line,
 };
 use crate::world::instance;
 use std::collections::BTreeMap;
@@ -106,7 +106,11 @@ fn entry<'a>(item: &'a LocatedValue, path: &str) -> Result<ServiceItem<'a>, Scen
     let weight = keys.whole("weight", 1, u16::MAX.into())?.and_then(|weight| u16::try_from(weight).ok());
     let locality = keys.table("locality")?.map(locality).transpose()?.unwrap_or_default();
     let on_agent_failure = keys.word("on_agent_failure", &["verify", "critical"])?;
-    let on_agent_failure = on_agent_failure.and_then(OnAgentFailure::parse).unwrap_or_default();
+    let mut on_agent_failure = on_agent_failure.and_then(OnAgentFailure::parse).unwrap_or_default();
+    if keys.flag("single_writer")? == Some(true) {
+        meta.insert(SINGLE_WRITER_KEY.to_owned(), true.to_string());
+        on_agent_failure = OnAgentFailure::Critical;
+    }
     keys.finish()?;
     Ok(ServiceItem { name, count, ttl, address, meta, weight, locality, on_agent_failure })
 }

@@ -4,8 +4,10 @@
 //! used first. That is enough to choose a cluster and to send it the first requests. It gets all instances of a
 //! service only if somebody there reads it.
 
-use crate::model::{ALL_INSTANCES_KEY, CheckStatus, Health, NodeKey, PRIORITY_KEY, PackedService};
-use crate::view::{Check, Instance, Node, View};
+use crate::model::{
+    ALL_INSTANCES_KEY, CheckStatus, Health, NodeKey, PRIORITY_KEY, PackedService, SINGLE_WRITER_KEY,
+};
+use crate::view::{Check, EXPORTED_PREFIX, Instance, Node, View};
 use crate::wire::linked::{LinkedCheck, LinkedInstance, LinkedNode, LinkedService, encode};
 use std::sync::Arc;
 use xxhash_rust::xxh3::xxh3_64_with_seed;
@@ -77,7 +79,8 @@ pub(super) fn service(view: &View, name: &str) -> Option<LinkedService> {
             Health::Warning => described.warning += 1,
             Health::Critical | Health::Maintenance => described.critical += 1,
         }
-        let usability = (!health.is_usable(), instance.record.priority(), health);
+        // One instance in conflict is enough to show the conflict.
+        let usability = (!health.is_usable(), !instance.is_in_conflict(), instance.record.priority(), health);
         let rank = (usability, node.flapping, u16::MAX - weight, place(node, instance));
         let at = first.partition_point(|(other, _, _)| *other < rank);
         if at < SAMPLE_MAX {
@@ -121,7 +124,8 @@ fn answers(node: &Node) -> bool {
 fn describe(node: &Node, instance: &Instance, last_resort: bool) -> LinkedInstance {
     let check = |check: &Check, is_of_node| {
         let record = check.record.read();
-        LinkedCheck::new(check.record.id().to_owned(), record.name.to_owned(), record.status, is_of_node)
+        let prefix = if check.is_veto() { EXPORTED_PREFIX } else { "" };
+        LinkedCheck::new(format!("{prefix}{}", record.id), record.name.to_owned(), record.status, is_of_node)
     };
     let answers = answers(node);
     let of_agent = node.checks_for(instance, last_resort).next();
@@ -136,7 +140,8 @@ fn describe(node: &Node, instance: &Instance, last_resort: bool) -> LinkedInstan
         let mut service = record.unpack();
         if !with_meta {
             service.meta.retain(|key, value| {
-                [PRIORITY_KEY, ALL_INSTANCES_KEY].contains(&key.as_str()) && value.len() <= 5
+                [PRIORITY_KEY, ALL_INSTANCES_KEY, SINGLE_WRITER_KEY].contains(&key.as_str())
+                    && value.len() <= 5
             });
             service.tagged_addresses.clear();
             service.separate_tagged_urls();

@@ -119,7 +119,12 @@ impl Mirror {
     fn service(&mut self, agent: &Agent, owner: NodeKey, id: &InstanceId) {
         match agent.service(owner, id) {
             ServiceState::Whole(service) => self.builder.put_service(owner, service),
-            ServiceState::Absent => self.builder.remove_service(owner, id),
+            ServiceState::Absent => {
+                match agent.inspect().generation_without(owner, &EntryKey::Service(id.clone())) {
+                    Some(generation) => self.builder.lose_service(owner, id, generation),
+                    None => self.builder.remove_service(owner, id),
+                }
+            }
             // Keep the previous version until all parts of the new one have arrived.
             ServiceState::Incomplete => return,
         }
@@ -212,6 +217,12 @@ impl Mirror {
     #[doc(hidden)]
     pub const fn last_resorts(&self) -> &LastResorts {
         self.builder.last_resorts()
+    }
+
+    /// See [`ViewBuilder::vanished`].
+    #[doc(hidden)]
+    pub const fn vanished(&self) -> &crate::view::VanishedServices {
+        self.builder.vanished()
     }
 
     /// Sets the keys that the agent has failed to save.

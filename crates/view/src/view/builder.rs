@@ -2,18 +2,21 @@
 //!
 //! The builder also stores the records that are not shown yet, and decides which indexes a change raises. The
 //! cost of a call is proportional to the number of entries that it changes, times the logarithm of the table
-//! size. [`ViewBuilder::publish`] takes the same time for tables of any size.
+//! size. [`ViewBuilder::publish`] reads only the changed nodes, and the changed services that have a single writer.
 
 mod agents;
 mod census;
 mod checks;
+mod health;
 mod instances;
 mod known;
 mod nodes;
 mod observations;
 mod unhealthy;
 mod values;
+mod vanished;
 mod withdrawal_limit;
+mod writers;
 
 use super::events::{EventName, Observation, ObservationScope};
 use super::log::{Change, ChangeKind};
@@ -44,6 +47,10 @@ pub struct ViewBuilder {
     values: BTreeMap<NodeKey, OwnerValues>,
     limit: WithdrawalLimit,
     hosts: census::HostCounts,
+    /// The members that have failed.
+    failed: BTreeSet<Folded>,
+    /// The services that have lost their last instance since the last publish. `None` if vanished services are ignored.
+    emptied: Option<BTreeMap<Folded, vanished::LastInstance>>,
     shared: Arc<ArcSwap<View>>,
     wake: watch::Sender<u64>,
     catalog_state: watch::Sender<CatalogState>,
@@ -80,6 +87,8 @@ impl ViewBuilder {
             values: BTreeMap::new(),
             limit: WithdrawalLimit::default(),
             hosts: census::HostCounts::default(),
+            failed: BTreeSet::new(),
+            emptied: Some(BTreeMap::new()),
             shared,
             wake,
             catalog_state,
@@ -328,6 +337,10 @@ impl ViewBuilder {
         if !(self.dirty || self.visible || self.wakes) {
             return;
         }
+        let published = self.shared.load_full();
+        self.update_vetoes(published.catalog_state().is_confirmed());
+        self.update_health(&published);
+        self.update_vanished(&published);
         self.update_census();
         if self.visible {
             self.next.index += 1;

@@ -98,6 +98,8 @@ event_names! {
     ServiceUnavailable = "service-unavailable",
     /// Lookups of a service return an instance again.
     ServiceAvailable = "service-available",
+    /// Any other change of the health of a service.
+    ServiceHealth = "service-health",
     /// A check was added.
     CheckAdded = "check-added",
     /// A check turned passing.

@@ -126,6 +126,8 @@ pub const METRICS: &[Metric] = &[
         "Instances kept for five minutes as a last resort because no member could check them when their agent failed.",
     ),
     gauge("shoal_catalog_checks", "checks", "Checks in the catalog."),
+    gauge("shoal_services", "services", "Services in each state of health, as this agent sees them.").by(&["health"]),
+    gauge("shoal_service_health", "state", "1 for the health of a service, as this agent sees it. Covers the services that service_metrics selects, and all that are not healthy.").by(&["service", "health"]),
     gauge("shoal_service_instances", "instances", "Instances of a service in the whole cluster, by health, as this agent sees them. service_metrics selects the services.").by(&["service", "status"]),
     gauge("shoal_local_service_instances", "instances", "Instances of a service on this host, by health.").by(&["service", "status"]),
     gauge("shoal_service_metrics_omitted", "services", "Services omitted from the per-service metrics because of the limit."),

@@ -30,6 +30,7 @@
 mod builder;
 mod events;
 mod gone;
+mod health;
 mod keyed;
 mod last_resort;
 mod linked;
@@ -52,9 +53,12 @@ mod zones;
 pub use builder::{LastResorts, ViewBuilder, WITHDRAW_MAX};
 #[doc(hidden)]
 pub use events::{EventName, Observation, ObservationScope, ReplacedRecord};
+#[doc(hidden)]
+pub use health::{VANISHED_FOR_MS, VanishedService, VanishedServices};
 pub use keyed::{ById, ByPlace, Checks, IdSet, PlaceSet};
 pub use linked::LinkedCluster;
 pub use log::{CHANGES_MAX, Change, ChangeKind, ChangeLog};
+pub(crate) use lookup::writer::EXPORTED_PREFIX;
 #[doc(hidden)]
 pub use lookup::{
     AddressFamily, ClusterFailover, FoundInstance, InstanceAddress, InstanceFilter, KeptLookup,
@@ -204,6 +208,7 @@ pub struct View {
     checks: usize,
     nodes_gone: Gone,
     services_gone: Gone,
+    vanished: VanishedServices,
     nodes_index: u64,
     services_index: u64,
     catalog_index: u64,
@@ -255,6 +260,7 @@ impl View {
             checks: 0,
             nodes_gone: Gone::new(seed),
             services_gone: Gone::new(seed),
+            vanished: VanishedServices::default(),
             nodes_index: seed,
             services_index: seed,
             catalog_index: seed,

@@ -117,9 +117,11 @@ impl View {
     }
 
     /// Whether the service has an instance here, or has lately lost its last one, which callers would keep after an error.
+    /// A service with a single writer is known only together with the whole catalog.
     #[doc(hidden)]
     pub fn knows_service(&self, name: &str) -> bool {
-        self.service(name).is_some() || self.services_gone.contains(&fold(name))
+        (self.service(name).is_some() || self.services_gone.contains(&fold(name)))
+            && !self.awaits_writer(name)
     }
 
     /// Like [`Self::can_answer`], for the usable instances of `request`.

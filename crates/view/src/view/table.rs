@@ -4,10 +4,11 @@
 //! the tables.
 
 use super::builder::AgentState;
+use super::health::StandingCounts;
 use super::keyed::{Checks, IdSet, PlaceSet};
 use crate::model::{
     ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Health, Member, NodeKey, NodeRecord, PackedCheck,
-    PackedService, ServiceName,
+    PackedService, SINGLE_WRITER_KEY, ServiceHealth, ServiceName,
 };
 use imbl::OrdMap;
 use std::collections::BTreeMap;
@@ -117,6 +118,8 @@ pub struct Node {
     pub(super) agent: AgentState,
     /// What replaces `serf` for single instances, by id.
     pub(super) substitutes: Option<Arc<BTreeMap<Box<str>, Substitute>>>,
+    /// It has failed, and is one of many hosts that come and go.
+    pub(super) is_gone: bool,
     /// The other checks of the node itself.
     pub checks: IdSet<Check>,
     /// The instances on the node.
@@ -163,10 +166,18 @@ pub struct Service {
     pub sequence: u64,
     /// [`super::View::outputs_revision`] when the output of a check of an instance or its node last changed.
     pub(super) outputs_revision: u64,
-    /// Index at which the node of an instance last fell silent or answered again.
+    /// Index at which the node of an instance last fell silent, answered again, or came to count as gone.
     pub(super) silence_index: u64,
     /// Number of instances that ask for all instances to be returned.
     pub(super) asking_for_all: usize,
+    /// Number of instances with the option `single_writer`.
+    pub(super) single_writers: usize,
+    /// Whether there were any at the last publish.
+    pub(super) may_have_vetoes: bool,
+    /// These three are set at each publish.
+    pub(super) standings: StandingCounts,
+    pub(super) health: ServiceHealth,
+    pub(super) health_since_ms: u64,
 }
 
 impl Service {
@@ -180,6 +191,11 @@ impl Service {
             outputs_revision: 0,
             silence_index: 0,
             asking_for_all: 0,
+            single_writers: 0,
+            may_have_vetoes: false,
+            standings: StandingCounts::default(),
+            health: ServiceHealth::Healthy,
+            health_since_ms: 0,
         }
     }
 
@@ -190,7 +206,8 @@ impl Service {
 
     /// Adds `record` to the counts. Returns whether one of its tags is new.
     pub(super) fn count(&mut self, record: &PackedService) -> bool {
-        self.asking_for_all += usize::from(asks_for_all(record));
+        self.asking_for_all += usize::from(has_option(record, ALL_INSTANCES_KEY));
+        self.single_writers += usize::from(has_option(record, SINGLE_WRITER_KEY));
         let mut new = false;
         for tag in record.tags() {
             match self.tags.get_mut(tag) {
@@ -206,7 +223,8 @@ impl Service {
 
     /// Removes `record` from the counts. Returns whether one of its tags is gone.
     pub(super) fn discount(&mut self, record: &PackedService) -> bool {
-        self.asking_for_all -= usize::from(asks_for_all(record));
+        self.asking_for_all -= usize::from(has_option(record, ALL_INSTANCES_KEY));
+        self.single_writers -= usize::from(has_option(record, SINGLE_WRITER_KEY));
         let mut gone = false;
         for tag in record.tags() {
             let Some(count) = self.tags.get_mut(tag) else { continue };
@@ -220,6 +238,6 @@ impl Service {
     }
 }
 
-fn asks_for_all(record: &PackedService) -> bool {
-    record.meta(ALL_INSTANCES_KEY) == Some("true")
+fn has_option(record: &PackedService, key: &str) -> bool {
+    record.meta(key) == Some("true")
 }

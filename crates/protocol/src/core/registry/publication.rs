@@ -151,7 +151,7 @@ pub(super) fn split(service: &ServiceRecord, config: &Config) -> Split {
 pub(super) fn check_record(id: &CheckId, check: &LocalCheck) -> CheckRecord {
     let d = &check.definition;
     let shown = |text: &str| without_passwords(text).into_owned();
-    CheckRecord {
+    let mut record = CheckRecord {
         id: id.clone(),
         name: shown(&d.name),
         service_id: d.service_id.clone(),
@@ -162,5 +162,9 @@ pub(super) fn check_record(id: &CheckId, check: &LocalCheck) -> CheckRecord {
         interval: d.interval.clone(),
         timeout: d.timeout.clone(),
         extensions: Extensions::new(),
+    };
+    if let Some(delay) = d.deregister_critical_after {
+        record.set_removal_delay(delay);
     }
+    record
 }

@@ -13,7 +13,8 @@ use crate::core::damping::InstanceRole;
 use crate::core::deadline::{AgentTimer, earliest};
 use crate::core::local;
 use crate::model::{
-    Alias, CheckId, CheckStatus, EntryKey, Instant, LocalCheck, LocalState, NodeKey, ServiceText,
+    Alias, CheckId, CheckStatus, EntryKey, Instant, LocalCheck, LocalState, NodeKey, SINGLE_WRITER_KEY,
+    ServiceText,
 };
 use imbl::ordmap::DiffItem;
 use imbl::ordset;
@@ -120,7 +121,11 @@ impl Registrations {
                     let owner = new.definition.service_id.as_ref();
                     let holder = |state: &LocalState| state.holdings().get(owner?.as_str())?.shown;
                     let starts_again = new.awaits_result() && old.status != CheckStatus::Critical;
-                    if holder(&before) == holder(&self.state) && !starts_again {
+                    // Hiding that a writer passes would hide a conflict, and leave callers with the other writer.
+                    let is_writer = owner.and_then(|id| self.state.services.get(id)).is_some_and(|service| {
+                        service.meta.get(SINGLE_WRITER_KEY).is_some_and(|value| value == "true")
+                    });
+                    if holder(&before) == holder(&self.state) && !starts_again && !is_writer {
                         self.damping.note(id, old.status, new.status, config, now);
                     } else {
                         self.damping.forget(id);

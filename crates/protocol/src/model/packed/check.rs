@@ -1,8 +1,10 @@
 use super::text::PackedWriter;
 use super::{Form, KIND_CHECK, PackedEntry, header, read_extensions, write_extensions};
+use crate::model::check::REMOVAL_DELAY_FIELD;
 use crate::model::{CheckId, CheckRecord, CheckStatus, Extensions, InstanceId};
 use std::fmt;
 use std::sync::Arc;
+use std::time::Duration;
 
 /// A [`CheckRecord`] in one allocation.
 #[derive(Clone, PartialEq, Eq)]
@@ -114,6 +116,13 @@ impl PackedCheck {
             timeout: from.text(),
             extensions: if flags & EXTENDED != 0 { read_extensions(&mut from) } else { Extensions::new() },
         }
+    }
+
+    /// See [`CheckRecord::set_removal_delay`].
+    #[doc(hidden)]
+    pub fn removal_delay(&self) -> Option<Duration> {
+        let seconds = self.read().extensions.remove(&REMOVAL_DELAY_FIELD)?.try_into().ok()?;
+        Some(Duration::from_secs(u32::from_le_bytes(seconds).into()))
     }
 
     /// Reads all fields into an owned record.

@@ -310,6 +310,32 @@ fn all_instances_of_a_service_come_when_somebody_reads_it() {
 }
 
 #[test]
+fn conflict_is_decided_before_the_export() {
+    let mut world = World::new(3);
+    let register = |world: &mut World, host: u8, id: &str| {
+        let mut service = ServiceRecord::new(InstanceId::new(id).unwrap(), ServiceName::new("db").unwrap());
+        service.meta.insert(crate::model::SINGLE_WRITER_KEY.to_owned(), "true".to_owned());
+        // The description of the service then has room for only one instance.
+        service.meta.insert("padding".to_owned(), "x".repeat(500));
+        let definition = Box::new(ServiceDefinition { service, checks: Vec::new() });
+        let command = LocalCommand::RegisterService { definition, replace_existing_checks: true };
+        world.hosts.get_mut(&addr(2, host)).unwrap().agent.apply(&command, world.now).unwrap();
+        world.turn(addr(2, host));
+        world.run(Duration::from_secs(8));
+    };
+    let health = |world: &mut World| {
+        let (reader, _) =
+            world.hosts.get_mut(&addr(1, 3)).unwrap().links.read("eu", None, 1, world.now).unwrap();
+        let view = reader.load();
+        (view.size_of("db"), view.health("db").unwrap().0.as_str())
+    };
+    register(&mut world, 1, "a");
+    assert_eq!(health(&mut world), (1, "healthy"));
+    register(&mut world, 2, "b");
+    assert_eq!(health(&mut world), (1, "conflict"));
+}
+
+#[test]
 fn nothing_is_lost_when_the_speakers_fail() {
     let mut world = World::new(7);
     world.register(addr(2, 1), "web", "web-1");

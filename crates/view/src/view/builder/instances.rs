@@ -45,6 +45,7 @@ impl ViewBuilder {
         let folded = fold(record.name());
         if !self.next.services.contains_key(&*folded) {
             let mark = self.next.services_gone.take(&folded);
+            self.forget_vanished(&folded);
             let service = Service::new(service_name(&record), mark.sequence);
             self.next.services.insert(folded.clone(), Arc::new(service));
             self.next.services_index = stamp;
@@ -119,7 +120,11 @@ impl ViewBuilder {
         let folded = fold(shown.record.name());
         let id = shown.record.id();
         if let Some(owner) = self.owners.get_mut(&key) {
-            shown.checks.values().for_each(|check| owner.checks.set_waiting(&check.record));
+            let own = shown.checks.values().filter(|check| !check.is_veto());
+            own.for_each(|check| owner.checks.set_waiting(&check.record));
+        }
+        if self.next.size_of(&folded) == 1 {
+            self.note_last_instance(&folded, shown);
         }
         if let Some(node) = self.next.nodes.get(&**name).map(|node| node.record.name.clone()) {
             self.log(&node, Some(folded.clone()), event, ChangeKind::InstanceRemoved(Arc::clone(shown)));

@@ -43,6 +43,7 @@ impl ViewBuilder {
     fn refresh_member(&mut self, name: &Folded, member: Option<MemberView>, earlier_ms: u64) {
         let known = self.next.members.get(&**name).cloned();
         self.hosts.replace(known.as_deref(), member.as_ref());
+        self.track_failure(name, member.as_ref());
         let Some(mut member) = member else {
             if let Some(known) = known {
                 self.next.members.remove(&**name);
@@ -98,6 +99,7 @@ impl ViewBuilder {
             flapping: agent.flapping,
             agent,
             substitutes: None,
+            is_gone: false,
             checks: IdSet::new(),
             instances: IdSet::new(),
             folded: Arc::new(name.clone()),

@@ -4,6 +4,7 @@
 //! [`LookupRequest`], and only format the [`LookupResult`]. Commands, templates and client libraries get the same result
 //! over HTTP. The order of the steps matters, which is why no interface selects instances itself:
 //!
+//! 0. *Writer*: the vetoes of a service with a single [`writer`], which are in the view before any request arrives.
 //! 1. *Match*: tags, port, node, metadata and filter.
 //! 2. *Health*: which of the matching instances are usable ([`evidence`]), and whether last resorts are needed
 //!    ([`super::last_resort`]).
@@ -16,6 +17,7 @@ mod address;
 pub(super) mod evidence;
 mod kept;
 mod request;
+pub(super) mod writer;
 
 pub use address::{AddressFamily, InstanceAddress};
 pub use kept::KeptLookup;

@@ -17,6 +17,9 @@ use crate::wire::return_mark::{self, RETURN_MARK_KIND, ReturnMark};
 use crate::wire::value::VALUE_KIND;
 use std::collections::BTreeSet;
 
+/// Deletions that a table keeps within its prefix.
+const DELETIONS_KEPT: usize = 64;
+
 /// The part of a live entry in its owner's digest: a hash of its key, version and body.
 fn digest_of(owner: NodeKey, version: Version, entry: &PackedEntry, body: u64) -> u64 {
     use xxhash_rust::xxh3::{xxh3_64, xxh3_64_with_seed};
@@ -148,6 +151,12 @@ impl Owner {
         let (kind, id) = record::key_parts(key);
         let (version, entry) = self.table.get(kind, id).filter(|(_, entry)| !entry.is_deleted())?;
         Some((self.generation, version, entry))
+    }
+
+    /// Whether an absent entry may have been deleted in this generation, as opposed to never written in it.
+    pub(crate) fn may_have_deleted(&self, key: &EntryKey) -> bool {
+        let (kind, id) = record::key_parts(key);
+        self.table.get(kind, id).is_some() || self.deletions.len() >= DELETIONS_KEPT
     }
 
     /// Whether some writes wait until the table is settled.
@@ -514,8 +523,7 @@ impl Owner {
     /// Forgets deletions within the prefix, where they protect nothing any more. A few are kept, so that
     /// peers that are only slightly behind can be updated without a list of the remaining entries.
     fn forget_deletions(&mut self) {
-        const KEPT: usize = 64;
-        while self.deletions.len() > KEPT
+        while self.deletions.len() > DELETIONS_KEPT
             && let Some(version) = self.deletions.first().copied()
             && version <= self.complete_to
         {

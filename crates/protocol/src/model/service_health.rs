@@ -1,0 +1,98 @@
+//! The health of a whole service. The view computes it, and every interface only shows it.
+
+use serde::{Deserialize, Serialize};
+use std::fmt;
+
+/// What the callers of a service get. Less is better.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum ServiceHealth {
+    /// They get instances with priority 0, and no instance has a problem.
+    Healthy,
+    /// They get instances with priority 0, but some instance has a problem.
+    Degraded,
+    /// All usable instances have a priority above 0.
+    Standby,
+    /// They get only instances that nobody can check.
+    LastResort,
+    /// They get nothing, because several instances of a service with a single writer pass.
+    Conflict,
+    /// They get nothing, because no instance is usable.
+    Unavailable,
+    /// The last instance is gone, although nobody deregistered it.
+    Vanished,
+}
+
+impl ServiceHealth {
+    /// All states, the best first.
+    pub const ALL: [Self; 7] = [
+        Self::Healthy,
+        Self::Degraded,
+        Self::Standby,
+        Self::LastResort,
+        Self::Conflict,
+        Self::Unavailable,
+        Self::Vanished,
+    ];
+
+    const fn names(self) -> (&'static str, &'static str) {
+        match self {
+            Self::Healthy => ("healthy", "healthy"),
+            Self::Degraded => ("degraded", "degraded"),
+            Self::Standby => ("standby", "on a standby"),
+            Self::LastResort => ("last_resort", "on a last resort"),
+            Self::Conflict => ("conflict", "in conflict"),
+            Self::Unavailable => ("unavailable", "unavailable"),
+            Self::Vanished => ("vanished", "vanished"),
+        }
+    }
+
+    /// The name in JSON, metrics and history files. People get the [`Display`](fmt::Display) form.
+    pub const fn as_str(self) -> &'static str {
+        self.names().0
+    }
+
+    /// The inverse of [`Self::as_str`].
+    pub fn parse(name: &str) -> Option<Self> {
+        Self::ALL.into_iter().find(|health| health.as_str() == name)
+    }
+
+    /// Whether lookups return an instance.
+    pub const fn is_available(self) -> bool {
+        matches!(self, Self::Healthy | Self::Degraded | Self::Standby | Self::LastResort)
+    }
+}
+
+impl fmt::Display for ServiceHealth {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.names().1)
+    }
+}
+
+/// The health of one service, as `/v1/shoal/services` lists it.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct HealthReport {
+    /// The name of the service.
+    pub service: String,
+    /// Its health.
+    pub health: ServiceHealth,
+    /// When this agent found it in that state, in milliseconds since 1970.
+    pub since_unix_ms: u64,
+    /// Why it is in that state.
+    pub reason: String,
+    /// The number of its instances, without those on hosts that are gone.
+    pub instances: u32,
+    /// How many of them lookups can choose from.
+    pub usable: u32,
+    /// Whether it has the option `single_writer`.
+    pub single_writer: bool,
+    /// Whether all instances are in maintenance, so that an outage is intended.
+    pub drained: bool,
+}
+
+impl HealthReport {
+    /// Whether the service has a writer, so that its other instances are expected to fail their check.
+    pub const fn has_writer(&self) -> bool {
+        self.single_writer && self.health.is_available()
+    }
+}

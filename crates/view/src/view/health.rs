@@ -1,0 +1,237 @@
+//! The health of a whole service: what its callers get.
+//!
+//! The dashboard, the commands, the history and the metrics all show this one value. It follows from the steps of the
+//! [lookup](super::lookup) that do not depend on the caller: writer, health and priority. Each instance has one
+//! [`InstanceStanding`], and a service counts them, so a change costs the same in a service of any size. The test
+//! `health_agrees_with_lookups_after_random_changes` compares the result with real lookups.
+
+use super::View;
+use super::table::{Folded, Instance, Node};
+use crate::model::{Health, HealthReport, ServiceHealth};
+use std::collections::BTreeMap;
+use std::fmt;
+use std::sync::Arc;
+
+/// How long a service counts as vanished, in milliseconds. That is long enough to page somebody, and short enough that a retired
+/// service needs no cleanup.
+pub const VANISHED_FOR_MS: u64 = 3_600_000;
+/// Instances that the reason of a conflict names.
+const NAMED_MAX: usize = 4;
+
+/// All that the health of a service needs to know about one instance.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum InstanceStanding {
+    Passing,
+    Warning,
+    Silent,
+    Flapping,
+    PortChecked,
+    LastResort,
+    Conflict,
+    Critical,
+    HostFailed,
+    /// Its host failed, and is one of many that come and go.
+    HostGone,
+    Drained,
+}
+
+/// How reasons name each standing, after the number of instances.
+const STANDINGS: [(InstanceStanding, &str); 11] = [
+    (InstanceStanding::Passing, "passing"),
+    (InstanceStanding::Warning, "with a warning"),
+    (InstanceStanding::Silent, "on a silent host"),
+    (InstanceStanding::Flapping, "on a flapping host"),
+    (InstanceStanding::PortChecked, "in use on a failed host"),
+    (InstanceStanding::LastResort, "kept as a last resort"),
+    (InstanceStanding::Conflict, "in conflict"),
+    (InstanceStanding::Critical, "critical"),
+    (InstanceStanding::HostFailed, "on a failed host"),
+    (InstanceStanding::HostGone, "on a host that is gone"),
+    (InstanceStanding::Drained, "in maintenance"),
+];
+
+impl InstanceStanding {
+    fn of(node: &Node, instance: &Instance) -> Self {
+        match node.instance_health(instance) {
+            Health::Maintenance => Self::Drained,
+            Health::Critical if instance.is_in_conflict() => Self::Conflict,
+            Health::Critical if node.health_of(instance, true).is_usable() => Self::LastResort,
+            Health::Critical if node.is_gone => Self::HostGone,
+            Health::Critical if node.serf.health() == Health::Critical => Self::HostFailed,
+            Health::Critical => Self::Critical,
+            Health::Warning => Self::Warning,
+            Health::Passing if node.substitute(instance).is_some() => Self::PortChecked,
+            Health::Passing if node.is_silent_for(instance) => Self::Silent,
+            Health::Passing if node.flapping => Self::Flapping,
+            Health::Passing => Self::Passing,
+        }
+    }
+
+    /// Whether a lookup can return the instance without falling back on last resorts.
+    const fn is_usable(self) -> bool {
+        matches!(self, Self::Passing | Self::Warning | Self::Silent | Self::Flapping | Self::PortChecked)
+    }
+}
+
+/// The instances of a service, by their standing.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(super) struct StandingCounts {
+    all: [u32; STANDINGS.len()],
+    /// Those with priority 0, and how many of them are usable.
+    primaries: u32,
+    usable_primaries: u32,
+}
+
+impl StandingCounts {
+    /// Adds an instance if `change` is 1, and removes it if `change` is -1.
+    pub(super) fn count(&mut self, node: &Node, instance: &Instance, change: i32) {
+        let standing = InstanceStanding::of(node, instance);
+        let apply = |count: &mut u32| *count = count.wrapping_add_signed(change);
+        apply(&mut self.all[standing as usize]);
+        if instance.record.priority() == 0 {
+            apply(&mut self.primaries);
+            if standing.is_usable() {
+                apply(&mut self.usable_primaries);
+            }
+        }
+    }
+
+    const fn of(&self, standing: InstanceStanding) -> u32 {
+        self.all[standing as usize]
+    }
+
+    fn usable(&self) -> u32 {
+        STANDINGS.iter().filter(|(standing, _)| standing.is_usable()).map(|(it, _)| self.of(*it)).sum()
+    }
+
+    /// With a single writer, all other instances are expected to fail their check.
+    pub(super) fn health(&self, has_single_writer: bool) -> ServiceHealth {
+        use InstanceStanding::{Conflict, Critical, HostFailed, LastResort, Passing};
+        let has_failures = self.of(Critical) + self.of(HostFailed) + self.of(LastResort) > 0;
+        match self.usable() {
+            _ if self.of(Conflict) > 0 => ServiceHealth::Conflict,
+            0 if self.of(LastResort) > 0 => ServiceHealth::LastResort,
+            0 => ServiceHealth::Unavailable,
+            _ if self.usable_primaries == 0 => ServiceHealth::Standby,
+            usable if usable > self.of(Passing) || (has_failures && !has_single_writer) => {
+                ServiceHealth::Degraded
+            }
+            _ => ServiceHealth::Healthy,
+        }
+    }
+}
+
+impl fmt::Display for StandingCounts {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let present = STANDINGS.iter().filter(|(standing, _)| self.of(*standing) > 0);
+        let parts: Vec<_> =
+            present.map(|(standing, words)| format!("{} {words}", self.of(*standing))).collect();
+        f.write_str(&parts.join(", "))
+    }
+}
+
+/// A service that has lost its last instance without a deregistration.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct VanishedService {
+    /// The name, as its last instance spelled it.
+    pub name: String,
+    /// When this agent noticed, in milliseconds since 1970.
+    pub since_unix_ms: u64,
+    /// What happened to the last instance.
+    pub reason: String,
+}
+
+/// The vanished services by their lower-case names. A clone shares its memory until they change.
+pub type VanishedServices = Arc<BTreeMap<Folded, VanishedService>>;
+
+impl View {
+    /// The health of a service, and since when it has had it. `None` if the service neither exists nor has vanished.
+    #[doc(hidden)]
+    pub fn health(&self, service: &str) -> Option<(ServiceHealth, u64)> {
+        match self.service(service) {
+            Some(service) => Some((service.health, service.health_since_ms)),
+            None => {
+                Some((ServiceHealth::Vanished, self.vanished.get(&*super::folded(service))?.since_unix_ms))
+            }
+        }
+    }
+
+    /// The lower-case name and the health of each service, with the vanished ones last.
+    #[doc(hidden)]
+    pub fn healths(&self) -> impl Iterator<Item = (&Folded, ServiceHealth)> {
+        let vanished = self.vanished.keys().map(|name| (name, ServiceHealth::Vanished));
+        self.services.iter().map(|(name, service)| (name, service.health)).chain(vanished)
+    }
+
+    /// The services that have vanished.
+    #[doc(hidden)]
+    pub const fn vanished(&self) -> &VanishedServices {
+        &self.vanished
+    }
+
+    /// [`Self::health`] with its reason.
+    #[doc(hidden)]
+    pub fn health_report(&self, name: &str) -> Option<HealthReport> {
+        let (health, since_unix_ms) = self.health(name)?;
+        let (service, reason, counts) = match self.service(name) {
+            Some(service) => (
+                service.name.to_string(),
+                self.explain_health(name, health, &service.standings),
+                service.standings,
+            ),
+            None => {
+                let vanished = self.vanished.get(&*super::folded(name))?;
+                (vanished.name.clone(), vanished.reason.clone(), StandingCounts::default())
+            }
+        };
+        let instances = counts.all.iter().sum::<u32>() - counts.of(InstanceStanding::HostGone);
+        Some(HealthReport {
+            service,
+            health,
+            since_unix_ms,
+            reason,
+            instances,
+            usable: match health {
+                ServiceHealth::LastResort => counts.of(InstanceStanding::LastResort),
+                _ => counts.usable(),
+            },
+            single_writer: self.has_single_writer(name),
+            drained: instances > 0 && instances == counts.of(InstanceStanding::Drained),
+        })
+    }
+
+    fn explain_health(&self, service: &str, health: ServiceHealth, counts: &StandingCounts) -> String {
+        let named = |is_named: fn(InstanceStanding) -> bool| {
+            let found =
+                self.instances_of(service).filter(|(node, it)| is_named(InstanceStanding::of(node, it)));
+            let names = found.map(|(node, it)| format!("{} on {}", it.record.id(), node.record.name));
+            names.take(NAMED_MAX).collect::<Vec<_>>().join(", ")
+        };
+        let has_single_writer = self.has_single_writer(service);
+        match health {
+            ServiceHealth::Conflict => {
+                let names = named(|standing| standing == InstanceStanding::Conflict);
+                format!("more than one instance passes, so lookups return none: {names}")
+            }
+            ServiceHealth::Unavailable if self.awaits_writer(service) => {
+                "this agent cannot tell the writer without its cluster's catalog".to_owned()
+            }
+            ServiceHealth::Unavailable if has_single_writer => format!("there is no writer: {counts}"),
+            ServiceHealth::Unavailable | ServiceHealth::Vanished => {
+                format!("no instance is usable: {counts}")
+            }
+            ServiceHealth::LastResort => format!("nobody can check the instances that callers get: {counts}"),
+            ServiceHealth::Standby if counts.primaries == 0 => {
+                format!("no instance with priority 0 is registered: {counts}")
+            }
+            ServiceHealth::Standby => format!("no instance with priority 0 is usable: {counts}"),
+            ServiceHealth::Healthy if has_single_writer => {
+                format!("the writer is {}", named(InstanceStanding::is_usable))
+            }
+            ServiceHealth::Degraded if has_single_writer => {
+                format!("the writer is {}: {counts}", named(InstanceStanding::is_usable))
+            }
+            ServiceHealth::Healthy | ServiceHealth::Degraded => counts.to_string(),
+        }
+    }
+}

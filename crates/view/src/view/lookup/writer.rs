@@ -1,0 +1,121 @@
+//! The writer step: a service with the option `single_writer` has a usable instance only while exactly one passes.
+//!
+//! The step comes before all others, because neither a tag nor a filter may choose between two writers. It excludes an instance by
+//! giving it a critical check, a *veto*, which each agent derives like `serfHealth` and never gossips. Many readers select healthy
+//! instances by their checks themselves: released client libraries, proxies that use Consul's API, and older agents in linked
+//! clusters. A check is the only thing that all of them respect.
+//!
+//! Nothing is elected or fenced. An old primary that passes alone is the writer, and so is one on each side of a partition.
+
+use crate::model::{CheckId, CheckRecord, CheckStatus, Health, InstanceId, PackedCheck, ServiceHealth};
+use crate::view::table::{Check, Instance, Node};
+use crate::view::{LookupRequest, View};
+
+/// The beginnings of the IDs of vetoes. The ID of the instance follows.
+const CONFLICT_PREFIX: &str = "_writer_conflict:";
+const NOT_WRITER_PREFIX: &str = "_not_writer:";
+/// Precedes the ID of a veto that a linked cluster has derived, so that this agent does not withdraw it.
+pub(crate) const EXPORTED_PREFIX: &str = "shoal:";
+
+/// Why an instance that would otherwise be usable is not the writer.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(in crate::view) enum WriterVeto {
+    Conflict,
+    /// It has a warning, or only a port check or the lack of anything better keeps it usable.
+    NotPassing,
+    /// A rebooted primary knows only itself, and would find that it passes alone.
+    NoCatalog,
+}
+
+impl WriterVeto {
+    pub(in crate::view) fn as_check(self, instance: &Instance) -> PackedCheck {
+        let (prefix, output) = match self {
+            Self::Conflict => (CONFLICT_PREFIX, "another instance passes too, so neither is the writer"),
+            Self::NotPassing => {
+                (NOT_WRITER_PREFIX, "only a passing instance with a live agent can be the writer")
+            }
+            Self::NoCatalog => {
+                (NOT_WRITER_PREFIX, "this agent cannot tell the writer without its cluster's catalog")
+            }
+        };
+        let id = instance.record.id();
+        let record = CheckRecord::new(
+            CheckId::new(format!("{prefix}{id}")).expect("the ID of a check can be twice as long"),
+            Some(InstanceId::new(id).expect("it was packed from a record")),
+            CheckStatus::Critical,
+        );
+        PackedCheck::new(&CheckRecord {
+            name: "Single writer".to_owned(),
+            output: output.to_owned(),
+            ..record
+        })
+    }
+}
+
+impl Check {
+    /// Whether this agent has derived the check to exclude an instance that is not the writer.
+    #[doc(hidden)]
+    pub fn is_veto(&self) -> bool {
+        [CONFLICT_PREFIX, NOT_WRITER_PREFIX]
+            .iter()
+            .any(|prefix| self.record.id_bytes().starts_with(prefix.as_bytes()))
+    }
+}
+
+impl Instance {
+    /// Whether it is one of several writers, as this agent or a linked cluster has found.
+    pub(crate) fn is_in_conflict(&self) -> bool {
+        let mut ids = self.checks.values().map(|check| check.record.id());
+        ids.any(|id| id.trim_start_matches(EXPORTED_PREFIX).starts_with(CONFLICT_PREFIX))
+    }
+}
+
+/// The best health that any lookup would find without vetoes.
+fn health_without_veto(node: &Node, instance: &Instance) -> Health {
+    let checks = node.checks_for(instance, true).chain(instance.checks.values());
+    Health::worst(checks.filter(|check| !check.is_veto()).map(Check::health))
+}
+
+fn could_be_writer(node: &Node, instance: &Instance) -> bool {
+    node.substitute(instance).is_none() && health_without_veto(node, instance) == Health::Passing
+}
+
+impl View {
+    /// Whether any instance of the service has the option `single_writer`.
+    #[doc(hidden)]
+    pub fn has_single_writer(&self, service: &str) -> bool {
+        self.service(service).is_some_and(|service| service.single_writers > 0)
+    }
+
+    /// Whether the service has a single writer, but this agent does not know all the candidates.
+    pub(in crate::view) fn awaits_writer(&self, service: &str) -> bool {
+        !self.catalog_state().is_confirmed() && self.has_single_writer(service)
+    }
+
+    /// Whether the request gets nothing because a writer exists, or may exist, that must not be returned. No other cluster may
+    /// take its place then.
+    #[doc(hidden)]
+    pub fn withholds_writer(&self, request: &LookupRequest) -> bool {
+        let (_, service) = self.reading_of(request);
+        self.awaits_writer(service)
+            || self.health(service).is_some_and(|(health, _)| health == ServiceHealth::Conflict)
+    }
+
+    /// The veto that each instance of the service needs, in the order of [`Self::instances_of`].
+    pub(in crate::view) fn vetoes(&self, service: &str) -> Vec<Option<WriterVeto>> {
+        let candidates = self.instances_of(service).filter(|(node, it)| could_be_writer(node, it)).count();
+        let (applies, awaits) = (self.has_single_writer(service), self.awaits_writer(service));
+        let veto = |node: &Node, instance: &Instance| {
+            if !applies || !health_without_veto(node, instance).is_usable() {
+                None
+            } else if !could_be_writer(node, instance) {
+                Some(WriterVeto::NotPassing)
+            } else if candidates > 1 {
+                Some(WriterVeto::Conflict)
+            } else {
+                awaits.then_some(WriterVeto::NoCatalog)
+            }
+        };
+        self.instances_of(service).map(|(node, instance)| veto(node, instance)).collect()
+    }
+}

@@ -1,0 +1,260 @@
+//! The health of a service says what lookups return, and a single writer is returned only while it passes alone.
+
+use super::*;
+use crate::model::{CatalogState, PRIORITY_KEY, SINGLE_WRITER_KEY, ServiceHealth, Silence};
+use rand::rngs::SmallRng;
+use rand::{RngExt as _, SeedableRng as _};
+use std::time::Duration;
+
+const NODES: [&str; 4] = ["n1", "n2", "n3", "n4"];
+const SERVICES: [&str; 2] = ["db", "web"];
+const MINUTE_MS: u64 = 60_000;
+
+fn database(id: &str) -> ServiceRecord {
+    let mut record = service_record(id, "db", &[], 5432);
+    record.meta.insert(SINGLE_WRITER_KEY.to_owned(), "true".to_owned());
+    record
+}
+
+fn returned(view: &View, service: &str) -> Vec<String> {
+    let request = LookupRequest::new(service, Some(PreferenceScope::Zone));
+    view.lookup(&request).preferred().map(|found| found.node.record.name.to_string()).collect()
+}
+
+fn report(world: &mut World, service: &str) -> Option<String> {
+    world.publish().health_report(service).map(|report| format!("{}: {}", report.health, report.reason))
+}
+
+fn change(world: &mut World, random: &mut SmallRng) {
+    let node = NODES[random.random_range(0..NODES.len())];
+    let id = &format!("i{}", random.random_range(0..2));
+    let status =
+        [CheckStatus::Passing, CheckStatus::Warning, CheckStatus::Critical][random.random_range(0..3)];
+    match random.random_range(0..16) {
+        0..=2 => {
+            let service = SERVICES[random.random_range(0..2)];
+            let mut record = service_record(id, service, &[], random.random_range(0..2));
+            let is_writer = service == "db" && random.random();
+            record.meta.insert(PRIORITY_KEY.to_owned(), random.random_range(0..2).to_string());
+            record.meta.insert(SINGLE_WRITER_KEY.to_owned(), is_writer.to_string());
+            world.service(node, record);
+        }
+        3 | 4 => world.no_service(node, id),
+        5 | 6 => world.check(node, check_record(id, Some(id), status, "")),
+        7 => world.no_check(node, id),
+        8 => world.check(node, check_record(NODE_MAINTENANCE, None, CheckStatus::Critical, "")),
+        9 | 10 => world.no_check(node, NODE_MAINTENANCE),
+        11 => {
+            let state =
+                if random.random_bool(0.2) { CatalogState::Unreached } else { CatalogState::Complete };
+            world.builder.set_catalog_state(state, Vec::new());
+        }
+        _ => {
+            use MemberStatus::{Alive, Failed, Left};
+            let status = [Alive, Alive, Alive, Failed, Failed, Left][random.random_range(0..6)];
+            world.builder.set_member(Member {
+                flapping: random.random_bool(0.1),
+                held: status == Failed && random.random_bool(0.3),
+                silence: (status == Alive && random.random_bool(0.1)).then_some(Silence::Host),
+                open_ports: (status == Failed && random.random_bool(0.3)).then(|| Arc::new([(1, 1)].into())),
+                ..member(node, status)
+            });
+        }
+    }
+}
+
+/// The instances that pass by their own checks, with a live agent.
+fn passing<'a>(view: &'a View, service: &str) -> Vec<&'a Arc<Instance>> {
+    let passes = |(node, instance): &(&Arc<Node>, &Arc<Instance>)| {
+        let mut checks = node.node_checks().chain(instance.checks.values().filter(|check| !check.is_veto()));
+        checks.all(|check| check.health() == Health::Passing)
+    };
+    view.instances_of(service).filter(passes).map(|(_, instance)| instance).collect()
+}
+
+/// The health as `docs/service-health.md` defines it, from a lookup.
+fn health_from_lookup(view: &View, service: &str) -> ServiceHealth {
+    let request = LookupRequest::new(service, Some(PreferenceScope::Zone));
+    let found = view.lookup(&request).instances;
+    let usable: Vec<_> = found.iter().filter(|found| found.is_usable).collect();
+    let sure: Vec<_> = usable.iter().filter(|found| !found.node.is_held(found.instance)).collect();
+    let has_problem = |found: &FoundInstance<'_>| match found.health {
+        Health::Maintenance => false,
+        Health::Critical => !view.has_single_writer(service),
+        Health::Warning => true,
+        Health::Passing => {
+            found.node.flapping
+                || found.node.is_silent_for(found.instance)
+                || found.node.serf.health() != Health::Passing
+        }
+    };
+    if view.has_single_writer(service) && passing(view, service).len() > 1 {
+        ServiceHealth::Conflict
+    } else if usable.is_empty() {
+        ServiceHealth::Unavailable
+    } else if sure.is_empty() {
+        ServiceHealth::LastResort
+    } else if usable.iter().all(|found| found.instance.record.priority() > 0)
+        || sure.iter().all(|found| found.instance.record.priority() > 0)
+    {
+        ServiceHealth::Standby
+    } else if found.iter().any(has_problem) {
+        ServiceHealth::Degraded
+    } else {
+        ServiceHealth::Healthy
+    }
+}
+
+#[test]
+fn health_agrees_with_lookups_after_random_changes() {
+    let mut seen = BTreeSet::new();
+    for seed in shoal_testkit::seeds(0..40) {
+        let (random, mut world) = (&mut SmallRng::seed_from_u64(seed), World::with_nodes(&NODES));
+        let mut earlier = world.publish();
+        for step in 1..300 {
+            world.builder.set_clock(step);
+            (0..random.random_range(1..4)).for_each(|_| change(&mut world, random));
+            let view = world.publish();
+            for service in SERVICES {
+                let context = format!("seed {seed}, step {step}, {service}");
+                let Some((health, since_ms)) = view.health(service) else {
+                    assert_eq!(view.size_of(service), 0, "{context}");
+                    continue;
+                };
+                seen.insert(health);
+                if view.service(service).is_some() {
+                    assert_eq!(health, health_from_lookup(&view, service), "{context}");
+                }
+                assert_eq!(health.is_available(), !returned(&view, service).is_empty(), "{context}");
+                let before = earlier.health(service).filter(|(before, _)| *before == health);
+                if health != ServiceHealth::Vanished {
+                    assert_eq!(since_ms, before.map_or(step, |(_, since_ms)| since_ms), "{context}");
+                }
+                assert!(before.is_some() || view.rerouted_since(&earlier).contains(service), "{context}");
+                assert_eq!(view.health_report(service).unwrap().instances as usize, view.size_of(service));
+            }
+            let request = LookupRequest::new("db", None);
+            let usable = view.lookup(&request).instances.into_iter().filter(|found| found.is_usable);
+            if view.has_single_writer("db") {
+                let mut writer = passing(&view, "db");
+                writer.retain(|_| passing(&view, "db").len() == 1 && view.catalog_state().is_confirmed());
+                assert!(usable.map(|found| found.instance).eq(writer), "seed {seed}, step {step}");
+            } else {
+                assert!(view.instances_of("db").all(|(_, it)| !it.checks.values().any(Check::is_veto)));
+            }
+            earlier = view;
+        }
+    }
+    assert!(seen.into_iter().eq(ServiceHealth::ALL), "every state has occurred");
+}
+
+#[test]
+fn two_writers_are_in_conflict_until_one_is_drained() {
+    let mut world = World::with_nodes(&NODES);
+    world.service("n2", database("a"));
+    world.service("n3", database("b"));
+    world.check("n3", check_record("leader", Some("b"), CheckStatus::Critical, ""));
+    assert_eq!(report(&mut world, "db").unwrap(), "healthy: the writer is a on n2");
+    let index = world.publish().service_index("db");
+
+    world.check("n3", check_record("leader", Some("b"), CheckStatus::Passing, ""));
+    let reason = "in conflict: more than one instance passes, so lookups return none: a on n2, b on n3";
+    assert_eq!(report(&mut world, "db").unwrap(), reason);
+    let view = world.publish();
+    assert!(view.service_index("db") > index && view.withholds_writer(&LookupRequest::new("db", None)));
+
+    world.check("n2", check_record(NODE_MAINTENANCE, None, CheckStatus::Critical, ""));
+    assert_eq!(returned(&world.publish(), "db"), ["n3"]);
+    assert_eq!(world.publish().check_count(), NODES.len() + 2, "no veto is left");
+}
+
+#[test]
+fn writer_is_unknown_until_the_agent_has_the_catalog() {
+    let mut world = World::with_nodes(&["n1"]);
+    world.service("n1", database("a"));
+    let request = LookupRequest::new("db", None);
+    for state in [CatalogState::Unreached, CatalogState::Partial, CatalogState::Restored] {
+        world.builder.set_catalog_state(state, Vec::new());
+        let view = world.publish();
+        assert!(!view.can_answer_lookup(&request) && returned(&view, "db").is_empty(), "{state:?}");
+    }
+    world.builder.set_catalog_state(CatalogState::Complete, Vec::new());
+    assert_eq!(returned(&world.publish(), "db"), ["n1"]);
+}
+
+#[test]
+fn service_vanishes_with_its_host_for_an_hour() {
+    let mut world = World::with_nodes(&NODES);
+    world.service("n2", service_record("a", "Web", &[], 80));
+    world.publish();
+    world.builder.set_member(member("n2", MemberStatus::Left));
+    let vanished = "vanished: n2 left the cluster with the last instance";
+    assert_eq!(report(&mut world, "web").unwrap(), vanished);
+
+    for (minutes, expected) in [(59, Some(vanished)), (60, None)] {
+        world.builder.set_clock(minutes * MINUTE_MS);
+        world.builder.expire_held(0);
+        assert_eq!(report(&mut world, "web").as_deref(), expected);
+    }
+}
+
+#[test]
+fn only_a_deregistration_ends_a_service_at_once() {
+    let remove = |critical_minutes: u64, remove: fn(&mut World)| {
+        let mut world = World::with_nodes(&NODES);
+        let mut check = check_record("ttl", Some("a"), CheckStatus::Critical, "");
+        check.set_removal_delay(Duration::from_secs(120));
+        world.service("n2", service_record("a", "web", &[], 80));
+        world.check("n2", check);
+        world.publish();
+        world.builder.set_clock(critical_minutes * MINUTE_MS);
+        remove(&mut world);
+        report(&mut world, "web")
+    };
+    let lose = |world: &mut World| {
+        world.builder.lose_service(key("n2"), &InstanceId::new("a").unwrap(), Generation(1))
+    };
+    assert_eq!(remove(1, |world| world.no_service("n2", "a")), None);
+    assert_eq!(
+        remove(2, |world| world.no_service("n2", "a")).unwrap(),
+        "vanished: n2 removed the last instance, because it stayed critical"
+    );
+    assert_eq!(remove(1, lose).unwrap(), "vanished: n2 restarted without the last instance");
+    assert_eq!(remove(1, |world| world.builder.remove_member(key("n2"))), None, "a move to another cluster");
+    let reap = |world: &mut World| {
+        world.builder.set_member(member("n2", MemberStatus::Failed));
+        world.publish();
+        world.no_service("n2", "a");
+        world.builder.remove_member(key("n2"));
+    };
+    assert_eq!(remove(1, reap).unwrap(), "vanished: n2 was removed from the cluster with the last instance");
+}
+
+#[test]
+fn number_of_vanished_services_is_limited() {
+    let mut world = World::with_nodes(&NODES);
+    (0..1_000).for_each(|n| world.service("n2", service_record(&n.to_string(), &n.to_string(), &[], 80)));
+    world.service("n3", service_record("a", "web", &[], 80));
+    for (at_ms, node) in [(1, "n2"), (2, "n3")] {
+        world.publish();
+        world.builder.set_clock(at_ms);
+        world.builder.set_member(member(node, MemberStatus::Left));
+    }
+    let view = world.publish();
+    assert_eq!((view.vanished().len(), view.health("web")), (1_000, Some((ServiceHealth::Vanished, 2))));
+}
+
+#[test]
+fn hosts_that_came_and_went_stop_degrading_their_service() {
+    let hosts = ["n1", "s1", "s2", "s3", "s4"];
+    let mut world = World::with_nodes(&hosts);
+    hosts.iter().for_each(|host| world.service(host, service_record("a", "web", &[], 80)));
+    hosts[1..].iter().for_each(|host| world.builder.set_member(member(host, MemberStatus::Failed)));
+    assert_eq!(report(&mut world, "web").unwrap(), "degraded: 1 passing, 4 on a failed host");
+    let earlier = world.publish();
+
+    world.builder.set_clock(6 * MINUTE_MS);
+    world.builder.expire_held(0);
+    assert_eq!(report(&mut world, "web").unwrap(), "healthy: 1 passing, 4 on a host that is gone");
+    assert!(world.publish().rerouted_since(&earlier).contains("web"), "the history notices it");
+}
