@@ -67,7 +67,7 @@ impl ClusterReader {
     }
 
     /// Chooses the first cluster with a usable instance for `request`: this one, or one of its failover. If there is
-    /// none, this one.
+    /// none, this one. A cluster that withholds its writer ends the search too.
     ///
     /// Fails if there is none but a cluster could not be read, as before the first contact with it. An empty result would
     /// make callers drop the instances that they have. This ends when the cluster is skipped for its silence.
@@ -81,7 +81,7 @@ impl ClusterReader {
         }
         let mut failovers = 0;
         let others = fallbacks(&own, &request.failover);
-        if !others.is_empty() && !own.has_usable(request) {
+        if !others.is_empty() && !own.has_usable(request) && !own.withholds_writer(request) {
             for cluster in others {
                 failovers += 1;
                 match self.read_for(&cluster, request).await.map(|reader| reader.load()) {
@@ -91,6 +91,12 @@ impl ClusterReader {
                     Ok(view) if !view.can_answer_lookup(request) => {
                         unread =
                             Some(RequestError::Busy("the agent is still catching up with a linked cluster"));
+                        if view.withholds_writer(request) {
+                            break;
+                        }
+                    }
+                    Ok(view) if view.withholds_writer(request) => {
+                        return Ok(Chosen { cluster: Some(cluster), view, failovers });
                     }
                     Ok(_) | Err(RequestError::UnknownCluster(_)) => {}
                     Err(error) => unread = Some(error),

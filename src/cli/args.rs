@@ -151,6 +151,11 @@ pub(super) struct Definition {
     #[arg(long)]
     pub(super) all_instances: bool,
 
+    /// Return an instance of this service only while it is the only one that passes, as for the primary of a
+    /// database; implies `--on-agent-failure critical`
+    #[arg(long)]
+    pub(super) single_writer: bool,
+
     /// Deregister the instance once a check has been critical for this long (minimum 1m) [default: never]
     #[arg(long, value_name = "DURATION", value_parser = duration)]
     pub(super) deregister_after: Option<Duration>,
@@ -169,6 +174,7 @@ impl Definition {
             || self.weight.is_some()
             || self.priority.is_some()
             || self.all_instances
+            || self.single_writer
             || self.deregister_after.is_some()
             || self.on_agent_failure.is_some()
             || !self.tags.is_empty()
@@ -192,6 +198,9 @@ impl Definition {
         }
         if self.all_instances {
             service = service.all_instances();
+        }
+        if self.single_writer {
+            service = service.single_writer();
         }
         if let Some(weight) = self.weight {
             service = service.weight(weight);

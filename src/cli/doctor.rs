@@ -5,6 +5,7 @@
 
 use super::Exit;
 use super::args::Common;
+use super::health::HealthTable;
 use crate::client::{Address, Client, Error};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
@@ -129,6 +130,7 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         restart,
         refusals,
         restricts_changes,
+        services: HealthTable::fetch(&client, None).await.unwrap_or_default().reports().cloned().collect(),
         pools: PoolFacts::all(&metrics),
         // An agent of an earlier version has neither of these.
         key_report: crate::doctor::key_report::KeyReport::fetch(&client).await.unwrap_or_default(),

@@ -14,6 +14,7 @@ mod checks;
 mod consul;
 mod containers;
 mod doctor;
+mod health;
 mod heartbeat;
 mod history;
 mod hold;

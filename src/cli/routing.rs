@@ -9,7 +9,7 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::history::when::{self, When};
 use crate::history::{PastInstances, Routing, RoutingRow};
-use crate::model::Health;
+use crate::model::{Health, ServiceHealth};
 use jiff::Zoned;
 use std::collections::BTreeMap;
 
@@ -118,6 +118,8 @@ pub(super) async fn instances_at(
     );
     let (past, _) = client.get_with_index::<PastInstances>(&path).await?;
     let at = when::show_with_zone(at_ms, &now);
+    let unhealthy = past.health.filter(|health| *health != ServiceHealth::Healthy);
+    let health = unhealthy.map(|health| format!("; health: {health}")).unwrap_or_default();
     let Some(all) = &past.instances else { return Err(CliFailure::no(not_covered(&past, &at, &now))) };
     let has_tag =
         |row: &RoutingRow, tag: &String| row.tags.iter().any(|own| own.to_lowercase() == tag.to_lowercase());
@@ -139,7 +141,7 @@ pub(super) async fn instances_at(
     }
     if rows.is_empty() {
         let what = if all.is_empty() { "no instance" } else { "no matching instance" };
-        return Err(CliFailure::no(format!("at {at} this agent knew {what} of {name}")));
+        return Err(CliFailure::no(format!("at {at} this agent knew {what} of {name}{health}")));
     }
     if !output.is_json() {
         let notes: Vec<Option<String>> = rows
@@ -165,7 +167,7 @@ pub(super) async fn instances_at(
     } else {
         "; RETURNED is for lookups without --tag and --passing"
     };
-    output.note(format_args!("as this agent saw it at {at}{caveat}"));
+    output.note(format_args!("as this agent saw it at {at}{health}{caveat}"));
     Ok(Exit::Done)
 }
 

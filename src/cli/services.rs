@@ -1,5 +1,6 @@
 use super::Exit;
 use super::args::Common;
+use super::health::{self, HealthTable};
 use super::link::ClusterFlag;
 use super::routing::{InstanceLine, NOTE_CHARS_MAX, RoutingTable, instances_at, print_instances};
 use super::service_name;
@@ -8,7 +9,7 @@ use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::history::Routing;
 use crate::history::when::When;
-use crate::model::CheckStatus;
+use crate::model::{CheckStatus, ServiceHealth};
 use serde::Serialize;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,9 +38,12 @@ impl SelectionFlags {
 /// Flags of `shoal services`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "With NAME, the RETURNED column shows whether lookups on this host return each instance,\n\
+    after_help = "Without NAME, the HEALTH column shows what callers get; see docs/service-health.md.\n\
+    With NAME, the RETURNED column shows whether lookups on this host return each instance,\n\
     and NOTE explains any exclusion.\n\
-    JSON fields without NAME: service, instances, passing, warning, critical, last_resort, tags.\n\
+    JSON fields without NAME: service, instances, passing, warning, critical, last_resort, tags,\n\
+    health (healthy, degraded, standby, last_resort, conflict, unavailable or vanished), reason,\n\
+    since_unix_ms.\n\
     JSON fields with NAME: node, id, service, address, port, tags, meta, weight, status (passing,\n\
     warning, critical or maintenance), in_use_because (null while the node's agent is responding),\n\
     last_resort (true if no member could verify the instance), checks (each with id, name, status,\n\
@@ -83,7 +87,7 @@ pub(super) async fn services(args: Services, output: &mut Output<'_>) -> Result<
 }
 
 #[derive(Debug, Serialize)]
-struct ServiceRow {
+struct ServiceRow<'a> {
     service: String,
     instances: usize,
     passing: usize,
@@ -91,14 +95,26 @@ struct ServiceRow {
     critical: usize,
     last_resort: usize,
     tags: BTreeSet<String>,
+    /// These three are `None` if the agent is too old to say.
+    health: Option<ServiceHealth>,
+    reason: Option<&'a str>,
+    since_unix_ms: Option<u64>,
 }
 
 async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Result<Exit, CliFailure> {
-    let mut rows = Vec::new();
-    for name in client.services().await?.into_keys() {
-        let instances = client.health(&name, query).await?;
+    let (mut rows, filtered) = (Vec::new(), *query != Query::default());
+    let mut names: Vec<String> = client.services().await?.into_keys().collect();
+    let healths = HealthTable::fetch(client, None).await?;
+    let vanished = healths.reports().filter(|report| report.health == ServiceHealth::Vanished && !filtered);
+    names.extend(vanished.map(|report| report.service.clone()));
+    names.sort();
+    names.dedup();
+    for name in names {
+        let report = healths.get(&name);
+        let has_vanished = report.is_some_and(|report| report.health == ServiceHealth::Vanished);
+        let instances = if has_vanished { Vec::new() } else { client.health(&name, query).await? };
         // The last instance was deregistered between the two requests.
-        if instances.is_empty() {
+        if instances.is_empty() && !has_vanished {
             continue;
         }
         let count = |wanted: &[Health]| instances.iter().filter(|i| wanted.contains(&i.health())).count();
@@ -110,12 +126,15 @@ async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Res
             last_resort: instances.iter().filter(|i| i.is_last_resort()).count(),
             tags: instances.iter().flat_map(|i| i.service.tags.iter().cloned()).collect(),
             service: name,
+            health: report.map(|report| report.health),
+            reason: report.map(|report| report.reason.as_str()),
+            since_unix_ms: report.map(|report| report.since_unix_ms),
         });
     }
-    let filtered = *query != Query::default();
     let empty = if filtered { "no instance matches the filters" } else { "no services are registered" };
     let any_last_resort = rows.iter().any(|row| row.last_resort > 0);
-    let mut header = vec!["SERVICE", "INSTANCES", "PASSING", "WARNING", "CRITICAL", "LAST RESORT", "TAGS"];
+    let mut header =
+        vec!["SERVICE", "INSTANCES", "PASSING", "WARNING", "CRITICAL", "LAST RESORT", "TAGS", "HEALTH"];
     header.retain(|name| any_last_resort || *name != "LAST RESORT");
     output.list(
         &rows,
@@ -126,6 +145,7 @@ async fn summary(client: &Client, query: &Query, output: &mut Output<'_>) -> Res
             cells.extend([row.instances, row.passing, row.warning, row.critical].map(|n| n.to_string()));
             cells.extend(any_last_resort.then(|| row.last_resort.to_string()));
             cells.push(tags.join(","));
+            cells.push(healths.get(&row.service).map(health::describe).unwrap_or_default());
             cells
         },
         empty,
@@ -236,6 +256,11 @@ async fn instances(
             note: row.reason.as_deref().or(row.in_use_because).or(warning.as_deref()),
         });
         print_instances(&lines.collect::<Vec<_>>(), output)?;
+        let healths = HealthTable::fetch(client, Some(name)).await?;
+        if let Some(report) = healths.get(name).filter(|report| report.health != ServiceHealth::Healthy) {
+            output.flush()?;
+            output.note(health::sentence(report));
+        }
     }
     Ok(Exit::Done)
 }
@@ -248,7 +273,11 @@ pub(super) async fn explain_no_match(
 ) -> Result<CliFailure, CliFailure> {
     let all = client.health(name, &Query::default()).await?;
     if all.is_empty() {
-        return Ok(CliFailure::no(service_name::unknown(client, name).await?));
+        let healths = HealthTable::fetch(client, Some(name)).await?;
+        return Ok(CliFailure::no(match healths.get(name) {
+            Some(report) if report.health == ServiceHealth::Vanished => health::sentence(report),
+            _ => service_name::unknown(client, name).await?,
+        }));
     }
     let mut filters = Vec::new();
     if query.passing {

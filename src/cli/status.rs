@@ -2,13 +2,14 @@
 
 use super::Exit;
 use super::args::Common;
+use super::health::HealthTable;
 use super::since::unix_ms;
 use crate::client::{Check, Client, Health, Query};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
 use crate::console::spans::short_age;
 use crate::console::table::on_one_line;
-use crate::model::{CatalogState, MemberStatus};
+use crate::model::{CatalogState, HealthReport, MemberStatus, ServiceHealth};
 use serde::Serialize;
 use serde_json::Value;
 use std::time::Duration;
@@ -22,7 +23,8 @@ const NAMED_MAX: usize = 5;
     JSON fields: node, cluster, address, version, started_unix_ms, catching_up, catalog_state,\n\
     name_held_by, key (null without encryption), members, suspect, failed, gossip_only (members whose\n\
     version predates broadcast trees), services, instances, unavailable (services without a usable\n\
-    instance), local_instances, local_unhealthy, maintenance (the reason, or null).\n\
+    instance), unhealthy (each service that is not healthy, with service, health, reason and\n\
+    since_unix_ms), local_instances, local_unhealthy, maintenance (the reason, or null).\n\
     Exit status 0 whenever the agent responds, unless you pass --ready.")]
 pub struct StatusFlags {
     /// Test readiness: print nothing, and exit with status 1 if the agent does not have its cluster's catalog yet
@@ -53,6 +55,7 @@ struct AgentSummary {
     services: usize,
     instances: usize,
     unavailable: Vec<String>,
+    unhealthy: Vec<HealthReport>,
     local_instances: usize,
     local_unhealthy: Vec<String>,
     maintenance: Option<String>,
@@ -83,18 +86,23 @@ impl AgentSummary {
             maintenance: checks.find(|check| check.service_id.is_empty()).map(|check| check.notes),
             ..Self::default()
         };
+        let healths = HealthTable::fetch(client, None).await?;
+        summary.unhealthy =
+            healths.reports().filter(|it| it.health != ServiceHealth::Healthy).cloned().collect();
+        let unavailable = summary.unhealthy.iter().filter(|report| !report.health.is_available());
+        summary.unavailable = unavailable.map(|report| report.service.clone()).collect();
         for name in client.services().await?.into_keys() {
-            let instances = client.health(&name, &Query::default()).await?;
+            let (instances, report) = (client.health(&name, &Query::default()).await?, healths.get(&name));
             for instance in instances.iter().filter(|it| it.node.name == summary.node) {
                 summary.local_instances += 1;
-                let health = instance.health();
-                summary
-                    .local_unhealthy
-                    .extend((health != Health::Passing).then(|| instance.service.id.clone()));
+                if instance.health() != Health::Passing && !report.is_some_and(HealthReport::has_writer) {
+                    summary.local_unhealthy.push(instance.service.id.clone());
+                }
             }
             summary.services += usize::from(!instances.is_empty());
             summary.instances += instances.len();
-            if !instances.is_empty() && !instances.iter().any(|it| it.health().is_usable()) {
+            // An agent before 0.4.0 reports no health.
+            if report.is_none() && instances.iter().map(|it| it.health().is_usable()).max() == Some(false) {
                 summary.unavailable.push(name);
             }
         }
@@ -118,7 +126,15 @@ impl AgentSummary {
                 named("failed", &self.failed)
             ),
         };
-        let services = format!("{}, with {}", self.services, instances(self.instances));
+        let mut services = format!("{}, with {}", self.services, instances(self.instances));
+        for health in ServiceHealth::ALL.into_iter().rev() {
+            let found = self.unhealthy.iter().filter(|report| report.health == health);
+            services +=
+                &named(&health.to_string(), &Vec::from_iter(found.map(|report| report.service.clone())));
+        }
+        if self.unhealthy.is_empty() {
+            services += &named("unavailable", &self.unavailable);
+        }
         let maintenance = self.maintenance.as_ref().map(|reason| format!("; in maintenance: {reason}"));
         let local = maintenance.unwrap_or_else(|| named("not passing", &self.local_unhealthy));
         [
@@ -133,7 +149,7 @@ impl AgentSummary {
                 members
                     + &named("too old for broadcast trees, so all changes are gossiped", &self.gossip_only),
             ),
-            ("services", services + &named("without a usable instance", &self.unavailable)),
+            ("services", services),
             ("this host", instances(self.local_instances) + &local),
         ]
     }

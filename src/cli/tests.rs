@@ -338,7 +338,8 @@ fn marks_instances_whose_agent_does_not_answer() {
         builder.set_member(Member { open_ports, ..member("n3", 3, MemberStatus::Failed) });
         builder.set_member(member("n4", 4, MemberStatus::Failed));
     });
-    let table = answer(&agent, &["services", "web"]);
+    let (_, table, note) = shoal(&agent, &["services", "web"]);
+    assert!(note.starts_with("shoal: web has been degraded for "), "{note}");
     assert!(table.lines().next().is_some_and(|header| header.ends_with("NOTE")), "{table}");
     assert!(table.contains("answers to 3 members") && !table.contains("Agent alive"), "{table}");
     let rows = answer_json(&agent, &["services", "web"]);
@@ -383,8 +384,8 @@ fn prints_lists_as_tables_or_json_arrays() {
     assert_eq!(answer_json(&agent, &["services"]), json!([]));
 
     answer(&agent, &["register", "web", "--port", "80", "--tag", "v2", "--check-ttl", "10s"]);
-    let want = "SERVICE  INSTANCES  PASSING  WARNING  CRITICAL  TAGS\n\
-                web      1          1        0        0         v2\n";
+    let want = "SERVICE  INSTANCES  PASSING  WARNING  CRITICAL  TAGS  HEALTH\n\
+                web      1          1        0        0         v2    healthy\n";
     assert_eq!(answer(&agent, &["services"]), want);
     let want =
         "NODE  ID   ADDRESS      STATUS   TAGS  RETURNED\nn1    web  10.0.0.1:80  passing  v2    yes\n";
@@ -454,7 +455,8 @@ fn agent_commands_reach_the_agent() {
     assert_eq!(answer(&agent, &["maintenance", "on", "--reason", "a b"]), "this node is in maintenance\n");
     assert_eq!(agent.asked("PUT /v1/agent/maintenance?enable=true&reason=a b"), 1);
     assert!(refused(&agent, &["resolve", "web"]).1.contains("(a b)"));
-    assert!(answer(&agent, &["services", "web"]).contains("whole node: a b"));
+    let (_, table, note) = shoal(&agent, &["services", "web"]);
+    assert!(table.contains("whole node: a b") && note.ends_with("1 in maintenance\n"), "{table}{note}");
     assert_eq!(answer_json(&agent, &["maintenance"])[0]["reason"], "a b");
     answer(&agent, &["maintenance", "off"]);
     assert_eq!(answer(&agent, &["maintenance", "off", "--service", "web"]), "web is out of maintenance\n");

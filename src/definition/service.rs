@@ -6,8 +6,8 @@ use super::json::{DecodeError, Field, Json, Object, Path};
 use super::{decode_failed, parse};
 use crate::model::{
     ALL_INSTANCES_KEY, CheckDefinition, CheckId, CheckKind, Extensions, InstanceId, LocalState, NamedPort,
-    OnAgentFailure, PORT_NAME_BYTES_MAX, PRIORITY_KEY, ServiceDefinition, ServiceLocality, ServiceName,
-    ServiceRecord, TaggedAddress, Weights,
+    OnAgentFailure, PORT_NAME_BYTES_MAX, PRIORITY_KEY, SINGLE_WRITER_KEY, ServiceDefinition, ServiceLocality,
+    ServiceName, ServiceRecord, TaggedAddress, Weights,
 };
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
@@ -40,6 +40,7 @@ pub(super) const SERVICE: &[Field] = &[
     &["OnAgentFailure", "on_agent_failure"],
     &["Priority"],
     &["AllInstances", "all_instances"],
+    &["SingleWriter", "single_writer"],
     &["Token"],
     &["Kind"],
     &["Proxy"],
@@ -119,7 +120,9 @@ impl RawService {
         let mut meta = object.pairs("Meta")?;
         let priority = object.int("Priority")?;
         meta.extend((priority != 0).then(|| (PRIORITY_KEY.to_owned(), priority.to_string())));
-        meta.extend(object.flag("AllInstances")?.then(|| (ALL_INSTANCES_KEY.to_owned(), "true".to_owned())));
+        for (field, key) in [("AllInstances", ALL_INSTANCES_KEY), ("SingleWriter", SINGLE_WRITER_KEY)] {
+            meta.extend(object.flag(field)?.then(|| (key.to_owned(), "true".to_owned())));
+        }
         object.text("Token")?;
         let blank = |field: &str| object.get(field).is_none_or(Json::is_blank);
         Ok(Self {
@@ -197,12 +200,24 @@ pub(super) fn define(raw: RawService) -> Result<ServiceDefinition, Invalid> {
     for check in &checks {
         check.refuse_other_kinds()?;
     }
-    let on_agent_failure = match raw.on_agent_failure.as_str() {
+    let mut on_agent_failure = match raw.on_agent_failure.as_str() {
         "" => OnAgentFailure::default(),
         word => OnAgentFailure::parse(word).ok_or_else(|| {
             Invalid::new(format!("Invalid OnAgentFailure: {word:?}: expected verify or critical"))
         })?,
     };
+    match raw.meta.get(SINGLE_WRITER_KEY).map(String::as_str) {
+        // A port check cannot tell a primary from a demoted one.
+        Some("true") => on_agent_failure = OnAgentFailure::Critical,
+        Some("false") | None => {}
+        Some(value) => {
+            tracing::warn!(
+                service = raw.name,
+                value,
+                "{SINGLE_WRITER_KEY} is ignored: expected true or false"
+            );
+        }
+    }
     let ports = named_ports(&raw.ports, raw.port)?;
     let default = ports.iter().find(|port| port.is_default);
     let port = default.map_or_else(|| port(raw.port, "Port"), |default| Ok(default.port))?;
@@ -367,8 +382,10 @@ fn weights(weights: Option<(i64, i64)>) -> Result<Weights, Invalid> {
 fn meta(meta: &BTreeMap<String, String>) -> Result<(), Invalid> {
     let refuse = |why: String| Err(Invalid::new(format!("Invalid Service Meta: {why}")));
     if meta.len() > META_PAIRS_MAX {
-        let implied = [PRIORITY_KEY, ALL_INSTANCES_KEY].iter().any(|key| meta.contains_key(*key));
-        let implied = if implied { ", including one each for Priority and AllInstances" } else { "" };
+        let implied =
+            [PRIORITY_KEY, ALL_INSTANCES_KEY, SINGLE_WRITER_KEY].iter().any(|key| meta.contains_key(*key));
+        let implied =
+            if implied { ", including one each for Priority, AllInstances and SingleWriter" } else { "" };
         return refuse(format!(
             "Node metadata cannot contain more than {META_PAIRS_MAX} key/value pairs{implied}"
         ));

@@ -21,6 +21,7 @@ mod records;
 mod refusals;
 mod registrars;
 mod sending;
+mod services;
 mod size;
 mod socket;
 mod strangers;
@@ -31,7 +32,7 @@ mod xds;
 
 use super::finding::DoctorReport;
 use crate::client::{Key, Member};
-use crate::model::{ClusterLink, Examination, MemberStatus, NetworkFacts, RestartForecast};
+use crate::model::{ClusterLink, Examination, HealthReport, MemberStatus, NetworkFacts, RestartForecast};
 pub(crate) use consul::ConsulServerFacts;
 pub(crate) use pools::PoolFacts;
 pub(crate) use refusals::RefusalFacts;
@@ -68,6 +69,8 @@ pub(crate) struct Facts {
     /// `None` for an agent of an earlier version.
     pub(crate) restart: Option<RestartForecast>,
     pub(crate) templates_failing: usize,
+    /// Empty for an agent of an earlier version.
+    pub(crate) services: Vec<HealthReport>,
     /// The migration, and the agent's own warnings about its keys.
     pub(crate) key_report: crate::doctor::key_report::KeyReport,
     /// Links with other clusters.
@@ -129,6 +132,7 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         xds::judge,
         // After its possible causes.
         catalog::judge,
+        services::judge,
         consul::judge,
         pools::judge,
         refusals::judge,

@@ -5,8 +5,8 @@
 
 use super::state::{explain_exclusion, explain_health};
 use crate::client::Endpoint;
-use crate::model::{Health, MemberStatus, without_passwords};
-use crate::view::{Change, ChangeKind, Check, EventName, Instance, MemberView, Node, RoutedInstance};
+use crate::model::{Health, MemberStatus, ServiceHealth, without_passwords};
+use crate::view::{Change, ChangeKind, Check, EventName, Instance, MemberView, Node, View};
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 use std::time::Duration;
 
@@ -113,19 +113,28 @@ impl HistoryEvent {
         Self { reason: reason.as_str().to_owned(), until_ms, ..Self::new(EventName::Gap, from_ms) }
     }
 
-    /// An event if a service has lost its last usable instance, or has got its first. `instances` are those that it has now.
-    pub(super) fn of_availability(
+    /// An event if the health of a service in `view` is no longer what it was `before`.
+    pub(super) fn of_health(
         service: &str,
-        was_usable: bool,
-        instances: &[RoutedInstance],
+        before: Option<ServiceHealth>,
+        view: &View,
         at_ms: u64,
     ) -> Option<Self> {
-        let (name, reason) = match (was_usable, instances.iter().any(RoutedInstance::is_returned)) {
-            (true, false) => (EventName::ServiceUnavailable, if instances.is_empty() { "empty" } else { "" }),
-            (false, true) => (EventName::ServiceAvailable, ""),
-            _ => return None,
+        let report = view.health_report(service);
+        let health = report.as_ref().map(|report| report.health);
+        let name = match [before, health].map(|health| health.is_some_and(ServiceHealth::is_available)) {
+            [true, false] => EventName::ServiceUnavailable,
+            [false, true] => EventName::ServiceAvailable,
+            // The events of its instances say that a service which nobody could use has come or gone.
+            _ if before == health || before.is_none() || health.is_none() => return None,
+            _ => EventName::ServiceHealth,
         };
-        Some(Self { service: service.to_owned(), reason: reason.to_owned(), ..Self::new(name, at_ms) })
+        let [previous, status] = [before, health].map(|it| it.map_or("", ServiceHealth::as_str).to_owned());
+        let reason = if view.size_of(service) == 0 { "empty" } else { "" }.to_owned();
+        let explained =
+            report.filter(|report| report.health != ServiceHealth::Healthy || report.single_writer);
+        let detail = explained.map(|report| report.reason).unwrap_or_default();
+        Some(Self { service: service.to_owned(), status, previous, reason, detail, ..Self::new(name, at_ms) })
     }
 
     /// `node` is the node of the change, if it is still known. `cause` explains the health of an instance.
@@ -259,9 +268,9 @@ impl HistoryEvent {
                 "is now returned: the standby took over".into()
             }
             EventName::InstanceIncluded => "is now returned".into(),
-            EventName::ServiceUnavailable if reason == "empty" => "has no instance left".into(),
-            EventName::ServiceUnavailable => "has no usable instance".into(),
-            EventName::ServiceAvailable => "has a usable instance".into(),
+            EventName::ServiceUnavailable | EventName::ServiceAvailable | EventName::ServiceHealth => {
+                self.health_text()
+            }
             EventName::CheckAdded => format!("check {check} was added, {status}"),
             EventName::CheckPassing | EventName::CheckWarning | EventName::CheckCritical => {
                 format!("check {check} is {status}{flaps}")
@@ -294,6 +303,17 @@ impl HistoryEvent {
             Some(rest) => format!("has a check that {rest}"),
             None if self.name == EventName::MemberMoved => "moved to another address".to_owned(),
             None => text,
+        }
+    }
+
+    fn health_text(&self) -> String {
+        match ServiceHealth::parse(&self.status) {
+            Some(ServiceHealth::Vanished) => "has vanished".into(),
+            Some(health) => format!("is {health}"),
+            None if self.reason == "empty" => "has no instance left".into(),
+            // Versions before 0.4.0 recorded no health.
+            None if self.name == EventName::ServiceUnavailable => "has no usable instance".into(),
+            None => "has a usable instance".into(),
         }
     }
 

@@ -24,6 +24,8 @@ pub(super) struct HistoryFeed {
     view: ViewReader,
     clock: Clock,
     last: ClockReading,
+    /// The index of the last view.
+    index: u64,
     is_catching_up: bool,
     /// Whether the first view came from the saved catalog. Catching up then also changes and removes what it had.
     is_restored: bool,
@@ -42,6 +44,7 @@ impl HistoryFeed {
             inbox,
             pending,
             is_restored: view.load().saved_age_ms().is_some(),
+            index: view.load().index(),
             view,
             clock,
             last: clock.moment(),
@@ -121,6 +124,8 @@ impl ViewObserver for HistoryFeed {
         let view = self.view.load();
         let own = view.own_member().map(|own| &own.record.name);
         let is_own = |it: &Observation| Some(&it.change.node) == own;
+        let has_aged =
+            std::mem::replace(&mut self.index, view.index()) != view.index() && observations.is_empty();
         let was_catching_up = std::mem::replace(&mut self.is_catching_up, view.status().catching_up);
         let has_changed = !observations.is_empty() || was_catching_up != self.is_catching_up;
         if was_catching_up || self.is_catching_up {
@@ -128,6 +133,7 @@ impl ViewObserver for HistoryFeed {
         }
         let mut items: Vec<FeedItem> =
             self.clock_step().into_iter().chain(self.isolation(&view)).map(noted).collect();
+        items.extend(has_aged.then_some(FeedItem::Aged(self.last.unix_ms)));
         if !observations.is_empty() {
             let authors = self.pending.authors_of(&observations, is_own);
             items.extend(

@@ -23,7 +23,8 @@ enum FlapKind {
     Registration,
     Health,
     Routing,
-    Service,
+    Availability,
+    ServiceHealth,
 }
 
 /// What flaps in such an event, and whether the event is a change for the worse.
@@ -41,8 +42,9 @@ fn flap_of(event: &HistoryEvent) -> Option<(FlapKind, bool)> {
         }
         Name::InstanceExcluded => (FlapKind::Routing, true),
         Name::InstanceIncluded => (FlapKind::Routing, false),
-        Name::ServiceUnavailable => (FlapKind::Service, true),
-        Name::ServiceAvailable => (FlapKind::Service, false),
+        Name::ServiceUnavailable => (FlapKind::Availability, true),
+        Name::ServiceAvailable => (FlapKind::Availability, false),
+        Name::ServiceHealth => (FlapKind::ServiceHealth, event.status != "healthy"),
         _ => return None,
     })
 }
@@ -150,7 +152,8 @@ fn flap_line(run: &[&HistoryEvent], was_removed: bool) -> Option<HistoryEntry> {
         FlapKind::Registration => "flapped: it was deregistered".to_owned(),
         FlapKind::Health => format!("flapped: it {fell}"),
         FlapKind::Routing => "flapped: lookups excluded it".to_owned(),
-        FlapKind::Service => "flapped: it had no usable instance".to_owned(),
+        FlapKind::Availability => "flapped: it had no usable instance".to_owned(),
+        FlapKind::ServiceHealth => "flapped: it was not healthy".to_owned(),
     };
     let end = match last.name {
         EventName::InstanceExcluded => "was not returned".to_owned(),

@@ -44,6 +44,8 @@ pub(super) enum RecordKind {
     CaughtUp = 6,
     /// The agent has stopped, or continues in the next segment.
     End = 7,
+    /// [`HealthRecord`](super::state::HealthRecord). Versions before 0.4.0 wrote none.
+    Health = 8,
 }
 
 /// The first record of a segment.

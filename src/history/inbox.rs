@@ -21,6 +21,8 @@ pub(super) enum FeedItem {
     Observed(Observation, Option<Arc<ChangeAuthor>>),
     /// An event about the agent itself.
     Noted(Box<HistoryEvent>, Option<Arc<ChangeAuthor>>),
+    /// The view has changed at this time without an observation, as when a vanished service is forgotten.
+    Aged(u64),
     /// The view that results from the items so far, if the recorder has time for it.
     Published(Arc<View>),
 }
@@ -71,6 +73,7 @@ impl HistoryInbox {
             let at_ms = match &item {
                 FeedItem::Observed(observation, _) => observation.change.at_unix_ms,
                 FeedItem::Noted(event, _) => event.at_ms,
+                FeedItem::Aged(at_ms) => *at_ms,
                 FeedItem::Published(_) => continue,
             };
             // The few events about the agent itself still fit after a burst of changes.

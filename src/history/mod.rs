@@ -111,7 +111,7 @@ impl History {
         &self,
         service: &str,
         at_ms: u64,
-    ) -> Result<(Vec<InstanceState>, Option<HistoryEvent>), NotCovered> {
+    ) -> Result<(query::PastService, Option<HistoryEvent>), NotCovered> {
         query::states_at(&self.segments, service, at_ms)
     }
 

@@ -248,6 +248,12 @@ fn rename(
                 [old, new].map(|view| view.member.open_ports.iter().flat_map(|open| open.keys()));
             (new.member.status == MemberStatus::Failed && before.ne(after)).then_some(name)
         }
+        // The event of the service says more.
+        (_, ChangeKind::CheckChanged { check, .. } | ChangeKind::CheckRemoved { check, .. })
+            if check.is_veto() =>
+        {
+            None
+        }
         (Name::MemberUpdated | Name::InstanceNodeUpdated | Name::CheckOfAgent, _) => None,
         (Name::InstanceDeregistered, _) if is_leaving() => Some(Name::InstanceWithdrawn),
         (Name::CheckRemoved | Name::MaintenanceOff, _) if is_leaving() => None,

@@ -5,8 +5,9 @@
 
 use super::event::{GapReason, HistoryEvent};
 use super::format::{NameMask, RawRecord, RecordKind, SegmentHead, records};
-use super::state::{InstanceKey, InstanceState};
+use super::state::{HealthRecord, InstanceKey, InstanceState};
 use super::store::SegmentList;
+use crate::model::ServiceHealth;
 use crate::view::EventName;
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -50,6 +51,15 @@ pub(crate) enum NotCovered {
     Damaged,
     /// The snapshot had no room for the service.
     TooLarge,
+}
+
+/// A service at a time in the past.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) struct PastService {
+    /// Ordered by node and ID.
+    pub(crate) states: Vec<InstanceState>,
+    pub(crate) health: Option<ServiceHealth>,
+    pub(crate) single_writer: bool,
 }
 
 /// The extent of a segment.
@@ -190,13 +200,13 @@ pub(super) fn events(segments: &SegmentList, filter: &EventFilter) -> Vec<Histor
     newest_first
 }
 
-/// The instances of a service at a time, ordered by node and ID. Also returns the gap in which the agent was cut off,
+/// A service at a time. Also returns the gap in which the agent was cut off,
 /// stalled or overloaded then, since the states may be inaccurate.
 pub(super) fn states_at(
     segments: &SegmentList,
     service: &str,
     at_ms: u64,
-) -> Result<(Vec<InstanceState>, Option<HistoryEvent>), NotCovered> {
+) -> Result<(PastService, Option<HistoryEvent>), NotCovered> {
     let service = service.to_lowercase();
     let (mut bytes, mut later, mut gaps) = (Vec::new(), None::<SegmentOutline>, GapReader::default());
     let (mut doubt, mut missed) = (None, None);
@@ -227,10 +237,11 @@ pub(super) fn states_at(
     })
 }
 
-fn replay(segment: &[u8], service: &str, at_ms: u64) -> Result<Vec<InstanceState>, NotCovered> {
+fn replay(segment: &[u8], service: &str, at_ms: u64) -> Result<PastService, NotCovered> {
     let mask = NameMask::default().with_service(service);
     let mut states: BTreeMap<InstanceKey, InstanceState> = BTreeMap::new();
     let (mut has_head, mut has_snapshot, mut last_ms) = (false, false, 0);
+    let (mut health, mut single_writer) = (None, false);
     for record in records(segment) {
         let Some(record) = record else {
             // Damage matters only if it can hide an earlier change.
@@ -251,6 +262,12 @@ fn replay(segment: &[u8], service: &str, at_ms: u64) -> Result<Vec<InstanceState
             continue;
         } else if record.is(RecordKind::State) {
             states.extend(record.decode::<InstanceState>().map(|state| (state.key(), state)));
+        } else if record.is(RecordKind::Health) {
+            if let Some((_, name, is_single)) =
+                record.decode::<HealthRecord>().filter(|(of, ..)| of == service)
+            {
+                (health, single_writer) = (ServiceHealth::parse(&name), is_single);
+            }
         } else if let Some(key) =
             record.is(RecordKind::Gone).then(|| record.decode::<InstanceKey>()).flatten()
         {
@@ -259,6 +276,6 @@ fn replay(segment: &[u8], service: &str, at_ms: u64) -> Result<Vec<InstanceState
     }
     let of_service = states.into_iter().filter(|((name, ..), _)| name == service);
     (has_head && has_snapshot)
-        .then(|| of_service.map(|(_, state)| state).collect())
+        .then(|| PastService { states: of_service.map(|(_, state)| state).collect(), health, single_writer })
         .ok_or(NotCovered::Damaged)
 }

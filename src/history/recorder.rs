@@ -191,6 +191,7 @@ impl HistoryRecorder {
                     }
                     self.note(HistoryEvent { by, ..*event });
                 }
+                FeedItem::Aged(at_ms) => self.now_ms = self.now_ms.max(at_ms),
                 FeedItem::Published(view) => {
                     self.view = view;
                     on_view(self);
@@ -251,6 +252,9 @@ impl HistoryRecorder {
         self.writer.set_view(Arc::clone(&view));
         let mut services = view.rerouted_since(&earlier);
         services.extend(changed_at.keys().cloned());
+        if !Arc::ptr_eq(view.vanished(), earlier.vanished()) {
+            services.extend(view.vanished().keys().chain(earlier.vanished().keys()).cloned());
+        }
         for service in services {
             let at_ms = changed_at.get(&service).copied().unwrap_or(self.now_ms);
             let RoutingChange { before, after, returns_omitted, .. } =
@@ -267,19 +271,14 @@ impl HistoryRecorder {
                 has_stayed && it.name == EventName::InstanceIncluded && it.reason == "standby"
             };
             events.iter_mut().filter(has_joined).for_each(|event| event.reason.clear());
-            let [was_usable, is_usable] =
-                [&before, &after].map(|routed| routed.iter().any(RoutedInstance::is_returned));
-            if !returns_omitted && was_usable != is_usable {
-                let name = earlier
-                    .service(&service)
-                    .or(view.service(&service))
-                    .map_or("", |known| known.name.as_str());
-                events.extend(HistoryEvent::of_availability(
-                    name,
-                    was_usable,
-                    &view.routing(&service),
-                    at_ms,
-                ));
+            let [old_health, health] =
+                [&earlier, &view].map(|view| view.health(&service).map(|(health, _)| health));
+            if old_health != health || earlier.has_single_writer(&service) != view.has_single_writer(&service)
+            {
+                self.writer.health(&service, at_ms);
+                let known = earlier.service(&service).or(view.service(&service));
+                let name = known.map_or(&*service, |known| known.name.as_str());
+                events.extend(HistoryEvent::of_health(name, old_health, &view, at_ms));
             }
             // An agent that is catching up knows only some of the instances.
             events.iter().filter(|_| self.previous.is_none()).for_each(|event| self.writer.event(event));

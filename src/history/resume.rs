@@ -7,9 +7,9 @@ use super::difference;
 use super::event::HistoryEvent;
 use super::format::{RecordKind, SegmentHead, decode, records};
 use super::narrator::{DEFINITION_FILE, ViewPair};
-use super::state::{InstanceKey, InstanceState, instance_key};
+use super::state::{HealthRecord, InstanceKey, InstanceState, instance_key};
 use super::store::SegmentList;
-use crate::model::MemberStatus;
+use crate::model::{MemberStatus, ServiceHealth};
 use crate::view::{EventName, Folded, View, fold};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -56,6 +56,8 @@ impl LastStates {
 #[derive(Default)]
 pub(super) struct PreviousRun {
     states: LastStates,
+    /// The services that were not healthy.
+    unhealthy: BTreeMap<Folded, ServiceHealth>,
     /// Whether the states of this host are known, and the states of all other hosts.
     knows_own: bool,
     knows_all: bool,
@@ -91,6 +93,13 @@ impl PreviousRun {
                 record.is(RecordKind::Gone).then(|| record.decode::<InstanceKey>()).flatten()
             {
                 places.push((hash(&key), place.start..place.start));
+            } else if let Some((service, name, _)) =
+                record.is(RecordKind::Health).then(|| record.decode::<HealthRecord>()).flatten()
+            {
+                match ServiceHealth::parse(&name).filter(|health| *health != ServiceHealth::Healthy) {
+                    Some(health) => run.unhealthy.insert(service.into(), health),
+                    None => run.unhealthy.remove(service.as_str()),
+                };
             } else if record.is(RecordKind::SnapshotEnd) {
                 run.knows_own = record.decode::<Option<String>>() == Some(None);
             } else if record.is(RecordKind::CaughtUp) {
@@ -114,7 +123,7 @@ impl PreviousRun {
     /// The events that lead from the previous run to the later view.
     pub(super) fn differences(mut self, views: ViewPair<'_>, at_ms: u64) -> Vec<HistoryEvent> {
         let (view, mut events) = (views.after, Vec::new());
-        let of_services = self.availabilities(view, at_ms);
+        let of_services = self.health_changes(view, at_ms);
         for routed in view.services().flat_map(|service| view.routing(service.name.as_str())) {
             let state = InstanceState::from(&routed);
             let (key, is_own) = (state.key(), state.node == views.own_name());
@@ -173,21 +182,26 @@ impl PreviousRun {
         events
     }
 
-    /// The services that have lost their last usable instance, or have got their first.
-    fn availabilities(&self, view: &View, at_ms: u64) -> Vec<HistoryEvent> {
+    /// The services whose health has changed.
+    fn health_changes(&self, view: &View, at_ms: u64) -> Vec<HistoryEvent> {
         if !(self.knows_all || (self.knows_own && view.member_count() <= 1)) {
             return Vec::new();
         }
-        // Whether each service was usable. `None` if that was due to a node whose table may only be missing.
-        let mut services: BTreeMap<Folded, Option<bool>> =
-            view.services().map(|it| (fold(it.name.as_str()), Some(false))).collect();
+        let mut before: BTreeMap<Folded, Option<ServiceHealth>> =
+            view.healths().map(|(service, _)| (Folded::clone(service), None)).collect();
+        // Those that were usable due to a node whose table may only be missing.
+        let mut unknown = BTreeSet::new();
         for old in self.states.iter().filter(|it| it.exclusion.is_empty()) {
-            let was_usable = services.entry(fold(&old.service)).or_insert(Some(false));
-            *was_usable = was_usable.and(view.member(&old.node)).map(|_| true);
+            before.insert(fold(&old.service), Some(ServiceHealth::Healthy));
+            if view.member(&old.node).is_none() {
+                unknown.insert(fold(&old.service));
+            }
         }
-        let event = |(service, was_usable): (Folded, Option<bool>)| {
-            HistoryEvent::of_availability(&service, was_usable?, &view.routing(&service), at_ms)
-        };
-        services.into_iter().filter_map(event).collect()
+        before.extend(self.unhealthy.iter().map(|(service, health)| (Folded::clone(service), Some(*health))));
+        before.retain(|service, _| !unknown.contains(service));
+        before
+            .into_iter()
+            .filter_map(|(service, old)| HistoryEvent::of_health(&service, old, view, at_ms))
+            .collect()
     }
 }

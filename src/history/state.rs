@@ -2,7 +2,7 @@
 
 use super::event::{HistoryEntry, HistoryEvent};
 use crate::client::Endpoint;
-use crate::model::{Health, ServiceLocality, shorten_output, without_passwords};
+use crate::model::{Health, ServiceHealth, ServiceLocality, shorten_output, without_passwords};
 use crate::view::{Check, EventName, Instance, Node, RoutedInstance};
 use serde::{Deserialize, Serialize};
 
@@ -55,6 +55,10 @@ impl From<&RoutedInstance> for InstanceState {
         }
     }
 }
+
+/// A lower-case service with the name of its health, which is empty once the service is forgotten, and whether it has a
+/// single writer.
+pub(super) type HealthRecord = (String, String, bool);
 
 /// The lower-case service, the lower-case node and the ID.
 pub(super) type InstanceKey = (String, String, String);
@@ -206,6 +210,12 @@ pub(crate) struct PastInstances {
     pub(crate) at_unix_ms: u64,
     /// `None` if the history does not cover that time.
     pub(crate) instances: Option<Vec<RoutingRow>>,
+    /// Absent if the service did not exist, or if a version before 0.4.0 has recorded that time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) health: Option<ServiceHealth>,
+    /// Absent unless the service had that option.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) single_writer: bool,
     /// Why it does not: `too-old`, `gap`, `damaged` or `too-large`.
     pub(crate) not_covered: Option<String>,
     /// For `too-old`.

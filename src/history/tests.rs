@@ -130,7 +130,7 @@ impl Bench {
     }
 
     fn ids_at(&self, service: &str, at_ms: u64) -> Result<Vec<String>, NotCovered> {
-        Ok(query::states_at(&self.segments, service, at_ms)?.0.into_iter().map(|it| it.id).collect())
+        Ok(query::states_at(&self.segments, service, at_ms)?.0.states.into_iter().map(|it| it.id).collect())
     }
 
     fn files(&self) -> Vec<PathBuf> {

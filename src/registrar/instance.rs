@@ -151,8 +151,10 @@ impl InstanceDraft<'_> {
         if let Some(priority) = self.number("priority", 0)? {
             definition["Priority"] = priority.into();
         }
-        if self.settings.is_on(self.port, "all_instances") {
-            definition["AllInstances"] = true.into();
+        for (setting, field) in [("all_instances", "AllInstances"), ("single_writer", "SingleWriter")] {
+            if self.settings.is_on(self.port, setting) {
+                definition[field] = true.into();
+            }
         }
         if let Some(action) = self.setting("on_agent_failure") {
             definition["OnAgentFailure"] = action.into();

@@ -18,6 +18,7 @@ const KEYS: &[&str] = &[
     "weight",
     "priority",
     "all_instances",
+    "single_writer",
     "on_agent_failure",
     "check_http",
     "check_https",
@@ -36,7 +37,7 @@ const KEYS: &[&str] = &[
     "check_deregister_after",
 ];
 /// Settings without a name in registrator's notation. Programs have variables such as `SERVICE_PORT` for their own use.
-const OWN_KEYS: &[&str] = &["port", "network", "priority", "all_instances"];
+const OWN_KEYS: &[&str] = &["port", "network", "priority", "all_instances", "single_writer"];
 /// Marks metadata among the settings.
 const META: &str = "meta ";
 

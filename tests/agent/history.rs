@@ -464,5 +464,7 @@ fn metrics_count_the_instances_of_local_services_or_of_all() {
         assert!(has(n, r#"shoal_service_instances{service="web",status="passing"} 0"#));
         assert_eq!(has(n, r#"shoal_local_service_instances{service="web",status="critical"} 1"#), n == 0);
     }
-    assert!(!agents[1].get("/metrics").body.contains("service=\"web\""));
+    let unavailable = r#"shoal_service_health{service="web",health="unavailable"} 1"#;
+    poll(PATIENCE, || has(1, unavailable).then_some(())).expect("every agent exports a service that is down");
+    assert!(!agents[1].get("/metrics").body.contains("instances{service=\"web\""));
 }

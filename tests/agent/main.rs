@@ -14,6 +14,7 @@ mod definition_files;
 mod dns;
 mod failures;
 mod first_boot;
+mod health;
 mod history;
 mod https;
 mod join_programs;

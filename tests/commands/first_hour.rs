@@ -17,7 +17,7 @@ fn status_sums_up_what_needs_attention() {
     let shown = run(&format!("status --socket {}", agent.socket().display())).out;
     for line in [
         "members    only this one",
-        "services   2, with 2 instances; 1 without a usable instance (d\\u{202e}b)",
+        "services   2, with 2 instances; 1 unavailable (d\\u{202e}b)",
         "this host  2 instances; 1 not passing (d\\u{202e}b)",
     ] {
         assert!(shown.lines().any(|it| it == line), "{shown}");

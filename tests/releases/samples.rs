@@ -31,6 +31,7 @@ pub(crate) const FILES: &[&str] = &[
     "passed-deadline",
     "callers",
     "history",
+    "vanished",
 ];
 
 /// The subdirectory of a release with its [`outage_samples`].

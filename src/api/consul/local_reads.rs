@@ -101,7 +101,7 @@ pub(crate) fn checks(call: &Call) -> HandlerResult {
 
 #[derive(Serialize)]
 #[serde(rename_all = "PascalCase")]
-struct ServiceHealth<'a> {
+struct AggregatedHealth<'a> {
     aggregated_status: &'static str,
     service: Option<AgentService<'a>>,
     checks: Option<Vec<HealthCheck<'a>>>,
@@ -112,7 +112,7 @@ fn health_of<'a>(
     call: &'a Call,
     local: &'a LocalState,
     record: &'a ServiceRecord,
-) -> (Health, ServiceHealth<'a>) {
+) -> (Health, AggregatedHealth<'a>) {
     let counting: Vec<&LocalCheck> = local
         .checks
         .values()
@@ -121,7 +121,7 @@ fn health_of<'a>(
         .filter(|c| c.definition.service_id.as_ref().is_none_or(|id| *id == record.id))
         .collect();
     let health = Health::worst(counting.iter().map(|c| Health::of_check(c.definition.id.as_str(), c.status)));
-    let shape = ServiceHealth {
+    let shape = AggregatedHealth {
         aggregated_status: health.as_str(),
         service: Some(AgentService::new(ServiceText::of(record), &call.app.info.datacenter)),
         checks: Some(counting.into_iter().map(|check| shape(call, local, check)).collect()),
@@ -161,7 +161,7 @@ pub(crate) fn health_by_id(call: &Call) -> HandlerResult {
     }
     let view = call.app.view.load();
     let Some(record) = instance(view.local(), &call.id) else {
-        let none = ServiceHealth { aggregated_status: "critical", service: None, checks: None };
+        let none = AggregatedHealth { aggregated_status: "critical", service: None, checks: None };
         return health_reply(call, StatusCode::NOT_FOUND, &format!("ServiceId {} not found", call.id), &none);
     };
     let requested = as_requested(record, &call.id);
@@ -176,7 +176,7 @@ pub(crate) fn health_by_name(call: &Call) -> HandlerResult {
         return Err(Failure::internal("Missing service Name"));
     }
     let view = call.app.view.load();
-    let found: Vec<(Health, ServiceHealth<'_>)> = view
+    let found: Vec<(Health, AggregatedHealth<'_>)> = view
         .local()
         .services
         .values()
@@ -188,6 +188,6 @@ pub(crate) fn health_by_name(call: &Call) -> HandlerResult {
         return health_reply::<[(); 0]>(call, StatusCode::NOT_FOUND, &reason, &[]);
     }
     let worst = Health::worst(found.iter().map(|(health, _)| *health));
-    let shapes: Vec<ServiceHealth<'_>> = found.into_iter().map(|(_, shape)| shape).collect();
+    let shapes: Vec<AggregatedHealth<'_>> = found.into_iter().map(|(_, shape)| shape).collect();
     health_reply(call, status_code(worst), worst.as_str(), &shapes)
 }

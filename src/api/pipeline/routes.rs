@@ -15,7 +15,8 @@ use crate::api::reads::clusters::{self, ClusterScope};
 use crate::api::reads::startup::CatalogUse;
 use crate::api::shoal::callers::{self, CallerListing};
 use crate::api::shoal::{
-    claims, diagnostics, history, keyring, metrics, migration, openapi, registrars, routing, status, watch,
+    claims, diagnostics, history, keyring, metrics, migration, openapi, registrars, routing, services,
+    status, watch,
 };
 use crate::api::ui;
 use crate::model::CheckStatus;
@@ -141,6 +142,7 @@ pub(crate) static ROUTES: &[ApiRoute] = routes! {
     "/v1/shoal/troubles"                GET            Read       Overview All       List      Local  |call| call.list(View::check_count, status::troubles).await;
     "/v1/shoal/watch"                   GET            Read       Stream   Parameter Stream    Local  |call| watch::stream(call).await;
     "/v1/shoal/changes"                 GET            Read       Overview All       Parameter Local  |call| watch::newest_changes(&call);
+    "/v1/shoal/services"                GET            Read       Overview Parameter Parameter Local  |call| call.list(View::service_count, services::list).await;
     "/v1/shoal/routing"                 GET            Read       Overview Parameter Parameter Local  |call| call.app.read_instances(Some(call.query.get("service")), || routing::list(&call)).await;
     "/v1/shoal/rtt"                     GET            Read       Overview Own       Nothing   Local  |call| call.list(View::member_count, coordinate::rtt).await;
     "/v1/shoal/links"                   GET            Read       Overview Own       Nothing   Local  |call| clusters::links(&call).await;

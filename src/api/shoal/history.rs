@@ -136,8 +136,10 @@ fn past_instances(history: &History, service: &str, at_unix_ms: u64) -> PastInst
     let unknown = PastInstances { at_unix_ms, ..PastInstances::default() };
     let because = |why: &str| PastInstances { not_covered: Some(why.to_owned()), ..unknown.clone() };
     match history.states_at(service, at_unix_ms) {
-        Ok((states, gap)) => PastInstances {
-            instances: Some(states.into_iter().map(Into::into).collect()),
+        Ok((past, gap)) => PastInstances {
+            instances: Some(past.states.into_iter().map(Into::into).collect()),
+            health: past.health,
+            single_writer: past.single_writer,
             gap: gap.map(Into::into),
             ..unknown
         },

@@ -12,6 +12,7 @@ pub(super) mod rank_watch;
 pub(super) mod registrars;
 pub(super) mod routing;
 pub(super) mod service_metrics;
+pub(super) mod services;
 pub(super) mod snapshot;
 pub(super) mod status;
 pub(super) mod targets;

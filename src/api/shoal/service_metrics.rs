@@ -1,6 +1,8 @@
 //! The metrics of single services. Anybody who registers chooses their labels, so their number is limited.
 
+use crate::model::ServiceHealth;
 use crate::view::{Exposition, Folded, Health, View, fold};
+use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -8,7 +10,8 @@ use std::sync::Arc;
 const SERVICES_MAX: usize = 1_000;
 const HEALTHS: [Health; 4] = [Health::Passing, Health::Warning, Health::Critical, Health::Maintenance];
 
-/// The services that have metrics.
+/// The services that have metrics. Unless it is `None`, those that are not healthy always have the metric of their health, because
+/// no host may be left that would export it.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum ServiceMetrics {
     None,
@@ -27,15 +30,30 @@ fn count(counts: &mut HealthCounts, health: Health) {
 
 impl ServiceMetrics {
     pub(crate) fn expose(self, view: &View, out: &mut Exposition) {
+        if self == Self::None {
+            return;
+        }
         let own = view.own_member().and_then(|own| view.node(own.record.name.as_str()));
         let instances = own.iter().flat_map(|node| node.instances.values());
         let mut local: BTreeMap<Folded, HealthCounts> =
             instances.map(|it| (fold(it.record.name()), HealthCounts::default())).collect();
-        let names: Vec<Folded> = match self {
-            Self::None => return,
-            Self::Local => local.keys().cloned().collect(),
-            Self::All => view.services().map(|service| fold(service.name.as_str())).collect(),
+        let is_selected = |name: &Folded| match self {
+            Self::None => false,
+            Self::Local => local.contains_key(name),
+            Self::All => view.service(name).is_some(),
         };
+        let mut listed: Vec<(&Folded, ServiceHealth)> = view
+            .healths()
+            .filter(|(name, health)| *health != ServiceHealth::Healthy || is_selected(name))
+            .collect();
+        let omitted = listed.len().saturating_sub(SERVICES_MAX);
+        if omitted > 0 {
+            // The alerts need the worst.
+            listed.sort_by_key(|(name, health)| (Reverse(*health), !local.contains_key(*name)));
+            listed.truncate(SERVICES_MAX);
+        }
+        let names: Vec<Folded> =
+            listed.iter().map(|(name, _)| Folded::clone(name)).filter(|name| is_selected(name)).collect();
         let in_cluster = |name: Folded| {
             let mut counts = HealthCounts::default();
             for routed in view.routing(&name) {
@@ -46,14 +64,16 @@ impl ServiceMetrics {
             }
             (name, counts)
         };
-        let mut services: Vec<(Folded, HealthCounts)> = names.into_iter().map(in_cluster).collect();
-        let omitted = services.len().saturating_sub(SERVICES_MAX);
-        if omitted > 0 {
-            // The alert needs those without a healthy instance.
-            services.sort_by_key(|(name, [passing, warning, ..])| {
-                (passing + warning > 0, !local.contains_key(name))
-            });
-            services.truncate(SERVICES_MAX);
+        let services: Vec<(Folded, HealthCounts)> = names.into_iter().map(in_cluster).collect();
+        // A part of the catalog says nothing about the health of a service.
+        if view.catalog_state().is_ready() {
+            for health in ServiceHealth::ALL {
+                let count = view.healths().filter(|(_, of)| *of == health).count();
+                out.labelled("shoal_services", &[("health", health.as_str())], count);
+            }
+            for (name, health) in listed {
+                out.labelled("shoal_service_health", &[("service", name), ("health", health.as_str())], 1);
+            }
         }
         let mut write = |metric: &str, service: &str, counts: &HealthCounts| {
             for (health, count) in HEALTHS.iter().zip(counts) {
@@ -92,5 +112,22 @@ mod tests {
         );
         assert!(text.contains(r#"{service="z\"z",status="critical"} 1"#));
         assert!(text.ends_with("shoal_service_metrics_omitted 1\n"));
+    }
+
+    #[tokio::test]
+    async fn exports_the_health_of_other_hosts_services_unless_they_are_healthy() {
+        let world = World::new();
+        for (node, service) in [("n2", "web"), ("n3", "db")] {
+            world.node(node, 2, MemberStatus::Alive);
+            world.service(node, service_record(service, service, &[], 1));
+        }
+        world.node("n3", 2, MemberStatus::Left);
+        let mut out = Exposition::default();
+        ServiceMetrics::Local.expose(&world.context.view.load(), &mut out);
+
+        let text = out.into_text();
+        let of_services: Vec<&str> = text.lines().filter(|line| line.contains("{service=")).collect();
+        assert_eq!(of_services, [r#"shoal_service_health{service="db",health="vanished"} 1"#]);
+        assert!(text.contains(r#"shoal_services{health="healthy"} 1"#));
     }
 }

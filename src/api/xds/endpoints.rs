@@ -8,6 +8,8 @@
 //! Critical instances are left out. Envoy would send them requests if more than half of the endpoints were unhealthy
 //! (its panic threshold). Instances in maintenance are marked as draining, so that running requests can finish. If no
 //! instance is usable, there are no endpoints at all, and requests fail at once.
+//!
+//! A single writer is the only endpoint of its service, because clients would turn to any other one when it stops responding.
 
 use super::messages::{
     ClusterLoadAssignment, LbEndpoint, LoadPolicy, Locality, LocalityLbEndpoints, SocketAddress, UInt32Value,
@@ -28,6 +30,10 @@ pub(super) fn request_for(name: &str) -> LookupRequest {
     let mut request = LookupRequest::dotted(name, PreferenceScope::Zone);
     request.family = AddressFamily::Socket;
     request
+}
+
+fn has_single_writer(view: &View, request: &LookupRequest) -> bool {
+    view.services_meant(request).any(|service| view.has_single_writer(service))
 }
 
 /// Endpoints with a lower rank are used first.
@@ -70,10 +76,12 @@ impl Assignment {
     /// Collects the endpoints from the agent's own cluster, and from the first of the `linked` ones that has any.
     pub(super) fn new<'a>(name: &str, own: &View, linked: impl IntoIterator<Item = &'a View>) -> Self {
         let (request, mut collected) = (request_for(name), Collected::default());
-        collected.add(&request, own, false);
-        for view in linked {
-            if collected.add(&request, view, true) {
-                break;
+        let has_writer = collected.add(&request, own, false) && has_single_writer(own, &request);
+        if !has_writer && !own.withholds_writer(&request) {
+            for view in linked {
+                if collected.add(&request, view, true) || view.withholds_writer(&request) {
+                    break;
+                }
             }
         }
         let unusable = collected.unusable;
@@ -103,7 +111,9 @@ impl Collected {
         // An instance in maintenance drains next to its peers.
         let groups: BTreeMap<_, _> = endpoints.iter().rev().map(|(group, it)| (place(it), *group)).collect();
         let draining = found.iter().filter(|it| it.health == Health::Maintenance && it.weight > 0);
-        endpoints.extend(draining.filter_map(|it| Some((*groups.get(&place(it))?, it))));
+        if !has_single_writer(view, request) {
+            endpoints.extend(draining.filter_map(|it| Some((*groups.get(&place(it))?, it))));
+        }
         for (group, it) in &endpoints {
             let Some(addr) = it.socket_addr().filter(|addr| self.seen.insert(*addr)) else { continue };
             let place = LocalityGroup {

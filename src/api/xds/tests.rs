@@ -374,3 +374,27 @@ async fn agent_without_its_cluster_answers_only_new_clients_of_known_services() 
     );
     assert_eq!((new, unknown, resumed, resumed_and_unknown), (0, 25, 25, 25));
 }
+
+#[tokio::test]
+async fn single_writer_has_no_other_endpoint() {
+    let [own, linked] = [(); 2].map(|()| with_zones());
+    linked.service("n3", service_record("far", "db", &[], 3));
+    let endpoints = |own: &World| {
+        let (own, linked) = (own.context.view.load(), linked.context.view.load());
+        let localities = shown(&Assignment::new("db", &own, [&*linked]).resource.body);
+        localities.into_iter().flat_map(|(.., endpoints)| endpoints).collect::<Vec<_>>()
+    };
+    let register = |node: &str, port: u16| {
+        let mut record = service_record("db", "db", &[], port);
+        record.meta.insert(crate::model::SINGLE_WRITER_KEY.to_owned(), "true".to_owned());
+        own.service(node, record);
+    };
+    register("n1", 1);
+    assert_eq!(endpoints(&own), [at("10.0.0.1:1")]);
+    register("n2", 2);
+    assert_eq!(endpoints(&own), [], "a conflict does not fail over");
+    let drain = crate::model::CheckId::new(crate::model::NODE_MAINTENANCE).expect("is valid");
+    let drain = crate::model::CheckRecord::new(drain, None, crate::model::CheckStatus::Critical);
+    own.edit(|builder| builder.put_check(key("n1"), crate::model::PackedCheck::new(&drain)));
+    assert_eq!(endpoints(&own), [at("10.0.0.2:2")], "the old writer does not drain alongside the new one");
+}

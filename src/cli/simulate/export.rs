@@ -4,7 +4,7 @@ use crate::cli::Exit;
 use crate::client::{Client, Health, Instance, Member};
 use crate::console::failure::CliFailure;
 use crate::console::output::Output;
-use crate::model::{ALL_INSTANCES_KEY, MemberStatus, PRIORITY_KEY};
+use crate::model::{ALL_INSTANCES_KEY, MemberStatus, PRIORITY_KEY, SINGLE_WRITER_KEY};
 use crate::sim::file::{INSTANCES_MAX, LATENCIES_MAX, basic_string, is_service_name, quoted, settings_lines};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize as _;
@@ -144,7 +144,7 @@ fn service_keys(name: &str, instance: &Instance, raw: &Value) -> String {
     let service = &instance.service;
     let has_checks = instance.checks.iter().any(|check| !check.service_id.is_empty());
     let priority = service.meta.get(PRIORITY_KEY).and_then(|it| it.parse::<u16>().ok());
-    let returns_all = service.meta.get(ALL_INSTANCES_KEY).is_some_and(|all| all == "true");
+    let has_option = |key: &str| service.meta.get(key).is_some_and(|value| value == "true");
     // Other agents cannot check the port of such an instance, nor of a simulated one with a host name.
     let is_unchecked = service.port == 0 || instance.address() != instance.node.address;
     let locality = raw["Locality"].as_object().map(|place| {
@@ -156,7 +156,8 @@ fn service_keys(name: &str, instance: &Instance, raw: &Value) -> String {
         Some(format!("name = {}", quoted(name))),
         has_checks.then(|| r#"ttl = "24h""#.to_owned()),
         priority.map(|priority| format!("priority = {priority}")),
-        returns_all.then(|| "all_instances = true".to_owned()),
+        has_option(ALL_INSTANCES_KEY).then(|| "all_instances = true".to_owned()),
+        has_option(SINGLE_WRITER_KEY).then(|| "single_writer = true".to_owned()),
         (service.weights.passing > 1).then(|| format!("weight = {}", service.weights.passing)),
         locality,
         is_unchecked.then(|| r#"address = "elsewhere""#.to_owned()),

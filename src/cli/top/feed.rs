@@ -4,6 +4,7 @@
 //! interval, and the long lists of checks and routing after a change, or when they are old: the stream does not report new
 //! outputs.
 
+use super::super::health::HealthTable;
 use super::super::routing::RoutingTable;
 use super::super::since::{Troubles, unix_ms};
 use crate::client::{Check, Client, Error, Member, Query};
@@ -24,7 +25,7 @@ pub(super) struct Polled {
     pub(super) status: Value,
     pub(super) members: Vec<Member>,
     /// `None` if the list of the last poll is new enough.
-    pub(super) checks: Option<(Vec<Check>, Troubles, RoutingTable)>,
+    pub(super) checks: Option<(Vec<Check>, Troubles, RoutingTable, HealthTable)>,
 }
 
 /// Maximum age of the list of checks.
@@ -42,6 +43,7 @@ pub(super) async fn poll_once(client: &Client, began: Instant, checks: bool) -> 
             client.checks().await?,
             Troubles::fetch(client).await,
             RoutingTable::fetch(client, None, &Query::default()).await?,
+            HealthTable::fetch(client, None).await?,
         ))
     } else {
         None

@@ -1,13 +1,14 @@
 //! The state of the full-screen view, and how keys and answers change it.
 
 use super::super::changes::{describe, describe_rerouted, is_redundant};
+use super::super::health::HealthTable;
 use super::super::routing::RoutingTable;
 use super::super::since::Troubles;
 use super::choice::Choice;
 use super::feed::Polled;
 use crate::client::{ChangeKind, Check, Health, Member, Snapshot, WatchEvent};
 use crate::console::table::on_one_line;
-use crate::model::{CheckStatus, MemberStatus};
+use crate::model::{CheckStatus, MemberStatus, ServiceHealth};
 use serde_json::Value;
 use std::collections::{BTreeMap, VecDeque};
 use std::time::Duration;
@@ -106,6 +107,8 @@ pub(super) struct ServiceSummary {
     pub(super) critical: usize,
     /// The instances that callers on this host get. `None` if the agent is too old to say.
     pub(super) returned: Option<usize>,
+    /// `None` until the next poll, or if the agent is too old to say.
+    pub(super) health: Option<ServiceHealth>,
 }
 
 impl ServiceSummary {
@@ -113,12 +116,12 @@ impl ServiceSummary {
         self.passing + self.warning + self.critical
     }
 
-    /// Critical if no instance is usable, and warning if some instances are not passing.
+    /// The status whose colour the service has.
     pub(super) const fn status(&self) -> CheckStatus {
-        match (self.passing + self.warning, self.warning + self.critical) {
-            (0, _) => CheckStatus::Critical,
-            (_, 0) => CheckStatus::Passing,
-            _ => CheckStatus::Warning,
+        match self.health {
+            None | Some(ServiceHealth::Healthy) => CheckStatus::Passing,
+            Some(health) if health.is_available() => CheckStatus::Warning,
+            Some(_) => CheckStatus::Critical,
         }
     }
 }
@@ -170,6 +173,7 @@ pub(super) struct Model {
     pub(super) checks: Vec<Check>,
     pub(super) troubles: Option<Troubles>,
     pub(super) routing: RoutingTable,
+    healths: HealthTable,
     /// Wall clock time of the last answer, in milliseconds since 1970.
     pub(super) unix_ms: Option<u64>,
     pub(super) choice: Choice,
@@ -196,6 +200,7 @@ impl Model {
             checks: Vec::new(),
             troubles: None,
             routing: RoutingTable::default(),
+            healths: HealthTable::default(),
             unix_ms: None,
             choice: Choice::default(),
             events: VecDeque::new(),
@@ -267,9 +272,10 @@ impl Model {
         self.status = status;
         self.members = members;
         self.unix_ms = unix_ms;
-        if let Some((checks, troubles, routing)) = checks {
+        if let Some((checks, troubles, routing, healths)) = checks {
             self.routing = routing;
             self.checks = checks;
+            self.healths = healths;
             self.troubles = Some(troubles);
         }
         self.count_services();
@@ -362,8 +368,11 @@ impl Model {
                 Health::Critical | Health::Maintenance => row.critical += 1,
             }
         }
-        self.services =
-            rows.into_iter().map(|(name, row)| ServiceSummary { name: name.to_owned(), ..row }).collect();
+        let complete = |(name, row): (&str, ServiceSummary)| {
+            let health = self.healths.get(name).map(|report| report.health);
+            ServiceSummary { name: name.to_owned(), health, ..row }
+        };
+        self.services = rows.into_iter().map(complete).collect();
     }
 
     fn sort(&mut self) {

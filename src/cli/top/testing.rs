@@ -55,6 +55,11 @@ fn polled(seconds: u64, times: u64) -> Polled {
             .into_iter()
             .map(|row| serde_json::from_value::<RoutingRow>(row).expect("a row"))
             .collect(),
+            [json!({"service": "web", "health": "degraded", "since_unix_ms": 0, "reason": "", "instances": 3,
+                "usable": 1, "single_writer": false, "drained": false})]
+            .into_iter()
+            .map(|report| serde_json::from_value::<crate::model::HealthReport>(report).expect("a report"))
+            .collect(),
         )),
     }
 }

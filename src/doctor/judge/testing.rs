@@ -69,6 +69,7 @@ pub(super) fn healthy() -> Facts {
         locked_out: Vec::new(),
         restart: None,
         templates_failing: 0,
+        services: Vec::new(),
         catalog_state: Default::default(),
         missing_members: Vec::new(),
         examination,

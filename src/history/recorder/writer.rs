@@ -83,6 +83,19 @@ impl SegmentWriter {
         self.roll_if_full();
     }
 
+    /// Writes the health that a lower-case `service` has in the view.
+    pub(super) fn health(&mut self, service: &str, at_ms: u64) {
+        self.last_ms = self.last_ms.max(at_ms);
+        self.push_health(service, at_ms);
+        self.roll_if_full();
+    }
+
+    fn push_health(&mut self, service: &str, at_ms: u64) {
+        let health = self.view.health(service).map_or("", |(health, _)| health.as_str());
+        let record = (service, health, self.view.has_single_writer(service));
+        self.push(RecordKind::Health, at_ms, NameMask::default().with_service(service), &record);
+    }
+
     pub(super) fn note_caught_up(&mut self) {
         if !std::mem::replace(&mut self.is_caught_up, true) {
             self.mark(RecordKind::CaughtUp, &());
@@ -127,11 +140,17 @@ impl SegmentWriter {
         self.mark(RecordKind::Begin, &SegmentHead { is_run_start, cluster: view.datacenter().to_owned() });
         let omitted = view.services().map(|it| it.name.as_str().to_lowercase()).find(|service| {
             let mask = NameMask::default().with_service(service);
+            self.push_health(service, self.last_ms);
             view.routing(service).iter().any(|routed| {
                 self.push(RecordKind::State, self.last_ms, mask, &InstanceState::from(routed));
                 self.size() > history_max / SNAPSHOT_SHARE
             })
         });
+        for service in view.vanished().keys() {
+            if self.size() <= history_max / SNAPSHOT_SHARE {
+                self.push_health(service, self.last_ms);
+            }
+        }
         self.mark(RecordKind::SnapshotEnd, &omitted);
         if self.is_caught_up {
             self.mark(RecordKind::CaughtUp, &());

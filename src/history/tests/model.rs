@@ -2,7 +2,7 @@
 //! lookups returned at each moment. `SIM_SEEDS=2000` runs more seeds.
 
 use super::*;
-use crate::model::{Member, PRIORITY_KEY, Silence};
+use crate::model::{Member, PRIORITY_KEY, ServiceHealth, Silence};
 use crate::view::LookupRequest;
 use rand::rngs::SmallRng;
 use rand::{RngExt as _, SeedableRng as _};
@@ -23,6 +23,7 @@ struct Truth {
     members: [u8; 4],
     told: Vec<Told>,
     lookups: Vec<(u64, &'static str, Seen)>,
+    healths: Vec<(u64, &'static str, Option<ServiceHealth>)>,
     gaps: Vec<(&'static str, u64)>,
 }
 
@@ -89,6 +90,7 @@ impl Truth {
                 )
             });
             self.lookups.push((at_ms, service, seen.collect()));
+            self.healths.push((at_ms, service, view.health(service).map(|(health, _)| health)));
         }
     }
 }
@@ -160,6 +162,7 @@ fn run(seed: u64) {
             std::mem::replace(&mut was_usable, *is_usable) != *is_usable && *at_ms > begin
         });
         let told = events.iter().filter(|it| it.at_ms > begin && it.service == service && it.id.is_empty());
+        let told = told.filter(|it| it.name != EventName::ServiceHealth);
         let told: Vec<(u64, bool)> =
             told.map(|it| (it.at_ms, it.name == EventName::ServiceAvailable)).collect();
         assert_eq!(
@@ -167,6 +170,20 @@ fn run(seed: u64) {
             turns.collect::<Vec<_>>(),
             "seed {seed}: each outage of {service} has its begin and its end"
         );
+    }
+    for (at_ms, service, health) in
+        truth.healths.into_iter().filter(|it| it.0 > begin && rng.random_bool(0.1))
+    {
+        let (past, _) = query::states_at(&bench.segments, service, at_ms).expect("is covered");
+        assert_eq!(past.health, health, "seed {seed}: {service} at {at_ms}");
+        let last = events.iter().rfind(|it| it.at_ms <= at_ms && it.service == service && it.id.is_empty());
+        if let Some((health, last)) = health.filter(|health| health.is_available()).zip(last) {
+            assert_eq!(
+                last.status,
+                health.as_str(),
+                "seed {seed}: the last event of {service} until {at_ms}"
+            );
+        }
     }
     truth.gaps.retain(|(_, at_ms)| *at_ms > begin);
     let gaps = bench.gaps();
@@ -177,8 +194,8 @@ fn run(seed: u64) {
         .collect();
     assert_eq!(gaps, truth.gaps, "seed {seed}");
     for (at_ms, service, seen) in truth.lookups.into_iter().filter(|_| rng.random_bool(0.1)) {
-        let recorded = query::states_at(&bench.segments, service, at_ms).map(|(states, _)| {
-            states
+        let recorded = query::states_at(&bench.segments, service, at_ms).map(|(past, _)| {
+            past.states
                 .into_iter()
                 .map(|it| (it.node, it.id, it.status, it.exclusion.is_empty()))
                 .collect::<Seen>()
@@ -210,7 +227,12 @@ fn what_changed_while_the_agent_was_down_follows_its_start() {
     let late: Vec<String> = late.map(|it| format!("{} {} {}", it.id, it.text(), it.detail)).collect();
     assert_eq!(
         late,
-        ["fails became critical disk full", "new registered at 10.0.0.1:80, passing ", "goes deregistered "]
+        [
+            "fails became critical disk full",
+            "new registered at 10.0.0.1:80, passing ",
+            "goes deregistered ",
+            " is degraded 2 passing, 1 critical"
+        ]
     );
 }
 
@@ -229,10 +251,7 @@ fn outage_that_began_or_ended_while_the_agent_was_down_follows_its_start() {
 
     let late = bench.events(None).into_iter().filter(|it| it.is_late && it.id.is_empty());
     let late: Vec<String> = late.map(|it| format!("{} {}", it.service, it.text())).collect();
-    assert_eq!(
-        late,
-        ["fails has no usable instance", "goes has no instance left", "new has a usable instance"]
-    );
+    assert_eq!(late, ["fails is unavailable", "goes has no instance left", "new is healthy"]);
 }
 
 #[test]

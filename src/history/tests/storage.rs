@@ -150,8 +150,8 @@ fn isolation_is_one_gap_that_ends_with_the_run_at_the_latest() {
         .map(|(_, from, until)| (from, until))
         .collect();
     assert_eq!(cut_off, [(first, Some(first + 500)), (second, Some(last))]);
-    let (states, doubt) = query::states_at(&bench.segments, "web", second + 1).expect("is covered");
-    assert_eq!((states.len(), doubt.map(|gap| gap.at_ms)), (1, Some(second)));
+    let (past, doubt) = query::states_at(&bench.segments, "web", second + 1).expect("is covered");
+    assert_eq!((past.states.len(), doubt.map(|gap| gap.at_ms)), (1, Some(second)));
 }
 
 #[test]
@@ -182,7 +182,7 @@ fn limit_keeps_the_newest_events_and_says_so() {
     assert_eq!(found, [("history-truncated", ""), registered("12"), registered("13"), registered("14")]);
 }
 
-/// `UPDATE_VECTORS=1` writes the file, which must not change once it is released.
+/// The file is from a release that recorded no health.
 #[test]
 fn reads_format_1() {
     let stored = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/vectors/history-1");
@@ -196,13 +196,13 @@ fn reads_format_1() {
     let without_version = |bench: &Bench| -> Vec<HistoryEvent> {
         bench.events(None).into_iter().filter(|it| it.name != EventName::AgentStarted).collect()
     };
-    let want = (without_version(&bench), query::states_at(&bench.segments, "web", at));
-    if std::env::var_os("UPDATE_VECTORS").is_some() {
-        fs::copy(&bench.files()[0], &stored).expect("is writable");
-    }
+    let mut want = (without_version(&bench), query::states_at(&bench.segments, "web", at));
+    want.0.retain(|it| it.name != EventName::ServiceHealth);
+    want.0.iter_mut().filter(|it| it.name == EventName::ServiceAvailable).for_each(|it| it.status.clear());
+    want.1.as_mut().expect("is covered").0.health = None;
     fs::copy(&stored, &bench.files()[0]).expect("exists");
     SegmentStore::open(Arc::clone(&bench.segments), 1_000_000);
 
     assert_eq!((without_version(&bench), query::states_at(&bench.segments, "web", at)), want);
-    assert_eq!(want.1.map(|(states, _)| states.len()), Ok(2));
+    assert_eq!(want.1.map(|(past, _)| past.states.len()), Ok(2));
 }

@@ -62,7 +62,7 @@ fn promotion_is_no_failover() {
         bench.builder.put_service(key("n1"), PackedService::new(&record));
         bench.record();
     }
-    assert_eq!(lines(&bench).last().unwrap(), "is now returned");
+    assert_eq!(lines(&bench).last_chunk().unwrap(), &["is now returned", "is healthy"]);
 }
 
 #[test]

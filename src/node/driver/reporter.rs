@@ -17,6 +17,7 @@ use crate::node::check_log::CheckLog;
 use crate::node::clock::ClockReading;
 use crate::node::host_diagnostics::{self, ClockWatch, millis};
 use crate::node::member_log::MemberLog;
+use crate::node::persist::VanishedFile;
 use crate::node::publish::{LoopStats, NodeCounters, Publisher, WriteStats};
 use crate::node::udp::SocketStats;
 use crate::view::{LinkedCluster, ObservationScope};
@@ -35,6 +36,7 @@ pub(super) struct StateReporter {
     check_log: CheckLog,
     observer: Option<Box<dyn ViewObserver>>,
     saver: Option<CatalogSaver>,
+    vanished_file: Option<VanishedFile>,
     key_watch: KeyWatch,
     clock_watch: ClockWatch,
     schedule: StatusSchedule,
@@ -61,6 +63,7 @@ impl StateReporter {
             check_log: CheckLog::new(),
             observer: None,
             saver: None,
+            vanished_file: None,
             key_watch,
             clock_watch: ClockWatch::default(),
             schedule: StatusSchedule::new(now),
@@ -83,6 +86,10 @@ impl StateReporter {
 
     pub(super) fn set_saver(&mut self, saver: CatalogSaver) {
         self.saver = Some(saver);
+    }
+
+    pub(super) fn set_vanished_file(&mut self, file: VanishedFile) {
+        self.vanished_file = Some(file);
     }
 
     /// Call this after the last publication of a turn.
@@ -130,8 +137,14 @@ impl StateReporter {
     /// Makes all changes since the last call visible.
     pub(super) fn publish(&mut self, now: Instant) {
         let mirror = &mut self.publisher.mirror;
-        let (is_new, observations) = (mirror.is_dirty(), mirror.take_observations());
+        let is_new = mirror.is_dirty();
         mirror.publish();
+        let observations = mirror.take_observations();
+        self.vanished_file.iter().for_each(|file| file.follow(mirror.vanished()));
+        if !mirror.vanished().is_empty() {
+            // They expire with a status, which a node without peers would not publish.
+            self.schedule.mark_stale();
+        }
         self.check_log.log(observations.iter().filter(|it| it.reported.is_some()).map(|it| &it.change), now);
         if let Some(observer) = self.observer.as_mut().filter(|_| is_new) {
             observer.published(observations);

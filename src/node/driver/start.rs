@@ -40,7 +40,7 @@ use crate::node::keys;
 use crate::node::links::{LinkSetup, NodeLinks};
 use crate::node::observer::ViewObserver;
 use crate::node::persist::catalog::{self, CatalogHeir};
-use crate::node::persist::{DataDir, Saved, StateLease, StateWriter};
+use crate::node::persist::{DataDir, Saved, StateLease, StateWriter, VanishedFile};
 use crate::node::program::NodeProgram;
 use crate::node::publish::Publisher;
 use crate::node::start_plan::{DataDirContents, StartPlan};
@@ -151,9 +151,19 @@ impl BoundNode {
         let key_watch = KeyWatch::new(plan.decision.notes, unreached);
         let key_status = key_watch.status();
         let diagnostics = DiagnosticQueue::new(plan.moved_from, plan.transition.as_ref(), runtime.clone());
+        let vanished_file = setup.data_dir.as_deref().map(|dir| {
+            builder.restore_vanished(VanishedFile::load(dir, &identity.cluster));
+            VanishedFile::start(
+                dir.to_owned(),
+                identity.cluster.clone(),
+                builder.vanished().clone(),
+                &runtime,
+            )
+        });
         let publisher = Publisher::new(builder, setup.withdraw_max);
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);
         reporter.set_clock(started_unix_ms);
+        vanished_file.into_iter().for_each(|file| reporter.set_vanished_file(file));
         // Links appear in the view in the loop's first turn, and a reader can be faster than that.
         let state = if setup.links.links.is_empty() {
             agent.inspect().catalog_state()

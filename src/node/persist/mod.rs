@@ -2,7 +2,8 @@
 //!
 //! It contains a lock, the state file with its journal, the holders of instances, the keyring, this host's former names,
 //! the name of its cluster, the last deadline of a migration, and files that were set aside. The journal holds the changes
-//! since the state file was written ([`journal`]), and the [`reserve`] what must be saved on a full disk. The [`catalog`] is a cache.
+//! since the state file was written ([`journal`]), and the [`reserve`] what must be saved on a full disk. The [`catalog`] and
+//! [`vanished`] are caches.
 //! Each other file is replaced as a whole: the new content is written to a
 //! second file, synced and renamed. After a crash at any byte either the old or the new content is there. A file that
 //! cannot be read is renamed and never deleted.
@@ -18,6 +19,7 @@ mod saved;
 mod store;
 #[cfg(test)]
 mod tests;
+mod vanished;
 mod writer;
 
 pub(crate) use holders::HoldersFile;
@@ -25,6 +27,7 @@ pub(in crate::node) use lease::StateLease;
 pub(crate) use reserve::{ReserveFile, SavedWithdrawal};
 pub(crate) use saved::SavedHoldings;
 pub(crate) use saved::{Content, Saved, StateAuthor};
+pub(in crate::node) use vanished::VanishedFile;
 pub(crate) use writer::{StateWriter, WriteRequest};
 
 use super::clock;

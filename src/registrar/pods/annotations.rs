@@ -11,8 +11,8 @@ use crate::registrar::settings::{LabelSettings, split_list};
 use std::net::Ipv4Addr;
 
 const FOR_CONTAINERS: [&str; 4] = ["id", "network", "check_script", "check_cmd"];
-const SWITCHES: [&str; 5] =
-    ["ignore", "all_instances", "check_tcp", "check_tls_skip_verify", "check_grpc_use_tls"];
+const SWITCHES: [&str; 6] =
+    ["ignore", "all_instances", "single_writer", "check_tcp", "check_tls_skip_verify", "check_grpc_use_tls"];
 const SWITCH_WORDS: [&str; 8] = ["true", "yes", "on", "1", "false", "no", "off", "0"];
 /// The keys that the plan adds to the metadata, which count against the agent's limit.
 const OWN_META: [(&str, &str); 4] =

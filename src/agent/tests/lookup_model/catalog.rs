@@ -3,8 +3,8 @@
 use crate::api::testing::{key, member, service_record};
 use crate::model::{
     ALL_INSTANCES_KEY, CheckId, CheckRecord, CheckStatus, Generation, Member, MemberStatus, NamedPort,
-    NodeId, NodeName, NodeRecord, PRIORITY_KEY, PackedCheck, PackedService, ServiceLocality, Silence,
-    TaggedAddress, Version, Weights,
+    NodeId, NodeName, NodeRecord, PRIORITY_KEY, PackedCheck, PackedService, SINGLE_WRITER_KEY,
+    ServiceLocality, Silence, TaggedAddress, Version, Weights,
 };
 use crate::view::{PreferenceSettings, ViewBuilder, ZoneCallers};
 use rand::RngExt as _;
@@ -59,6 +59,7 @@ pub(super) struct ModelInstance {
     pub(super) weights: Weights,
     pub(super) priority: u16,
     pub(super) asks_for_all: bool,
+    pub(super) asks_for_single_writer: bool,
     pub(super) location: Option<Location>,
 }
 
@@ -159,6 +160,7 @@ impl ModelInstance {
             weights: Weights { passing: pick(rng, &[1, 1, 3, 10]), warning: pick(rng, &[0, 1, 2]) },
             priority: pick(rng, &[0, 0, 0, 0, 1, 1, 7]),
             asks_for_all: rng.random_bool(0.02),
+            asks_for_single_writer: false,
             location: rng.random_bool(0.2).then(|| Location(pick(rng, &["a", "b"]), rng.random())),
         }
     }
@@ -203,6 +205,7 @@ impl ModelInstance {
         record.meta.insert("colour".to_owned(), if self.is_blue { "blue" } else { "red" }.to_owned());
         record.meta.insert(PRIORITY_KEY.to_owned(), self.priority.to_string());
         record.meta.insert(ALL_INSTANCES_KEY.to_owned(), self.asks_for_all.to_string());
+        record.meta.insert(SINGLE_WRITER_KEY.to_owned(), self.asks_for_single_writer.to_string());
         // Without a region of its own, an instance would be in that of its host, which has no such zone.
         let location = self.location.map(|it| Location(it.0, it.1 || self.host.location.0 == "c"));
         record.set_locality(&location.map(Location::locality).unwrap_or_default());
@@ -220,6 +223,16 @@ impl ModelCluster {
         let numbers = (first..first + rng.random_range(1..10)).map(u16::from);
         let instances = numbers.map(|number| ModelInstance::draw(number, pick(rng, &hosts), rng)).collect();
         Self { hosts, instances }
+    }
+
+    /// Gives the service a single writer, and lets only a few of its instances pass.
+    fn elect(&mut self, rng: &mut SmallRng) {
+        let passing_share = (1.5 / self.instances.len() as f64).min(1.0);
+        for instance in &mut self.instances {
+            instance.asks_for_single_writer = rng.random_bool(0.7);
+            let other = pick(rng, &[CheckStatus::Warning, CheckStatus::Critical]);
+            instance.status = if rng.random_bool(passing_share) { CheckStatus::Passing } else { other };
+        }
     }
 
     fn change(&mut self, rng: &mut SmallRng) {
@@ -258,9 +271,10 @@ impl ModelCatalog {
         }
     }
 
-    /// Changes one host or one instance.
-    pub(super) fn change(&mut self, rng: &mut SmallRng) {
-        if rng.random_bool(0.2) { self.linked.change(rng) } else { self.own.change(rng) }
+    /// Changes one host or one instance. With `has_writers`, it may elect other writers instead.
+    pub(super) fn change(&mut self, has_writers: bool, rng: &mut SmallRng) {
+        let cluster = if rng.random_bool(0.2) { &mut self.linked } else { &mut self.own };
+        if has_writers && rng.random_bool(0.7) { cluster.elect(rng) } else { cluster.change(rng) }
     }
 }
 

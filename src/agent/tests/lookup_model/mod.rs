@@ -22,10 +22,15 @@ const REQUESTS_PER_ROUND: usize = 40;
 
 #[test]
 fn every_interface_returns_what_the_rule_says() {
-    shoal_testkit::seeds(0..12).for_each(compare);
+    shoal_testkit::seeds(0..12).for_each(|seed| compare(seed, false));
 }
 
-fn compare(seed: u64) {
+#[test]
+fn every_interface_returns_a_single_writer_only_while_it_passes_alone() {
+    shoal_testkit::seeds(0..6).for_each(|seed| compare(seed, true));
+}
+
+fn compare(seed: u64, has_writers: bool) {
     let mut rng = SmallRng::seed_from_u64(seed);
     let mut catalog = ModelCatalog::draw(&mut rng);
     let mut agent = ServingAgent::start(&catalog);
@@ -44,7 +49,7 @@ fn compare(seed: u64) {
                 "seed {seed}, round {round}: {interface:?} for {request:?}\nreturned {got:?}\nexpected one of {expected:?}\n{catalog}"
             );
         }
-        catalog.change(&mut rng);
+        catalog.change(has_writers, &mut rng);
         agent.show(&catalog);
         let request = ModelRequest::of_local_caller(&catalog);
         let expected: Vec<_> =

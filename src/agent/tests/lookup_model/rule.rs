@@ -59,9 +59,17 @@ pub(super) fn groups(catalog: &ModelCatalog, request: &ModelRequest) -> Vec<Grou
     };
     match request.clusters {
         AskedClusters::Own => of(&catalog.own),
-        AskedClusters::Any if stays => of(&catalog.own),
+        AskedClusters::Any if stays || writers(&catalog.own).is_some_and(|all| all.len() > 1) => {
+            of(&catalog.own)
+        }
         AskedClusters::Any | AskedClusters::Linked => of(&catalog.linked),
     }
+}
+
+/// The section "A single writer": the instances that pass, if the service has the option.
+fn writers(cluster: &ModelCluster) -> Option<Instances<'_>> {
+    let passing = cluster.instances.iter().filter(|it| passes(it) && it.host.state != HostState::Failed);
+    cluster.instances.iter().any(|it| it.asks_for_single_writer).then(|| passing.collect())
 }
 
 /// Steps 1 and 2: the instances that match, and are usable.
@@ -74,6 +82,9 @@ fn usable<'a>(cluster: &'a ModelCluster, request: &ModelRequest) -> Instances<'a
             && (it.is_blue || !request.only_blue)
             && request.node.as_ref().is_none_or(|node| *node == it.host.name())
     };
+    if let Some(writers) = writers(cluster) {
+        return if writers.len() == 1 { writers.into_iter().filter(matches).collect() } else { Vec::new() };
+    }
     let working = cluster
         .instances
         .iter()

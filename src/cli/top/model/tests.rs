@@ -16,8 +16,14 @@ fn computes_rates_between_answers_but_not_after_a_restart() {
 #[test]
 fn instance_has_the_worst_status_of_its_checks_and_its_node() {
     let mut model = busy();
-    let web =
-        ServiceSummary { name: "web".to_owned(), passing: 1, warning: 0, critical: 2, returned: Some(1) };
+    let web = ServiceSummary {
+        name: "web".to_owned(),
+        passing: 1,
+        warning: 0,
+        critical: 2,
+        returned: Some(1),
+        health: Some(ServiceHealth::Degraded),
+    };
     assert_eq!(model.services, [web]);
     model.apply_event(&change(json!({"index": 6, "kind": "instance-removed", "node": "n2",
         "instance": {"node": "n2", "service": {"ID": "web", "Service": "web"}}})));

@@ -28,7 +28,7 @@ FORMER_NAME = "web-0"
 CLUSTER = "prod"
 # A migration whose deadline has passed.
 MIGRATION = 'former_cluster = "staging"\nformer_until = "2020-03-01T18:00:00Z"\n'
-OUTAGE_FILES = ("members", "catalog", "reserve")
+OUTAGE_FILES = ("members", "catalog", "reserve", "vanished")
 TESTS = ROOT / "tests"
 
 
@@ -150,6 +150,12 @@ def record_outage(sandbox: Sandbox, directory: Path) -> None:
     poll("the instances arrive", lambda: len(instances()) == 3)
     poll("all agents are members", lambda: len(agent.get("/v1/shoal/members")) == 4)
     poll("the members are saved", (agent.data / "members").exists)
+    passer_by = Agent.on_loopback(sandbox, "cache-1", 6, *common, "--join", agent.address)
+    passer_by.start()
+    passer_by.put("/v1/agent/service/register", {"Name": "cache", "Port": 6379})
+    poll("its instance arrives", lambda: agent.get("/v1/health/service/cache"))
+    passer_by.stop(signal.SIGTERM)
+    poll("its service has vanished", (agent.data / "vanished").exists)
     failed.kill()
     poll("the failure is detected", lambda: agent.get("/v1/shoal/status")["members"]["failed"] == 1)
     agent.stop(signal.SIGUSR2)

@@ -1,0 +1,57 @@
+//! Fetches the health of services from the agent, and words it for the commands.
+
+use super::history::path_with;
+use super::since::unix_ms;
+use crate::client::{Client, Error};
+use crate::console::spans::short_age;
+use crate::model::{HealthReport, ServiceHealth};
+use std::collections::BTreeMap;
+use std::time::Duration;
+
+/// The health of services, by their lower-case names.
+#[derive(Debug, Default)]
+pub(super) struct HealthTable(BTreeMap<String, HealthReport>);
+
+impl HealthTable {
+    /// For one service or for all. Empty if the agent is too old to know.
+    pub(super) async fn fetch(client: &Client, service: Option<&str>) -> Result<Self, Error> {
+        let path = path_with("/v1/shoal/services", service.map(|name| ("service", name.to_owned())));
+        match client.get_with_index::<Vec<HealthReport>>(&path).await {
+            Ok((reports, _)) => Ok(reports.into_iter().collect()),
+            Err(Error::Api { status: 404, .. }) => Ok(Self::default()),
+            Err(error) => Err(error),
+        }
+    }
+
+    pub(super) fn get(&self, service: &str) -> Option<&HealthReport> {
+        self.0.get(&service.to_lowercase())
+    }
+
+    pub(super) fn reports(&self) -> impl Iterator<Item = &HealthReport> {
+        self.0.values()
+    }
+}
+
+impl FromIterator<HealthReport> for HealthTable {
+    fn from_iter<I: IntoIterator<Item = HealthReport>>(reports: I) -> Self {
+        Self(reports.into_iter().map(|report| (report.service.to_lowercase(), report)).collect())
+    }
+}
+
+/// Such as `on a standby for 3m: no instance with priority 0 is usable`.
+pub(super) fn describe(report: &HealthReport) -> String {
+    let HealthReport { health, reason, .. } = report;
+    let age = short_age(Duration::from_millis(unix_ms().saturating_sub(report.since_unix_ms)));
+    match health {
+        ServiceHealth::Healthy if report.single_writer => format!("{health}: {reason}"),
+        ServiceHealth::Healthy => health.to_string(),
+        ServiceHealth::Vanished => format!("{health} {age} ago: {reason}"),
+        _ => format!("{health} for {age}: {reason}"),
+    }
+}
+
+/// [`describe`] as a sentence about the service.
+pub(super) fn sentence(report: &HealthReport) -> String {
+    let verb = if report.health == ServiceHealth::Vanished { "" } else { "has been " };
+    format!("{} {verb}{}", report.service, describe(report))
+}

@@ -1,0 +1,45 @@
+//! What real agents report about a service whose last instance has gone.
+
+use crate::support::{Agent, PATIENCE, Place, poll};
+
+fn health(agent: &Agent, service: &str) -> Option<String> {
+    let reports = agent.get(&format!("/v1/shoal/services?service={service}")).json();
+    Some(reports[0]["health"].as_str()?.to_owned())
+}
+
+fn wait_for(agent: &Agent, service: &str, wanted: Option<&str>) {
+    let found = poll(PATIENCE, || (health(agent, service).as_deref() == wanted).then_some(()));
+    assert!(found.is_some(), "{service} is {:?}: expected {wanted:?}", health(agent, service));
+}
+
+#[test]
+fn service_vanishes_with_its_host_unless_it_was_deregistered_and_a_crash_does_not_forget_that() {
+    let places = [Place::new(), Place::new()];
+    let observer = places[0].start("observer", &[]);
+    let mut host = places[1].start("host", &["--join", &observer.gossip()]);
+    for name in ["retired", "lost"] {
+        host.put("/v1/agent/service/register", &format!(r#"{{"Name": "{name}", "Port": 80}}"#));
+        wait_for(&observer, name, Some("healthy"));
+    }
+
+    host.put("/v1/agent/service/deregister/retired", "");
+    host.put("/v1/agent/leave", "");
+    host.exit_code(PATIENCE);
+    wait_for(&observer, "lost", Some("vanished"));
+    wait_for(&observer, "retired", None);
+
+    let is_saved = || {
+        let file = std::fs::read(places[0].path("data/vanished")).ok()?;
+        let text = String::from_utf8_lossy(&file);
+        (text.contains("lost") && !text.contains("retired")).then_some(())
+    };
+    poll(PATIENCE, is_saved).expect("is saved");
+    let before = observer.get("/v1/shoal/services").json();
+    observer.kill();
+    let observer = places[0].start("observer", &[]);
+    wait_for(&observer, "lost", Some("vanished"));
+    assert_eq!(observer.get("/v1/shoal/services").json(), before);
+
+    observer.put("/v1/agent/service/register", r#"{"Name": "lost", "Port": 80}"#);
+    wait_for(&observer, "lost", Some("healthy"));
+}
