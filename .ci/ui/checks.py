@@ -192,7 +192,7 @@ class Checks:
         near.put("/v1/agent/service/register", {"Name": "batch"})
         poll("batch", lambda: here.get("/v1/catalog/service/batch"))
         with near.paused():
-            page.wait(f"{row('pay-near')}.includes('no: node is silent')", "the silent host")
+            page.wait(f"{row('pay-near')}.includes('no: host silent')", "the silent host")
             page.wait(f"{timeline}.includes('near was reported silent') && {timeline}.includes('near was marked failed')", "its failure")
             self.picture(page, "timeline")
             self.goto(page, "#/services/batch")
@@ -519,8 +519,9 @@ class Checks:
         page.eval("{ const state = document.querySelector('#member-state'); state.value = 'gone'; state.dispatchEvent(new Event('change')); }")
         page.wait(f"{rows} === 5", "they can be listed")
         self.goto(page, "#/services/web")
-        page.wait("document.querySelector('.about-sum .badge.is-passing') && document.querySelector('main').innerText.includes('5 on members that are gone')", "web is well")
-        page.wait("document.querySelector('[data-key=only-there]')?.textContent.includes('critical')", "a lost service is not")
+        # The health of the service follows the agent's clock, which this story cannot advance.
+        page.wait("document.querySelector('main').innerText.includes('5 on members that are gone')", "their instances are folded")
+        page.wait("document.querySelector('[data-key=only-there]')?.textContent.includes('unavailable')", "those of a lost service are not")
         self.picture(page, "gone-instances")
         self.settle(page, origin=base)
         own.kill()

@@ -93,6 +93,7 @@ class Incidents:
         """All stories."""
         return [
             self.timeline_shows_what_callers_got,
+            self.database_is_red_only_without_a_writer,
             self.events_have_a_search_and_a_range,
             self.map_of_forty_services_shows_the_impact_of_a_failure,
             self.starting_agent_gives_no_all_clear,
@@ -132,18 +133,18 @@ class Incidents:
         expect_text(page, ".tile-unavailable", "None of 1")
 
         here.put("/v1/agent/check/update/service:db-a", {"Status": "critical", "Output": "disk full"})
-        expect_text(page, ".tile-degraded", r"db \(1/2\)")
+        expect_text(page, ".tile-degraded", r"db \(on a standby\)")
         there.put("/v1/agent/maintenance?enable=true&reason=kernel")
         expect_text(page, ".tile-unavailable", "db")
         expect_text(page, ".tile-members", "1 in maintenance: db-host-2")
-        expect_bar(page, 0, ".*passing critical")
+        expect_bar(page, 0, "passing standby critical")
         there.put("/v1/agent/maintenance?enable=false")
         expect_text(page, ".tile-unavailable", "None of 1")
         here.put("/v1/agent/check/pass/service:db-a")
         expect_text(page, ".tile-degraded", "None of 1")
         here.register("db", ID="db-a", Meta={"shoal-priority": "2"})
         expect_bar(page, 1, "passing critical passing excluded")
-        expect_bar(page, 2, "excluded passing maintenance passing excluded passing")
+        expect_bar(page, 2, "excluded standby maintenance standby excluded standby")
 
         click(page, ".segment.state-maintenance")
         expect_text(page, ".moment", "got 0 of 2 instances.*disk full.*kernel")
@@ -160,10 +161,49 @@ class Incidents:
 
         here.kill()
         here = self.checks.cluster.start("db-host-1", http_port=self.port, join=there.gossip)
-        expect_bar(page, 2, ".* unknown .*passing")
+        expect_bar(page, 2, ".* unknown .*standby")
         click(page, ".segment.state-unknown")
         expect_text(page, ".moment", "what callers got is unknown")
         self._finish(page, here, there, allowed=("ERR_CONNECTION", "ERR_EMPTY_RESPONSE", "ERR_INCOMPLETE"))
+
+    def database_is_red_only_without_a_writer(self) -> None:
+        """A healthy pair, a conflict, a failed host, and a host that leaves with the last instance."""
+        here = self._start("watcher")
+        first, second = (self.checks.cluster.start(name, join=here.gossip) for name in ["pg-1", "pg-2"])
+        for number in range(2):
+            self.checks.cluster.start(f"app-{number}", join=here.gossip)
+        first.register("pg", SingleWriter=True)
+        second.register("pg", SingleWriter=True, Check={"TTL": "3600s", "Status": "critical"})
+        page = self._open("#/services/pg")
+        expect_text(page, ".about", "healthy.*1 not the writer.*the writer is pg on pg-1")
+        expect_bar(page, 2, "(critical )?secondary")
+        red = "'#summary .is-critical, .service.is-critical, .badge.is-critical, .fill-critical'"
+        assert not page.eval(f"document.querySelector({red}) || document.title.includes('critical')")
+        self._check_appearance(page, "writer")
+
+        second.put("/v1/agent/check/pass/service:pg")
+        expect_text(page, ".tile-unavailable", r"pg \(in conflict\)")
+        self.checks.goto(page, "#/services")
+        expect_text(page, ".causes", "in conflict.*pg on pg-1, pg on pg-2")
+        self._check_appearance(page, "conflict")
+
+        first.kill()
+        expect_text(page, ".tile-members", "1 failed: pg-1")
+        expect_text(page, ".tile-unavailable", "None of 1")
+        for route in ["#/services", "#/services/pg/pg-1/pg", "#/members/pg-1"]:
+            self.checks.goto(page, route)
+            expect_text(page, "main", "failed")
+            assert not page.eval("/not live|not reachable|does not answer/.test(document.body.innerText)"), route
+
+        second.register("batch")
+        expect_text(page, ".tile-unavailable", "None of 2")
+        second.put("/v1/agent/leave")
+        expect_text(page, ".tile-unavailable", r"batch \(vanished\)")
+        self.checks.goto(page, "#/services/batch")
+        expect_text(page, ".about", "vanished.*pg-2 left the cluster")
+        expect_bar(page, 0, "passing critical")
+        self._check_appearance(page, "vanished")
+        self._finish(page, *self.checks.cluster.agents[-5:])
 
     def events_have_a_search_and_a_range(self) -> None:
         """A search finds an event inside a folded line, and the event leads to its moment."""
@@ -178,7 +218,7 @@ class Incidents:
         expect_names(page, ".event a", ["early-6"])
         page.key("Escape")
         agent.put("/v1/agent/service/deregister/early-3")
-        expect_text(page, ".tile-unavailable", r"early-3 \(deregistered\)")
+        expect_text(page, ".tile-unavailable", "None of 7")
         self.checks.goto(page, f"#/events?from={between}&to={between + 600_000}")
         expect_names(page, ".event a", ["early-3", "early-3"])
         self._check_appearance(page, "events")

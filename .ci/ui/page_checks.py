@@ -5,7 +5,7 @@ def withholds_all_clear(reason):
     """Whether the summary gives this reason for not knowing, and nothing claims that all is well."""
     return f"""document.querySelector('.tile-unavailable').innerText.includes({reason!r})
         && !document.querySelector('#summary .is-passing, #summary .is-alive')
-        && !/All instances pass|Nothing is registered/.test(document.body.innerText)"""
+        && !/No instance needs attention|Nothing is registered/.test(document.body.innerText)"""
 
 
 # What has the focus, and whether that can be seen.
@@ -144,7 +144,6 @@ UNITS = {
     """,
     "what a check says begins with what came of it": """
         const { reason } = await import('/ui/format.js');
-        const { healthOf } = await import('/ui/store.js');
         const told = [
           ['HTTP GET http://h:1/a: 503 Service Unavailable Output: {"a":1,\\n"b":2}', '503 Service Unavailable: {"a":1, "b":2} (GET http://h:1/a)'],
           ['HTTP HEAD http://h/: 500 Oh Output: ', '500 Oh (HEAD http://h/)'],
@@ -154,7 +153,7 @@ UNITS = {
         const wrong = told.find(([output, want]) => reason(output) !== want);
         if (wrong) return reason(wrong[0]);
         if (!reason(`${'ok '.repeat(300)}disk full`).endsWith('disk full')) return 'the end is cut';
-        return healthOf({ passing: 1, warning: 0, critical: 0, maintenance: 2, all: 3 }) === 'passing';
+        return reason('Agent not live or unreachable') === 'host failed';
     """,
     "shares are read off the steps": """
         const { quantile, steps } = await import('/ui/charts.js');

@@ -25,7 +25,7 @@ export function setToken(text) {
 
 const CLUSTER_KEY = "shoal-cluster";
 /** Reads that can be about a linked cluster. */
-const OF_CLUSTERS = /^\/v1\/(catalog\/(?!datacenters)|health\/|coordinate\/|shoal\/(members|routing|troubles|watch|changes))/;
+const OF_CLUSTERS = /^\/v1\/(catalog\/(?!datacenters)|health\/|coordinate\/|shoal\/(members|routing|services|troubles|watch|changes))/;
 
 /** The linked cluster that the page shows; `null` for the agent's own one. */
 export function cluster() {

@@ -1,10 +1,11 @@
 // Turns the past of a service into the bars of its state timeline: one for what callers got, and one for each instance.
 
 import { byName, endpoint, fold, plural, reason } from "./format.js";
+import { HEALTHS, isSecondary } from "./health.js";
 import { whyNotCovered } from "./history.js";
 import { LEFT_OUT } from "./instances.js";
 
-/** @import { PastInstance } from "./history.js" */
+/** @import { PastInstance, PastInstances } from "./history.js" */
 /** @import { Interval } from "./range.js" */
 /** @import { ServicePast, Span } from "./spans.js" */
 
@@ -35,39 +36,47 @@ function unknown(why) {
 
 /**
  * @param {PastInstance} instance
+ * @param {PastInstances | null} past
  * @returns {BarState}
  */
-function instanceState(instance) {
+function instanceState(instance, past) {
   const { status, left_out: exclusion, priority, weight, tags } = instance;
   let kind = status;
   let label = status;
-  if (exclusion !== null && exclusion !== status) {
+  if (isSecondary(instance, past)) {
+    kind = "secondary";
+    label = "not the writer";
+  } else if (exclusion !== null && exclusion !== status) {
     kind = ["silent", "flapping"].includes(exclusion) ? "avoided" : "excluded";
     label = EXCLUSIONS.get(exclusion) ?? exclusion;
   } else if (status === "passing" && instance.reason) {
     kind = "agentless";
+  } else if (status === "passing" && past?.health === "standby") {
+    kind = "standby";
   }
   if (priority > 0 && !instance.reason) label += `, priority ${priority}`;
   if (instance.reason) label += `: ${reason(instance.reason)}`;
   const facts = [endpoint(instance.address, instance.port), `priority ${priority}`, `weight ${weight}`, ...tags];
   const details = [instance.returned ? "Returned to callers" : `Not returned: ${instance.why}`, facts.join(" · ")];
-  return { kind, label, details, signature: JSON.stringify(instance) };
+  return { kind, label, details, signature: JSON.stringify([kind, instance]) };
 }
 
 /**
  * An agent that was cut off still knows what its own callers got, but not whether those instances worked.
  * @param {Span} span
- * @returns {BarState}
+ * @returns {BarState | null} `null` while the service does not exist, which is no outage.
  */
 function lookupState({ past, gap }) {
   if (past === null) return gap ? unknown(gap.text) : UNREAD;
   if (past.instances === null) return unknown(whyNotCovered(past));
+  if (past.instances.length === 0 && past.health === undefined) return null;
   const returned = past.instances.filter((instance) => instance.returned);
-  let kind = returned.some(({ status }) => status === "passing") ? "passing" : "warning";
-  if (gap) kind = "unknown";
-  if (returned.length === 0) kind = "critical";
-  let label = returned.length > NAMES_MAX ? plural(returned.length, "instance") : returned.map(({ id, node }) => `${id} on ${node}`).join(", ");
-  if (returned.length === 0) label = past.instances.length === 0 ? "nothing: no known instance" : "nothing";
+  // Versions before 0.4.0 recorded no health.
+  const health = HEALTHS.get(past.health ?? "") ?? { words: "", status: returned.length > 0 ? "passing" : "critical" };
+  let kind = past.health === "standby" ? "standby" : health.status;
+  if (gap && returned.length > 0) kind = "unknown";
+  const names = returned.length > NAMES_MAX ? plural(returned.length, "instance") : returned.map(({ id, node }) => `${id} on ${node}`).join(", ");
+  const label = [past.health !== "healthy" && health.words, names].filter(Boolean).join(": ") || "nothing";
   return { kind, label, details: gap ? [gap.text] : [], signature: `${kind} ${label} ${returned.map(keyOf)}` };
 }
 
@@ -100,7 +109,7 @@ function mergeUnread(spans) {
  */
 export function barsOf(past) {
   const spans = mergeUnread(past.spans);
-  const states = spans.map((span) => new Map(span.past?.instances?.map((instance) => [keyOf(instance), instanceState(instance)])));
+  const states = spans.map((span) => new Map(span.past?.instances?.map((instance) => [keyOf(instance), instanceState(instance, span.past)])));
   /** @type {Bar} */
   const lookups = { name: "Callers got", node: "", segments: [] };
   /** @type {Map<string, Bar>} */
@@ -108,11 +117,9 @@ export function barsOf(past) {
   for (const { node, id } of [...past.entries, ...spans.flatMap((span) => span.past?.instances ?? [])]) {
     if (node && id) bars.set(keyOf({ node, id }), { name: id, node, segments: [] });
   }
-  // The time before a service first appears in the history is not an outage.
-  const first = past.entries[0]?.event === "history-begins" ? spans.findIndex((span) => span.past?.instances?.length !== 0) : 0;
   for (const [index, span] of spans.entries()) {
     const ofLookups = lookupState(span);
-    if (index >= first) extend(lookups, span, ofLookups);
+    if (ofLookups) extend(lookups, span, ofLookups);
     const changed = new Set(past.entries.filter(({ at_unix_ms: at }) => span.from <= at && at < span.to).map(keyOf));
     for (const [key, bar] of bars) {
       let state = states[index].get(key);
@@ -124,7 +131,7 @@ export function barsOf(past) {
         const isSame = spans[index - 1]?.past?.instances && before?.signature === states[index + 1]?.get(key)?.signature;
         state = isSame && !changed.has(key) && !changed.has(keyOf({ node: bar.node })) ? before : UNREAD;
       } else if (span.past.instances === null) {
-        state = ofLookups;
+        state = ofLookups ?? undefined;
       }
       if (state) extend(bar, span, state);
     }

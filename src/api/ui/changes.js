@@ -11,6 +11,13 @@ const TONES = {
   failed: "bad",
   maintenance: "quiet",
   left: "quiet",
+  healthy: "good",
+  degraded: "warn",
+  standby: "warn",
+  last_resort: "warn",
+  conflict: "bad",
+  unavailable: "bad",
+  vanished: "bad",
 };
 
 export function tone(status) {
@@ -26,7 +33,7 @@ export function readMap(raw) {
 export function readCheck(raw) {
   return {
     id: String(raw.id ?? raw.CheckID ?? ""),
-    name: String(raw.name ?? raw.Name ?? ""),
+    name: (raw.id ?? raw.CheckID) === "serfHealth" ? "Membership" : String(raw.name ?? raw.Name ?? ""),
     status: String(raw.status ?? raw.Status ?? ""),
     output: String(raw.output ?? raw.Output ?? ""),
     notes: String(raw.notes ?? raw.Notes ?? ""),
@@ -89,7 +96,7 @@ const EVENT_TONES = {
 
 /** The tone of an event with this name, for something that has this status afterwards. */
 export function eventTone(name, status) {
-  return EVENT_TONES[name] ?? tone(status);
+  return name.startsWith("service-") && status ? tone(status) : (EVENT_TONES[name] ?? tone(status));
 }
 
 /** Returns a line for the list of events, or `null` if another change already says the same. The agent names the event. */

@@ -82,12 +82,12 @@ export class DependencyDiagram {
     };
     for (const { vertex, element } of this.#boxes) {
       const { key, kind, name } = vertex;
-      const { status, usable, all } = vertexHealth(store, vertex);
+      const { status, words, usable, all } = vertexHealth(store, vertex);
       const isSelected = key === selected?.key;
       setAttribute(element, "class", `box is-${kind} is-${status} ${isSelected ? "is-selected" : relation(key, key)}`);
       setAttribute(element, "href", isSelected ? "#/callers" : `#/callers/${key}`);
       setAttribute(element.querySelector("use"), "href", `#i-${status === "unknown" ? "note" : status}`);
-      const health = status === "unknown" ? "health unknown" : `${usable} of ${all} instances usable`;
+      const health = status === "unknown" ? "health unknown" : `${words}, ${usable} of ${all} instances usable`;
       setText(element.querySelector("title"), kind === "host" ? `programs on ${name}` : `${name}: ${health}`);
     }
     for (const { edge, element } of this.#arrows) {

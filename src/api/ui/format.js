@@ -72,12 +72,29 @@ export function since(ms) {
 /** Maximum number of characters of a check's output in a table. */
 const REASON_MAX = 200;
 
+/** How the outputs of `serfHealth` begin, which has Consul's words, and the state of the host as the rest of the page names it. */
+const HOST_STATES = [
+  ["Agent not live or unreachable", "host failed"],
+  ["Agent not reachable, answers", "host failed, but the port answers"],
+  ["Agent not reachable", "host failed"],
+  ["Agent alive again, but it keeps failing", "host failed and flapping"],
+  ["Agent alive and reachable, but flapping: answers", "host flapping: lookups"],
+  ["Agent alive and reachable", "host alive"],
+  ["Agent restarting", "host restarting"],
+];
+
+/** The output of a check, with the page's name for the state of a host. */
+export function withHostState(output) {
+  const [start, words] = HOST_STATES.find(([start]) => output.startsWith(start)) ?? ["", ""];
+  return words + output.slice(start.length);
+}
+
 /**
  * The output of a check in one line: first the result, then the request. A long output is shortened in the middle,
  * because errors are usually at the end.
  */
 export function reason(output) {
-  const line = output.trim().replace(/\s+/g, " ");
+  const line = withHostState(output).trim().replace(/\s+/g, " ");
   const [, asked, outcome, said] = /^HTTP (\S+ \S+): (.*?) Output: ?(.*)$/.exec(line) ?? /^(\w+ "\S+:\/\/\S+"): (.*)()$/.exec(line) ?? [];
   if (asked === undefined) return line.length <= REASON_MAX ? line : `${line.slice(0, REASON_MAX / 4)}… ${line.slice((-REASON_MAX * 3) / 4)}`;
   const told = said ? `${outcome}: ${said.length <= REASON_MAX ? said : `…${said.slice(-REASON_MAX)}`}` : outcome;

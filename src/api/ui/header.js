@@ -3,7 +3,7 @@
 import { cluster } from "./api.js";
 import { h, icon, refill, setAttribute, setText } from "./dom.js";
 import { clock, count, duration, plural } from "./format.js";
-import { healthOf, severity, tally } from "./store.js";
+import { unhealthyServices } from "./health.js";
 import { Summary } from "./summary.js";
 
 /** Minimum time without a datagram from another agent after which the page warns about old data. */
@@ -27,7 +27,7 @@ const DOUBTS = {
 };
 
 /** A status with its symbol, and with another word if `word` is given. */
-export function badge(status, word = status) {
+export function badge(status, word = status === "secondary" ? "not the writer" : status) {
   return h("span", { class: `badge is-${status}` }, icon(status), h("span", {}, word));
 }
 
@@ -101,13 +101,11 @@ export class Header {
 
   #tabs(members) {
     const store = this.#store;
-    const troubled = store.large
-      ? 0
-      : [...store.services.values()].filter((s) => severity(healthOf(tally(store.present(s.instances)))) >= 2).length;
+    const troubled = unhealthyServices(store).filter(({ report }) => !report.drained).length;
     const down = members.failed + members.suspect;
     const services = store.large ? store.names.length : store.services.size;
     if (!store.large || store.hasNames) this.#tab("services", services, troubled, plural(troubled, "service needs", "services need") + " attention");
-    this.#tab("members", store.members.size - members.gone, down, `${down} not answering`);
+    this.#tab("members", store.members.size - members.gone, down, `${down} failed or suspect`);
   }
 
   #tab(name, all, bad, words) {

@@ -1,36 +1,86 @@
-// The health of a whole service, on which the summary and the dependency map must agree.
+// The health of a whole service. The agent computes it, and this module only gives it words and a colour.
 
 import { fold } from "./format.js";
-import { healthOf, tally } from "./store.js";
+import { tally } from "./store.js";
 
+/** @import { PastInstance, PastInstances } from "./history.js" */
 /** @import { Store } from "./store.js" */
 
 /**
- * @typedef {object} ServiceHealth
- * @property {string} status A health, or `unknown`. A service without instances is critical.
- * @property {number} usable Healthy instances on hosts that respond.
- * @property {number} all
- * @property {boolean} isLastResort Lookups return only instances whose agent has failed.
+ * `HealthReport` of model/service_health.rs.
+ * @typedef {object} HealthReport
+ * @property {string} service
+ * @property {string} health
+ * @property {string} reason
+ * @property {number} since_unix_ms
+ * @property {number} instances
+ * @property {number} usable
+ * @property {boolean} single_writer
+ * @property {boolean} drained
  */
 
+/**
+ * @typedef {object} ServiceHealth
+ * @property {string} status The status whose symbol and colour it has, or `unknown`.
+ * @property {string} words
+ * @property {number} usable
+ * @property {number} all
+ * @property {HealthReport} [report] Only if the service is not healthy, or has a single writer.
+ */
+
+/** @type {Map<string, { words: string, status: string }>} */
+export const HEALTHS = new Map([
+  ["healthy", { words: "healthy", status: "passing" }],
+  ["degraded", { words: "degraded", status: "warning" }],
+  ["standby", { words: "on a standby", status: "warning" }],
+  ["last_resort", { words: "on a last resort", status: "warning" }],
+  ["conflict", { words: "in conflict", status: "critical" }],
+  ["unavailable", { words: "unavailable", status: "critical" }],
+  ["vanished", { words: "vanished", status: "critical" }],
+]);
+
 /** @type {ServiceHealth} */
-export const UNKNOWN_HEALTH = { status: "unknown", usable: 0, all: 0, isLastResort: false };
+export const UNKNOWN_HEALTH = { status: "unknown", words: "unknown", usable: 0, all: 0 };
 
 /**
+ * @param {HealthReport} report
+ * @returns {ServiceHealth}
+ */
+function ofReport(report) {
+  const { words, status } = HEALTHS.get(report.health) ?? { words: report.health, status: "warning" };
+  return { words, status: report.drained ? "maintenance" : status, usable: report.usable, all: report.instances, report };
+}
+
+/**
+ * The services that are not healthy.
+ * @param {Store} store
+ * @returns {(ServiceHealth & { report: HealthReport })[]}
+ */
+export function unhealthyServices(store) {
+  return [...(store.healths?.values() ?? [])].filter(({ health }) => health !== "healthy").map((report) => ({ ...ofReport(report), report }));
+}
+
+/**
+ * While the agent's view is in doubt, no service counts as healthy.
  * @param {Store} store
  * @param {string} name
  * @returns {ServiceHealth}
  */
 export function serviceHealth(store, name) {
-  if (!store.ready || store.large) return UNKNOWN_HEALTH;
-  const instances = store.present(store.services.get(fold(name))?.instances ?? []);
-  if (instances.length === 0) return store.doubt === null ? { ...UNKNOWN_HEALTH, status: "critical" } : UNKNOWN_HEALTH;
-  const counts = tally(instances);
-  const lastResorts = instances.filter((instance) => instance.isLastResort).length;
-  const avoided = instances.filter((instance) => store.isAvoided(instance)).length;
-  const usable = counts.passing + counts.warning - lastResorts - avoided;
-  let status = healthOf(counts);
-  if (status === "passing" && avoided > 0) status = "warning";
-  if (status === "passing" && store.doubt !== null) return UNKNOWN_HEALTH;
-  return { status, usable, all: counts.all, isLastResort: lastResorts > 0 && usable === 0 };
+  const report = store.healths?.get(fold(name));
+  if (report && (report.health !== "healthy" || store.doubt === null)) return ofReport(report);
+  if (!store.ready || store.healths === null || store.doubt !== null) return UNKNOWN_HEALTH;
+  const service = store.services.get(fold(name));
+  if (!service) return store.large ? UNKNOWN_HEALTH : { ...UNKNOWN_HEALTH, status: "critical", words: "not registered" };
+  const { passing, all } = tally(store.present(service.instances));
+  return { status: "passing", words: "healthy", usable: passing, all };
+}
+
+/**
+ * Whether an instance was critical only as the peer of a single writer.
+ * @param {PastInstance} instance
+ * @param {PastInstances | null} past
+ */
+export function isSecondary(instance, past) {
+  return instance.status === "critical" && past?.single_writer === true && HEALTHS.get(past.health ?? "")?.status !== "critical";
 }

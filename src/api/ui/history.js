@@ -38,7 +38,7 @@ import { cluster, getJson, Refused } from "./api.js";
  * @property {number} weight
  */
 
-/** @typedef {{ at_unix_ms: number, instances: PastInstance[] | null, not_covered: string | null, gap: Entry | null }} PastInstances */
+/** @typedef {{ at_unix_ms: number, instances: PastInstance[] | null, health?: string, single_writer?: boolean, not_covered: string | null, gap: Entry | null }} PastInstances */
 
 export const ENTRIES_MAX = 5000;
 const PATIENCE_MS = 20000;

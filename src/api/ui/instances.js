@@ -1,7 +1,7 @@
 // The table of instances, and the details of one instance with all its checks.
 
 import { h, icon } from "./dom.js";
-import { byName, endpoint, fold, plural, reason as inOneLine, since } from "./format.js";
+import { byName, endpoint, fold, plural, reason as inOneLine, since, withHostState } from "./format.js";
 import { badge } from "./header.js";
 import { severity } from "./store.js";
 
@@ -52,7 +52,7 @@ function reason(store, instance) {
 }
 
 /** Short forms of the agent's reasons, for a cell. */
-export const LEFT_OUT = { standby: "standby", silent: "node is silent", flapping: "node is flapping", zone: "other zone", overflow: "zone is full" };
+export const LEFT_OUT = { standby: "standby", silent: "host silent", flapping: "host flapping", zone: "other zone", overflow: "zone is full" };
 
 /** Whether callers on the agent's host get an instance. `inFull` adds the whole reason instead of the short one. */
 function routingOf(store, instance, inFull = false) {
@@ -130,7 +130,7 @@ export function columns(store, { withService }) {
       value: (i) => JSON.stringify(reason(store, i)),
       cell: (i) => {
         const { name, text, output, isNotes } = reason(store, i);
-        return h("span", { class: "why", title: output || null }, name && h("span", { class: "why-name" }, name), text && h("span", { class: isNotes ? "why-text is-notes" : "why-text" }, text));
+        return h("span", { class: "why", title: withHostState(output) || null }, name && h("span", { class: "why-name" }, name), text && h("span", { class: isNotes ? "why-text is-notes" : "why-text" }, text));
       },
     },
   ];
@@ -143,7 +143,7 @@ export function checkItem(check) {
     { class: `check is-${check.status}` },
     h("div", { class: "check-head" }, badge(check.status), h("strong", {}, check.name || check.id), check.since > 0 && check.status !== "passing" && h("span", { class: "muted" }, `since ${since(check.since)}`), check.type && h("span", { class: "muted" }, check.type), h("span", { class: "mono muted" }, check.id)),
     check.notes && h("p", { class: "notes" }, check.notes),
-    check.output ? h("pre", { class: "output", tabindex: "0", "aria-label": `Output of ${check.name || check.id}` }, check.output) : null,
+    check.output ? h("pre", { class: "output", tabindex: "0", "aria-label": `Output of ${check.name || check.id}` }, withHostState(check.output)) : null,
   );
 }
 
@@ -165,7 +165,7 @@ export function instanceCard(store, instance) {
     ["Address", h("span", { class: "mono" }, instance.socket || endpoint(instance.address, instance.port))],
     ["Tags", tags(instance.tags) ?? "–"],
     ["Meta", pairs(instance.meta) ?? "–"],
-    inUseBecause(store, instance) && ["In use", inUseBecause(store, instance)],
+    inUseBecause(store, instance) && ["In use", withHostState(inUseBecause(store, instance))],
     weights && ["Weights", `${weights.Passing} passing, ${weights.Warning} warning`],
   ].filter(Boolean);
   return h(

@@ -206,7 +206,7 @@ function take(type, data) {
   refreshRouting();
 }
 
-/** Requests the instances that lookups exclude although they are healthy. Any change can cause that. */
+/** Requests the health of services, and the instances that lookups exclude although they pass. Any change can affect both. */
 async function refreshRouting() {
   const isIdle = routing === "idle";
   routing = "again";
@@ -215,12 +215,13 @@ async function refreshRouting() {
     routing = "asking";
     const service = store.large && parts()[0] === "services" ? parts()[1][0] : undefined;
     try {
+      store.takeHealths(await getJson("/v1/shoal/services?exceptions"));
       if (!store.large) store.takeExceptions(await getJson("/v1/shoal/routing?exceptions"));
       else if (service !== undefined) store.takeExceptions(await getJson(`/v1/shoal/routing?exceptions&service=${encodeURIComponent(service)}`));
     } catch {
-      // The page claims nothing, and asks again with the outputs of the checks.
+      // The page claims nothing, and asks again within seconds.
       store.exceptions = null;
-      store.changed("services");
+      store.takeHealths(null);
     }
     await new Promise((resolve) => setTimeout(resolve, ROUTING_EVERY_MS));
   }
@@ -326,7 +327,6 @@ async function refreshPlaces() {
 /** Requests the current reasons of all checks that do not pass. */
 async function refreshOutputs() {
   if (store.link.state !== "live" || !store.ready) return;
-  refreshRouting();
   try {
     for (const status of ["critical", "warning"]) store.takeOutputs(await getJson(`/v1/health/state/${status}`));
   } catch {
@@ -338,7 +338,10 @@ setInterval(() => {
   if (document.hidden) return;
   if (needsMembers()) refreshPlaces();
   if (shown === "services" || shown === "members") refreshOutputs();
-  if (store.link.state === "live") views.refusals.refresh();
+  if (store.link.state !== "live") return;
+  // Time alone can change the health of a service.
+  refreshRouting();
+  views.refusals.refresh();
 }, PLACES_EVERY_MS);
 
 setInterval(() => {

@@ -4,6 +4,7 @@ import { h, icon, setText } from "./dom.js";
 import { EntryList } from "./entries.js";
 import { byName, clock, count, endpoint, plural, reason, since } from "./format.js";
 import { badge } from "./header.js";
+import { HEALTHS, isSecondary } from "./health.js";
 import { fetchInstances, HistoryQuery, whyNotCovered } from "./history.js";
 import { link } from "./instances.js";
 import { Table } from "./table.js";
@@ -78,13 +79,14 @@ export class Moment {
     if (isLoading) return setText(this.#heading, `${time} …`);
     const instances = result?.instances ?? null;
     this.#table.element.hidden = instances === null;
-    this.#table.show(instances ?? []);
+    this.#table.show((instances ?? []).map((instance) => (isSecondary(instance, result) ? { ...instance, status: "secondary" } : instance)));
     if (instances === null) {
       setText(this.#heading, `${time}, what callers got is unknown`);
       setText(this.#caveat, result === null ? problem : whyNotCovered(result));
     } else {
       const returned = instances.filter((instance) => instance.returned).length;
-      setText(this.#heading, `${time}, callers on this host got ${count(returned)} of ${plural(instances.length, "instance")}`);
+      const health = HEALTHS.get(result?.health ?? "");
+      setText(this.#heading, `${time}, callers on this host got ${count(returned)} of ${plural(instances.length, "instance")}${health ? ` (${health.words})` : ""}`);
       setText(this.#caveat, result?.gap ? `The agent's view may have been stale (${result.gap.text}).` : "");
     }
   }

@@ -2,15 +2,16 @@
 
 import { ServiceCallers } from "./callers.js";
 import { h, icon, keyed, refill, setAttribute, setText, svg } from "./dom.js";
-import { byName, count, fold, plural, reason } from "./format.js";
+import { byName, count, fold, plural, reason, since } from "./format.js";
 import { badge } from "./header.js";
+import { serviceHealth, unhealthyServices } from "./health.js";
 import { cardSignature, columns, instanceCard, link, nodeChecks, tags } from "./instances.js";
-import { healthOf, severity, tally } from "./store.js";
+import { severity, tally } from "./store.js";
 import { Table } from "./table.js";
 import { Timeline } from "./timeline.js";
 
 const PAGE = 200;
-/** Maximum number of hosts that are listed above the instances. The members view lists all of them. */
+/** Maximum number of services, and of hosts, that are listed above the instances. */
 const CAUSES_MAX = 20;
 const FILTERS = [
   ["", "All"],
@@ -20,7 +21,7 @@ const FILTERS = [
   ["maintenance", "Maintenance"],
   ["passing", "Passing"],
 ];
-const PARTS = ["passing", "warning", "critical", "maintenance"];
+const PARTS = ["passing", "warning", "critical", "maintenance", "secondary"];
 
 /** A thin line that shows the share of each health. */
 function shareBar(counts) {
@@ -35,7 +36,7 @@ function shareBar(counts) {
 }
 
 function sumOf(counts) {
-  const parts = PARTS.filter((part) => counts[part] > 0).map((part) => `${count(counts[part])} ${part}`);
+  const parts = PARTS.filter((part) => counts[part] > 0).map((part) => `${count(counts[part])} ${part === "secondary" ? "not the writer" : part}`);
   return parts.join(", ") || "no instances";
 }
 
@@ -46,13 +47,13 @@ function causesOf(store) {
     if (store.gone.has(member.key)) continue;
     const bad = nodeChecks(store, member.name).filter(({ status }) => status !== "passing");
     if (member.silent && !member.restarting && member.status !== "failed" && member.status !== "left") {
-      causes.push({ node: member.name, status: "suspect", word: "silent", text: "it has missed a probe", on: 0 });
+      causes.push({ node: member.name, status: "suspect", word: "silent", text: "", on: 0 });
       continue;
     }
     if (bad.length === 0 || member.status === "left") continue;
     const check = bad.sort((a, b) => severity(b.status) - severity(a.status))[0];
     const drained = check.id === "_node_maintenance";
-    const text = check.id === "serfHealth" ? "its agent does not answer" : `${check.name || check.id}${check.output || check.notes ? `: ${reason(check.output || check.notes)}` : ""}`;
+    const text = check.id === "serfHealth" ? "" : `${check.name || check.id}${check.output || check.notes ? `: ${reason(check.output || check.notes)}` : ""}`;
     const status = drained ? "maintenance" : check.id === "serfHealth" ? member.status : check.status;
     causes.push({ node: member.name, status, text, on: 0 });
   }
@@ -68,8 +69,18 @@ function causeItem({ node, status, word, text, on }) {
   return h(
     "li",
     { class: `cause is-${status}` },
-    h("span", { class: "cause-head" }, badge(status, word), link("members", node), h("span", {}, text)),
+    h("span", { class: "cause-head" }, badge(status, word), link("members", node), text && h("span", {}, text)),
     on > 0 && h("span", { class: "muted" }, plural(on, "instance")),
+  );
+}
+
+/** A service that is not healthy, with the agent's reason. */
+function problemItem({ status, words, report }) {
+  return h(
+    "li",
+    { class: `cause is-${status}` },
+    h("span", { class: "cause-head" }, badge(status, words), link("services", report.service), h("span", {}, report.reason)),
+    h("span", { class: "muted" }, `since ${since(report.since_unix_ms)}`),
   );
 }
 
@@ -219,18 +230,22 @@ export class Services {
 
   #rows() {
     const store = this.#store;
+    const rowOf = (name, counts) => ({ key: fold(name), name, counts, health: serviceHealth(store, name) });
+    const isWanted = ({ name, health }) => fold(name).includes(this.#query) && ["", "attention", health.status].includes(this.#filter);
+    const vanished = unhealthyServices(store).filter(({ report }) => !store.services.has(fold(report.service)) && report.health === "vanished");
+    const rows = vanished.map(({ report }) => rowOf(report.service, null)).filter(isWanted);
     if (store.large) {
-      const names = store.names.filter((name) => fold(name).includes(this.#query)).sort(byName);
-      return names.map((name) => ({ key: fold(name), name, counts: null, health: null, fitting: null }));
+      for (const name of store.names.filter((name) => fold(name).includes(this.#query))) rows.push(rowOf(name, null));
+    } else {
+      for (const { name, instances } of store.services.values()) {
+        const row = rowOf(name, tally(store.present(instances)));
+        const isFound = severity(row.health.status) >= 2 && isWanted(row);
+        if (isFound || this.#searched(instances).some((instance) => this.#fits(instance))) rows.push(row);
+      }
     }
-    const rows = [];
-    for (const service of store.services.values()) {
-      const fitting = this.#searched(service.instances).filter((instance) => this.#fits(instance));
-      if (fitting.length === 0) continue;
-      const counts = tally(store.present(service.instances));
-      rows.push({ key: service.key, name: service.name, counts, health: healthOf(counts), fitting });
-    }
-    return rows.sort((a, b) => severity(b.health) - severity(a.health) || byName(a.name, b.name));
+    // A service can return before the agent's next report of its health.
+    const distinct = [...new Map(rows.map((row) => [row.key, row])).values()];
+    return distinct.sort((a, b) => severity(b.health.status) - severity(a.health.status) || byName(a.name, b.name));
   }
 
   /** A search also finds the instances of members that are gone. */
@@ -256,24 +271,27 @@ export class Services {
   #fillRow(element, row) {
     const current = this.#chosen !== null && fold(this.#chosen.service) === row.key;
     const hadFocus = element.contains(document.activeElement);
-    refill(element, JSON.stringify([row.name, row.counts, current]), () =>
+    const { status, words } = row.health;
+    const isKnown = status !== "unknown";
+    // The numbers alone would make these look healthy.
+    const remark = isKnown && !["healthy", "degraded", "unavailable"].includes(words) && `${words}${row.counts ? " · " : ""}`;
+    refill(element, JSON.stringify([row.name, row.counts, status, words, current]), () =>
       h(
         "a",
         {
           href: `#/services/${encodeURIComponent(row.name)}`,
-          class: row.health ? `service is-${row.health}` : "service",
+          class: `service is-${status}`,
           "data-key": row.key,
           "aria-current": current ? "true" : null,
         },
-        row.health && h("span", { class: "service-state" }, icon(row.health), h("span", { class: "visually-hidden" }, `${row.health}: `)),
+        h("span", { class: "service-state" }, icon(isKnown ? status : "note"), isKnown && h("span", { class: "visually-hidden" }, `${words}: `)),
         h("span", { class: "service-name" }, row.name),
-        row.counts &&
-          h(
-            "span",
-            { class: "service-sum" },
-            h("span", { "aria-hidden": "true" }, `${count(row.counts.passing + row.counts.warning)}/${count(row.counts.all)}`),
-            h("span", { class: "visually-hidden" }, `, ${sumOf(row.counts)}`),
-          ),
+        h(
+          "span",
+          { class: "service-sum" },
+          h("span", { "aria-hidden": "true" }, remark, row.counts && `${count(row.counts.passing + row.counts.warning)}/${count(row.counts.all)}`),
+          row.counts && h("span", { class: "visually-hidden" }, `, ${sumOf(row.counts)}`),
+        ),
         row.counts && shareBar(row.counts),
       ),
     );
@@ -299,13 +317,16 @@ export class Services {
     setText(this.#heading, name);
     const labels = [...new Set(instances.flatMap((instance) => instance.tags))].sort(byName).slice(0, 24);
     const returned = store.exceptions === null ? null : instances.filter((instance) => store.routingOf(instance).returned).length;
-    refill(this.#about, JSON.stringify([name, counts, gone, labels, returned, store.hasInstances]), () => [
+    const { status, words, report } = serviceHealth(store, name);
+    const health = status !== "unknown" && (service || report) && badge(status, words);
+    refill(this.#about, JSON.stringify([name, words, report, counts, gone, labels, returned, store.hasInstances]), () => [
       h("a", { class: "back", href: "#/services" }, icon("back"), "Services"),
       service
-        ? h("span", { class: "about-sum" }, badge(healthOf(counts)), sumOf(counts) + (returned === null ? "" : `; callers here get ${count(returned)}`))
-        : h("span", { class: "about-sum" }, store.hasInstances ? "The service has no instances." : "Loading …"),
+        ? h("span", { class: "about-sum" }, health, sumOf(counts) + (returned === null ? "" : `; callers here get ${count(returned)}`))
+        : h("span", { class: "about-sum" }, health, store.hasInstances ? "The service has no instances." : "Loading …"),
       gone > 0 && h("span", { class: "muted" }, `and ${count(gone)} on members that are gone`),
       labels.length > 0 && tags(labels),
+      report && h("span", { class: "about-reason muted" }, `Since ${since(report.since_unix_ms)}: ${report.reason}`),
     ]);
     const open = chosen.id === undefined ? null : store.instances.get(`${fold(chosen.node)}\u0000${chosen.id}`);
     const missing = chosen.id !== undefined && !open && store.hasInstances;
@@ -322,7 +343,10 @@ export class Services {
     const store = this.#store;
     const narrowed = this.#query !== "" || this.#filter !== "";
     const causes = narrowed ? [] : causesOf(store);
-    refill(this.#card, JSON.stringify(causes), () => (causes.length === 0 ? null : h("ul", { class: "causes" }, causes.map(causeItem))));
+    // The instances below explain a degraded or unavailable service.
+    const problems = unhealthyServices(store).filter(({ report }) => !narrowed && !["degraded", "unavailable"].includes(report.health));
+    const items = () => [...problems.toSorted((a, b) => severity(b.status) - severity(a.status)).slice(0, CAUSES_MAX).map(problemItem), ...causes.map(causeItem)];
+    refill(this.#card, JSON.stringify([problems, causes]), () => (problems.length + causes.length === 0 ? null : h("ul", { class: "causes" }, items())));
     if (store.large) {
       setText(this.#heading, "A large cluster");
       const all = count(store.instanceCount());
@@ -334,16 +358,16 @@ export class Services {
     );
     setText(this.#heading, narrowed ? "Instances found" : "Needs attention");
     const all = count(this.#searched(store.instances).length);
-    const sum = narrowed ? `${plural(rows.length, "instance")} of ${all} match.` : `${plural(rows.length, "instance")} of ${all} have a failing check, are in maintenance or are avoided.`;
+    const sum = narrowed ? `${plural(rows.length, "instance")} of ${all} match.` : `${plural(rows.length, "instance")} of ${all} have a failing check, are in maintenance, or run on a silent or flapping host.`;
     refill(this.#about, `${sum} ${store.ready}`, () => h("p", { class: "muted" }, !store.ready ? "Loading …" : rows.length === 0 ? "" : sum));
     if (causes.length > 0) {
       // Instances with no problem except that of their host are not listed again.
       const explained = new Set(causes.map(({ node }) => fold(node)));
       rows = rows.filter((instance) => !explained.has(fold(instance.node)) || [...instance.checks.values()].some(({ status }) => status !== "passing"));
     }
-    this.#attention.element.hidden = rows.length === 0 && causes.length > 0;
+    this.#attention.element.hidden = rows.length === 0 && problems.length + causes.length > 0;
     this.#attention.setEmpty(
-      !store.ready ? "" : narrowed ? "No instance matches." : store.doubt !== null ? `Unknown: ${store.doubt}.` : store.instances.size === 0 ? "Nothing is registered in this cluster yet. Try: shoal register web --port 8080" : "All instances pass their checks.",
+      !store.ready ? "" : narrowed ? "No instance matches." : store.doubt !== null ? `Unknown: ${store.doubt}.` : store.instances.size === 0 ? "Nothing is registered in this cluster yet. Try: shoal register web --port 8080" : "No instance needs attention.",
     );
     setText(this.#attention.caption, narrowed ? "Instances found" : "Instances that need attention");
     this.#attention.show(rows);

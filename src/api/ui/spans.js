@@ -7,7 +7,7 @@
 
 import { fetchEntries, fetchInstances } from "./history.js";
 
-/** @import { Entry, PastInstance, PastInstances } from "./history.js" */
+/** @import { Entry, PastInstances } from "./history.js" */
 /** @import { Interval, RangePicker } from "./range.js" */
 
 /** @typedef {Interval & { past: PastInstances | null, gap?: Entry }} Span `past` is `null` if it is unread. */
@@ -25,10 +25,10 @@ const FINAL_AFTER_MS = 2000;
 
 /**
  * A text that differs if a change is worth a bisection. The output of a check is not, because it can change all the time.
- * @param {PastInstance} instance
+ * @param {PastInstances | null} past
  */
-function stateSignature(instance) {
-  return JSON.stringify({ ...instance, reason: instance.reason !== null });
+function stateSignature(past) {
+  return JSON.stringify([past?.health, past?.instances?.map((instance) => ({ ...instance, reason: instance.reason !== null }))]);
 }
 
 /**
@@ -55,7 +55,7 @@ export async function divide({ from, to }, entries, sample) {
     const last = start < listedFrom ? null : await sample(span.to - 1);
     // To the agent, the first millisecond of a gap is not yet part of it.
     const first = last !== null && span.to - start > precision ? await sample(start + 1) : last;
-    if (first === null || first.instances?.map(stateSignature).join() === last?.instances?.map(stateSignature).join()) {
+    if (first === null || stateSignature(first) === stateSignature(last)) {
       spans.push({ ...span, past: first, gap });
     } else {
       const middle = Math.floor((start + span.to) / 2);

@@ -21,10 +21,12 @@ const DAY_S = 86400;
 const TICK_STEPS_S = [1, 2, 5, 10, 15, 30, 60, 120, 300, 600, 900, 1800, 3600, 7200, 10800, 21600, 43200];
 const LEGEND = [
   ["passing", "passing"],
-  ["agentless", "in use without its agent"],
+  ["standby", "on a standby"],
+  ["agentless", "in use on a failed host"],
   ["warning", "warning"],
-  ["excluded", "healthy, not returned"],
-  ["avoided", "host avoided"],
+  ["excluded", "usable, not returned"],
+  ["secondary", "not the writer"],
+  ["avoided", "host silent or flapping"],
   ["critical", "critical"],
   ["maintenance", "maintenance"],
   ["unknown", "unknown"],

@@ -15,8 +15,6 @@ const FRAME_MS = 80;
 const UNFOLDED_MAX = 3;
 const SHORT_LIFE_MS = 24 * 3600 * 1000;
 const ATTENTION_MS = 5 * 60 * 1000;
-/** How long a service counts as unavailable after its last instance was deregistered. */
-const EMPTIED_MS = 15 * 60 * 1000;
 
 const SEVERITY = { critical: 3, failed: 3, warning: 2, suspect: 2, maintenance: 1, passing: 0, alive: 0, left: -1 };
 
@@ -27,23 +25,12 @@ export function severity(status) {
 
 /** Counts instances by health. */
 export function tally(instances) {
-  const counts = { passing: 0, warning: 0, critical: 0, maintenance: 0, all: 0 };
+  const counts = { passing: 0, warning: 0, critical: 0, maintenance: 0, secondary: 0, all: 0 };
   for (const { status } of instances) {
     counts[status] = (counts[status] ?? 0) + 1;
     counts.all += 1;
   }
   return counts;
-}
-
-/**
- * The health of a service: critical if no instance can be used, warning if some instance has a problem. Instances in
- * maintenance do not count while others are available.
- */
-export function healthOf(counts) {
-  if (counts.all > 0 && counts.passing + counts.warning === 0) {
-    return counts.critical > 0 ? "critical" : "maintenance";
-  }
-  return counts.critical + counts.warning > 0 ? "warning" : "passing";
 }
 
 export class Store {
@@ -79,6 +66,8 @@ export class Store {
   hasEarlierEvents = false;
   /** The routing of the instances whose status alone would mislead, by key; `null` until it has arrived. */
   exceptions = null;
+  /** @type {Map<string, import("./health.js").HealthReport> | null} The services that are not healthy or have a single writer. */
+  healths = null;
   /** Keys of the members that lists and counts fold: short-lived ones that failed a while ago, and those that left. */
   gone = new Set();
   /** Keys of their critical instances, unless a service has no other. */
@@ -87,8 +76,6 @@ export class Store {
   doubt = "not connected";
   /** Whether the linked cluster on view has stopped responding. */
   isLinkSilent = false;
-  /** When each service last lost an instance, by folded name. */
-  #removals = new Map();
   #listeners = new Set();
   #dirty = new Set();
   #timer = null;
@@ -136,18 +123,6 @@ export class Store {
     return [...instances.values()].filter(({ key }) => !this.#goneInstances.has(key));
   }
 
-  /** The services that have recently lost their last instance, and so are missing from the tables. */
-  emptiedServices() {
-    for (const [name, at] of this.#removals) {
-      if (Date.now() - at > EMPTIED_MS) this.#removals.delete(name);
-    }
-    return [...this.#removals.keys()].filter((name) => !this.services.has(name));
-  }
-
-  #noteRemoval({ kind, service, at_unix_ms: at }) {
-    if (kind === "instance-removed") this.#removals.set(fold(service), at);
-  }
-
   instanceCount() {
     return this.status?.catalog?.instances;
   }
@@ -186,7 +161,6 @@ export class Store {
   /** Applies a change from the main stream. Returns the event for it, or `null`. */
   takeChange(change) {
     this.last = change.index;
-    this.#noteRemoval(change);
     const event = describe(change);
     if (event) this.#pushEvent(event);
     const ofInstance = change.instance || change.check?.service_id;
@@ -200,7 +174,6 @@ export class Store {
     const floor = known > upTo ? 0 : known;
     const told = [];
     for (const change of changes) {
-      this.#noteRemoval(change);
       const event = describe(change);
       if (!event || change.index > upTo || change.index <= floor) continue;
       const last = told[told.length - 1];
@@ -221,8 +194,18 @@ export class Store {
 
   takeExceptions(rows) {
     this.exceptions = new Map(rows.map((row) => [`${fold(row.node)}\u0000${row.id}`, row]));
+    this.#reviseStatuses();
+  }
+
+  /** `null` means that the agent did not respond. */
+  takeHealths(reports) {
+    this.healths = reports && new Map(reports.map((report) => [fold(report.service), report]));
+    this.#reviseStatuses();
+  }
+
+  #reviseStatuses() {
     for (const instance of [...this.instances.values()]) {
-      if (instance.isLastResort !== this.#isLastResort(instance)) this.#putInstance(instance);
+      if (instance.status !== this.#statusOf(instance)) this.#putInstance(instance);
     }
     this.changed("services");
   }
@@ -304,10 +287,15 @@ export class Store {
     return instance.health === "critical" && this.exceptions?.get(instance.key)?.returned === true;
   }
 
-  /** The stream reports a last resort as critical. Its `status` is a warning while lookups return it. */
+  /** The stream reports two kinds of instance as critical that are no outage: a last resort, and the peers of a single writer. */
+  #statusOf(instance) {
+    if (this.#isLastResort(instance)) return "warning";
+    const report = this.healths?.get(fold(instance.service));
+    return instance.health === "critical" && report?.single_writer && report.usable > 0 ? "secondary" : instance.health;
+  }
+
   #putInstance(reported) {
-    const isLastResort = this.#isLastResort(reported);
-    const instance = { ...reported, isLastResort, status: isLastResort ? "warning" : reported.health };
+    const instance = { ...reported, isLastResort: this.#isLastResort(reported), status: this.#statusOf(reported) };
     const before = this.instances.get(instance.key);
     if (before && fold(before.service) !== fold(instance.service)) this.#removeInstance(instance.key);
     this.instances.set(instance.key, instance);

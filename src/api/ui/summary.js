@@ -4,7 +4,7 @@
 import { subject } from "./changes.js";
 import { h, icon, refill } from "./dom.js";
 import { byName, count, fold, since } from "./format.js";
-import { serviceHealth } from "./health.js";
+import { unhealthyServices } from "./health.js";
 import { tally } from "./store.js";
 
 /** @import { Store } from "./store.js" */
@@ -51,23 +51,25 @@ function shorten(names, view) {
  * @returns {{ unavailable: TilePart[], degraded: TilePart[] }}
  */
 function serviceTiles(store) {
+  /** @type {TilePart[]} */
   const unavailable = [];
+  /** @type {TilePart[]} */
   const degraded = [];
-  for (const { name } of store.services.values()) {
-    const { status, usable, all, isLastResort } = serviceHealth(store, name);
-    if (status === "critical") unavailable.push(named("services", name, status));
-    else if (status === "maintenance") unavailable.push(named("services", name, status, "maintenance"));
-    else if (isLastResort) unavailable.push(named("services", name, status, "last resort only"));
-    else if (status === "warning") degraded.push(named("services", name, status, usable < all ? `${usable}/${all}` : "warning"));
+  for (const { status, words, usable, all, report } of unhealthyServices(store)) {
+    const remarks = new Map([
+      ["degraded", usable < all && !report.single_writer ? `${usable}/${all}` : ""],
+      ["unavailable", report.drained ? "maintenance" : ""],
+    ]);
+    (status === "warning" ? degraded : unavailable).push(named("services", report.service, status, remarks.get(report.health) ?? words));
   }
-  for (const name of store.emptiedServices()) unavailable.push(named("services", name, "warning", "deregistered"));
+  const total = store.large ? store.names.length : store.services.size;
   /** @param {TilePart[]} names */
   const verdict = (names) => {
-    if (store.large) return [{ text: "Unknown: too many instances" }];
     if (store.doubt !== null) return [...shorten(names, "services"), { text: `${names.length > 0 ? "Others unknown" : "Unknown"}: ${store.doubt}` }];
     if (names.length > 0) return shorten(names, "services");
-    if (store.services.size === 0) return [{ text: "Nothing is registered" }];
-    return [{ text: `None of ${count(store.services.size)}`, status: "passing" }];
+    if (store.healths === null || (store.large && !store.hasNames)) return [{ text: "Unknown" }];
+    if (total === 0) return [{ text: "Nothing is registered" }];
+    return [{ text: `None of ${count(total)}`, status: "passing" }];
   };
   return { unavailable: verdict(unavailable), degraded: verdict(degraded) };
 }
@@ -125,7 +127,8 @@ function instanceTile(store) {
     [counts.warning, "warning", "warning"],
     [counts.critical, "critical", "critical"],
     [counts.maintenance, "in maintenance", "maintenance"],
-    [instances.filter((instance) => store.isAvoided(instance)).length, "avoided", "warning"],
+    [instances.filter((instance) => store.isAvoided(instance)).length, "on silent or flapping hosts", "warning"],
+    [counts.secondary, "not the writer", "secondary"],
   ];
   const problems = groups.filter(([n]) => n > 0).map(([n, word, status]) => ({ text: `${count(n)} ${word}`, status }));
   return [healthyCount(store, counts.passing, "passing"), ...problems];
