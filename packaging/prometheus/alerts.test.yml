@@ -26,23 +26,25 @@ tests:
   - name: ShoalServiceDown
     interval: 1m
     input_series:
-      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="failing",status="passing"}'
-        values: '1x5 0x30'
-      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="failing",status="critical"}'
-        values: '0x5 1x30'
-      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="gone",status="passing"}'
-        values: '1x5 stale'
-      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="warns",status="passing"}'
-        values: '0x35'
-      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="warns",status="warning"}'
+      - series: 'shoal_services{instance="n1:8500", job="shoal",health="healthy"}'
         values: '1x35'
+      - series: 'shoal_services{instance="n2:8500", job="shoal",health="healthy"}'
+        values: '1x35'
+      - series: 'shoal_services{instance="n3:8500", job="shoal",health="healthy"}'
+        values: '1x35'
+      - series: 'shoal_service_health{instance="n1:8500", job="shoal",service="failing",health="unavailable"}'
+        values: 'stale _x4 1x30'
+      - series: 'shoal_service_health{instance="n2:8500", job="shoal",service="failing",health="unavailable"}'
+        values: 'stale _x4 1x30'
+      - series: 'shoal_service_health{instance="n1:8500", job="shoal",service="gone",health="vanished"}'
+        values: 'stale _x4 1x30'
+      - series: 'shoal_service_health{instance="n2:8500", job="shoal",service="gone",health="vanished"}'
+        values: 'stale _x4 1x30'
       # Only an agent that is cut off misses it.
-      - series: 'shoal_service_instances{instance="n1:8500", job="shoal",service="split",status="passing"}'
-        values: '0x35'
-      - series: 'shoal_service_instances{instance="n2:8500", job="shoal",service="split",status="passing"}'
-        values: '1x35'
+      - series: 'shoal_service_health{instance="n3:8500", job="shoal",service="split",health="unavailable"}'
+        values: 'stale _x4 1x30'
     alert_rule_test:
-      - eval_time: 6m
+      - eval_time: 5m
         alertname: ShoalServiceDown
         exp_alerts: []
       - eval_time: 8m
@@ -64,17 +66,78 @@ tests:
               summary: "The service gone in shoal has no usable instance"
               description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history to find the cause."
               runbook_url: "docs/alerts.md#shoalservicedown"
-      - eval_time: 30m
-        alertname: ShoalServiceDown
+  - name: ShoalWriterConflict
+    interval: 1m
+    input_series:
+      - series: 'shoal_service_health{instance="n1:8500", job="shoal",service="pg",health="conflict"}'
+        values: 'stale _x4 1x30'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: ShoalWriterConflict
+        exp_alerts: []
+      - eval_time: 6m
+        alertname: ShoalWriterConflict
         exp_alerts:
           - exp_labels:
               severity: critical
               job: "shoal"
-              service: "failing"
+              service: "pg"
             exp_annotations:
-              summary: "The service failing in shoal has no usable instance"
-              description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history to find the cause."
-              runbook_url: "docs/alerts.md#shoalservicedown"
+              summary: "The service pg in shoal is in conflict"
+              description: "Two instances pass as the single writer, so lookups return neither. Drain or stop the wrong one."
+              runbook_url: "docs/alerts.md#shoalwriterconflict"
+  - name: ShoalServiceOnStandby
+    interval: 1m
+    input_series:
+      - series: 'shoal_service_health{instance="n1:8500", job="shoal",service="ledger",health="standby"}'
+        values: 'stale _x4 1x30'
+      - series: 'shoal_service_health{instance="n1:8500", job="shoal",service="web",health="healthy"}'
+        values: 'stale _x4 1x30'
+    alert_rule_test:
+      - eval_time: 5m
+        alertname: ShoalServiceOnStandby
+        exp_alerts: []
+      - eval_time: 7m
+        alertname: ShoalServiceOnStandby
+        exp_alerts:
+          - exp_labels:
+              severity: warning
+              job: "shoal"
+              service: "ledger"
+            exp_annotations:
+              summary: "The service ledger in shoal is on a standby"
+              description: "No instance with priority 0 is usable, so callers get a standby. Run shoal history to find the cause."
+              runbook_url: "docs/alerts.md#shoalserviceonstandby"
+  - name: ShoalServiceDegraded
+    interval: 1m
+    input_series:
+      - series: 'shoal_services{instance="n1:8500", job="shoal",health="healthy"}'
+        values: '1x35'
+      - series: 'shoal_services{instance="n2:8500", job="shoal",health="healthy"}'
+        values: '1x35'
+      - series: 'shoal_services{instance="n3:8500", job="shoal",health="healthy"}'
+        values: '1x35'
+      - series: 'shoal_service_health{instance="n1:8500", job="shoal",service="web",health="degraded"}'
+        values: 'stale _x4 1x30'
+      - series: 'shoal_service_health{instance="n2:8500", job="shoal",service="web",health="degraded"}'
+        values: 'stale _x4 1x30'
+      - series: 'shoal_service_health{instance="n3:8500", job="shoal",service="split",health="degraded"}'
+        values: 'stale _x4 1x30'
+    alert_rule_test:
+      - eval_time: 19m
+        alertname: ShoalServiceDegraded
+        exp_alerts: []
+      - eval_time: 21m
+        alertname: ShoalServiceDegraded
+        exp_alerts:
+          - exp_labels:
+              severity: info
+              job: "shoal"
+              service: "web"
+            exp_annotations:
+              summary: "The service web in shoal is degraded"
+              description: "Callers still get instances, but some instance fails a check or runs on a host with a problem."
+              runbook_url: "docs/alerts.md#shoalservicedegraded"
   - name: ShoalMemberFailed
     interval: 1m
     input_series:
@@ -99,10 +162,10 @@ tests:
   - name: ShoalLastResort
     interval: 1m
     input_series:
-      - series: 'shoal_catalog_instances_last_resort{instance="n1:8500", job="shoal"}'
-        values: '0x5 3x5 0x5'
+      - series: 'shoal_service_health{instance="n1:8500", job="shoal",service="batch",health="last_resort"}'
+        values: 'stale _x4 1x30'
     alert_rule_test:
-      - eval_time: 4m
+      - eval_time: 5m
         alertname: ShoalLastResort
         exp_alerts: []
       - eval_time: 8m
@@ -111,9 +174,10 @@ tests:
           - exp_labels:
               severity: critical
               job: "shoal"
+              service: "batch"
             exp_annotations:
-              summary: "3 instances in shoal are being kept as a last resort"
-              description: "Many agents that host the same service failed within five minutes, and no member could verify their instances. Lookups stop returning these instances after five minutes."
+              summary: "The service batch in shoal is on a last resort"
+              description: "Callers get only instances whose agents have failed, and which no member could verify. Lookups stop returning these instances after five minutes."
               runbook_url: "docs/alerts.md#shoallastresort"
   - name: ShoalManyMembersFailed
     interval: 1m

@@ -13,15 +13,10 @@ groups:
           description: "The agent is down, or Prometheus cannot reach it. While an agent is down, applications on its host cannot look up services, and other agents can check its services only by connecting to their ports."
           runbook_url: "docs/alerts.md#shoalagentdown"
       - alert: ShoalServiceDown
-        # No agent sees a healthy instance, or the service has vanished. Its metrics can also vanish at an agent's limit.
+        # Half of the agents must agree, because to an isolated agent every service is unavailable.
         expr: |
-          max by (job, service) (sum without (status) (shoal_service_instances{status=~"passing|warning"})) == 0
-          or
-          (
-            0 * max by (job, service) (max_over_time(shoal_service_instances[15m]))
-            unless on (job, service) shoal_service_instances
-            unless on (job) shoal_service_metrics_omitted > 0
-          )
+          count by (job, service) (shoal_service_health{health=~"unavailable|vanished"})
+          >= on (job) group_left () count by (job) (shoal_services{health="healthy"}) / 2
         for: 1m
         labels:
           severity: critical
@@ -29,6 +24,35 @@ groups:
           summary: "The service {{ $labels.service }} in {{ $labels.job }} has no usable instance"
           description: "All instances are critical or in maintenance, or the last instance is gone. Run shoal history to find the cause."
           runbook_url: "docs/alerts.md#shoalservicedown"
+      - alert: ShoalWriterConflict
+        expr: count by (job, service) (shoal_service_health{health="conflict"})
+        for: 30s
+        labels:
+          severity: critical
+        annotations:
+          summary: "The service {{ $labels.service }} in {{ $labels.job }} is in conflict"
+          description: "Two instances pass as the single writer, so lookups return neither. Drain or stop the wrong one."
+          runbook_url: "docs/alerts.md#shoalwriterconflict"
+      - alert: ShoalServiceOnStandby
+        expr: count by (job, service) (shoal_service_health{health="standby"})
+        for: 1m
+        labels:
+          severity: warning
+        annotations:
+          summary: "The service {{ $labels.service }} in {{ $labels.job }} is on a standby"
+          description: "No instance with priority 0 is usable, so callers get a standby. Run shoal history to find the cause."
+          runbook_url: "docs/alerts.md#shoalserviceonstandby"
+      - alert: ShoalServiceDegraded
+        expr: |
+          count by (job, service) (shoal_service_health{health="degraded"})
+          >= on (job) group_left () count by (job) (shoal_services{health="healthy"}) / 2
+        for: 15m
+        labels:
+          severity: info
+        annotations:
+          summary: "The service {{ $labels.service }} in {{ $labels.job }} is degraded"
+          description: "Callers still get instances, but some instance fails a check or runs on a host with a problem."
+          runbook_url: "docs/alerts.md#shoalservicedegraded"
       - alert: ShoalMemberFailed
         expr: max by (job) (shoal_members{state="failed"}) > 0
         for: 2m
@@ -39,13 +63,13 @@ groups:
           description: "At least one agent has marked these members as failed. A failed agent does not run its services' health checks. Members that left are not counted."
           runbook_url: "docs/alerts.md#shoalmemberfailed"
       - alert: ShoalLastResort
-        expr: max by (job) (shoal_catalog_instances_last_resort) > 0
+        expr: count by (job, service) (shoal_service_health{health="last_resort"})
         for: 1m
         labels:
           severity: critical
         annotations:
-          summary: "{{ $value }} instances in {{ $labels.job }} are being kept as a last resort"
-          description: "Many agents that host the same service failed within five minutes, and no member could verify their instances. Lookups stop returning these instances after five minutes."
+          summary: "The service {{ $labels.service }} in {{ $labels.job }} is on a last resort"
+          description: "Callers get only instances whose agents have failed, and which no member could verify. Lookups stop returning these instances after five minutes."
           runbook_url: "docs/alerts.md#shoallastresort"
       - alert: ShoalManyMembersFailed
         expr: max by (job) (shoal_members{state="failed"} / ignoring (state) sum without (state) (shoal_members{state!="left"})) > 0.25
