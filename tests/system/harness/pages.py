@@ -19,11 +19,11 @@ class Page:
         """Concatenates these files of the checkout."""
         return Page("\n".join((ROOT / path).read_text() for path in paths))
 
-    def section(self, heading: str) -> Page:
-        """The `##` section whose heading begins like this."""
-        found = [text for text in self.text.split("\n## ") if text.startswith(heading)]
+    def section(self, heading: str, level: int = 2) -> Page:
+        """The section whose heading begins like this, among those with `level` number signs."""
+        found = [text for text in self.text.split(f"\n{'#' * level} ") if text.startswith(heading)]
         assert len(found) == 1, f"{len(found)} headings begin with {heading!r}: expected one"
-        return Page(found[0])
+        return Page(re.split(r"\n## ", found[0])[0])
 
     def blocks(self, *languages: str) -> list[str]:
         """The code blocks in these languages, in the page's order."""

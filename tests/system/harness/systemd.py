@@ -7,7 +7,7 @@ from pathlib import Path
 
 from . import programs
 from .hosts import Network
-from .machines import Machine
+from .machines import Machine, Process
 from .namespaces import namespace
 from .polling import poll
 
@@ -29,6 +29,7 @@ class SystemdHost(Machine):
         self.root = self.home / "root"
         self._bridge = network.name
         self._systemd_pid: int | None = None
+        self._nspawn: Process | None = None
         self.sandbox.run("mount", "--mkdir", "--bind", image, self.root)
         self.sandbox.overlay(str(self.root))
         self.write("/etc/hostname", name)
@@ -80,6 +81,17 @@ class SystemdHost(Machine):
         is_up = f"systemctl is-active multi-user.target && ip address | grep -F {self.address}/"
         poll(f"{self.name} boots", lambda: self.succeeds(is_up), BOOT_PATIENCE_S, 0.5)
         self.spawn("shoal", "journalctl", "--follow", "--unit=shoal")
+        self._nspawn = nspawn
+
+    def cut_power(self) -> None:
+        """Ends all processes at once. The link goes down first, so that peers see no closed connections."""
+        assert self._systemd_pid and self._nspawn, f"{self.name} has not booted"
+        self.sandbox.ip(f"link set vb-{self.name} down")
+        os.kill(self._systemd_pid, signal.SIGKILL)
+        self._nspawn.wait(BOOT_PATIENCE_S)
+        self._systemd_pid = None
+        # The kernel removes the pair of interfaces only some time after the namespace.
+        self.sandbox.attempt("ip", "link", "delete", f"vb-{self.name}")
 
 
 def _own_cgroups() -> list[Path]:

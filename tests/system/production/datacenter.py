@@ -4,6 +4,7 @@ import json
 import os
 import shutil
 import sys
+from collections.abc import Sequence
 from functools import partial
 from pathlib import Path
 from typing import Any
@@ -33,12 +34,19 @@ class Server(SystemdHost):
 
 
 class Datacenter:
-    """web-1 to web-3, each with `package` in /root. The workstation serves that package's directory over HTTP.
+    """Three hosts, by default web-1 to web-3, each with `package` in /root. The workstation serves that package's directory over HTTP.
 
     `with_ansible` adds Ansible, RPM packages, and the packages of `RELEASE`.
     """
 
-    def __init__(self, workstation: Sandbox, shoal: Path, *, with_ansible: bool = False) -> None:
+    def __init__(
+        self,
+        workstation: Sandbox,
+        shoal: Path,
+        *,
+        with_ansible: bool = False,
+        names: Sequence[str] = ("web-1", "web-2", "web-3"),
+    ) -> None:
         programs.debian("dpkg-deb:dpkg", "rpmbuild:rpm", "ssh:openssh-client", "curl")
         self.workstation = workstation
         self._image = Path(programs.outside("tests/system/production/image"))
@@ -61,15 +69,15 @@ class Datacenter:
         (workstation.home / "ssh_config").write_text(f"{SSH_OPTIONS}IdentityFile {self._ssh_key}\nIdentitiesOnly yes\n")
         workstation.run("mount", "--bind", "ssh_config", "/etc/ssh/ssh_config")
 
-        self.hosts = [self.create_host(number) for number in (1, 2, 3)]
+        self.hosts = [self.create_host(number, name) for number, name in enumerate(names, 1)]
         concurrently([host.boot for host in self.hosts])
         poll_slowly("the packages are served", lambda: self.hosts[0].succeeds(f"curl -f http://{WORKSTATION}/"))
         for host in self.hosts:
             shutil.copy(self.package, host.root / "root")
 
-    def create_host(self, number: int) -> Server:
-        """web-NUMBER, ready to boot. It uses systemd-resolved, and root can log in from all other machines."""
-        host = Server(self._network, f"web-{number}", number, self._image)
+    def create_host(self, number: int, name: str = "") -> Server:
+        """A host, by default web-NUMBER, ready to boot. It uses systemd-resolved, and root can log in from anywhere."""
+        host = Server(self._network, name or f"web-{number}", number, self._image)
         host.write("/root/.ssh/config", SSH_OPTIONS)
         shutil.copy(self._ssh_key, host.root / "root/.ssh/id_ed25519")
         shutil.copy(self._ssh_key.with_suffix(".pub"), host.root / "root/.ssh/authorized_keys")

@@ -11,23 +11,13 @@ import pytest
 
 from system.harness import ROOT, Page
 
+from .blocks import Block, follow
 from .datacenter import WORKSTATION, Datacenter, poll_slowly
 
 pytestmark = pytest.mark.release
 
 PAGE = Page.read("docs/production.md").text
-BLOCK = re.compile(r"^```sh([^\n]*)\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", re.MULTILINE | re.DOTALL)
 WORDS_MAX = 1000
-
-
-def run_block(host, script, expected, polls):
-    """Runs a block, and compares its output if the page shows any. `...` stands for any text on a line."""
-    pattern = ".*".join(map(re.escape, expected.strip().split("...")))
-    if polls:
-        poll_slowly(f"{script} prints {expected}", lambda: re.fullmatch(pattern, host.output(f"set +e\n{script}true")))
-        return
-    printed = host.output(script)
-    assert not expected or re.fullmatch(pattern, printed), f"{host.name}: {script} printed {printed}"
 
 
 @pytest.fixture(scope="module")
@@ -36,13 +26,11 @@ def datacenter(module_sandbox, shoal):
     datacenter = Datacenter(module_sandbox, shoal)
     hosts = datacenter.hosts
     places = {"all": hosts, **{host.name: [host] for host in hosts}}
-    for options, script, expected in BLOCK.findall(PAGE):
-        (place,) = re.findall(r"host=(\S+)", options)
-        if place == "workstation":
-            module_sandbox.spawn("tunnel", *shlex.split(script))
-            continue
-        for host in places[place]:
-            run_block(host, script, expected, "until" in options.split())
+    for block in Block.all_of(Page(PAGE)):
+        if block.place == "workstation":
+            module_sandbox.spawn("tunnel", *shlex.split(block.script))
+        else:
+            follow([block], places)
     return datacenter
 
 

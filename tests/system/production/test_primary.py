@@ -1,0 +1,89 @@
+"""Follows docs/primary.md word for word with real Postgres, and counts the writes that reach an old primary.
+
+`-s` prints the rows for docs/performance.md.
+"""
+
+from dataclasses import replace
+
+import pytest
+
+from .blocks import Block, follow
+from .database import GUIDE, ConsulPair, Pair, start_cluster, step
+from .datacenter import poll_slowly
+
+pytestmark = pytest.mark.release
+
+
+def health(host, service="pg"):
+    return next((row["health"] for row in host.shoal("services") if row["service"] == service), None)
+
+
+def report(incidents):
+    print("\n| incident | stray writes, successor seen | others | two passing | writes resume after |")
+    print("\n".join(incident.row() for incident in incidents))
+
+
+def test_promotion_by_hand(sandbox, shoal):
+    pair = Pair(start_cluster(sandbox, shoal))
+    first, second, app = pair.datacenter.hosts
+    assert app.succeeds("shoal doctor")
+
+    follow(step("Switch over"), pair.places)
+    pair.rebuild(first)
+    poll_slowly("both servers can be read", lambda: health(app, "pg-read") == "healthy")
+
+    second.cut_power()
+    poll_slowly("there is no writer", lambda: health(app) == "unavailable")
+    assert 'shoal_service_health{service="pg",health="unavailable"} 1' in app.output("curl -s 10.0.0.3:9946/metrics")
+    pair.promote(first)
+    second.boot()
+    poll_slowly("its agent is back", lambda: second.succeeds("shoal resolve pg | grep -F 10.0.0.1"))
+    assert second.output("pg_lsclusters --no-header").split()[3] == "down", "the old primary has started by itself"
+
+    second.output("systemctl start postgresql@15-main")
+    poll_slowly("the conflict shows everywhere", lambda: {health(host) for host in pair.datacenter.hosts} == {"conflict"})
+    assert not app.succeeds("getent hosts pg.service.consul")
+    assert "writer_conflict" in app.attempt("shoal", "doctor").stdout
+    follow(step("Resolve a conflict"), {"wrong": [second]})
+    pair.wait_for_writes(first)
+
+
+def test_no_write_reaches_an_old_primary_once_its_successor_is_seen(sandbox, shoal):
+    incidents = Pair(start_cluster(sandbox, shoal)).run_incidents()
+    report(incidents)
+    assert {incident.name: incident.strays(saw_successor=True) for incident in incidents} == {
+        incident.name: 0 for incident in incidents
+    }
+
+
+def test_consul_with_a_leader_only_check_returns_both_primaries(sandbox, shoal):
+    incidents = ConsulPair(start_cluster(sandbox, shoal)).run_incidents()
+    report(incidents)
+    # This also shows that the clients notice stray writes.
+    assert any(incident.strays(saw_successor=True) for incident in incidents)
+
+
+def test_promotion_by_patroni(sandbox, shoal):
+    hosts = start_cluster(sandbox, shoal).hosts
+    *servers, app = hosts
+    *setup, switchover = Block.all_of(GUIDE.section("Promotion by Patroni"))
+    follow(setup, {"all": hosts, "db": servers, "app-1": [app]})
+
+    def wait_for_writer(host):
+        poll_slowly(f"{host.name} is the writer", lambda: app.succeeds(f"shoal resolve pg | grep -F {host.address}"))
+
+    def wait_for_standby():
+        poll_slowly("both servers run", lambda: health(app, "pg-read") == health(app) == "healthy")
+
+    primary, standby = sorted(servers, key=lambda host: host.address not in app.output("shoal resolve pg"))
+    poll_slowly("the standby streams", lambda: standby.succeeds("curl -f 127.0.0.1:8008/replica"))
+    replace(switchover, script=switchover.script.replace("STANDBY", standby.name)).run(primary)
+    wait_for_writer(standby)
+    poll_slowly("the old primary streams", lambda: primary.succeeds("curl -f 127.0.0.1:8008/replica"))
+    wait_for_standby()
+
+    standby.cut_power()
+    wait_for_writer(primary)
+    standby.boot()
+    wait_for_standby()
+    assert app.output("shoal resolve pg") == f"{primary.address}:5432"
