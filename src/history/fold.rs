@@ -164,6 +164,8 @@ fn flap_line(run: &[&HistoryEvent], was_removed: bool) -> Option<HistoryEntry> {
     let bad_ms =
         run.windows(2).filter(|pair| is_bad(pair[0])).map(|pair| pair[1].at_ms.abs_diff(pair[0].at_ms)).sum();
     let detail = match run.iter().find(|it| is_bad(it) && !it.detail.is_empty()) {
+        // The line ends with the last health, which an earlier reason would contradict.
+        _ if last.name == EventName::ServiceHealth => last.detail.clone(),
         Some(earliest) if last_bad.detail.is_empty() => format!("first {}", earliest.detail),
         Some(earliest) if earliest.detail != last_bad.detail => {
             format!("first {}; last {}", earliest.detail, last_bad.detail)

@@ -75,7 +75,7 @@ fn render_waits_for_a_link_that_a_joining_agent_does_not_know_yet() {
 }
 
 #[test]
-fn prepared_query_selects_from_the_cluster_that_the_request_names() {
+fn prepared_queries_and_health_come_from_the_cluster_that_the_request_names() {
     let (us, eu) = (Place::new(), Place::new());
     let start = |place: &Place, own: &str, link: String| {
         let (file, query) =
@@ -100,6 +100,15 @@ fn prepared_query_selects_from_the_cluster_that_the_request_names() {
         assert_eq!(answer["Datacenter"], cluster);
     }
     assert_eq!(near.get("/v1/query/main/execute?dc=asia").status, 500);
+
+    near.put("/v1/agent/maintenance?enable=true", "");
+    for (cluster, health) in [("eu", "healthy"), ("us", "unavailable")] {
+        let mut command = support::shoal();
+        command.args(["services", "--format=json", "--cluster", cluster]).env("SHOAL_SOCKET", near.socket());
+        let rows: serde_json::Value =
+            serde_json::from_slice(&command.output().expect("runs").stdout).expect("JSON");
+        assert_eq!(rows[0]["health"], health, "{cluster}");
+    }
 }
 
 #[test]

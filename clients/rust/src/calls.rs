@@ -137,12 +137,13 @@ impl Client {
 
     /// The path of a read, with the cluster that it is meant for.
     pub(super) fn located(&self, path: &str) -> String {
-        const OF_CLUSTERS: [&str; 7] = [
+        const OF_CLUSTERS: [&str; 8] = [
             "/v1/catalog/",
             "/v1/health/",
             "/v1/coordinate/",
             "/v1/shoal/members",
             "/v1/shoal/routing",
+            "/v1/shoal/services",
             "/v1/shoal/troubles",
             "/v1/shoal/watch",
         ];

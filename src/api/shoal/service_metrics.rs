@@ -48,8 +48,10 @@ impl ServiceMetrics {
             .collect();
         let omitted = listed.len().saturating_sub(SERVICES_MAX);
         if omitted > 0 {
-            // The alerts need the worst.
-            listed.sort_by_key(|(name, health)| (Reverse(*health), !local.contains_key(*name)));
+            // The alerts need the worst. A conflict has an alert of its own, which no other state would fire.
+            listed.sort_by_key(|(name, health)| {
+                (*health != ServiceHealth::Conflict, Reverse(*health), !local.contains_key(*name))
+            });
             listed.truncate(SERVICES_MAX);
         }
         let names: Vec<Folded> =

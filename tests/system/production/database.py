@@ -23,6 +23,7 @@ PRODUCTION = Page.read("docs/production.md")
 WRITER_UNIT = """[Service]
 ExecStart=/usr/bin/python3 /root/writer.py
 StandardOutput=append:/root/writes
+StandardError=append:/root/errors
 [Install]
 WantedBy=multi-user.target
 """
@@ -134,7 +135,8 @@ class Pair:
         """Waits until app-1 has made 60 attempts while two instances passed, which is how long an operator takes."""
         since = time.time()
         poll_slowly(
-            "two instances pass", lambda: sum(len(it["passing"] or []) > 1 for it in self.attempts(self.app, since)) > 60
+            "two instances pass",
+            lambda: sum(len(it["passing"] or []) > 1 for it in self.attempts(self.app, since)) > 60,
         )
 
     @contextmanager
@@ -220,6 +222,8 @@ class Pair:
             incident.promoted_at = self.promote(second)
             self.wait_for_writes(second)
             first.output(f"systemctl start {self.unit}")
+        for host in (first, self.app):
+            assert "Traceback" not in host.output("cat /root/errors"), f"{host.name}: the client has lost attempts"
         return self.incidents
 
 
@@ -251,7 +255,9 @@ class ConsulPair(Pair):
 
     def set_drained(self, host: Server, *, is_drained: bool) -> None:
         """Consul's version of the guide's commands."""
-        host.output("consul maint -enable; systemctl stop postgresql@15-main" if is_drained else "consul maint -disable")
+        host.output(
+            "consul maint -enable; systemctl stop postgresql@15-main" if is_drained else "consul maint -disable"
+        )
 
     def prepare_clone(self) -> Server:
         """The clone has a Consul agent of its own."""

@@ -41,7 +41,9 @@ def test_promotion_by_hand(sandbox, shoal):
     assert second.output("pg_lsclusters --no-header").split()[3] == "down", "the old primary has started by itself"
 
     second.output("systemctl start postgresql@15-main")
-    poll_slowly("the conflict shows everywhere", lambda: {health(host) for host in pair.datacenter.hosts} == {"conflict"})
+    poll_slowly(
+        "the conflict shows everywhere", lambda: {health(host) for host in pair.datacenter.hosts} == {"conflict"}
+    )
     assert not app.succeeds("getent hosts pg.service.consul")
     assert "writer_conflict" in app.attempt("shoal", "doctor").stdout
     follow(step("Resolve a conflict"), {"wrong": [second]})

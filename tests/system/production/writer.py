@@ -10,6 +10,7 @@ import threading
 import time
 import urllib.request
 from contextlib import closing, suppress
+from http.client import HTTPException
 
 import psycopg2  # type: ignore[import-untyped]
 
@@ -21,7 +22,7 @@ def passing_addresses() -> list[str] | None:
     try:
         with urllib.request.urlopen("http://127.0.0.1:8500/v1/health/service/pg?stale", timeout=2) as response:
             entries = json.load(response)
-    except OSError:
+    except (OSError, HTTPException, ValueError):
         return None
     return [
         entry["Node"]["Address"]

@@ -21,8 +21,9 @@ pub(crate) const EXPORTED_PREFIX: &str = "shoal:";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(in crate::view) enum WriterVeto {
     Conflict,
-    /// It has a warning, or only a port check or the lack of anything better keeps it usable.
-    NotPassing,
+    Warning,
+    /// Only a port check or the lack of anything better keeps it usable.
+    AgentFailed,
     /// A rebooted primary knows only itself, and would find that it passes alone.
     NoCatalog,
 }
@@ -31,9 +32,10 @@ impl WriterVeto {
     pub(in crate::view) fn as_check(self, instance: &Instance) -> PackedCheck {
         let (prefix, output) = match self {
             Self::Conflict => (CONFLICT_PREFIX, "another instance passes too, so neither is the writer"),
-            Self::NotPassing => {
-                (NOT_WRITER_PREFIX, "only a passing instance with a live agent can be the writer")
+            Self::Warning => {
+                (NOT_WRITER_PREFIX, "one of its checks has a warning, so it cannot be the writer")
             }
+            Self::AgentFailed => (NOT_WRITER_PREFIX, "its agent has failed, so it cannot be the writer"),
             Self::NoCatalog => {
                 (NOT_WRITER_PREFIX, "this agent cannot tell the writer without its cluster's catalog")
             }
@@ -108,8 +110,10 @@ impl View {
         let veto = |node: &Node, instance: &Instance| {
             if !applies || !health_without_veto(node, instance).is_usable() {
                 None
+            } else if node.substitute(instance).is_some() {
+                Some(WriterVeto::AgentFailed)
             } else if !could_be_writer(node, instance) {
-                Some(WriterVeto::NotPassing)
+                Some(WriterVeto::Warning)
             } else if candidates > 1 {
                 Some(WriterVeto::Conflict)
             } else {
