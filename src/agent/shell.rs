@@ -27,7 +27,7 @@ use crate::dns::Metrics as DnsMetrics;
 use crate::edge::task;
 use crate::history::History;
 use crate::model::NodeName;
-use crate::node::host::{Purpose, WatchedAddress};
+use crate::node::host::{Purpose, WatchedAddress, advertise_metrics};
 use crate::node::start::{self, BoundNode, NodeSetup};
 use crate::node::{Ended, Interference};
 use crate::request::Request;
@@ -111,6 +111,9 @@ impl Shell {
         reload::take_definitions(agent, config.definitions(), clock.now())
             .map_err(StartError::Definitions)?;
         reload::take_queries(agent, config.queries(), clock.now());
+        if let Some(listener) = metrics_addr {
+            advertise_metrics(agent, listener, clock.now());
+        }
         ready.publish();
 
         let mut templates = Templates::new(config.socket());

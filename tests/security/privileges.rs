@@ -143,8 +143,14 @@ fn metrics_listener_serves_nothing_of_the_api_and_outlasts_idle_connections() {
 fn targets_keep_a_failed_member_until_it_has_left_and_are_never_partial() {
     let places = [Place::new(), Place::new(), Place::new()];
     let agent = start(&places[0], "metrics = '127.0.0.1:0'");
-    let other = places[1].start("two", &["--join", &agent.gossip(), "--tag", "rack-row=7"]);
-    let metrics = address(&agent, "metrics");
+    let file = places[1].path("metrics.toml");
+    std::fs::write(&file, "metrics = '127.0.0.2:0'").unwrap();
+    let flags = ["--join", &agent.gossip(), "--tag", "rack-row=7", "--config", file.to_str().unwrap()];
+    let other = places[1].start("two", &flags);
+    let without_listener = Place::new();
+    let _unlisted = without_listener.start("unlisted", &["--join", &agent.gossip()]);
+    agent.get_until("/v1/shoal/members", |members| members[2].is_object());
+    let (metrics, others_metrics) = (address(&agent, "metrics"), address(&other, "metrics").to_owned());
     let until = |holds: &dyn Fn(&Value) -> bool| {
         poll(PATIENCE, || Some(send(metrics, "", "GET /targets").json()).filter(holds)).unwrap()
     };
@@ -152,7 +158,7 @@ fn targets_keep_a_failed_member_until_it_has_left_and_are_never_partial() {
     other.kill();
     assert_eq!(
         until(&|groups| groups[1]["labels"]["__meta_shoal_status"] == "failed")[1]["targets"],
-        json!([metrics])
+        json!([others_metrics])
     );
     agent.put("/v1/agent/force-leave/two", "");
     until(&|groups| groups[1].is_null());

@@ -1,7 +1,7 @@
 //! Lists all agents for the HTTP service discovery of Prometheus.
 
 use crate::api::call::reply::{Failure, HandlerResult, json};
-use crate::model::MemberStatus;
+use crate::model::{MemberStatus, is_version_before};
 use crate::view::{MemberView, View};
 use http::StatusCode;
 use serde::Serialize;
@@ -14,7 +14,7 @@ struct TargetGroup {
     labels: BTreeMap<String, String>,
 }
 
-/// All members are assumed to serve their metrics at `port`. A failed member stays listed, so that `up == 0` can fire.
+/// `port` is that of the local listener. A failed member stays listed, so that `up == 0` can fire.
 pub(crate) fn list(view: &View, port: u16) -> HandlerResult {
     // Prometheus keeps its targets after an error, but would drop them for a partial list.
     if !view.catalog_state().is_ready() {
@@ -24,11 +24,29 @@ pub(crate) fn list(view: &View, port: u16) -> HandlerResult {
         ));
     }
     let members = view.members().filter(|member| member.member.status != MemberStatus::Left);
-    json(&members.map(|member| group(member, view.datacenter(), port)).collect::<Vec<_>>(), false)
+    let groups =
+        members.filter_map(|member| Some(group(member, view.datacenter(), target(view, member, port)?)));
+    json(&groups.collect::<Vec<_>>(), false)
+}
+
+/// Where to scrape a member, or `None` if it has no metrics listener.
+fn target(view: &View, MemberView { member, record, .. }: &MemberView, port: u16) -> Option<SocketAddr> {
+    let Some(listener) = record.metrics_addr() else {
+        // Older agents advertise nothing, and their manual asked for the same port everywhere.
+        return is_version_before(&record.agent_version, (0, 4))
+            .then(|| SocketAddr::new(member.addr.ip(), port));
+    };
+    // At another host's loopback address, Prometheus would scrape the wrong agent and report no problem.
+    let is_on_this_host =
+        member.addr.ip().is_loopback() || view.own_member().is_some_and(|own| own.record.name == record.name);
+    if listener.ip().is_unspecified() || (listener.ip().is_loopback() && !is_on_this_host) {
+        return Some(SocketAddr::new(member.addr.ip(), listener.port()));
+    }
+    Some(listener)
 }
 
 /// All labels are `__meta_` labels, so a change of status or tags does not begin new series.
-fn group(MemberView { member, record, .. }: &MemberView, cluster: &str, port: u16) -> TargetGroup {
+fn group(MemberView { member, record, .. }: &MemberView, cluster: &str, target: SocketAddr) -> TargetGroup {
     let mut labels = BTreeMap::new();
     for (name, value) in
         [("node", record.name.as_str()), ("cluster", cluster), ("status", member.status.as_str())]
@@ -41,5 +59,5 @@ fn group(MemberView { member, record, .. }: &MemberView, cluster: &str, port: u1
             value.clone(),
         );
     }
-    TargetGroup { targets: [SocketAddr::new(member.addr.ip(), port)], labels }
+    TargetGroup { targets: [target], labels }
 }

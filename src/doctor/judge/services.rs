@@ -2,7 +2,7 @@
 
 use super::super::finding::{DoctorFinding, DoctorReport, Severity};
 use super::{Facts, count, listed, show_span};
-use crate::model::{HealthReport, ServiceHealth};
+use crate::model::{HealthReport, ServiceHealth, is_version_before};
 
 /// Up to this many services with the same health, each gets a finding of its own.
 const SINGLE_MAX: usize = 3;
@@ -100,13 +100,10 @@ fn finding(
 }
 
 fn older_agents(facts: &Facts, report: &mut DoctorReport) {
-    let is_older = |version: &str| {
-        let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
-        numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|it| it < SINGLE_WRITER_SINCE)
-    };
     // Others learn the version of a new agent some seconds after its start.
     let others = facts.members.iter().filter(|it| it.status.is_live() && it.name != facts.examination.node);
-    let older: Vec<&String> = others.filter(|it| is_older(&it.version)).map(|it| &it.name).collect();
+    let older: Vec<&String> =
+        others.filter(|it| is_version_before(&it.version, SINGLE_WRITER_SINCE)).map(|it| &it.name).collect();
     let services: Vec<&String> =
         facts.services.iter().filter(|it| it.single_writer).map(|it| &it.service).collect();
     if !older.is_empty() && !services.is_empty() {

@@ -38,7 +38,7 @@ pub(crate) use steps::{StepScope, Steps};
 pub use termination::Ended;
 
 use super::clock::{self, Clock};
-use super::host::Purpose;
+use super::host::{Purpose, advertise_metrics};
 use super::program::NodeProgram;
 use crate::core::Agent;
 use crate::model::Instant;
@@ -245,6 +245,9 @@ impl Driver {
                 && let Some(advertised) = self.discovery.advertised_after(purpose, addr)
             {
                 self.handle(LoopInput::Moved(advertised), now);
+            }
+            if result.is_ok() && purpose == Purpose::Metrics {
+                advertise_metrics(&mut self.agent, addr, now);
             }
             self.discovery.note_move(purpose, addr, result);
         }

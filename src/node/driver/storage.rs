@@ -6,7 +6,7 @@
 
 use super::changes;
 use super::requesters::Requesters;
-use crate::core::Agent;
+use crate::core::{Agent, NodeAmendment};
 use crate::model::{DiskFacts, Instant, KeyId, KeyMaterial};
 use crate::node::clock::Clock;
 use crate::node::commit_queue::{CommitQueue, CommitResult, Tried};
@@ -78,7 +78,7 @@ impl StateKeeper {
 
     pub(super) fn handle_timeout(&mut self, agent: &mut Agent, now: Instant) {
         if self.version_at.take_if(|at| *at <= now).is_some() {
-            agent.set_agent_version(crate::VERSION, now);
+            agent.amend_node_record(NodeAmendment::Version(crate::VERSION), now);
             self.save_now(now);
         }
     }

@@ -15,6 +15,8 @@ pub(crate) use watch::{AddressWatch, Purpose, WatchedAddress};
 
 use super::GOSSIP_PORT;
 use super::place::{Place, Which, is_link_local, zone_index};
+use crate::core::{Agent, NodeAmendment};
+use crate::model::Instant;
 use crate::os;
 use nix::ifaddrs::{InterfaceAddress, getifaddrs};
 use nix::net::if_::InterfaceFlags;
@@ -269,6 +271,13 @@ pub(crate) fn has_address(mut addr: SocketAddr) -> bool {
 /// Whether this host has `ip`.
 pub(crate) fn is_own(ip: IpAddr) -> bool {
     has_address(SocketAddr::new(ip, 0))
+}
+
+/// Tells the cluster where to scrape this agent. Behind address translation, only the port of `listener` means anything
+/// to other hosts.
+pub(crate) fn advertise_metrics(agent: &mut Agent, listener: SocketAddr, now: Instant) {
+    let ip = if is_own(agent.identity().addr.ip()) { listener.ip() } else { IpAddr::from([0; 4]) };
+    agent.amend_node_record(NodeAmendment::MetricsAddr(SocketAddr::new(ip, listener.port())), now);
 }
 
 /// Whether `private` currently selects this address.

@@ -34,6 +34,8 @@ const RELAY_FIELD: u16 = 6;
 const RETURN_MARKS_FIELD: u16 = 7;
 /// The extension field of a node that has neither a data directory nor a fixed port.
 const TRANSIENT_FIELD: u16 = 8;
+/// The extension field with the address of the node's metrics listener.
+const METRICS_FIELD: u16 = 9;
 /// The `suspicion_min` of nodes whose record has no such field.
 const SUSPICION_MIN: Duration = Duration::from_secs(2);
 
@@ -106,6 +108,16 @@ impl NodeRecord {
         }
     }
 
+    /// The address of the node's metrics listener. An unspecified IP address stands for the node's own.
+    #[doc(hidden)]
+    pub fn metrics_addr(&self) -> Option<SocketAddr> {
+        str::from_utf8(self.extensions.get(&METRICS_FIELD)?).ok()?.parse().ok()
+    }
+
+    pub(crate) fn set_metrics_addr(&mut self, addr: SocketAddr) {
+        self.extensions.insert(METRICS_FIELD, addr.to_string().into_bytes());
+    }
+
     /// Whether the node cannot come back as it is.
     pub(crate) fn is_transient(&self) -> bool {
         self.extensions.contains_key(&TRANSIENT_FIELD)
@@ -140,4 +152,11 @@ impl NodeRecord {
             self.extensions.insert(SUSPICION_MIN_FIELD, ms.to_le_bytes().to_vec());
         }
     }
+}
+
+/// Whether the version in a node's record precedes the release with this major and minor number.
+#[doc(hidden)]
+pub fn is_version_before(version: &str, release: (u32, u32)) -> bool {
+    let mut numbers = version.split('.').map(|number| number.parse::<u32>().ok());
+    numbers.next().flatten().zip(numbers.next().flatten()).is_some_and(|found| found < release)
 }

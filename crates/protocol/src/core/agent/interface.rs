@@ -9,7 +9,7 @@ use crate::core::context::Cx;
 use crate::core::inspection::Inspection;
 use crate::core::keys::KeyEvidence;
 use crate::core::keys::Keys;
-use crate::core::lifecycle::{self, Identity, Lifecycle, Phase, SearchInput};
+use crate::core::lifecycle::{self, Identity, Lifecycle, NodeAmendment, Phase, SearchInput};
 use crate::core::members::ForceLeaveError;
 use crate::core::registry::{self, RunResult};
 use crate::core::replica::catalog::{MergeRefusal, ServiceState};
@@ -517,11 +517,14 @@ impl Agent {
         self.input(now, |it| it.with_lifecycle(|lifecycle, lower, cx| lifecycle.set_tags(tags, lower, cx)))
     }
 
-    /// Replaces the version in the node's record.
+    /// Changes what the node's record says about the program that runs the node.
     #[doc(hidden)]
-    pub fn set_agent_version(&mut self, version: &str, now: Instant) {
+    pub fn amend_node_record(&mut self, amendment: NodeAmendment<'_>, now: Instant) {
         self.input(now, |it| {
-            it.with_lifecycle(|lifecycle, lower, cx| lifecycle.set_agent_version(version, lower, cx))
+            it.with_lifecycle(|lifecycle, lower, cx| match amendment {
+                NodeAmendment::Version(version) => lifecycle.set_agent_version(version, lower, cx),
+                NodeAmendment::MetricsAddr(addr) => lifecycle.set_metrics_addr(addr, lower, cx),
+            })
         });
     }
 

@@ -105,6 +105,17 @@ pub(crate) fn check_tags(tags: &BTreeMap<String, String>, keys: &Keys, cx: &Cx) 
     )
 }
 
+/// A new value for the node's record.
+#[derive(Debug, Clone, Copy)]
+#[doc(hidden)]
+#[non_exhaustive]
+pub enum NodeAmendment<'a> {
+    /// The version of the agent.
+    Version(&'a str),
+    /// The address of the metrics listener.
+    MetricsAddr(SocketAddr),
+}
+
 fn own_record(keys: &Keys, cx: &Cx) -> NodeRecord {
     let identity = cx.own.identity();
     let mut node = NodeRecord {
@@ -121,6 +132,9 @@ fn own_record(keys: &Keys, cx: &Cx) -> NodeRecord {
     node.set_join_program(cx.config.has_join_program().then(|| cx.own.join_program()));
     if cx.config.is_transient() {
         node.mark_transient();
+    }
+    if let Some(addr) = cx.own.metrics_addr() {
+        node.set_metrics_addr(addr);
     }
     node.set_relay(cx.config.is_relay());
     if cx.config.marks_returns() {
@@ -181,6 +195,17 @@ impl Lifecycle {
             self.announce_record(lower, cx);
         }
         Ok(())
+    }
+
+    pub(crate) fn set_metrics_addr(&mut self, addr: SocketAddr, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        let mut node = own_record(lower.keys, cx);
+        node.set_metrics_addr(addr);
+        if let Err(error) = validate_size("node tags", &Entry::Node(node), &cx.config) {
+            tracing::warn!(%error, "cannot advertise the metrics address, so /targets omits this agent");
+            return;
+        }
+        cx.own.set_metrics_addr(addr);
+        self.announce_record(lower, cx);
     }
 
     pub(crate) fn set_agent_version(&mut self, version: &str, lower: &mut LowerParts<'_>, cx: &mut Cx) {

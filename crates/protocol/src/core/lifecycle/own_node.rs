@@ -43,6 +43,7 @@ pub(crate) struct OwnNode {
     phase: Phase,
     /// What the node's record says about its join program, if it has one.
     join_program: JoinProgramStatus,
+    metrics_addr: Option<SocketAddr>,
 }
 
 impl OwnNode {
@@ -52,6 +53,7 @@ impl OwnNode {
             identity,
             phase: Phase::Running,
             join_program: JoinProgramStatus::Works,
+            metrics_addr: None,
         }
     }
 
@@ -95,6 +97,14 @@ impl OwnNode {
 
     pub(super) const fn set_join_program(&mut self, status: JoinProgramStatus) {
         self.join_program = status;
+    }
+
+    pub(super) const fn metrics_addr(&self) -> Option<SocketAddr> {
+        self.metrics_addr
+    }
+
+    pub(super) const fn set_metrics_addr(&mut self, addr: SocketAddr) {
+        self.metrics_addr = Some(addr);
     }
 
     pub(super) const fn set_phase(&mut self, phase: Phase) {
