@@ -19,6 +19,14 @@ const POINTER_MAX: usize = 0x3fff;
 /// In the third byte of the header.
 const TC_BIT: u8 = 0x02;
 const OPTION_SUBNET: u16 = 8;
+const OPTION_EXTENDED_ERROR: u16 = 15;
+
+/// Why a response fails, or may be outdated (RFC 8914).
+#[derive(Debug, Clone, Copy)]
+pub(super) enum ExtendedError {
+    StaleAnswer = 3,
+    NotReady = 14,
+}
 
 /// A name in a response.
 #[derive(Debug, Clone, Copy)]
@@ -120,6 +128,7 @@ pub(super) struct ResponseBase<'a> {
     /// The labels of the datacenter. Empty if names are written without it.
     pub(super) datacenter: &'a [u8],
     pub(super) recursion_available: bool,
+    pub(super) extended_error: Option<ExtendedError>,
 }
 
 /// The limits of a response.
@@ -420,24 +429,34 @@ impl<'a> PacketWriter<'_, 'a> {
         self.put_u16(OWN_UDP_BYTES);
         let extended = u32::from(self.plan.rcode as u16 >> 4) << 24;
         self.put_u32(extended | u32::from(edns.dnssec_ok) << 15);
-        let Some((ip, prefix)) = edns.subnet else {
-            self.put_u16(0);
-            return 1;
-        };
-        // The response is valid for all networks, so the scope is 0 (RFC 7871).
+        self.put_u16(0);
+        let start = self.out.len();
+        if let Some((ip, prefix)) = edns.subnet {
+            self.subnet_option(ip, prefix);
+        }
+        if let Some(error) = self.frame.extended_error {
+            self.put_u16(OPTION_EXTENDED_ERROR);
+            self.put_u16(2);
+            self.put_u16(error as u16);
+        }
+        let length = u16::try_from(self.out.len() - start).expect("two options are short");
+        self.out[start - 2..start].copy_from_slice(&length.to_be_bytes());
+        1
+    }
+
+    /// The response is valid for all networks, so the scope is 0 (RFC 7871).
+    fn subnet_option(&mut self, ip: IpAddr, prefix: u8) {
         let (family, bytes): (u16, Vec<u8>) = match ip {
             IpAddr::V4(ip) => (1, ip.octets().to_vec()),
             IpAddr::V6(ip) => (2, ip.octets().to_vec()),
         };
         let used = usize::from(prefix).div_ceil(8).min(bytes.len());
         let length = u16::try_from(4 + used).unwrap_or(4);
-        self.put_u16(4 + length);
         self.put_u16(OPTION_SUBNET);
         self.put_u16(length);
         self.put_u16(family);
         self.out.extend_from_slice(&[prefix, 0]);
         self.out.extend_from_slice(&bytes[..used]);
-        1
     }
 }
 

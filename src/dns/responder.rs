@@ -8,11 +8,11 @@ use super::endpoints::{DATACENTER_BYTES_MAX, ServiceRecords, WantedRecords, requ
 use super::lookup::{self, DatacenterLabel, Lookup};
 use super::metrics::{Dropped, Outcome};
 use super::options::{Options, Zone};
-use super::packet::{self, NameSlot, ResponseBase, ResponseLimits, ResponsePlan};
+use super::packet::{self, ExtendedError, NameSlot, ResponseBase, ResponseLimits, ResponsePlan};
 use super::query::{self, DnsQuery, InvalidQuery, Rcode, rtype};
 use super::reverse::Reverse;
 use super::zone;
-use crate::model::{ClusterPart, PreparedQuery};
+use crate::model::{CatalogState, ClusterPart, PreparedQuery};
 use crate::view::{LookupRequest, PreferenceScope, ReadKind, View};
 use domain::base::Message;
 use domain::base::iana;
@@ -310,7 +310,7 @@ impl Responder {
         out.clear();
         let query = match query::read(asked.message) {
             Ok((query, None)) => query,
-            Ok((query, Some(rcode))) => return self.code(&query, rcode, asked.transport, out),
+            Ok((query, Some(rcode))) => return self.code(&query, rcode, None, asked.transport, out),
             Err(InvalidQuery::Unreadable { id, recursion_desired, opcode, rcode }) => {
                 packet::write_header(out, id, recursion_desired, opcode, rcode);
                 return Reply::Answer { rtype: 0, outcome: outcome(rcode, 0), cut: false };
@@ -321,7 +321,7 @@ impl Responder {
         let in_zone = zone_of(&options, &query);
         let state = asked.view.catalog_state();
         if state.holds_lookups() && (in_zone.is_some() || lookup::parse_reverse(&query.name).is_some()) {
-            return self.code(&query, Rcode::ServFail, asked.transport, out);
+            return self.code(&query, Rcode::ServFail, Some(ExtendedError::NotReady), asked.transport, out);
         }
         let limits = limits(&query, asked.transport, &options);
         let mut context = DnsContext {
@@ -369,16 +369,19 @@ impl Responder {
             Resolution::Plan(plan)
                 if plan.rcode == Rcode::NxDomain && !asked.view.can_answer(kind_of_denial) =>
             {
-                self.code(&query, Rcode::ServFail, asked.transport, out)
+                self.code(&query, Rcode::ServFail, Some(ExtendedError::NotReady), asked.transport, out)
             }
             Resolution::Plan(plan) => {
                 frame.datacenter = &self.datacenter.wire;
+                if state == CatalogState::Restored {
+                    frame.extended_error = Some(ExtendedError::StaleAnswer);
+                }
                 let cut = packet::write(out, &mut self.slots, &query, &frame, &plan, limits);
                 let outcome = outcome(plan.rcode, plan.answers.len());
                 Reply::Answer { rtype: query.rtype, outcome, cut }
             }
             Resolution::Reply(Reply::Forward { .. }) if options.recursors.is_empty() => {
-                self.code(&query, Rcode::Refused, asked.transport, out)
+                self.code(&query, Rcode::Refused, None, asked.transport, out)
             }
             Resolution::Reply(reply) => reply,
         }
@@ -389,15 +392,22 @@ impl Responder {
     pub fn fail(&mut self, message: &[u8], transport: Transport, out: &mut Vec<u8>) -> u16 {
         out.clear();
         let Ok((query, _)) = query::read(message) else { return 0 };
-        self.code(&query, Rcode::ServFail, transport, out);
+        self.code(&query, Rcode::ServFail, None, transport, out);
         query.rtype
     }
 
-    fn code(&mut self, query: &DnsQuery, rcode: Rcode, transport: Transport, out: &mut Vec<u8>) -> Reply {
+    fn code(
+        &mut self,
+        query: &DnsQuery,
+        rcode: Rcode,
+        extended_error: Option<ExtendedError>,
+        transport: Transport,
+        out: &mut Vec<u8>,
+    ) -> Reply {
         let options = Arc::clone(&self.options);
         let plan = ResponsePlan { authoritative: false, ..ResponsePlan::new(rcode) };
         let limits = limits(query, transport, &options);
-        let frame = frame_of(&options);
+        let frame = ResponseBase { extended_error, ..frame_of(&options) };
         packet::write(out, &mut self.slots, query, &frame, &plan, limits);
         Reply::Answer { rtype: query.rtype, outcome: outcome(rcode, 0), cut: false }
     }
@@ -415,6 +425,7 @@ fn frame_of(options: &Options) -> ResponseBase<'_> {
         zone_in_name: None,
         datacenter: &[],
         recursion_available: !options.recursors.is_empty(),
+        extended_error: None,
     }
 }
 

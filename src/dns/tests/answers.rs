@@ -561,3 +561,29 @@ fn srv_response_has_the_address_of_a_target_that_names_a_node() {
     assert!(text.contains("n2.node.consul 0 IN A 10.9.0.2"), "{text}");
     assert_eq!(world.dig("b.service.consul SRV +noedns").counts, [1, 0, 0], "a service is no single host");
 }
+
+#[test]
+fn extended_errors_tell_a_missing_catalog_from_a_saved_one() {
+    use crate::model::CatalogState;
+    use domain::base::opt::ExtendedError;
+
+    let mut world = World::new(Options::default());
+    for (state, words, rcode, code) in [
+        (CatalogState::Pulling, "web.service.consul A", "SERVFAIL", Some(14)),
+        (CatalogState::Unreached, "nope.service.consul A", "SERVFAIL", Some(14)),
+        (CatalogState::Unreached, "example.com A", "REFUSED", None),
+        (CatalogState::Restored, "web.service.consul SRV", "NOERROR", Some(3)),
+        (CatalogState::Restored, "web.service.consul A +noedns", "NOERROR", None),
+        (CatalogState::Restored, "nope.service.consul A", "SERVFAIL", Some(14)),
+        (CatalogState::Complete, "web.service.consul A", "NOERROR", None),
+        (CatalogState::Complete, "nope.service.consul A", "NXDOMAIN", None),
+    ] {
+        world.builder.set_catalog_state(state, Vec::new());
+        world.builder.publish();
+        let (message, transport) = question(words);
+        let response = Message::from_octets(world.send(&message, transport).1).unwrap();
+        let error: Option<ExtendedError<_>> = response.opt().and_then(|opt| opt.opt().extended_error());
+        let found = (response.header().rcode().to_string(), error.map(|error| error.code().to_int()));
+        assert_eq!(found, (rcode.to_owned(), code), "{state:?}: {words}");
+    }
+}
