@@ -16,6 +16,7 @@ use crate::doctor::judge::{
 };
 use crate::doctor::key_census::KeyCensus;
 use crate::doctor::offline;
+use crate::doctor::resolver::ResolverFacts;
 use crate::model::{Examination, NetworkFacts, RestartForecast};
 use serde_json::{Value, json};
 use std::os::unix::fs::PermissionsExt;
@@ -33,9 +34,10 @@ const MARGIN: usize = 9;
 #[derive(Debug, clap::Args)]
 #[command(
     after_help = "The agent examines itself, its files, its host and the network paths to at most sixteen members,\n\
-    unhealthy ones first. This takes up to two seconds. Each finding says what was observed, what it\n\
-    means and what to do, and has its own section in docs/doctor.md. If no agent responds, the command\n\
-    examines the socket, the port and the configuration instead.\n\n\
+    unhealthy ones first. This takes up to two seconds. If the agent serves DNS, the command also looks\n\
+    up example.com and this node through the host's resolver. Each finding says what was observed, what\n\
+    it means and what to do, and has its own section in docs/doctor.md. If no agent responds, the\n\
+    command examines the socket, the port and the configuration instead.\n\n\
     Exit status: 0 no problems (there may be notes); 1 problems found; 3 no agent at the socket.\n\n\
     With --format json, prints an object with node, cluster, version, examined, well, findings (name,\n\
     severity, about, seen, means, do) and passed (what, seen).\n\n\
@@ -113,7 +115,13 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
     // do not depend on them.
     let census = KeyCensus::fetch(&client).await.unwrap_or_default();
     let metrics = client.metrics().await.unwrap_or_default();
+    let mut resolver = None;
+    if args.node.is_none() && matches!(client.address(), Address::Unix(_)) && status["catching_up"] != true {
+        let agent = client.agent_self().await.unwrap_or_default();
+        resolver = ResolverFacts::gather(&examination.node, &agent["DebugConfig"]).await;
+    }
     let facts = Facts {
+        resolver,
         catalog_state: status["catalog_state"]
             .as_str()
             .and_then(|name| crate::model::CatalogState::from_status(name, status["catching_up"] == true))
@@ -210,9 +218,7 @@ fn print_report(
     match problems {
         0 if report.passed.is_empty() => Ok(()),
         0 => {
-            output.line(
-                "not examined: the health of services (see `shoal status`), and the files of other hosts",
-            )?;
+            output.line("not examined: the files of other hosts")?;
             output.line("no problems found")
         }
         1 => output.line("1 problem found"),

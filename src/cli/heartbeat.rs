@@ -27,7 +27,8 @@ use tokio::time::MissedTickBehavior;
     Without such flags, this command uses the existing instance, or registers one with no port.\n\
     An instance from a definition file or `shoal register` stays registered, as critical, when CMD\n\
     exits.\n\n\
-    If the agent cannot save the registration, CMD runs anyway and the registration is retried.\n\n\
+    If the agent cannot save the registration, CMD runs anyway and the registration is retried. If no\n\
+    agent is running, the command exits with status 3 instead, unless you pass --start-without-agent.\n\n\
     SIGINT, SIGTERM and SIGHUP are forwarded to CMD. The first SIGINT or SIGTERM drains the instance, so\n\
     that lookups stop returning it, and is forwarded after the --drain delay. A second signal is\n\
     forwarded immediately. CMD runs in its own process group, so Ctrl-C does not reach it early. Under\n\
@@ -64,6 +65,10 @@ pub struct Heartbeat {
     /// With -- CMD: how long to wait between draining the instance and signalling CMD [default: 0s]
     #[arg(long, value_name = "DURATION", value_parser = args::duration)]
     pub(super) drain: Option<Duration>,
+
+    /// With -- CMD: start CMD even if no agent is running, and register it once the agent is back
+    #[arg(long, requires = "command")]
+    pub(super) start_without_agent: bool,
 
     #[command(flatten)]
     pub(super) definition: Definition,

@@ -55,9 +55,8 @@ impl From<Error> for CliFailure {
         };
         let hint = match &error {
             Error::NoAgent { source, .. } if source.kind() == io::ErrorKind::PermissionDenied => {
-                "\nthis user may not open the socket: use sudo, or join the socket's group (shoal, if packaged); see socket_group \
-                 and socket_mode in the \
-                 agent's configuration"
+                "\nthis user may not open the socket: use sudo, or join the socket's group (shoal, if packaged; in a \
+                 unit, SupplementaryGroups=shoal); see socket_group and socket_mode in the agent's configuration"
             }
             Error::NoAgent { path, .. } if is_host_and_port(path) => {
                 "\nthis was taken as the path of a socket; for TCP, write --socket tcp://HOST:PORT"
@@ -93,7 +92,8 @@ fn agent_of_root(path: &Path, own: &Path) -> String {
         return String::new();
     }
     format!(
-        "\nthe socket of the system's agent is {0}: run this command with sudo, or with --socket {0}",
+        "\nthe socket of the system's agent is {0}: run this command with sudo, or with --socket {0}; in a unit, set \
+         Environment=SHOAL_SOCKET={0} and SupplementaryGroups=shoal",
         of_root.display()
     )
 }

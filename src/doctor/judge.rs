@@ -20,6 +20,7 @@ mod reach;
 mod records;
 mod refusals;
 mod registrars;
+mod resolver;
 mod sending;
 mod services;
 mod size;
@@ -86,6 +87,8 @@ pub(crate) struct Facts {
     pub(crate) restricts_changes: bool,
     /// Clients of xDS.
     pub(crate) xds: XdsFacts,
+    /// `None` unless the agent serves DNS on this host.
+    pub(crate) resolver: Option<super::resolver::ResolverFacts>,
     /// The time of the examination, in milliseconds since 1970.
     pub(crate) unix_ms: u64,
     /// `None` if the agent was asked over TCP.
@@ -130,6 +133,7 @@ pub(crate) fn judge(facts: &Facts) -> DoctorReport {
         registrars::judge,
         versions::judge,
         xds::judge,
+        resolver::judge,
         // After its possible causes.
         catalog::judge,
         services::judge,

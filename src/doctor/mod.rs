@@ -6,3 +6,4 @@ pub(crate) mod judge;
 pub(crate) mod key_census;
 pub(crate) mod key_report;
 pub(crate) mod offline;
+pub(crate) mod resolver;

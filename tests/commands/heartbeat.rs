@@ -320,3 +320,25 @@ fn command_runs_although_the_agent_cannot_save() {
     assert_eq!(running.code(), Some(128 + 15));
     assert_eq!(agent.get(SERVICES).body, "{}");
 }
+
+#[test]
+fn command_starts_without_an_agent_only_on_request_and_is_registered_later() {
+    let place = Place::new();
+    let agent = place.start("one", &[]);
+    let (started, ends) = (place.path("started"), place.path("ends"));
+    let script = format!("touch {}; {}", started.display(), until(&ends));
+    let (mut refusing, mut patient) =
+        (heartbeat(&agent, &[], &script), heartbeat(&agent, &["--start-without-agent"], &script));
+    agent.kill();
+
+    assert_eq!(Running::start(&mut refusing).code(), Some(3));
+    assert!(!started.exists());
+    let mut running = Running::start(&mut patient);
+    support::poll(support::PATIENCE, || started.exists().then_some(())).expect("the command starts");
+
+    let agent = place.start("one", &[]);
+    agent.get_until("/v1/health/service/web?passing", |instances| instances[0].is_object());
+    fs::write(&ends, "").expect("is written");
+    assert_eq!(running.code(), Some(0));
+    assert_eq!(agent.get(SERVICES).body, "{}");
+}

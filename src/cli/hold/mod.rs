@@ -17,6 +17,7 @@ use crate::console::output::Output;
 use earlier::EarlierHold;
 pub(super) use port::is_served_by;
 use readiness::Readiness;
+use std::io::ErrorKind;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
@@ -79,7 +80,9 @@ impl Hold {
         let refused = match timeout(REGISTER_MAX, hold.first_claim()).await {
             Ok(Ok(())) => None,
             Ok(Err(error)) if error.is_unknown() => hold.fall_back().await?,
-            Ok(Err(error)) if is_temporary(&error) => Some(error.to_string()),
+            Ok(Err(error)) if is_temporary(&error) || (hold.args.start_without_agent && is_down(&error)) => {
+                Some(error.to_string())
+            }
             Ok(Err(Error::Api { status: 409, message })) => return Err(CliFailure::usage(message)),
             Ok(Err(error)) => return Err(error.into()),
             Err(_) => Some(NOT_IN_TIME.to_owned()),
@@ -178,6 +181,13 @@ impl Hold {
             ));
         }
     }
+}
+
+/// Whether the agent may answer later. It never would if this user may not open its socket.
+fn is_down(error: &Error) -> bool {
+    let is_denied =
+        matches!(error, Error::NoAgent { source, .. } if source.kind() == ErrorKind::PermissionDenied);
+    error.is_unreachable() && !is_denied
 }
 
 /// Whether the agent refuses a registration only at the moment: it cannot save it, or is too busy.

@@ -41,7 +41,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
     Exit status 1 with --once: a template or a command failed.\n\n\
     Examples:\n  shoal render upstreams.conf.j2 - --once\n  \
     shoal render haproxy.cfg.j2 /etc/haproxy/haproxy.cfg --verify 'haproxy -c -f {}' \\\n      \
-    --exec 'sh /etc/shoal/reload-haproxy'\n  \
+    --exec /usr/local/sbin/reload-haproxy\n  \
     shoal render a.j2:/etc/a.conf b.j2:/etc/b.conf --exec 'systemctl reload ab'")]
 pub struct Render {
     /// TEMPLATE OUT, or one or more TEMPLATE:OUT

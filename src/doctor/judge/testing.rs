@@ -86,6 +86,7 @@ pub(super) fn healthy() -> Facts {
         refusals: Vec::new(),
         pools: Vec::new(),
         restricts_changes: false,
+        resolver: None,
         unix_ms: 1_800_000_000_000,
         socket: Some(super::SocketPermissions { path: "/run/shoal/agent.sock".to_owned(), mode: 0o600 }),
     }
