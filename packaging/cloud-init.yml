@@ -16,12 +16,6 @@ write_files:
       key_file = "/etc/shoal/gossip.key"
       dns = "127.0.0.1:8600"
       metrics = "private:9946"
-  - path: /etc/systemd/resolved.conf.d/shoal.conf
-    content: |
-      [Resolve]
-      DNS=127.0.0.1:8600
-      Domains=~consul
-      DNSSEC=false
 runcmd:
   - |
     set -e
@@ -30,5 +24,6 @@ runcmd:
     apt-get install -y -o DPkg::Lock::Timeout=120 /var/cache/shoal.deb
     chown shoal: /etc/shoal/gossip.key
     mv /etc/shoal/.site.toml.new /etc/shoal/site.toml
-    systemctl restart shoal systemd-resolved
+    systemctl enable --now shoal-resolved
+    systemctl restart shoal
     timeout 120 sh -c 'until shoal status --ready; do sleep 1; done'

@@ -291,6 +291,11 @@ fn documented_metrics_are_exposed() {
     let exposed = agent.get("/metrics").body;
     let source = source();
     let metric = regex(r"\bshoal_[a-z0-9_]+\b");
+    // The variables of the Ansible role have the same prefix. Users add suffixes to two of them.
+    let role = ["roles/shoal/defaults/main.yml", "remove.yml", "evict.yml"]
+        .map(|file| fs::read_to_string(root().join("packaging/ansible").join(file)).expect("is there"))
+        .concat();
+    let suffixed = regex("^shoal_(settings|services)_(db)?$");
     let mut faults = Vec::new();
     for page in Page::all() {
         let named: BTreeSet<&str> = metric.find_iter(&page.text).map(|m| m.as_str()).collect();
@@ -299,11 +304,11 @@ fn documented_metrics_are_exposed() {
                 ["_bucket", "_sum", "_count"].iter().find_map(|s| name.strip_suffix(s)).unwrap_or(name);
             let there = |name: &str| {
                 let word = regex(&format!(r"\b{name}\b"));
-                word.is_match(&exposed) || word.is_match(&source)
+                word.is_match(&exposed) || word.is_match(&source) || word.is_match(&role)
             };
             // A name that ends in an underscore stands for a family of metrics.
             let family = name.ends_with('_') && exposed.contains(name);
-            if !family && !there(name) && !there(bare) {
+            if !family && !suffixed.is_match(name) && !there(name) && !there(bare) {
                 faults.push(format!("{}: no metric {name}", page.name));
             }
         }

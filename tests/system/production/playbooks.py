@@ -17,7 +17,7 @@ from contextlib import contextmanager
 from pathlib import Path
 from typing import Any
 
-from .datacenter import INSTALL_TIMEOUT_S, RELEASE, WORKSTATION, Datacenter, poll_slowly
+from .datacenter import INSTALL_TIMEOUT_S, WORKSTATION, Datacenter, poll_slowly
 
 
 class Fleet:
@@ -35,7 +35,9 @@ class Fleet:
         self.variables: dict[str, Any] = {"shoal_settings": self.settings}
         self.secrets: list[str] = []
         self.change_key()
-        self.select_package(self.package.with_name(f"shoal-{RELEASE}.deb"))
+        self.inventory = "inventory.example.yml"
+        self.log = ""
+        shutil.copy(self.package, self.directory / "shoal.deb")
 
     def new_secret(self) -> str:
         """A key or token that no output may contain."""
@@ -61,14 +63,14 @@ class Fleet:
     def play(self, arguments: str, fails_with: str = "", **overrides: Any) -> int:
         """Runs a playbook verbosely and with diffs, and returns the number of changes."""
         (self.directory / "extra.json").write_text(json.dumps(self.variables | overrides))
-        command = f"ansible-playbook -i inventory.example.yml -e @extra.json -vvv --diff {arguments}"
+        command = f"ansible-playbook -i {self.inventory} -e @extra.json -vvv --diff {arguments}"
         variables = {"ANSIBLE_PIPELINING": "1", "ANSIBLE_PYTHON_INTERPRETER": "/usr/bin/python3"}
         done = self.workstation.attempt(
             "env", f"--chdir={self.directory}", *command.split(), env=variables, timeout_s=INSTALL_TIMEOUT_S
         )
-        log = done.stdout + done.stderr
+        log = self.log = done.stdout + done.stderr
         assert not any(secret in log for secret in self.secrets), f"{arguments} prints a secret"
-        report = "\n".join(re.findall(r"^\[ERROR.*", log, re.MULTILINE)) + log[-2500:]
+        report = "\n".join(re.findall(r"^(?:\[ERROR|ERROR|fatal| *\"msg\").*", log, re.MULTILINE)) + log[-2500:]
         assert bool(done.returncode) == bool(fails_with) and fails_with in log, f"{arguments}:\n{report}"
         return sum(map(int, re.findall(r" changed=(\d+) ", log)))
 
@@ -96,8 +98,8 @@ class Fleet:
 
     @contextmanager
     def losing_no_lookup(self) -> Iterator[None]:
-        """Expects that all lookups on all hosts return all three instances."""
-        poll_slowly("all instances pass", lambda: self.on_all("shoal resolve ssh | wc -l") == ["3"] * 3)
+        """Expects that all lookups on all hosts return the three instances of `ssh`."""
+        poll_slowly("all instances pass", lambda: set(self.on_all("shoal resolve ssh | wc -l")) == {"3"})
         for host in self.hosts:
             shutil.copy(Path(__file__).with_name("lookups.py"), host.root / "root")
         self.on_all("rm -f stop; systemd-run -u lookups -p StandardOutput=truncate:/root/log python3 /root/lookups.py")

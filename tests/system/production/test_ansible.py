@@ -9,7 +9,7 @@ import json
 
 import pytest
 
-from .datacenter import WORKSTATION, Datacenter, poll_slowly
+from .datacenter import RELEASE, WORKSTATION, Datacenter, poll_slowly
 from .playbooks import Fleet, prepare_hosts
 
 pytestmark = pytest.mark.release
@@ -22,6 +22,7 @@ STATUS = "curl -sS -o /dev/null -w '%{http_code}' http://127.0.0.1:8500/v1/agent
 @pytest.fixture(scope="module")
 def fresh(module_sandbox, shoal):
     fleet = Fleet(Datacenter(module_sandbox, shoal, with_ansible=True))
+    fleet.select_package(fleet.package.with_name(f"shoal-{RELEASE}.deb"))
     prepare_hosts(fleet)
     return fleet
 

@@ -20,7 +20,9 @@ shoal_dns_port: 8600
 # The role never installs a resolver, because that would change how the host resolves all other names.
 shoal_resolver: auto
 
-# Any other settings of docs/configuration.md. They appear in diffs.
+# Any other settings of docs/configuration.md. They appear in diffs. All variables named shoal_settings_ANYTHING are merged
+# into this one in alphabetical order, so give each group its own. Tables merge, and a later value or list replaces an
+# earlier one.
 #
 #   shoal_settings:
 #     http: 127.0.0.1:8500
@@ -29,7 +31,7 @@ shoal_resolver: auto
 shoal_settings: {}
 
 # Service definitions (docs/services.md) by ID. `name` defaults to the ID. A service that you remove here is deregistered.
-# Diffs omit the definitions, because checks can contain credentials.
+# Variables named shoal_services_ANYTHING add to this one. For the same ID, the last in alphabetical order wins.
 shoal_services: {}
 
 # Named tokens for `access`. Each is a secret, or a list of secrets that overlap during a rotation.
@@ -44,3 +46,9 @@ shoal_secret_files: {}
 
 # Seconds to wait for an agent to be ready, or for a step of a key rotation to reach all members.
 shoal_timeout: 60
+
+# Whether a change may take a running agent out of its cluster.
+shoal_allow_cluster_move: false
+
+# For evict.yml: seconds until the agents reject the leaked key. Hosts that still have it 30 s earlier are cut off.
+shoal_evict_seconds: "{{ 60 + 10 * ansible_play_hosts_all | length }}"

@@ -2,8 +2,8 @@
 """Controls the host's agent. `state` is one of:
 
 inspected  Fails if the host cannot take `key` or `resolver`. Returns whether the agent is `in_service`, whether it has
-           changes `pending`, and the running `resolver`. Changes nothing. Also fails if one of the `variables` looks
-           like a misspelling of one of the `defaults`.
+           changes `pending`, and the running `resolver`. Also fails if one of the `variables` looks like a
+           misspelling of one of the `defaults`. Changes nothing, but keeps `package` for a rollback if it is installed.
 current    Makes the agent run the installed binary and the files on disk, by a reload if that suffices.
 ready      Waits up to `timeout` seconds until the agent has the catalog and no member is restarting.
 """
@@ -11,16 +11,13 @@ ready      Waits up to `timeout` seconds until the agent has the catalog and no 
 from __future__ import annotations
 
 import difflib
+import os
+from pathlib import Path
 from typing import Any
 
 from ansible.module_utils import basic, shoal  # type: ignore[import-not-found]
 
 RESOLVERS = ["systemd-resolved", "dnsmasq", "unbound"]
-
-
-def unit_is(module: Any, state: str, unit: str) -> bool:
-    """Whether a unit is active, or enabled."""
-    return bool(module.run_command(["systemctl", f"is-{state}", unit])[0] == 0)
 
 
 def running_resolver(module: Any) -> str | None:
@@ -29,7 +26,7 @@ def running_resolver(module: Any) -> str | None:
     if wanted == "none":
         return None
     candidates = RESOLVERS if wanted == "auto" else [wanted]
-    running = [unit for unit in candidates if unit_is(module, "active", unit)]
+    running = [unit for unit in candidates if shoal.unit_is(module, "active", unit)]
     if not running:
         module.fail_json(
             msg=f"expected {' or '.join(candidates)} to be running: start one, or set shoal_resolver to none"
@@ -41,8 +38,21 @@ def refuse_misspelt_variables(module: Any) -> None:
     """A misspelt shoal_services would leave the empty default in place, and so remove every service."""
     defaults = module.params["defaults"]
     for name in sorted(set(module.params["variables"]) - set(defaults)):
+        if name.startswith(("shoal_settings_", "shoal_services_")):
+            continue
         for meant in difflib.get_close_matches(name, defaults, n=1, cutoff=0.9):
             module.fail_json(msg=f"the role has no variable {name}: did you mean {meant}?")
+
+
+def keep_installed_package(module: Any) -> None:
+    """A hard link survives the replacement of the file in the cache."""
+    cached = Path(module.params["package"])
+    previous = shoal.previous_package(cached)
+    if module.check_mode or not cached.exists() or not shoal.PackageFile(module, str(cached)).is_installed:
+        return
+    if previous.exists():
+        previous.unlink()
+    os.link(cached, previous)
 
 
 def inspect(module: Any, agent: Any) -> dict[str, Any]:
@@ -66,9 +76,10 @@ def inspect(module: Any, agent: Any) -> dict[str, Any]:
             msg=f"shoal_key has ID {key}, but the agent uses {status['key']}: set shoal_key to the cluster's key, or "
             "run rotate-key.yml. If this host has missed a rotation, stop its agent and run site.yml again"
         )
+    keep_installed_package(module)
     forecast = agent.forecast()
     is_stale = bool(forecast.get("needs_reload") or forecast.get("needs_restart")) or shoal.PENDING.exists()
-    pending = is_stale or agent.is_outdated() or not unit_is(module, "enabled", "shoal")
+    pending = is_stale or agent.is_outdated() or not shoal.unit_is(module, "enabled", "shoal")
     return {**found, "in_service": True, "pending": pending, "changed": pending}
 
 
@@ -77,8 +88,9 @@ def try_reload(module: Any, agent: Any) -> bool:
     if agent.status() is None or agent.is_outdated():
         return False
     forecast = agent.forecast()
-    if forecast.get("failure"):
-        module.fail_json(msg=f"the agent would fail to restart: {forecast['failure']}")
+    reason = shoal.refusal(module, forecast)
+    if reason:
+        module.fail_json(msg=reason)
     if forecast.get("needs_restart"):
         return False
     # An agent without a forecast reports this only after a reload.
@@ -89,16 +101,11 @@ def make_current(module: Any, agent: Any) -> dict[str, Any]:
     """Implements the state `current`."""
     if module.check_mode:
         return {"changed": True}
-    if not unit_is(module, "enabled", "shoal"):
+    if not shoal.unit_is(module, "enabled", "shoal"):
         shoal.output(module, "systemctl", "enable", "shoal")
     reloaded = try_reload(module, agent)
     if not reloaded:
-        # systemd before version 244 restarts with SIGTERM, which would make the agent leave the cluster.
-        if int(shoal.output(module, "systemctl", "--version").split()[1]) < 244 and agent.status() is not None:
-            agent.run("stop")
-        if module.run_command(["systemctl", "restart", "shoal"])[0] != 0:
-            log = shoal.output(module, "journalctl", "--unit=shoal", "--lines=10", "--output=cat")
-            module.fail_json(msg="the agent failed to start", log=log.splitlines())
+        agent.restart()
     if shoal.PENDING.exists():
         shoal.PENDING.unlink()
     return {"changed": True, "msg": "reloaded" if reloaded else "restarted"}
@@ -108,15 +115,17 @@ def wait_until_ready(module: Any, agent: Any) -> dict[str, Any]:
     """Implements the state `ready`."""
 
     def obstacle() -> str | None:
-        code, _, error = agent.run("status", "--ready", check=False)
-        if code != 0:
-            return f"the agent is not ready: run `shoal doctor` on this host. {error}".strip()
+        unreadiness: str | None = agent.unreadiness()
+        if unreadiness:
+            return unreadiness
         restarting = [member["name"] for member in agent.query("members") if member["restarting"]]
         return f"these members are still restarting: {', '.join(restarting)}" if restarting else None
 
     if not shoal.BINARY.exists():
         module.fail_json(msg="Shoal is not installed: run site.yml first")
     shoal.wait(module, obstacle)
+    if shoal.BACKUP.exists() and not shoal.PENDING.exists() and not module.check_mode:
+        shoal.BACKUP.unlink()
     status = agent.query("status")
     return {"cluster": status["cluster"], "version": status["version"]}
 
@@ -130,6 +139,8 @@ def main() -> None:
         "variables": {"type": "list", "elements": "str", "default": []},
         "defaults": {"type": "list", "elements": "str", "default": []},
         "resolver": {"default": "none"},
+        "package": {"type": "path"},
+        "allow_cluster_move": {"type": "bool", "default": False},
         "timeout": {"type": "int", "default": 60},
     }
     module = basic.AnsibleModule(arguments, supports_check_mode=True)

@@ -14,13 +14,14 @@ import json
 import re
 import shutil
 import tempfile
+from contextlib import suppress
 from pathlib import Path
 from typing import Any
 
 from ansible.module_utils import basic, shoal  # type: ignore[import-not-found]
 
-SETTINGS_FILE = shoal.CONFIG_DIR / "site.toml"
 SECRETS_DIR = shoal.CONFIG_DIR / "ansible"
+HIDDEN = "(hidden)"
 REQUIRE_TOKEN = "http_require_token"
 # Matches a settings file that closes the API. Files for older packages do that with tokens alone.
 CLOSED_API = re.compile(
@@ -70,7 +71,9 @@ def token_requirement(module: Any, is_supported: bool) -> bool | None:
     if explicit is not None and not isinstance(explicit, bool):
         module.fail_json(msg=f"shoal_settings.{REQUIRE_TOKEN} is {explicit!r}: expected true or false")
     has_token = bool(module.params["tokens"] or settings.get("tokens") or settings.get("http_token_file"))
-    was_closed = SETTINGS_FILE.exists() and bool(CLOSED_API.search(SETTINGS_FILE.read_text(errors="replace")))
+    was_closed = shoal.SETTINGS_FILE.exists() and bool(
+        CLOSED_API.search(shoal.SETTINGS_FILE.read_text(errors="replace"))
+    )
     if not is_supported:
         if not has_token and (was_closed if explicit is None else explicit):
             module.fail_json(
@@ -91,7 +94,12 @@ def token_requirement(module: Any, is_supported: bool) -> bool | None:
     return None
 
 
-def wanted_files(module: Any, require_token: bool | None) -> dict[Path, bytes]:
+def secret_text(value: Any) -> str:
+    """The contents of a secret file. ansible-core 2.14 turns a string that looks like JSON into a mapping or a list."""
+    return json.dumps(value, indent=2) + "\n" if isinstance(value, (dict, list)) else str(value)
+
+
+def wanted_files(module: Any, require_token: bool | None = None) -> dict[Path, bytes]:
     """The contents of all managed files."""
     params = module.params
     services = json.loads(base64.b64decode(params["services"]))
@@ -99,7 +107,7 @@ def wanted_files(module: Any, require_token: bool | None) -> dict[Path, bytes]:
         if not re.fullmatch(r"\w[\w.:@-]*", name):
             module.fail_json(msg=f"{name!r}: expected only letters, digits and _.:@-, because it is a file name")
     settings = {**params["settings"], "key_file": str(shoal.KEY_FILE), REQUIRE_TOKEN: require_token}
-    files = {SECRETS_DIR / name: str(text) for name, text in params["secret_files"].items()}
+    files = {SECRETS_DIR / name: secret_text(value) for name, value in params["secret_files"].items()}
     files[shoal.KEY_FILE] = params["key"].strip() + "\n"
     for name, value in params["tokens"].items():
         path = SECRETS_DIR / f"{name}.token"
@@ -113,7 +121,7 @@ def wanted_files(module: Any, require_token: bool | None) -> dict[Path, bytes]:
         service = {**{field: name for field in ("id", "name") if field not in given}, **fields}
         text = json.dumps({"service": service}, indent=2, sort_keys=True)
         files[shoal.CONFIG_DIR / f"ansible-service-{name}.json"] = text + "\n"
-    files[SETTINGS_FILE] = "\n".join(["# Managed by Ansible.", *toml_pairs(settings), ""])
+    files[shoal.SETTINGS_FILE] = "\n".join(["# Managed by Ansible.", *toml_pairs(settings), ""])
     return {path: text.encode() for path, text in files.items()}
 
 
@@ -168,34 +176,63 @@ def validated_files(module: Any, package: Any) -> dict[Path, bytes]:
 
 
 def write(module: Any, package: Any, before: dict[Path, bytes | None], wanted: dict[Path, bytes]) -> None:
-    """Changes the files in `before`, and restores them if the agent predicts that it would not start again."""
+    """Changes the files in `before`, and restores them if the agent predicts that a restart would do harm."""
     agent = shoal.LocalAgent(module)
-    can_predict = package.is_installed and agent.status() is not None and not agent.is_outdated()
+    is_running = agent.status() is not None
     was_pending = shoal.PENDING.exists()
+    shoal.back_up(before)
     shoal.PENDING.touch()
     for path in before:
         shoal.replace_file(path, wanted.get(path))
     # Only the agent can see that a port is taken, or that its sandbox hides a file.
-    failure = agent.forecast().get("failure") if can_predict else None
-    if failure:
+    forecast = agent.forecast() if is_running else {}
+    if is_running and (not package.is_installed or agent.is_outdated()):
+        # The files are meant for another version.
+        forecast.pop("failure", None)
+    reason = shoal.refusal(module, forecast)
+    if reason:
         for path, content in before.items():
             shoal.replace_file(path, content)
         if not was_pending:
             shoal.PENDING.unlink()
-        module.fail_json(msg=f"the agent would not start with this configuration, so it was reverted: {failure}")
+            shoal.BACKUP.unlink()
+        module.fail_json(msg=f"the change was reverted, because {reason}")
 
 
-def describe(path: Path, before: bytes | None, after: bytes | None) -> dict[str, str]:
-    """The diff of a file. Only the settings are shown."""
-    if path != SETTINGS_FILE:
-        before = before and b"(old file, not shown)\n"
-        after = after and b"(new file, not shown)\n"
-    return {
-        "before_header": str(path),
-        "after_header": str(path),
-        "before": (before or b"").decode(errors="replace"),
-        "after": (after or b"").decode(),
-    }
+def masked(value: Any, field: str = "") -> Any:
+    """A definition without the parts that can contain credentials."""
+    field = field.lower().replace("_", "")
+    if field in ("token", "header", "body", "script"):
+        return HIDDEN
+    if field in ("args", "scriptargs") and isinstance(value, list):
+        return value[:1] + [HIDDEN] * len(value[1:])
+    if isinstance(value, dict):
+        return {name: masked(item, name) for name, item in value.items()}
+    if isinstance(value, list):
+        return [masked(item) for item in value]
+    if field == "http" and isinstance(value, str):
+        return re.sub(r"(?<=//).*(?=@)|(?<=\?).*", HIDDEN, value)
+    return value
+
+
+def shown(path: Path, content: bytes | None) -> str | None:
+    """What a diff may show of a file."""
+    if content is None:
+        return None
+    if path == shoal.SETTINGS_FILE:
+        return content.decode(errors="replace")
+    if path.match("ansible-service-*.json") and path.parent == shoal.CONFIG_DIR:
+        with suppress(ValueError):
+            return json.dumps(masked(json.loads(content)), indent=2) + "\n"
+    return f"{HIDDEN}\n"
+
+
+def describe(path: Path, before: bytes | None, after: bytes | None) -> Any:
+    """The diff of a file."""
+    old, new = shown(path, before), shown(path, after)
+    if old == new:
+        new = f"{new}(changed: {'hidden contents' if before != after else 'owner or mode'})\n"
+    return shoal.file_diff(path, old, new)
 
 
 def main() -> None:
@@ -207,6 +244,7 @@ def main() -> None:
         "tokens": {"type": "dict", "default": {}, "no_log": True},
         "secret_files": {"type": "dict", "default": {}, "no_log": True},
         "package": {"type": "path"},
+        "allow_cluster_move": {"type": "bool", "default": False},
     }
     module = basic.AnsibleModule(arguments, supports_check_mode=True)
     if module.params["package"] is None:

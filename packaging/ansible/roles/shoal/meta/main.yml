@@ -6,5 +6,9 @@ galaxy_info:
   min_ansible_version: "2.14"
   platforms:
     - name: Debian
-      versions: [bookworm]
+      versions: [all]
+    - name: Ubuntu
+      versions: [all]
+    - name: EL
+      versions: ["9"]
 dependencies: []

@@ -20,9 +20,12 @@ from typing import Any
 BINARY = Path("/usr/bin/shoal")
 CONFIG_DIR = Path("/etc/shoal")
 KEY_FILE = CONFIG_DIR / "gossip.key"
+SETTINGS_FILE = CONFIG_DIR / "site.toml"
 CACHE = Path("/var/cache/shoal-ansible")
 # Exists from a change of the files until the agent has read them. Unlike a handler, it survives an interrupted run.
 PENDING = CACHE / "pending"
+# What the changed files contained when the agent was last ready.
+BACKUP = CACHE / "backup.json"
 NO_AGENT_STATUS = 3
 
 
@@ -31,22 +34,38 @@ def output(module: Any, *command: object, **options: Any) -> Any:
     return module.run_command([str(word) for word in command], check_rc=True, **options)[1]
 
 
-def wait(module: Any, obstacle: Callable[[], str | None]) -> None:
-    """Polls until there is no obstacle. After the module's timeout, fails with the last one."""
+def apt_get(module: Any, *arguments: str) -> None:
+    """Runs apt-get without questions."""
+    command = ["apt-get", "--yes", "-o", "DPkg::Lock::Timeout=120", *arguments]
+    output(module, *command, environ_update={"DEBIAN_FRONTEND": "noninteractive"})
+
+
+def unit_is(module: Any, state: str, unit: str) -> bool:
+    """Whether a unit is active, or enabled."""
+    return bool(module.run_command(["systemctl", f"is-{state}", unit])[0] == 0)
+
+
+def last_obstacle(module: Any, obstacle: Callable[[], str | None]) -> str | None:
+    """Polls until there is no obstacle. Returns the last one after the module's timeout."""
     deadline = time.monotonic() + module.params["timeout"]
     while True:
         reason = obstacle()
-        if reason is None:
-            return
-        if time.monotonic() > deadline:
-            module.fail_json(msg=f"timed out after {module.params['timeout']} s: {reason}")
+        if reason is None or time.monotonic() > deadline:
+            return reason
         time.sleep(0.25)
 
 
-def key_id(module: Any) -> str:
-    """The public ID of the module's key, as docs/protocol.md defines it."""
+def wait(module: Any, obstacle: Callable[[], str | None]) -> None:
+    """Fails the module if an obstacle outlasts its timeout."""
+    reason = last_obstacle(module, obstacle)
+    if reason is not None:
+        module.fail_json(msg=f"timed out after {module.params['timeout']} s: {reason}")
+
+
+def key_id(module: Any, text: str | None = None) -> str:
+    """The public ID of a key, by default the module's, as docs/protocol.md defines it."""
     try:
-        key = base64.b64decode(module.params["key"].strip(), validate=True)
+        key = base64.b64decode((text or module.params["key"]).strip(), validate=True)
     except ValueError:
         key = b""
     if len(key) != 32:
@@ -56,7 +75,7 @@ def key_id(module: Any) -> str:
 
 def permissions(path: Path) -> tuple[str, int]:
     """The owner and mode of a managed file. Secrets exclude the group, whose members may only use the socket."""
-    return ("root", 0o644) if path == CONFIG_DIR / "site.toml" else ("shoal", 0o600)
+    return ("root", 0o644) if path.parent == CONFIG_DIR and path.suffix == ".toml" else ("shoal", 0o600)
 
 
 def is_current(path: Path, content: bytes) -> bool:
@@ -67,14 +86,20 @@ def is_current(path: Path, content: bytes) -> bool:
         return False
 
 
+def make_directory(path: Path) -> None:
+    """Creates a directory that everybody can read, whatever the umask."""
+    if not path.exists():
+        path.mkdir()
+        path.chmod(0o755)
+
+
 def replace_file(path: Path, content: bytes | None) -> None:
     """Writes a managed file atomically, or removes it."""
     if content is None:
-        path.unlink()
+        if path.exists():
+            path.unlink()
         return
-    if not path.parent.exists():
-        path.parent.mkdir()
-        path.parent.chmod(0o755)
+    make_directory(path.parent)
     owner, mode = permissions(path)
     with tempfile.NamedTemporaryFile(dir=path.parent, prefix=".", delete=False) as file:
         file.write(content)
@@ -83,6 +108,43 @@ def replace_file(path: Path, content: bytes | None) -> None:
         os.fchmod(file.fileno(), mode)
         os.fsync(file.fileno())
     Path(file.name).replace(path)
+
+
+def file_diff(path: Path, before: str | None, after: str | None) -> dict[str, str]:
+    """An entry for `--diff`."""
+    return {"before_header": str(path), "after_header": str(path), "before": before or "", "after": after or ""}
+
+
+def read_backup() -> dict[Path, bytes | None]:
+    """The contents of the backup. None stands for a file that did not exist."""
+    saved = json.loads(BACKUP.read_text()) if BACKUP.exists() else {}
+    return {Path(path): None if text is None else base64.b64decode(text) for path, text in saved.items()}
+
+
+def back_up(files: dict[Path, bytes | None]) -> None:
+    """Adds to the backup. Entries of an interrupted run stay, because no agent has been ready with its files."""
+    entries = {**files, **read_backup()}.items()
+    saved = {str(path): None if content is None else base64.b64encode(content).decode() for path, content in entries}
+    with tempfile.NamedTemporaryFile("w", dir=CACHE, delete=False) as file:
+        json.dump(saved, file)
+    Path(file.name).replace(BACKUP)
+
+
+def previous_package(package: Path) -> Path:
+    """Where the installed version is kept while another one takes its place in the cache."""
+    return package.with_name(f"previous{package.suffix}")
+
+
+def refusal(module: Any, forecast: dict[str, Any]) -> str | None:
+    """Why the agent must not be restarted with the files on disk."""
+    if forecast.get("failure"):
+        return f"the agent would not start with this configuration: {forecast['failure']}"
+    if forecast.get("leaves_cluster") and not module.params["allow_cluster_move"]:
+        return (
+            f"the agent would leave its cluster {forecast['leaves_cluster']}: check `cluster` in the settings, or set "
+            "shoal_allow_cluster_move to true"
+        )
+    return None
 
 
 def unit_environment() -> dict[str, str]:
@@ -119,6 +181,20 @@ class LocalAgent:
         if code not in (0, NO_AGENT_STATUS):
             self.module.fail_json(msg=error)
         return json.loads(text) if code == 0 else None
+
+    def unreadiness(self) -> str | None:
+        """Why the agent is not ready."""
+        code, _, error = self.run("status", "--ready", check=False)
+        return f"the agent is not ready: run `shoal doctor` on this host. {error}".strip() if code else None
+
+    def restart(self) -> None:
+        """Restarts the agent without leaving the cluster, or starts it."""
+        # systemd before version 244 restarts with SIGTERM, which would make the agent leave the cluster.
+        if int(output(self.module, "systemctl", "--version").split()[1]) < 244 and self.status() is not None:
+            self.run("stop")
+        if self.module.run_command(["systemctl", "restart", "shoal"])[0] != 0:
+            log = output(self.module, "journalctl", "--unit=shoal", "--lines=10", "--output=cat")
+            self.module.fail_json(msg="the agent failed to start", log=log.splitlines())
 
     def is_outdated(self) -> bool:
         """Whether the running agent is another build than the installed binary."""
@@ -160,11 +236,10 @@ class PackageFile:
         """Installs, upgrades or downgrades. The package's scripts restart a running agent."""
         if self.is_rpm:
             # dnf, yum and zypper each need other options for an unsigned file, and there is no dependency to fetch.
-            command = ["rpm", "--upgrade", "--oldpackage"]
+            output(self.module, "rpm", "--upgrade", "--oldpackage", self.path)
         else:
-            command = ["apt-get", "install", "--yes", "--allow-downgrades", "--no-remove"]
-            command += ["-o", "DPkg::Lock::Timeout=120", "-o", "DPkg::Options::=--force-confold"]
-        output(self.module, *command, self.path, environ_update={"DEBIAN_FRONTEND": "noninteractive"})
+            options = ["--allow-downgrades", "--no-remove", "-o", "DPkg::Options::=--force-confold"]
+            apt_get(self.module, "install", *options, self.path)
 
     def unpack_binary(self, directory: Path) -> Path:
         """Returns the package's binary without installing it."""

@@ -14,8 +14,8 @@
       - "{{ '' if shoal_services is mapping else 'a mapping in shoal_services' }}"
       - "{{ '' if shoal_tokens is mapping else 'a mapping in shoal_tokens' }}"
       - "{{ '' if shoal_secret_files is mapping else 'a mapping in shoal_secret_files' }}"
-      - "{{ '' if shoal_settings.dns is undefined else 'shoal_dns_port instead of dns in shoal_settings' }}"
-      - "{{ '' if shoal_settings.key_file is undefined else 'shoal_key instead of key_file in shoal_settings' }}"
+      - "{{ '' if shoal_merged_settings.dns is undefined else 'shoal_dns_port instead of dns in shoal_settings' }}"
+      - "{{ '' if shoal_merged_settings.key_file is undefined else 'shoal_key instead of key_file in shoal_settings' }}"
 
 - name: Inspect the agent
   shoal_agent:
@@ -24,6 +24,7 @@
     defaults: "{{ lookup('ansible.builtin.file', role_path ~ '/defaults/main.yml') | from_yaml | list }}"
     key: "{{ shoal_key }}"
     resolver: "{{ shoal_resolver }}"
+    package: "{{ shoal_package_path }}"
   register: shoal_found
 
 - name: Create the package cache
@@ -68,7 +69,7 @@
   shoal_config:
     settings: "{{ shoal_all_settings }}"
     key: "{{ shoal_key }}"
-    services: "{{ shoal_services | to_json | b64encode }}"
+    services: "{{ shoal_merged_services }}"
     tokens: "{{ shoal_tokens }}"
     secret_files: "{{ shoal_secret_files }}"
     package: "{{ omit if shoal_package_plan is skipped else shoal_package_path }}"
