@@ -44,6 +44,12 @@ class SystemdHost(Machine):
         assert self._systemd_pid, f"{self.name} has not booted"
         return super().wrap("nsenter", f"--target={self._systemd_pid}", "--all", "env", "--chdir=/root", *words)
 
+    @property
+    def pid(self) -> int:
+        """The process ID of the host's systemd, which identifies its namespaces."""
+        assert self._systemd_pid, f"{self.name} has not booted"
+        return self._systemd_pid
+
     def inside(self) -> AbstractContextManager[None]:
         """Sockets that the calling thread opens meanwhile belong to this host."""
         return namespace("net", Path(f"/proc/{self._systemd_pid}/ns/net"))

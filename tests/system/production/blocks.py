@@ -1,4 +1,4 @@
-"""Runs the shell blocks of a page on the hosts that their `host=` names, and compares the output that the page shows."""
+"""Runs the shell blocks of a page on the hosts that their `host=` names, and compares the printed output."""
 
 from __future__ import annotations
 
@@ -12,6 +12,7 @@ from system.harness import Page, concurrently
 from .datacenter import Server, poll_slowly
 
 BLOCK = re.compile(r"^```sh([^\n]*)\n(.*?)^```\n(?:\n```text\n(.*?)^```)?", re.MULTILINE | re.DOTALL)
+FILE = re.compile(r"^```(?:ini|text)\n# (add to )?(/\S+)\n(.*?)^```", re.MULTILINE | re.DOTALL)
 
 
 @dataclass(frozen=True)
@@ -53,6 +54,15 @@ class Block:
         except AssertionError as error:
             error.add_note(f"it last printed: {outputs[-1:]}")
             raise
+
+
+def install_files(page: Page, host: Server) -> None:
+    """Writes the blocks that begin with `# PATH`, and appends those that begin with `# add to PATH`."""
+    files = FILE.findall(page.text)
+    assert files, f"{page.text.splitlines()[0]}: expected a block that names its file"
+    for appends, path, text in files:
+        host.output(f"mkdir -p $(dirname {path}); cat {'>>' if appends else '>'} {path}", text)
+    host.output("systemctl daemon-reload")
 
 
 def follow(blocks: Sequence[Block], places: Mapping[str, Sequence[Server]]) -> None:

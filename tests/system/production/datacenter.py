@@ -34,7 +34,7 @@ class Server(SystemdHost):
 
 
 class Datacenter:
-    """Three hosts, by default web-1 to web-3, each with `package` in /root. The workstation serves that package's directory over HTTP.
+    """Hosts with `package` in /root. The workstation serves that package's directory over HTTP.
 
     `with_ansible` adds Ansible, RPM packages, and the packages of `RELEASE`.
     """
