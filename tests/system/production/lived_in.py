@@ -50,6 +50,7 @@ NAMES_WORK = "getent hosts intranet.acme | grep 10.0.0.80 && ! getent hosts forg
 DAEMONS_WORK = [
     "curl -fs 127.0.0.1:80 | grep -i nginx",
     "curl -fs 127.0.0.1:81 | grep -i nginx",
+    "getent ahostsv4 $(hostname) | head -n 1 | grep -F 10.0.0.1",
     "pgrep -u haproxy haproxy && test -S /run/haproxy/admin.sock",
     """promtool query instant http://127.0.0.1:9090 'up{job="prometheus"}' | grep '=> 1'""",
 ]
@@ -111,6 +112,9 @@ def move_in(datacenter: Datacenter, resolvers: list[str]) -> None:
         network = f"[Match]\nName=lan1\n[Network]\nAddress={BACKEND}.{number}/24\n"
         host.write("/etc/systemd/network/20-backend.network", network)
         host.write("/etc/systemd/network/10-lan.network.d/route.conf", f"[Network]\nGateway={WORKSTATION}\n")
+        catch_all = "[Match]\nName=!docker* veth* podman* cni*\nType=ether\n[Network]\nDHCP=yes\n"
+        host.write("/etc/systemd/network/99-others.network", catch_all)
+        host.write("/etc/hosts", "127.0.0.1 localhost\n" if number == 1 else f"127.0.0.1 localhost {host.name}\n")
         host.output("networkctl reload")
         attach_backend(host)
         host.output(resolver_setup(resolver, anchor))

@@ -108,7 +108,9 @@ def test_resolved_keeps_both_kinds_of_names_across_its_restart(first):
     assert not first.succeeds(RESOLVES)
     follow(on_backend(Block.all_of(PRODUCTION.section("5."))), {"all": [first]})
     for _ in range(3):
-        first.output(f"{NAMES_WORK}; {RESOLVES}; {RESOLVES}; systemctl restart systemd-resolved")
+        first.output(f"{NAMES_WORK} && {RESOLVES} && {RESOLVES} && systemctl restart systemd-resolved")
+    first.output("systemctl restart systemd-networkd; /lib/systemd/systemd-networkd-wait-online --timeout=30")
+    first.output(RESOLVES)
 
 
 def test_host_with_only_fallback_servers_loses_other_names_as_the_page_says(first):
@@ -196,7 +198,7 @@ def test_containers_resolve_names_and_use_the_socket(first):
     blocks = on_backend(Block.all_of(CONTAINERS))
     follow(blocks, {"engine": [first]})
     for engine in ("docker", "podman"):
-        assert "10.0.0.80" in first.output(f"{engine} run --rm --dns 169.254.1.53 debian getent hosts intranet.acme")
+        assert "10.0.0.80" in first.output(f"{engine} run --rm --dns 192.0.0.8 debian getent hosts intranet.acme")
 
 
 def test_everything_recovers_within_seconds_from_an_outage_of_minutes(hosts, first):
@@ -236,6 +238,7 @@ def deploy(host, proxy, old, new, pause=""):
     stop = request_until_stopped(host, proxy)
     host.output(script.replace("systemctl disable", f"{pause} systemctl disable"))
     serves_only(new)
+    assert not host.succeeds(f"systemctl is-failed web@{old}")
     return stop()
 
 
