@@ -10,6 +10,7 @@ mod architecture;
 mod ci;
 mod compare;
 mod pages;
+mod protocol_numbers;
 mod record;
 mod session;
 mod truth;
