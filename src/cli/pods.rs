@@ -1,4 +1,7 @@
 //! The flags of `shoal pods`; see [`crate::registrar::pods`].
+//!
+//! The command locks `agent.pods-NODE.lock`, next to the agent's socket. The kernel releases the lock when the process
+//! exits, so a leftover file is harmless.
 
 use super::args::Common;
 use crate::client::{Address, Client};

@@ -4,6 +4,11 @@
 //! `consul reload`.
 //! Changes of an instance that it knows only as a copy, or of a check that it does not know, go into a queue, from which
 //! `shoal consul` takes them with its next report. The report after that brings the results.
+//!
+//! A report is `PUT /v1/shoal/registrars/consul`. For a day after any report, the agent refuses `/v1/agent/leave` and
+//! `/v1/agent/reload` from Consul's own clients. A report with a body also takes requests: the body is a JSON list of results,
+//! which may be empty, and the response has the queued `requests`. If none are queued, the agent waits up to a second for one.
+//! Requests and results have an internal format, which `definition::relayed` defines.
 
 use crate::api::access::policy::Permission;
 use crate::api::access::tokens::Credential;

@@ -1,4 +1,8 @@
 //! `shoal/callers`: asks all members who has looked up which service.
+//!
+//! `PUT /v1/shoal/callers/template` is for `shoal render`. The body is a JSON list of up to 10,000 service names, and `dc`
+//! names their cluster. The request blocks for 25 seconds, during which the agent records the client as an active `template`
+//! caller of those services. It requires the `read` permission, and returns 409 if the agent does not record callers.
 
 use crate::api::call::Call;
 use crate::api::call::exchange::refused;

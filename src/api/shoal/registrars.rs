@@ -1,5 +1,13 @@
 //! `PUT /v1/shoal/registrars/:id`: the report of `shoal pods` or `shoal containers` that it runs. The report
 //! of `shoal consul` goes to [`crate::api::consul::relay`].
+//!
+//! Each command reports once a second, with the ID `pods` or `containers` and two query parameters:
+//!
+//! - `following` says whether the command can read from its source.
+//! - `origin` names the Kubernetes node or container engine. A report covers only the instances from that origin.
+//!
+//! The response has the form `{"unconfirmed":0}`. It counts the instances that remain critical until the command has read its
+//! source again. `node::driver::registrars` decides when an instance needs that confirmation.
 
 use crate::api::access::policy::Permission;
 use crate::api::call::Call;

@@ -1,6 +1,8 @@
 //! Tells the agent which services the templates depend on, so that they count as current callers.
 //!
 //! A template looks a service up only when that has changed, which may be never.
+//! So the renderer repeats the blocking request `PUT /v1/shoal/callers/template`. It also sends
+//! `X-Shoal-Purpose: template` with its lookups, so that the agent attributes them to a template.
 
 use super::table::ANY_CLUSTER;
 use crate::client::{Client, Error, LookupPurpose};

@@ -1,4 +1,8 @@
 //! Caches the agent's answers to the questions of templates, and discards them when the catalog changes.
+//!
+//! The cache holds only the data that templates use, so unrelated services cost no memory and trigger no rendering. If a
+//! template calls `services()`, the cache also holds the name and tags of every service, and a change to any service
+//! invalidates that list. A change to a node can affect any instance, so it invalidates the whole cache.
 
 use super::seen_names::SeenNames;
 use super::service_name::{NameReading, statuses};

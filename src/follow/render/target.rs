@@ -1,5 +1,8 @@
 //! Writes an output file: prepares it beside the old one and renames it into place.
 //!
+//! The new file is named `.NAME.XXXXXXXX.new`, with eight random hex digits. It gets the old file's mode and owner, and is
+//! synced to disk before the rename.
+//!
 //! A file that is a mount of its own, as in containers, cannot be replaced by a rename. It is overwritten in
 //! place.
 

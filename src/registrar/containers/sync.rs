@@ -4,7 +4,10 @@
 //! descriptions, so a lost or late event does no lasting harm. After every gap in the stream of events, the
 //! whole list is read again.
 //!
+//! Podman emits a stop event only after the container has exited, so its list is polled every second to detect stops sooner.
+//!
 //! Only an answer of the engine deregisters something. While the engine is away, its containers may still run.
+//! After the outage, every container that the engine no longer lists is deregistered.
 
 use super::Options;
 use super::container::Container;

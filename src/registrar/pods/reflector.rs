@@ -1,9 +1,11 @@
 //! Follows the objects of one kind, as client-go's reflector does: a list, and then watches that continue at the version of
-//! the last event. The timings follow client-go too.
+//! the last event. The timings follow client-go too: each watch lasts five to ten minutes, and retries back off
+//! exponentially with up to 100% jitter.
 //!
 //! It differs in one point. After etcd was restored, the server keeps a watch at a version from the lost future open and
 //! silent, and client-go stays stale until it is restarted. So this asks for the cluster's version before it continues, and
-//! during a silence. That also finds a server that has frozen, which client-go does with the pings of HTTP/2.
+//! during a silence. If the version has decreased, the reflector lists all objects again. The request also detects a frozen
+//! server, which client-go does with HTTP/2 pings.
 
 use super::inventory::ObjectChange;
 use super::objects::KubeResource;
