@@ -21,38 +21,42 @@ fn runs_are_deterministic() {
     });
 }
 
-/// Seeds that failed once, with the mistakes that they revealed. Each has a fingerprint of its schedule, so that a
-/// change to the generator cannot replace the scenario unnoticed. Some seeds are older than the current generator, so each
-/// mistake has a test of its own as well.
+/// Regression seeds. Each has a fingerprint of its schedule, so that a change to the generator cannot replace the
+/// scenario unnoticed. Some seeds predate the current generator and may miss their case, so each case also has its own test.
 ///
-/// - 153, 2665: after a long stall, a process delayed its probes by the length of the stall if it had to
-///   begin a new epoch first (`core::members::swim::timers`).
-/// - 3792, 3943: such a process delayed a repair request to a dead member by the same time
-///   (`core::replica::session`).
-/// - 2719: a suspicion that began in a cluster of two accepted one accuser; a larger cluster needs two
-///   (`core::members::swim::suspicion`).
-/// - 353, 1928, 2909, 3084: suspicions that no other member confirmed.
-/// - 4151, 5096: a node that had joined no cluster yet knew only an address that no longer existed. Simulated
-///   agents therefore resolve join names again, like the agents that ship.
-/// - 4391, 8848: when another peer took over a pull after some of its pages, the agent forgot what the first
-///   pages had listed, and dropped it (`core::replica::session`).
-/// - 1306: a node got no answer if its only contact had lost its name to another node
-///   (`core::lifecycle::joining`).
-/// - 2744, 3661: after one of two hosts with the same name had left, the simulator missed what the other one
-///   deregistered (`sim::oracle::catalog`).
-/// - 3618, 8934: a node that had left came back, and others accepted the services of its earlier generation again
-///   (`core::replica::catalog`).
-/// - 6519: a stall was added twice to the time of a probe that the agent hastened when it went on
-///   (`core::members::swim::timers`).
-/// - 7243: a process that was blocked while it left sent a single message afterwards, which was lost (`core::lifecycle::leave`).
-/// - 579: a large body that an earlier pull had asked for ended the next pull early (`core::replica::pull`).
-/// - 66, 562, 869, 1452: a member came back before its table (`core::members::availability`); 74 and 2343 at a displaced agent.
-/// - 758: the deletion of a check overtook the deletion of its instance (`core::replica::catalog::withheld`).
-/// - 572: the deletion of a report reopened a port; 807: no ports were checked on a slow link (`core::members::availability`).
-/// - 3193: an agent whose verdict was due just before its isolation began woke endlessly (`core::members::swim::isolation`).
-/// - 6581: an agent to which nobody answered listed only standbys (`view::preference`).
-/// - 6967: a stalled agent reported ports that it had reached before their host lost power (`core::members::availability`).
-/// - 9767: the first copy of a table was older than its owner's return, and nothing pulled the rest (`core::members::availability`).
+/// Stalls and failure detection (`core::members::swim`):
+/// - 153, 2665: a stall does not delay the probes of the new epoch that follows it.
+/// - 6519: a stall does not delay a probe that is hastened after it.
+/// - 2719: a suspicion that begins in a cluster of two accepts a second accuser once the cluster has grown.
+/// - 353, 1928, 2909, 3084: suspicions that no other member confirms.
+/// - 3193: a verdict that is due just before isolation begins causes no busy loop.
+///
+/// Joining and leaving (`core::lifecycle`):
+/// - 1306: a joining node gets a response even if its only contact is displaced.
+/// - 4151, 5096: a joining node's only known address disappears, so it must resolve its join names again.
+/// - 7243: a process stalls while it leaves, and its first message afterwards is lost.
+///
+/// Replication (`core::replica`):
+/// - 3792, 3943: a stall does not delay a later repair request to a dead member.
+/// - 4391, 8848: a pull that switches peers keeps the entries of its earlier pages.
+/// - 579: a large value that one pull requested does not end the next pull early.
+/// - 9003: a large value does not delay the instances of its table.
+/// - 3618, 8934: a node that leaves and returns does not revive the services of its earlier generation.
+/// - 758: the deletion of a check overtakes the deletion of its instance.
+///
+/// Availability (`core::members::availability`):
+/// - 66, 562, 869, 1452: a member's return overtakes its table. 74, 2343: the same, at a displaced agent.
+/// - 9767: the first copy of a table is older than its owner's return, so the rest must be pulled.
+/// - 2623, 2677: an instance does not reappear in lookups by mistake.
+/// - 572: the deletion of a port report does not reopen the port.
+/// - 807: port checks run on a slow link too.
+/// - 6967: a stalled agent does not report ports that it reached before their host lost power.
+///
+/// Lookups (`view::preference`):
+/// - 6581: an agent that gets no responses does not return only standbys.
+///
+/// The oracle (`sim::oracle::catalog`):
+/// - 2744, 3661: one of two hosts with the same name leaves, and the other deregisters an instance.
 const FALLEN: [(u64, u32); 38] = [
     (66, 0xcd18_9eab),
     (74, 0x996c_713f),
@@ -94,10 +98,10 @@ const FALLEN: [(u64, u32); 38] = [
     (9_767, 0x2241_f70a),
 ];
 
-/// Seeds that fail with brief harm.
+/// Seeds of `FALLEN` that fail because of a known bug whose harm is brief.
 ///
-/// - 6493: a host dies while a reader is cut off. After the heal, the reader cannot tell that its own failed port check was right,
-///   and follows the deputies until their next check.
+/// - 6493: a host dies while a reader is partitioned. After the partition heals, the reader cannot tell that its own failed
+///   port check is right, so it follows the deputies until their next check.
 const KNOWN_FAILURES: [u64; 1] = [6_493];
 
 #[test]
