@@ -43,7 +43,9 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
                 .remedy("check the upstream servers; with systemd-resolved, move any `FallbackDNS=` servers to `DNS=`"),
         );
     }
-    report.pass_since(before, "resolver", format!("the host's resolver finds {own_name}"));
+    if *own == HostLookup::Found {
+        report.pass_since(before, "resolver", format!("the host's resolver finds {own_name}"));
+    }
 }
 
 #[cfg(test)]

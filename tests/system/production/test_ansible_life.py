@@ -41,6 +41,7 @@ shoal:
     shoal_join: [10.0.0.1, 10.0.0.2, 10.0.0.3]
     shoal_settings:
       cluster: prod
+      dns_domain: consul.
       http: 127.0.0.1:8500
       tag: { zone: a }
     shoal_services:
@@ -62,6 +63,8 @@ def fleet(request, shoal):
         (fleet.directory / "inventory.yml").write_text(INVENTORY)
         (fleet.directory / "cloud.json").write_text(json.dumps({"secret": fleet.new_secret(), "enabled": True}))
         fleet.hosts[0].write(OLD_DROP_IN, "[Resolve]\nDNS=127.0.0.1:8600\nDomains=~consul\nDNSSEC=false\n")
+        override = "[Service]\nEnvironment=SERVER=127.0.0.1:5300\n"
+        fleet.hosts[1].write("/etc/systemd/system/shoal-resolved.service.d/override.conf", override)
         fleet.play("site.yml")
         yield fleet
 

@@ -126,7 +126,7 @@ def test_prometheus_discovers_a_new_host_and_alerts_when_it_fails(datacenter, ad
 
     def is_discovered_as_failed():
         targets = prometheus(datacenter, "targets")["activeTargets"]
-        return any(target["discoveredLabels"]["__meta_shoal_status"] == "failed" for target in targets)
+        return any(target["discoveredLabels"].get("__meta_shoal_status") == "failed" for target in targets)
 
     poll_slowly("Prometheus keeps the failed host", is_discovered_as_failed, patience_s=120)
     poll_slowly(

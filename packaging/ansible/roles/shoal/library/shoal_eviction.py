@@ -89,10 +89,16 @@ def finish(module: Any, agent: Any) -> dict[str, Any]:
         return {"changed": True, "failed_members": []}
     time.sleep(max(0, module.params["deadline"] + 1 - time.time()))
     shoal.wait(module, agent.unreadiness)
-    member = find_member(module, agent)
-    is_member = member is not None and member["status"] != "left"
+
+    def obstacle() -> str | None:
+        member = find_member(module, agent)
+        return f"{member['name']} is still {member['status']}" if member and member["status"] != "left" else None
+
+    is_member = obstacle() is not None
     if is_member:
+        # A member that is not marked as failed yet leaves only once it is.
         agent.run("force-leave", module.params["node"])
+        shoal.wait(module, obstacle)
     files = [path for path in (MIGRATION_FILE, LEAKED_KEY_FILE) if path.exists()]
     for path in files:
         path.unlink()

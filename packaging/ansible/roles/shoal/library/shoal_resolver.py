@@ -19,7 +19,8 @@ LINK_UNIT = Path("/etc/systemd/system/shoal-resolved.service")
 GLOBAL_DROP_IN = Path("/etc/systemd/resolved.conf.d/shoal.conf")
 UNBOUND_DIRECTORY = "unbound.conf.d" if Path("/etc/debian_version").exists() else "conf.d"
 CONFIG_FILES = {
-    "systemd-resolved": Path(f"{LINK_UNIT}.d/ansible.conf"),
+    # The name sorts after `override.conf` of `systemctl edit`, so the inventory wins.
+    "systemd-resolved": Path(f"{LINK_UNIT}.d/role.conf"),
     "dnsmasq": Path("/etc/dnsmasq.d/shoal.conf"),
     "unbound": Path("/etc/unbound", UNBOUND_DIRECTORY, "shoal.conf"),
 }

@@ -1,7 +1,9 @@
 ---
 shoal_package_path: /var/cache/shoal-ansible/shoal.{{ 'rpm' if shoal_package is search('[.]rpm($|[?])') else 'deb' }}
 shoal_dns_listener: "{{ '[' ~ shoal_dns_address ~ ']' if ':' in shoal_dns_address else shoal_dns_address }}:{{ shoal_dns_port }}"
-shoal_dns_domains: "{{ [shoal_merged_settings.dns_domain | default('consul'), shoal_merged_settings.dns_alt_domain | default('')] | select | list }}"
+shoal_dns_domains: >-
+  {{ [shoal_merged_settings.dns_domain | default('consul'), shoal_merged_settings.dns_alt_domain | default('')]
+  | select | map('trim', '.') | list }}
 # The detour through JSON turns dates into strings. ansible-core 2.14 cannot pass a date from one variable to another.
 shoal_merged_settings: >-
   {{ query('ansible.builtin.vars', *(query('ansible.builtin.varnames', '^shoal_settings($|_)') | sort))
