@@ -176,8 +176,11 @@ def test_rollout_stops_at_a_broken_host_and_continues_after_its_repair(fleet):
         fleet.play("upgrade.yml", fails_with="the agent is not ready", shoal_timeout=10)
     assert fleet.processes()[0] != before[0]
     with fleet.unchanged():
-        for playbook in ("upgrade.yml", "rotate-key.yml", "site.yml"):
+        for playbook in ("upgrade.yml", "rotate-key.yml"):
             fleet.play(playbook, fails_with="the agent is not ready", shoal_timeout=1)
+    # The broken host was rolled back, so it gets the new setting again.
+    with fleet.unchanged(0, 2):
+        fleet.play("site.yml", fails_with="the agent is not ready", shoal_timeout=1)
     second.output(f"rm {drop_in}; systemctl daemon-reload; systemctl stop shoal")
     with fleet.unchanged(0):
         fleet.play("site.yml")
