@@ -96,7 +96,7 @@ const EVENT_TONES = {
 
 /** The tone of an event with this name, for something that has this status afterwards. */
 export function eventTone(name, status) {
-  return name.startsWith("service-") && status ? tone(status) : (EVENT_TONES[name] ?? tone(status));
+  return /^service-/.test(name) && status ? tone(status) : (EVENT_TONES[name] ?? tone(status));
 }
 
 /** Returns a line for the list of events, or `null` if another change already says the same. The agent names the event. */

@@ -153,12 +153,7 @@ impl BoundNode {
         let diagnostics = DiagnosticQueue::new(plan.moved_from, plan.transition.as_ref(), runtime.clone());
         let vanished_file = setup.data_dir.as_deref().map(|dir| {
             builder.restore_vanished(VanishedFile::load(dir, &identity.cluster));
-            VanishedFile::start(
-                dir.to_owned(),
-                identity.cluster.clone(),
-                builder.vanished().clone(),
-                &runtime,
-            )
+            VanishedFile::start(dir.to_owned(), identity.cluster.clone(), builder.vanished().clone(), runtime)
         });
         let publisher = Publisher::new(builder, setup.withdraw_max);
         let mut reporter = StateReporter::new(publisher, key_watch, identity.name.key(), now);

@@ -520,12 +520,7 @@ impl Agent {
     /// Changes what the node's record says about the program that runs the node.
     #[doc(hidden)]
     pub fn amend_node_record(&mut self, amendment: NodeAmendment<'_>, now: Instant) {
-        self.input(now, |it| {
-            it.with_lifecycle(|lifecycle, lower, cx| match amendment {
-                NodeAmendment::Version(version) => lifecycle.set_agent_version(version, lower, cx),
-                NodeAmendment::MetricsAddr(addr) => lifecycle.set_metrics_addr(addr, lower, cx),
-            })
-        });
+        self.input(now, |it| it.with_lifecycle(|lifecycle, lower, cx| lifecycle.amend(amendment, lower, cx)));
     }
 
     /// Sends join requests to these addresses until each has answered. Keeps the addresses to reconnect after

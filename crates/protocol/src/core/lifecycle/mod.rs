@@ -197,18 +197,25 @@ impl Lifecycle {
         Ok(())
     }
 
-    pub(crate) fn set_metrics_addr(&mut self, addr: SocketAddr, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+    pub(crate) fn amend(&mut self, amendment: NodeAmendment<'_>, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+        match amendment {
+            NodeAmendment::Version(version) => self.set_agent_version(version, lower, cx),
+            NodeAmendment::MetricsAddr(addr) => self.set_metrics_addr(addr, lower, cx),
+        }
+    }
+
+    fn set_metrics_addr(&mut self, addr: SocketAddr, lower: &mut LowerParts<'_>, cx: &mut Cx) {
         let mut node = own_record(lower.keys, cx);
         node.set_metrics_addr(addr);
         if let Err(error) = validate_size("node tags", &Entry::Node(node), &cx.config) {
-            tracing::warn!(%error, "cannot advertise the metrics address, so /targets omits this agent");
+            tracing::warn!(target: "shoal::core::agent", %error, "cannot advertise the metrics address, so /targets omits this agent");
             return;
         }
         cx.own.set_metrics_addr(addr);
         self.announce_record(lower, cx);
     }
 
-    pub(crate) fn set_agent_version(&mut self, version: &str, lower: &mut LowerParts<'_>, cx: &mut Cx) {
+    fn set_agent_version(&mut self, version: &str, lower: &mut LowerParts<'_>, cx: &mut Cx) {
         let config = cx.config.clone().with_agent_version(version).with_relay(true);
         let changes = (cx.config.agent_version(), cx.config.is_relay()) != (version, config.is_relay());
         if cx.own.serves_host() && changes {
