@@ -7,7 +7,7 @@ use crate::core::replica::OwnTable;
 use crate::core::replica::catalog::Catalog;
 use crate::model::{
     CheckId, CheckRecord, CheckStatus, Entry, EntryKey, Extensions, LocalCheck, ServiceRecord,
-    shorten_output, without_passwords,
+    is_version_before, shorten_output, without_passwords,
 };
 use crate::wire::large::{self, Split};
 use crate::wire::record;
@@ -130,6 +130,11 @@ impl LocalRegistry {
     fn published_check(&self, id: &CheckId, check: &LocalCheck, catalog: &Catalog, cx: &Cx) -> CheckRecord {
         let mut record = check_record(id, check);
         record.status = self.registrations.damping.told(id, check.status);
+        // Only a critical check needs its removal delay. The first table after an upgrade must not have it, because members of
+        // release 3611a43 show only a part of a table that differs from the last run's.
+        if record.status != CheckStatus::Critical || is_version_before(cx.config.agent_version(), (0, 4)) {
+            record.extensions.clear();
+        }
         if let Some((_, _, Entry::Check(known))) = catalog.entry(cx.own.key(), &EntryKey::Check(id.clone()))
             && known.status == record.status
             && (known.status == CheckStatus::Passing
