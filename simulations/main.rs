@@ -38,6 +38,7 @@ use shoal::core::Config;
 use shoal::model::{InstanceId, LocalCommand};
 use shoal::sim::scenario::{cluster, service};
 use shoal::sim::{Conditions, HostId, NodeSpec, World};
+use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 use std::time::Duration;
 
 const fn ms(millis: u64) -> Duration {
@@ -49,10 +50,16 @@ const fn secs(secs: u64) -> Duration {
 }
 
 /// Runs `test` for the seeds of the current depth, which are `count` in CI. A count of 1 marks a test that is too large to
-/// repeat at any depth.
+/// repeat at any depth. A failure does not stop the sweep, so that one long run finds all failing seeds.
 fn each_seed(count: u64, test: impl Fn(u64)) {
     let most = if count == 1 { 1 } else { usize::MAX };
-    shoal_testkit::seeds(1..1 + count).take(most).for_each(test);
+    let run = |seed| catch_unwind(AssertUnwindSafe(|| test(seed))).err().map(|panic| (seed, panic));
+    let (failed, panics): (Vec<_>, Vec<_>) =
+        shoal_testkit::seeds(1..1 + count).take(most).filter_map(run).unzip();
+    if let Some(first) = panics.into_iter().next() {
+        println!("failing seeds: {failed:?}");
+        resume_unwind(first);
+    }
 }
 
 /// A cluster of `count` nodes that have joined each other, with `services` instances each. `name` is the test's
