@@ -1,8 +1,14 @@
 //! Addresses that have not shown that they receive: how much an agent sends to them in answer to datagrams
 //! with a forged sender, and what replayed datagrams can still do.
 
+use rand::rngs::SmallRng;
+use rand::seq::{IndexedRandom as _, IteratorRandom as _};
+use rand::{RngExt as _, SeedableRng as _};
 use shoal::core::{Agent, Config, Identity, Keyring};
-use shoal::model::{Generation, Instant, KeyMaterial, LocalState, MemberStatus, NodeId, NodeKey, NodeName};
+use shoal::model::{
+    Generation, Instant, KeyMaterial, LocalCommand, LocalState, MemberStatus, NodeId, NodeKey, NodeName,
+};
+use shoal::sim::scenario::service;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::time::Duration;
@@ -33,7 +39,7 @@ fn agent(n: u16, generation: u64, sealed: bool) -> Agent {
         return Agent::new(identity, config, local, Vec::new(), seed, Instant::START);
     }
     let ring = Keyring::new(&[KeyMaterial::from_bytes([7; 32])]).expect("has a key");
-    let nonces = [u8::try_from(n).expect("few agents") ^ u8::try_from(generation % 251).expect("small"); 32];
+    let nonces = SmallRng::seed_from_u64(generation << 16 | u64::from(n)).random();
     Agent::sealed(identity, config, local, Vec::new(), (ring, nonces), seed, Instant::START)
 }
 
@@ -48,6 +54,10 @@ struct Net {
     recorded: Vec<(SocketAddr, SocketAddr, Vec<u8>)>,
     /// Bytes sent to addresses without an agent.
     reflected: BTreeMap<SocketAddr, u64>,
+    /// Makes the choices of an attacker who copies datagrams in flight.
+    eavesdropper: Option<SmallRng>,
+    /// The size of the one copy that was sent in each victim's name.
+    spoofed: BTreeMap<SocketAddr, u64>,
 }
 
 impl Net {
@@ -57,6 +67,8 @@ impl Net {
             agents: BTreeMap::new(),
             recorded: Vec::new(),
             reflected: BTreeMap::new(),
+            eavesdropper: None,
+            spoofed: BTreeMap::new(),
         };
         for n in 1..=count {
             let mut agent = agent(n, 1_000, sealed);
@@ -93,6 +105,7 @@ impl Net {
                 return;
             }
             for (from, to, bytes) in flying {
+                self.spoof(&bytes);
                 let now = self.now;
                 match self.agents.get_mut(&to) {
                     Some(agent) => agent.handle_datagram(from, &bytes, now),
@@ -101,6 +114,19 @@ impl Net {
                 self.recorded.push((from, to, bytes));
             }
         }
+    }
+
+    /// May send this datagram or an earlier one to any agent, in a new victim's name. The copy overtakes the original.
+    fn spoof(&mut self, in_flight: &[u8]) {
+        let Some(rng) = &mut self.eavesdropper else { return };
+        let bytes = match (rng.random_range(0..6), self.recorded.choose(rng)) {
+            (0 | 1, _) => in_flight,
+            (2, Some((_, _, earlier))) => earlier,
+            _ => return,
+        };
+        let from = victim(u16::try_from(self.spoofed.len() + 1).expect("few datagrams"));
+        self.spoofed.insert(from, bytes.len() as u64);
+        self.agents.values_mut().choose(rng).expect("has agents").handle_datagram(from, bytes, self.now);
     }
 
     fn send(&mut self, from: SocketAddr, to: SocketAddr, bytes: &[u8]) {
@@ -157,6 +183,72 @@ fn reflects_at_most_three_times_the_received_bytes() {
             assert!(ratio <= 3.0, "{ratio} times (sealed: {sealed}, after {before:?})");
         }
     }
+}
+
+/// An agent sends the most while its tables differ from its peers', so this cluster never comes to rest.
+#[test]
+fn changing_cluster_reflects_at_most_three_times_any_datagram() {
+    for seed in shoal_testkit::seeds(1..41) {
+        let mut rng = SmallRng::seed_from_u64(seed);
+        let mut net = Net::new(4, true);
+        net.eavesdropper = Some(SmallRng::from_rng(&mut rng));
+        for generation in 1_001..1_031 {
+            let n = rng.random_range(1..=4);
+            let mut chosen = net.agents.remove(&addr(n)).expect("is there");
+            let event = rng.random_range(0..6);
+            match event {
+                0 | 1 => register_drained(&mut chosen, rng.random_range(1..20), net.now),
+                2 => net.run(Duration::from_secs(rng.random_range(1..8))),
+                3 => chosen.leave(net.now),
+                4 => chosen.announce_restart(net.now),
+                _ => {}
+            }
+            net.agents.insert(addr(n), chosen);
+            net.run(Duration::from_millis(rng.random_range(2..3_000)));
+            if event >= 3 {
+                let mut restarted = agent(n, generation, true);
+                restarted.join(&[1, 2, 3, 4].map(addr), net.now);
+                net.agents.insert(addr(n), restarted);
+            }
+        }
+        net.run(Duration::from_secs(30));
+
+        let answered = net.spoofed.iter().filter_map(|(to, came)| Some((*came, *net.reflected.get(to)?)));
+        let (came, sent) =
+            answered.max_by_key(|(came, sent)| 1_000 * sent / came).expect("some are answered");
+        println!("at most {:.2} times", sent as f64 / came as f64);
+        assert!(sent <= 3 * came, "a datagram of {came} bytes made agents send {sent}");
+    }
+}
+
+fn register_drained(agent: &mut Agent, count: usize, now: Instant) {
+    for number in 0..count {
+        let definition = Box::new(service(&format!("web-{number}"), "web"));
+        let id = definition.service.id.clone();
+        let register = LocalCommand::RegisterService { definition, replace_existing_checks: true };
+        let drain = LocalCommand::ServiceMaintenance { id, enable: true, reason: "upgrade".to_owned() };
+        for command in [register, drain] {
+            agent.apply(&command, now).expect("is valid");
+        }
+    }
+}
+
+#[test]
+fn join_requests_under_the_receivers_name_are_rate_limited() {
+    let twin = Identity { id: NodeId::from_random(99), addr: addr(2), ..identity(1, 2_000) };
+    let mut twin = Agent::new(twin, Config::default(), LocalState::default(), Vec::new(), 1, Instant::START);
+    twin.join(&[addr(1)], Instant::START);
+    twin.handle_timeout(Instant::START + Duration::from_secs(1));
+    let request = twin.poll_datagram().expect("asks to join").bytes;
+    let mut holder = agent(1, 1_000, false);
+
+    let mut responses = 0;
+    for _ in 0..1_000 {
+        holder.handle_datagram(victim(1), &request, Instant::START);
+        responses += std::iter::from_fn(|| holder.poll_datagram()).count();
+    }
+
+    assert_eq!(responses, 400, "the burst of one source");
 }
 
 #[test]

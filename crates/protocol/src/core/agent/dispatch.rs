@@ -133,7 +133,7 @@ impl Agent {
                 replica.handle_records(from, records, &datagram.frames.ages, members, cx)
             }
             Frame::Heads(heads) => replica.handle_heads(from, &heads, members, cx),
-            Frame::Root(theirs) => replica.handle_root(from, theirs, cx),
+            Frame::Root(theirs) => replica.handle_root(from, theirs, members.peers(), cx),
             Frame::Leave(record) => replica.handle_leave(from, record, members, cx),
             Frame::Accusations(charges) => members.handle_charges(&charges, cx),
             Frame::Silent(notice) => members.handle_silence(notice, cx),

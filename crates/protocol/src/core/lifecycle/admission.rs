@@ -423,6 +423,9 @@ impl Lifecycle {
         lower: &mut LowerParts<'_>,
         cx: &mut Cx,
     ) {
+        if !lower.transport.is_within_rate(sender, cx) {
+            return;
+        }
         if cx.own.is_displaced() {
             return refer_elsewhere(sender, lower, cx);
         }
@@ -444,7 +447,8 @@ impl Lifecycle {
             if matches!(reply, JoinReply::Welcome { .. })
                 && catalog.owner(key).is_some_and(|table| table.generation() < request.epoch.generation())
             {
-                super::drains::remind(key, sender.addr, catalog, cx);
+                // Only the advertised address is verified, not the datagram's source.
+                super::drains::remind(key, request.addr, catalog, cx);
             }
             sender.answer_as(self.bootstrap.readiness(lower.members, cx.now), Frame::JoinReply(reply), cx);
             if matches!(reply, JoinReply::Welcome { .. }) {
@@ -454,10 +458,7 @@ impl Lifecycle {
         }
     }
 
-    fn hand_on(&mut self, sender: JoinSender, lower: &mut LowerParts<'_>, cx: &mut Cx) {
-        if !lower.transport.is_within_rate(sender, cx) {
-            return;
-        }
+    fn hand_on(&mut self, sender: JoinSender, lower: &LowerParts<'_>, cx: &mut Cx) {
         match self.crowding.refer(sender.addr, lower.members.peers(), &mut cx.rng, cx.now) {
             Some(member) => sender.answer(Frame::JoinElsewhere(vec![member]), cx),
             None => cx.out.count_drop("over_rate"),
@@ -466,10 +467,7 @@ impl Lifecycle {
 }
 
 /// A displaced agent cannot admit other nodes, because it speaks for no member. It names members that can.
-fn refer_elsewhere(sender: JoinSender, lower: &mut LowerParts<'_>, cx: &mut Cx) {
-    if !lower.transport.is_within_rate(sender, cx) {
-        return;
-    }
+fn refer_elsewhere(sender: JoinSender, lower: &LowerParts<'_>, cx: &mut Cx) {
     let members = lower.members.random_addrs(ELSEWHERE_MAX, &mut cx.rng);
     if !members.is_empty() {
         sender.answer(Frame::JoinElsewhere(members), cx);

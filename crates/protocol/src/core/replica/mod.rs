@@ -61,6 +61,7 @@ use answer::{AnswerBudget, RepairTables};
 use catalog::{Catalog, MergeOutcome, MergeRefusal, Owner};
 use digest::{DigestTree, row_digest};
 use influx::Influx;
+use pulls::pull_source;
 use repair::Repair;
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -244,7 +245,8 @@ impl Replica {
         }
         // No rumour will bring what the owner wrote while it was away.
         let has_returned = outcome.news && record.item.kind == RETURN_MARK_KIND;
-        self.note_progress(head.owner, Some(path.from), &outcome, has_returned, cx);
+        let source = pull_source(path.from, members.peers(), cx);
+        self.note_progress(head.owner, source, &outcome, has_returned, cx);
         if has_returned && outcome.behind {
             self.repair.announce_later(head.owner);
         }
@@ -271,7 +273,7 @@ impl Replica {
     fn merge_head(&mut self, from: SocketAddr, head: &Head, members: &MemberList, cx: &mut Cx) {
         let outcome = self.catalog.apply_head(head);
         let Some(outcome) = self.take_outcome(head.owner, outcome, members, cx) else { return };
-        self.note_progress(head.owner, Some(from), &outcome, true, cx);
+        self.note_progress(head.owner, pull_source(from, members.peers(), cx), &outcome, true, cx);
         // A later record may have overtaken the head, but only a head says who has the entries in between.
         if outcome.behind {
             self.repair.announce_later(head.owner);

@@ -39,6 +39,18 @@ pub(crate) struct AnswerContent {
     pub(crate) progress: Vec<RepairProgress>,
 }
 
+/// Where to request the data that the current datagram, which came `from` there, has revealed as missing.
+///
+/// This is always a member's address. Unanswered requests are repeated, so pulling from any source would let a replayed
+/// datagram direct many times its size at a spoofed address.
+pub(super) fn pull_source(from: SocketAddr, peers: &Peers, cx: &Cx) -> Option<SocketAddr> {
+    if peers.at(from).next().is_some() {
+        return Some(from);
+    }
+    // A host with several addresses may send from one that it does not advertise.
+    Some(peers.get(cx.sender?)?.addr)
+}
+
 impl Replica {
     /// Whether this agent is fetching tables from another member.
     pub(crate) fn is_pulling(&self) -> bool {
@@ -101,8 +113,10 @@ impl Replica {
         }
     }
 
-    pub(crate) fn handle_root(&mut self, from: SocketAddr, theirs: Digest, cx: &Cx) {
-        self.repair.on_root(from, theirs, self.tree.root(), &cx.config, cx.now);
+    pub(crate) fn handle_root(&mut self, from: SocketAddr, theirs: Digest, peers: &Peers, cx: &Cx) {
+        if let Some(peer) = pull_source(from, peers, cx) {
+            self.repair.on_root(peer, theirs, self.tree.root(), &cx.config, cx.now);
+        }
     }
 
     /// Repeats the open questions to a peer that has refused them.

@@ -105,17 +105,18 @@ impl PeerTransport {
         peers: &Peers,
         cx: &mut Cx,
     ) -> bool {
-        let Err(refusal) = self.proofs.handle_join(sender.addr, advertised, peers, cx.now) else {
+        if peers.is_live_at(advertised) {
             return true;
-        };
+        }
+        let Err(refusal) = self.proofs.require(advertised, cx.now) else { return true };
         refuse(refusal, sender.token, cx);
-        if refusal != ProofRefusal::OverRate && sender.addr != advertised {
+        if sender.addr != advertised {
             sender.answer(Frame::JoinUnreached(sender.addr), cx);
         }
         false
     }
 
-    /// Whether to answer a request that needs no proof.
+    /// Counts a join request, and returns whether its source is within the rate limit.
     pub(crate) fn is_within_rate(&mut self, sender: JoinSender, cx: &mut Cx) -> bool {
         self.proofs
             .count_request(sender.addr, cx.now)

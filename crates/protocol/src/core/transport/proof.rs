@@ -157,18 +157,6 @@ impl Proofs {
         self.require(from, now)
     }
 
-    /// A join request must be for an address `addr` that is vouched for.
-    pub(crate) fn handle_join(
-        &mut self,
-        from: SocketAddr,
-        addr: SocketAddr,
-        peers: &Peers,
-        now: Instant,
-    ) -> Result<(), ProofRefusal> {
-        self.count_request(from, now)?;
-        if peers.is_live_at(addr) { Ok(()) } else { self.require(addr, now) }
-    }
-
     /// Handles a returned cookie. Returns whether it was sent to `from`, or to the address that the sender gives as its own.
     pub(crate) fn handle_echo(
         &mut self,
