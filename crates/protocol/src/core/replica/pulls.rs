@@ -39,7 +39,7 @@ pub(crate) struct AnswerContent {
     pub(crate) progress: Vec<RepairProgress>,
 }
 
-/// Where to request the data that the current datagram, which came `from` there, has revealed as missing.
+/// The address to pull from when a datagram with the source `from` reveals that data is missing.
 ///
 /// This is always a member's address. Unanswered requests are repeated, so pulling from any source would let a replayed
 /// datagram direct many times its size at a spoofed address.
