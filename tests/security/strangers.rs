@@ -10,7 +10,7 @@ use shoal::model::{
 };
 use shoal::sim::scenario::service;
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, SocketAddr};
 use std::time::Duration;
 
 fn addr(n: u16) -> SocketAddr {
@@ -54,8 +54,8 @@ struct Net {
     recorded: Vec<(SocketAddr, SocketAddr, Vec<u8>)>,
     /// Bytes sent to addresses without an agent.
     reflected: BTreeMap<SocketAddr, u64>,
-    /// Makes the choices of an attacker who copies datagrams in flight.
-    eavesdropper: Option<SmallRng>,
+    /// The victim and the choices of an attacker who copies datagrams in flight.
+    eavesdropper: Option<(IpAddr, SmallRng)>,
     /// The size of the one copy that was sent in each victim's name.
     spoofed: BTreeMap<SocketAddr, u64>,
 }
@@ -118,13 +118,14 @@ impl Net {
 
     /// May send this datagram or an earlier one to any agent, in a new victim's name. The copy overtakes the original.
     fn spoof(&mut self, in_flight: &[u8]) {
-        let Some(rng) = &mut self.eavesdropper else { return };
+        let Some((victim, rng)) = &mut self.eavesdropper else { return };
         let bytes = match (rng.random_range(0..6), self.recorded.choose(rng)) {
             (0 | 1, _) => in_flight,
             (2, Some((_, _, earlier))) => earlier,
             _ => return,
         };
-        let from = victim(u16::try_from(self.spoofed.len() + 1).expect("few datagrams"));
+        let port = u16::try_from(1_000 + self.spoofed.len()).expect("few datagrams");
+        let from = SocketAddr::new(*victim, port);
         self.spoofed.insert(from, bytes.len() as u64);
         self.agents.values_mut().choose(rng).expect("has agents").handle_datagram(from, bytes, self.now);
     }
@@ -185,39 +186,60 @@ fn reflects_at_most_three_times_the_received_bytes() {
     }
 }
 
-/// An agent sends the most while its tables differ from its peers', so this cluster never comes to rest.
+/// An agent sends the most while its tables differ from its peers', so this cluster never comes to rest. If there is a
+/// `victim`, an eavesdropper replays datagrams from its ports.
+fn changing_cluster(seed: u64, victim: Option<IpAddr>) -> Net {
+    let mut rng = SmallRng::seed_from_u64(seed);
+    let mut net = Net::new(4, true);
+    net.eavesdropper = victim.zip(Some(SmallRng::from_rng(&mut rng)));
+    for generation in 1_001..1_031 {
+        let n = rng.random_range(1..=4);
+        let mut chosen = net.agents.remove(&addr(n)).expect("is there");
+        let event = rng.random_range(0..6);
+        match event {
+            0 | 1 => register_drained(&mut chosen, rng.random_range(1..20), net.now),
+            2 => net.run(Duration::from_secs(rng.random_range(1..8))),
+            3 => chosen.leave(net.now),
+            4 => chosen.announce_restart(net.now),
+            _ => {}
+        }
+        net.agents.insert(addr(n), chosen);
+        net.run(Duration::from_millis(rng.random_range(2..3_000)));
+        if event >= 3 {
+            let mut restarted = agent(n, generation, true);
+            restarted.join(&[1, 2, 3, 4].map(addr), net.now);
+            net.agents.insert(addr(n), restarted);
+        }
+    }
+    net.run(Duration::from_secs(30));
+    net
+}
+
 #[test]
 fn changing_cluster_reflects_at_most_three_times_any_datagram() {
     for seed in shoal_testkit::seeds(1..41) {
-        let mut rng = SmallRng::seed_from_u64(seed);
-        let mut net = Net::new(4, true);
-        net.eavesdropper = Some(SmallRng::from_rng(&mut rng));
-        for generation in 1_001..1_031 {
-            let n = rng.random_range(1..=4);
-            let mut chosen = net.agents.remove(&addr(n)).expect("is there");
-            let event = rng.random_range(0..6);
-            match event {
-                0 | 1 => register_drained(&mut chosen, rng.random_range(1..20), net.now),
-                2 => net.run(Duration::from_secs(rng.random_range(1..8))),
-                3 => chosen.leave(net.now),
-                4 => chosen.announce_restart(net.now),
-                _ => {}
-            }
-            net.agents.insert(addr(n), chosen);
-            net.run(Duration::from_millis(rng.random_range(2..3_000)));
-            if event >= 3 {
-                let mut restarted = agent(n, generation, true);
-                restarted.join(&[1, 2, 3, 4].map(addr), net.now);
-                net.agents.insert(addr(n), restarted);
-            }
-        }
-        net.run(Duration::from_secs(30));
+        let net = changing_cluster(seed, Some(victim(1).ip()));
 
         let answered = net.spoofed.iter().filter_map(|(to, came)| Some((*came, *net.reflected.get(to)?)));
         let (came, sent) =
             answered.max_by_key(|(came, sent)| 1_000 * sent / came).expect("some are answered");
         println!("at most {:.2} times", sent as f64 / came as f64);
         assert!(sent <= 3 * came, "a datagram of {came} bytes made agents send {sent}");
+    }
+}
+
+/// Another port of a member's host looks like a translated port, so it can receive all of that member's traffic.
+#[test]
+fn replays_from_a_members_host_do_not_multiply_the_clusters_traffic() {
+    let traffic = |net: &Net| net.recorded.iter().map(|(.., bytes)| bytes.len() as u64).sum::<u64>();
+    for seed in shoal_testkit::seeds(1..11) {
+        let undisturbed = changing_cluster(seed, None);
+        let attacked = changing_cluster(seed, Some(addr(1).ip()));
+
+        let replayed: u64 = attacked.spoofed.values().sum();
+        let added = traffic(&attacked).saturating_sub(traffic(&undisturbed));
+        println!("{:.2} times", added as f64 / replayed as f64);
+        assert!((1..=3 * replayed).contains(&added), "{replayed} replayed bytes added {added}");
     }
 }
 
