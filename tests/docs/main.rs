@@ -97,3 +97,11 @@ fn ci_installs_every_program_that_blocks_need() {
         }
     }
 }
+
+#[test]
+fn next_block_waits_for_an_agent_that_starts_slowly() {
+    let page =
+        Page::parse("slow.md", "```sh forever\nsleep 1\nshoal agent\n```\n\n```sh\nshoal members\n```\n");
+    let session = Session::open(&page, &pages::root(), Path::new(env!("CARGO_BIN_EXE_shoal")));
+    assert_eq!(session.and_then(|session| session.check(&page, &[])), Ok(2));
+}

@@ -41,6 +41,8 @@ const UNTIL: Duration = Duration::from_secs(45);
 const MARK: &str = "DOCS_PAGE_DIR";
 /// The host of blocks that name none.
 const HOST: &str = "web-1";
+/// What an agent prints once it is listening. A reader waits for this, even if the page does not show it.
+const AGENT_STARTED: &str = "node ... of cluster ...\n...\n";
 
 static NETWORKS: AtomicU8 = AtomicU8::new(1);
 
@@ -175,7 +177,10 @@ impl Session {
                 log.display()
             );
             host.input.write_all(line.as_bytes()).map_err(|e| format!("the shell has ended: {e}"))?;
-            let Some(wanted) = wanted else { return Ok(BlockResult::default()) };
+            let is_agent = block.text.lines().any(|line| line.starts_with("shoal agent"));
+            let Some(wanted) = wanted.or(is_agent.then_some(AGENT_STARTED)) else {
+                return Ok(BlockResult::default());
+            };
             let mut printed = String::new();
             let found = poll(UNTIL, || {
                 printed = there.restored(&fs::read_to_string(&out).unwrap_or_default());
