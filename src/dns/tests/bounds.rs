@@ -181,7 +181,11 @@ fn words() -> impl Strategy<Value = String> {
         "web", "many", "db", "host", "warn", "_web", "_tcp", "_a", "a", "b", "service", "node", "addr",
         "dc1", "dc", "ns", "n1", "n2", "consul", "0a000001", "in-addr", "arpa", "127", "0", "2", "CONSUL",
     ]);
-    let name = prop::collection::vec(label, 1..8).prop_map(|labels| labels.join("."));
+    // Random labels almost never name a service, and only services have responses that approach the limits.
+    let name = prop_oneof![
+        prop::collection::vec(label, 1..8).prop_map(|labels| labels.join(".")),
+        prop::sample::select(vec!["web", "many", "db", "host"]).prop_map(|name| format!("{name}.service")),
+    ];
     let rtype = prop::sample::select(vec!["A", "AAAA", "SRV", "ANY", "TXT", "PTR", "SOA", "NS", "MX"]);
     let edns = prop::option::of(0_u16..5_000);
     (name, rtype, edns, any::<bool>()).prop_map(|(name, rtype, edns, tcp)| {
@@ -234,7 +238,11 @@ proptest! {
         let mut world = World::new(Options::default());
         world.many(count);
         let (message, transport) = question(&words);
-        let (reply, out) = world.send(&message, transport);
+        let (reply, out) = match world.send(&message, transport) {
+            // The instance's address is a hostname, which the recursor fails to resolve.
+            (Reply::Resolve(_), _) => world.send_with(&message, transport, Some(&[])),
+            other => other,
+        };
         prop_assert!(matches!(reply, Reply::Answer { .. }), "{reply:?}");
         prop_assert!(out.len() <= allowed(&message, transport));
         let answer = Message::from_slice(&out).expect("whole");
