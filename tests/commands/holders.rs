@@ -213,6 +213,11 @@ fn random_day(kind: ClientKind, seed: u64) {
             assert!(port.is_none_or(is_possible), "{kind:?}, seed {seed}, steps {log:?}: {found}");
             port == expected
         });
+        // A killed holder must also expire while maintenance or a newer holder hides it from lookups.
+        agent.get_until(HOLDERS, |all| {
+            let mut holders = all[0]["Holders"].as_array().into_iter().flatten();
+            !holders.any(|it| it["Live"] == true && killed.iter().any(|port| it["Port"] == *port))
+        });
     }
 }
 
