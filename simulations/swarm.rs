@@ -101,10 +101,12 @@ const FALLEN: [(u64, u32); 38] = [
 
 /// Seeds that fail because of a known limit, each with a part of the judge's message. `docs/limits.md` describes the harm.
 const KNOWN_FAILURES: &[(u64, &str)] = &[
+    // No remaining member has proof that the address belongs to the crashed agent.
     (1_283, "returns web at 10.0.0.2:8080 0 times"),
     (1_727, "returns web at 10.1.0.5:8080 0 times"),
     (4_989, "returns web at 10.1.0.0:8080 0 times"),
     (5_088, "returns web at 10.0.0.1:8080 0 times"),
+    // The reader cannot tell that its own failed port check is right, so it follows the deputies.
     (6_493, "because of an outdated port check"),
 ];
 
