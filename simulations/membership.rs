@@ -255,7 +255,7 @@ fn paused_member_is_marked_failed_by_all_within_5500_ms() {
             cluster(60, &Config::default()).into_iter().map(|s| world.add_host(s)).collect();
         world.settle(&hosts);
         world.run_for(secs(10) + ms(137 * seed));
-        world.pause(hosts[seed as usize]);
+        world.pause(hosts[seed as usize % hosts.len()]);
         world.run_for(secs(20));
         let full = world.metrics().full_silenced();
         assert_eq!(full.len(), 1, "all have failed it\nreplay: {}", world.replay());
