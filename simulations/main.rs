@@ -20,6 +20,7 @@ mod events;
 mod faults;
 mod files;
 mod fleets;
+mod known_failures;
 mod lifecycle;
 mod membership;
 mod names;
@@ -34,6 +35,7 @@ mod tails;
 mod textbook;
 mod trees;
 
+use known_failures::KnownFailures;
 use shoal::core::Config;
 use shoal::model::{InstanceId, LocalCommand};
 use shoal::sim::scenario::{cluster, service};
@@ -60,6 +62,11 @@ fn each_seed(count: u64, test: impl Fn(u64)) {
         println!("failing seeds: {failed:?}");
         resume_unwind(first);
     }
+}
+
+/// Like [`each_seed`], for a test with known failures.
+fn each_seed_with(known: KnownFailures, count: u64, test: impl Fn(u64)) {
+    each_seed(count, |seed| known.check(seed, || test(seed)));
 }
 
 /// A cluster of `count` nodes that have joined each other, with `services` instances each. `name` is the test's

@@ -1,8 +1,7 @@
 //! Random scenarios: the seed determines nodes, faults and load.
 
-use crate::each_seed;
+use crate::{each_seed, known_failures};
 use shoal::sim::swarm;
-use std::panic::{catch_unwind, resume_unwind};
 use xxhash_rust::xxh3::xxh3_64;
 
 #[test]
@@ -99,25 +98,8 @@ const FALLEN: [(u64, u32); 38] = [
     (9_767, 0x2241_f70a),
 ];
 
-/// Seeds that fail because of a known limit, each with a part of the judge's message. `docs/limits.md` describes the harm.
-const KNOWN_FAILURES: &[(u64, &str)] = &[
-    // No remaining member has proof that the address belongs to the crashed agent.
-    (1_283, "returns web at 10.0.0.2:8080 0 times"),
-    (1_727, "returns web at 10.1.0.5:8080 0 times"),
-    (4_989, "returns web at 10.1.0.0:8080 0 times"),
-    (5_088, "returns web at 10.0.0.1:8080 0 times"),
-    // The reader cannot tell that its own failed port check is right, so it follows the deputies.
-    (6_493, "because of an outdated port check"),
-];
-
-/// Asserts that the seed passes, or fails in the way that [`KNOWN_FAILURES`] expects.
 fn judge_seed(test: &str, seed: u64) {
-    let run = || swarm(test, seed).judged().run(seed).assert_met();
-    let Some((_, expected)) = KNOWN_FAILURES.iter().find(|(known, _)| *known == seed) else { return run() };
-    let Err(panic) = catch_unwind(run) else { panic!("seed {seed} passes: remove it from KNOWN_FAILURES") };
-    if !panic.downcast_ref::<String>().is_some_and(|message| message.contains(expected)) {
-        resume_unwind(panic);
-    }
+    known_failures::SWARM.check(seed, || swarm(test, seed).judged().run(seed).assert_met());
 }
 
 #[test]
