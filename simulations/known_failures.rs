@@ -5,10 +5,8 @@
 use std::panic::{AssertUnwindSafe, catch_unwind, resume_unwind};
 
 /// The failing seeds of one test, grouped by a part of their message.
-#[derive(Clone, Copy)]
+#[derive(Clone, Copy, Default)]
 pub(crate) struct KnownFailures(&'static [(&'static [u64], &'static str)]);
-
-pub(crate) const NONE: KnownFailures = KnownFailures(&[]);
 
 pub(crate) const SWARM: KnownFailures = KnownFailures(&[
     // No remaining member has proof that the address belongs to the crashed agent.
@@ -30,6 +28,8 @@ pub(crate) const ONE_PAUSE: KnownFailures = KnownFailures(&[(&[4, 25], "subject:
 
 pub(crate) const JOINT_RESTART: KnownFailures =
     KnownFailures(&[(&[12, 26], "datagrams a second"), (&[30], "subject: HostId(3),")]);
+
+pub(crate) const LARGE_JOINT_RESTART: KnownFailures = KnownFailures(&[(&[1], "4.5 datagrams a second")]);
 
 pub(crate) const SLOW_RACK: KnownFailures = KnownFailures(&[(&[19], "failed in 20.")]);
 

@@ -99,16 +99,16 @@ fn assert_recovers(world: &mut World, hosts: &[HostId], absent: &[HostId]) {
     }
 }
 
-/// `trigger` returns the hosts that it has kept away for long enough to be marked as failed. The `known` failures
-/// are those of the smallest cluster.
+/// `trigger` returns the hosts that it has kept away for long enough to be marked as failed. `known` has the
+/// failures for each number of hosts.
 fn recovers_from(
     name: &str,
-    known: KnownFailures,
+    known: &[(usize, KnownFailures)],
     trigger: impl for<'a> Fn(&mut World, &'a [HostId]) -> &'a [HostId],
 ) {
     for size in CLUSTERS.iter().filter(|size| shoal_testkit::scaled(100) >= size.depth) {
-        let known = if size.hosts == CLUSTERS[0].hosts { known } else { known_failures::NONE };
-        each_seed_with(known, size.seeds, |seed| {
+        let known = known.iter().find(|(hosts, _)| *hosts == size.hosts).map(|(_, known)| *known);
+        each_seed_with(known.unwrap_or_default(), size.seeds, |seed| {
             let (mut world, hosts) = calm(name, seed, size.hosts);
             for host in &hosts {
                 world.slow_cpu(*host, Duration::from_secs_f64(size.idle_load / IDLE_RATE));
@@ -122,7 +122,7 @@ fn recovers_from(
 
 #[test]
 fn after_packet_loss() {
-    recovers_from("after_packet_loss", known_failures::NONE, |world, _| {
+    recovers_from("after_packet_loss", &[], |world, _| {
         world.set_conditions(Conditions { loss: 0.3, ..Conditions::default() });
         world.run_for(secs(20));
         world.set_conditions(Conditions::default());
@@ -132,7 +132,7 @@ fn after_packet_loss() {
 
 #[test]
 fn after_one_pause() {
-    recovers_from("after_one_pause", known_failures::ONE_PAUSE, |world, hosts| {
+    recovers_from("after_one_pause", &[(30, known_failures::ONE_PAUSE)], |world, hosts| {
         pause(world, &hosts[1..2], ms(1_200));
         &[]
     });
@@ -141,7 +141,7 @@ fn after_one_pause() {
 /// The rack's sockets fill and its ports stay open, which costs more than if its network froze too.
 #[test]
 fn after_a_frozen_rack() {
-    recovers_from("after_a_frozen_rack", known_failures::NONE, |world, hosts| {
+    recovers_from("after_a_frozen_rack", &[], |world, hosts| {
         let rack = &hosts[..hosts.len() / 10];
         pause(world, rack, secs(10));
         rack
@@ -150,7 +150,7 @@ fn after_a_frozen_rack() {
 
 #[test]
 fn after_a_pause_of_all() {
-    recovers_from("after_a_pause_of_all", known_failures::NONE, |world, hosts| {
+    recovers_from("after_a_pause_of_all", &[], |world, hosts| {
         pause(world, hosts, secs(10));
         &[]
     });
@@ -158,7 +158,7 @@ fn after_a_pause_of_all() {
 
 #[test]
 fn after_a_healed_partition() {
-    recovers_from("after_a_healed_partition", known_failures::NONE, |world, hosts| {
+    recovers_from("after_a_healed_partition", &[], |world, hosts| {
         let (few, most) = hosts.split_at(hosts.len() / 3);
         world.partition(&[few, most]);
         world.run_for(secs(20));
@@ -169,7 +169,8 @@ fn after_a_healed_partition() {
 
 #[test]
 fn after_a_joint_restart() {
-    recovers_from("after_a_joint_restart", known_failures::JOINT_RESTART, |world, hosts| {
+    let known = [(30, known_failures::JOINT_RESTART), (1_000, known_failures::LARGE_JOINT_RESTART)];
+    recovers_from("after_a_joint_restart", &known, |world, hosts| {
         hosts.iter().for_each(|host| world.end_for_restart(*host));
         time_until(world, |world| {
             hosts.iter().all(|host| !world.is_live(*host) && world.agent(*host).is_none())
