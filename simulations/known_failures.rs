@@ -26,8 +26,11 @@ pub(crate) const ORDINARY_DAYS: KnownFailures =
 
 pub(crate) const ONE_PAUSE: KnownFailures = KnownFailures(&[(&[4, 25], "subject: HostId(1),")]);
 
-pub(crate) const JOINT_RESTART: KnownFailures =
-    KnownFailures(&[(&[12, 26], "datagrams a second"), (&[30], "subject: HostId(3),")]);
+pub(crate) const JOINT_RESTART: KnownFailures = KnownFailures(&[
+    (&[12], "10.2 datagrams a second"),
+    (&[26], "7.2 datagrams a second"),
+    (&[30], "subject: HostId(3),"),
+]);
 
 pub(crate) const LARGE_JOINT_RESTART: KnownFailures = KnownFailures(&[(&[1], "4.5 datagrams a second")]);
 
@@ -40,7 +43,12 @@ pub(crate) const CRASHED_AGENT: KnownFailures =
     KnownFailures(&[(&[16, 41], "left: [0, 20, 0]"), (&[31], "left: [0, 60, 0]")]);
 
 /// Later reports are as fast as the first ones, but the limit for the median is close to the mean of all seeds.
-pub(crate) const TRUE_REPORTS: KnownFailures = KnownFailures(&[(&[3, 4, 8, 17], "avoided after 1.")]);
+pub(crate) const TRUE_REPORTS: KnownFailures = KnownFailures(&[
+    (&[3], "avoided after 1.39s"),
+    (&[4], "avoided after 1.195s"),
+    (&[8], "avoided after 1.11s"),
+    (&[17], "avoided after 1.17s"),
+]);
 
 pub(crate) const TREE_AGAINST_GOSSIP: KnownFailures = KnownFailures(&[(&[80], "5.59s, but gossip needs")]);
 
@@ -48,7 +56,13 @@ pub(crate) const LOSSY_WAN: KnownFailures = KnownFailures(&[(&[20], "55ms, 10.5"
 
 pub(crate) const SLOW_NETWORK: KnownFailures = KnownFailures(&[(&[15], "3.7755, 325ms")]);
 
-pub(crate) const SUDDEN_LOSS: KnownFailures = KnownFailures(&[(&[9, 15, 25, 32, 45], "the last agent had")]);
+pub(crate) const SUDDEN_LOSS: KnownFailures = KnownFailures(&[
+    (&[9], "a change after 10.546s"),
+    (&[15], "a change after 6.554s"),
+    (&[25], "a change after 6.137s"),
+    (&[32], "a change after 1.748s"),
+    (&[45], "a change after 3.038s"),
+]);
 
 pub(crate) const FLOOD_OF_MEMBERS: KnownFailures = KnownFailures(&[(&[10], "3 wrong views")]);
 
