@@ -2,8 +2,11 @@
 
 mod restarts;
 
+use super::applications;
+use super::callers::health_path;
 use super::day::{Day, run_with};
 use super::disk::DiskFault::{Full, ReadOnly};
+use super::machine::ip_of;
 use super::plan::DayAction::{self, Deploy, Disk, Drain, Freeze, Outage, Partition, Register, StepClock};
 use super::plan::OutageKind::{Kill, Leave, PowerCut, Stop};
 use super::plan::OutageTiming::{AfterWrite, AlsoInStart, AtOnce};
@@ -188,6 +191,28 @@ fn failover_returns_an_error_until_a_cluster_that_was_never_heard_is_skipped() {
         assert_eq!(dig(FIRST, "far.service.any.consul").await, Some(Err("SERVFAIL".to_owned())));
         sleep(seconds(10)).await;
         assert_eq!(anywhere("far").await.instances(), Ok([].into()));
+    });
+}
+
+#[test]
+fn linked_cluster_excludes_each_closed_port_of_a_crashed_agent() {
+    script(&DayPlan { has_link: true, ..DayPlan::calm(2) }, async |day| {
+        let (crashed, west) = (HostId(1), day.plan.west().unwrap());
+        let is_returned = async |workload| {
+            let response = get(west, &format!("{}&dc=east", health_path(workload))).await.unwrap();
+            response.instances().unwrap().iter().any(|addr| addr.ip() == ip_of(crashed))
+        };
+        sleep(seconds(10)).await;
+        begin(day, crashed.index(), Outage(Kill, AtOnce), 60);
+        for workload in [Workload::Db, Workload::Web] {
+            sleep(seconds(5)).await;
+            assert!(is_returned(workload).await);
+            applications::crash(day.host(crashed), workload, Duration::MAX);
+            sleep(seconds(20)).await;
+        }
+        assert!(is_returned(Workload::Job).await);
+        assert!(!is_returned(Workload::Web).await);
+        assert!(!is_returned(Workload::Db).await, "the second closed port has brought back the first");
     });
 }
 

@@ -202,10 +202,9 @@ impl Remote {
     fn release_instance(&mut self, by: &LinkedKey, place: &InstanceKey) {
         let Some(known) = self.instances.get_mut(place) else { return };
         known.by.remove(by);
-        if known.by.is_empty()
-            && let Some(known) = self.instances.remove(place)
-        {
-            known.checks.iter().for_each(|check| self.builder.delete_check(place.0, check));
+        if known.by.is_empty() {
+            put_checks(&mut self.builder, place.0, Some(&place.1), known, &[]);
+            self.instances.remove(place);
             self.builder.remove_service(place.0, &place.1);
         }
     }
@@ -213,10 +212,9 @@ impl Remote {
     fn release_node(&mut self, by: &LinkedKey, node: NodeKey) {
         let Some((known, _)) = self.nodes.get_mut(&node) else { return };
         known.by.remove(by);
-        if known.by.is_empty()
-            && let Some((known, _)) = self.nodes.remove(&node)
-        {
-            known.checks.iter().for_each(|check| self.builder.delete_check(node, check));
+        if known.by.is_empty() {
+            put_checks(&mut self.builder, node, None, known, &[]);
+            self.nodes.remove(&node);
             self.builder.set_node(node, None);
             self.builder.remove_member(node);
         }
@@ -230,6 +228,9 @@ fn shown(member: &Member, is_stale: bool) -> Member {
 }
 
 /// Replaces the checks of a node or of one of its instances.
+///
+/// Several instances of a node can have a check with the same id. While an agent is down, each of its excluded instances
+/// has `shoal:agent`. And if a check moves, the entry of its new instance can arrive before the old one is updated.
 fn put_checks(
     builder: &mut ViewBuilder,
     node: NodeKey,
@@ -242,10 +243,12 @@ fn put_checks(
         let Ok(id) = CheckId::new(&check.id) else { continue };
         let record = CheckRecord::new(id.clone(), instance.cloned(), check.status());
         let record = CheckRecord { name: check.name.clone(), ..record };
-        builder.put_check(node, PackedCheck::new(&record));
+        builder.put_scoped_check(node, PackedCheck::new(&record));
         ids.insert(id);
     }
-    known.checks.difference(&ids).for_each(|id| builder.delete_check(node, id));
+    for id in known.checks.difference(&ids) {
+        builder.delete_scoped_check(node, id.as_str(), instance.map(InstanceId::as_str));
+    }
     known.checks = ids;
 }
 

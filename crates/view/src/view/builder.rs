@@ -217,35 +217,44 @@ impl ViewBuilder {
     /// Sets a check. The packed record is shared with the caller. If its instance is unknown, the check
     /// appears together with the instance.
     pub fn put_check(&mut self, owner: NodeKey, record: PackedCheck) {
-        let known = self.owners.entry(owner).or_default().checks.insert(record.clone());
-        let name = self.shown_name(owner);
-        if let Some(known) = known.filter(|known| known.service_id() != record.service_id()) {
-            self.hide_check(owner, name.as_ref(), &known);
+        if let Some(known) = self.check_with_id(owner, record.id())
+            && known.service_id() != record.service_id()
+        {
+            self.delete_scoped_check(owner, known.id(), known.service_id());
         }
+        self.put_scoped_check(owner, record);
+    }
+
+    /// Deletes a check.
+    pub fn delete_check(&mut self, owner: NodeKey, id: &CheckId) {
+        if let Some(known) = self.check_with_id(owner, id.as_str()) {
+            self.delete_scoped_check(owner, known.id(), known.service_id());
+        }
+    }
+
+    fn check_with_id(&self, owner: NodeKey, id: &str) -> Option<PackedCheck> {
+        self.owners.get(&owner)?.checks.with_id(id).cloned()
+    }
+
+    /// Like [`Self::put_check`], but the id is unique only within its instance, so it never moves a check.
+    pub(crate) fn put_scoped_check(&mut self, owner: NodeKey, record: PackedCheck) {
+        self.owners.entry(owner).or_default().checks.insert(record.clone());
+        let name = self.shown_name(owner);
         let shown = name.is_some_and(|name| self.show_check(&name, record.clone()));
         if !shown && let Some(owner) = self.owners.get_mut(&owner) {
             owner.checks.set_waiting(&record);
         }
     }
 
-    /// Deletes a check.
-    pub fn delete_check(&mut self, owner: NodeKey, id: &CheckId) {
-        let known = self.owners.get_mut(&owner).and_then(|known| known.checks.remove(id.as_str()));
-        if let Some(known) = known {
-            let name = self.shown_name(owner);
-            self.hide_check(owner, name.as_ref(), &known);
+    /// Deletes a check of one instance, or of the node if `service` is `None`.
+    pub(crate) fn delete_scoped_check(&mut self, owner: NodeKey, id: &str, service: Option<&str>) {
+        let known = self.owners.get_mut(&owner).and_then(|known| known.checks.remove(id, service));
+        if let Some(known) = known
+            && let Some(name) = self.shown_name(owner)
+        {
+            self.remove_check(&name, &known);
         }
         self.forget_if_empty(owner);
-    }
-
-    /// Removes a check from the view, or from the checks that wait for their instance or node.
-    fn hide_check(&mut self, owner: NodeKey, name: Option<&Folded>, record: &PackedCheck) {
-        if let Some(known) = self.owners.get_mut(&owner) {
-            known.checks.clear_waiting(record);
-        }
-        if let Some(name) = name {
-            self.remove_check(name, record);
-        }
     }
 
     /// Sets the registrations of this host, with check output and TTL deadlines.

@@ -1,5 +1,6 @@
 //! Two clusters with a link, without sockets: datagrams are handed over with a delay, and a line can be cut.
 
+mod checks;
 mod gateways;
 mod silence;
 

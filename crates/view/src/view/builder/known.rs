@@ -39,7 +39,7 @@ impl OwnerState {
     }
 }
 
-/// All checks of an owner, sorted by id, and which of them wait for their instance or node.
+/// All checks of an owner, sorted by id and instance, and which of them wait for their instance or node.
 ///
 /// This is a sorted list. An insertion moves the elements behind it, but their number is limited per node,
 /// and a tree would take twice the memory.
@@ -55,27 +55,40 @@ impl KnownChecks {
         self.list.is_empty()
     }
 
-    fn find(&self, id: &str) -> Result<usize, usize> {
-        self.list.binary_search_by(|check| check.id_bytes().cmp(id.as_bytes()))
+    fn find(&self, id: &str, service: Option<&str>) -> Result<usize, usize> {
+        self.list.binary_search_by(|check| {
+            check.id_bytes().cmp(id.as_bytes()).then_with(|| check.service_id().cmp(&service))
+        })
     }
 
-    /// Adds a check, and returns the one that it replaces.
-    pub(super) fn insert(&mut self, check: PackedCheck) -> Option<PackedCheck> {
-        match self.find(check.id()) {
-            Ok(at) => Some(std::mem::replace(&mut self.list[at], check)),
+    /// A check with this id, on any instance or on the node.
+    pub(super) fn with_id(&self, id: &str) -> Option<&PackedCheck> {
+        let at = self.list.binary_search_by(|check| check.id_bytes().cmp(id.as_bytes())).ok()?;
+        Some(&self.list[at])
+    }
+
+    /// Adds a check, or replaces the one with the same id and instance.
+    pub(super) fn insert(&mut self, check: PackedCheck) {
+        match self.find(check.id(), check.service_id()) {
+            Ok(at) => self.list[at] = check,
             Err(at) => {
                 // Grow by an eighth. A list that doubles its capacity is a quarter empty on average.
                 if self.list.len() == self.list.capacity() {
                     self.list.reserve_exact(4 + self.list.len() / 8);
                 }
                 self.list.insert(at, check);
-                None
             }
         }
     }
 
-    pub(super) fn remove(&mut self, id: &str) -> Option<PackedCheck> {
-        self.find(id).ok().map(|at| self.list.remove(at))
+    pub(super) fn remove(&mut self, id: &str, service: Option<&str>) -> Option<PackedCheck> {
+        let at = self.find(id, service).ok()?;
+        let check = self.list.remove(at);
+        // Usually no check waits, and creating a key allocates memory.
+        if !self.waiting.is_empty() {
+            self.waiting.remove(&key(&check));
+        }
+        Some(check)
     }
 
     /// Marks a check as waiting for its instance or node.
@@ -83,24 +96,18 @@ impl KnownChecks {
         self.waiting.insert(key(check));
     }
 
-    pub(super) fn clear_waiting(&mut self, check: &PackedCheck) {
-        // Usually no check waits, and creating a key allocates memory.
-        if !self.waiting.is_empty() {
-            self.waiting.remove(&key(check));
-        }
-    }
-
     /// Removes and returns the checks that wait for this instance, or for the node itself.
     pub(super) fn take_waiting(&mut self, service: Option<&str>) -> Vec<PackedCheck> {
         if self.waiting.is_empty() {
             return Vec::new();
         }
-        let service = service.map(|id| InstanceId::new(id).expect("it is the id of a record"));
-        let first = (service.clone(), CheckId::new(" ").expect("the id is printable"));
-        let ids: Vec<_> = self.waiting.range(first..).take_while(|(of, _)| *of == service).cloned().collect();
+        let instance = service.map(|id| InstanceId::new(id).expect("it is the id of a record"));
+        let first = (instance.clone(), CheckId::new(" ").expect("the id is printable"));
+        let ids: Vec<_> =
+            self.waiting.range(first..).take_while(|(of, _)| *of == instance).cloned().collect();
         let mut taken = Vec::with_capacity(ids.len());
         for key in ids {
-            taken.extend(self.find(key.1.as_str()).ok().map(|at| self.list[at].clone()));
+            taken.extend(self.find(key.1.as_str(), service).ok().map(|at| self.list[at].clone()));
             self.waiting.remove(&key);
         }
         taken
