@@ -19,8 +19,8 @@ use std::net::{IpAddr, Ipv6Addr};
 /// Denies a request that may come from a page of another site.
 pub(super) fn check(terms: &Terms, peer: Caller, parts: &Parts) -> Result<(), AccessDenial> {
     let denial = |text| Err(AccessDenial { cause: DenialCause::Host, text });
-    let is_browser =
-        || parts.headers.keys().any(|name| name == ORIGIN || name.as_str().starts_with("sec-fetch-"));
+    // Node's `fetch` sends `Sec-Fetch-Mode` too, but only browsers send `Sec-Fetch-Site`.
+    let is_browser = || parts.headers.contains_key(ORIGIN) || parts.headers.contains_key("sec-fetch-site");
     let is_tcp = matches!(peer, Caller::Tcp(_));
     if !is_tcp && !is_browser() {
         return Ok(());
