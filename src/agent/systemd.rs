@@ -38,6 +38,9 @@ pub(super) async fn report_catalog_state(view: ViewReader) {
             tracing::warn!(
                 "the agent still does not have its cluster's catalog, and now serves what it knows"
             );
+        } else if state == CatalogState::CutOff {
+            has_warned = true;
+            tracing::warn!("the agent {}", state.describe());
         } else if state.is_ready() && std::mem::take(&mut has_warned) {
             tracing::info!(state = state.as_str(), "the agent has stopped waiting for the catalog");
         }

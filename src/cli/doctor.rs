@@ -124,7 +124,13 @@ pub(super) async fn doctor(args: Doctor, output: &mut Output<'_>) -> Result<Exit
         resolver,
         catalog_state: status["catalog_state"]
             .as_str()
-            .and_then(|name| crate::model::CatalogState::from_status(name, status["catching_up"] == true))
+            .and_then(|name| {
+                crate::model::CatalogState::from_status(
+                    name,
+                    status["catching_up"] == true,
+                    status["cut_off"] == true,
+                )
+            })
             .unwrap_or_default(),
         missing_members: serde_json::from_value(status["missing_members"].clone()).unwrap_or_default(),
         network,

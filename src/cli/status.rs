@@ -20,7 +20,7 @@ const NAMED_MAX: usize = 5;
 /// Flags of `shoal status`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "For more detail, use `shoal info`. To diagnose a problem, use `shoal doctor`.\n\
-    JSON fields: node, cluster, address, version, started_unix_ms, catching_up, catalog_state,\n\
+    JSON fields: node, cluster, address, version, started_unix_ms, catching_up, catalog_state, cut_off,\n\
     name_held_by, key (null without encryption), members, suspect, failed, gossip_only (members whose\n\
     version predates broadcast trees), services, instances, unavailable (services without a usable\n\
     instance), unhealthy (each service that is not healthy, with service, health, reason and\n\
@@ -45,6 +45,7 @@ struct AgentSummary {
     catching_up: bool,
     /// `None` for an agent of an earlier release.
     catalog_state: Option<String>,
+    cut_off: bool,
     name_held_by: Option<String>,
     key: Option<String>,
     /// Without those that have left.
@@ -76,6 +77,7 @@ impl AgentSummary {
             started_unix_ms: status.all["started_unix_ms"].as_u64().unwrap_or_default(),
             catching_up: status.catching_up,
             catalog_state: text(&status.all["catalog_state"]),
+            cut_off: status.all["cut_off"] == true,
             name_held_by: text(&status.all["name_held_by"]),
             key: text(&status.all["encryption"]["primary"]),
             members: members.iter().filter(|it| it.status != MemberStatus::Left).count(),
@@ -113,6 +115,7 @@ impl AgentSummary {
         let age = short_age(Duration::from_millis(unix_ms.saturating_sub(self.started_unix_ms)));
         let state = match &self.name_held_by {
             Some(other) => format!("; the agent at {other} has its name"),
+            None if self.cut_off => format!("; it {}", CatalogState::CutOff.describe()),
             None if self.catching_up || is_incomplete(self.catalog_state.as_deref()) => {
                 format!("; it {}", catching_up(self.catalog_state.as_deref()))
             }

@@ -161,7 +161,7 @@ fn agent_that_reaches_nobody_serves_what_it_knows_but_only_an_operator_completes
         assert!(hosts.are_unreached());
         for time in [SECOND, Config::default().verify_max] {
             hosts.run(time);
-            assert_eq!(hosts.state(2), CatalogState::Partial);
+            assert_eq!(hosts.state(2), CatalogState::CutOff);
         }
         let remembered = hosts.net.agent(2).inspect().members_to_remember();
         assert_eq!(remembered.len(), usize::from(is_returning), "the next run waits too");

@@ -40,7 +40,13 @@ pub(crate) async fn service(call: &Call) -> HandlerResult {
     let is_used = |found: &&FoundInstance<'_>| {
         is_listed(found) && (listing != HealthListing::Ranked || found.rank.is_some())
     };
-    call.expect_answer(view, || view.read_kind(&request, is_used))?;
+    call.expect_answer(view, || {
+        if call.is_for_template() {
+            view.template_read_kind(&request)
+        } else {
+            view.read_kind(&request, is_used)
+        }
+    })?;
     let format = |found: &[FoundInstance<'_>], uses_last_resorts: bool| {
         let mut piece = JsonPiece::new(
             found.iter().filter(is_listed),

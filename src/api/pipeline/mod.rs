@@ -120,7 +120,7 @@ async fn run(
     let copies = copied(&headers);
     drop((uri, headers));
     let handle = async {
-        if !app.view.load().catalog_state().is_ready() {
+        if !app.view.load().catalog_state().can_list() {
             Box::pin(app.await_catalog(caller.peer, route.catalog, &query, &copies)).await?;
         }
         let is_consuls = !route.path.starts_with("/v1/shoal/");

@@ -33,15 +33,22 @@ pub(crate) enum CatalogUse {
     Stream,
 }
 
-/// What the sender says about its purpose outranks the endpoint.
-fn stated_kind(headers: &HeaderMap) -> Option<ReadKind> {
-    let purpose = headers.get(&PURPOSE_HEADER)?.as_bytes();
-    if purpose.eq_ignore_ascii_case(b"monitor") {
-        Some(ReadKind::Overview)
-    } else if purpose.eq_ignore_ascii_case(b"template") {
-        Some(ReadKind::Listing)
+fn has_purpose(headers: &HeaderMap, purpose: &str) -> bool {
+    headers
+        .get(&PURPOSE_HEADER)
+        .is_some_and(|stated| stated.as_bytes().eq_ignore_ascii_case(purpose.as_bytes()))
+}
+
+/// What the sender says about its purpose outranks the `usual` kind of the read.
+fn stated_kind(headers: &HeaderMap, usual: ReadKind) -> ReadKind {
+    if has_purpose(headers, "monitor") {
+        ReadKind::Overview
+    } else if !has_purpose(headers, "template") {
+        usual
+    } else if matches!(usual, ReadKind::Lookup { .. } | ReadKind::Update) {
+        ReadKind::Update
     } else {
-        None
+        ReadKind::Listing
     }
 }
 
@@ -64,9 +71,9 @@ impl App {
     ) -> Result<(), Failure> {
         let mut kind = match needs {
             CatalogUse::Nothing => return Ok(()),
-            CatalogUse::Lookup => stated_kind(headers).unwrap_or(ReadKind::Lookup { has_primary: true }),
-            CatalogUse::Listing => stated_kind(headers).unwrap_or(ReadKind::Listing),
-            CatalogUse::Overview => stated_kind(headers).unwrap_or(ReadKind::Overview),
+            CatalogUse::Lookup => stated_kind(headers, ReadKind::Lookup { has_primary: true }),
+            CatalogUse::Listing => stated_kind(headers, ReadKind::Listing),
+            CatalogUse::Overview => stated_kind(headers, ReadKind::Overview),
             CatalogUse::Stream => ReadKind::Overview,
         };
         let view = self.view.load();
@@ -77,7 +84,9 @@ impl App {
         if kind == ReadKind::Overview {
             self.view.settled_after_start().await;
         } else if has_earlier_answer && cluster.is_none_or(|name| name == ANY) {
-            kind = ReadKind::Listing;
+            if kind != ReadKind::Listing {
+                kind = ReadKind::Update;
+            }
             let limits =
                 WaitLimits { default: self.info.limits.wait_default, max: self.info.limits.wait_max };
             let options =
@@ -100,13 +109,13 @@ impl App {
 }
 
 impl Call {
+    pub(crate) fn is_for_template(&self) -> bool {
+        has_purpose(&self.headers, "template")
+    }
+
     /// Fails unless `view` can answer a read of this `kind`.
     pub(crate) fn expect_answer(&self, view: &View, kind: impl FnOnce() -> ReadKind) -> Result<(), Failure> {
-        if view.can_answer(|| stated_kind(&self.headers).unwrap_or_else(kind)) {
-            Ok(())
-        } else {
-            Err(incomplete(view))
-        }
+        if view.can_answer(|| stated_kind(&self.headers, kind())) { Ok(()) } else { Err(incomplete(view)) }
     }
 }
 

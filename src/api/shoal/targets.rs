@@ -17,7 +17,7 @@ struct TargetGroup {
 /// `port` is that of the local listener. A failed member stays listed, so that `up == 0` can fire.
 pub(crate) fn list(view: &View, port: u16) -> HandlerResult {
     // Prometheus keeps its targets after an error, but would drop them for a partial list.
-    if !view.catalog_state().is_ready() {
+    if !view.catalog_state().can_list() {
         return Err(Failure::new(
             StatusCode::SERVICE_UNAVAILABLE,
             format!("This agent {}", view.catalog_state().describe()),

@@ -93,7 +93,8 @@ async fn stream_events(call: Call) -> HandlerResult {
     let request = service.as_ref().map(|name| LookupRequest::new(name, None));
     let kind = move |view: &View| match request.as_ref().map(|request| view.read_kind(request, |_| true)) {
         Some(kind) if kind == ReadKind::Unknown || !is_resumed => kind,
-        Some(_) | None => ReadKind::Listing,
+        Some(_) => ReadKind::Update,
+        None => ReadKind::Listing,
     };
     let view = call.app.view.load();
     if call.expect_answer(&view, || kind(&view)).is_ok() {

@@ -506,3 +506,23 @@ async fn partial_agent_serves_what_it_knows_and_denies_nothing_else() {
         assert_eq!(list.header("x-shoal-catalog"), state.as_str());
     }
 }
+
+#[tokio::test(start_paused = true)]
+async fn cut_off_agent_serves_known_names_but_no_lists() {
+    let world = World::new();
+    world.service("n1", service_record("w1", "web", &[], 80));
+    world.edit(|builder| builder.set_catalog_state(crate::model::CatalogState::CutOff, Vec::new()));
+
+    for path in ["health/service/web", "health/service/web?index=1", "agent/members", "shoal/services"] {
+        assert_eq!(world.get(&format!("/v1/{path}")).await.status, 200, "{path}");
+    }
+    for path in [
+        "health/service/db",
+        "catalog/services",
+        "catalog/services?index=1",
+        "catalog/nodes",
+        "health/state/any",
+    ] {
+        assert_eq!(world.get(&format!("/v1/{path}")).await.status, 500, "{path}");
+    }
+}

@@ -18,6 +18,11 @@ pub(super) fn judge(facts: &Facts, report: &mut DoctorReport) {
             Severity::Critical,
             "lists and rendered files have only what this agent knows, and lookups of other names fail",
         ),
+        CatalogState::CutOff => (
+            Severity::Critical,
+            "lists and lookups of unknown services fail; rendered files keep the last instances of those services, or stay \
+             unchanged if the instances were not saved",
+        ),
         _ => return,
     };
     let seen = if !facts.missing_members.is_empty() {

@@ -64,7 +64,8 @@ impl CatalogSaver {
     /// Call this at the end of each turn. `has_others` says whether readers see any other member.
     pub(super) fn save(&mut self, agent: &Agent, last_resorts: &LastResorts, has_others: bool, now: Instant) {
         let inspection = agent.inspect();
-        let is_whole = inspection.catalog_state().is_ready() || inspection.saved_age(now).is_some();
+        // The next run trusts a saved catalog, so an agent that is cut off must not leave one.
+        let is_whole = inspection.catalog_state().can_list() || inspection.saved_age(now).is_some();
         if !is_whole || !has_others || agent.is_leaving() || !self.writer.has_room() {
             if self.changes.take().is_some() {
                 self.writer.discard();

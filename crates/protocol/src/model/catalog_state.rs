@@ -21,8 +21,12 @@ pub enum CatalogState {
     Unreached,
     /// As for [`Self::Unreached`], but the agent answers from the catalog that it had before its restart.
     Restored,
-    /// The same without a saved catalog: the agent has waited long enough, and serves what it knows. Its name is `unreached`.
+    /// The same without a saved catalog, for an agent that has no reason to expect more: its last run had no known peers. It
+    /// serves what it knows. Its name is `unreached`.
     Partial,
+    /// The agent expects a cluster, has no saved catalog, and has waited long enough. It serves the names that it knows, but no
+    /// lists. Its name is `unreached`.
+    CutOff,
     /// The agent has the catalog.
     #[default]
     Complete,
@@ -44,6 +48,8 @@ pub enum CatalogEvent {
     SavedCatalogIsReady,
     /// What the agent knows is better than an error by now.
     WaitIsOver,
+    /// The same for an agent that probably lacks most of the catalog.
+    ClusterStaysSilent,
     /// A complete peer or a majority has sent its catalog, or the search has ended after any pull.
     HasPulledEnough,
     /// The search has ended without a pull.
@@ -69,17 +75,23 @@ impl CatalogState {
             (Self::Complete | Self::FirstHost, _) => self,
             (_, CatalogEvent::HasPulledEnough) => Self::Complete,
             (_, CatalogEvent::HasNobodyToAsk) => Self::FirstHost,
-            (Self::Restored | Self::Partial, _) => self,
+            (Self::Restored | Self::Partial | Self::CutOff, _) => self,
             (_, CatalogEvent::SavedCatalogIsReady) => Self::Restored,
             (_, CatalogEvent::WaitIsOver) => Self::Partial,
+            (_, CatalogEvent::ClusterStaysSilent) => Self::CutOff,
             (_, CatalogEvent::Searches) => Self::Searching,
             (_, CatalogEvent::Pulls) => Self::Pulling,
             (_, CatalogEvent::FindsTooFew) => Self::Unreached,
         }
     }
 
-    /// Whether the agent serves everything that it knows.
+    /// Whether the agent serves every name that it knows.
     pub const fn is_ready(self) -> bool {
+        self.can_list() || matches!(self, Self::CutOff)
+    }
+
+    /// Whether the agent knows enough for readers that remove whatever a response lacks.
+    pub const fn can_list(self) -> bool {
         self.is_confirmed() || matches!(self, Self::Restored | Self::Partial)
     }
 
@@ -98,7 +110,7 @@ impl CatalogState {
         match self {
             Self::Searching => "searching",
             Self::Pulling => "pulling",
-            Self::Unreached | Self::Partial => "unreached",
+            Self::Unreached | Self::Partial | Self::CutOff => "unreached",
             Self::Restored => "restored",
             Self::Complete => "complete",
             Self::FirstHost => "first_host",
@@ -110,9 +122,10 @@ impl CatalogState {
         Self::ALL.into_iter().find(|state| state.as_str() == name)
     }
 
-    /// The state of an agent whose status has this name and this value of `catching_up`.
-    pub fn from_status(name: &str, is_catching_up: bool) -> Option<Self> {
+    /// The state of an agent whose status has this name and these values of `catching_up` and `cut_off`.
+    pub fn from_status(name: &str, is_catching_up: bool, is_cut_off: bool) -> Option<Self> {
         match Self::from_name(name)? {
+            Self::Unreached if is_cut_off => Some(Self::CutOff),
             Self::Unreached if !is_catching_up => Some(Self::Partial),
             state => Some(state),
         }
@@ -128,6 +141,10 @@ impl CatalogState {
                 "answers from its saved catalog: it has not reached its cluster, or waits for members"
             }
             Self::Partial => "serves what it knows: it has not reached its cluster, or waits for members",
+            Self::CutOff => {
+                "is cut off from its cluster, so lists fail and rendered files keep the last instances of unknown \
+                 services; if the other hosts are gone for good, run `shoal join --stop-waiting`"
+            }
             Self::Complete => "has the catalog of its cluster",
             Self::FirstHost => "is the first host of its cluster",
         }

@@ -3,12 +3,13 @@
 //! "I don't know" must never look like "there is none", because callers drop the addresses that they have, or move to a
 //! standby. After an error they keep both.
 //!
-//! | read                   | searching, pulling  | unreached                    | restored, partial | complete, first host |
-//! |------------------------|---------------------|------------------------------|-------------------|----------------------|
-//! | [`ReadKind::Unknown`]  | waits, then fails   | fails                        | fails             | returns nothing      |
-//! | [`ReadKind::Lookup`]   | waits, then fails   | returns, if it has a primary | returns           | returns              |
-//! | [`ReadKind::Listing`]  | waits, then fails   | fails                        | returns           | returns              |
-//! | [`ReadKind::Overview`] | waits, then returns | returns                      | returns           | returns              |
+//! | read                   | searching, pulling  | unreached                    | cut off | restored, partial | complete, first host |
+//! |------------------------|---------------------|------------------------------|---------|-------------------|----------------------|
+//! | [`ReadKind::Unknown`]  | waits, then fails   | fails                        | fails   | fails             | returns nothing      |
+//! | [`ReadKind::Listing`]  | waits, then fails   | fails                        | fails   | returns           | returns              |
+//! | [`ReadKind::Update`]   | waits, then fails   | fails                        | returns | returns           | returns              |
+//! | [`ReadKind::Lookup`]   | waits, then fails   | returns, if it has a primary | returns | returns           | returns              |
+//! | [`ReadKind::Overview`] | waits, then returns | returns                      | returns | returns           | returns              |
 //!
 //! [`ViewReader::settled`](super::ViewReader::settled) is the wait, and [`View::can_answer`] decides afterwards.
 
@@ -26,8 +27,10 @@ pub enum ReadKind {
         /// Whether the answer has that node, or an instance that is no standby.
         has_primary: bool,
     },
-    /// It removes whatever the answer lacks: a list of all services, a template, or an update of an earlier answer.
+    /// It removes whatever the answer lacks: a list of all services or nodes, or a template's lookup that finds nothing.
     Listing,
+    /// It replaces the instances that it has of one known service, as a template or a resumed watch does.
+    Update,
     /// Nothing: it shows the agent's view to people.
     Overview,
     /// That the name does not exist, because the agent does not know it.
@@ -97,7 +100,8 @@ impl View {
                 ReadKind::Lookup { has_primary } => {
                     state.is_ready() || (has_primary && !state.holds_lookups())
                 }
-                ReadKind::Listing => state.is_ready(),
+                ReadKind::Listing => state.can_list(),
+                ReadKind::Update => state.is_ready(),
                 ReadKind::Overview => true,
             }
     }
@@ -113,6 +117,17 @@ impl View {
             ReadKind::returning(self.lookup(request).instances.iter().filter(is_used))
         } else {
             ReadKind::Unknown
+        }
+    }
+
+    /// The kind of a template's lookup. Knowing a local replica says nothing about the instances with another tag.
+    #[doc(hidden)]
+    pub fn template_read_kind(&self, request: &LookupRequest) -> ReadKind {
+        let has_ended = request.services().any(|name| self.services_gone.contains(&fold(name)));
+        if has_ended || !self.lookup(request).instances.is_empty() {
+            ReadKind::Update
+        } else {
+            ReadKind::Listing
         }
     }
 

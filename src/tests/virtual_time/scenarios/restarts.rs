@@ -324,7 +324,9 @@ fn served_after_a_loss(seed: u64, restarts: bool) -> BTreeSet<String> {
             let found = dig(SECOND, &format!("{name}.service.consul")).await.unwrap();
             served.extend(found.into_iter().flatten().map(|addr| format!("DNS {:?}", place(addr))));
         }
-        served.extend(get_json(SECOND, "/v1/catalog/services").await.map(|_| "a list".to_owned()));
+        let is_cut_off = get_json(SECOND, "/v1/shoal/status").await.unwrap()["cut_off"] == true;
+        assert!(restarts || !is_cut_off, "seed {seed}");
+        assert_eq!(get_json(SECOND, "/v1/catalog/services").await.is_none(), is_cut_off, "seed {seed}");
     });
     assert_eq!(timeline.broken, None, "seed {seed}, restarts: {restarts}");
     served
@@ -334,9 +336,6 @@ fn served_after_a_loss(seed: u64, restarts: bool) -> BTreeSet<String> {
 fn restarted_agent_serves_whatever_one_that_kept_running_does() {
     for seed in shoal_testkit::seeds(1..4) {
         let [running, restarted] = [false, true].map(|restarts| served_after_a_loss(seed, restarts));
-        assert!(
-            running.contains("a list") && restarted.is_superset(&running),
-            "seed {seed}: {running:?} {restarted:?}"
-        );
+        assert!(restarted.is_superset(&running), "seed {seed}: {running:?} {restarted:?}");
     }
 }

@@ -88,6 +88,8 @@ struct PeerSearch {
     began: Instant,
     /// When the agent begins to serve what it knows.
     serves_at: Instant,
+    /// What happens to its state then.
+    end_of_wait: CatalogEvent,
     /// Whether it has addresses from its last run, even if nobody is expected there.
     has_addresses: bool,
     remembered: Vec<RememberedMember>,
@@ -128,6 +130,7 @@ impl CatalogBootstrap {
         let search = PeerSearch {
             began: cx.now,
             serves_at: cx.now + longest_wait(cx),
+            end_of_wait: CatalogEvent::ClusterStaysSilent,
             has_addresses,
             remembered: missing.iter().copied().collect(),
             missing,
@@ -225,6 +228,7 @@ impl CatalogBootstrap {
     pub(super) fn wait_briefly(&mut self) {
         if let Some(search) = &mut self.search {
             search.serves_at = search.serves_at.min(search.began + CatalogState::BOOT_TIME);
+            search.end_of_wait = CatalogEvent::WaitIsOver;
         }
     }
 
@@ -291,8 +295,8 @@ impl CatalogBootstrap {
         search.is_over = is_over;
         if members.restored().is_ready() {
             self.state = self.state.after(CatalogEvent::SavedCatalogIsReady);
-        } else if search.serves_at <= now {
-            self.state = self.state.after(CatalogEvent::WaitIsOver);
+        } else if search.serves_at <= now && !members.restored().is_preparing() {
+            self.state = self.state.after(search.end_of_wait);
         }
 
         if search.has_heard_enough(peers, running, now) {
